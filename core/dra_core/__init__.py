@@ -1,7 +1,7 @@
-"""Values and rules of Dynamic Resource Allocation (DRA) for Kubernetes.
+"""Data types and rules of Dynamic Resource Allocation (DRA) for Kubernetes.
 
-Everything in here is pure: no I/O, no clock, no logging, no framework. Programs hand
-in plain data and act on what they get back.
+This package does no I/O, reads no clock and writes no logs: callers pass data in and act on the
+results.
 """
 
 __version__ = "0.1.0.dev0"

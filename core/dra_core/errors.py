@@ -3,28 +3,31 @@
 ::
 
     DraError
-    ├── InvalidValue            input that can never work: names object, value, limit and fix
+    ├── InvalidValue            input that can never work; the message says how to fix it
     │   ├── InvalidName         a name breaks the syntax of its kind
-    │   ├── InvalidQuantity     text that is no resource.Quantity
-    │   ├── InvalidVersion      text that is no semantic version
-    │   └── InvalidObject       an API object that lacks what the API server guarantees
-    ├── ClaimError              a claim cannot be prepared or unprepared (now)
-    │   ├── ClaimGone           no such claim, or another one under the same name
-    │   ├── ClaimNotAllocated   the scheduler has not allocated it (yet)          retryable
-    │   └── UnknownDevice       the allocation names a device that this driver does not have
-    ├── PreparationFailed       the driver's own work on a device failed          retryable
+    │   ├── InvalidQuantity     not a resource.Quantity
+    │   ├── InvalidVersion      not a semantic version
+    │   └── InvalidObject       an API object lacks what the API server guarantees
+    ├── ClaimError              a claim cannot be prepared or unprepared
+    │   ├── ClaimGone           the claim does not exist, or has another UID
+    │   ├── ClaimNotAllocated   the claim has no allocation yet                   retryable
+    │   ├── DeviceInUse         another claim has the device on this node        retryable
+    │   └── UnknownDevice       the allocation names a device that the driver does not have
+    ├── PreparationFailed       the driver failed to prepare a device             retryable
     ├── StorageError            a file could not be written, read or removed      retryable
-    └── ApiError                the Kubernetes API refused or could not answer
+    ├── ThreadLimitReached      no thread can be started now                      retryable
+    └── ApiError                the API server refused the request or did not answer
         ├── ApiUnavailable      no answer, 429 or 5xx                             retryable
-        │   └── ApiBusy         429: nothing was done                             retryable
-        ├── ApiUnauthorized     401: the credentials are not (or no longer) good  retryable
-        ├── ApiForbidden        403: a right is missing
+        │   ├── ApiUnreachable  no connection, so nothing was done                retryable
+        │   └── ApiBusy         429, so nothing was done                          retryable
+        ├── ApiUnauthorized     401: invalid or expired credentials               retryable
+        ├── ApiForbidden        403: missing RBAC permission
         ├── ApiNotFound         404
-        ├── ApiConflict         409: someone else was faster                      retryable
+        ├── ApiConflict         409: the object was changed or exists already     retryable
         ├── ApiExpired          410: the resourceVersion is too old, list again   retryable
-        └── ApiInvalid          400 or 422: the server's validation said no
+        └── ApiInvalid          400 or 422: the object did not pass validation
 
-``retryable`` says whether the same call may succeed later without anyone changing the input.
+``retryable`` says whether the same call may succeed later with the same input.
 """
 
 from __future__ import annotations
@@ -32,68 +35,78 @@ from __future__ import annotations
 from typing import ClassVar
 
 
+def shorten(value: object, limit: int = 80) -> str:
+    text = repr(value)
+    return text if len(text) <= limit else f"{text[: limit - 3]}..."
+
+
 class DraError(Exception):
-    """Root of the tree; never raised itself."""
+    """Base class of all errors that dragoman raises on purpose."""
 
     retryable: ClassVar[bool] = False
 
 
 class InvalidValue(DraError):
-    """Input that can never work."""
+    pass
 
 
 class InvalidName(InvalidValue):
-    """A name breaks the syntax of its kind."""
+    pass
 
 
 class InvalidQuantity(InvalidValue):
-    """Text that is no ``resource.Quantity``."""
+    pass
 
 
 class InvalidVersion(InvalidValue):
-    """Text that is no semantic version."""
+    pass
 
 
 class InvalidObject(InvalidValue):
-    """An API object lacks something that the API server guarantees."""
+    pass
 
 
 class ClaimError(DraError):
-    """A claim cannot be prepared or unprepared (now)."""
+    pass
 
 
 class ClaimGone(ClaimError):
-    """No such claim, or another one under the same name."""
+    pass
 
 
 class ClaimNotAllocated(ClaimError):
-    """The scheduler has not allocated the claim (yet)."""
+    retryable = True
 
+
+class DeviceInUse(ClaimError):
     retryable = True
 
 
 class UnknownDevice(ClaimError):
-    """The allocation names a device that this driver does not have."""
+    pass
 
 
 class PreparationFailed(DraError):
-    """The driver's own work on a device failed."""
-
     retryable = True
 
 
 class StorageError(DraError):
-    """A file could not be written, read or removed."""
+    retryable = True
 
+
+class ThreadLimitReached(DraError):
     retryable = True
 
 
 class ApiError(DraError):
-    """The Kubernetes API refused, or could not answer."""
+    pass
 
 
 class ApiUnavailable(ApiError):
-    """No answer, 429 or 5xx. ``retry_after`` is the server's wish in seconds, 0 if it has none."""
+    """The API server cannot answer now; try again later.
+
+    ``retry_after`` is how many seconds the API server asks clients to wait, or 0.
+    """
 
     retryable = True
 
@@ -102,40 +115,38 @@ class ApiUnavailable(ApiError):
         self.retry_after = retry_after
 
 
+class ApiUnreachable(ApiUnavailable):
+    pass
+
+
 class ApiBusy(ApiUnavailable):
-    """429: not now, and nothing was done."""
+    pass
 
 
 class ApiUnauthorized(ApiError):
-    """401: the credentials are not, or no longer, good."""
-
     retryable = True
 
 
 class ApiForbidden(ApiError):
-    """403: a right is missing."""
+    pass
 
 
 class ApiNotFound(ApiError):
-    """404."""
+    pass
 
 
 class ApiConflict(ApiError):
-    """409: someone else was faster, or the name is taken."""
-
     retryable = True
 
 
 class ApiExpired(ApiError):
-    """410: the resourceVersion is too old; list again."""
-
     retryable = True
 
 
 class ApiInvalid(ApiError):
-    """400 or 422: the server's validation said no.
+    """The API server rejects an object as invalid.
 
-    ``causes`` are its field paths, each with what is wrong there.
+    ``causes`` has a field path and a message for each invalid field.
     """
 
     def __init__(self, message: str, causes: tuple[tuple[str, str], ...] = ()) -> None:

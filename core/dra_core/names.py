@@ -1,7 +1,6 @@
-"""Names and their syntax: DNS labels and subdomains, pools, attributes, CDI, sockets, slices.
+"""Names of drivers, pools, devices, CDI devices, sockets and slices: types, checks, generation.
 
-Sources: RFC 1123 as Kubernetes reads it; resource.k8s.io field rules; the CDI specification
-(vendor, class, device name); unix(7) for the length of socket paths.
+Sources: field rules of resource.k8s.io, the CDI specification, unix(7).
 """
 
 from __future__ import annotations
@@ -11,7 +10,7 @@ import re
 from typing import Final, NewType
 
 from dra_core import formats
-from dra_core.errors import InvalidName
+from dra_core.errors import InvalidName, shorten
 
 NodeName = NewType("NodeName", str)
 DriverName = NewType("DriverName", str)
@@ -20,7 +19,7 @@ DeviceName = NewType("DeviceName", str)
 ClaimUID = NewType("ClaimUID", str)
 PodUID = NewType("PodUID", str)
 
-#: Bytes that ``sockaddr_un.sun_path`` takes on Linux, less the closing NUL.
+#: Bytes of ``sockaddr_un.sun_path`` on Linux, without the terminating NUL.
 SOCKET_PATH_MAX: Final = 107
 
 _CDI_VENDOR: Final = re.compile(r"[A-Za-z]([A-Za-z0-9_.-]*[A-Za-z0-9])?")
@@ -29,85 +28,59 @@ _CDI_DEVICE: Final = re.compile(r"[A-Za-z0-9]([A-Za-z0-9_.:-]*[A-Za-z0-9])?")
 _UID: Final = re.compile(r"[A-Za-z0-9]([A-Za-z0-9.-]*[A-Za-z0-9])?")
 
 
-def _check(what: str, value: str, fits: bool, rule: str) -> None:
-    if not fits:
-        shown = value if len(value) <= 80 else value[:77] + "..."
-        raise InvalidName(f"{what} {shown!r} is not valid: {rule}")
+def _check(what: str, value: str, valid: bool, rule: str) -> str:
+    if not valid:
+        raise InvalidName(f"{what} {shorten(value)} is not valid: {rule}")
+    return value
 
 
 def check_dns_label(what: str, value: str) -> str:
-    """RFC 1123 label: at most 63 of a-z, 0-9 and '-', alphanumeric at both ends."""
-    _check(
-        what,
-        value,
-        formats.is_dns_label(value),
-        "use a DNS label, at most 63 of a-z, 0-9 and '-', e.g. 'gpu-0'",
-    )
-    return value
+    rule = "use a DNS label, at most 63 of a-z, 0-9 and '-', e.g. 'gpu-0'"
+    return _check(what, value, formats.is_dns_label(value), rule)
 
 
-def check_dns_subdomain(what: str, value: str, limit: int = 253) -> str:
-    """RFC 1123 subdomain: labels (here without the limit of 63) joined by dots."""
-    rule = f"use a DNS subdomain in lower case of at most {limit} characters, e.g. 'node-1.example'"
-    _check(what, value, formats.is_dns_subdomain(value, limit), rule)
-    return value
+def check_dns_subdomain(what: str, value: str) -> str:
+    rule = "use a DNS subdomain in lower case of at most 253 characters, e.g. 'node-1.example'"
+    return _check(what, value, formats.is_dns_subdomain(value), rule)
 
 
 def check_driver_name(value: str) -> DriverName:
-    """``ResourceSlice.spec.driver``: a DNS subdomain of at most 63 characters."""
-    rule = "use a DNS subdomain of at most 63 characters that ends in a domain of the vendor"
-    _check(
-        "driver name", value, formats.is_dns_subdomain(value, 63), f"{rule}, e.g. 'gpu.example.com'"
+    rule = (
+        "use a DNS subdomain of at most 63 characters that ends in a domain of the vendor, "
+        "e.g. 'gpu.example.com'"
     )
-    return DriverName(value)
+    return DriverName(_check("driver name", value, formats.is_dns_subdomain(value, 63), rule))
 
 
 def check_node_name(value: str) -> NodeName:
-    """``ResourceSlice.spec.nodeName``: the name of a Node object."""
     return NodeName(check_dns_subdomain("node name", value))
 
 
 def check_pool_name(value: str) -> PoolName:
-    """``ResourceSlice.spec.pool.name``: DNS subdomains joined by '/', 253 characters together."""
-    fits = 0 < len(value) <= 253 and all(
-        formats.is_dns_subdomain(part) for part in value.split("/")
-    )
-    _check("pool name", value, fits, "use DNS subdomains joined by '/', at most 253 characters")
-    return PoolName(value)
-
-
-def check_qualified_name(what: str, value: str) -> str:
-    """Attribute or capacity name: C identifier of at most 32, perhaps behind ``domain/`` (63)."""
-    domain, slash, identifier = value.rpartition("/")
-    fits = len(identifier) <= 32 and formats.is_c_identifier(identifier)
-    if slash:
-        fits = fits and formats.is_dns_subdomain(domain, 63)
-    rule = "use a C identifier of at most 32 characters, optionally after '<domain>/'"
-    _check(what, value, fits, rule)
-    return value
+    valid = len(value) <= 253 and all(map(formats.is_dns_subdomain, value.split("/")))
+    rule = "use DNS subdomains joined by '/', at most 253 characters"
+    return PoolName(_check("pool name", value, valid, rule))
 
 
 def check_uid(what: str, value: str) -> str:
-    """A Kubernetes UID, as it becomes part of file names: no '/', no leading '.'."""
-    fits = len(value) <= 128 and bool(_UID.fullmatch(value))
-    _check(what, value, fits, "expected the UID of a Kubernetes object")
-    return value
+    """Refuses '/' and a leading '.', because UIDs become part of file names."""
+    return _check(what, value, is_uid(value), "must be the UID of a Kubernetes object")
+
+
+def is_uid(value: str) -> bool:
+    return len(value) <= 128 and bool(_UID.fullmatch(value))
 
 
 def check_cdi_kind(value: str) -> str:
-    """``vendor/class`` of a CDI specification."""
-    vendor, _, klass = value.partition("/")
-    fits = bool(_CDI_VENDOR.fullmatch(vendor)) and bool(_CDI_CLASS.fullmatch(klass))
-    rule = "CDI wants vendor/class, each starting with a letter, e.g. 'k8s.gpu.example.com/claim'"
-    _check("CDI kind", value, fits, rule)
-    return value
+    vendor, _, name = value.partition("/")
+    valid = bool(_CDI_VENDOR.fullmatch(vendor) and _CDI_CLASS.fullmatch(name))
+    rule = "use vendor/class, each starting with a letter, e.g. 'k8s.gpu.example.com/claim'"
+    return _check("CDI kind", value, valid, rule)
 
 
 def check_cdi_device(value: str) -> str:
-    """Name of a device in a CDI specification; letters and digits at both ends."""
-    rule = "CDI allows letters, digits, '_', '-', '.' and ':', with a letter or digit at both ends"
-    _check("CDI device", value, bool(_CDI_DEVICE.fullmatch(value)), rule)
-    return value
+    rule = "use letters, digits, '_', '-', '.' and ':', with a letter or digit at both ends"
+    return _check("CDI device", value, bool(_CDI_DEVICE.fullmatch(value)), rule)
 
 
 def _digest(text: str, length: int = 8) -> str:
@@ -115,53 +88,47 @@ def _digest(text: str, length: int = 8) -> str:
 
 
 def check_socket_path(what: str, path: str) -> str:
-    """A path that the kernel takes for a unix socket: at most 107 bytes."""
     size = len(path.encode())
-    rule = (
-        f"it has {size} bytes, a unix socket path at most {SOCKET_PATH_MAX}; "
-        "choose a shorter folder or driver name"
-    )
     if size > SOCKET_PATH_MAX:
-        raise InvalidName(f"{what} {path!r} is too long: {rule}")
+        raise InvalidName(
+            f"{what} {path!r} has {size} bytes, but a socket path can have only {SOCKET_PATH_MAX}; "
+            "choose a shorter folder or driver name"
+        )
     return path
 
 
-def service_socket_name(pod_uid: PodUID | None, room: int) -> str:
-    """File name of the DRA service socket in the plugin's own folder.
+def service_socket_name(pod_uid: PodUID | None, max_length: int) -> str:
+    """Returns the file name of the socket on which the driver serves the kubelet.
 
-    With a pod UID (rolling updates, kubelet 1.33 or newer) two instances of a driver have names of
-    their own and can serve side by side. ``room`` is what the path limit leaves for the name, in
-    bytes; where the pod UID does not fit, a hash of it takes its place.
+    The pod UID in the name lets two instances of the driver run at the same time during a rolling
+    update. A hash replaces the UID if the name would exceed ``max_length`` bytes.
     """
-    return _socket_name("dra", pod_uid, ".sock", room)
+    return _socket_name("dra", pod_uid, ".sock", max_length)
 
 
-def registration_socket_name(driver: DriverName, pod_uid: PodUID | None, room: int) -> str:
-    """File name of the registration socket in the kubelet's registry folder; as above."""
-    return _socket_name(driver, pod_uid, "-reg.sock", room)
+def registration_socket_name(driver: DriverName, pod_uid: PodUID | None, max_length: int) -> str:
+    """Returns the file name of the socket through which the kubelet discovers the driver."""
+    return _socket_name(driver, pod_uid, "-reg.sock", max_length)
 
 
-def _socket_name(prefix: str, pod_uid: PodUID | None, suffix: str, room: int) -> str:
+def _socket_name(prefix: str, pod_uid: PodUID | None, suffix: str, max_length: int) -> str:
     if not pod_uid:
         return f"{prefix}{suffix}"
     name = f"{prefix}-{pod_uid}{suffix}"
-    return name if len(name) <= room else f"{prefix}-{_digest(pod_uid, 12)}{suffix}"
+    return name if len(name) <= max_length else f"{prefix}-{_digest(pod_uid, 12)}{suffix}"
 
 
 def is_registration_socket(driver: DriverName, name: str) -> bool:
-    """Whether ``name`` is one that :func:`registration_socket_name` gives to ``driver``."""
     pod = re.fullmatch(re.escape(driver) + r"(-(?P<pod>[0-9a-f-]{12,36}))?-reg\.sock", name)
     return pod is not None
 
 
 def slice_name(index: int, owner: str, driver: DriverName, pool: PoolName, attempt: int = 0) -> str:
-    """Name of the ``index``-th slice of a pool.
+    """Returns the name of the ``index``-th slice of a pool.
 
-    The allocator sorts the slices of a pool by name and takes the first device that fits, so the
-    index comes first, in at least five hex digits. The name depends on nothing but its arguments:
-    a create whose answer got lost cannot leave a second copy behind. ``attempt`` gives another name
-    where somebody else's object has taken this one. ``owner`` is the node, "" for a publisher that
-    has none: no Node has that name.
+    The name starts with the index, because the allocator sorts slices by name. The same arguments
+    always give the same name, which prevents duplicate slices. If the name is taken, use a higher
+    ``attempt``.
     """
     suffix = _digest(f"{driver}\n{pool}\n{owner}\n{attempt}")
     middle = (f"{owner}-{driver}" if owner else str(driver))[:200].rstrip("-.")
@@ -169,6 +136,5 @@ def slice_name(index: int, owner: str, driver: DriverName, pool: PoolName, attem
 
 
 def slice_index(name: str) -> int | None:
-    """The index in front of a slice name, or None if it does not start with one."""
     match = re.match(r"([0-9a-f]{5,})-", name)
     return int(match.group(1), 16) if match else None

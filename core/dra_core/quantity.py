@@ -1,25 +1,26 @@
-"""Exact quantities, as ``resource.Quantity`` of the Kubernetes API has them.
+"""Exact quantities, with the same results as ``resource.Quantity`` of the Kubernetes API.
 
-A quantity is ``unscaled * 10^exponent`` and the format it was written in, which decides the
-canonical text: ``1024Mi`` becomes ``1Gi``, ``1000m`` becomes ``1``. Equality is equality of value.
-No float is involved anywhere.
+A quantity has a value, ``unscaled * 10^exponent``, and the format in which it was written. The
+format determines the canonical text: ``1024Mi`` becomes ``1Gi``, ``1000m`` becomes ``1``.
+Quantities are equal if their values are. No floats are used.
 
-The rules are those of k8s.io/apimachinery v0.37.2, ``pkg/api/resource``, where they do not follow
-from the API documentation too:
+The rules are those of k8s.io/apimachinery v0.37.2, ``pkg/api/resource``. These are not in the API
+documentation:
 
-* Go holds a number of at most 18 digits as an int64 and a power of ten, any other one (and results
-  that do not fit) as a decimal of any length. The two round negative numbers and overflow
-  differently, so ``fast`` says which one it would be.
-* Only numbers with a binary suffix are capped at 2^63-1, and only when they are read; a finer
-  fraction than 10^-9 is rounded away from zero.
-* Text that looks canonical is kept as written (``+5``, ``1.500``, ``1E3``) until the first
-  arithmetic. A missing number is zero: ``+``, ``.``, ``Gi`` and ``k`` are quantities, while ``Ei``
-  is none.
-* Decimal SI has no suffix above E or below n, and the text then lacks it: ``1000E`` is ``1``.
+* Go stores a number of at most 18 digits as an int64 and a power of ten; such quantities are
+  ``fast`` here. It stores longer numbers, and results that do not fit, as decimals of any length.
+  The two kinds round negative numbers and overflow differently.
+* A number with a binary suffix is capped at 2^63-1 when it is parsed. Other numbers, and results of
+  calculations, are not capped.
+* Fractions finer than 10^-9 are rounded away from zero.
+* Text that looks canonical (``+5``, ``1.500``, ``1E3``) is kept as written until the first
+  calculation.
+* A missing number is zero: ``+``, ``.``, ``Gi`` and ``k`` are valid, ``Ei`` is not.
+* Decimal SI has no suffix above E or below n. Go then writes none: ``1000E`` becomes ``1``.
 
-One limit is ours: a number that needs more than 4,000 digits is refused (Go computes it, which for
-``1e999999999`` plus 1 takes the memory of the machine). Powers of ten are not written out before
-they must be, so ``1e999999999`` itself can be read, compared, negated and written.
+One limit is ours: numbers of more than 4,000 digits are rejected, since ``1e999999999`` plus 1
+would need all memory. Powers of ten are expanded only when necessary, so ``1e999999999`` itself can
+be read, compared, negated and written.
 """
 
 from __future__ import annotations
@@ -31,12 +32,10 @@ from dataclasses import dataclass
 from functools import total_ordering
 from typing import Final
 
-from dra_core.errors import InvalidQuantity
+from dra_core.errors import InvalidQuantity, shorten
 
 
 class Format(enum.Enum):
-    """How a quantity is written."""
-
     BINARY_SI = "BinarySI"
     DECIMAL_SI = "DecimalSI"
     DECIMAL_EXPONENT = "DecimalExponent"
@@ -49,8 +48,8 @@ _DECIMAL_TEXT: Final = {power: suffix for suffix, power in _DECIMAL.items()}
 
 _TEXT: Final = re.compile(r"([+-]?)0*+([0-9]*+)(?:\.([0-9]*+))?(.*)")
 _EXPONENT: Final = re.compile(r"[eE]([+-]?[0-9]++)")
-#: White space that a JSON string may carry unescaped and the API server therefore trims. Control
-#: characters, U+2028 and U+2029 arrive escaped and make the text invalid.
+#: White space that the API server trims around a quantity: JSON strings may contain it unescaped.
+#: Control characters, U+2028 and U+2029 arrive escaped and make the text invalid.
 _TRIMMED: Final = " \x85\xa0\u1680\u202f\u205f\u3000" + "".join(map(chr, range(0x2000, 0x200B)))
 
 _INT64_MAX: Final = 2**63 - 1
@@ -58,7 +57,7 @@ _INT64_MIN: Final = -(2**63)
 _FAST_DIGITS: Final = 18
 _NANO: Final = -9
 _MAX_DIGITS: Final = 4000
-#: Powers of ten that a double can hold.
+#: The largest and the smallest exponent of ten that a double can hold.
 _FLOAT_MAX: Final = 308
 _FLOAT_MIN: Final = -323
 _MAX_BITS: Final = (10**_MAX_DIGITS).bit_length()
@@ -67,24 +66,21 @@ _MAX_BITS: Final = (10**_MAX_DIGITS).bit_length()
 @total_ordering
 @dataclass(frozen=True, slots=True, eq=False)
 class Quantity:
-    """An exact quantity: ``unscaled * 10^exponent``, and the format for its text.
-
-    ``fast`` is whether Go holds it as an int64 and a power of ten. ``written`` is the text to show
-    as it stands; empty means the canonical text. Use ``parse``, ``whole`` or ``of_milli`` to make
-    one.
-    """
+    """An exact amount, e.g. ``80Gi``; create it with ``parse``, ``whole`` or ``of_milli``."""
 
     unscaled: int
     exponent: int = 0
     format: Format = Format.DECIMAL_SI
+    #: Whether Go stores the quantity as an int64 and a power of ten.
     fast: bool = True
+    #: The text that ``str`` returns, or "" for the canonical text.
     written: str = ""
 
     @classmethod
     def parse(cls, text: str) -> Quantity:
-        """Read what ``ParseQuantity`` accepts: ``'80Gi'``, ``'100m'``, ``'1.5'``, ``'12e6'``.
+        """Parses text like ``'80Gi'``, ``'100m'``, ``'1.5'`` or ``'12e6'``.
 
-        Raises InvalidQuantity for anything else, white space at the ends included.
+        Raises InvalidQuantity for other text. Spaces are not allowed.
         """
         match = _TEXT.fullmatch(text) if 0 < len(text) <= _MAX_DIGITS else None
         if match is None:
@@ -109,16 +105,16 @@ class Quantity:
             number = -number if sign == "-" else number
             return cls(number, exponent, form, written=text if keep else "")
         if not text[: match.start(4)].strip("+-."):
-            # Go reads the number anew on this way, and misses it.
+            # Here Go parses the number a second time, and fails if it is missing.
             raise _invalid(text)
         return _long(match, power, form)
 
     @classmethod
     def from_json(cls, value: object) -> Quantity:
-        """Read a decoded JSON value as the API server does: text, a number, or null for zero.
+        """Reads JSON data: text, a number, or null, which means zero.
 
-        Spaces around the text are dropped. A number counts as its shortest text. Raises
-        InvalidQuantity.
+        Ignores spaces around the text, as the API server does. Raises InvalidQuantity for other
+        values.
         """
         if value is None:
             return cls(0)
@@ -127,26 +123,23 @@ class Quantity:
         if isinstance(value, bool) or not isinstance(value, int | float):
             raise InvalidQuantity(f"quantity of type {type(value).__name__} is not valid: {_FIX}")
         if isinstance(value, int) and value.bit_length() > _MAX_BITS:
-            raise _too_long("a whole number")
+            raise _too_long("the number")
         return cls.parse(repr(value))
 
     @classmethod
     def whole(cls, number: int, form: Format = Format.DECIMAL_SI) -> Quantity:
-        """``number`` units; Go's ``NewQuantity``."""
+        """Returns a quantity of ``number`` units, like Go's ``NewQuantity``."""
         return cls(_bounded(number), 0, form, fast=_is_int64(number))
 
     @classmethod
     def of_milli(cls, number: int, form: Format = Format.DECIMAL_SI) -> Quantity:
-        """``number`` thousandths; Go's ``NewMilliQuantity``."""
+        """Returns a quantity of ``number`` thousandths, like Go's ``NewMilliQuantity``."""
         return cls(_bounded(number), -3, form, fast=_is_int64(number))
-
-    # -- what it is --
 
     def __str__(self) -> str:
         return self.written or _canonical(self)
 
     def compare(self, other: Quantity) -> int:
-        """-1, 0 or 1: less than, equal to or greater than ``other``, in bounded time."""
         if self.exponent == other.exponent:
             return _order(self.unscaled, other.unscaled)
         if self.sign() != other.sign() or not self.unscaled:
@@ -156,8 +149,7 @@ class Quantity:
             return magnitudes * self.sign()
         low = min(self.exponent, other.exponent)
         return _order(
-            self.unscaled * _ten(self.exponent - low),
-            other.unscaled * _ten(other.exponent - low),
+            self.unscaled * _ten(self.exponent - low), other.unscaled * _ten(other.exponent - low)
         )
 
     def __eq__(self, other: object) -> bool:
@@ -170,39 +162,35 @@ class Quantity:
         number, times = _without_factors(self.unscaled, 10)
         return hash((number, self.exponent + times if number else 0))
 
-    def is_zero(self) -> bool:
-        """Whether it is nothing."""
-        return self.unscaled == 0
-
     def sign(self) -> int:
-        """-1, 0 or 1."""
         return _order(self.unscaled, 0)
 
     @property
     def nanos(self) -> int:
-        """The value in 10^-9 units, a finer fraction rounded away from zero.
+        """The value in units of 10^-9, rounded away from zero.
 
-        Raises InvalidQuantity beyond 4,000 digits.
+        Raises InvalidQuantity if the result has more than 4,000 digits.
         """
         return _at(self.unscaled, self.exponent, _NANO)
 
     def value(self) -> int:
-        """The value in whole units as an int64, as Go's ``Value()`` has it.
+        """Returns the value in whole units, with fractions rounded up, like Go's ``Value()``.
 
-        Exact, and rounded up, from 0 to 2^63-1. Other values are what Go makes of them, which is
-        seldom useful: too large ones wrap around or become 0, and of negative ones only the
-        ``fast`` are rounded away from zero.
+        Values above 2^63-1 wrap around or become 0, as in Go.
         """
         return _scaled(self, 0)
 
     def milli_value(self) -> int:
-        """The value in thousandths as an int64, as Go's ``MilliValue()`` has it; see ``value``."""
+        """Returns the value in thousandths, like Go's ``MilliValue()``.
+
+        Values above 2^63-1 thousandths wrap around or become 0, as in Go.
+        """
         return _scaled(self, -3)
 
     def as_int64(self) -> int | None:
-        """The whole number that Go's ``AsInt64()`` gives; None also for ``1000m`` and ``1.0``.
+        """Returns what Go's ``AsInt64()`` returns, or None if that fails.
 
-        This is what ``isInteger`` and ``asInteger`` of CEL look at.
+        It fails for ``1000m`` and ``1.0``, although they are whole numbers.
         """
         if not self.fast or self.exponent < 0:
             return None
@@ -210,19 +198,17 @@ class Quantity:
         return result if fits else None
 
     def approximate_float(self) -> float:
-        """The value as a double, as Go's ``AsApproximateFloat64()`` computes it: the nearest double
-        to the unscaled number, times a power of ten which is a product of two doubles itself.
-        """
+        """Returns the value as a double, with the same rounding errors as in Go."""
         try:
             number = float(self.unscaled)
         except OverflowError:
             number = math.inf * self.sign()
         return number * _float_ten(self.exponent) if self.exponent else number
 
-    # -- arithmetic; all of it raises InvalidQuantity beyond 4,000 digits --
+    # -- arithmetic: raises InvalidQuantity for results of more than 4,000 digits --
 
     def add(self, other: Quantity) -> Quantity:
-        """The sum, in the format of ``self``, or of ``other`` where ``self`` is zero."""
+        """The result has the format of this quantity, or of ``other`` if this quantity is zero."""
         form = self.format if self.unscaled else other.format
         if self.fast and other.fast:
             if not other.unscaled:
@@ -238,7 +224,6 @@ class Quantity:
         return Quantity(_bounded(left + right), low, form, fast=fast)
 
     def sub(self, other: Quantity) -> Quantity:
-        """The difference, in the format of ``self``, or of ``other`` where ``self`` is zero."""
         if self.fast and other.fast:
             total = self.add(other.neg())
             if total.fast:
@@ -246,7 +231,6 @@ class Quantity:
         return self.add(Quantity(-other.unscaled, other.exponent, other.format, fast=False))
 
     def mul(self, factor: int) -> Quantity:
-        """``factor`` (an int64) times the quantity, in its format; Go's ``Mul``."""
         if self.fast:
             if not self.unscaled or not factor:
                 exponent = self.exponent if not self.unscaled else 0
@@ -257,7 +241,6 @@ class Quantity:
         return Quantity(_bounded(self.unscaled * factor), self.exponent, self.format, fast=False)
 
     def _holds(self, factor: int, product: int) -> bool:
-        """Whether Go goes on with an int64 and a power of ten after a multiplication."""
         by_one = 1 in (self.unscaled, factor)
         if not _is_int64(product) or (_INT64_MIN in (self.unscaled, factor) and not by_one):
             return False
@@ -266,23 +249,19 @@ class Quantity:
         return product % _ten(-self.exponent) == 0
 
     def times(self, other: Quantity) -> Quantity:
-        """The product of two quantities, exact, in the format of ``self``.
+        """Returns the exact product, in the format of this quantity.
 
-        The scheduler multiplies a consumed capacity by a ``capacityMultiplier`` other than 1 so.
+        The scheduler multiplies consumed capacity by ``capacityMultiplier`` in the same way.
         """
         product = _bounded(self.unscaled * other.unscaled)
         exponent = self.exponent + other.exponent
         if self.format is Format.BINARY_SI and product and exponent > _MAX_DIGITS:
-            raise _too_long("it")
+            raise _too_long("the result")
         return Quantity(product, exponent, self.format, fast=False)
 
     def neg(self) -> Quantity:
-        """The quantity with its sign changed (Go leaves a fast -2^63 as it is)."""
         number = _wrap(-self.unscaled, 64) if self.fast else -self.unscaled
         return Quantity(number, self.exponent, self.format, self.fast)
-
-
-# -- reading --
 
 
 _FIX: Final = (
@@ -294,22 +273,14 @@ _FIX: Final = (
 def _invalid(text: str) -> InvalidQuantity:
     if len(text) > _MAX_DIGITS:
         return _too_long("the text")
-    shown = text if len(text) <= 40 else text[:37] + "..."
-    return InvalidQuantity(f"quantity {shown!r} is not valid: {_FIX}")
+    return InvalidQuantity(f"quantity {shorten(text, 40)} is not valid: {_FIX}")
 
 
 def _too_long(what: str) -> InvalidQuantity:
-    return InvalidQuantity(
-        f"quantity is not valid: {what} has more than {_MAX_DIGITS} digits: "
-        "write a smaller number, or one of fewer digits"
-    )
+    return InvalidQuantity(f"quantity is not valid: {what} has more than {_MAX_DIGITS} digits")
 
 
 def _suffix(suffix: str, text: str) -> tuple[int, Format]:
-    """The power (of two for a binary suffix, else of ten) that a suffix stands for.
-
-    Of an exponent, which must be an int64, Go goes on to use the lower 32 bits.
-    """
     if (power := _DECIMAL.get(suffix)) is not None:
         return power, Format.DECIMAL_SI
     if (power := _BINARY.get(suffix)) is not None:
@@ -322,7 +293,11 @@ def _suffix(suffix: str, text: str) -> tuple[int, Format]:
 
 
 def _long(match: re.Match[str], power: int, form: Format) -> Quantity:
-    """A number that Go holds as a decimal: rounded up to 10^-9, a binary one capped."""
+    """Parses a number that is too long for Go's int64.
+
+    The result is rounded away from zero to a multiple of 10^-9. A number with a binary suffix is
+    capped at 2^63-1.
+    """
     sign, whole, fraction, _ = match.groups()
     fraction = fraction or ""
     number, exponent = int(whole + fraction or "0"), -len(fraction)
@@ -344,7 +319,6 @@ def _long(match: re.Match[str], power: int, form: Format) -> Quantity:
 
 
 def _canonical(quantity: Quantity) -> str:
-    """The text of the largest suffix (or exponent) that needs no fraction."""
     if not quantity.unscaled:
         return "0"
     if quantity.format is Format.BINARY_SI and _is_binary(quantity):
@@ -363,7 +337,6 @@ def _canonical(quantity: Quantity) -> str:
 
 
 def _is_binary(quantity: Quantity) -> bool:
-    """Whether a binary suffix can show the value: whole, and 1024 or more in magnitude."""
     if quantity.exponent < 0 and quantity.unscaled % _ten(-quantity.exponent):
         return False
     return abs(_at(quantity.unscaled, quantity.exponent, 0)) >= 1024
@@ -373,7 +346,6 @@ def _is_binary(quantity: Quantity) -> bool:
 
 
 def _ten(power: int) -> int:
-    """10^power, which must not be negative."""
     return int(10**power)
 
 
@@ -390,7 +362,7 @@ def _order(left: int, right: int) -> int:
 
 
 def _wrap(number: int, bits: int) -> int:
-    """What a signed integer of so many bits makes of a number."""
+    """Returns what ``number`` becomes when it overflows a signed integer of ``bits`` bits."""
     half = 1 << (bits - 1)
     return (number + half) % (1 << bits) - half
 
@@ -401,30 +373,28 @@ def _is_int64(number: int) -> bool:
 
 def _bounded(number: int) -> int:
     if number.bit_length() > _MAX_BITS:
-        raise _too_long("it")
+        raise _too_long("the result")
     return number
 
 
 def _at(number: int, exponent: int, target: int) -> int:
-    """``number * 10^exponent`` in units of 10^target, rounded away from zero."""
+    """Returns ``number * 10^exponent`` in units of 10^target, rounded away from zero."""
     shift = exponent - target
     if not number or not shift:
         return number
     if shift > 0:
         if shift > _MAX_DIGITS:
-            raise _too_long("it")
+            raise _too_long("the result")
         return _bounded(number * _ten(shift))
     magnitude = 1 if -shift > number.bit_length() else -(-abs(number) // _ten(-shift))
     return magnitude if number > 0 else -magnitude
 
 
 def _magnitude(quantity: Quantity) -> int:
-    """The power of ten just above the value."""
     return len(str(abs(quantity.unscaled))) + quantity.exponent
 
 
 def _without_factors(number: int, base: int) -> tuple[int, int]:
-    """``number`` divided by ``base`` as often as possible, and how often that was."""
     times = 0
     while number and number % base == 0:
         number //= base
@@ -433,9 +403,9 @@ def _without_factors(number: int, base: int) -> tuple[int, int]:
 
 
 def _up64(number: int, shift: int) -> tuple[int, bool]:
-    """``number * 10^shift`` in int64 arithmetic, and whether it fitted.
+    """Returns ``number * 10^shift`` as Go computes it with an int64, and whether it fits.
 
-    Without a fit the answer is 0, or the wrapped product for the shifts that Go does in one step.
+    An overflow gives the same wrong number as in Go.
     """
     if not number or shift <= 0:
         return number, True
@@ -447,15 +417,15 @@ def _up64(number: int, shift: int) -> tuple[int, bool]:
 
 
 def _scaled(quantity: Quantity, target: int) -> int:
-    """The value in units of 10^target as Go's ``ScaledValue`` gives it: an int64, come what may."""
+    """Returns the value in units of 10^target as an int64, like Go's ``ScaledValue``."""
     number, shift = quantity.unscaled, quantity.exponent - target
     if quantity.fast:
-        # At the upper end of 32 bits the difference wraps around, and nothing is multiplied.
+        # A difference beyond 32 bits wraps around to a negative one: Go then multiplies nothing.
         return _at(number, shift, 0) if shift < 0 else _up64(number, _wrap(shift, 32))[0]
     if not number or not shift:
         return _wrap(number, 64)
     if shift > 0:
-        # 10^19 and more is no int64; amd64 makes -2^63 of it.
+        # Go's factor overflows from 10^19 on; on amd64 it becomes -2^63.
         factor = _ten(shift) if shift <= _FAST_DIGITS else _INT64_MIN
         return _wrap(_wrap(number, 64) * factor, 64)
     divisor = _ten(-shift)

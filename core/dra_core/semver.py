@@ -1,9 +1,8 @@
-"""Semantic versions, as attributes of devices and CEL expressions have them.
+"""Semantic versions (semver.org 2.0.0) of device attributes and CEL expressions.
 
-Syntax and precedence are those of semver.org 2.0.0, with the limit of the parser that DRA uses
-(github.com/blang/semver/v4 v4.0.0): a number is at most 2^64-1. The API server itself checks only
-the syntax of ``DeviceAttribute.version`` (and a length of 64 bytes), so it accepts a version whose
-numbers are too large for the parser; CEL then fails on the device that has it.
+Kubernetes parses them with github.com/blang/semver/v4 v4.0.0, which limits each number to 2^64-1.
+The API server accepts larger numbers in ``DeviceAttribute.version``, but CEL selectors then fail on
+the device.
 """
 
 from __future__ import annotations
@@ -13,46 +12,45 @@ from dataclasses import dataclass
 from functools import total_ordering
 from typing import Final
 
-from dra_core.errors import InvalidVersion
+from dra_core.errors import InvalidVersion, shorten
 
 _NUMBER: Final = r"(?:0|[1-9][0-9]*+)"
 _PRE: Final = rf"(?:[0-9]*+[A-Za-z-][0-9A-Za-z-]*+|{_NUMBER})"
 _BUILD: Final = r"[0-9A-Za-z-]++"
+# No possessive repetition of groups: if it fails, Python 3.11.2 keeps half of what it matched.
 _TEXT: Final = re.compile(
     rf"({_NUMBER})\.({_NUMBER})\.({_NUMBER})"
-    rf"(?:-({_PRE}(?:\.{_PRE})*+))?(?:\+({_BUILD}(?:\.{_BUILD})*+))?"
+    rf"(?:-({_PRE}(?:\.{_PRE})*))?(?:\+({_BUILD}(?:\.{_BUILD})*))?"
 )
 _UINT64_MAX: Final = 2**64 - 1
 _UINT64_DIGITS: Final = 20
 
 
 def has_syntax(text: str) -> bool:
-    """Whether the API server accepts the text as a version (its length aside)."""
+    """Whether the text is a semantic version. Does not check its length."""
     return _TEXT.fullmatch(text) is not None
 
 
 @total_ordering
 @dataclass(frozen=True, slots=True, eq=False)
 class SemVer:
-    """A semantic version. Order and equality are those of precedence: ``build`` does not count.
-
-    ``pre`` holds numeric identifiers as numbers: they come before all others.
-    """
+    """A semantic version; comparisons ignore ``build``, as semver.org requires."""
 
     major: int
     minor: int
     patch: int
+    #: The identifiers of the pre-release; numbers are of type int.
     pre: tuple[int | str, ...] = ()
     build: tuple[str, ...] = ()
 
     @classmethod
     def parse(cls, text: str) -> SemVer:
-        """Read ``'1.2.3-rc.1+build.5'``; raises InvalidVersion for anything looser."""
+        """Parses text like ``'1.2.3-rc.1+build.5'``. Raises InvalidVersion for other text."""
         match = _TEXT.fullmatch(text)
         if match is None:
             raise InvalidVersion(
-                f"version {_shown(text)} is not valid: write MAJOR.MINOR.PATCH without leading "
-                "zeros, and after it -PRERELEASE and +BUILD where needed (semver.org 2.0.0)"
+                f"version {shorten(text, 40)} is not valid: write MAJOR.MINOR.PATCH without "
+                "leading zeros, e.g. '1.2.3' or '1.2.3-rc.1'"
             )
         major, minor, patch = (_number(part, text) for part in match.group(1, 2, 3))
         pre = tuple(
@@ -63,17 +61,13 @@ class SemVer:
 
     @classmethod
     def parse_normalized(cls, text: str) -> SemVer:
-        """Read what ``semver(text, true)`` of CEL takes: also a leading ``v``, leading zeros, and
-        one or two numbers, ``'v1.02'``. Raises InvalidVersion.
-
-        A version without patch must not have a pre-release or build.
-        """
+        """Parses text like ``'v1.02'``, as ``semver(text, true)`` does in CEL."""
         parts = text.removeprefix("v").split(".", 2)
         numbers = [_without_zeros(part) for part in parts]
         if len(numbers) < 3 and ("+" in numbers[-1] or "-" in numbers[-1]):
             raise InvalidVersion(
-                f"version {_shown(text)} is not valid: one or two numbers cannot have a "
-                "pre-release or build behind them, write MAJOR.MINOR.PATCH"
+                f"version {shorten(text, 40)} is not valid: write MAJOR.MINOR.PATCH before a "
+                "pre-release or build"
             )
         numbers += ["0"] * (3 - len(numbers))
         return cls.parse(".".join(numbers))
@@ -84,7 +78,6 @@ class SemVer:
         return f"{self.major}.{self.minor}.{self.patch}{pre}{build}"
 
     def compare(self, other: SemVer) -> int:
-        """-1, 0 or 1: before, equal to or after ``other`` in precedence."""
         numbers = (self.major, self.minor, self.patch)
         others = (other.major, other.minor, other.patch)
         if numbers != others:
@@ -118,7 +111,7 @@ def _order(pre: tuple[int | str, ...]) -> tuple[object, ...]:
 
 
 def _without_zeros(part: str) -> str:
-    """A number, and perhaps more behind it, without the zeros before it."""
+    """Keeps text after the number: ``'03-rc'`` becomes ``'3-rc'``."""
     if len(part) <= 1:
         return part
     bare = part.lstrip("0")
@@ -129,11 +122,6 @@ def _number(digits: str, text: str) -> int:
     number = int(digits) if len(digits) <= _UINT64_DIGITS else _UINT64_MAX + 1
     if number > _UINT64_MAX:
         raise InvalidVersion(
-            f"version {_shown(text)} is not valid: a number in it is larger than {_UINT64_MAX}: "
-            "write a smaller one"
+            f"version {shorten(text, 40)} is not valid: a number is larger than {_UINT64_MAX}"
         )
     return number
-
-
-def _shown(text: str) -> str:
-    return repr(text if len(text) <= 40 else text[:37] + "...")

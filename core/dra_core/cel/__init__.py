@@ -1,0 +1,52 @@
+"""Evaluates CEL expressions of device selectors and derived attributes.
+
+Results and costs are the same as in Kubernetes.
+
+::
+
+    program = compile_selector('device.driver == "gpu.example.com"')  # or raises CompileError
+    program.max_cost <= MAX_COST  # otherwise an API server rejects the expression
+    device = device_input("gpu.example.com", Device(DeviceName("gpu-0")))  # once for each device
+    program.matches(device)  # or raises EvaluationFailed, which does not mean "no match"
+    compile_derived("device.driver").attribute(device)
+
+Compiled programs are cached, and any thread can use them. Other packages import only from this
+module. The parser, the checker and the function libraries are loaded when the first expression is
+compiled, google-re2 with the first regular expression.
+"""
+
+from dra_core.cel.check.environment import Environment, ExpressionKind
+from dra_core.cel.derived import Candidate, DerivedAttributes
+from dra_core.cel.devices import DeviceField, DeviceInput, device_input, similar_field
+from dra_core.cel.errors import (
+    CelError,
+    CompileError,
+    DeadlineExceeded,
+    EvaluationFailed,
+    InvalidConstant,
+)
+from dra_core.cel.evaluate.limits import MAX_COST, MAX_LENGTH, Deadline
+from dra_core.cel.program import Program, compile_derived, compile_selector, conjuncts
+
+__all__ = [
+    "MAX_COST",
+    "MAX_LENGTH",
+    "Candidate",
+    "CelError",
+    "CompileError",
+    "Deadline",
+    "DeadlineExceeded",
+    "DerivedAttributes",
+    "DeviceField",
+    "DeviceInput",
+    "Environment",
+    "EvaluationFailed",
+    "ExpressionKind",
+    "InvalidConstant",
+    "Program",
+    "compile_derived",
+    "compile_selector",
+    "conjuncts",
+    "device_input",
+    "similar_field",
+]

@@ -1,8 +1,8 @@
-"""The types that an expression is checked with.
+"""The types of CEL expressions.
 
-A type has a kind, a name and parameters; two types are the same when these are. ``DYN`` stands for
-what is known only when an expression runs, ``Kind.PARAM`` for a parameter of a function's signature
-or a variable of the checker. Nullable types are the protobuf wrappers, ``wrapper(int)``.
+Two types are equal if their ``kind``, ``name`` and ``params`` are equal. ``DYN`` is the type of
+values whose type is only known when the expression runs. ``Kind.PARAM`` is a type parameter, such
+as ``T`` in ``list(T)``. A nullable type is a protobuf wrapper, such as ``wrapper(int)``.
 """
 
 from __future__ import annotations
@@ -13,8 +13,6 @@ from typing import Final
 
 
 class Kind(enum.Enum):
-    """What sort of type it is."""
-
     ANY = "any"
     BOOL = "bool"
     BYTES = "bytes"
@@ -37,10 +35,6 @@ class Kind(enum.Enum):
 
 @dataclass(frozen=True, slots=True)
 class Type:
-    """A type: its kind, its name at run time, its parameters, and whether it also takes null; two
-    that differ in that alone count as the same.
-    """
-
     kind: Kind
     name: str
     params: tuple[Type, ...] = ()
@@ -53,15 +47,32 @@ class Type:
         return f"{name}({', '.join(map(str, self.params))})" if self.params else name
 
     @property
+    def display_name(self) -> str:
+        """Returns the type's name as cel-go writes it in error messages."""
+        if self.kind in _SHORT_NAMES:
+            return _SHORT_NAMES[self.kind]
+        if self.kind is Kind.PARAM:
+            return self.name
+        if self.params:
+            return f"{self.name}({', '.join(param.display_name for param in self.params)})"
+        return str(self)
+
+    @property
     def is_dyn(self) -> bool:
-        """Whether anything fits, with the check left to the evaluation."""
         return self.kind is Kind.DYN or self.kind is Kind.ANY
 
     @property
     def is_optional(self) -> bool:
-        """Whether it is ``optional_type(T)``."""
         return self.kind is Kind.OPAQUE and self.name == "optional_type"
 
+
+_SHORT_NAMES: Final = {
+    Kind.ANY: "any",
+    Kind.DURATION: "duration",
+    Kind.ERROR: "!error!",
+    Kind.NULL: "null",
+    Kind.TIMESTAMP: "timestamp",
+}
 
 ANY: Final = Type(Kind.ANY, "google.protobuf.Any")
 BOOL: Final = Type(Kind.BOOL, "bool")
@@ -79,44 +90,39 @@ UINT: Final = Type(Kind.UINT, "uint")
 
 
 def list_of(item: Type) -> Type:
-    """``list(item)``."""
     return Type(Kind.LIST, "list", (item,))
 
 
 def map_of(key: Type, value: Type) -> Type:
-    """``map(key, value)``."""
     return Type(Kind.MAP, "map", (key, value))
 
 
 def optional_of(item: Type) -> Type:
-    """``optional_type(item)``."""
     return opaque("optional_type", item)
 
 
 def opaque(name: str, *params: Type) -> Type:
-    """A type without fields that only its functions know."""
+    """Returns a type without fields, such as ``net.IP``."""
     return Type(Kind.OPAQUE, name, params)
 
 
 def struct(name: str) -> Type:
-    """An object type with declared fields."""
     return Type(Kind.STRUCT, name)
 
 
 def param(name: str) -> Type:
-    """A type parameter."""
     return Type(Kind.PARAM, name)
 
 
 def type_of(item: Type) -> Type:
-    """``type(item)``: the type of a type."""
+    """Returns the type of a type, such as ``type(int)`` for ``int``."""
     return Type(Kind.TYPE, "type", (item,))
 
 
 LIST: Final = list_of(DYN)
 MAP: Final = map_of(DYN, DYN)
 
-# Opaque and object types of the Kubernetes libraries.
+# Types of the CEL libraries that Kubernetes adds.
 QUANTITY: Final = opaque("kubernetes.Quantity")
 SEMVER: Final = opaque("kubernetes.Semver")
 URL: Final = opaque("kubernetes.URL")

@@ -1,46 +1,48 @@
-"""Attributes of a device as the constraints of a claim see them: derived ones first.
+"""Finds the attributes that a claim's constraints compare, including derived attributes.
 
-A request can give a device attributes by expressions (``derivedAttributes``). Constraints find them
-by their full name before the device's own of the same name; selectors do not see them, nor do other
-derived attributes. An expression is compiled and evaluated when a constraint first asks for it.
+A request can define attributes by CEL expressions (``derivedAttributes``). A constraint first looks
+for a derived attribute with its full name, then for an attribute that the driver published.
+Selectors and other derived attributes do not see derived attributes.
 """
 
 from __future__ import annotations
 
+import functools
 from collections.abc import Callable, Mapping, Sequence
 from dataclasses import dataclass
 
-from dra_core.cel.deadline import Clock
-from dra_core.cel.devices import DeviceInput
-from dra_core.cel.environment import SCHEDULER_1_37, Environment
-from dra_core.cel.faults import CelError, CompileError, EvaluationFailed
+from dra_core.cel.check.environment import SCHEDULER_1_37, Environment
+from dra_core.cel.devices import DeviceInput, device_input
+from dra_core.cel.errors import CelError, CompileError, EvaluationFailed
+from dra_core.cel.evaluate.limits import Deadline
 from dra_core.cel.program import compile_derived
 from dra_core.model.devices import AttributeValue, Device
 from dra_core.model.requests import DerivedAttribute
 
 
-@dataclass(frozen=True, slots=True)
+@dataclass(frozen=True)
 class Candidate:
-    """A device that is tried for a request; driver, pool and name tell it from all others."""
-
     driver: str
     pool: str
     device: Device
-    input: DeviceInput
+
+    @functools.cached_property
+    def input(self) -> DeviceInput:
+        """Made when an expression first needs it: for many devices none does."""
+        return device_input(self.driver, self.device)
 
     @property
     def key(self) -> tuple[str, str, str]:
-        """What tells it from all others."""
         return self.driver, self.pool, str(self.device.name)
 
     def __str__(self) -> str:
         return "/".join(self.key)
 
 
-class DerivedFailed(CelError):
-    """A derived attribute has no value: this ends the attempt for the whole claim.
+class DerivedAttributeFailed(CelError):
+    """Raised if the expression of a derived attribute fails.
 
-    ``__cause__`` is the ``CompileError`` or ``EvaluationFailed``.
+    The allocation of the whole claim then fails.
     """
 
     def __init__(self, attribute: str, device: str, expression: str, reason: str) -> None:
@@ -48,65 +50,65 @@ class DerivedFailed(CelError):
         self.device = device
         self.expression = expression
         super().__init__(
-            f"derived attribute {attribute} of device {device}: {reason}; its expression is "
-            f"{expression!r}"
+            f"derived attribute {attribute} of device {device}: {reason} "
+            f"(expression: {expression!r})"
         )
 
 
 class DerivedAttributes:
-    """The derived attributes of one request or subrequest, each evaluated once for a device.
+    """Evaluates the derived attributes of a request, each one at most once per device.
 
-    Of two with one name the last counts. ``clock`` makes the clock of one evaluation. Expressions
-    that were evaluated are remembered as long as this object lives: one for each attempt.
+    Create a new object for each attempt to allocate a claim. ``deadline`` is called before each
+    evaluation.
     """
 
     def __init__(
         self,
         attributes: Sequence[DerivedAttribute],
         environment: Environment = SCHEDULER_1_37,
-        clock: Callable[[], Clock] = Clock,
+        deadline: Callable[[], Deadline] = Deadline,
     ) -> None:
         self._expressions = {found.name: found.expression for found in attributes}
         self._environment = environment
-        self._clock = clock
-        self._known: dict[tuple[tuple[str, str, str], str], AttributeValue] = {}
+        self._deadline = deadline
+        self._values: dict[tuple[tuple[str, str, str], str], AttributeValue] = {}
 
     def values(self, candidate: Candidate) -> Mapping[str, AttributeValue]:
-        """All of them for a device. Errors: ``DerivedFailed``, of the first that has none."""
+        """Returns all derived attributes of a device by name. Raises ``DerivedAttributeFailed``."""
         return {name: self._value(name, candidate) for name in self._expressions}
 
-    def lookup(self, name: str, candidate: Candidate) -> AttributeValue | None:
-        """What a constraint on ``name``, which has a domain, finds; ``None`` if there is nothing.
+    def find(self, name: str, candidate: Candidate) -> AttributeValue | None:
+        """Returns the attribute ``name`` of a device, or None if the device has no such attribute.
 
-        Errors: ``DerivedFailed``. A derived attribute without a value does not give way to one of
-        the device.
+        A derived attribute hides a published attribute of the same name. Raises
+        ``DerivedAttributeFailed``.
         """
         if name in self._expressions:
             return self._value(name, candidate)
-        return own(name, candidate)
+        return published(name, candidate)
 
     def _value(self, name: str, candidate: Candidate) -> AttributeValue:
         expression = self._expressions[name]
         key = candidate.key, expression
-        if key not in self._known:
-            self._known[key] = self._evaluated(name, expression, candidate)
-        return self._known[key]
+        if key not in self._values:
+            self._values[key] = self._evaluate(name, expression, candidate)
+        return self._values[key]
 
-    def _evaluated(self, name: str, expression: str, candidate: Candidate) -> AttributeValue:
+    def _evaluate(self, name: str, expression: str, candidate: Candidate) -> AttributeValue:
         try:
             program = compile_derived(expression, self._environment)
-            return program.attribute(candidate.input, self._clock())
+            return program.attribute(candidate.input, self._deadline())
         except CompileError as error:
-            reason = f"does not compile: {error.brief}"
-            raise DerivedFailed(name, str(candidate), expression, reason) from error
+            reason = f"does not compile: {error.summary}"
+            raise DerivedAttributeFailed(name, str(candidate), expression, reason) from error
         except EvaluationFailed as error:
-            raise DerivedFailed(name, str(candidate), expression, error.text) from error
+            raise DerivedAttributeFailed(name, str(candidate), expression, error.text) from error
 
 
-def own(name: str, candidate: Candidate) -> AttributeValue | None:
-    """The attribute that a device published as ``name``.
+def published(name: str, candidate: Candidate) -> AttributeValue | None:
+    """Returns the attribute ``domain/id`` that the driver published for a device.
 
-    One without a domain is found under that of the driver, unless the full name is there as well.
+    If the domain is the driver's name, the driver can also publish the attribute as ``id``.
     """
     found = candidate.device.attributes.get(name)
     if found is not None:

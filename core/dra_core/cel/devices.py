@@ -1,45 +1,87 @@
-"""Devices as the variable ``device`` of an expression, and values as attributes of a device."""
+"""Converts devices to the CEL variable ``device``, and values of expressions to attributes."""
 
 from __future__ import annotations
 
-from collections.abc import Mapping
-from dataclasses import dataclass
+import difflib
+import functools
+from collections.abc import Iterable, Mapping, Sequence
+from dataclasses import dataclass, replace
 from typing import Final
 
-from dra_core.cel.faults import EvaluationFailed
+from dra_core.cel.errors import EvaluationFailed
 from dra_core.cel.values import Map, Optional, QuantityValue, SemverValue, TypeValue, Value, type_of
 from dra_core.errors import InvalidVersion
-from dra_core.model.devices import AttributeValue, Capacity, Device, RawAttribute, Scalar, Version
+from dra_core.model.devices import AttributeValue, Device, RawAttribute, Scalar, Version
 from dra_core.semver import SemVer
 
-_NOTHING: Final = Map({})
-
+_EMPTY: Final = Map({})
 _LISTS: Final = ("strings", "ints", "bools", "versions")
 
 
 @dataclass(frozen=True, slots=True)
-class DeviceInput:
-    """A device made ready for any number of expressions.
+class DeviceField:
+    map: str
+    domain: str
+    identifier: str
 
-    ``broken`` says why no expression has a value for it.
+    def __str__(self) -> str:
+        return f'device.{self.map}["{self.domain}"].{self.identifier}'
+
+
+@dataclass(frozen=True, slots=True)
+class DeviceInput:
+    """The value of the CEL variable ``device``.
+
+    If ``error`` is set, every expression fails with this text.
     """
 
     value: Map
-    broken: str = ""
+    error: str = ""
+
+    def identifiers(self, field: str) -> Mapping[str, Sequence[str]]:
+        """Returns the names of the device's attributes or capacities by domain.
+
+        ``field`` is ``attributes`` or ``capacity``.
+        """
+        found = self.value.find(field)
+        domains: Map = found[1] if found else _EMPTY
+        return {domain: list(entries.keys()) for domain, entries in domains.items()}
+
+
+def similar_field(named: DeviceField, devices: Iterable[DeviceInput]) -> DeviceField | None:
+    """Returns the field with the most similar name, to suggest it for a name that no device has.
+
+    A field with the same identifier in another domain comes first. If no device has the domain,
+    only the domain is replaced.
+    """
+    domains: dict[str, set[str]] = {}
+    for device in devices:
+        for domain, identifiers in device.identifiers(named.map).items():
+            domains.setdefault(domain, set()).update(identifiers)
+    same = [domain for domain in sorted(domains) if named.identifier in domains[domain]]
+    if same:
+        nearest = difflib.get_close_matches(named.domain, same, 1, 0) or same
+        return replace(named, domain=nearest[0])
+    if named.domain in domains:
+        near = difflib.get_close_matches(named.identifier, sorted(domains[named.domain]), 1)
+        return replace(named, identifier=near[0]) if near else None
+    near = difflib.get_close_matches(named.domain, sorted(domains), 1)
+    return replace(named, domain=near[0]) if near else None
 
 
 def device_input(driver: str, device: Device) -> DeviceInput:
-    """Make a device ready. Names without a domain are in that of the driver.
+    """Converts a device to the CEL variable ``device``.
 
-    A version that is none makes every expression fail, as in Kubernetes.
+    A name without a domain gets the driver's name as its domain. If an attribute is an invalid
+    version, every expression fails on the device, as in Kubernetes.
     """
     try:
         attributes = _by_domain(
             driver, {name: _attribute(name, value) for name, value in device.attributes.items()}
         )
     except EvaluationFailed as error:
-        return DeviceInput(_NOTHING, broken=error.text)
-    capacity = {name: _quantity(value) for name, value in device.capacity.items()}
+        return DeviceInput(_EMPTY, error.text)
+    capacity = {name: QuantityValue(value.value) for name, value in device.capacity.items()}
     root = _named(
         {
             "driver": driver,
@@ -52,9 +94,9 @@ def device_input(driver: str, device: Device) -> DeviceInput:
 
 
 def attribute_value(value: Value) -> AttributeValue:
-    """The value of a derived attribute as one of the API's types.
+    """Converts the result of an expression to a device attribute.
 
-    Errors: ``EvaluationFailed`` for a type that no attribute has; lists are of one type.
+    Raises ``EvaluationFailed`` if device attributes do not support the type of the result.
     """
     if type(value) is list:
         return _list_value([_native(item) for item in value])
@@ -104,13 +146,15 @@ def _scalar(name: str, value: Scalar) -> Value:
     if not isinstance(value, Version):
         return value
     try:
-        return SemverValue(SemVer.parse(value.text))
+        return _version(value.text)
     except InvalidVersion as error:
         raise EvaluationFailed(f"attribute {name}: parse semantic version: {error}") from error
 
 
-def _quantity(capacity: Capacity) -> Value:
-    return QuantityValue(capacity.value)
+@functools.lru_cache(maxsize=1024)
+def _version(text: str) -> SemverValue:
+    """Cached, because most devices of a driver have the same versions."""
+    return SemverValue(SemVer.parse(text))
 
 
 def _by_domain(driver: str, values: Mapping[str, Value]) -> Map:
@@ -121,8 +165,8 @@ def _by_domain(driver: str, values: Mapping[str, Value]) -> Map:
             domain, identifier = driver, name
         domains.setdefault(domain, {})[identifier] = value
     found = {domain: (domain, _named(entries)) for domain, entries in domains.items()}
-    return Map(found, default=_NOTHING, named=True)
+    return Map(found, default=_EMPTY, only_strings=True)
 
 
 def _named(entries: Mapping[str, Value]) -> Map:
-    return Map({name: (name, value) for name, value in entries.items()}, named=True)
+    return Map({name: (name, value) for name, value in entries.items()}, only_strings=True)

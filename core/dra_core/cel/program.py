@@ -1,173 +1,127 @@
-"""Expressions, compiled and run: device selectors and derived attributes.
-
-``compile_selector`` and ``compile_derived`` check an expression as Kubernetes does and give a
-program that can be run for any number of devices, from any number of threads at once.
-"""
+"""Compiled expressions: device selectors and derived attributes."""
 
 from __future__ import annotations
 
-import enum
 import functools
-from collections.abc import Callable
 from dataclasses import dataclass
-from typing import Any, Final
+from typing import TYPE_CHECKING, Any
 
-from dra_core.cel import celtypes
-from dra_core.cel.celtypes import Kind as TypeKind
 from dra_core.cel.celtypes import Type
-from dra_core.cel.checker import check, shown
-from dra_core.cel.constants import check_constants
-from dra_core.cel.deadline import Clock
-from dra_core.cel.deep import deep
-from dra_core.cel.devices import DeviceInput, attribute_value
-from dra_core.cel.environment import SCHEDULER_1_37, Environment, declarations
-from dra_core.cel.estimate import estimate_cost
-from dra_core.cel.fast import Fast, compiled
-from dra_core.cel.faults import CompileError, EvaluationFailed, Fault
-from dra_core.cel.lexer import QUOTED, words
-from dra_core.cel.meter import Meter, Recount
-from dra_core.cel.parser import parse
-from dra_core.cel.plan import Plan
-from dra_core.cel.planner import plan
-from dra_core.cel.references import Named, names_used
-from dra_core.cel.syntax import Checked
-from dra_core.cel.tracked import tracked
-from dra_core.cel.tracker import LIMIT, Failure, Tracker
+from dra_core.cel.check.environment import SCHEDULER_1_37, Environment, ExpressionKind
+from dra_core.cel.devices import DeviceField, DeviceInput, attribute_value
+from dra_core.cel.errors import EvaluationFailed
+from dra_core.cel.evaluate.cost_tracker import CostTracker, Failure
+from dra_core.cel.evaluate.limits import (
+    MAX_COST,
+    CostBound,
+    CostLimitNear,
+    Deadline,
+    with_deep_stack,
+)
+from dra_core.cel.references import referenced_fields
 from dra_core.cel.values import Optional, Value, type_of
 from dra_core.model.devices import AttributeValue
 
-#: The longest expression that an API server takes, in bytes.
-MAX_BYTES: Final = 10 * 1024
-
-_SCALARS: Final = frozenset(
-    (celtypes.BOOL, celtypes.INT, celtypes.STRING, celtypes.ANY, celtypes.DYN, celtypes.SEMVER)
-)
-
-
-class Kind(enum.Enum):
-    """What an expression is for."""
-
-    SELECTOR = "selector"
-    DERIVED = "derived"
+if TYPE_CHECKING:
+    from dra_core.cel.evaluate.compiler import Compiled
 
 
 @dataclass(frozen=True, slots=True)
 class Outcome:
-    """What one evaluation gave: a value or an error, and what it cost."""
+    """The exact cost and the result of an evaluation.
+
+    ``value`` is only valid if ``error`` is None.
+    """
 
     cost: int
-    value: Value = None
+    value: AttributeValue = False
     error: EvaluationFailed | None = None
 
 
 class Program:
-    """A compiled expression."""
+    """A compiled expression, which any number of threads can use at the same time."""
 
-    def __init__(
-        self, kind: Kind, checked: Checked, planned: Plan, environment: Environment
-    ) -> None:
+    def __init__(self, kind: ExpressionKind, compiled: Compiled) -> None:
         self.kind = kind
-        self.expression = checked.parsed.source
-        self.output_type: Type = checked.type
-        self._checked = checked
-        self._plan = planned
-        self._environment = environment
-        self._max_cost: int | None = None
-        self._fast: Fast | None = None
-        self._tracked: Callable[[list[Any]], Value] | None = None
+        self.output_type: Type = compiled.checked.type
+        self._compiled = compiled
 
     @property
     def max_cost(self) -> int:
-        """The most that one evaluation can cost, estimated without a device, in cost units."""
-        if self._max_cost is None:
-            self._max_cost = estimate_cost(self._checked, self._environment).max
-        return self._max_cost
+        """Returns the greatest cost of an evaluation, as an API server estimates it."""
+        return self._compiled.max_cost
 
-    @property
-    def names_used(self) -> tuple[Named, ...]:
-        """The attributes and capacities that the expression names."""
-        return names_used(self._checked.root)
+    @functools.cached_property
+    def referenced_fields(self) -> tuple[DeviceField, ...]:
+        """Returns the attributes and capacities whose names appear in the expression."""
+        return referenced_fields(self._compiled.checked.root)
 
-    def matches(self, device: DeviceInput, clock: Clock | None = None) -> bool:
-        """Whether a selector selects a device.
+    def offset_of(self, error: EvaluationFailed) -> int | None:
+        """Returns the position of the error in the expression, in code points.
 
-        Errors: ``EvaluationFailed``; the scheduler then gives up on the whole claim.
+        Returns None if the position is unknown.
         """
-        return as_bool(self.value(device, clock))
+        return self._compiled.checked.parsed.positions.get(error.node)
 
-    def attribute(self, device: DeviceInput, clock: Clock | None = None) -> AttributeValue:
-        """The value of a derived attribute for a device. Errors: ``EvaluationFailed``."""
-        return attribute_value(self.value(device, clock))
+    def matches(self, device: DeviceInput, deadline: Deadline | None = None) -> bool:
+        """Whether the selector matches the device. Raises ``EvaluationFailed``."""
+        return _as_bool(self.value(device, deadline))
 
-    def value(self, device: DeviceInput, clock: Clock | None = None) -> Value:
-        """The value of the expression for a device. Errors: ``EvaluationFailed``.
-
-        Costs are counted only where that can matter: where they may have reached the limit.
-        """
-        if device.broken:
-            raise EvaluationFailed(device.broken)
-        if not self._plan.counted:
-            fast = self._fast
-            if fast is None:
-                fast = self._fast = deep(lambda: compiled(self._plan.root))
-            try:
-                try:
-                    return fast.run(self._begun(device, Meter(fast.outside), clock))
-                except RecursionError:
-                    return deep(lambda: fast.run(self._begun(device, Meter(fast.outside), clock)))
-            except Recount:
-                pass
-        outcome = self.evaluate(device, clock=clock)
-        if outcome.error is not None:
-            raise outcome.error
-        return outcome.value
+    def attribute(self, device: DeviceInput, deadline: Deadline | None = None) -> AttributeValue:
+        """Returns the value of the derived attribute. Raises ``EvaluationFailed``."""
+        return attribute_value(self.value(device, deadline))
 
     def evaluate(
-        self, device: DeviceInput, *, limit: int = LIMIT, clock: Clock | None = None
+        self, device: DeviceInput, *, limit: int = MAX_COST, deadline: Deadline | None = None
     ) -> Outcome:
-        """The value or the error, with its cost in the units of Kubernetes, at most ``limit``."""
-        if device.broken:
-            return Outcome(0, error=EvaluationFailed(device.broken))
-        run = self._tracked
-        if run is None:
-            run = self._tracked = deep(lambda: tracked(self._plan.root))
-        tracker = Tracker(limit)
+        """Evaluates the expression and counts the exact cost.
+
+        :meth:`matches` and :meth:`attribute` are faster.
+        """
+        tracker = CostTracker(limit)
+        convert = _as_bool if self.kind is ExpressionKind.SELECTOR else attribute_value
         try:
-            value = deep(lambda: run(self._begun(device, tracker, clock)), before=tracker.reset)
+            value = convert(self._value_with_costs(device, tracker, deadline))
         except EvaluationFailed as error:
             return Outcome(tracker.cost, error=error)
-        if type(value) is Failure:
-            return Outcome(tracker.cost, error=value.error)
         return Outcome(tracker.cost, value)
 
-    def _begun(
-        self, device: DeviceInput, counter: Meter | Tracker, clock: Clock | None
+    def value(self, device: DeviceInput, deadline: Deadline | None = None) -> Value:
+        """Returns the result as a CEL value. Raises ``EvaluationFailed``."""
+        if device.error:
+            raise EvaluationFailed(device.error)
+        if not self._compiled.steps.needs_costs:
+            plain = self._compiled.plain
+            try:
+                return plain.run(self._variables(device, CostBound(plain.fixed_cost), deadline))
+            except (CostLimitNear, RecursionError):
+                pass
+        return self._value_with_costs(device, CostTracker(), deadline)
+
+    def _value_with_costs(
+        self, device: DeviceInput, tracker: CostTracker, deadline: Deadline | None
+    ) -> Value:
+        if device.error:
+            raise EvaluationFailed(device.error)
+        run = self._compiled.costed
+        value = with_deep_stack(
+            lambda: run(self._variables(device, tracker, deadline)), retry=tracker.reset
+        )
+        if type(value) is Failure:
+            raise value.error
+        return value
+
+    def _variables(
+        self, device: DeviceInput, costs: CostBound | CostTracker, deadline: Deadline | None
     ) -> list[Any]:
-        """The variables at the start of an evaluation, then what counts, then the clock."""
-        clock = clock or Clock()
-        clock.begin()
-        env: list[Any] = [None] * (self._plan.size + 2)
-        env[0], env[-2], env[-1] = device.value, counter, clock
+        deadline = deadline or Deadline()
+        deadline.start()
+        env: list[Any] = [None] * (self._compiled.steps.slots + 2)
+        env[0], env[-2], env[-1] = device.value, costs, deadline
         return env
 
-    def offset(self, node: int) -> int | None:
-        """Where an expression, ``EvaluationFailed.node``, stands in the text, in code points."""
-        return self._checked.parsed.positions.get(node)
 
-    def answer(self, outcome: Outcome) -> bool | AttributeValue:
-        """What an evaluation means: whether a device matches, or the value of an attribute.
-
-        Errors: ``EvaluationFailed``, also for a value that is neither.
-        """
-        if outcome.error is not None:
-            raise outcome.error
-        if self.kind is Kind.SELECTOR:
-            return as_bool(outcome.value)
-        return attribute_value(outcome.value)
-
-
-def as_bool(value: Value) -> bool:
-    """The value of a selector. Errors: ``EvaluationFailed`` if it is not bool."""
+def _as_bool(value: Value) -> bool:
     while type(value) is Optional and value.has_value:
         value = value.value
     if type(value) is not bool:
@@ -178,55 +132,26 @@ def as_bool(value: Value) -> bool:
 
 
 def compile_selector(expression: str, environment: Environment = SCHEDULER_1_37) -> Program:
-    """Compile a device selector. Errors: ``CompileError``."""
-    return _compile(Kind.SELECTOR, expression, environment)
+    """Compiles a device selector. Raises ``CompileError``."""
+    return _compile(ExpressionKind.SELECTOR, expression, environment)
 
 
 def compile_derived(expression: str, environment: Environment = SCHEDULER_1_37) -> Program:
-    """Compile the expression of a derived attribute. Errors: ``CompileError``."""
-    return _compile(Kind.DERIVED, expression, environment)
+    """Compiles the expression of a derived attribute. Raises ``CompileError``."""
+    return _compile(ExpressionKind.DERIVED, expression, environment)
 
 
 @functools.lru_cache(maxsize=1024)
-def _compile(kind: Kind, expression: str, environment: Environment) -> Program:
-    return deep(lambda: _compiled(kind, expression, environment))
+def _compile(kind: ExpressionKind, expression: str, environment: Environment) -> Program:
+    # Imported late: it loads 60 modules, which most commands do not need.
+    from dra_core.cel.evaluate.compiler import compile_expression  # noqa: PLC0415
+
+    return Program(kind, with_deep_stack(lambda: compile_expression(kind, expression, environment)))
 
 
-def _compiled(kind: Kind, expression: str, environment: Environment) -> Program:
-    size = len(expression.encode("utf-8", "surrogatepass"))
-    if size > MAX_BYTES:
-        fault = f"the expression is {size} bytes long, {MAX_BYTES} are allowed"
-        raise CompileError(expression[:80], (Fault(0, fault),))
-    _check_quoted(expression, environment)
-    known = declarations(environment)
-    checked = check(parse(expression), known)
-    check_constants(checked)
-    _check_output(kind, checked, environment)
-    return Program(kind, checked, plan(checked, known), environment)
+@functools.lru_cache(maxsize=1024)
+def conjuncts(expression: str) -> tuple[str, ...]:
+    """Returns the conditions that ``&&`` joins; see :mod:`dra_core.cel.syntax.conjunctions`."""
+    from dra_core.cel.syntax import conjunctions  # noqa: PLC0415 - imported late, as above
 
-
-def _check_quoted(expression: str, environment: Environment) -> None:
-    """Refuse ``a.`b-c``` where the parser does not know it yet."""
-    if environment.quoted_fields or "`" not in expression:
-        return
-    for kind, text, at in words(expression):
-        if kind == QUOTED:
-            fault = f'{text} is not understood before Kubernetes 1.37: write ["{text[1:-1]}"]'
-            raise CompileError(expression, (Fault(at, fault),))
-
-
-def _check_output(kind: Kind, checked: Checked, environment: Environment) -> None:
-    of = checked.type
-    if kind is Kind.SELECTOR:
-        if of in environment.selector_types:
-            return
-        expected = "bool or the unknown type"
-    else:
-        item = of.params[0] if of.kind is TypeKind.LIST and environment.derived_lists else of
-        if of in _SCALARS or item in _SCALARS:
-            return
-        expected = "a primitive scalar (string, integer, boolean, semver)"
-        if environment.derived_lists:
-            expected += " or a list of these scalars"
-    text = f"must evaluate to {expected}, not {shown(of)}"
-    raise CompileError(checked.parsed.source, (Fault(0, text),))
+    return tuple(conjunctions.conjuncts(expression))

@@ -1,39 +1,40 @@
-"""The values of expressions, as Python has them.
+"""The Python types of CEL values.
 
 ==================== ==============================================================================
-expression           Python
+CEL                  Python
 ==================== ==============================================================================
-``null``, bool, int  ``None``, ``bool``, ``int`` (64 bits, checked where it is made)
+``null``, bool, int  ``None``, ``bool``, ``int`` (64 bits; each function checks its result)
 uint                 ``Uint``, an ``int`` from 0 to 2^64-1
 double, bytes        ``float``, ``bytes``
 string               ``str``, counted in code points
-list                 ``list``, never changed once it is a value
+list                 ``list``; only the loop that builds it may change it
 map                  ``Map``
 timestamp, duration  ``Timestamp``, ``Duration``
 type                 ``TypeValue``
-optional             ``Optional``; ``NONE`` is the empty one
+optional             ``Optional``; ``NONE`` has no value
 quantity, semver     ``QuantityValue``, ``SemverValue``
-url, ip, cidr …      values of their libraries, with a class attribute ``cel_type``
+url, ip, cidr …      classes in ``library`` that have a class attribute ``cel_type``
 ==================== ==============================================================================
 
-``bool`` is an ``int`` to Python and ``True == 1 == 1.0``; so kinds are told apart with
-``type(v) is``, and maps hold their keys by kind.
+In Python a ``bool`` is an ``int``, and ``True == 1 == 1.0``. So the code compares ``type(value)``
+instead of using ``isinstance``, and a ``Map`` stores keys together with their type.
 """
 
 from __future__ import annotations
 
 import math
+import operator
 from collections.abc import Callable, Iterable, Iterator
 from dataclasses import dataclass, field
 from typing import Any, ClassVar, Final
 
 from dra_core.cel import celtypes
 from dra_core.cel.celtypes import Type
-from dra_core.cel.faults import Aborted, EvalError, no_such_overload
+from dra_core.cel.errors import Aborted, EvalError, no_such_overload
 from dra_core.quantity import Quantity
 from dra_core.semver import SemVer
 
-#: Any of the above. The checker and ``type_of`` know which one.
+#: A CEL value: any of the Python types in the table above.
 Value = Any
 
 INT_MIN: Final = -(2**63)
@@ -42,8 +43,6 @@ UINT_MAX: Final = 2**64 - 1
 
 
 class Uint(int):
-    """An unsigned integer of 64 bits."""
-
     __slots__ = ()
 
     def __repr__(self) -> str:
@@ -52,9 +51,9 @@ class Uint(int):
 
 @dataclass(frozen=True, slots=True)
 class Timestamp:
-    """A moment: nanoseconds since 1970-01-01T00:00:00Z, from the year 1 to the year 9999.
+    """A time in nanoseconds since 1970-01-01 UTC.
 
-    ``offset``: the seconds east of UTC it was written with. Only its text shows them.
+    ``offset`` is the time zone in seconds east of UTC. Comparisons ignore the time zone.
     """
 
     cel_type: ClassVar[Type] = celtypes.TIMESTAMP
@@ -64,15 +63,13 @@ class Timestamp:
 
 @dataclass(frozen=True, slots=True)
 class Duration:
-    """A span of nanoseconds, 64 bits."""
-
     cel_type: ClassVar[Type] = celtypes.DURATION
     nanos: int
 
 
 @dataclass(frozen=True, slots=True)
 class TypeValue:
-    """A type as a value, ``type(1)``: only its name counts."""
+    """A type as a value, such as the result of ``type(1)``."""
 
     cel_type: ClassVar[Type] = celtypes.TYPE
     name: str
@@ -80,8 +77,6 @@ class TypeValue:
 
 @dataclass(frozen=True, slots=True)
 class Optional:
-    """A value that may be missing."""
-
     cel_type: ClassVar[Type] = celtypes.optional_of(celtypes.DYN)
     has_value: bool
     value: Value = None
@@ -92,8 +87,9 @@ NONE: Final = Optional(has_value=False)
 
 @dataclass(frozen=True, slots=True, eq=False)
 class QuantityValue:
-    """A quantity. One that came from arithmetic (``computed``) cannot be the right side of ``==``:
-    "no such overload", as in Kubernetes.
+    """A Kubernetes quantity. ``computed`` marks the result of ``add`` or ``sub``.
+
+    As in Kubernetes, ``a == b`` raises an error if ``b`` is such a result.
     """
 
     cel_type: ClassVar[Type] = celtypes.QUANTITY
@@ -103,22 +99,20 @@ class QuantityValue:
 
 @dataclass(frozen=True, slots=True, eq=False)
 class SemverValue:
-    """A semantic version."""
-
     cel_type: ClassVar[Type] = celtypes.SEMVER
     version: SemVer
 
 
 def key_of(key: Value) -> Any:
-    """What a key of a map is held by: strings by themselves, the rest by kind and value.
+    """Converts a key of a CEL map to a key of a Python dict.
 
-    Lists, maps and optionals are keys by being the same object. Errors: ``Aborted`` for a kind
-    that cannot be a key in the reference, where the evaluation then ends.
+    The keys ``1`` and ``true`` are different in CEL, but ``1`` and ``True`` are equal in Python.
+    Raises ``Aborted`` for types that cannot be keys.
     """
     kind = type(key)
     if kind is str:
         return key
-    if kind is float and math.isnan(key):  # equal to nothing
+    if kind is float and math.isnan(key):  # NaN is equal to nothing
         return (float, object())
     if kind in _BY_IDENTITY:
         return (kind, id(key))
@@ -128,9 +122,7 @@ def key_of(key: Value) -> Any:
 
 
 class Map:
-    """A map, in the order given; keys are found as ``==`` finds them."""
-
-    __slots__ = ("default", "entries", "named")
+    __slots__ = ("default", "entries", "only_strings")
     cel_type: ClassVar[Type] = celtypes.MAP
 
     def __init__(
@@ -138,42 +130,43 @@ class Map:
         entries: dict[Any, tuple[Value, Value]],
         default: Map | None = None,
         *,
-        named: bool = False,
+        only_strings: bool = False,
     ) -> None:
         #: ``key_of(key)`` -> (key, value)
         self.entries = entries
-        #: What ``map[key]`` and ``map.key`` give for a key that is not there, if that is no error.
-        #: The map does not contain the key for all that (``key in map``).
+        #: The value of ``map[key]`` if the key is missing; None if that is an error. ``key in map``
+        #: is still false for a missing key.
         self.default = default
-        #: Whether it did not come from an expression, and can have no keys but strings: any other
-        #: one is just not there.
-        self.named = named
+        #: Whether all keys are strings, as in the maps of ``device``. Looking up a key of another
+        #: type then finds nothing; in other maps it can be an error.
+        self.only_strings = only_strings
 
     @classmethod
-    def of(cls, pairs: Iterable[tuple[Value, Value]], *, named: bool = False) -> Map:
-        """A map of pairs; a later pair replaces an earlier one with the same key."""
-        return cls({key_of(key): (key, value) for key, value in pairs}, named=named)
+    def of(cls, pairs: Iterable[tuple[Value, Value]], *, only_strings: bool = False) -> Map:
+        """Creates a map from pairs of key and value.
+
+        If a key occurs twice, the last pair counts.
+        """
+        return cls({key_of(key): (key, value) for key, value in pairs}, only_strings=only_strings)
 
     def __len__(self) -> int:
         return len(self.entries)
 
     def keys(self) -> Iterator[Value]:
-        """The keys."""
         return (key for key, _ in self.entries.values())
 
     def items(self) -> Iterator[tuple[Value, Value]]:
-        """Keys with their values."""
         return iter(self.entries.values())
 
     def find(self, key: Value) -> tuple[Value, Value] | None:
-        """The entry with a key; whole numbers are found across their kinds.
+        """Returns the key and its value, or None if the key is missing.
 
-        Errors: ``Aborted`` for a kind that cannot be looked up (see ``key_of``).
+        Raises ``Aborted`` for types that cannot be keys.
         """
         entries, kind = self.entries, type(key)
         if kind is str:
             return entries.get(key)
-        if self.named or not entries:
+        if self.only_strings or not entries:
             return None
         found = entries.get(key_of(key))
         if found is None and kind in _NUMBERS:
@@ -181,12 +174,12 @@ class Map:
         return found
 
     def _find_number(self, key: float) -> tuple[Value, Value] | None:
-        """The entry of an equal int or uint; those of doubles are found by doubles alone."""
+        """Finds a key of another number type, such as the key ``1`` for ``1.0``."""
         if type(key) is float and not key.is_integer():
             return None
         whole = int(key)
         found = None
-        # The reference takes the least int, as a double, for one that does not fit.
+        # The least int is excluded: cel-go uses it for all doubles that do not fit.
         if type(key) is not int and INT_MIN < whole <= INT_MAX:
             found = self.entries.get((int, whole))
         if found is None and type(key) is not Uint and 0 <= whole <= UINT_MAX:
@@ -195,10 +188,10 @@ class Map:
 
 
 _NUMBERS: Final = frozenset((int, Uint, float))
-#: Kinds that Python compares as the language does, among themselves.
+#: Types whose values Python's ``==`` compares like CEL's.
 _SIMPLE: Final = frozenset((str, int, Uint, float, bool, bytes))
 _BY_IDENTITY: Final = frozenset((list, Map, Optional))
-_NO_KEYS: Final[set[type]] = {bytes, SemverValue}
+_NO_KEYS: Final[set[type]] = {bytes}
 
 _PLAIN: Final[dict[type, Type]] = {
     bool: celtypes.BOOL,
@@ -213,15 +206,12 @@ _PLAIN: Final[dict[type, Type]] = {
 
 
 def type_of(value: Value) -> Type:
-    """The type of a value as it runs: items of lists and maps are not looked at."""
     found = _PLAIN.get(type(value))
     return found if found is not None else value.cel_type
 
 
 def size_of(value: Value) -> int:
-    """What cost counts as the size of a value: items, code points or bytes; 1 for all others but
-    those that say so themselves (``cel_size``: addresses).
-    """
+    """Returns the size on which costs depend: the number of items, code points or bytes."""
     kind = type(value)
     if kind is str or kind is list or kind is bytes or kind is Map:
         return len(value)
@@ -232,9 +222,10 @@ def size_of(value: Value) -> int:
 
 
 def equal(left: Value, right: Value) -> bool:
-    """``left == right``. Numbers compare by value across their kinds, other kinds are never equal.
+    """Whether two values are equal. Numbers of different types can be equal.
 
-    Errors: ``EvalError`` where the value's own comparison knows no such type (quantity, semver …).
+    Raises ``EvalError`` if ``left`` has a type of Kubernetes, such as ``net.IP``, and the type of
+    ``right`` is different.
     """
     if left is None or right is None:
         return left is right
@@ -249,14 +240,13 @@ def equal(left: Value, right: Value) -> bool:
     return kind is type(right) and bool(left == right)
 
 
-#: Pairs of containers, by their ``id``, that were compared before: a value may hold another one
-#: many times over.
+#: Results by the ``id`` of both containers, since a list can contain the same list many times.
 _Seen = dict[tuple[int, int], bool]
 
 
 def _equal_numbers(left: float, right: float) -> bool:
     if type(left) is float or type(right) is float:
-        return float(left) == float(right)  # precision is lost here in the reference too
+        return float(left) == float(right)  # precision is lost here in cel-go too
     return left == right
 
 
@@ -271,7 +261,7 @@ def _equal_containers(left: Value, right: Value, seen: _Seen) -> bool:
 
 
 def _alike(left: Value, right: Value, seen: _Seen) -> bool:
-    """Whether two items count as equal: an error while comparing them does, too."""
+    """Whether two items are equal. A failed comparison counts as equal, as in cel-go."""
     if type(left) in _SIMPLE and type(left) is type(right):
         return left == right  # type: ignore[no-any-return]
     try:
@@ -286,7 +276,7 @@ def _equal_lists(left: list[Value], right: list[Value], seen: _Seen) -> bool:
     if len(left) != len(right):
         return False
     for mine, its in zip(left, right, strict=True):
-        if type(mine) in _SIMPLE and type(mine) is type(its):  # as below, without a call
+        if type(mine) in _SIMPLE and type(mine) is type(its):  # like _alike, but without a call
             if mine != its:
                 return False
         elif not _alike(mine, its, seen):
@@ -313,7 +303,7 @@ def _equal_optionals(left: Optional, right: Optional, seen: _Seen) -> bool:
         return _equal_containers(left.value, right.value, seen)
     special = _EQUALITY.get(type(left.value))
     if special is not None:
-        return special(left.value, right.value)  # which may have no answer for null
+        return special(left.value, right.value)  # can fail for null, unlike ``equal``
     return equal(left.value, right.value)
 
 
@@ -324,31 +314,34 @@ _CONTAINERS: Final[dict[type, Callable[[Any, Any, _Seen], bool]]] = {
 }
 
 
-def _equal_quantities(left: QuantityValue, right: Value) -> bool:
-    if type(right) is not QuantityValue or right.computed:
+_EQUALITY: Final[dict[type, Callable[[Any, Any], bool]]] = {}
+
+
+def register_equality(
+    kind: type, compare: Callable[[Any, Any], bool] = operator.eq, *, is_key: bool = True
+) -> None:
+    """Defines how ``==`` compares values of the type ``kind``.
+
+    A comparison with a value of another type fails. ``is_key`` allows the values as keys of maps.
+    """
+
+    def equality(left: Value, right: Value) -> bool:
+        if type(right) is not kind:
+            raise no_such_overload()
+        return compare(left, right)
+
+    _EQUALITY[kind] = equality
+    if not is_key:
+        _NO_KEYS.add(kind)
+
+
+def _equal_quantities(left: QuantityValue, right: QuantityValue) -> bool:
+    if right.computed:
         raise no_such_overload()
     return left.quantity == right.quantity
 
 
-def _equal_semvers(left: SemverValue, right: Value) -> bool:
-    if type(right) is not SemverValue:
-        raise no_such_overload()
-    return left.version.compare(right.version) == 0
-
-
-_EQUALITY: Final[dict[type, Callable[[Any, Any], bool]]] = {
-    QuantityValue: _equal_quantities,
-    SemverValue: _equal_semvers,
-}
-
-
-def register_equality(
-    kind: type, compare: Callable[[Any, Any], bool], *, is_key: bool = True
-) -> None:
-    """Give a library's value type its own ``==``; called once when the library's module is read.
-
-    ``is_key`` is whether such values can be keys of maps.
-    """
-    _EQUALITY[kind] = compare
-    if not is_key:
-        _NO_KEYS.add(kind)
+register_equality(QuantityValue, _equal_quantities)
+register_equality(
+    SemverValue, lambda left, right: left.version.compare(right.version) == 0, is_key=False
+)

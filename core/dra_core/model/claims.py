@@ -1,24 +1,29 @@
-"""Claims: what was asked for, what was allocated, and how the devices are."""
+"""ResourceClaims and ResourceClaimTemplates: requests, allocation, device status."""
 
 from __future__ import annotations
 
 from collections.abc import Mapping
 from dataclasses import dataclass
 from datetime import datetime
-from typing import Any
+from typing import Any, Final
 
-from dra_core.model.defaults import empty_map
+from dra_core.model.devices import DeviceId
 from dra_core.model.nodes import NodeSelector
-from dra_core.model.objects import Condition, Metadata
+from dra_core.model.objects import Condition, Metadata, empty_map
 from dra_core.model.requests import ClaimSpec, DeviceConfiguration
 from dra_core.model.taints import DeviceToleration
 from dra_core.names import ClaimUID, DeviceName, DriverName, PoolName
 from dra_core.quantity import Quantity
 
+#: Maximum devices per claim: ``AllocationResultsMaxSize`` of the API.
+DEVICES_MAX: Final = 32
+#: Maximum pods per claim: ``ResourceClaimReservedForMaxSize`` of the API.
+PODS_MAX: Final = 256
+
 
 @dataclass(frozen=True, slots=True)
 class ClaimReference:
-    """What the kubelet tells about a claim."""
+    """Namespace, name and UID of a claim, as the kubelet sends them."""
 
     namespace: str
     name: str
@@ -30,11 +35,9 @@ class ClaimReference:
 
 @dataclass(frozen=True, slots=True)
 class AllocationResult:
-    """One entry of ``status.allocation.devices.results[]``.
+    """An allocated device: an item of ``status.allocation.devices.results`` of a claim."""
 
-    ``request`` is as the scheduler wrote it: ``<request>`` or ``<request>/<subrequest>``.
-    """
-
+    #: ``request/subrequest`` if the request has ``firstAvailable``.
     request: str
     driver: DriverName
     pool: PoolName
@@ -49,14 +52,21 @@ class AllocationResult:
     unknown: Mapping[str, Any] = empty_map()
 
     @property
+    def device_id(self) -> DeviceId:
+        return DeviceId(self.driver, self.pool, self.device)
+
+    @property
     def main_request(self) -> str:
-        """The name that containers use: the part before the slash."""
+        """The name that containers refer to: ``request`` without the subrequest."""
         return self.request.partition("/")[0]
 
 
 @dataclass(frozen=True, slots=True)
 class DeviceAllocation:
-    """Results, and the configuration that was in force when they were made."""
+    """The devices that are allocated to a claim.
+
+    ``config`` was copied from the DeviceClass and the claim when the claim was allocated.
+    """
 
     results: tuple[AllocationResult, ...] = ()
     config: tuple[DeviceConfiguration, ...] = ()
@@ -65,8 +75,6 @@ class DeviceAllocation:
 
 @dataclass(frozen=True, slots=True)
 class Allocation:
-    """``status.allocation``."""
-
     devices: DeviceAllocation = DeviceAllocation()
     node_selector: NodeSelector | None = None
     allocation_timestamp: datetime | None = None
@@ -75,8 +83,6 @@ class Allocation:
 
 @dataclass(frozen=True, slots=True)
 class Consumer:
-    """Who has reserved a claim; a pod unless ``api_group`` and ``resource`` say otherwise."""
-
     resource: str
     name: str
     uid: str
@@ -86,8 +92,6 @@ class Consumer:
 
 @dataclass(frozen=True, slots=True)
 class NetworkData:
-    """What a network device looks like in the pod."""
-
     interface_name: str = ""
     ips: tuple[str, ...] = ()
     hardware_address: str = ""
@@ -96,11 +100,6 @@ class NetworkData:
 
 @dataclass(frozen=True, slots=True)
 class DeviceStatus:
-    """What a driver says of an allocated device: ``status.devices[]``.
-
-    ``consumed_capacity`` is where one design puts it; servers keep it in the allocation's results.
-    """
-
     driver: str
     pool: str
     device: str
@@ -108,14 +107,13 @@ class DeviceStatus:
     conditions: tuple[Condition, ...] = ()
     data: Any = None
     network_data: NetworkData | None = None
+    #: Always empty: API servers have this field only in allocation results.
     consumed_capacity: Mapping[str, Quantity] = empty_map()
     unknown: Mapping[str, Any] = empty_map()
 
 
 @dataclass(frozen=True, slots=True)
 class ClaimStatus:
-    """``status`` of a claim."""
-
     allocation: Allocation | None = None
     reserved_for: tuple[Consumer, ...] = ()
     devices: tuple[DeviceStatus, ...] = ()
@@ -124,8 +122,6 @@ class ClaimStatus:
 
 @dataclass(frozen=True, slots=True)
 class Claim:
-    """A ResourceClaim."""
-
     metadata: Metadata
     spec: ClaimSpec
     status: ClaimStatus | None = None
@@ -133,25 +129,22 @@ class Claim:
 
     @property
     def reference(self) -> ClaimReference:
-        """Namespace, name and UID."""
         m = self.metadata
         return ClaimReference(m.namespace, m.name, ClaimUID(m.uid))
 
     @property
     def results(self) -> tuple[AllocationResult, ...] | None:
-        """The allocation results; None while the claim is not allocated."""
+        """The allocated devices, or None if the claim is not allocated."""
         allocation = self.status.allocation if self.status else None
         return None if allocation is None else allocation.devices.results
 
     def results_of(self, driver: DriverName) -> tuple[AllocationResult, ...]:
-        """The results that ``driver`` has to prepare, in the order of the allocation."""
+        """Returns the allocated devices of one driver, in the order of the allocation."""
         return tuple(r for r in self.results or () if r.driver == driver)
 
 
 @dataclass(frozen=True, slots=True)
 class TemplateSpec:
-    """Metadata and spec of the claims made from a template."""
-
     spec: ClaimSpec
     metadata: Metadata | None = None
     unknown: Mapping[str, Any] = empty_map()
@@ -159,8 +152,6 @@ class TemplateSpec:
 
 @dataclass(frozen=True, slots=True)
 class ClaimTemplate:
-    """A ResourceClaimTemplate."""
-
     metadata: Metadata
     spec: TemplateSpec
     unknown: Mapping[str, Any] = empty_map()

@@ -1,29 +1,38 @@
-"""Devices as a driver publishes them: ``ResourceSlice.spec.devices[]``."""
+"""Devices of ResourceSlices (``spec.devices[]``)."""
 
 from __future__ import annotations
 
 from collections.abc import Mapping
 from dataclasses import dataclass, fields
 from operator import attrgetter
-from typing import Any
+from typing import Any, NamedTuple
 
-from dra_core.model.defaults import empty_map
 from dra_core.model.nodes import NodeSelector
+from dra_core.model.objects import empty_map
 from dra_core.model.taints import DeviceTaint
-from dra_core.names import DeviceName
+from dra_core.names import DeviceName, DriverName, PoolName
 from dra_core.quantity import Quantity
+
+
+class DeviceId(NamedTuple):
+    driver: DriverName
+    pool: PoolName
+    device: DeviceName
+
+    def __str__(self) -> str:
+        return "/".join(self)
 
 
 @dataclass(frozen=True, slots=True)
 class Version:
-    """The value of a ``version`` attribute (semver.org 2.0.0)."""
+    """A semantic version as the value of a device attribute."""
 
     text: str
 
 
 @dataclass(frozen=True, slots=True)
 class RawAttribute:
-    """An attribute of a type that this release does not know, as JSON."""
+    """The JSON data of a device attribute whose type this release does not know."""
 
     data: Mapping[str, Any]
 
@@ -43,7 +52,7 @@ AttributeValue = (
 
 @dataclass(frozen=True, slots=True)
 class RequestRange:
-    """Allowed amounts: from ``minimum`` in steps of ``step`` up to ``maximum``."""
+    """Claims can request amounts from ``minimum`` to ``maximum`` in steps of ``step``."""
 
     minimum: Quantity | None = None
     maximum: Quantity | None = None
@@ -53,7 +62,10 @@ class RequestRange:
 
 @dataclass(frozen=True, slots=True)
 class RequestPolicy:
-    """How requests consume a capacity that is shared; at most one of values and range."""
+    """Which amounts of a shared capacity a claim can request.
+
+    Set either ``valid_values`` or ``valid_range``.
+    """
 
     default: Quantity | None = None
     valid_values: tuple[Quantity, ...] = ()
@@ -63,29 +75,24 @@ class RequestPolicy:
 
 @dataclass(frozen=True, slots=True)
 class Capacity:
-    """How much a device has, and how requests share it."""
-
     value: Quantity
     request_policy: RequestPolicy | None = None
     unknown: Mapping[str, Any] = empty_map()
 
     @classmethod
     def of(cls, text: str) -> Capacity:
-        """``Capacity.of("80Gi")``."""
         return cls(Quantity.parse(text))
 
 
 @dataclass(frozen=True, slots=True)
 class Counter:
-    """How much of a counter there is, or is consumed."""
-
     value: Quantity
     unknown: Mapping[str, Any] = empty_map()
 
 
 @dataclass(frozen=True, slots=True)
 class CounterConsumption:
-    """What a device takes from one counter set of its pool, and with which devices it may stand."""
+    """What a device takes from one of the counter sets of its pool."""
 
     counter_set: str
     counters: Mapping[str, Counter] = empty_map()
@@ -95,7 +102,10 @@ class CounterConsumption:
 
 @dataclass(frozen=True, slots=True)
 class AllocatableMapping:
-    """1.37: ``capacity_key`` with ``capacity_multiplier``, or ``device_multiplier``."""
+    """How to compute how much cpu, memory or hugepages a device needs.
+
+    Set either ``device_multiplier``, or both ``capacity_key`` and ``capacity_multiplier``.
+    """
 
     capacity_key: str | None = None
     capacity_multiplier: Quantity | None = None
@@ -105,7 +115,7 @@ class AllocatableMapping:
 
 @dataclass(frozen=True, slots=True)
 class AllocatableOverhead:
-    """1.37: what a device costs the node besides, for each pod and for each container."""
+    """Extra cpu, memory or hugepages for each pod and each container that uses the device."""
 
     per_pod: Quantity | None = None
     per_container: Quantity | None = None
@@ -114,7 +124,7 @@ class AllocatableOverhead:
 
 @dataclass(frozen=True, slots=True)
 class NodeAllocatable:
-    """1.37: how a device translates into a resource of the node (cpu, memory, hugepages-*)."""
+    """How much cpu, memory or hugepages of its node a device needs (Kubernetes 1.37)."""
 
     mapping: AllocatableMapping | None = None
     overhead: AllocatableOverhead | None = None
@@ -123,7 +133,11 @@ class NodeAllocatable:
 
 @dataclass(frozen=True, slots=True)
 class NodeAllocatableMapping136:
-    """1.36's shape; a missing multiplier means 1, a missing key the number of devices."""
+    """How much of a node resource a device needs (Kubernetes 1.36).
+
+    The device needs ``allocation_multiplier`` times its consumed capacity ``capacity_key``. Without
+    a key, ``allocation_multiplier`` is the amount that the device needs.
+    """
 
     capacity_key: str | None = None
     allocation_multiplier: Quantity | None = None
@@ -132,10 +146,9 @@ class NodeAllocatableMapping136:
 
 @dataclass(frozen=True, slots=True, eq=False)
 class Device:
-    """One instance of hardware.
+    """A device of a ResourceSlice.
 
-    ``attributes`` and ``capacity`` are keyed by name, with or without a domain. ``unknown`` keeps
-    the fields this release has no name for, as JSON, so that reading and writing loses nothing.
+    The keys of ``attributes`` and ``capacity`` may have a domain, e.g. ``example.com/model``.
     """
 
     name: DeviceName
@@ -155,7 +168,7 @@ class Device:
     unknown: Mapping[str, Any] = empty_map()
 
     def __eq__(self, other: object) -> bool:
-        """Equal names, values and types: ``int: 1`` is not ``bool: true``."""
+        """Compares the types of attribute values too, because 1 equals True in Python."""
         if not isinstance(other, Device):
             return NotImplemented
         return self is other or (
@@ -175,18 +188,13 @@ def _kind(value: AttributeValue) -> tuple[type, ...]:
 
 
 def is_advanced(device: Device) -> bool:
-    """Whether a slice with this device takes 64 devices instead of 128.
-
-    Source: ``ResourceSliceMaxDevicesWithTaintsOrConsumesCounters`` and, in 1.37.2, its use for list
-    attributes.
-    """
+    """Whether the device limits its slice to 64 devices, instead of 128."""
     return bool(device.taints or device.consumes_counters) or any(
         is_list(value) for value in device.attributes.values()
     )
 
 
 def is_list(value: AttributeValue) -> bool:
-    """Whether this is one of ``strings``, ``ints``, ``bools``, ``versions``."""
     if isinstance(value, RawAttribute):
         return any(key.endswith("s") for key in value.data)
     return isinstance(value, tuple)

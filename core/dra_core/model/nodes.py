@@ -1,4 +1,4 @@
-"""Which nodes: ``v1.NodeSelector`` as resource.k8s.io uses it."""
+"""``v1.NodeSelector``, as resource.k8s.io uses it."""
 
 from __future__ import annotations
 
@@ -6,12 +6,15 @@ from collections.abc import Mapping
 from dataclasses import dataclass
 from typing import Any
 
-from dra_core.model.defaults import empty_map
+from dra_core.model.objects import empty_map
 
 
 @dataclass(frozen=True, slots=True)
 class NodeSelectorRequirement:
-    """``operator`` is In, NotIn, Exists, DoesNotExist, Gt or Lt."""
+    """A condition for a label or field of a Node.
+
+    ``operator`` is In, NotIn, Exists, DoesNotExist, Gt or Lt.
+    """
 
     key: str
     operator: str
@@ -21,7 +24,10 @@ class NodeSelectorRequirement:
 
 @dataclass(frozen=True, slots=True)
 class NodeSelectorTerm:
-    """All requirements together: on labels, and on fields (``metadata.name``)."""
+    """A node matches the term if it meets all requirements.
+
+    ``match_expressions`` check the node's labels, ``match_fields`` its name.
+    """
 
     match_expressions: tuple[NodeSelectorRequirement, ...] = ()
     match_fields: tuple[NodeSelectorRequirement, ...] = ()
@@ -30,7 +36,7 @@ class NodeSelectorTerm:
 
 @dataclass(frozen=True, slots=True)
 class NodeSelector:
-    """Any of the terms; slices and allocations have exactly one."""
+    """A node matches if one of the terms matches. A ResourceSlice must have exactly one term."""
 
     terms: tuple[NodeSelectorTerm, ...]
     unknown: Mapping[str, Any] = empty_map()

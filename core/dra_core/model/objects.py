@@ -1,19 +1,23 @@
-"""What all API objects share."""
+"""Metadata and conditions of API objects, and the default of fields that hold maps."""
 
 from __future__ import annotations
 
 from collections.abc import Mapping
-from dataclasses import dataclass
+from dataclasses import dataclass, field
 from datetime import datetime
+from types import MappingProxyType
 from typing import Any
 
-from dra_core.model.defaults import empty_map
+#: The default of every field that holds a map: one shared object that cannot be changed.
+EMPTY: Mapping[str, Any] = MappingProxyType({})
+
+
+def empty_map() -> Any:
+    return field(default_factory=lambda: EMPTY)
 
 
 @dataclass(frozen=True, slots=True)
 class Metadata:
-    """The part of ``metav1.ObjectMeta`` that is used here; the rest is kept in ``unknown``."""
-
     name: str = ""
     namespace: str = ""
     generate_name: str = ""
@@ -30,8 +34,6 @@ class Metadata:
 
 @dataclass(frozen=True, slots=True)
 class Condition:
-    """``metav1.Condition``; ``status`` is True, False or Unknown."""
-
     type: str
     status: str
     reason: str = ""

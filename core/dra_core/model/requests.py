@@ -1,4 +1,4 @@
-"""What users ask for: requests, constraints and configuration, in claims, templates and classes."""
+"""Requests, constraints and configuration of claims, templates and device classes."""
 
 from __future__ import annotations
 
@@ -8,22 +8,22 @@ from dataclasses import dataclass
 from typing import Any
 
 from dra_core.errors import InvalidValue
-from dra_core.model.defaults import empty_map
-from dra_core.model.objects import Metadata
+from dra_core.model.objects import Metadata, empty_map
 from dra_core.model.taints import DeviceToleration
 from dra_core.quantity import Quantity
 
 
 class AllocationMode(enum.Enum):
-    """How many devices a request is for."""
-
     EXACT_COUNT = "ExactCount"
     ALL = "All"
 
 
 @dataclass(frozen=True, slots=True)
 class DeviceSelector:
-    """A CEL expression on one device; ``expression`` is None if there is no ``cel`` part."""
+    """A condition that a requested device must meet.
+
+    ``expression`` is None if the selector is not a CEL expression.
+    """
 
     expression: str | None
     unknown: Mapping[str, Any] = empty_map()
@@ -31,7 +31,7 @@ class DeviceSelector:
 
 @dataclass(frozen=True, slots=True)
 class DerivedAttribute:
-    """A virtual attribute: a CEL expression that constraints can refer to by ``name``."""
+    """An attribute that a CEL expression computes for each device, for use in constraints."""
 
     name: str
     expression: str
@@ -40,17 +40,15 @@ class DerivedAttribute:
 
 @dataclass(frozen=True, slots=True)
 class CapacityRequirements:
-    """Amounts that each device must be able to give."""
-
     requests: Mapping[str, Quantity] = empty_map()
     unknown: Mapping[str, Any] = empty_map()
 
 
 @dataclass(frozen=True, slots=True)
 class ExactRequest:
-    """``exactly``, and a subrequest of ``firstAvailable``, which has a ``name`` of its own.
+    """The field ``exactly`` of a request, or an item of ``firstAvailable``.
 
-    ``allocation_mode`` is the text of the API; :attr:`mode` is what clients go by.
+    Only items of ``firstAvailable`` have a name.
     """
 
     device_class_name: str
@@ -66,7 +64,7 @@ class ExactRequest:
 
     @property
     def mode(self) -> AllocationMode:
-        """ExactCount unless said otherwise; clients must refuse modes that they do not know."""
+        """Raises InvalidValue if the mode is unknown, as the API requires."""
         if not self.allocation_mode:
             return AllocationMode.EXACT_COUNT
         try:
@@ -74,20 +72,17 @@ class ExactRequest:
         except ValueError as error:
             known = ", ".join(mode.value for mode in AllocationMode)
             raise InvalidValue(
-                f"allocation mode {self.allocation_mode!r} is not known here, known are: {known}; "
-                "the claim needs a newer client"
+                f"allocation mode {self.allocation_mode!r} is unknown; this version of dragoman "
+                f"supports: {known}"
             ) from error
 
     @property
     def device_count(self) -> int:
-        """How many devices in mode ExactCount: one unless said otherwise."""
         return self.count or 1
 
 
 @dataclass(frozen=True, slots=True)
 class DeviceRequest:
-    """One of ``exactly`` and ``first_available`` is there."""
-
     name: str
     exactly: ExactRequest | None = None
     first_available: tuple[ExactRequest, ...] = ()
@@ -96,7 +91,7 @@ class DeviceRequest:
 
 @dataclass(frozen=True, slots=True)
 class DeviceConstraint:
-    """All devices of ``requests`` (of all if empty) match in, or differ by, an attribute."""
+    """An empty ``requests`` stands for all requests of the claim."""
 
     requests: tuple[str, ...] = ()
     match_attribute: str | None = None
@@ -106,8 +101,6 @@ class DeviceConstraint:
 
 @dataclass(frozen=True, slots=True)
 class OpaqueConfiguration:
-    """Parameters that only the driver understands, as JSON."""
-
     driver: str
     parameters: Any
     unknown: Mapping[str, Any] = empty_map()
@@ -115,7 +108,7 @@ class OpaqueConfiguration:
 
 @dataclass(frozen=True, slots=True)
 class DeviceConfiguration:
-    """Configuration for ``requests`` (for all if empty).
+    """An empty ``requests`` stands for all requests of the claim.
 
     ``source`` is FromClass or FromClaim in an allocation, and empty elsewhere.
     """
@@ -128,8 +121,6 @@ class DeviceConfiguration:
 
 @dataclass(frozen=True, slots=True)
 class DeviceClaim:
-    """``spec.devices`` of a claim."""
-
     requests: tuple[DeviceRequest, ...] = ()
     constraints: tuple[DeviceConstraint, ...] = ()
     config: tuple[DeviceConfiguration, ...] = ()
@@ -138,16 +129,12 @@ class DeviceClaim:
 
 @dataclass(frozen=True, slots=True)
 class ClaimSpec:
-    """``spec`` of a claim, and of the claims made from a template."""
-
     devices: DeviceClaim = DeviceClaim()
     unknown: Mapping[str, Any] = empty_map()
 
 
 @dataclass(frozen=True, slots=True)
 class ClassSpec:
-    """``spec`` of a DeviceClass."""
-
     selectors: tuple[DeviceSelector, ...] = ()
     config: tuple[DeviceConfiguration, ...] = ()
     extended_resource_name: str | None = None
@@ -156,8 +143,6 @@ class ClassSpec:
 
 @dataclass(frozen=True, slots=True)
 class DeviceClass:
-    """What admins define and requests name."""
-
     metadata: Metadata
     spec: ClassSpec = ClassSpec()
     unknown: Mapping[str, Any] = empty_map()

@@ -1,21 +1,21 @@
-"""Pools as a driver describes them, and ResourceSlices as the API server has them."""
+"""ResourceSlices, and pools as drivers describe them."""
 
 from __future__ import annotations
 
 import enum
-from collections.abc import Callable, Mapping
+from collections.abc import Callable, Mapping, Sequence
 from dataclasses import dataclass
 from typing import Any, Final
 
-from dra_core.model.defaults import empty_map
 from dra_core.model.devices import Counter, Device
 from dra_core.model.nodes import NodeSelector
-from dra_core.model.objects import Metadata
+from dra_core.model.objects import Metadata, empty_map
 from dra_core.names import DriverName, PoolName
 
 #: ``ResourceSliceMaxDevices`` of the API.
 MAX_DEVICES: Final = 128
-#: ``ResourceSliceMaxDevicesWithTaintsOrConsumesCounters``; list attributes lower it too (1.37.2).
+#: For slices in which a device has taints, consumes counters or has a list attribute (1.37.2:
+#: ``ResourceSliceMaxDevicesWithTaintsOrConsumesCounters``).
 MAX_ADVANCED_DEVICES: Final = 64
 #: ``ResourceSliceMaxCounterSets`` of the API.
 MAX_COUNTER_SETS: Final = 8
@@ -25,7 +25,7 @@ MAX_GENERATION: Final = 2**63 - 1
 
 @dataclass(frozen=True, slots=True)
 class CounterSet:
-    """Counters that devices of a pool share."""
+    """Counters that the devices of a pool share."""
 
     name: str
     counters: Mapping[str, Counter] = empty_map()
@@ -34,8 +34,6 @@ class CounterSet:
 
 @dataclass(frozen=True, slots=True)
 class ResourcePool:
-    """Which pool a slice belongs to; ``slice_count`` is ``resourceSliceCount``."""
-
     name: PoolName
     generation: int
     slice_count: int
@@ -44,8 +42,6 @@ class ResourcePool:
 
 @dataclass(frozen=True, slots=True)
 class SliceSpec:
-    """``spec`` of a ResourceSlice."""
-
     driver: DriverName
     pool: ResourcePool
     node_name: str | None = None
@@ -61,44 +57,51 @@ class SliceSpec:
 
 @dataclass(frozen=True, slots=True)
 class ResourceSlice:
-    """What a driver publishes of a pool."""
-
     metadata: Metadata
     spec: SliceSpec
     unknown: Mapping[str, Any] = empty_map()
 
 
 class Nodes(enum.Enum):
-    """On which nodes the devices of a pool are, where it takes no selector to say so."""
+    """On which nodes the devices of a pool are available.
 
-    #: The node on which the driver runs (``nodeName``).
+    A pool can have a :class:`NodeSelector` instead.
+    """
+
+    #: The node on which the driver runs.
     THIS = "nodeName"
-    #: Every node (``allNodes``).
     ALL = "allNodes"
-    #: Each device says where it is (``perDeviceNodeSelection``).
+    #: Each device names its own nodes.
     EACH_DEVICE = "perDeviceNodeSelection"
 
 
 class Fallback(enum.Enum):
-    """What becomes of a device that uses a feature which the cluster does not have."""
+    """What to publish if a feature gate that the device needs is off in the cluster."""
 
-    #: It is left out of the pool.
+    #: Do not publish the device.
     WITHHOLD = "withhold"
-    #: It is published without the fields of that feature.
+    #: Publish the device without the fields that need the gate.
     PUBLISH_WITHOUT = "publish without"
 
 
-#: A vendor's own answer: the device to publish instead, or None to leave it out.
-Replace = Callable[[Device], Device | None]
+#: A function of the vendor: returns what to publish instead of a device, or None for nothing.
+ReplaceDevice = Callable[[Device], Device | Sequence[Device] | None]
+
+
+def _never(device: Device) -> float | None:  # noqa: ARG001
+    return None
 
 
 @dataclass(frozen=True, slots=True)
 class Pool:
-    """What a driver has to offer, in the order in which it wants it handed out.
+    """Devices that a driver publishes. The scheduler prefers devices at the beginning.
 
-    Pools with ``nodes`` other than ``Nodes.THIS`` are seen by other nodes, too; their names must be
-    unique among all nodes that run the driver. ``fallbacks`` are keyed by feature gate; see
-    :mod:`dra_core.features` for the gates and what happens without a fallback.
+    If ``nodes`` is not ``Nodes.THIS``, no other instance of the driver may use the pool's name. The
+    keys of ``fallbacks`` are names of feature gates.
+
+    ``evict_after`` is for removed devices that claims still use: it returns after how many seconds
+    their pods are evicted (taint effect NoExecute), or None for never. ``problems`` are errors that
+    users must correct, by subject; they are logged and recorded as Events.
     """
 
     name: PoolName
@@ -107,15 +110,16 @@ class Pool:
     nodes: Nodes | NodeSelector = Nodes.THIS
     partition_type_attribute: str | None = None
     skip_node_operations: tuple[str, ...] = ()
-    fallbacks: Mapping[str, Fallback | Replace] = empty_map()
+    fallbacks: Mapping[str, Fallback | ReplaceDevice] = empty_map()
+    evict_after: Callable[[Device], float | None] = _never
+    problems: Mapping[str, str] = empty_map()
 
 
 @dataclass(frozen=True, slots=True)
 class PublishedSlice:
-    """A ResourceSlice in the cluster, reduced to what planning needs.
+    """The fields of a ResourceSlice that a publisher needs.
 
-    ``slice_count`` is ``spec.pool.resourceSliceCount``. ``Nodes.THIS`` stands for any ``nodeName``:
-    a publisher sees slices of its own node only.
+    ``nodes`` is ``Nodes.THIS`` if the slice has a ``nodeName``, which is the publisher's own node.
     """
 
     name: str

@@ -1,4 +1,4 @@
-"""Taints on devices, tolerations in requests, and rules that taint devices by selection."""
+"""Device taints, tolerations, and DeviceTaintRules."""
 
 from __future__ import annotations
 
@@ -8,13 +8,10 @@ from dataclasses import dataclass
 from datetime import datetime
 from typing import Any
 
-from dra_core.model.defaults import empty_map
-from dra_core.model.objects import Condition, Metadata
+from dra_core.model.objects import Condition, Metadata, empty_map
 
 
 class Effect(enum.Enum):
-    """What a taint does to claims that do not tolerate it."""
-
     NONE = "None"
     NO_SCHEDULE = "NoSchedule"
     NO_EXECUTE = "NoExecute"
@@ -22,7 +19,10 @@ class Effect(enum.Enum):
 
 @dataclass(frozen=True, slots=True)
 class DeviceTaint:
-    """``effect`` is the text of the API; :attr:`known_effect` is what consumers go by."""
+    """A taint: only claims that tolerate it can use the device.
+
+    ``effect`` is "NoSchedule", "NoExecute" or "None". Kubernetes may add other effects.
+    """
 
     key: str
     effect: str
@@ -32,7 +32,7 @@ class DeviceTaint:
 
     @property
     def known_effect(self) -> Effect:
-        """An effect that is not known counts as None (API text of DeviceTaint.effect)."""
+        """Treats unknown effects as :attr:`Effect.NONE`, as the API documentation requires."""
         try:
             return Effect(self.effect)
         except ValueError:
@@ -41,8 +41,6 @@ class DeviceTaint:
 
 @dataclass(frozen=True, slots=True)
 class DeviceToleration:
-    """Which taints a request puts up with; ``operator`` is Exists or Equal (the default)."""
-
     key: str = ""
     operator: str = ""
     value: str = ""
@@ -53,8 +51,6 @@ class DeviceToleration:
 
 @dataclass(frozen=True, slots=True)
 class DeviceTaintSelector:
-    """Fields that are None match everything; the fields are ANDed."""
-
     driver: str | None = None
     pool: str | None = None
     device: str | None = None
@@ -63,7 +59,7 @@ class DeviceTaintSelector:
 
 @dataclass(frozen=True, slots=True)
 class RuleSpec:
-    """Without a ``selector`` no device matches, with an empty one every device does."""
+    """A missing ``selector`` selects no device, an empty ``selector`` selects all devices."""
 
     taint: DeviceTaint
     selector: DeviceTaintSelector | None = None
@@ -72,16 +68,12 @@ class RuleSpec:
 
 @dataclass(frozen=True, slots=True)
 class RuleStatus:
-    """How far the evictions of a rule are."""
-
     conditions: tuple[Condition, ...] = ()
     unknown: Mapping[str, Any] = empty_map()
 
 
 @dataclass(frozen=True, slots=True)
 class DeviceTaintRule:
-    """Adds a taint to the devices that it selects."""
-
     metadata: Metadata
     spec: RuleSpec
     status: RuleStatus | None = None

@@ -1,7 +1,7 @@
-"""Who uses devices, as far as taints matter: pods, claims and slices with all else left out.
+"""Pods, claims and slices with only the fields that evictions and attachments need.
 
-A cluster has many more pods and slices than fit into memory whole. What is not here was dropped
-when the object arrived (:mod:`dra_core.wire.lean`).
+Whole objects of a large cluster would need too much memory. :mod:`dra_core.wire.reduced` reads JSON
+data into these types.
 """
 
 from __future__ import annotations
@@ -11,28 +11,30 @@ from dataclasses import dataclass
 from datetime import datetime
 
 from dra_core.model.claims import AllocationResult, Consumer, DeviceStatus
-from dra_core.model.defaults import empty_map
+from dra_core.model.objects import empty_map
 from dra_core.model.taints import DeviceTaint
 from dra_core.names import ClaimUID, DeviceName, DriverName, PodUID, PoolName
 
 
 @dataclass(frozen=True, slots=True)
 class PodClaim:
-    """A claim that a pod names.
+    """A claim that a pod uses.
 
-    ``made`` claims were made for the pod (from a template, for an extended resource), so their
-    controller has to be the pod or its PodGroup.
+    ``generated`` means that Kubernetes created the claim for the pod.
+
+    The owner of a generated claim must be the pod or its PodGroup.
     """
 
     name: str
-    made: bool = False
+    generated: bool = False
 
 
 @dataclass(frozen=True, slots=True)
 class Pod:
-    """``group`` is the name of its PodGroup; ``finished`` means phase Succeeded or Failed.
+    """The fields of a pod that evictions need.
 
-    ``starting`` is since when it has been on its node without running (phase Pending).
+    ``pending_since`` is set only while the pod has a node and is in phase Pending. ``evicted``,
+    ``grace_seconds`` and ``finalizers`` are set only while the pod is being deleted.
     """
 
     namespace: str
@@ -43,9 +45,13 @@ class Pod:
     priority: int = 0
     created: datetime | None = None
     deleting: bool = False
+    evicted: bool = False
+    grace_seconds: int = 0
+    finalizers: tuple[str, ...] = ()
     finished: bool = False
+    #: Name of the PodGroup.
     group: str = ""
-    starting: datetime | None = None
+    pending_since: datetime | None = None
 
     def __str__(self) -> str:
         return f"{self.namespace}/{self.name}"
@@ -53,8 +59,6 @@ class Pod:
 
 @dataclass(frozen=True, slots=True)
 class Controller:
-    """The owner reference with ``controller: true``; ``api_group`` is without the version."""
-
     api_group: str
     kind: str
     name: str
@@ -63,11 +67,10 @@ class Controller:
 
 @dataclass(frozen=True, slots=True)
 class ClaimInUse:
-    """A claim: what is allocated to it, and for whom.
+    """The fields of a ResourceClaim that evictions and attachments need.
 
-    ``node`` is the single node that the allocation is for, empty if it is for several. ``devices``
-    (conditions only), ``node`` and ``allocated_at`` are kept only where a device has binding
-    conditions.
+    ``node``, ``allocated_at`` and ``devices`` are set only if an allocated device has binding
+    conditions. ``node`` is also empty if the allocation allows several nodes.
     """
 
     namespace: str
@@ -78,6 +81,7 @@ class ClaimInUse:
     controller: Controller | None = None
     node: str = ""
     allocated_at: datetime | None = None
+    #: The items of ``status.devices``, with only their conditions.
     devices: tuple[DeviceStatus, ...] = ()
 
     def __str__(self) -> str:
@@ -86,7 +90,10 @@ class ClaimInUse:
 
 @dataclass(frozen=True, slots=True)
 class SliceTaints:
-    """A ResourceSlice: which devices it lists, and the taints of those that have any."""
+    """The fields of a ResourceSlice that evictions need.
+
+    ``devices`` has the names of all devices. ``taints`` has only tainted devices.
+    """
 
     name: str
     uid: str

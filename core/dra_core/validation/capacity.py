@@ -3,7 +3,6 @@
 from __future__ import annotations
 
 import re
-from collections.abc import Iterator
 from typing import Any, Final
 
 from dra_core.quantity import Quantity
@@ -11,6 +10,7 @@ from dra_core.validation.problems import (
     ErrorType,
     Path,
     Problem,
+    Problems,
     duplicate,
     forbidden,
     invalid,
@@ -21,7 +21,6 @@ from dra_core.validation.servers import Server
 
 JSON = dict[str, Any]
 
-#: ``requestPolicy.validValues`` has at most so many entries.
 VALUES_MAX: Final = 10
 _NANO: Final = 10**9
 _MILLI_NANOS: Final = 10**6
@@ -32,172 +31,158 @@ _NUMBER: Final = re.compile(
 _EXPONENTS: Final = {"n": -9, "u": -6, "m": -3, "k": 3, "M": 6, "G": 9, "T": 12, "P": 15, "E": 18}
 
 
-def fractional_ranges(server: Server) -> bool:
-    """Whether validRange and validValues are compared exactly instead of in whole units."""
+def _compares_fractions(server: Server) -> bool:
     return server.has("DRAFractionalCapacityRange")
 
 
-def capacity(value: JSON, path: Path, *, shared: bool, server: Server) -> list[Problem]:
-    """One capacity; a policy needs a device with allowMultipleAllocations (``shared``)."""
+def capacity(value: JSON, path: Path, *, shared: bool, server: Server) -> Problems:
     policy = value.get("requestPolicy")
     if policy is None:
-        return []
+        return
     where = path.child("requestPolicy")
-    if not shared:
-        detail = "needs allowMultipleAllocations: true on the device: set it or remove the policy"
-        return [forbidden(where, detail)]
-    return _policy(Quantity.parse(value["value"]), policy, where, server)
+    if shared:
+        yield from _policy(Quantity.parse(value["value"]), policy, where, server)
+    else:
+        detail = "needs allowMultipleAllocations on the device: set it or remove the policy"
+        yield forbidden(where, detail)
 
 
-def _policy(total: Quantity, policy: JSON, path: Path, server: Server) -> list[Problem]:
+def _policy(total: Quantity, policy: JSON, path: Path, server: Server) -> Problems:
     values, limits, default = (policy.get(k) for k in ("validValues", "validRange", "default"))
     if values and limits is not None:
-        return [forbidden(path, "validValues and validRange exclude each other: keep one")]
-    if not values and limits is None:
-        return []
-    if default is None:
+        yield forbidden(path, "has both validValues and validRange: remove one")
+    elif values or limits is not None:
         name = "validValues" if values else "validRange"
-        return [required(path.child("default"), f"must be set along with {name}")]
-    if values:
-        return _values(Quantity.parse(default), total, values, path.child("validValues"), server)
-    return _Range(Quantity.parse(default), total, limits or {}, path.child("validRange")).problems(
-        server
-    )
+        if default is None:
+            yield required(path.child("default"), f"must be set along with {name}")
+        elif values:
+            yield from _values(Quantity.parse(default), total, values, path.child(name), server)
+        else:
+            limit = _Range(Quantity.parse(default), total, limits or {}, path.child(name), server)
+            yield from limit.problems()
 
 
 def _values(
     default: Quantity, total: Quantity, texts: list[str], path: Path, server: Server
-) -> list[Problem]:
-    """Ascending, at most the capacity, no value twice, the default among them.
-
-    With too many values the server looks at none of them, so that the default is not found either.
-    """
+) -> Problems:
     values = [Quantity.parse(text) for text in texts]
-    found = [
-        invalid(path.index(i + 1), texts[i + 1], f"is less than {texts[i]} before it: sort them")
-        for i in range(len(values) - 1)
-        if values[i] > values[i + 1]
-    ]
+    for i in range(len(values) - 1):
+        if values[i] > values[i + 1]:
+            detail = f"is less than {texts[i]} before it: sort the values"
+            yield invalid(path.index(i + 1), texts[i + 1], detail)
     if len(values) > VALUES_MAX:
-        found.append(too_many(path, len(values), VALUES_MAX))
-        return [*found, _default_missing(default, path)]
-    keys = [_decimal_text(t) for t in texts] if fractional_ranges(server) else map(_whole, values)
+        yield too_many(path, len(values), VALUES_MAX)
+        values = []  # the API server then reports the default as missing, too
+    exact = _compares_fractions(server)
     seen: set[object] = set()
-    for i, (value, key) in enumerate(zip(values, keys, strict=True)):
+    for i, value in enumerate(values):
+        key: object = _decimal_text(texts[i]) if exact else _units(value, _NANO)
         if value > total:
-            found.append(invalid(path.index(i), texts[i], f"is more than the capacity, {total}"))
+            yield invalid(path.index(i), texts[i], f"is more than the capacity ({total})")
         if key in seen:
-            found.append(duplicate(path.index(i), texts[i]))
+            yield duplicate(path.index(i), texts[i])
         seen.add(key)
     if default not in values:
-        found.append(_default_missing(default, path))
-    return found
-
-
-def _default_missing(default: Quantity, path: Path) -> Problem:
-    detail = f"default {default} is none of the values: add it or choose another default"
-    return Problem(str(path), ErrorType.INVALID, detail)
+        detail = f"default {default} is not one of the values: add it or choose another default"
+        yield Problem(str(path), ErrorType.INVALID, detail)
 
 
 class _Range:
-    """A default and a validRange within a capacity."""
+    def __init__(
+        self, default: Quantity, total: Quantity, limits: JSON, path: Path, server: Server
+    ) -> None:
+        self.total, self.path, self.server = total, path, server
+        self.named = {"default": default}
+        self.named |= {k: Quantity.parse(limits[k]) for k in ("min", "max", "step") if k in limits}
 
-    def __init__(self, default: Quantity, total: Quantity, limits: JSON, path: Path) -> None:
-        self.default, self.total, self.path = default, total, path
-        self.low, self.high, self.step = (
-            Quantity.parse(limits[k]) if k in limits else None for k in ("min", "max", "step")
-        )
+    def problems(self) -> Problems:
+        """The API server calculates in whole units.
 
-    def problems(self, server: Server) -> list[Problem]:
-        """All of them, in whole units or, with the gate and a fraction anywhere, in thousandths."""
-        if self.low is None:
-            return [required(self.path.child("min"), "must be set in a validRange")]
-        found = list(self._bounds(self.low, server))
-        milli = fractional_ranges(server) and any(q.nanos % _NANO for _, q in self._named())
+        With the feature gate DRAFractionalCapacityRange, it uses thousandths if a number has a
+        fraction.
+        """
+        if "min" not in self.named:
+            yield required(self.path.child("min"), "must be set in a validRange")
+            return
+        yield from self._bounds()
+        quantities = self.named.values()
+        milli = _compares_fractions(self.server) and any(q.nanos % _NANO for q in quantities)
         if milli:
             unsafe = [
-                invalid(self.path.child(name), str(q), "is finer than a thousandth: round it")
-                for name, q in self._named()
+                self._invalid(name, q, "is finer than a thousandth: round it")
+                for name, q in self.named.items()
                 if q.nanos % _MILLI_NANOS or abs(q.nanos // _MILLI_NANOS) > _INT64_MAX
             ]
             if unsafe:
-                return found + unsafe
-        if self.step is not None:
-            found += self._steps(self.low, self.step, milli=milli, server=server)
-        return found
+                yield from unsafe
+                return
+        if "step" in self.named:
+            yield from self._steps(milli=milli)
 
-    def _named(self) -> Iterator[tuple[str, Quantity]]:
-        yield "default", self.default
-        for name, q in (("min", self.low), ("max", self.high), ("step", self.step)):
-            if q is not None:
-                yield name, q
-
-    def _bounds(self, low: Quantity, server: Server) -> Iterator[Problem]:
-        default, total, high = self.default, self.total, self.high
-        # 1.36 blames the bound, 1.37 the default.
-        blames_default = server.minor >= 37
-        if low > total:
-            yield self._wrong("min", low, f"is more than the capacity, {total}")
+    def _bounds(self) -> Problems:
+        default, low, high = self.named["default"], self.named["min"], self.named.get("max")
+        # If the default is out of range, 1.36 reports min or max, 1.37 the default.
+        reports_default = self.server.minor >= 37
+        if low > self.total:
+            yield self._invalid("min", low, f"is more than the capacity ({self.total})")
         if default < low:
-            name = "default" if blames_default else "min"
-            yield self._wrong(name, default, f"as default is less than min, {low}")
+            name = "default" if reports_default else "min"
+            yield self._invalid(name, default, f"is the default, but less than min ({low})")
         if high is None:
             return
         if low > high:
-            yield self._wrong("max", high, f"is less than min, {low}")
-        if high > total:
-            yield self._wrong("max", high, f"is more than the capacity, {total}")
+            yield self._invalid("max", high, f"is less than min ({low})")
+        if high > self.total:
+            yield self._invalid("max", high, f"is more than the capacity ({self.total})")
         if default > high:
-            name = "default" if blames_default else "max"
-            yield self._wrong(name, default, f"as default is more than max, {high}")
+            name = "default" if reports_default else "max"
+            yield self._invalid(name, default, f"is the default, but more than max ({high})")
 
-    def _wrong(self, name: str, value: Quantity, detail: str) -> Problem:
+    def _invalid(self, name: str, value: Quantity, detail: str) -> Problem:
         return invalid(self.path.child(name), str(value), detail)
 
-    def _steps(
-        self, low: Quantity, step: Quantity, *, milli: bool, server: Server
-    ) -> list[Problem]:
-        if step.nanos == 0 or (step.nanos < 0 and server.minor >= 37):
-            return [self._wrong("step", step, "must be more than 0")]
-        found: list[Problem] = []
+    def _steps(self, *, milli: bool) -> Problems:
+        low, step, declarative = self.named["min"], self.named["step"], self.server.minor >= 37
+        if step.nanos == 0 or (step.nanos < 0 and declarative):
+            yield self._invalid("step", step, "must be more than 0")
+            return
         if low.nanos + step.nanos > self.total.nanos:
-            detail = f"from min, {low}, is beyond the capacity, {self.total}"
-            found.append(self._wrong("step", step, detail))
-        if not milli and server.minor >= 37:
+            detail = f"and min ({low}) are together more than the capacity ({self.total})"
+            yield self._invalid("step", step, detail)
+        if not milli and declarative:
             outside = [
-                self._wrong(name, q, f"must be from 0 to {_INT64_MAX}")
-                for name, q in self._named()
+                self._invalid(name, q, f"must be from 0 to {_INT64_MAX}")
+                for name, q in self.named.items()
                 if not 0 <= q.nanos <= _INT64_MAX * _NANO
             ]
             if outside:
-                return found + outside
+                yield from outside
+                return
         unit = _MILLI_NANOS if milli else _NANO
         start, width = _units(low, unit), _units(step, unit)
-        if width == 0:  # 1.36 panics here, and for a step of 0: it divides by it
-            return [*found, self._wrong("step", step, f"must be at most {_INT64_MAX}")]
-        for value in (self.default, self.high):
+        if width == 0:  # 1.36 panics here, and for a step of 0, as it divides by 0
+            yield self._invalid("step", step, f"must be at most {_INT64_MAX}")
+            return
+        for name in ("default", "max"):
+            value = self.named.get(name)
             if value is not None and (_units(value, unit) - start) % width:
-                detail = f"does not lead from {low} to {value}: choose values at whole steps"
-                found.append(self._wrong("step", step, detail))
-        return found
+                detail = (
+                    f"does not divide the distance from min ({low}) to {name} ({value}): "
+                    "choose another step"
+                )
+                yield self._invalid("step", step, detail)
 
 
 def _units(quantity: Quantity, unit: int) -> int:
-    """Whole units, fractions rounded away from zero, as Quantity.Value does; 0 beyond 64 bits."""
     size = -(-abs(quantity.nanos) // unit)
     size = size if size <= _INT64_MAX else 0
     return size if quantity.nanos >= 0 else -size
 
 
-def _whole(quantity: Quantity) -> int:
-    return _units(quantity, _NANO)
-
-
 def _decimal_text(text: str) -> tuple[int, int]:
-    """Nanos and decimal places: with fractional ranges 1 and 1.0 are two values to the server.
+    """Returns the value in nanos, and the number of its decimal places.
 
-    It compares the text of the number behind the quantity, whose places are those of the number as
-    written and of its suffix.
+    With DRAFractionalCapacityRange, the API server treats 1 and 1.0 as two different values.
     """
     match = _NUMBER.fullmatch(text)
     suffix = match["suffix"] if match else ""

@@ -1,4 +1,4 @@
-"""``status`` of a ResourceClaim: allocation, reservations, and what drivers say of devices."""
+"""Validation of status updates of ResourceClaims: allocation, reservations, device status."""
 
 from __future__ import annotations
 
@@ -6,22 +6,24 @@ import ipaddress
 from collections.abc import Mapping, Sequence
 from typing import Any, Final
 
+from dra_core.model.claims import DEVICES_MAX, PODS_MAX
 from dra_core.validation import (
-    claim_gates,
-    claim_shapes,
+    api_fields,
     claims,
     configurations,
     device_parts,
-    field_rules,
+    gates,
     metadata,
     names,
     requests,
 )
-from dra_core.validation.field_rules import Problems
 from dra_core.validation.node_selectors import node_selector
 from dra_core.validation.problems import (
     Path,
     Problem,
+    Problems,
+    check_items,
+    check_unique,
     forbidden,
     invalid,
     not_supported,
@@ -31,8 +33,6 @@ from dra_core.validation.problems import (
 )
 from dra_core.validation.servers import Server
 
-RESERVED_MAX: Final = 256
-RESULTS_MAX: Final = 32
 CONFIG_MAX: Final = 64
 IPS_MAX: Final = 16
 INTERFACE_MAX: Final = 256
@@ -46,16 +46,16 @@ Object = Mapping[str, Any]
 def validate_status_update(
     new: Object, old: Object, server: Server, *, admin_namespace: bool = False
 ) -> list[Problem]:
-    """What the API server says to an update of a claim's status; spec and metadata stay.
+    """Ignores spec and metadata of ``new``, as the API server does.
 
-    Leave is not asked for: who may write which part is a matter of authorization.
+    Does not check the RBAC permissions that some parts of the status need.
     """
-    if wrong := claims.wrong_types(claims.CLAIM, {**new, "spec": None}, old, server=server):
+    if wrong := gates.wrong_types(claims.CLAIM, {**new, "spec": None}, old, server=server):
         return wrong
-    stored = claim_gates.drop_disabled(claims.CLAIM, new, old, server, subresource="status")
+    stored = gates.drop_disabled(claims.CLAIM, new, old, server, subresource="status")
     status, spec = stored["status"], stored["spec"]
-    before = claim_gates.read(claims.CLAIM, old, server)[0]["status"]
-    meta = claim_gates.metadata_of(old)
+    before = gates.read(claims.CLAIM, old, server)[0]["status"]
+    meta = gates.metadata_of(old)
     known = requests.references(spec["devices"])
     return unique(
         [
@@ -85,7 +85,6 @@ def _results(status: Object) -> Sequence[Object]:
 
 
 def _reserved(status: Object, before: Object, *, deleted: bool) -> Problems:
-    """``reservedFor``: the pods (at most 256) that may use an allocated claim."""
     path = _STATUS.child("reservedFor")
     consumers = status.get("reservedFor", ())
 
@@ -94,28 +93,27 @@ def _reserved(status: Object, before: Object, *, deleted: bool) -> Problems:
             if not consumer[name]:
                 yield required(at.child(name))
 
-    yield from field_rules.each(consumers, path, check, RESERVED_MAX)
-    yield from field_rules.distinct([c["uid"] for c in consumers], path, RESERVED_MAX)
+    yield from check_items(consumers, path, check, PODS_MAX)
+    yield from check_unique([c["uid"] for c in consumers], path, PODS_MAX)
     if consumers and "allocation" not in status:
-        yield forbidden(path, "cannot be there without allocation")
+        yield forbidden(path, "cannot be set without allocation")
     elif deleted and any(c not in before.get("reservedFor", ()) for c in consumers):
-        yield forbidden(path, "takes no new consumer while the claim is being deleted")
+        yield forbidden(path, "cannot have new consumers while the claim is being deleted")
 
 
 def _devices(status: Object, server: Server) -> Problems:
-    """``status.devices``: what drivers report of devices that the claim has."""
     path = _STATUS.child("devices")
     devices = status.get("devices", ())
-    known = claim_gates.allocated(status)
+    known = gates.allocated(status)
 
     def check(device: Object, at: Path) -> Problems:
         yield from _device(device, at, server)
-        if claim_gates.device_key(device) not in known:
-            name = "/".join(claim_gates.device_key(device)[:3])
-            yield invalid(at, name, "is not a device of the allocation")
+        if gates.device_key(device) not in known:
+            name = "/".join(gates.device_key(device)[:3])
+            yield invalid(at, name, "is not allocated to the claim")
 
-    yield from field_rules.each(devices, path, check)
-    yield from field_rules.distinct([claim_gates.device_key(d) for d in devices], path)
+    yield from check_items(devices, path, check)
+    yield from check_unique([gates.device_key(d) for d in devices], path)
 
 
 def _device(device: Object, path: Path, server: Server) -> Problems:
@@ -137,12 +135,11 @@ def _network(data: Object, path: Path) -> Problems:
         if names.size(data.get(name, "")) > limit:
             yield too_long(path.child(name), limit)
     addresses = data.get("ips", ())
-    yield from field_rules.each(addresses, path.child("ips"), _address, IPS_MAX)
-    yield from field_rules.distinct(addresses, path.child("ips"), IPS_MAX)
+    yield from check_items(addresses, path.child("ips"), _address, IPS_MAX)
+    yield from check_unique(addresses, path.child("ips"), IPS_MAX)
 
 
 def _address(text: str, path: Path) -> Problems:
-    """An address and the length of its network's prefix, in canonical form."""
     try:
         interface = ipaddress.ip_interface(text)
     except ValueError:
@@ -151,29 +148,29 @@ def _address(text: str, path: Path) -> Problems:
         mapped = getattr(interface.ip, "ipv4_mapped", None) is not None
         canonical = str(interface) == text and not mapped and "%" not in text
     if not canonical:
-        yield invalid(path, text, "is not an address such as 10.9.8.7/24 or 2001:db8::1/64")
+        rule = "is not an IP address with prefix length: use e.g. 10.9.8.7/24 or 2001:db8::1/64"
+        yield invalid(path, text, rule)
 
 
 def _allocation(
     status: Object, before: Object, known: requests.References, server: Server
 ) -> Problems:
-    """``allocation``: checked when it is made, then not to be changed, only to be removed."""
     if "allocation" not in status:
         return
     path, allocation = _STATUS.child("allocation"), status["allocation"]
     if "allocation" in before:
-        shape = claim_shapes.ALLOCATION
+        shape = api_fields.ALLOCATION
         yield from claims.immutable(path, shape, allocation, before["allocation"], server)
         return
     devices = allocation["devices"]
     at = path.child("devices")
-    yield from field_rules.each(
+    yield from check_items(
         devices.get("results", ()),
         at.child("results"),
         lambda result, p: _result(result, p, known, server),
-        RESULTS_MAX,
+        DEVICES_MAX,
     )
-    yield from field_rules.each(
+    yield from check_items(
         devices.get("config", ()),
         at.child("config"),
         lambda config, p: _config(config, p, known),
@@ -200,7 +197,7 @@ def _result(result: Object, path: Path, known: requests.References, server: Serv
     yield from device_parts.binding_conditions(result, path)
     if server.minor >= 37:
         tolerations = result.get("tolerations", ())
-        yield from field_rules.each(tolerations, path.child("tolerations"), requests.toleration)
+        yield from check_items(tolerations, path.child("tolerations"), requests.toleration)
     if "shareID" in result:
         yield from names.share_id(result["shareID"], path.child("shareID"))
     operations = result.get("skipNodeOperations", ())

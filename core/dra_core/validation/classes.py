@@ -1,4 +1,4 @@
-"""DeviceClass: create and update."""
+"""Validation of DeviceClasses: create and update."""
 
 from __future__ import annotations
 
@@ -6,10 +6,8 @@ from collections.abc import Mapping
 from typing import Any, Final
 
 from dra_core import formats
-from dra_core.validation import claim_gates, claims, configurations, field_rules, metadata
-from dra_core.validation import claim_shapes as shapes
-from dra_core.validation.field_rules import Problems
-from dra_core.validation.problems import Path, Problem, invalid, unique
+from dra_core.validation import api_fields, configurations, gates, metadata
+from dra_core.validation.problems import Path, Problem, Problems, check_items, invalid, unique
 from dra_core.validation.servers import Server
 
 KIND: Final = "DeviceClass"
@@ -20,40 +18,29 @@ Object = Mapping[str, Any]
 
 
 def validate_create(device_class: Object, server: Server) -> list[Problem]:
-    """What the API server says to a new DeviceClass."""
-    if wrong := claims.wrong_types(KIND, device_class, server=server):
+    if wrong := gates.wrong_types(KIND, device_class, server=server):
         return wrong
-    spec = claim_gates.drop_disabled(KIND, device_class, None, server)["spec"]
-    meta = claim_gates.metadata_of(device_class)
-    return unique(
-        [
-            *_metadata(meta, server),
-            *_spec(spec, server),
-        ]
-    )
+    spec = gates.drop_disabled(KIND, device_class, None, server)["spec"]
+    meta = gates.metadata_of(device_class)
+    return unique([*_metadata(meta, server), *_spec(spec, server)])
 
 
 def validate_update(new: Object, old: Object, server: Server) -> list[Problem]:
-    """What the API server says to an update; all of the spec may change.
-
-    Unchanged parameters may be larger than today's limit. Unchanged expressions are not looked at
-    again since 1.37.
-    """
-    if wrong := claims.wrong_types(KIND, new, old, server=server):
+    """Accepts unchanged parameters even if they are too long, as the API server does."""
+    if wrong := gates.wrong_types(KIND, new, old, server=server):
         return wrong
-    spec = claim_gates.drop_disabled(KIND, new, old, server)["spec"]
-    before = claim_gates.read(KIND, old, server)[0]["spec"]
-    meta = claim_gates.metadata_of(new)
+    spec = gates.drop_disabled(KIND, new, old, server)["spec"]
+    before = gates.read(KIND, old, server)[0]["spec"]
+    meta = gates.metadata_of(new)
 
     def unchanged(name: str) -> bool:
-        shape = shapes.CLASS_SPEC.fields[name].shape
-        pair = (claim_gates.comparable(shape, s.get(name), server) for s in (spec, before))
-        return bool(next(pair) == next(pair))
+        shape = api_fields.CLASS_SPEC.fields[name].shape
+        return gates.equal(shape, spec.get(name), before.get(name), server)
 
     return unique(
         [
             *_metadata(meta, server),
-            *metadata.updated_metadata(meta, claim_gates.metadata_of(old), server),
+            *metadata.updated_metadata(meta, gates.metadata_of(old), server),
             *_spec(
                 spec,
                 server,
@@ -65,7 +52,7 @@ def validate_update(new: Object, old: Object, server: Server) -> list[Problem]:
 
 
 def _metadata(meta: Object, server: Server) -> list[Problem]:
-    """Of a bad generateName, only the name made from it is reported for this kind."""
+    """The server reports an invalid ``generateName`` of a DeviceClass at ``metadata.name`` only."""
     found = metadata.created_metadata(dict(meta), server)
     return [p for p in found if p.field != "metadata.generateName"]
 
@@ -76,7 +63,7 @@ def _spec(
     yield from configurations.selectors(
         spec.get("selectors", ()), _SPEC.child("selectors"), server, unchanged=same_selectors
     )
-    yield from field_rules.each(
+    yield from check_items(
         spec.get("config", ()),
         _SPEC.child("config"),
         lambda config, path: configurations.opaque(config, path, trusted=trusted_config),
@@ -84,12 +71,15 @@ def _spec(
     )
     name = spec.get("extendedResourceName")
     if name is not None and not is_extended_resource(name):
-        rule = "is not an extended resource: write '<domain>/<name>', not of kubernetes.io"
+        rule = "is not a valid extended resource: use '<domain>/<name>' outside of kubernetes.io"
         yield invalid(_SPEC.child("extendedResourceName"), name, rule)
 
 
 def is_extended_resource(name: str) -> bool:
-    """``extendedResourceName``: also a label key behind the ``requests.`` that quotas put there."""
+    """Whether a DeviceClass can have this extended resource name.
+
+    Quotas add the prefix ``requests.``, and the result must be a valid label key too.
+    """
     native = "/" not in name or "kubernetes.io/" in name
     return (
         not native and not name.startswith("requests.") and formats.is_label_key(f"requests.{name}")

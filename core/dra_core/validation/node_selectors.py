@@ -6,109 +6,91 @@ from collections.abc import Callable, Sequence
 from typing import Any, Final
 
 from dra_core.validation import names
-from dra_core.validation.problems import Path, Problem, forbidden, invalid, required
+from dra_core.validation.problems import Path, Problems, check_items, forbidden, invalid, required
 
 JSON = dict[str, Any]
 
-#: How many values an operator needs, and what to say otherwise.
 _NEEDS_VALUES: Final = ("In", "NotIn")
 _NO_VALUES: Final = ("Exists", "DoesNotExist")
 _ONE_VALUE: Final = ("Gt", "Lt")
 
 
-def node_selector(selector: JSON, path: Path) -> list[Problem]:
-    """Terms and their requirements; at least one term."""
-    terms = selector.get("nodeSelectorTerms", [])
-    where = path.child("nodeSelectorTerms")
+def node_selector(selector: JSON, path: Path) -> Problems:
+    terms, where = selector.get("nodeSelectorTerms", []), path.child("nodeSelectorTerms")
     if not terms:
-        return [required(where, "must have one node selector term")]
-    return [p for i, term in enumerate(terms) for p in _term(term, where.index(i))]
+        yield required(where, "must have one node selector term")
+    yield from check_items(terms, where, _term)
 
 
-def slice_node_selector(selector: JSON, path: Path) -> list[Problem]:
-    """The same for ``spec.nodeSelector``: exactly one term, so that selectors can be merged."""
-    found = node_selector(selector, path)
+def slice_node_selector(selector: JSON, path: Path) -> Problems:
+    """A slice must have exactly one term, because the scheduler merges selectors of slices."""
+    yield from node_selector(selector, path)
     count = len(selector.get("nodeSelectorTerms", []))
     if count != 1:
-        where = path.child("nodeSelectorTerms")
-        found.append(invalid(where, count, "terms: write exactly one node selector term"))
-    return found
+        rule = "terms: write exactly one node selector term"
+        yield invalid(path.child("nodeSelectorTerms"), count, rule)
 
 
 def node_choice(
     holder: JSON,
     path: Path,
-    ways: Sequence[str],
-    selector: Callable[[JSON, Path], list[Problem]],
-    why: str = "",
-) -> list[Problem]:
-    """Exactly one of the ways to say on which nodes something is: a name, a selector, a flag."""
-    found: list[Problem] = []
+    fields: Sequence[str],
+    check_selector: Callable[[JSON, Path], Problems],
+    reason: str = "",
+) -> Problems:
     chosen: list[str] = []
-    for way in ways:
-        value, where = holder.get(way), path.child(way)
+    for field in fields:
+        value, where = holder.get(field), path.child(field)
         if value is None:
             continue
-        if way == "nodeName":
-            found += names.dns_subdomain(value, where)
-        elif way == "nodeSelector":
-            found += selector(value, where)
+        if field == "nodeName":
+            yield from names.dns_subdomain(value, where)
+        elif field == "nodeSelector":
+            yield from check_selector(value, where)
         elif not value:
-            found.append(invalid(where, False, "must be true or absent"))
-        if value or way == "nodeSelector":
-            chosen.append(way)
-    rule = f"exactly one of {', '.join(ways)}{why}"
+            yield invalid(where, False, "must be true or absent")
+        if value or field == "nodeSelector":
+            chosen.append(field)
+    rule = f"exactly one of {', '.join(fields)}{reason}"
     if not chosen:
-        found.append(required(path, f"needs {rule}"))
+        yield required(path, f"needs {rule}")
     if len(chosen) > 1:
-        found.append(invalid(path, ", ".join(chosen), f"are set: keep {rule}"))
-    return found
+        yield invalid(path, ", ".join(chosen), f"are set: keep {rule}")
 
 
-def _term(term: JSON, path: Path) -> list[Problem]:
-    labels, fields = path.child("matchExpressions"), path.child("matchFields")
-    found: list[Problem] = []
-    for i, requirement in enumerate(term.get("matchExpressions", [])):
-        found += _label_requirement(requirement, labels.index(i))
-    for i, requirement in enumerate(term.get("matchFields", [])):
-        found += _field_requirement(requirement, fields.index(i))
-    return found
+def _term(term: JSON, path: Path) -> Problems:
+    expressions, fields = term.get("matchExpressions", []), term.get("matchFields", [])
+    yield from check_items(expressions, path.child("matchExpressions"), _label_requirement)
+    yield from check_items(fields, path.child("matchFields"), _field_requirement)
 
 
-def _label_requirement(requirement: JSON, path: Path) -> list[Problem]:
+def _label_requirement(requirement: JSON, path: Path) -> Problems:
     operator, values = requirement["operator"], requirement.get("values", [])
     where = path.child("values")
-    found: list[Problem] = []
     if operator in _NEEDS_VALUES:
         if not values:
-            found.append(required(where, f"operator {operator} needs at least one value"))
+            yield required(where, f"operator {operator} needs at least one value")
     elif operator in _NO_VALUES:
         if values:
-            found.append(forbidden(where, f"operator {operator} takes no values: remove them"))
+            yield forbidden(where, f"operator {operator} takes no values: remove them")
     elif operator in _ONE_VALUE:
         if len(values) != 1:
-            found.append(required(where, f"operator {operator} needs one value, a whole number"))
+            yield required(where, f"operator {operator} needs one whole number as its value")
     else:
-        rule = "is no operator: use In, NotIn, Exists, DoesNotExist, Gt or Lt"
-        found.append(invalid(path.child("operator"), operator, rule))
-    found += names.label_key(requirement["key"], path.child("key"))
-    for i, value in enumerate(values):
-        found += names.label_value(value, where.index(i))
-    return found
+        rule = "is not a valid operator: use In, NotIn, Exists, DoesNotExist, Gt or Lt"
+        yield invalid(path.child("operator"), operator, rule)
+    yield from names.label_key(requirement["key"], path.child("key"))
+    yield from check_items(values, where, names.label_value)
 
 
-def _field_requirement(requirement: JSON, path: Path) -> list[Problem]:
-    """``matchFields`` knows one key, metadata.name, and one value."""
+def _field_requirement(requirement: JSON, path: Path) -> Problems:
     operator, values = requirement["operator"], requirement.get("values", [])
-    found: list[Problem] = []
     if operator not in _NEEDS_VALUES:
-        found.append(invalid(path.child("operator"), operator, "is not possible: use In or NotIn"))
+        yield invalid(path.child("operator"), operator, "is not supported here: use In or NotIn")
     elif len(values) != 1:
-        found.append(required(path.child("values"), "needs exactly one node name"))
+        yield required(path.child("values"), "needs exactly one node name")
     if requirement["key"] != "metadata.name":
-        rule = "is no field of nodes that can be selected by: use metadata.name"
-        found.append(invalid(path.child("key"), requirement["key"], rule))
-        return found
-    for i, value in enumerate(values):
-        found += names.dns_subdomain(value, path.child("values").index(i))
-    return found
+        rule = "is not a supported field: use metadata.name"
+        yield invalid(path.child("key"), requirement["key"], rule)
+    else:
+        yield from check_items(values, path.child("values"), names.dns_subdomain)

@@ -1,30 +1,25 @@
-"""All kinds behind two functions: what a server keeps of a new object, and its verdict."""
+"""Validation of resource.k8s.io objects of any kind."""
 
 from __future__ import annotations
 
 from collections.abc import Callable, Mapping
 from typing import Any, Final
 
-from dra_core.validation import (
-    claim_gates,
-    claim_shapes,
-    claims,
-    classes,
-    slice_gates,
-    slices,
-    taint_rules,
-)
+from dra_core.validation import claims, classes, slices, taint_rules
 from dra_core.validation.problems import Path, Problem, invalid
 from dra_core.validation.servers import Server
+from dra_core.wire.versions import GROUP
 
 JSON = dict[str, Any]
 
 _CREATE: Final[Mapping[str, Callable[[JSON, Server], list[Problem]]]] = {
     "DeviceClass": classes.validate_create,
     "DeviceTaintRule": taint_rules.validate_create,
+    "ResourceSlice": slices.validate_create,
+}
+_CREATE_IN_NAMESPACE: Final = {
     "ResourceClaim": claims.validate_create,
     "ResourceClaimTemplate": claims.validate_template_create,
-    "ResourceSlice": slices.validate_create,
 }
 
 
@@ -37,31 +32,26 @@ _UPDATE: Final[Mapping[str, Callable[[JSON, JSON, Server], list[Problem]]]] = {
 }
 
 
-def drop_disabled(obj: JSON, server: Server) -> JSON:
-    """A new object as the server would store it: defaults set, disabled fields gone."""
-    kind = obj["kind"]
-    if kind == "ResourceSlice":
-        return slice_gates.drop_disabled(obj, None, server)
-    return claim_gates.drop_disabled(kind, obj, None, server)
+#: The minor versions of Kubernetes that added a kind to an API version that existed already.
+_SINCE: Final = {("DeviceTaintRule", f"{GROUP}/v1"): 37}
 
 
-def wrong_types(obj: JSON, server: Server) -> list[Problem]:
-    """Values in spec, status or metadata that the server cannot decode (it answers 400).
+def is_served(kind: str, api_version: str, server: Server) -> bool:
+    return _SINCE.get((kind, api_version), 0) <= server.minor
 
-    Those of a slice come from :func:`validate_create`, as InvalidObject.
+
+def validate_create(obj: JSON, server: Server, *, admin_namespace: bool = False) -> list[Problem]:
+    """Returns why an API server would reject a new object.
+
+    ``admin_namespace`` means that the namespace has the label that ``adminAccess`` requires.
     """
-    kind = obj["kind"]
-    return claim_gates.read(kind, obj, server)[1] if kind in claim_shapes.KINDS else []
-
-
-def validate_create(obj: JSON, server: Server) -> list[Problem]:
-    """The server's verdict on a new object in v1; empty if it takes it."""
+    if validate := _CREATE_IN_NAMESPACE.get(obj["kind"]):
+        return validate(obj, server, admin_namespace=admin_namespace)
     return _CREATE[obj["kind"]](obj, server)
 
 
 def validate_update(new: JSON, old: JSON, server: Server) -> list[Problem]:
-    """The server's verdict on replacing ``old``, as stored, by ``new``, both in v1."""
     if new["kind"] != old["kind"]:
-        detail = f"does not fit: the object is a {old['kind']}, and stays one"
+        detail = f"cannot replace a {old['kind']}: create a new object"
         return [invalid(Path("kind"), new["kind"], detail)]
     return _UPDATE[old["kind"]](new, old, server)

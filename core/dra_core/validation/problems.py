@@ -1,14 +1,17 @@
-"""What is wrong with an object: where, of which kind, and a sentence that says what to do."""
+"""What is invalid about an object: field path, error type, and a sentence that names the fix."""
 
 from __future__ import annotations
 
 import enum
-from collections.abc import Iterable
+from collections.abc import Callable, Hashable, Iterable, Iterator, Sequence, Sized
 from dataclasses import dataclass
+from typing import Any
+
+from dra_core.errors import shorten
 
 
 class ErrorType(enum.Enum):
-    """The API's ``status.details.causes[].reason`` (apimachinery, field.ErrorType)."""
+    """Why a field is invalid, in the words of the API server (``field.ErrorType`` in Go)."""
 
     REQUIRED = "FieldValueRequired"
     DUPLICATE = "FieldValueDuplicate"
@@ -24,21 +27,18 @@ class ErrorType(enum.Enum):
 
 @dataclass(frozen=True, slots=True)
 class Path:
-    """A field path as the API server writes it: ``spec.devices[0].attributes[model].string``."""
+    """A field path as the API server writes it, e.g. ``spec.devices[0].attributes[model]``."""
 
     text: str = ""
 
     def child(self, *names: str) -> Path:
-        """The field with this name, or the last of several."""
         joined = ".".join(names)
         return Path(f"{self.text}.{joined}" if self.text else joined)
 
     def index(self, number: int) -> Path:
-        """The item of a list."""
         return Path(f"{self.text}[{number}]")
 
     def key(self, name: str) -> Path:
-        """The value of a map."""
         return Path(f"{self.text}[{name}]")
 
     def __str__(self) -> str:
@@ -47,8 +47,6 @@ class Path:
 
 @dataclass(frozen=True, slots=True)
 class Problem:
-    """One verdict of the API server. ``detail`` names the value, the limit and the fix."""
-
     field: str
     type: ErrorType
     detail: str
@@ -57,8 +55,12 @@ class Problem:
         return f"{self.field}: {self.detail}"
 
 
+Problems = Iterator[Problem]
+Check = Callable[[Any, Path], Iterable[Problem]]
+
+
 def unique(problems: Iterable[Problem]) -> list[Problem]:
-    """One problem for each field and type, the first: rules overlap."""
+    """Keeps one problem of each type for a field, because two rules may report the same mistake."""
     found: dict[tuple[str, ErrorType], Problem] = {}
     for problem in problems:
         found.setdefault((problem.field, problem.type), problem)
@@ -66,47 +68,56 @@ def unique(problems: Iterable[Problem]) -> list[Problem]:
 
 
 def required(path: Path, detail: str = "must be set") -> Problem:
-    """A field without which the object means nothing."""
     return Problem(str(path), ErrorType.REQUIRED, detail)
 
 
 def invalid(path: Path, value: object, detail: str) -> Problem:
-    """A value that breaks a rule."""
-    return Problem(str(path), ErrorType.INVALID, f"{_shown(value)} {detail}")
+    return Problem(str(path), ErrorType.INVALID, f"{shorten(value)} {detail}")
 
 
 def duplicate(path: Path, value: object) -> Problem:
-    """A value that may stand there once only."""
-    return Problem(str(path), ErrorType.DUPLICATE, f"{_shown(value)} is there twice")
+    return Problem(str(path), ErrorType.DUPLICATE, f"duplicate value {shorten(value)}")
 
 
 def not_supported(path: Path, value: object, known: list[str]) -> Problem:
-    """A value that is not one of those in question."""
-    choices = ", ".join(known)
-    return Problem(str(path), ErrorType.NOT_SUPPORTED, f"{_shown(value)} is not one of: {choices}")
+    detail = f"{shorten(value)} is not one of: {', '.join(known)}"
+    return Problem(str(path), ErrorType.NOT_SUPPORTED, detail)
 
 
 def forbidden(path: Path, detail: str) -> Problem:
-    """A field that must not be set here."""
     return Problem(str(path), ErrorType.FORBIDDEN, detail)
 
 
 def internal(path: Path, detail: str) -> Problem:
-    """A value that the server fails on rather than judges."""
     return Problem(str(path), ErrorType.INTERNAL, detail)
 
 
 def too_long(path: Path, limit: int) -> Problem:
-    """Text with more bytes than allowed."""
-    return Problem(str(path), ErrorType.TOO_LONG, f"may have at most {limit} bytes")
+    return Problem(str(path), ErrorType.TOO_LONG, f"must have at most {limit} bytes")
 
 
 def too_many(path: Path, count: int, limit: int) -> Problem:
-    """A list or map with more items than allowed."""
-    detail = f"has {count} items, at most {limit} are allowed"
-    return Problem(str(path), ErrorType.TOO_MANY, detail)
+    return Problem(str(path), ErrorType.TOO_MANY, f"must have at most {limit} items, not {count}")
 
 
-def _shown(value: object) -> str:
-    text = repr(value)
-    return text if len(text) <= 80 else text[:77] + "..."
+def check_items(
+    items: Sequence[Any], path: Path, check: Check, limit: int | None = None
+) -> Problems:
+    if limit is not None and len(items) > limit:
+        yield too_many(path, len(items), limit)
+        return
+    for number, item in enumerate(items):
+        yield from check(item, path.index(number))
+
+
+def check_count(items: Sized, path: Path, limit: int) -> Problems:
+    if len(items) > limit:
+        yield too_many(path, len(items), limit)
+
+
+def check_unique(keys: Sequence[Hashable], path: Path, limit: int | None = None) -> Problems:
+    seen: set[Hashable] = set()
+    for number, key in enumerate(keys if limit is None or len(keys) <= limit else ()):
+        if key in seen:
+            yield duplicate(path.index(number), key)
+        seen.add(key)

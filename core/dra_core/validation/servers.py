@@ -1,4 +1,4 @@
-"""Which API server: its version and feature gates."""
+"""Versions and feature gates of API servers."""
 
 from __future__ import annotations
 
@@ -9,8 +9,8 @@ from typing import Final
 
 from dra_core.errors import InvalidValue
 
-#: Gates that change what resource.k8s.io objects may hold, with their default by minor version of
-#: Kubernetes 1. A gate that a version does not list does not exist there (its fields neither).
+#: Feature gates that affect resource.k8s.io objects, by minor version of Kubernetes 1, with their
+#: defaults. If a version does not list a gate, its feature does not exist yet, or is always on.
 GATES: Final[Mapping[int, Mapping[str, bool]]] = {
     36: {
         "DRAAdminAccess": True,
@@ -45,7 +45,7 @@ GATES: Final[Mapping[int, Mapping[str, bool]]] = {
 }
 
 
-#: Gates that a server of that minor version refuses to have off.
+#: Gates that cannot be turned off.
 LOCKED: Final[Mapping[int, frozenset[str]]] = {
     36: frozenset({"DRAAdminAccess"}),
     37: frozenset({"DRAAdminAccess", "DRAPrioritizedList", "DRAResourceClaimDeviceStatus"}),
@@ -54,30 +54,30 @@ LOCKED: Final[Mapping[int, frozenset[str]]] = {
 
 @dataclass(frozen=True, slots=True)
 class Server:
-    """An API server of Kubernetes 1.``minor`` with some gates set other than by default."""
+    """An API server of Kubernetes 1.``minor``; ``gates`` overrides defaults of feature gates."""
 
     minor: int = 37
     gates: Mapping[str, bool] = field(default_factory=lambda: MappingProxyType({}))
 
     def has(self, gate: str) -> bool:
-        """Whether the gate is on; False where it does not exist."""
+        """Returns False if the Kubernetes version does not list the gate."""
         known = GATES[self.minor]
         return gate in known and self.gates.get(gate, known[gate])
 
 
 def server(version: str, gates: Mapping[str, bool] | None = None) -> Server:
-    """The server for ``1.37`` or ``v1.37.2``; raises InvalidValue for one that is not known."""
+    """Raises InvalidValue if the Kubernetes version or a feature gate is not supported."""
     parts = version.removeprefix("v").split(".")
     known = ", ".join(f"1.{minor}" for minor in GATES)
     if len(parts) < 2 or parts[0] != "1" or not parts[1].isdigit() or int(parts[1]) not in GATES:
-        raise InvalidValue(f"Kubernetes version {version!r} is not known here; known are: {known}")
+        raise InvalidValue(f"Kubernetes version {version!r} is not supported; use one of: {known}")
     minor = int(parts[1])
     for gate, on in (gates or {}).items():
         if gate in LOCKED[minor] and not on:
-            raise InvalidValue(f"Kubernetes 1.{minor} cannot have feature gate {gate!r} off")
+            raise InvalidValue(f"feature gate {gate!r} cannot be off in Kubernetes 1.{minor}")
         if gate not in GATES[minor]:
             raise InvalidValue(
                 f"Kubernetes 1.{minor} has no feature gate {gate!r} for resource.k8s.io; "
-                f"it has: {', '.join(GATES[minor])}"
+                f"use one of: {', '.join(GATES[minor])}"
             )
     return Server(minor, dict(gates or {}))

@@ -1,9 +1,7 @@
-"""The shape of API objects as data, and reading JSON as the API server's decoder does.
+"""Decodes JSON like the API server; :mod:`.api_fields` describes the fields of API objects.
 
-The server decodes into typed structs before it looks at any rule: fields it does not know vanish,
-``null`` and a missing field are the same, empty values of optional fields are not stored, defaults
-are filled in, and quantities and times get their canonical text. Rules and stored objects can only
-be equal to the server's after the same has been done here.
+The server decodes an object before it validates the object. Decoding removes unknown fields and
+empty optional fields, sets defaults, and writes quantities and times in their canonical form.
 """
 
 from __future__ import annotations
@@ -24,10 +22,8 @@ JSON = dict[str, Any]
 
 
 class Leaf(enum.Enum):
-    """What has no fields of its own. ``JSON`` is any document (Go: ``runtime.RawExtension``)."""
-
     STRING = "a string"
-    INTEGER = "a whole number of 64 bits"
+    INTEGER = "a 64-bit integer"
     BOOLEAN = "true or false"
     QUANTITY = "a quantity such as '8Gi' or '100m'"
     TIME = "a time such as '2026-01-31T09:00:00Z'"
@@ -35,47 +31,47 @@ class Leaf(enum.Enum):
 
 
 class Presence(enum.Enum):
-    """What becomes of an empty value.
+    """When the API server stores a field."""
 
-    ``OMITTED``: not stored. ``POINTER``: stored if given at all, ``null`` is not. ``ALWAYS``:
-    written even if it was not given.
-    """
-
+    #: Only if the field is not empty.
     OMITTED = enum.auto()
+    #: If the client has set the field, even to an empty value.
     POINTER = enum.auto()
+    #: Always; as null if the client has not set the field.
+    NULLABLE = enum.auto()
+    #: Always; as an empty value if the client has not set the field.
     ALWAYS = enum.auto()
 
 
 @dataclass(frozen=True, slots=True)
 class Field:
-    """A field: its shape, since which minor version it exists, and the gate it depends on."""
-
     shape: Shape
     presence: Presence = Presence.OMITTED
     default: str = ""
+    #: The first and the last minor version that have the field.
     since: int = 0
+    until: int = 99
+    #: The feature gate that the field needs, or several joined by " + ".
     gate: str = ""
+
+    def exists_in(self, minor: int) -> bool:
+        return self.since <= minor <= self.until
 
 
 @dataclass(frozen=True, slots=True)
 class Struct:
-    """An object with these fields; ``fill`` adds defaults that depend on other fields."""
-
     fields: Mapping[str, Field]
+    #: Sets defaults that depend on other fields.
     fill: Callable[[JSON], None] | None = None
 
 
 @dataclass(frozen=True, slots=True)
 class ListOf:
-    """A list of one shape."""
-
     item: Shape
 
 
 @dataclass(frozen=True, slots=True)
 class MapOf:
-    """An object with any keys and values of one shape."""
-
     item: Shape
 
 
@@ -89,6 +85,8 @@ _ZEROS: Final[Mapping[Leaf, Any]] = {
     Leaf.TIME: None,
     Leaf.JSON: None,
 }
+#: Leaves that accept every value of one type.
+_PLAIN: Final[Mapping[Leaf, type]] = {Leaf.STRING: str, Leaf.BOOLEAN: bool}
 _INT64: Final = 2**63
 _DATE: Final = r"[0-9]{4}-[0-9]{2}-[0-9]{2}"
 _RFC3339: Final = re.compile(
@@ -97,19 +95,20 @@ _RFC3339: Final = re.compile(
 
 
 class Reader:
-    """Reads JSON for a server of one minor version; ``problems`` collects wrong types.
+    """Decodes JSON like the API server, and collects values of the wrong type in ``problems``.
 
-    With ``comparing`` set, leaves become values that are equal exactly where the API server takes
-    them for equal: quantities by value, documents by their text.
+    With ``comparing``, two results are equal if the API server treats the values as equal. With
+    ``as_written``, quantities keep their text, and empty values are not removed.
     """
 
-    def __init__(self, minor: int, *, comparing: bool = False) -> None:
+    def __init__(self, minor: int, *, comparing: bool = False, as_written: bool = False) -> None:
         self.minor = minor
         self.comparing = comparing
+        self.as_written = as_written
         self.problems: list[Problem] = []
 
     def read(self, shape: Shape, value: Any, path: Path) -> Any:
-        """The value as the server holds it; never fails, see ``problems``."""
+        """Adds values of the wrong type to ``problems`` instead of raising an error."""
         if isinstance(shape, Leaf):
             return self._leaf(shape, value, path)
         if value is None:
@@ -124,7 +123,7 @@ class Reader:
         if not isinstance(value, dict):
             return self._wrong(path, value, "an object", {})
         if any(not isinstance(key, str) for key in value):
-            return self._wrong(path, value, "an object with text for keys", {})
+            return self._wrong(path, value, "an object with strings as keys", {})
         if isinstance(shape, MapOf):
             return {k: self.read(shape.item, item, path.key(k)) for k, item in value.items()}
         return self._struct(shape, value, path)
@@ -132,27 +131,38 @@ class Reader:
     def _struct(self, shape: Struct, value: Mapping[str, Any], path: Path) -> JSON:
         result: JSON = {}
         for name, field in shape.fields.items():
-            if field.since <= self.minor:
-                self._field(result, name, field, value.get(name), path)
+            given = value.get(name)
+            if given is None and field.presence is Presence.POINTER:
+                continue  # only to save time: most optional fields are not set
+            if field.since <= self.minor <= field.until:
+                self._field(result, name, field, given, path)
         if shape.fill:
             shape.fill(result)
         return result
 
     def _field(self, result: JSON, name: str, field: Field, value: Any, path: Path) -> None:
-        if field.presence is Presence.POINTER:
-            # An empty list that is there is still equal to none.
+        presence = field.presence
+        if presence is Presence.POINTER or presence is Presence.NULLABLE:
+            # The server treats an empty list as equal to a missing one.
             if value is not None and not (self.comparing and value == []):
-                result[name] = self.read(field.shape, value, path.child(name))
+                result[name] = self._child(field.shape, value, path, name)
+            elif presence is Presence.NULLABLE and not self.as_written:
+                result[name] = None
             return
-        if value is None and not isinstance(field.shape, Struct):
-            read = None  # most fields of most objects: no path is made for nothing
+        if value is not None or isinstance(field.shape, Struct):
+            read = self._child(field.shape, value, path, name)
         else:
-            read = self.read(field.shape, value, path.child(name))
+            read = None
         if not read and field.shape is not Leaf.JSON:
             read = field.default or _zero(field.shape)
-        stays = field.presence is Presence.ALWAYS or isinstance(field.shape, Struct)
-        if stays or read:
+        stored = presence is Presence.ALWAYS or isinstance(field.shape, Struct)
+        if read or stored or (self.as_written and value is not None):
             result[name] = read
+
+    def _child(self, shape: Shape, value: Any, path: Path, name: str) -> Any:
+        if isinstance(shape, Leaf) and type(value) is _PLAIN.get(shape):
+            return value  # only to save time: ``read`` would return the same
+        return self.read(shape, value, path.child(name))
 
     def _leaf(self, shape: Leaf, value: Any, path: Path) -> Any:
         if shape is Leaf.JSON:
@@ -170,15 +180,17 @@ class Reader:
     def _quantity(self, value: Any, path: Path) -> Any:
         if isinstance(value, str | int | float) and not isinstance(value, bool):
             try:
-                quantity = Quantity.parse(str(value).strip())
+                text = str(value).strip()
+                quantity = Quantity.parse(text)
             except (InvalidQuantity, ValueError):  # Python writes no numbers of 4,300 digits
                 pass
             else:
-                return quantity if self.comparing else str(quantity)
+                if self.comparing:
+                    return quantity
+                return text if self.as_written else str(quantity)
         return self._wrong(path, value, Leaf.QUANTITY.value, "0")
 
     def _time(self, value: Any, path: Path) -> Any:
-        """Times are kept in UTC and whole seconds."""
         if isinstance(value, str) and _RFC3339.fullmatch(value):
             try:
                 read = datetime.fromisoformat(value).astimezone(UTC)
@@ -189,7 +201,7 @@ class Reader:
         return self._wrong(path, value, Leaf.TIME.value, None)
 
     def _wrong(self, path: Path, value: Any, expected: str, instead: Any) -> Any:
-        detail = f"is {_json_type(value)} where the API has {expected}"
+        detail = f"must be {expected}, not {_json_type(value)}"
         self.problems.append(Problem(str(path), ErrorType.TYPE_INVALID, detail))
         return instead
 

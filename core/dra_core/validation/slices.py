@@ -1,27 +1,28 @@
-"""A ResourceSlice as the API server judges it on create and on update.
+"""Validation of ResourceSlices: create and update.
 
-Objects are JSON data of ``resource.k8s.io/v1``. What a server drops because a gate is off (see
-:mod:`.slice_gates`) it drops before it judges, so a wrong value in a dropped field is no problem.
+Fields whose feature gate is off may have invalid values: the server drops them before validation.
 """
 
 from __future__ import annotations
 
 from typing import Any, Final
 
-from dra_core.errors import InvalidObject
+from dra_core.model.slices import MAX_ADVANCED_DEVICES, MAX_DEVICES
 from dra_core.validation import (
+    api_fields,
     counters,
     device_parts,
     devices,
-    field_rules,
+    gates,
     metadata,
     names,
     node_selectors,
 )
-from dra_core.validation.claim_shapes import METADATA
 from dra_core.validation.problems import (
     Path,
     Problem,
+    Problems,
+    check_unique,
     forbidden,
     invalid,
     required,
@@ -29,172 +30,137 @@ from dra_core.validation.problems import (
     unique,
 )
 from dra_core.validation.servers import Server
-from dra_core.validation.shapes import Reader
-from dra_core.validation.slice_fields import SPEC, equal, field_of
-from dra_core.validation.slice_gates import decoded_spec, keep_enabled
 
 JSON = dict[str, Any]
 
-DEVICES_MAX: Final = 128
-#: Where any device has taints, consumes counters or has a list attribute.
-ADVANCED_DEVICES_MAX: Final = 64
-_ANY_NODE: Final = ("nodeName", "nodeSelector", "allNodes", "perDeviceNodeSelection")
+KIND: Final = "ResourceSlice"
+
+_NODE_FIELDS: Final = ("nodeName", "nodeSelector", "allNodes", "perDeviceNodeSelection")
 _SPEC: Final = Path("spec")
-#: From this minor version on the declarative rules count.
-_DECLARATIVE: Final = 37
 
 
 def validate_create(obj: JSON, server: Server) -> list[Problem]:
-    """What the server would object to in a new slice.
-
-    Raises InvalidObject where it would refuse the JSON itself (400: a value of the wrong type).
-    """
-    spec = keep_enabled(decoded_spec(obj, server), None, server)
-    found = metadata.created_metadata(_metadata(obj), server)
-    found += _spec(spec, None, server)
-    if server.minor >= _DECLARATIVE:
-        found += _declared_spec(spec, None, server)
-    return unique(found)
+    return _validate(obj, None, server)
 
 
 def validate_update(new: JSON, old: JSON, server: Server) -> list[Problem]:
-    """What the server would object to in replacing ``old``, as stored, by ``new``."""
-    before = decoded_spec(old, server)
-    spec = keep_enabled(decoded_spec(new, server), before, server)
-    found = metadata.updated_metadata(_metadata(new), _metadata(old), server)
-    found += _immutable(spec, before)
-    found += _spec(spec, before, server)
-    if server.minor >= _DECLARATIVE:
-        found += _declared_spec(spec, before, server)
-    return unique(found)
+    return _validate(new, old, server)
 
 
-def _metadata(obj: JSON) -> JSON:
-    reader = Reader(0)
-    found: JSON = reader.read(METADATA, obj.get("metadata"), Path("metadata"))
-    if reader.problems:
-        raise InvalidObject(str(reader.problems[0]))
-    return found
+def _validate(new: JSON, old: JSON | None, server: Server) -> list[Problem]:
+    decoded, wrong = gates.read(KIND, new, server, as_written=True)
+    before, wrong_before = gates.read(KIND, old, server, as_written=True) if old else ({}, [])
+    if wrong or wrong_before:
+        return wrong or wrong_before
+    gates.drop_gated_fields(KIND, decoded, before, server)
+    spec, before_spec = decoded["spec"], before["spec"] if old else None
+    meta = gates.metadata_of(new)
+    if old is None:
+        found = [*metadata.created_metadata(meta, server)]
+    else:
+        found = [*metadata.updated_metadata(meta, gates.metadata_of(old), server)]
+        found += _immutable(spec, before["spec"])
+    found += _spec(spec, before_spec, server)
+    return unique([*found, *_declared_spec(spec, before_spec, server)])
 
 
-def _immutable(spec: JSON, old: JSON) -> list[Problem]:
-    found: list[Problem] = []
+def _immutable(spec: JSON, old: JSON) -> Problems:
+    rule = "cannot be changed: delete the slice and create a new one"
     if spec["pool"]["name"] != old["pool"]["name"]:
-        found.append(_changed(_SPEC.child("pool", "name"), old["pool"]["name"]))
-    changed = [f for f in ("driver", "nodeName") if spec.get(f) != old.get(f)]
-    found += [_changed(_SPEC.child(field), old.get(field)) for field in changed]
-    return found
+        yield invalid(_SPEC.child("pool", "name"), old["pool"]["name"], rule)
+    for field in ("driver", "nodeName"):
+        if spec.get(field) != old.get(field):
+            yield invalid(_SPEC.child(field), old.get(field), rule)
 
 
-def _changed(path: Path, old: object) -> Problem:
-    return invalid(path, old, "cannot be changed: delete the slice and create another one")
-
-
-def _spec(spec: JSON, old: JSON | None, server: Server) -> list[Problem]:
-    found = names.driver_name(spec["driver"], _SPEC.child("driver"))
-    found += _pool(spec["pool"], _SPEC.child("pool"))
-    found += node_selectors.node_choice(spec, _SPEC, _ANY_NODE, node_selectors.slice_node_selector)
-    if "sharedCounters" in spec and "devices" in spec:
-        detail = "has sharedCounters and devices: put them into slices of their own"
-        found.append(invalid(_SPEC, ["sharedCounters", "devices"], detail))
-    found += _devices(spec, old, server)
-    found += counters.counter_sets(spec.get("sharedCounters", []), _SPEC.child("sharedCounters"))
-    found += _partition_type(spec)
-    skipped = spec.get("skipNodeOperations", [])
-    found += device_parts.paired_operations(skipped, _SPEC.child("skipNodeOperations"))
-    return found
-
-
-def _pool(pool: JSON, path: Path) -> list[Problem]:
-    found = names.pool_name(pool["name"], path.child("name"))
+def _spec(spec: JSON, old: JSON | None, server: Server) -> Problems:
+    yield from names.driver_name(spec["driver"], _SPEC.child("driver"))
+    pool, path = spec["pool"], _SPEC.child("pool")
+    yield from names.pool_name(pool["name"], path.child("name"))
     if pool["resourceSliceCount"] <= 0:
-        where = path.child("resourceSliceCount")
-        found.append(invalid(where, pool["resourceSliceCount"], "must be 1 or more"))
+        count = pool["resourceSliceCount"]
+        yield invalid(path.child("resourceSliceCount"), count, "must be 1 or more")
     if pool["generation"] < 0:
-        found.append(invalid(path.child("generation"), pool["generation"], "must be 0 or more"))
-    return found
+        yield invalid(path.child("generation"), pool["generation"], "must be 0 or more")
+    check_selector = node_selectors.slice_node_selector
+    yield from node_selectors.node_choice(spec, _SPEC, _NODE_FIELDS, check_selector)
+    if "sharedCounters" in spec and "devices" in spec:
+        detail = "cannot be set together: put them into separate slices"
+        yield invalid(_SPEC, ["sharedCounters", "devices"], detail)
+    yield from _devices(spec, old, server)
+    sets = spec.get("sharedCounters", [])
+    yield from counters.counter_sets(sets, _SPEC.child("sharedCounters"))
+    yield from _partition_type(spec)
+    skipped = spec.get("skipNodeOperations", [])
+    yield from device_parts.paired_operations(skipped, _SPEC.child("skipNodeOperations"))
 
 
-def _devices(spec: JSON, old: JSON | None, server: Server) -> list[Problem]:
+def _devices(spec: JSON, old: JSON | None, server: Server) -> Problems:
     items, path = spec.get("devices", []), _SPEC.child("devices")
-    limit = ADVANCED_DEVICES_MAX if _advanced(items) else DEVICES_MAX
+    limit = MAX_ADVANCED_DEVICES if any(map(_is_advanced, items)) else MAX_DEVICES
     if len(items) > limit:
-        return [too_many(path, len(items), limit)]
+        yield too_many(path, len(items), limit)
+        return
     before: dict[str, JSON] = {}
     for device in (old or {}).get("devices", []):
         before.setdefault(device["name"], device)
-    found = list(field_rules.distinct([d["name"] for d in items], path))
+    yield from check_unique([d["name"] for d in items], path)
     per_device = bool(spec.get("perDeviceNodeSelection"))
     for i, device in enumerate(items):
-        known = before.get(device["name"])
-        found += devices.device(device, known, path.index(i), per_device=per_device, server=server)
-    return found
+        known, at = before.get(device["name"]), path.index(i)
+        yield from devices.device(device, known, at, per_device=per_device, server=server)
 
 
-def _advanced(items: list[JSON]) -> bool:
-    return any(
-        device.get("taints")
-        or device.get("consumesCounters")
-        or any(kind in a for a in device.get("attributes", {}).values() for kind in devices.LISTS)
-        for device in items
+def _is_advanced(device: JSON) -> bool:
+    attributes = device.get("attributes", {}).values()
+    return bool(device.get("taints") or device.get("consumesCounters")) or any(
+        kind in attribute for attribute in attributes for kind in devices.LISTS
     )
 
 
-def _partition_type(spec: JSON) -> list[Problem]:
-    """``partitionTypeAttribute`` names a string that every device with counters has (1.37).
-
-    Such an attribute may also be written without the domain where that is the driver's own name.
-    """
+def _partition_type(spec: JSON) -> Problems:
     name = spec.get("partitionTypeAttribute")
     if name is None:
-        return []
+        return
     consuming = [(i, d) for i, d in enumerate(spec.get("devices", [])) if d.get("consumesCounters")]
     where = _SPEC.child("partitionTypeAttribute")
     if not consuming:
-        return [invalid(where, name, "needs devices that consume counters in the same slice")]
+        yield invalid(where, name, "needs devices that consume counters in the same slice")
+        return
     if names.fully_qualified_name(name, where):
-        return []  # the declarative rules report it
-    bare = name.removeprefix(f"{spec['driver']}/")
-    found: list[Problem] = []
+        return  # the declarative rules report it
+    bare = name.removeprefix(f"{spec['driver']}/")  # the driver is the default domain
     for i, device in consuming:
         attributes = device.get("attributes", {})
         at = _SPEC.child("devices").index(i).child("attributes").key(name)
         attribute = attributes.get(name, attributes.get(bare))
         if attribute is None:
-            found.append(required(at, "must be set: partitionTypeAttribute names it"))
+            yield required(at, "must be set for partitionTypeAttribute")
         elif "string" not in attribute:
-            detail = "must be a string: partitionTypeAttribute names it"
-            found.append(invalid(at, attribute, detail))
-    return found
+            yield invalid(at, attribute, "must be a string for partitionTypeAttribute")
 
 
-def _declared_spec(spec: JSON, old: JSON | None, server: Server) -> list[Problem]:
-    """The declarative rules of 1.37; a field that is as before is not looked at."""
+def _declared_spec(spec: JSON, old: JSON | None, server: Server) -> Problems:
+    if server.minor < 37:
+        return
 
     def changed(field: str) -> bool:
-        node = field_of(SPEC[server.minor], field)
-        return old is None or not equal(old.get(field), spec.get(field), node)
+        shape = api_fields.SLICE_SPEC.fields[field].shape
+        return old is None or not gates.equal(shape, old.get(field), spec.get(field), server)
 
-    found: list[Problem] = []
     if changed("devices"):
         for i, device in enumerate(spec.get("devices", [])):
-            found += devices.declared_device(device, _SPEC.child("devices").index(i))
+            yield from devices.declared_device(device, _SPEC.child("devices").index(i))
     if changed("sharedCounters"):
-        sets, before = spec.get("sharedCounters", []), (old or {}).get("sharedCounters", [])
-        found += counters.new_keys(sets, before, _SPEC.child("sharedCounters"))
-    if changed("partitionTypeAttribute"):
-        found += _declared_partition_type(spec.get("partitionTypeAttribute"), server)
+        sets, before = (s.get("sharedCounters", []) for s in (spec, old or {}))
+        yield from counters.new_names(sets, before, _SPEC.child("sharedCounters"))
+    name, where = spec.get("partitionTypeAttribute"), _SPEC.child("partitionTypeAttribute")
+    if name is not None and (old is None or old.get("partitionTypeAttribute") != name):
+        if server.has("DRAPartitionableDevicesType"):
+            yield from names.lower_case_qualified_name(name, where)
+        else:
+            detail = "cannot be changed while feature gate DRAPartitionableDevicesType is off"
+            yield forbidden(where, f"{detail}: keep the old value or remove it")
     if changed("skipNodeOperations"):
         skipped, before = (s.get("skipNodeOperations", []) for s in (spec, old or {}))
-        found += device_parts.operations(skipped, _SPEC.child("skipNodeOperations"), before)
-    return found
-
-
-def _declared_partition_type(name: str | None, server: Server) -> list[Problem]:
-    where = _SPEC.child("partitionTypeAttribute")
-    if name is None:
-        return []
-    if not server.has("DRAPartitionableDevicesType"):
-        detail = "cannot be changed while DRAPartitionableDevicesType is off: leave it or remove it"
-        return [forbidden(where, detail)]
-    return names.lower_case_qualified_name(name, where)
+        yield from device_parts.operations(skipped, _SPEC.child("skipNodeOperations"), before)

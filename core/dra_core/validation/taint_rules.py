@@ -1,20 +1,12 @@
-"""DeviceTaintRule: create, update, and update of the status."""
+"""Validation of DeviceTaintRules: create, update and status update."""
 
 from __future__ import annotations
 
 from collections.abc import Mapping
 from typing import Any, Final
 
-from dra_core.validation import (
-    claim_gates,
-    claims,
-    configurations,
-    device_parts,
-    metadata,
-    names,
-)
-from dra_core.validation.field_rules import Problems
-from dra_core.validation.problems import Path, Problem, invalid, unique
+from dra_core.validation import configurations, device_parts, gates, metadata, names
+from dra_core.validation.problems import Path, Problem, Problems, invalid, unique
 from dra_core.validation.servers import Server
 
 KIND: Final = "DeviceTaintRule"
@@ -24,45 +16,34 @@ Object = Mapping[str, Any]
 
 
 def validate_create(rule: Object, server: Server) -> list[Problem]:
-    """What the API server says to a new rule; its status does not count."""
-    if wrong := claims.wrong_types(KIND, {**rule, "status": None}, server=server):
+    """Ignores the rule's status, as the API server does."""
+    if wrong := gates.wrong_types(KIND, {**rule, "status": None}, server=server):
         return wrong
-    spec = claim_gates.drop_disabled(KIND, rule, None, server)["spec"]
-    problems = [
-        *metadata.created_metadata(claim_gates.metadata_of(rule), server),
-        *_spec(spec, None),
-    ]
+    spec = gates.drop_disabled(KIND, rule, None, server)["spec"]
+    problems = [*metadata.created_metadata(gates.metadata_of(rule), server), *_spec(spec, None)]
     return unique(problems)
 
 
 def validate_update(new: Object, old: Object, server: Server) -> list[Problem]:
-    """What the API server says to an update; a stored effect may stay whatever it is.
-
-    In ``resource.k8s.io/v1`` an update has to say which ``resourceVersion`` it is of.
-    """
-    if wrong := claims.wrong_types(KIND, {**new, "status": None}, old, server=server):
+    if wrong := gates.wrong_types(KIND, {**new, "status": None}, old, server=server):
         return wrong
     if unversioned := _without_version(new):
         return unversioned
-    meta = claim_gates.metadata_of(new)
-    spec = claim_gates.drop_disabled(KIND, new, old, server)["spec"]
-    before = claim_gates.read(KIND, old, server)[0]["spec"]
+    meta = gates.metadata_of(new)
+    spec = gates.drop_disabled(KIND, new, old, server)["spec"]
+    before = gates.read(KIND, old, server)[0]["spec"]
     return unique(
-        [
-            *metadata.updated_metadata(meta, claim_gates.metadata_of(old), server),
-            *_spec(spec, before),
-        ]
+        [*metadata.updated_metadata(meta, gates.metadata_of(old), server), *_spec(spec, before)]
     )
 
 
 def validate_status_update(new: Object, old: Object, server: Server) -> list[Problem]:
-    """What the API server says to an update of ``status.conditions``."""
-    if wrong := claims.wrong_types(KIND, {**new, "spec": None}, old, server=server):
+    if wrong := gates.wrong_types(KIND, {**new, "spec": None}, old, server=server):
         return wrong
     if unversioned := _without_version(new):
         return unversioned
-    status = claim_gates.drop_disabled(KIND, new, old, server, subresource="status")["status"]
-    meta = claim_gates.metadata_of(old)
+    status = gates.drop_disabled(KIND, new, old, server, subresource="status")["status"]
+    meta = gates.metadata_of(old)
     path = Path("status.conditions")
     return unique(
         [
@@ -73,12 +54,15 @@ def validate_status_update(new: Object, old: Object, server: Server) -> list[Pro
 
 
 def _without_version(new: Object) -> list[Problem]:
-    """Nothing else is said of an update without one; the older API versions do not ask for it."""
-    meta = claim_gates.metadata_of(new)
+    """Reports a missing ``resourceVersion``, which updates in ``resource.k8s.io/v1`` require.
+
+    The API server then reports nothing else.
+    """
+    meta = gates.metadata_of(new)
     if new.get("apiVersion") != "resource.k8s.io/v1" or meta.get("resourceVersion"):
         return []
     path = Path("metadata.resourceVersion")
-    return [invalid(path, "", "must be that of the object as it was read")]
+    return [invalid(path, "", "must be the resourceVersion of the stored object")]
 
 
 def _spec(spec: Object, old: Object | None) -> Problems:

@@ -1,8 +1,8 @@
-"""``resource.k8s.io`` objects as JSON data <-> values.
+"""Converts ``resource.k8s.io`` objects between JSON data and dataclasses.
 
-The only place that knows field names and versions. Objects of older versions are read as v1
-(:mod:`dra_core.wire.versions`); writing is v1. Reading keeps fields it has no name for; what the
-API server guarantees and an object lacks anyway is an :class:`~dra_core.errors.InvalidObject`.
+:func:`read` accepts all versions in :mod:`dra_core.wire.versions`, :func:`write` returns v1.
+Unknown fields are kept. Reading raises :class:`~dra_core.errors.InvalidObject` if a required field
+is missing or a value has the wrong type.
 """
 
 from __future__ import annotations
@@ -16,17 +16,11 @@ from dra_core.model.devices import Device
 from dra_core.model.nodes import NodeSelector
 from dra_core.model.objects import Metadata
 from dra_core.model.requests import DeviceClass
-from dra_core.model.slices import (
-    Nodes,
-    PublishedSlice,
-    ResourcePool,
-    ResourceSlice,
-    SliceSpec,
-)
+from dra_core.model.slices import Nodes, PublishedSlice, ResourcePool, ResourceSlice, SliceSpec
 from dra_core.model.taints import DeviceTaintRule
 from dra_core.names import DriverName, NodeName
 from dra_core.wire import tables
-from dra_core.wire.codec import JSON, Record
+from dra_core.wire.codec import JSON, Record, dropped_fields
 from dra_core.wire.versions import GROUP, V1, from_v1, to_v1
 
 __all__ = [
@@ -38,6 +32,7 @@ __all__ = [
     "device_conditions_patch",
     "device_from_json",
     "device_to_json",
+    "dropped_fields",
     "from_v1",
     "published_slice",
     "read",
@@ -52,15 +47,14 @@ AnyObject = ResourceSlice | Claim | ClaimTemplate | DeviceClass | DeviceTaintRul
 
 
 def read(data: Mapping[str, Any]) -> AnyObject:
-    """The value of an object in any known version; raises InvalidObject that names it."""
+    """Reads an object of any known API version. Errors contain the object's kind and name."""
     v1 = to_v1(data)
     found: AnyObject = _read(tables.OBJECTS[v1["kind"]], v1)
     return found
 
 
 def write(value: AnyObject) -> JSON:
-    """The object in v1."""
-    kind = next(k for k, record in tables.OBJECTS.items() if record.make is type(value))
+    kind = next(k for k, record in tables.OBJECTS.items() if record.model is type(value))
     return {"apiVersion": V1, "kind": kind} | tables.OBJECTS[kind].write(value)
 
 
@@ -78,17 +72,18 @@ def _name_of(data: Mapping[str, Any]) -> str:
 
 
 def device_to_json(device: Device) -> JSON:
-    """``ResourceSlice.spec.devices[]``, without empty fields, as the server gives it back."""
     return tables.DEVICE.write(device)
 
 
 def device_from_json(data: Mapping[str, Any]) -> Device:
-    """The inverse of :func:`device_to_json`."""
     return tables.DEVICE.read(data, "device")
 
 
 def claim_from_json(data: Mapping[str, Any]) -> Claim:
-    """A ResourceClaim of v1, whether or not it says so (items of a list do not)."""
+    """Converts a ResourceClaim from JSON.
+
+    ``kind`` and ``apiVersion`` may be missing, as in items of a list.
+    """
     found: Claim = _read(tables.OBJECTS["ResourceClaim"], {"kind": "ResourceClaim", **data})
     return found
 
@@ -96,10 +91,9 @@ def claim_from_json(data: Mapping[str, Any]) -> Claim:
 def device_conditions_patch(
     claim: ClaimReference, resource_version: str, entries: Iterable[DeviceStatus], version: str
 ) -> JSON:
-    """The body of a server-side apply of ``resourceclaims/status`` that says no more than this.
+    """Returns the body of a server-side apply that sets only ``entries``.
 
-    With the claim's UID and ``resource_version`` in it the server answers 409 if the claim is
-    another one, or has changed since it was read. ``version`` is that of the path, e.g. v1.
+    The API server answers 409 if the claim has changed since ``resource_version``.
     """
     return {
         "apiVersion": f"{GROUP}/{version}",
@@ -115,7 +109,10 @@ def device_conditions_patch(
 
 
 def published_slice(data: Mapping[str, Any]) -> PublishedSlice:
-    """What planning needs of a ResourceSlice of v1, whether or not it says so."""
+    """Converts a ResourceSlice from JSON.
+
+    ``kind`` and ``apiVersion`` may be missing, as in items of a list.
+    """
     found = _read(tables.OBJECTS["ResourceSlice"], {"kind": "ResourceSlice", **data})
     spec: SliceSpec = found.spec
     nodes: Nodes | NodeSelector = Nodes.THIS
@@ -144,13 +141,15 @@ def slice_to_json(
     node: NodeName | None,
     owner: Mapping[str, Any] | None,
 ) -> JSON:
-    """A ResourceSlice to be written. ``owner`` is an owner reference (the Node), or None.
+    """``Nodes.THIS`` becomes the node name ``node``. ``owner`` becomes the owner reference.
 
-    ``node`` is what ``Nodes.THIS`` means; raises InvalidValue for that where there is none.
+    Raises InvalidValue for ``Nodes.THIS`` if ``node`` is None.
     """
     nodes = published.nodes
     if nodes is Nodes.THIS and node is None:
-        raise InvalidValue(f"pool {published.pool!r} is on this node, but there is no node here")
+        raise InvalidValue(
+            f"pool {published.pool!r} has nodes=Nodes.THIS, but this publisher has no node"
+        )
     spec = SliceSpec(
         driver=driver,
         pool=ResourcePool(published.pool, published.generation, published.slice_count),

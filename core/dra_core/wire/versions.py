@@ -1,7 +1,7 @@
-"""Objects of older API versions as resource.k8s.io/v1, and back.
+"""Conversion between resource.k8s.io/v1 and older API versions.
 
-v1beta2 has the shape of v1. v1beta1 has a device's fields below ``basic`` and those of ``exactly``
-directly in the request. DeviceTaintRule has had the same fields since v1alpha3.
+v1beta2 has the shape of v1. v1beta1 has the fields of a device below ``basic``, and those of
+``exactly`` in the request itself. DeviceTaintRule has not changed since v1alpha3.
 """
 
 from __future__ import annotations
@@ -15,7 +15,7 @@ from dra_core.wire.codec import JSON
 GROUP: Final = "resource.k8s.io"
 V1: Final = f"{GROUP}/v1"
 
-#: Kinds, with the versions in which they are read, newest first.
+#: The known versions of each kind, newest first.
 VERSIONS: Final[Mapping[str, tuple[str, ...]]] = {
     "DeviceClass": ("v1", "v1beta2", "v1beta1"),
     "DeviceTaintRule": ("v1", "v1beta2", "v1alpha3"),
@@ -26,7 +26,7 @@ VERSIONS: Final[Mapping[str, tuple[str, ...]]] = {
 
 
 def version_of(data: Mapping[str, Any]) -> str:
-    """``v1`` … of an object of a known kind; raises InvalidObject naming what is known."""
+    """Raises InvalidObject if the kind or the API version is unknown."""
     kind, api = str(data.get("kind")), data.get("apiVersion")
     if kind not in VERSIONS:
         raise InvalidObject(f"kind {kind!r} is not one of: {', '.join(VERSIONS)}")
@@ -38,17 +38,15 @@ def version_of(data: Mapping[str, Any]) -> str:
 
 
 def to_v1(data: Mapping[str, Any]) -> JSON:
-    """The same object in v1; what is not where it should be stays as it is."""
     if version_of(data) == "v1beta1":
         data = _each(data, _device_to_v1, _request_to_v1)
     return dict(data) | {"apiVersion": V1}
 
 
 def from_v1(data: Mapping[str, Any], version: str) -> JSON:
-    """An object of v1 in ``version``."""
     kind = str(data.get("kind"))
     if version not in VERSIONS.get(kind, ()):
-        raise InvalidObject(f"there is no {kind} in {GROUP}/{version}")
+        raise InvalidObject(f"{GROUP}/{version} has no {kind}")
     if version == "v1beta1":
         data = _each(data, _device_from_v1, _request_from_v1)
     return dict(data) | {"apiVersion": f"{GROUP}/{version}"}
@@ -58,7 +56,6 @@ Change = Callable[[JSON], JSON]
 
 
 def _each(data: Mapping[str, Any], device: Change, request: Change) -> JSON:
-    """A copy with each device of a slice, and each request of a claim or template, changed."""
     kind = data["kind"]
     if kind == "ResourceSlice":
         return dict(_at(data, ("spec", "devices"), device))

@@ -1,1 +1,1 @@
-"""The functions of expressions, one module for each library of the Kubernetes environment."""
+"""The functions that expressions can call, one module for each library of Kubernetes or cel-go."""

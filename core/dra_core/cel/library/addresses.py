@@ -1,8 +1,7 @@
-"""IP addresses and networks, as Go's ``net/netip`` reads and writes them.
+"""IP addresses and networks, as Go's ``net/netip`` parses and formats them.
 
-Kubernetes refuses zones (``fe80::1%eth0``) and IPv4 addresses mapped to IPv6 (``::ffff:1.2.3.4``)
-everywhere. An address is not masked when it is part of a network: ``cidr("10.0.0.1/8").ip()`` is
-``10.0.0.1``.
+Kubernetes rejects zones (``fe80::1%eth0``) and IPv4 addresses mapped to IPv6 (``::ffff:1.2.3.4``).
+The address of a network is not masked: ``cidr("10.0.0.1/8").ip()`` is ``10.0.0.1``.
 """
 
 from __future__ import annotations
@@ -15,8 +14,8 @@ from typing import ClassVar, Final
 
 from dra_core.cel import celtypes
 from dra_core.cel.celtypes import BOOL, CIDR, INT, IP, STRING, Type
-from dra_core.cel.faults import EvalError, no_such_overload
-from dra_core.cel.signatures import Overload, member
+from dra_core.cel.errors import EvalError
+from dra_core.cel.library.signatures import Overload, member
 from dra_core.cel.values import Value, register_equality
 
 _BITS: Final = {4: 32, 6: 128}
@@ -26,15 +25,12 @@ _PREFIX_LENGTH: Final = re.compile(r"0|[1-9][0-9]{0,2}", re.ASCII)
 
 @dataclass(frozen=True, slots=True)
 class IpValue:
-    """An address: its family, 4 or 6, and its number."""
-
     cel_type: ClassVar[Type] = celtypes.IP
     family: int
     number: int
 
     @property
     def cel_size(self) -> int:
-        """What costs count as its size: bytes."""
         return _BITS[self.family] // 8
 
     def __str__(self) -> str:
@@ -43,7 +39,7 @@ class IpValue:
 
 @dataclass(frozen=True, slots=True)
 class CidrValue:
-    """A network: an address, which need not be its first, and the length of the prefix in bits."""
+    """A network. ``address`` can be any address in the network, not only the first one."""
 
     cel_type: ClassVar[Type] = celtypes.CIDR
     address: IpValue
@@ -51,14 +47,12 @@ class CidrValue:
 
     @property
     def cel_size(self) -> int:
-        """What costs count as its size: bytes of the prefix."""
         return (self.length + 7) // 8
 
     def __str__(self) -> str:
         return f"{self.address}/{self.length}"
 
     def network(self, address: IpValue) -> int:
-        """The part of an address that the prefix covers."""
         return address.number >> (_BITS[self.address.family] - self.length)
 
 
@@ -69,7 +63,7 @@ def _python(value: IpValue) -> ipaddress.IPv4Address | ipaddress.IPv6Address:
 
 
 def parse_ip(text: str) -> IpValue:
-    """Read an address. Errors: ``EvalError``."""
+    """Raises ``EvalError`` if the text is not a valid IP address."""
     try:
         address = ipaddress.ip_address(text)
     except ValueError as error:
@@ -83,7 +77,7 @@ def parse_ip(text: str) -> IpValue:
 
 
 def parse_cidr(text: str) -> CidrValue:
-    """Read ``address/length``. Errors: ``EvalError``."""
+    """Raises ``EvalError`` if the text is not a valid network."""
     host, slash, length = text.rpartition("/")
     if not slash or _PREFIX_LENGTH.fullmatch(length) is None:
         raise EvalError(f"network address {text!r} parse error during conversion from string")
@@ -108,11 +102,10 @@ def _is_canonical(text: str) -> bool:
     return str(parse_ip(text)) == text
 
 
-# -- what an address is --
+# -- addresses --
 
 
 def _starts(address: IpValue, *prefixes: tuple[int, int, int]) -> bool:
-    """Whether an address has one of the prefixes: family, length in bits, value."""
     return any(
         address.family == family and address.number >> (_BITS[family] - length) == value
         for family, length, value in prefixes
@@ -132,7 +125,6 @@ def _is_multicast(address: IpValue) -> bool:
 
 
 def _is_link_local_multicast(address: IpValue) -> bool:
-    """224.0.0.0/24, and of IPv6 the scope 2 whatever the flags are."""
     if address.family == 4:
         return _starts(address, (4, 24, 0xE00000))
     return _is_multicast(address) and address.number >> 112 & 0xF == 2
@@ -143,7 +135,7 @@ def _is_link_local_unicast(address: IpValue) -> bool:
 
 
 def _is_global_unicast(address: IpValue) -> bool:
-    """All that is none of the above nor 255.255.255.255; private addresses count as global."""
+    """Whether Go calls the address global unicast. This includes private addresses."""
     if _is_unspecified(address) or address == _BROADCAST:
         return False
     return not (_is_loopback(address) or _is_multicast(address) or _is_link_local_unicast(address))
@@ -152,7 +144,7 @@ def _is_global_unicast(address: IpValue) -> bool:
 _BROADCAST: Final = IpValue(4, 0xFFFFFFFF)
 
 
-# -- what a network holds --
+# -- networks --
 
 
 def _contains_ip(network: CidrValue, address: IpValue) -> bool:
@@ -165,41 +157,27 @@ def _contains_cidr(network: CidrValue, other: CidrValue) -> bool:
     return network.length <= other.length and _contains_ip(network, other.address)
 
 
+def _contains_ip_text(network: CidrValue, text: str) -> bool:
+    return _contains_ip(network, parse_ip(text))
+
+
+def _contains_cidr_text(network: CidrValue, text: str) -> bool:
+    return _contains_cidr(network, parse_cidr(text))
+
+
 def _masked(network: CidrValue) -> CidrValue:
     free = _BITS[network.address.family] - network.length
     number = network.address.number >> free << free
     return CidrValue(IpValue(network.address.family, number), network.length)
 
 
-# -- equality --
-
-
-def _equal_ips(left: IpValue, right: Value) -> bool:
-    if type(right) is not IpValue:
-        raise no_such_overload()
-    return left == right
-
-
-def _equal_cidrs(left: CidrValue, right: Value) -> bool:
-    if type(right) is not CidrValue:
-        raise no_such_overload()
-    return left == right
-
-
-register_equality(IpValue, _equal_ips)
-register_equality(CidrValue, _equal_cidrs)
-
-
-def _function(
-    identifier: str, function: str, of: Type, result: Type, call: Callable[..., Value]
-) -> Overload:
-    return Overload(identifier, function, (of,), result, call)
-
+register_equality(IpValue)
+register_equality(CidrValue)
 
 IPS: Final[tuple[Overload, ...]] = (
-    _function("string_to_ip", "ip", STRING, IP, parse_ip),
+    Overload("string_to_ip", "ip", (STRING,), IP, parse_ip),
     member("ip_family", "family", (IP,), INT, lambda address: address.family),
-    _function("ip_is_canonical", "ip.isCanonical", STRING, BOOL, _is_canonical),
+    Overload("ip_is_canonical", "ip.isCanonical", (STRING,), BOOL, _is_canonical),
     member("ip_is_unspecified", "isUnspecified", (IP,), BOOL, _is_unspecified),
     member("ip_is_loopback", "isLoopback", (IP,), BOOL, _is_loopback),
     member(
@@ -207,33 +185,21 @@ IPS: Final[tuple[Overload, ...]] = (
     ),
     member("ip_is_link_local_unicast", "isLinkLocalUnicast", (IP,), BOOL, _is_link_local_unicast),
     member("ip_is_global_unicast", "isGlobalUnicast", (IP,), BOOL, _is_global_unicast),
-    _function("is_ip", "isIP", STRING, BOOL, _reads(parse_ip)),
-    _function("ip_to_string", "string", IP, STRING, str),
+    Overload("is_ip", "isIP", (STRING,), BOOL, _reads(parse_ip)),
+    Overload("ip_to_string", "string", (IP,), STRING, str),
 )
 
 CIDRS: Final[tuple[Overload, ...]] = (
-    _function("string_to_cidr", "cidr", STRING, CIDR, parse_cidr),
-    member(
-        "cidr_contains_ip_string",
-        "containsIP",
-        (CIDR, STRING),
-        BOOL,
-        lambda network, text: _contains_ip(network, parse_ip(text)),
-    ),
+    Overload("string_to_cidr", "cidr", (STRING,), CIDR, parse_cidr),
+    member("cidr_contains_ip_string", "containsIP", (CIDR, STRING), BOOL, _contains_ip_text),
     member("cidr_contains_ip_ip", "containsIP", (CIDR, IP), BOOL, _contains_ip),
-    member(
-        "cidr_contains_cidr_string",
-        "containsCIDR",
-        (CIDR, STRING),
-        BOOL,
-        lambda network, text: _contains_cidr(network, parse_cidr(text)),
-    ),
+    member("cidr_contains_cidr_string", "containsCIDR", (CIDR, STRING), BOOL, _contains_cidr_text),
     member("cidr_contains_cidr", "containsCIDR", (CIDR, CIDR), BOOL, _contains_cidr),
     member("cidr_ip", "ip", (CIDR,), IP, lambda network: network.address),
     member("cidr_prefix_length", "prefixLength", (CIDR,), INT, lambda network: network.length),
     member("cidr_masked", "masked", (CIDR,), CIDR, _masked),
-    _function("is_cidr", "isCIDR", STRING, BOOL, _reads(parse_cidr)),
-    _function("cidr_to_string", "string", CIDR, STRING, str),
+    Overload("is_cidr", "isCIDR", (STRING,), BOOL, _reads(parse_cidr)),
+    Overload("cidr_to_string", "string", (CIDR,), STRING, str),
 )
 
 OVERLOADS: Final[tuple[Overload, ...]] = (*IPS, *CIDRS)

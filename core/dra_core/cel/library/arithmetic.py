@@ -1,7 +1,7 @@
-"""``+ - * / %`` and the sign.
+"""The operators ``+ - * / %`` and negation.
 
-Integers have 64 bits and do not wrap around; doubles are those of IEEE 754, dividing by zero
-included. Texts: "integer overflow", "division by zero" and so on, as the reference has them.
+Integers have 64 bits, and overflow is an error. Doubles follow IEEE 754, so division by zero gives
+an infinity or NaN.
 """
 
 from __future__ import annotations
@@ -13,33 +13,36 @@ from typing import Final
 
 from dra_core.cel import celtypes
 from dra_core.cel.celtypes import BYTES, DOUBLE, DURATION, INT, STRING, TIMESTAMP, UINT, Type
-from dra_core.cel.faults import EvalError, no_such_overload
+from dra_core.cel.errors import EvalError, no_such_overload
 from dra_core.cel.library import bounds
-from dra_core.cel.signatures import Overload
+from dra_core.cel.library.signatures import Overload
 from dra_core.cel.values import INT_MAX, INT_MIN, UINT_MAX, Duration, Timestamp, Uint, Value
 
 SECOND: Final = 10**9
-#: Seconds of the first and the last moment, of the years 1 and 9999.
+#: The earliest and the latest timestamp (year 1 and year 9999), in seconds since 1970.
 FIRST_SECOND: Final = -62_135_596_800
 LAST_SECOND: Final = 253_402_300_799
 
 
-def whole(number: int) -> int:
-    """A result as an int. Errors: ``EvalError`` "integer overflow"."""
+def checked_int(number: int) -> int:
+    """Returns ``number``. Raises ``EvalError`` if the number does not fit into 64 bits."""
     if INT_MIN <= number <= INT_MAX:
         return number
     raise EvalError("integer overflow")
 
 
-def unsigned(number: int) -> Uint:
-    """A result as a uint. Errors: ``EvalError`` "unsigned integer overflow"."""
+def checked_uint(number: int) -> Uint:
+    """Returns ``number`` as a ``Uint``.
+
+    Raises ``EvalError`` if the number is negative or does not fit into 64 bits.
+    """
     if 0 <= number <= UINT_MAX:
         return Uint(number)
     raise EvalError("unsigned integer overflow")
 
 
-def moment(nanos: int, offset: int = 0) -> Timestamp:
-    """A timestamp. Errors: ``EvalError`` "timestamp overflow" before the year 1, after 9999."""
+def checked_timestamp(nanos: int, offset: int = 0) -> Timestamp:
+    """Raises ``EvalError`` if the time is not in the years 1 to 9999."""
     if FIRST_SECOND <= nanos // SECOND <= LAST_SECOND:
         return Timestamp(nanos, offset)
     raise EvalError("timestamp overflow")
@@ -67,33 +70,21 @@ def _multiply_int(left: int, right: int) -> int:
 
 
 def _divide_int(left: int, right: int) -> int:
-    """Towards zero."""
+    """Rounds towards zero, unlike Python's ``//``."""
     if right == 0:
         raise EvalError("division by zero")
     quotient = abs(left) // abs(right)
-    return whole(quotient if (left < 0) == (right < 0) else -quotient)
+    return checked_int(quotient if (left < 0) == (right < 0) else -quotient)
 
 
 def _modulo_int(left: int, right: int) -> int:
-    """What ``/`` leaves: it has the sign of the left side."""
+    """Returns a remainder with the sign of ``left``, unlike Python's ``%``."""
     if right == 0:
         raise EvalError("modulus by zero")
     if right == -1:
-        whole(-left)  # the quotient does not fit, and the reference computes both at once
+        checked_int(-left)  # cel-go computes the quotient, too, which can overflow
     rest = abs(left) % abs(right)
     return -rest if left < 0 else rest
-
-
-def _add_uint(left: Uint, right: Uint) -> Uint:
-    return unsigned(left + right)
-
-
-def _subtract_uint(left: Uint, right: Uint) -> Uint:
-    return unsigned(left - right)
-
-
-def _multiply_uint(left: Uint, right: Uint) -> Uint:
-    return unsigned(left * right)
 
 
 def _divide_uint(left: Uint, right: Uint) -> Uint:
@@ -117,13 +108,12 @@ def _divide_double(left: float, right: float) -> float:
 
 
 def _negate(number: Value) -> Value:
-    """``-x``; a duration has a sign too, though only where its type was not known before."""
     if type(number) is int:
-        return whole(-number)
+        return checked_int(-number)
     if type(number) is float:
         return -number
     if type(number) is Duration:
-        return Duration(whole(-number.nanos))
+        return Duration(checked_int(-number.nanos))
     raise no_such_overload("-_" if type(number) is not bool else "")
 
 
@@ -133,15 +123,15 @@ def _add_lists(left: list[Value], right: list[Value]) -> list[Value]:
 
 
 def _add_durations(left: Duration, right: Duration) -> Duration:
-    return Duration(whole(left.nanos + right.nanos))
+    return Duration(checked_int(left.nanos + right.nanos))
 
 
 def _subtract_durations(left: Duration, right: Duration) -> Duration:
-    return Duration(whole(left.nanos - right.nanos))
+    return Duration(checked_int(left.nanos - right.nanos))
 
 
 def _later(start: Timestamp, span: Duration) -> Timestamp:
-    return moment(start.nanos + span.nanos, start.offset)
+    return checked_timestamp(start.nanos + span.nanos, start.offset)
 
 
 def _after(span: Duration, start: Timestamp) -> Timestamp:
@@ -149,14 +139,17 @@ def _after(span: Duration, start: Timestamp) -> Timestamp:
 
 
 def _earlier(start: Timestamp, span: Duration) -> Timestamp:
-    return moment(start.nanos + whole(-span.nanos), start.offset)
+    return checked_timestamp(start.nanos + checked_int(-span.nanos), start.offset)
 
 
 def _between(end: Timestamp, start: Timestamp) -> Duration:
-    """The reference scales the whole seconds first, which can overflow where the sum would not."""
+    """Returns ``end - start``.
+
+    Like cel-go, this function reports an overflow even for some differences that fit into 64 bits.
+    """
     seconds = end.nanos // SECOND - start.nanos // SECOND
     fraction = end.nanos % SECOND - start.nanos % SECOND
-    return Duration(whole(whole(seconds * SECOND) + fraction))
+    return Duration(checked_int(checked_int(seconds * SECOND) + fraction))
 
 
 def _same(function: str, overload: str, of: Type, call: Callable[..., Value]) -> Overload:
@@ -174,7 +167,7 @@ OVERLOADS: Final[tuple[Overload, ...]] = (
     _same("_+_", "add_int64", INT, _add_int),
     _same("_+_", "add_list", _LIST, _add_lists),
     _same("_+_", "add_string", STRING, operator.add),
-    _same("_+_", "add_uint64", UINT, _add_uint),
+    _same("_+_", "add_uint64", UINT, lambda left, right: checked_uint(left + right)),
     _same("_/_", "divide_double", DOUBLE, _divide_double),
     _same("_/_", "divide_int64", INT, _divide_int),
     _same("_/_", "divide_uint64", UINT, _divide_uint),
@@ -182,7 +175,7 @@ OVERLOADS: Final[tuple[Overload, ...]] = (
     _same("_%_", "modulo_uint64", UINT, _modulo_uint),
     _same("_*_", "multiply_double", DOUBLE, operator.mul),
     _same("_*_", "multiply_int64", INT, _multiply_int),
-    _same("_*_", "multiply_uint64", UINT, _multiply_uint),
+    _same("_*_", "multiply_uint64", UINT, lambda left, right: checked_uint(left * right)),
     Overload("negate_double", "-_", (DOUBLE,), DOUBLE, operator.neg),
     Overload("negate_int64", "-_", (INT,), INT, _negate, guarded=False),
     _same("_-_", "subtract_double", DOUBLE, operator.sub),
@@ -190,5 +183,5 @@ OVERLOADS: Final[tuple[Overload, ...]] = (
     _same("_-_", "subtract_int64", INT, _subtract_int),
     Overload("subtract_timestamp_duration", "_-_", (TIMESTAMP, DURATION), TIMESTAMP, _earlier),
     Overload("subtract_timestamp_timestamp", "_-_", (TIMESTAMP, TIMESTAMP), DURATION, _between),
-    _same("_-_", "subtract_uint64", UINT, _subtract_uint),
+    _same("_-_", "subtract_uint64", UINT, lambda left, right: checked_uint(left - right)),
 )

@@ -1,30 +1,39 @@
-"""How large a value may become.
+"""Limits for the size of values and for the work of a single call.
 
-The reference shares the parts of a list, and has strings made that it charges nothing for; a few
-nested doublings would take all memory here, and now and then there. So no function makes a value of
-which walking over it once costs more than a selector may spend, 1,000,000 units: the cost limit
-would end any evaluation that looks at it, and here it ends where the value would be made.
+cel-go shares memory between lists, and does not charge for some strings that it creates. Here a few
+nested calls could use up all memory. So no function creates a value that costs more than
+``MAX_COST`` to read: the cost limit would end every evaluation that reads it.
 """
 
 from __future__ import annotations
 
 from typing import Final
 
-from dra_core.cel.faults import CostExceeded
+from dra_core.cel.errors import CostExceeded
 
-#: Items of a list: a loop over one item costs at least a unit.
+#: Maximum number of items in a list. Visiting an item costs at least one unit.
 MAX_ITEMS: Final = 1_000_000
-#: Code points of a string, or bytes: ten cost a unit to read.
+#: Maximum length of a string in code points, or of bytes. Reading ten of them costs one unit.
 MAX_TEXT: Final = 10_000_000
 
 
 def check_items(count: int) -> None:
-    """Errors: ``CostExceeded`` if a list would have more items than it may."""
+    """Raises ``CostExceeded`` for a list with more than ``MAX_ITEMS`` items."""
     if count > MAX_ITEMS:
         raise CostExceeded(f"actual cost limit exceeded: a list of {count} items")
 
 
 def check_text(length: int) -> None:
-    """Errors: ``CostExceeded`` if a string or bytes would be longer than they may be."""
+    """Raises ``CostExceeded`` for a string longer than ``MAX_TEXT``."""
     if length > MAX_TEXT:
-        raise CostExceeded(f"actual cost limit exceeded: a text of length {length}")
+        raise CostExceeded(f"actual cost limit exceeded: a string of length {length}")
+
+
+#: Maximum number of comparisons in one call. Each one costs one or two units.
+MAX_COMPARISONS: Final = 1_000_000
+
+
+def check_comparisons(count: int) -> None:
+    """Raises ``CostExceeded`` if a function is about to compare too many items."""
+    if count > MAX_COMPARISONS:
+        raise CostExceeded(f"actual cost limit exceeded: {count} comparisons of items")

@@ -1,7 +1,7 @@
-"""``< <= > >=``, ``in`` and ``size``.
+"""The operators ``< <= > >=`` and ``in``, ``size``, and comparisons for list functions.
 
-Numbers compare by value across their kinds; an integer beside a double is compared as a double,
-precision lost, as in the reference. NaN has no place in an order: comparing it is an error.
+Numbers are compared across their types. If one of them is a double, the other one is converted to
+double and can lose precision, as in cel-go. Comparing NaN is an error.
 """
 
 from __future__ import annotations
@@ -11,21 +11,10 @@ from collections.abc import Callable, Iterator
 from typing import Final
 
 from dra_core.cel import celtypes
-from dra_core.cel.celtypes import (
-    BOOL,
-    BYTES,
-    DOUBLE,
-    DURATION,
-    INT,
-    STRING,
-    TIMESTAMP,
-    UINT,
-    Type,
-)
-from dra_core.cel.faults import EvalError
-from dra_core.cel.library.membership import contains
-from dra_core.cel.signatures import Overload
-from dra_core.cel.values import Duration, Map, Timestamp, Value
+from dra_core.cel.celtypes import BOOL, BYTES, DOUBLE, DURATION, INT, STRING, TIMESTAMP, UINT, Type
+from dra_core.cel.errors import EvalError
+from dra_core.cel.library.signatures import Overload, member
+from dra_core.cel.values import Duration, Map, Timestamp, Uint, Value, equal
 
 Compare = Callable[[Value, Value], bool]
 
@@ -36,7 +25,7 @@ _OPERATORS: Final[tuple[tuple[str, str, Compare], ...]] = (
     ("_>=_", "greater_equals", operator.ge),
 )
 
-#: The pairs of types that have an order: the end of the overload's identifier, and the types.
+#: Types that can be compared: the last part of the overload's identifier, then both types.
 _ORDERED: Final[tuple[tuple[str, Type, Type], ...]] = (
     ("bool", BOOL, BOOL),
     ("int64", INT, INT),
@@ -91,12 +80,10 @@ def _in_list(value: Value, items: list[Value]) -> bool:
 
 
 def _in_map(key: Value, entries: Map) -> bool:
-    """Whether there is such a key. Errors: ``Aborted`` for a kind that cannot be looked up."""
     return entries.find(key) is not None
 
 
 def _sizes() -> Iterator[Overload]:
-    """``size(x)`` and ``x.size()``; a string is counted in code points."""
     sized = {
         "bytes": BYTES,
         "list": celtypes.list_of(_A),
@@ -105,7 +92,7 @@ def _sizes() -> Iterator[Overload]:
     }
     for name, of in sized.items():
         yield Overload(f"size_{name}", "size", (of,), INT, len)
-        yield Overload(f"{name}_size", "size", (of,), INT, len, member=True)
+        yield member(f"{name}_size", "size", (of,), INT, len)
 
 
 _A = celtypes.param("A")
@@ -117,3 +104,44 @@ OVERLOADS: Final[tuple[Overload, ...]] = (
     Overload("in_map", "@in", (_A, celtypes.map_of(_A, _B)), BOOL, _in_map),
     *_sizes(),
 )
+
+
+def same(left: Value, right: Value) -> bool:
+    """Whether two values are equal. Values that cannot be compared count as different."""
+    try:
+        return equal(left, right)
+    except EvalError:
+        return False
+
+
+def contains(items: list[Value], value: Value) -> bool:
+    if type(value) is str:
+        return value in items
+    return any(same(value, item) for item in items)
+
+
+_NUMBERS: Final = frozenset((int, Uint, float))
+
+
+_SPANS: Final = frozenset((Duration, Timestamp))
+
+
+ORDERED: Final = frozenset((*_NUMBERS, *_SPANS, bool, str, bytes))
+
+
+def compare(left: Value, right: Value) -> int:
+    """Returns -1 if ``left`` is less than ``right``, 1 if it is greater, and 0 otherwise.
+
+    The result is also 0 for values without an order, such as NaN.
+    """
+    kind = type(left)
+    if kind in _NUMBERS:
+        if type(right) not in _NUMBERS:
+            return 0
+        if kind is float or type(right) is float:
+            left, right = float(left), float(right)  # precision is lost in cel-go too
+    elif kind is not type(right) or kind not in ORDERED:
+        return 0
+    elif kind in _SPANS:
+        left, right = left.nanos, right.nanos
+    return int(left > right) - int(left < right)

@@ -1,4 +1,4 @@
-"""``int(x)``, ``string(x)`` and the other conversions, ``type(x)`` and ``dyn(x)``."""
+"""The type conversions ``int(x)``, ``string(x)`` and so on, ``type(x)`` and ``dyn(x)``."""
 
 from __future__ import annotations
 
@@ -6,48 +6,32 @@ from collections.abc import Callable, Iterator
 from typing import Final
 
 from dra_core.cel import celtypes
-from dra_core.cel.celtypes import (
-    BOOL,
-    BYTES,
-    DOUBLE,
-    DURATION,
-    INT,
-    STRING,
-    TIMESTAMP,
-    UINT,
-    Type,
-)
-from dra_core.cel.faults import EvalError
-from dra_core.cel.library.arithmetic import SECOND, moment, unsigned, whole
-from dra_core.cel.library.moments import (
-    duration_text,
-    parse_duration,
-    parse_timestamp,
-    timestamp_text,
-)
-from dra_core.cel.library.numerals import (
+from dra_core.cel.celtypes import BOOL, BYTES, DOUBLE, DURATION, INT, STRING, TIMESTAMP, UINT, Type
+from dra_core.cel.errors import EvalError
+from dra_core.cel.library.arithmetic import SECOND, checked_int, checked_timestamp, checked_uint
+from dra_core.cel.library.signatures import Overload
+from dra_core.cel.library.strconv import (
     double_text,
     parse_bool,
     parse_double,
     parse_int,
     parse_uint,
 )
-from dra_core.cel.signatures import Overload
+from dra_core.cel.library.time_formats import (
+    duration_text,
+    parse_duration,
+    parse_timestamp,
+    timestamp_text,
+)
 from dra_core.cel.values import Duration, Timestamp, TypeValue, Uint, Value, type_of
 
-#: Names in the identifiers of overloads that differ from those of the types.
-_NAMES: Final = {
-    INT: "int64",
-    UINT: "uint64",
-    DURATION: "duration",
-    TIMESTAMP: "timestamp",
-}
+#: Types whose name in the identifiers of overloads differs from their own name.
+_NAMES: Final = {INT: "int64", UINT: "uint64", DURATION: "duration", TIMESTAMP: "timestamp"}
 _INT_LIMIT: Final = 2.0**63
 _UINT_LIMIT: Final = 2.0**64
 
 
 def no_conversion(source: str, target: str) -> EvalError:
-    """The text (or the kind) has no such value."""
     return EvalError(f"type conversion error from '{source}' to '{target}'")
 
 
@@ -56,7 +40,7 @@ def _same(value: Value) -> Value:
 
 
 def _double_to_int(number: float) -> int:
-    """Cut off, not rounded; the least int of all is refused too, as in the reference."""
+    """Drops the fraction. Rejects -2^63, as cel-go does."""
     if -_INT_LIMIT < number < _INT_LIMIT:
         return int(number)
     raise EvalError("integer overflow")
@@ -69,7 +53,7 @@ def _double_to_uint(number: float) -> Uint:
 
 
 def _int_to_duration(_number: int) -> Duration:
-    """Declared until Kubernetes 1.36, though it never had a value."""
+    """Kubernetes 1.36 declares ``duration(int)``, but does not implement it."""
     raise no_conversion("int", DURATION.name)
 
 
@@ -88,66 +72,34 @@ def _uint_to_string(number: Uint) -> str:
     return str(int(number))
 
 
-def _string_to_bool(text: str) -> bool:
-    parsed = parse_bool(text)
-    if parsed is None:
-        raise no_conversion("string", "bool")
-    return parsed
+def _parsed(parse: Callable[[str], Value | None], target: Type) -> Callable[[str], Value]:
+    def convert(text: str) -> Value:
+        value = parse(text)
+        if value is None:
+            raise no_conversion("string", target.name)
+        return value
 
-
-def _string_to_int(text: str) -> int:
-    parsed = parse_int(text)
-    if parsed is None:
-        raise no_conversion("string", "int")
-    return parsed
-
-
-def _string_to_uint(text: str) -> Uint:
-    parsed = parse_uint(text)
-    if parsed is None:
-        raise no_conversion("string", "uint")
-    return Uint(parsed)
-
-
-def _string_to_double(text: str) -> float:
-    parsed = parse_double(text)
-    if parsed is None:
-        raise no_conversion("string", "double")
-    return parsed
-
-
-def _string_to_duration(text: str) -> Duration:
-    parsed = parse_duration(text)
-    if parsed is None:
-        raise no_conversion("string", DURATION.name)
-    return parsed
-
-
-def _string_to_timestamp(text: str) -> Timestamp:
-    parsed = parse_timestamp(text)
-    if parsed is None:
-        raise no_conversion("string", TIMESTAMP.name)
-    return parsed
+    return convert
 
 
 _CONVERSIONS: Final[tuple[tuple[Type, Type, Callable[..., Value]], ...]] = (
     (BOOL, BOOL, _same),
-    (STRING, BOOL, _string_to_bool),
+    (STRING, BOOL, _parsed(parse_bool, BOOL)),
     (BYTES, BYTES, _same),
     (STRING, BYTES, str.encode),
     (DOUBLE, DOUBLE, _same),
     (INT, DOUBLE, float),
-    (STRING, DOUBLE, _string_to_double),
+    (STRING, DOUBLE, _parsed(parse_double, DOUBLE)),
     (UINT, DOUBLE, float),
     (DURATION, DURATION, _same),
     (INT, DURATION, _int_to_duration),
-    (STRING, DURATION, _string_to_duration),
+    (STRING, DURATION, _parsed(parse_duration, DURATION)),
     (INT, INT, _same),
     (DOUBLE, INT, _double_to_int),
     (DURATION, INT, lambda span: span.nanos),
-    (STRING, INT, _string_to_int),
+    (STRING, INT, _parsed(parse_int, INT)),
     (TIMESTAMP, INT, lambda time: time.nanos // SECOND),
-    (UINT, INT, lambda number: whole(int(number))),
+    (UINT, INT, lambda number: checked_int(int(number))),
     (STRING, STRING, _same),
     (BOOL, STRING, _bool_to_string),
     (BYTES, STRING, _bytes_to_string),
@@ -157,12 +109,12 @@ _CONVERSIONS: Final[tuple[tuple[Type, Type, Callable[..., Value]], ...]] = (
     (TIMESTAMP, STRING, timestamp_text),
     (UINT, STRING, _uint_to_string),
     (TIMESTAMP, TIMESTAMP, _same),
-    (INT, TIMESTAMP, lambda seconds: moment(seconds * SECOND)),
-    (STRING, TIMESTAMP, _string_to_timestamp),
+    (INT, TIMESTAMP, lambda seconds: checked_timestamp(seconds * SECOND)),
+    (STRING, TIMESTAMP, _parsed(parse_timestamp, TIMESTAMP)),
     (UINT, UINT, _same),
     (DOUBLE, UINT, _double_to_uint),
-    (INT, UINT, unsigned),
-    (STRING, UINT, _string_to_uint),
+    (INT, UINT, checked_uint),
+    (STRING, UINT, _parsed(parse_uint, UINT)),
 )
 
 
@@ -174,7 +126,7 @@ def _overloads() -> Iterator[Overload]:
         yield Overload(overload, function, (source,), target, call)
 
 
-#: How ``string()`` and ``%s`` write a value, by its kind.
+#: Converts a value to text for ``string()`` and ``%s``, by its Python type.
 TEXTS: Final[dict[type, Callable[..., str]]] = {
     str: _same,
     bool: _bool_to_string,

@@ -1,7 +1,7 @@
-"""Functions of lists: those of Kubernetes, and version 3 of those of the language.
+"""Functions of lists: those of Kubernetes, and those of version 3 of cel-go's list library.
 
-Where a list holds values of several kinds (possible only if the checker could not see it), the
-first item decides which overload runs, and the rest is as far as that one gets.
+The checker does not see the item types of some lists. The type of the first item then selects the
+overload. An item of another type is not always an error: ``[dyn(1), dyn("a")].max()`` is 1.
 """
 
 from __future__ import annotations
@@ -19,17 +19,15 @@ from dra_core.cel.celtypes import (
     STRING,
     TIMESTAMP,
     UINT,
-    Type,
     list_of,
     param,
 )
-from dra_core.cel.faults import EvalError, no_such_overload
-from dra_core.cel.library.arithmetic import moment, unsigned, whole
-from dra_core.cel.library.bounds import check_items
-from dra_core.cel.library.membership import check_comparisons, contains, same
-from dra_core.cel.library.ordering import ORDERED, compare
+from dra_core.cel.errors import EvalError, no_such_overload
+from dra_core.cel.library.arithmetic import checked_int, checked_timestamp, checked_uint
+from dra_core.cel.library.bounds import check_comparisons, check_items
+from dra_core.cel.library.comparisons import ORDERED, compare, contains, same
+from dra_core.cel.library.signatures import Overload, member
 from dra_core.cel.library.sorting import sorted_places
-from dra_core.cel.signatures import Overload, member
 from dra_core.cel.values import Duration, Timestamp, Uint, Value
 
 _ORDERED_TYPES: Final = {
@@ -48,8 +46,8 @@ _ZEROS: Final[dict[str, Value]] = {
     "double": 0.0,
     "duration": Duration(0),
 }
-#: What a list of Kubernetes 1.36 may hold at most for ``includes``, and the most that
-#: ``lists.range`` makes.
+#: Maximum number of items for ``includes`` in Kubernetes 1.36, and for the result of
+#: ``lists.range``.
 _MAX_INCLUDES: Final = 48
 _MAX_RANGE: Final = 1_000_000
 
@@ -101,17 +99,17 @@ def _plus(total: Value, item: Value) -> Value:
     kind = type(total)
     if kind is type(item):
         if kind is int:
-            return whole(total + item)
+            return checked_int(total + item)
         if kind is float:
             return total + item
         if kind is Uint:
-            return unsigned(int(total) + int(item))
+            return checked_uint(int(total) + int(item))
         if kind is Duration:
-            return Duration(whole(total.nanos + item.nanos))
+            return Duration(checked_int(total.nanos + item.nanos))
     if kind is Duration and type(item) is Timestamp:
-        return moment(item.nanos + total.nanos, item.offset)
+        return checked_timestamp(item.nanos + total.nanos, item.offset)
     if kind is Timestamp and type(item) is Duration:
-        return moment(total.nanos + item.nanos, total.offset)
+        return checked_timestamp(total.nanos + item.nanos, total.offset)
     raise no_such_overload()
 
 
@@ -132,7 +130,10 @@ def _includes(target: Value, value: Value) -> bool:
 
 
 def _includes_at_most(target: Value, value: Value) -> bool:
-    """As Kubernetes 1.36 has it."""
+    """Searches the first 48 items of a list, as Kubernetes 1.36 does.
+
+    Raises ``EvalError`` if they do not contain the value, but there are more items.
+    """
     if type(target) is list and len(target) > _MAX_INCLUDES:
         if _includes(target[:_MAX_INCLUDES], value):
             return True
@@ -155,7 +156,7 @@ def _of_kubernetes() -> Iterator[Overload]:
     yield member("list_a_last_index_of_int", "lastIndexOf", found, INT, _last_index_of)
 
 
-# -- the language --
+# -- cel-go --
 
 
 def _slice(items: list[Value], start: int, end: int) -> list[Value]:
@@ -205,7 +206,7 @@ def _sort_by(items: Value, keys: Value) -> list[Value]:
     if kind is Duration or kind is Timestamp:
         keys = [key.nanos for key in keys]
     elif items is keys and kind is not float:
-        return sorted(keys)  # equal items are not to be told apart
+        return sorted(keys)  # the order of equal items cannot be seen
     return [items[place] for place in sorted_places(keys)]
 
 
@@ -235,42 +236,31 @@ def _distinct(items: list[Value]) -> list[Value]:
 def _of_language() -> Iterator[Overload]:
     items, flat = list_of(_T), (list_of(list_of(_T)),)
     yield member("list_slice", "slice", (items, INT, INT), items, _slice)
-    yield _unguarded("list_flatten", "flatten", flat, items, _flatten)
-    yield _unguarded("list_flatten_int", "flatten", (list_of(DYN), INT), list_of(DYN), _flatten)
+    yield member("list_flatten", "flatten", flat, items, _flatten, guarded=False)
+    yield member(
+        "list_flatten_int", "flatten", (list_of(DYN), INT), list_of(DYN), _flatten, guarded=False
+    )
     for of in _ORDERED_TYPES.values():
-        yield _unguarded(f"list_{of.name}_sort", "sort", (list_of(of),), list_of(of), _sort)
+        yield member(
+            f"list_{of.name}_sort", "sort", (list_of(of),), list_of(of), _sort, guarded=False
+        )
     for of in _ORDERED_TYPES.values():
         identifier = f"list_{of.name}_sortByAssociatedKeys"
         params = (items, list_of(of))
-        yield _unguarded(identifier, "@sortByAssociatedKeys", params, items, _sort_by)
+        yield member(identifier, "@sortByAssociatedKeys", params, items, _sort_by, guarded=False)
     yield Overload("lists_range", "lists.range", (INT,), list_of(INT), _range)
     yield member("list_reverse", "reverse", (items,), items, _reverse)
     yield member("list_distinct", "distinct", (items,), items, _distinct)
 
 
-def _unguarded(
-    identifier: str,
-    function: str,
-    params: tuple[Type, ...],
-    result: Type,
-    call: Callable[..., Value],
-) -> Overload:
-    return Overload(identifier, function, params, result, call, member=True, guarded=False)
-
-
-#: Version 0 of Kubernetes' library; version 1 adds ``INCLUDES``.
+#: Version 0 of the list library of Kubernetes. Version 1 adds ``INCLUDES``.
 KUBERNETES: Final[tuple[Overload, ...]] = tuple(_of_kubernetes())
 INCLUDES: Final = (member("list_includes_dyn_dyn", "includes", (DYN, DYN), BOOL, _includes),)
-#: What came before it, in Kubernetes 1.36.
+#: ``includes`` as in Kubernetes 1.36.
 INCLUDES_1_36: Final = (
     member("dra_includes_dyn_dyn", "includes", (DYN, DYN), BOOL, _includes_at_most),
 )
-#: Version 3 of the language's library.
+#: Version 3 of cel-go's list library.
 LANGUAGE: Final[tuple[Overload, ...]] = tuple(_of_language())
 
-OVERLOADS: Final[tuple[Overload, ...]] = (
-    *LANGUAGE,
-    *KUBERNETES,
-    *INCLUDES_1_36,
-    *INCLUDES,
-)
+OVERLOADS: Final[tuple[Overload, ...]] = (*LANGUAGE, *KUBERNETES, *INCLUDES_1_36, *INCLUDES)

@@ -1,7 +1,8 @@
-"""Formats with a name: ``format.dns1123Label().validate(text)`` and ``format.named(name)``.
+"""Named formats: ``format.dns1123Label().validate(text)`` and ``format.named(name)``.
 
-``validate`` gives no value for a text that is fine, else the sentences with which Kubernetes
-complains. What is read there byte by byte is a string with one character for each byte here.
+For a valid text ``validate`` returns ``optional.none()``, otherwise the error messages of
+Kubernetes. Kubernetes validates the bytes of most formats, so their texts are first converted to
+one character for each byte.
 """
 
 from __future__ import annotations
@@ -14,40 +15,30 @@ from typing import ClassVar, Final
 
 from dra_core.cel import celtypes
 from dra_core.cel.celtypes import NAMED_FORMAT, STRING, Type, list_of, optional_of
-from dra_core.cel.faults import no_such_overload
-from dra_core.cel.library.quoting import quoted
+from dra_core.cel.library.signatures import Overload, member
+from dra_core.cel.library.strconv import quoted
 from dra_core.cel.library.url_syntax import BadUrl
 from dra_core.cel.library.urls import parse_request
-from dra_core.cel.signatures import Overload
-from dra_core.cel.values import NONE, Optional, Value, register_equality
+from dra_core.cel.values import NONE, Optional, register_equality
 
-#: What is wrong with a text; nothing if it is fine.
+#: Returns the error messages for a text; the list is empty if the text is valid.
 Validate = Callable[[str], list[str]]
 
 
 @dataclass(frozen=True, slots=True, eq=False)
 class FormatValue:
-    """A format. ``regex_size`` is the length of the pattern that costs assume."""
-
     cel_type: ClassVar[Type] = celtypes.NAMED_FORMAT
     name: str
     validate: Validate
+    #: The length of the pattern from which costs are computed.
     regex_size: int
 
 
-def _equal_formats(left: FormatValue, right: Value) -> bool:
-    if type(right) is not FormatValue:
-        raise no_such_overload()
-    return left.name == right.name
-
-
-register_equality(FormatValue, _equal_formats, is_key=False)
+register_equality(FormatValue, lambda left, right: left.name == right.name, is_key=False)
 
 
 @dataclass(frozen=True, slots=True)
 class _Syntax:
-    """A pattern with the sentence about it."""
-
     pattern: str
     sentence: str
     examples: tuple[str, ...]
@@ -64,9 +55,7 @@ _ENDS: Final = "must start and end with an alphanumeric character"
 _LOWER: Final = "must consist of lower case alphanumeric characters"
 _DNS_LABEL: Final = "[a-z0-9]([-a-z0-9]*[a-z0-9])?"
 _LABEL: Final = _Syntax(
-    _DNS_LABEL,
-    f"a lowercase RFC 1123 label {_LOWER} or '-', and {_ENDS}",
-    ("my-name", "123-abc"),
+    _DNS_LABEL, f"a lowercase RFC 1123 label {_LOWER} or '-', and {_ENDS}", ("my-name", "123-abc")
 )
 _SUBDOMAIN: Final = _Syntax(
     rf"{_DNS_LABEL}(\.{_DNS_LABEL})*",
@@ -136,8 +125,6 @@ def _qualified_name(text: str) -> list[str]:
 
 
 def _prefix(validate: Validate) -> Validate:
-    """A name to which something will be added may end in ``-``, as if it were shorter."""
-
     def validated(text: str) -> list[str]:
         return validate(text[:-2] + "a" if len(text) > 1 and text.endswith("-") else text)
 
@@ -190,7 +177,7 @@ def _is_date(text: str) -> bool:
 
 
 def _is_datetime(text: str) -> bool:
-    """A date, ``T`` and a time; a second ``T`` ends it, and what follows does not matter."""
+    """Whether the text is a date and a time. Text after a second ``T`` is ignored."""
     date, *rest = text.lower().split("t")
     if not rest or not _is_date(date):
         return False
@@ -198,7 +185,7 @@ def _is_datetime(text: str) -> bool:
     return match is not None and match[1] <= "23" and match[2] <= "59" and match[3] <= "59"
 
 
-#: Names, names in the values, checks, and lengths of patterns for the cost.
+#: Each entry: name of the function, name of the format, validation, pattern length for the cost.
 _FORMATS: Final = {
     name: FormatValue(shown, validate, regex_size)
     for name, shown, validate, regex_size in (
@@ -253,7 +240,7 @@ def _constant(of: FormatValue) -> FormatValue:
 def _declared() -> Iterator[Overload]:
     result = optional_of(list_of(STRING))
     params = (NAMED_FORMAT, STRING)
-    yield Overload("format-validate", "validate", params, result, _validated, member=True)
+    yield member("format-validate", "validate", params, result, _validated)
     yield Overload("format-named", "format.named", (STRING,), optional_of(NAMED_FORMAT), _named)
     for name, of in _FORMATS.items():
         call = functools.partial(_constant, of)

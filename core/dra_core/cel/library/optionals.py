@@ -1,8 +1,7 @@
-"""Optional values, in the version that Kubernetes has (the newest).
+"""Functions of optional values.
 
-``or`` and ``orValue`` evaluate their argument only where it is needed, and take it as it is: of
-either kind, optional or not. A target that is not optional is "no such overload". Indexing and
-``.?`` are parts of the path they stand in.
+``or`` and ``orValue`` evaluate their argument only if the optional has no value. They return that
+argument unchanged, whether it is optional or not. ``[?key]`` and ``.?name`` are parts of paths.
 """
 
 from __future__ import annotations
@@ -11,10 +10,10 @@ from typing import Final
 
 from dra_core.cel import celtypes
 from dra_core.cel.celtypes import BOOL, DYN, INT, STRING
-from dra_core.cel.faults import EvalError
+from dra_core.cel.errors import EvalError
 from dra_core.cel.library.arithmetic import FIRST_SECOND, SECOND
-from dra_core.cel.messages import ObjectValue
-from dra_core.cel.signatures import Overload
+from dra_core.cel.library.messages import ObjectValue
+from dra_core.cel.library.signatures import Overload, member
 from dra_core.cel.values import NONE, Duration, Map, Optional, Timestamp, Uint, Value
 
 _PLAIN: Final = frozenset((bool, int, Uint, float, str, bytes, list, type(None)))
@@ -29,8 +28,9 @@ def _of_non_zero(value: Value) -> Optional:
 
 
 def _is_zero(value: Value) -> bool:
-    """False, 0, null, empty, the first moment there is. Values of libraries never are, and neither
-    is a map of which every key has something.
+    """Whether ``optional.ofNonZeroValue(value)`` returns ``optional.none()``.
+
+    Quantities, IP addresses and other values of Kubernetes libraries never count as zero.
     """
     kind = type(value)
     if kind in _PLAIN:
@@ -59,7 +59,6 @@ def _last(items: list[Value]) -> Optional:
 
 
 def _unwrapped(items: list[Value]) -> list[Value]:
-    """The values of those that have one."""
     for item in items:
         if type(item) is not Optional:
             raise EvalError("value is not optional")
@@ -79,12 +78,10 @@ OVERLOADS: Final[tuple[Overload, ...]] = (
     Overload("optional_of", "optional.of", (_V,), _OPTIONAL, _of),
     Overload("optional_ofNonZeroValue", "optional.ofNonZeroValue", (_V,), _OPTIONAL, _of_non_zero),
     Overload("optional_none", "optional.none", (), _OPTIONAL, lambda: NONE),
-    Overload("optional_value", "value", (_OPTIONAL,), _V, _value, member=True),
-    Overload(
-        "optional_hasValue", "hasValue", (_OPTIONAL,), BOOL, lambda it: it.has_value, member=True
-    ),
-    Overload("optional_or_optional", "or", (_OPTIONAL, _OPTIONAL), _OPTIONAL, member=True),
-    Overload("optional_orValue_value", "orValue", (_OPTIONAL, _V), _V, member=True),
+    member("optional_value", "value", (_OPTIONAL,), _V, _value),
+    member("optional_hasValue", "hasValue", (_OPTIONAL,), BOOL, lambda it: it.has_value),
+    member("optional_or_optional", "or", (_OPTIONAL, _OPTIONAL), _OPTIONAL),
+    member("optional_orValue_value", "orValue", (_OPTIONAL, _V), _V),
     Overload("select_optional_field", "_?._", (DYN, STRING), _OPTIONAL),
     Overload("list_optindex_optional_int", "_[?_]", (_LIST, INT), _OPTIONAL),
     Overload("optional_list_optindex_optional_int", "_[?_]", (_OPTIONAL_LIST, INT), _OPTIONAL),
@@ -92,10 +89,8 @@ OVERLOADS: Final[tuple[Overload, ...]] = (
     Overload("optional_map_optindex_optional_value", "_[?_]", (_OPTIONAL_MAP, _K), _OPTIONAL),
     Overload("optional_list_index_int", "_[_]", (_OPTIONAL_LIST, INT), _OPTIONAL),
     Overload("optional_map_index_value", "_[_]", (_OPTIONAL_MAP, _K), _OPTIONAL),
-    Overload("list_last", "last", (_LIST,), _OPTIONAL, _last, member=True),
-    Overload("list_first", "first", (_LIST,), _OPTIONAL, _first, member=True),
+    member("list_last", "last", (_LIST,), _OPTIONAL, _last),
+    member("list_first", "first", (_LIST,), _OPTIONAL, _first),
     Overload("optional_unwrap", "optional.unwrap", (_LIST_OF_OPTIONALS,), _LIST, _unwrapped),
-    Overload(
-        "optional_unwrapOpt", "unwrapOpt", (_LIST_OF_OPTIONALS,), _LIST, _unwrapped, member=True
-    ),
+    member("optional_unwrapOpt", "unwrapOpt", (_LIST_OF_OPTIONALS,), _LIST, _unwrapped),
 )

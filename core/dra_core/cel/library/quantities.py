@@ -1,9 +1,8 @@
-"""Quantities: ``quantity("1.5Gi")`` and what can be asked of one.
+"""Quantities: ``quantity("1.5Gi")`` and the functions of its result.
 
-What ``isInteger`` and ``asInteger`` take for a whole number is up to the way in which Go holds it:
-``1000m`` is none. A sum or difference cannot be the right side of ``==`` (see ``QuantityValue``).
-One thing is left out: Go changes how it holds the left side of a comparison with a number of
-another kind, so that ``isInteger`` of that same value can be false afterwards.
+``isInteger`` and ``asInteger`` depend on how Go stores the quantity: ``1000m`` is no integer. In Go
+a comparison can change how its left side is stored, and so the result of a later ``isInteger``.
+This is not reproduced.
 """
 
 from __future__ import annotations
@@ -11,10 +10,10 @@ from __future__ import annotations
 from collections.abc import Callable
 from typing import Final
 
-from dra_core.cel.celtypes import BOOL, DOUBLE, INT, QUANTITY, STRING, Type
-from dra_core.cel.faults import EvalError
-from dra_core.cel.signatures import Overload
-from dra_core.cel.values import QuantityValue, Value
+from dra_core.cel.celtypes import BOOL, DOUBLE, INT, QUANTITY, STRING
+from dra_core.cel.errors import EvalError
+from dra_core.cel.library.signatures import Overload, member, ordering
+from dra_core.cel.values import QuantityValue
 from dra_core.errors import InvalidQuantity
 from dra_core.quantity import Format, Quantity
 
@@ -68,50 +67,32 @@ def _whole(number: int) -> Quantity:
     return Quantity.whole(number, Format.DECIMAL_EXPONENT)
 
 
-def _member(
-    identifier: str, function: str, result: Type, call: Callable[..., Value], *others: Type
-) -> Overload:
-    return Overload(identifier, function, (QUANTITY, *others), result, call, member=True)
-
-
 def _compare(left: QuantityValue, right: QuantityValue) -> int:
     return left.quantity.compare(right.quantity)
 
 
+def _is_integer(value: QuantityValue) -> bool:
+    return value.quantity.as_int64() is not None
+
+
+def _as_float(value: QuantityValue) -> float:
+    return value.quantity.approximate_float()
+
+
+_ONE: Final = (QUANTITY,)
+_TWO: Final = (QUANTITY, QUANTITY)
+_AND_INT: Final = (QUANTITY, INT)
+
 OVERLOADS: Final[tuple[Overload, ...]] = (
     Overload("string_to_quantity", "quantity", (STRING,), QUANTITY, _parse),
     Overload("is_quantity_string", "isQuantity", (STRING,), BOOL, _is_quantity),
-    Overload("quantity_sign", "sign", (QUANTITY,), INT, lambda value: value.quantity.sign()),
-    _member(
-        "quantity_is_greater_than",
-        "isGreaterThan",
-        BOOL,
-        lambda left, right: _compare(left, right) > 0,
-        QUANTITY,
-    ),
-    _member(
-        "quantity_is_less_than",
-        "isLessThan",
-        BOOL,
-        lambda left, right: _compare(left, right) < 0,
-        QUANTITY,
-    ),
-    _member("quantity_compare_to", "compareTo", INT, _compare, QUANTITY),
-    _member(
-        "quantity_get_float",
-        "asApproximateFloat",
-        DOUBLE,
-        lambda value: value.quantity.approximate_float(),
-    ),
-    _member("quantity_get_int", "asInteger", INT, _as_integer),
-    _member(
-        "quantity_is_integer",
-        "isInteger",
-        BOOL,
-        lambda value: value.quantity.as_int64() is not None,
-    ),
-    _member("quantity_add", "add", QUANTITY, _add, QUANTITY),
-    _member("quantity_add_int", "add", QUANTITY, _add_int, INT),
-    _member("quantity_sub", "sub", QUANTITY, _sub, QUANTITY),
-    _member("quantity_sub_int", "sub", QUANTITY, _sub_int, INT),
+    Overload("quantity_sign", "sign", _ONE, INT, lambda value: value.quantity.sign()),
+    *ordering("quantity", QUANTITY, _compare),
+    member("quantity_get_float", "asApproximateFloat", _ONE, DOUBLE, _as_float),
+    member("quantity_get_int", "asInteger", _ONE, INT, _as_integer),
+    member("quantity_is_integer", "isInteger", _ONE, BOOL, _is_integer),
+    member("quantity_add", "add", _TWO, QUANTITY, _add),
+    member("quantity_add_int", "add", _AND_INT, QUANTITY, _add_int),
+    member("quantity_sub", "sub", _TWO, QUANTITY, _sub),
+    member("quantity_sub_int", "sub", _AND_INT, QUANTITY, _sub_int),
 )

@@ -1,12 +1,13 @@
-"""Lists seen as sets. Items that cannot be compared are different."""
+"""Functions that treat lists as sets. Items that cannot be compared count as different."""
 
 from __future__ import annotations
 
 from typing import Final
 
 from dra_core.cel.celtypes import BOOL, list_of, param
-from dra_core.cel.library.membership import check_comparisons, contains
-from dra_core.cel.signatures import Overload
+from dra_core.cel.library.bounds import check_comparisons
+from dra_core.cel.library.comparisons import contains
+from dra_core.cel.library.signatures import Overload
 from dra_core.cel.values import Value
 
 _LISTS = (list_of(param("T")), list_of(param("T")))

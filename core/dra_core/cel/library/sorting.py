@@ -1,10 +1,9 @@
-"""The order in which Go leaves equal items when it sorts.
+"""Sorts like Go's ``sort.Slice``, which the functions ``sort`` and ``sortBy`` use.
 
-``sort`` and ``sortBy`` of lists are made with Go's ``sort.Slice``, which is not stable beyond 12
-items: which of several items with one key comes first follows from how the algorithm moves them
-about. An expression can see that (``xs.sortBy(x, x.size())[0]``), so the same moves are made here.
-The algorithm is pattern-defeating quicksort (arxiv.org/abs/2106.05123) with insertion sort below 13
-items and heap sort after too many bad pivots, the pivots chosen as Go does it.
+With more than 12 items that sort is not stable: the swaps of its algorithm decide the order of
+items with equal keys. Expressions can see this order (``xs.sortBy(x, x.size())[0]``), so the same
+swaps are made here. The algorithm is pattern-defeating quicksort (arxiv.org/abs/2106.05123), with
+insertion sort for up to 12 items, heap sort after too many bad pivots, and Go's choice of pivots.
 """
 
 from __future__ import annotations
@@ -18,13 +17,16 @@ _INSERTION: Final = 12
 _NINTHER: Final = 50
 _SHIFTING: Final = 50
 _STEPS: Final = 5
-#: As many swaps as there can be while a pivot is looked for: the items are in reverse order.
+#: The most swaps while a pivot is chosen. So many mean that the items are in reverse order.
 _ALL_SWAPPED: Final = 12
 _UINT64: Final = 2**64 - 1
 
 
 def sorted_places(keys: Sequence[Any]) -> list[int]:
-    """The places of the keys, in the order in which Go sorts them. All are of one kind."""
+    """Returns the indexes of the keys in the order in which Go sorts them.
+
+    All keys must have the same type.
+    """
     if not any(type(key) is float and math.isnan(key) for key in keys):
         places = sorted(range(len(keys)), key=keys.__getitem__)
         if len(keys) <= _INSERTION or _all_differ([keys[place] for place in places]):
@@ -50,7 +52,6 @@ class _Sorting:
             items[left], items[right] = items[right], items[left]
 
     def _quick(self, start: int, end: int, bad_pivots: int) -> None:
-        """Sort from ``start`` up to ``end``: the smaller part first, then the other one."""
         balanced = partitioned = True
         while end - start > _INSERTION:
             size = end - start
@@ -81,7 +82,6 @@ class _Sorting:
             self._sink(place, start)
 
     def _sink(self, place: int, start: int) -> None:
-        """Move an item left to where it belongs."""
         while place > start and self._before(place, place - 1):
             self._swap(place, place - 1)
             place -= 1
@@ -89,7 +89,7 @@ class _Sorting:
     # -- the pivot --
 
     def _pivot(self, start: int, end: int) -> tuple[int, bool]:
-        """The place of the pivot, and whether the items seem to be in order."""
+        """Returns the index of the pivot, and whether the items seem to be sorted."""
         quarter = (end - start) // 4
         swaps = 0
 
@@ -119,7 +119,7 @@ class _Sorting:
             items[start:end] = items[start:end][::-1]
 
     def _scatter(self, start: int, size: int) -> None:
-        """Break a pattern that made a bad pivot, by numbers that depend on the size alone."""
+        """Swaps some items after a bad pivot, so that the next pivot is better."""
         random = size
         limit = 1 << size.bit_length()
         middle = start + size // 4 * 2
@@ -130,10 +130,13 @@ class _Sorting:
             other = random & (limit - 1)
             self._swap(place, start + (other - size if other >= size else other))
 
-    # -- one step of it --
+    # -- partitions --
 
     def _split(self, start: int, end: int, pivot: int) -> tuple[int, bool]:
-        """Smaller items before the pivot, others after it; its place, and if they were so."""
+        """Moves all items that are less than the pivot before the pivot.
+
+        Returns the new index of the pivot, and whether no other item was moved.
+        """
         self._swap(start, pivot)
         low, high = self._misplaced(start + 1, end - 1, start)
         untouched = low > high
@@ -144,7 +147,6 @@ class _Sorting:
         return high, untouched
 
     def _misplaced(self, low: int, high: int, pivot: int) -> tuple[int, int]:
-        """The next items from both sides that stand on the wrong one."""
         while low <= high and self._before(low, pivot):
             low += 1
         while low <= high and not self._before(high, pivot):
@@ -152,7 +154,7 @@ class _Sorting:
         return low, high
 
     def _split_equal(self, start: int, end: int, pivot: int) -> int:
-        """Items equal to the pivot first, greater ones after them; where those begin."""
+        """Moves items that equal the pivot to the start. Returns the index after them."""
         self._swap(start, pivot)
         low, high = start + 1, end - 1
         while True:
@@ -167,7 +169,7 @@ class _Sorting:
             high -= 1
 
     def _nearly_sorted(self, start: int, end: int) -> bool:
-        """Whether the items are in order after moving a few that are not."""
+        """Tries to sort the items by moving only a few. Returns whether that was enough."""
         place = start + 1
         for _ in range(_STEPS):
             while place < end and not self._before(place, place - 1):
@@ -184,7 +186,6 @@ class _Sorting:
         return False
 
     def _rise(self, place: int, end: int) -> None:
-        """Move the item before a place right to where it belongs."""
         while place < end and self._before(place, place - 1):
             self._swap(place, place - 1)
             place += 1

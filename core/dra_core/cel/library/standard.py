@@ -1,7 +1,7 @@
-"""The operators that the evaluator has a way of its own for, and ``!``.
+"""The operator ``!``, and the declarations of operators that the evaluators implement.
 
-Their arguments need not all have a value: ``&&`` and ``||`` give the value of a side that decides,
-whatever the other one is; ``?:`` evaluates one branch. ``_[_]`` is part of the path it stands in.
+These operators do not always need all of their operands. ``x || true`` and ``x && false`` have a
+value even if ``x`` fails, and ``?:`` evaluates only one branch. ``_[_]`` is part of a path.
 """
 
 from __future__ import annotations
@@ -11,16 +11,16 @@ from typing import Final
 
 from dra_core.cel import celtypes
 from dra_core.cel.celtypes import BOOL, INT
-from dra_core.cel.signatures import Overload
+from dra_core.cel.library.signatures import Overload
 
-#: Functions whose value is computed when the expression is compiled, if their only argument is
-#: constant by then. Where they have none, the expression is refused.
+#: Functions that are called when the expression is compiled, if their only argument is constant. If
+#: the call fails, the expression does not compile.
 CONVERSIONS: Final = frozenset(
     ("bool", "bytes", "double", "duration", "dyn", "int", "string", "timestamp", "type", "uint")
 )
 
-#: Functions with one implementation for all their overloads: it looks at the values alone, whatever
-#: the checker found. All others call the one overload the checker chose, if it chose one.
+#: Functions with a single implementation, which looks at the types of the values. Other functions
+#: have an implementation for each overload.
 SINGLETONS: Final = frozenset(
     (
         *("_?_:_", "_&&_", "_||_", "!_", "_==_", "_!=_", "_[_]", "@in", "size", "type", "dyn"),
@@ -33,7 +33,6 @@ _B = celtypes.param("B")
 
 
 def _not_strictly_false(value: bool) -> bool:
-    """Whether a loop goes on. The evaluator also goes on where there is no value."""
     return value
 
 

@@ -1,6 +1,6 @@
-"""Functions on strings: those of the language, and version 2 of the string library.
+"""Functions of strings: those of the CEL language, and version 2 of cel-go's string library.
 
-All places are counted in code points. There is no ``reverse`` in this version.
+All positions are in code points.
 """
 
 from __future__ import annotations
@@ -9,13 +9,13 @@ from typing import Final
 
 from dra_core.cel import celtypes
 from dra_core.cel.celtypes import BOOL, DYN, INT, STRING
-from dra_core.cel.faults import EvalError
+from dra_core.cel.errors import EvalError
 from dra_core.cel.library.bounds import check_text
+from dra_core.cel.library.signatures import Overload, member
 from dra_core.cel.library.text_format import formatted
-from dra_core.cel.signatures import Overload, member
 from dra_core.cel.values import Value
 
-#: White space as Unicode has it, which is less than ``str.strip`` takes away.
+#: The white space characters of Unicode. Without this argument ``str.strip`` would remove more.
 _SPACE: Final = (
     "\t\n\v\f\r \x85\xa0\u1680\u2000\u2001\u2002\u2003\u2004\u2005\u2006\u2007\u2008\u2009\u200a"
     "\u2028\u2029\u202f\u205f\u3000"
@@ -47,14 +47,12 @@ def _contains(text: str, part: str) -> bool:
 
 
 def _char_at(text: str, place: int) -> str:
-    """One code point; right behind the last one there is the empty string."""
     if not 0 <= place <= len(text):
         raise _out_of_range(place)
     return text[place : place + 1]
 
 
 def _index_of(text: str, part: str, start: int = 0) -> int:
-    """The first place from ``start`` on, else -1; an empty part is found wherever one looks."""
     if start < 0:
         raise _out_of_range(start)
     if not part:
@@ -67,7 +65,6 @@ def _last_index_of(text: str, part: str) -> int:
 
 
 def _last_index_of_from(text: str, part: str, start: int) -> int:
-    """The last place that is not behind ``start``; a start behind the end finds nothing."""
     if start < 0:
         raise _out_of_range(start)
     if not part:
@@ -84,9 +81,7 @@ def _upper(text: str) -> str:
 
 
 def _replace(text: str, old: str, new: str, limit: int = -1) -> str:
-    """The first ``limit`` places, all if it is negative. An empty ``old`` is before every code
-    point and at the end.
-    """
+    """Replaces the first ``limit`` occurrences of ``old``, or all if ``limit`` is negative."""
     growth = len(new) - len(old)
     if growth > 0 and (len(text) + 1) * len(new) > _UNCHECKED:
         places = text.count(old)
@@ -95,10 +90,7 @@ def _replace(text: str, old: str, new: str, limit: int = -1) -> str:
 
 
 def _split(text: str, separator: str, limit: int = -1) -> list[Value]:
-    """At most ``limit`` parts, the last one with the rest; all if it is negative.
-
-    Without a separator every code point is a part.
-    """
+    """Splits a text into at most ``limit`` parts. A negative ``limit`` means no limit."""
     if limit == 0:
         return []
     if separator:
@@ -142,7 +134,7 @@ def _join(items: list[Value], separator: str = "") -> str:
     return separator.join(items)
 
 
-#: Results that cannot get longer than this are not measured beforehand.
+#: If a result cannot be longer than this, its length is not checked beforehand.
 _UNCHECKED: Final = 100_000
 
 

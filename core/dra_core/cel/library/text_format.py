@@ -1,10 +1,13 @@
-"""``string.format``, in the form that version 2 of the string library has.
+"""``string.format`` of version 2 of cel-go's string library.
 
-``%f`` and ``%e`` at the top are written for American readers (``1,234.500000``, ``∞``, and a power
-of ten with a superscript), and with the quirks of the Go package that does it: the number in
-``%.9e`` is the least width, not the precision; the precision of ``%f`` is cut to 8 bits where it
-asks for zeros and to 16 bits where it rounds; and one above 10,000,009 gives ``%!(NOVERB)``. Inside
-lists and maps values are written as in an expression, doubles with six digits behind the point.
+``%f`` and ``%e`` write numbers for the locale ``en-US``: ``1,234.500000``, ``∞``, and powers of ten
+with superscript digits. The quirks of the Go package for this are reproduced:
+
+* the number in ``%.9e`` is the minimum width, not the precision;
+* the precision of ``%f`` is truncated to 8 bits for trailing zeros and to 16 bits for rounding;
+* with a width or precision above 10,000,009 the result is ``%!(NOVERB)``.
+
+Values inside lists and maps are written as in an expression, doubles with six decimals.
 """
 
 from __future__ import annotations
@@ -15,11 +18,10 @@ from dataclasses import dataclass
 from decimal import Decimal
 from typing import Final
 
-from dra_core.cel.faults import EvalError
+from dra_core.cel.errors import EvalError
 from dra_core.cel.library.bounds import check_text
 from dra_core.cel.library.conversions import TEXTS
-from dra_core.cel.library.numerals import parse_double, parse_int
-from dra_core.cel.library.quoting import quoted
+from dra_core.cel.library.strconv import parse_double, parse_int, quoted
 from dra_core.cel.values import Duration, Map, Timestamp, Uint, Value, type_of
 
 _DEFAULT_PRECISION: Final = 6
@@ -27,7 +29,7 @@ _WIDEST: Final = 1_000_000
 _NO_VERB: Final = "%!(NOVERB)"
 _NOT_FINITE: Final = frozenset(("NaN", "Infinity", "-Infinity"))
 _SUPERSCRIPT: Final = str.maketrans("0123456789-", "⁰¹²³⁴⁵⁶⁷⁸⁹⁻")
-#: What a clause says of a value it does not take.
+#: The error message of each clause for a value that it does not accept.
 WRONG_KIND: Final = {
     "s": "string clause can only be used on strings, bools, bytes, ints, doubles, maps, lists, "
     "types, durations, and timestamps",
@@ -42,23 +44,20 @@ WRONG_KIND: Final = {
 
 
 def wrong_kind(verb: str, kind: str) -> EvalError:
-    """The clause does not take a value of that type."""
     return EvalError(f"error during formatting: {WRONG_KIND[verb]}, was given {kind}")
 
 
 @dataclass(frozen=True, slots=True)
 class Clause:
-    """``%.3f``: which argument it is for, the letter, and the number if there is one."""
-
     argument: int
     verb: str
     precision: int | None = None
 
 
 def clauses(pattern: str, given: int) -> Iterator[str | Clause]:
-    """The text between the clauses, and the clauses, in order; ``given`` arguments are there.
+    """Splits a format string into clauses such as ``%d`` and the text between them.
 
-    Errors: ``EvalError`` for a clause that is none or has no argument.
+    Raises ``EvalError`` for an invalid clause, and for a clause without an argument.
     """
     place = argument = 0
     while (percent := pattern.find("%", place)) >= 0:
@@ -100,10 +99,10 @@ def _unreadable(text: str) -> EvalError:
 
 
 def formatted(pattern: str, args: list[Value]) -> str:
-    """The pattern with the arguments in place of its clauses.
+    """Replaces the clauses of a format string, such as ``%d``, by the arguments.
 
-    Errors: ``EvalError`` for a clause that is none, has no argument, or one of the wrong type;
-    ``CostExceeded`` for a text that is too long. Arguments without a clause do not matter.
+    Raises ``EvalError`` for an invalid clause or argument, and ``CostExceeded`` if the result is
+    too long.
     """
     budget = _Budget()
     parts = []
@@ -116,7 +115,7 @@ def formatted(pattern: str, args: list[Value]) -> str:
 
 
 class _Budget:
-    """Counts what is written, so that values that hold one another many times over stay small."""
+    """Limits the length of the formatted string."""
 
     def __init__(self) -> None:
         self._written = 0
@@ -171,7 +170,6 @@ def _map(entries: Map, budget: _Budget) -> str:
 
 
 def _literal(value: Value, budget: _Budget) -> str:
-    """A value inside a list or a map, written as in an expression."""
     kind = type(value)
     if kind is list:
         return _list(value, budget)
@@ -229,7 +227,7 @@ def _upper_hex(value: Value, precision: int) -> str | None:
 
 
 def _double(value: Value) -> float | None:
-    """A double, or one of the texts for those that are no numbers."""
+    """Accepts doubles and the strings "NaN", "Infinity" and "-Infinity"."""
     if type(value) is str and value in _NOT_FINITE:
         return parse_double(value)
     return value if type(value) is float else None

@@ -1,10 +1,9 @@
-"""The parts of a timestamp, in UTC or in a time zone, and what a duration comes to.
+"""Functions for the parts of a timestamp, such as its month, and for durations in hours or minutes.
 
-A time zone is an offset such as ``+02:00``, or a name such as ``Europe/Berlin``. For names the
-reference reads the time zone files of the machine it runs on; so does this module, with
-``zoneinfo``. That is the one place where the core looks at a file: the answer depends on the time
-zone database that is installed, there as here, and without one a name is an error. ``Local`` is the
-zone of the machine there, which in a container is UTC, and always UTC here.
+A time zone is an offset such as ``+02:00`` or a name such as ``Europe/Berlin``. For names,
+``zoneinfo`` reads the time zone database of the machine, as cel-go does. (The core reads no other
+files.) Without that database names are an error. ``Local`` always means UTC, as it does for
+Kubernetes in a container.
 """
 
 from __future__ import annotations
@@ -15,23 +14,23 @@ from datetime import datetime, timedelta
 from typing import Final
 
 from dra_core.cel.celtypes import DURATION, INT, STRING, TIMESTAMP
-from dra_core.cel.faults import EvalError
+from dra_core.cel.errors import EvalError
 from dra_core.cel.library.arithmetic import SECOND
-from dra_core.cel.library.moments import CYCLE_DAYS, DAY, Civil, amount, civil
-from dra_core.cel.library.numerals import parse_int
-from dra_core.cel.signatures import Overload
+from dra_core.cel.library.signatures import Overload, member
+from dra_core.cel.library.strconv import parse_int
+from dra_core.cel.library.time_formats import CYCLE_DAYS, DAY, Civil, amount, civil
 from dra_core.cel.values import Duration, Timestamp
 
-_EPOCH: Final = datetime(1970, 1, 1)  # noqa: DTZ001  # wall time of a zone that is named apart
+_EPOCH: Final = datetime(1970, 1, 1)  # noqa: DTZ001  # local time; the zone is given separately
 _CYCLE: Final = CYCLE_DAYS * DAY
-#: Seconds between which every zone's wall time is one that ``datetime`` can hold.
+#: Between these seconds ``datetime`` can compute the local time of all zones.
 _EARLY: Final = -62_135_596_800 + 2 * DAY
 _LATE: Final = 253_402_300_799 - 2 * DAY
 _WITHOUT_FILE: Final = frozenset(("", "UTC", "Local"))
 
 Part = Callable[[Civil], int]
 
-#: Function, the end of its overload's identifier, and the part.
+#: Function name, the last part of the overload's identifier, and the function for the result.
 _PARTS: Final[tuple[tuple[str, str, Part], ...]] = (
     ("getFullYear", "year", lambda parts: parts.year),
     ("getMonth", "month", lambda parts: parts.day.month - 1),
@@ -44,8 +43,8 @@ _PARTS: Final[tuple[tuple[str, str, Part], ...]] = (
     ("getSeconds", "seconds", lambda parts: parts.clock[2]),
 )
 
-#: Functions that durations have too: the end of the overload's identifier, and the unit. These are
-#: the whole units of a double, which for very long spans may be one more than there are.
+#: Functions that also accept durations: the last part of the overload's identifier, and the unit.
+#: The result is computed as a double, so it can be one too high for very long durations.
 _UNITS: Final = {
     "getHours": ("hours", 3_600 * SECOND),
     "getMinutes": ("minutes", 60 * SECOND),
@@ -54,7 +53,10 @@ _UNITS: Final = {
 
 
 def local_seconds(time: Timestamp, zone: str) -> int:
-    """Wall time in a zone, as seconds since 1970. Errors: ``EvalError`` for an unknown zone."""
+    """Returns the local time in a time zone, in seconds since 1970.
+
+    Raises ``EvalError`` for an unknown time zone.
+    """
     seconds = time.nanos // SECOND
     if ":" in zone:
         return seconds + _fixed_offset(zone)
@@ -62,9 +64,9 @@ def local_seconds(time: Timestamp, zone: str) -> int:
 
 
 def _fixed_offset(zone: str) -> int:
-    """Seconds east of UTC for ``hours:minutes``; neither has a limit.
+    """Returns the seconds east of UTC for a time zone such as ``+02:00``.
 
-    What is too long wraps around, in minutes and again in nanoseconds.
+    Like cel-go, this function accepts any number of hours and minutes.
     """
     hours, minutes = (_number(part) for part in zone.split(":", 1))
     offset = _wrapped(hours * 60 - minutes if zone.startswith("-") else hours * 60 + minutes)
@@ -87,7 +89,7 @@ def _named_offset(zone: str, seconds: int) -> int:
         rules = zoneinfo.ZoneInfo(zone)  # refuses names that lead out of the database
     except (OSError, ValueError, zoneinfo.ZoneInfoNotFoundError):
         raise EvalError(f"unknown time zone {zone}") from None
-    # At the ends of the range the same day 400 years away has the same offset.
+    # ``datetime`` does not support such times, but the same day 400 years away has the same offset.
     if seconds < _EARLY:
         seconds += _CYCLE
     elif seconds > _LATE:
@@ -115,12 +117,12 @@ def _timestamp(
 ) -> Iterator[Overload]:
     overload = f"timestamp_to_{name}"
     with_zone = f"{overload}_tz" if name == "seconds" else f"{overload}_with_tz"
-    yield Overload(overload, function, (TIMESTAMP,), INT, in_utc, member=True)
-    yield Overload(with_zone, function, (TIMESTAMP, STRING), INT, in_zone, member=True)
+    yield member(overload, function, (TIMESTAMP,), INT, in_utc)
+    yield member(with_zone, function, (TIMESTAMP, STRING), INT, in_zone)
 
 
 def _duration(function: str, name: str, call: Callable[[Duration], int]) -> Overload:
-    return Overload(f"duration_to_{name}", function, (DURATION,), INT, call, member=True)
+    return member(f"duration_to_{name}", function, (DURATION,), INT, call)
 
 
 def _in_utc(part: Part) -> Callable[[Timestamp], int]:
@@ -136,7 +138,10 @@ def _milliseconds(time: Timestamp) -> int:
 
 
 def _milliseconds_in(time: Timestamp, zone: str) -> int:
-    """No zone changes them, but there must be such a zone."""
+    """Raises ``EvalError`` for an unknown time zone.
+
+    A valid time zone does not change the milliseconds.
+    """
     local_seconds(time, zone)
     return _milliseconds(time)
 

@@ -1,6 +1,6 @@
-"""``cel.@mapInsert``, which ``transformMap`` and ``transformMapEntry`` become; nobody can write it.
+"""The function ``cel.@mapInsert``, which the macros ``transformMap`` and ``transformMapEntry`` use.
 
-An entry never replaces another one: a key that is there already is an error.
+It fails if the map already has the key.
 """
 
 from __future__ import annotations
@@ -8,8 +8,8 @@ from __future__ import annotations
 from typing import Final
 
 from dra_core.cel.celtypes import map_of, param
-from dra_core.cel.faults import EvalError
-from dra_core.cel.signatures import Overload
+from dra_core.cel.errors import EvalError
+from dra_core.cel.library.signatures import Overload
 from dra_core.cel.values import Map, Value, key_of
 
 _K: Final = param("K")
@@ -18,7 +18,10 @@ _MAP: Final = map_of(_K, _V)
 
 
 def insert_in_place(target: Map, key: Value, value: Value) -> Map:
-    """Add an entry to a map that a loop is making, and which nothing else has seen yet."""
+    """Adds an entry to a map that a loop is still building.
+
+    Raises ``EvalError`` if the map already has the key.
+    """
     if target.find(key) is not None:
         raise EvalError(f"insert failed: key {key} already exists")
     target.entries[key_of(key)] = (key, value)
@@ -26,7 +29,6 @@ def insert_in_place(target: Map, key: Value, value: Value) -> Map:
 
 
 def merge_in_place(target: Map, entries: Map) -> Map:
-    """Add all entries of another map; as above."""
     for key, value in entries.items():
         insert_in_place(target, key, value)
     return target

@@ -1,8 +1,8 @@
-"""The syntax of URLs in Go's ``net/url`` (Go 1.26), over strings with one character for each byte.
+"""Parses URLs like Go's ``net/url`` (Go 1.26). Strings here have one character for each byte.
 
-It is that of RFC 3986 with liberties of its own: hosts may hold ``<>"``, spaces and what not in a
-path are escaped, a repeated ``:`` in the host is allowed except for http and https, a bad ``%`` in
-the query is no error of the URL.
+Go follows RFC 3986 with exceptions: hosts may contain ``<>"``; spaces and some other characters in
+a path are escaped; hosts may contain several ``:``, except for http and https; an invalid ``%`` in
+the query is no error.
 """
 
 from __future__ import annotations
@@ -14,20 +14,19 @@ from dataclasses import dataclass, replace
 from functools import cached_property
 from typing import Final
 
-from dra_core.cel.library.quoting import quoted
+from dra_core.cel.library.strconv import quoted
 
 
-class BadUrl(ValueError):
-    """The text is no URL."""
+class BadUrl(ValueError): ...
 
 
 _UNRESERVED: Final = frozenset("ABCDEFGHIJKLMNOPQRSTUVWXYZabcdefghijklmnopqrstuvwxyz0123456789-_.~")
-#: Characters that stand for themselves in a part of a URL; all others are escaped.
+#: Characters that need no escape, for each part of a URL.
 _PATH: Final = _UNRESERVED | set("$&+,/:;=@")
 _HOST: Final = _UNRESERVED | set("!\"$&'()*+,:;<=>[]")
 _USER: Final = _UNRESERVED | set("$&+,;=")
 _FRAGMENT: Final = _UNRESERVED | set("!$&()*+,/:;=?@")
-#: What a path or fragment may hold as it was written.
+#: Characters that stay as written if a path or fragment contains them without an escape.
 _WRITTEN: Final = set("!$&'()*+,;=:@[]%")
 
 _CONTROL: Final = re.compile(r"[\x00-\x1f\x7f]")
@@ -37,13 +36,13 @@ _PORT: Final = re.compile(r"(:[0-9]*)?")
 _USERINFO: Final = re.compile(r"[A-Za-z0-9._:~!$&'()*+,;=%@-]*")
 _MAX_PARAMETERS: Final = 10_000
 
-#: Whether an escape, and the byte it stands for, may be in a part of the host.
+#: Whether a part of the host may contain an escape, given its text (``%25``) and its byte.
 _Allowed = Callable[[str, int], bool]
 
 
 @dataclass(frozen=True)
 class Url:
-    """The parts of a URL; ``raw_`` parts are as they were written, the others unescaped."""
+    """The parts of a URL. Only the parts named ``raw_…`` contain escapes such as ``%20``."""
 
     scheme: str = ""
     opaque: str = ""
@@ -59,7 +58,7 @@ class Url:
 
     @cached_property
     def host_and_port(self) -> tuple[str, str]:
-        """The host without brackets, and the port; empty where there is none."""
+        """Returns the host without brackets, and the port. Missing parts are empty."""
         host, colon, port = self.host.rpartition(":")
         if not colon or _PORT.fullmatch(":" + port) is None:
             host, port = self.host, ""
@@ -67,7 +66,7 @@ class Url:
 
     @cached_property
     def escaped_path(self) -> str:
-        """The path as it was written where that is a valid way to write it, else escaped."""
+        """Returns the escaped path, like ``EscapedPath`` in Go."""
         if self.path == "*" and not self.raw_path:
             return "*"
         return _escaped(self.path, self.raw_path, _PATH)
@@ -108,7 +107,7 @@ class Url:
 
 
 def shown(text: str) -> str:
-    """One character for each code point; U+FFFD for each byte that is none."""
+    """Decodes UTF-8 from a string with one character per byte. Invalid bytes become U+FFFD."""
     if text.isascii():
         return text
     decoded = text.encode("latin-1").decode("utf-8", "surrogateescape")
@@ -116,7 +115,7 @@ def shown(text: str) -> str:
 
 
 def parse_with_fragment(text: str) -> Url:
-    """Read a URL with what comes after ``#``; a relative one will do. Raises ``BadUrl``."""
+    """Parses an absolute or relative URL with a fragment. Raises ``BadUrl``."""
     before, _, fragment = text.partition("#")
     url = parse(before, absolute=False)
     if not fragment:
@@ -127,9 +126,9 @@ def parse_with_fragment(text: str) -> Url:
 
 
 def parse(text: str, *, absolute: bool) -> Url:
-    """Read a URL without a fragment; ``absolute`` asks for a scheme or a leading ``/``.
+    """Parses a URL in which ``#`` does not start a fragment. Raises ``BadUrl``.
 
-    Raises ``BadUrl``.
+    If ``absolute`` is set, the URL must have a scheme or start with ``/``.
     """
     if _CONTROL.search(text):
         raise BadUrl("net/url: invalid control character in URL")
@@ -173,11 +172,10 @@ def _split_query(rest: str) -> tuple[str, str, bool]:
     return before, query, False
 
 
-# -- the part behind // --
+# -- user and host --
 
 
 def _authority(scheme: str, authority: str) -> tuple[str | None, str]:
-    """The user in the form in which it is written, and the host."""
     userinfo, at, host = authority.rpartition("@")
     host = _host(scheme, host)
     if not at:
@@ -202,7 +200,6 @@ def _host(scheme: str, host: str) -> str:
 
 
 def _ip_literal(host: str) -> str:
-    """``[address]``, ``[address%25zone]``, perhaps with a port."""
     inside, bracket, port = host[1:].rpartition("]")
     if not bracket:
         raise BadUrl("missing ']' in host")
@@ -235,7 +232,7 @@ def _check_port(text: str) -> None:
 
 
 def unescape(text: str) -> str:
-    """Replace ``%xx``. Raises ``BadUrl`` for ``%`` before anything else."""
+    """Replaces escapes such as ``%20``. Raises ``BadUrl`` for a ``%`` without two hex digits."""
     return _ESCAPE.sub(_byte, text) if "%" in text else text
 
 
@@ -251,15 +248,12 @@ def _bad_escape(match: re.Match[str]) -> BadUrl:
 
 
 def _unescape_host(text: str) -> str:
-    """In a host only bytes beyond ASCII may be escaped, and ``%``."""
     return _unescaped(text, lambda escaped, code: escaped == "%25" or code >= 0x80)
 
 
 def _unescape_zone(text: str) -> str:
-    """In a zone also what a host may hold, and a space."""
     return _unescaped(
-        text,
-        lambda escaped, code: escaped == "%25" or code == 0x20 or chr(code) in _HOST,
+        text, lambda escaped, code: escaped == "%25" or code == 0x20 or chr(code) in _HOST
     )
 
 
@@ -274,7 +268,6 @@ def _unescaped(text: str, allowed: _Allowed) -> str:
 
 
 def escape(text: str, plain: frozenset[str] | set[str]) -> str:
-    """Write what is not plain as ``%XX``."""
     return "".join(c if c in plain else f"%{ord(c):02X}" for c in text)
 
 
@@ -288,7 +281,6 @@ def _escaped(text: str, written: str, plain: frozenset[str]) -> str:
 
 
 def query(text: str) -> Iterator[tuple[str, str]]:
-    """Keys and values in order; what cannot be read is left out."""
     parameters = text.split("&")
     if len(parameters) > _MAX_PARAMETERS:
         return

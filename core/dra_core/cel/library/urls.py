@@ -1,7 +1,7 @@
-"""URLs, as Go's ``net/url`` reads them: absolute ones, or absolute paths.
+"""Functions of URLs. Like in Go, a URL must be absolute or an absolute path.
 
-A part of a URL that is no UTF-8 once it is unescaped (``%ff``) keeps its bytes in Go; here each
-such byte becomes U+FFFD in the value that a function gives.
+If a part of a URL is not UTF-8 after its escapes are replaced (``%ff``), Go keeps the bytes. Here
+each invalid byte becomes U+FFFD.
 """
 
 from __future__ import annotations
@@ -13,23 +13,20 @@ from typing import ClassVar, Final
 
 from dra_core.cel import celtypes
 from dra_core.cel.celtypes import BOOL, STRING, URL, Type, list_of, map_of
-from dra_core.cel.faults import EvalError, no_such_overload
+from dra_core.cel.errors import EvalError
 from dra_core.cel.library import url_syntax
+from dra_core.cel.library.signatures import Overload, member
 from dra_core.cel.library.url_syntax import BadUrl, Url, shown
-from dra_core.cel.signatures import Overload
-from dra_core.cel.values import Map, Value, register_equality
+from dra_core.cel.values import Map, register_equality
 
 
 @dataclass(frozen=True, eq=False)
 class UrlValue:
-    """A URL."""
-
     cel_type: ClassVar[Type] = celtypes.URL
     url: Url
 
     @cached_property
     def query(self) -> Map:
-        """The parameters, made once: however often they are asked for, that costs a unit."""
         found: dict[str, list[str]] = {}
         for key, item in url_syntax.query(self.url.raw_query):
             found.setdefault(key, []).append(shown(item))
@@ -37,7 +34,10 @@ class UrlValue:
 
 
 def parse_request(text: str) -> Url:
-    """Read a URL as a request has it: no fragment, ``#`` is a character. Raises ``BadUrl``."""
+    """Parses the URL of an HTTP request. Raises ``BadUrl``.
+
+    A ``#`` does not start a fragment in this URL.
+    """
     return url_syntax.parse(_bytes(text), absolute=True)
 
 
@@ -58,7 +58,6 @@ def _is_url(text: str) -> bool:
 
 
 def _bytes(text: str) -> str:
-    """A string with one character for each byte."""
     return text.encode().decode("latin-1")
 
 
@@ -66,20 +65,14 @@ def _query(value: UrlValue) -> Map:
     return value.query
 
 
-def _equal_urls(left: UrlValue, right: Value) -> bool:
-    if type(right) is not UrlValue:
-        raise no_such_overload()
-    return str(left.url) == str(right.url)
-
-
-register_equality(UrlValue, _equal_urls)
+register_equality(UrlValue, lambda left, right: str(left.url) == str(right.url))
 
 
 def _part(identifier: str, function: str, part: Callable[[Url], str]) -> Overload:
     def of(value: UrlValue) -> str:
         return shown(part(value.url))
 
-    return Overload(identifier, function, (URL,), STRING, of, member=True)
+    return member(identifier, function, (URL,), STRING, of)
 
 
 OVERLOADS: Final[tuple[Overload, ...]] = (
@@ -89,8 +82,6 @@ OVERLOADS: Final[tuple[Overload, ...]] = (
     _part("url_get_hostname", "getHostname", lambda url: url.host_and_port[0]),
     _part("url_get_port", "getPort", lambda url: url.host_and_port[1]),
     _part("url_get_escaped_path", "getEscapedPath", lambda url: url.escaped_path),
-    Overload(
-        "url_get_query", "getQuery", (URL,), map_of(STRING, list_of(STRING)), _query, member=True
-    ),
+    member("url_get_query", "getQuery", (URL,), map_of(STRING, list_of(STRING)), _query),
     Overload("is_url_string", "isURL", (STRING,), BOOL, _is_url),
 )

@@ -1,0 +1,201 @@
+"""How much of each capacity a request consumes, and whether a device has that much."""
+
+from __future__ import annotations
+
+import difflib
+from collections import Counter
+from collections.abc import Iterator, Mapping
+from typing import Final
+
+from dra_core.allocation import gates
+from dra_core.allocation.reasons import Code, Reason
+from dra_core.model.devices import Capacity, Device, RequestPolicy, RequestRange
+from dra_core.model.requests import ExactRequest
+from dra_core.quantity import Format, Quantity
+
+_NONE: Final = Quantity.parse("0")
+
+
+def wanted(request: ExactRequest) -> Mapping[str, Quantity]:
+    """The amounts in the request, by name of the capacity."""
+    return request.capacity.requests if request.capacity else {}
+
+
+def consumption(
+    request: ExactRequest, device: Device, *, fractions: bool = False
+) -> dict[str, Quantity | None]:
+    """What the request consumes of each capacity: an amount that the device's policy allows.
+
+    Without an amount in the request this is the policy's default, or else all of the capacity. It
+    is None if the policy allows only smaller amounts. ``fractions`` is the feature gate
+    DRAFractionalCapacityRange: steps are counted in thousandths, not in whole numbers.
+    """
+    amounts = wanted(request)
+    return {
+        name: _consumed(amounts.get(name), found, fractions)
+        for name, found in device.capacity.items()
+    }
+
+
+def _consumed(amount: Quantity | None, capacity: Capacity, fractions: bool) -> Quantity | None:
+    policy = capacity.request_policy or RequestPolicy()
+    if amount is None:
+        return policy.default or capacity.value
+    if policy.valid_range is not None:
+        return _in_range(amount, policy.valid_range, fractions)
+    if policy.valid_values:
+        return next((value for value in policy.valid_values if not value < amount), None)
+    return amount
+
+
+def _in_range(amount: Quantity, allowed: RequestRange, fractions: bool) -> Quantity | None:
+    """Round up to the next step."""
+    if allowed.minimum is not None and amount < allowed.minimum:
+        amount = allowed.minimum
+    elif allowed.minimum is not None and allowed.step is not None:
+        limits = (allowed.minimum, allowed.step, allowed.maximum or allowed.step)
+        if fractions and all(map(_is_in_thousandths, limits)):
+            if not _is_in_thousandths(amount):
+                return None
+            start, step = allowed.minimum.milli_value(), allowed.step.milli_value()
+            steps = -(-(amount.milli_value() - start) // step)
+            amount = Quantity.of_milli(start + steps * step, allowed.step.format)
+        else:
+            start, step = allowed.minimum.value(), allowed.step.value()
+            steps = -(-(amount.value() - start) // step)
+            amount = Quantity.whole(start + steps * step, allowed.step.format)
+    return None if allowed.maximum is not None and allowed.maximum < amount else amount
+
+
+def _is_in_thousandths(amount: Quantity) -> bool:
+    return amount.nanos % 10**6 == 0
+
+
+def total_refusals(
+    request: ExactRequest, device: Device, consumed: Mapping[str, int], *, fractions: bool = False
+) -> Iterator[Reason]:
+    """Why even the unused device does not have the capacity that the request needs.
+
+    What is ``consumed``, in units of 10^-9, limits the amount to suggest instead.
+    """
+    amounts = wanted(request)
+    for name in amounts:
+        if name not in device.capacity:
+            yield _missing(name, device)
+    for name, amount in consumption(request, device, fractions=fractions).items():
+        capacity = device.capacity[name]
+        if amount is not None and not capacity.value < amount:
+            continue
+        asked = str(amounts.get(name, capacity.value))
+        facts = {"capacity": name, "available": str(capacity.value), "requested": asked}
+        facts |= {"possible": str(_possible(capacity, consumed.get(name, 0)))}
+        if amount is None and not fractions and _consumed(amounts[name], capacity, True):
+            text = f"{name}: only the feature gate {gates.FRACTIONS} allows {asked}; it is off"
+            yield Reason(Code.FEATURE_GATE, text, text, facts={"gate": gates.FRACTIONS})
+        elif amount is None:
+            limit = largest(capacity)
+            yield Reason(
+                Code.CAPACITY_POLICY,
+                "without the capacity requested",
+                f"{name}: at most {limit} can be requested, requested {asked}",
+                facts=facts | {"available": str(limit)},
+                distance=_ratio(amounts[name], limit),
+            )
+        else:
+            rounded = "" if str(amount) == asked else f" (rounded up to {amount})"
+            yield Reason(
+                Code.CAPACITY_TOTAL,
+                "without the capacity requested",
+                f"{name} {capacity.value}, requested {asked}{rounded}",
+                facts=facts,
+                distance=_ratio(amount, capacity.value),
+            )
+
+
+def _missing(name: str, device: Device) -> Reason:
+    near = [
+        known
+        for known in device.capacity
+        if known.split("/")[-1] == name.rsplit("/", maxsplit=1)[-1]
+    ]
+    near = near or difflib.get_close_matches(name, device.capacity, 1)
+    hint = f"the device has {', '.join(sorted(device.capacity)) or 'none'}"
+    if near:
+        hint = f"did you mean {near[0]}?"
+    facts = {"capacity": name} | ({"similar": near[0]} if near else {})
+    text = f"no capacity {name}; {hint}"
+    return Reason(Code.CAPACITY_MISSING, "without the capacity requested", text, facts=facts)
+
+
+def largest(capacity: Capacity) -> Quantity:
+    """The largest amount that can be requested."""
+    policy = capacity.request_policy or RequestPolicy()
+    if policy.valid_values:
+        return policy.valid_values[-1]
+    allowed = policy.valid_range
+    return capacity.value if allowed is None else allowed.maximum or capacity.value
+
+
+def _possible(capacity: Capacity, consumed: int) -> Quantity:
+    """The largest amount that is left and that the policy does not round up; 0 if there is none."""
+    left = of_nanos(max(capacity.value.nanos - consumed, 0), capacity.value)
+    policy = capacity.request_policy or RequestPolicy()
+    if policy.valid_values:
+        return max((v for v in policy.valid_values if not left < v), default=_NONE)
+    if policy.valid_range is None:
+        return left
+    low, step = policy.valid_range.minimum or _NONE, policy.valid_range.step
+    left = min(left, policy.valid_range.maximum or left)
+    if left < low or step is None:
+        return _NONE if left < low else left
+    return of_nanos(left.nanos - (left.nanos - low.nanos) % step.nanos, capacity.value)
+
+
+def left_refusals(
+    request: ExactRequest, device: Device, consumed: Mapping[str, int], *, fractions: bool = False
+) -> Iterator[Reason]:
+    """Why the request does not fit in addition to what is ``consumed``, in units of 10^-9.
+
+    Capacities that are too small in total are left out.
+    """
+    for name, amount in consumption(request, device, fractions=fractions).items():
+        total, used = device.capacity[name].value, consumed.get(name, 0)
+        if amount is None or total < amount or used + amount.nanos <= total.nanos:
+            continue
+        left = of_nanos(max(total.nanos - used, 0), total)
+        asked = amount if name in wanted(request) else f"{amount} by default"
+        yield Reason(
+            Code.CAPACITY_LEFT,
+            "without enough capacity left",
+            f"{name}: {left} of {total} left, requested {asked}; used by",
+            facts={
+                "capacity": name,
+                "available": str(left),
+                "requested": str(amount),
+                "possible": str(_possible(device.capacity[name], used)),
+            },
+            distance=_ratio(amount, left),
+        )
+
+
+def has_capacity(
+    request: ExactRequest, device: Device, consumed: Counter[str], *, fractions: bool = False
+) -> bool:
+    """Whether the device has enough capacity in addition to what is ``consumed``."""
+    amounts = consumption(request, device, fractions=fractions)
+    return wanted(request).keys() <= amounts.keys() and all(
+        amount is not None and consumed[name] + amount.nanos <= device.capacity[name].value.nanos
+        for name, amount in amounts.items()
+    )
+
+
+def of_nanos(nanos: int, like: Quantity) -> Quantity:
+    """An amount in units of 10^-9 as a quantity with the format of another one."""
+    whole, fraction = divmod(nanos, 10**9)
+    if fraction:
+        return Quantity.of_milli(nanos // 10**6, Format.DECIMAL_SI)
+    return Quantity.whole(whole, like.format)
+
+
+def _ratio(amount: Quantity, available: Quantity) -> float:
+    return amount.nanos / max(available.nanos, 1)

@@ -1,0 +1,81 @@
+"""Changes of a request with which a device would no longer be refused."""
+
+from __future__ import annotations
+
+import itertools
+from collections.abc import Callable, Iterator, Sequence
+from dataclasses import replace
+from typing import Final
+
+from dra_core.allocation import capacity, selector_changes
+from dra_core.allocation.reasons import Change, Code, Reason
+from dra_core.model.requests import CapacityRequirements, ExactRequest
+from dra_core.model.taints import DeviceToleration
+from dra_core.quantity import Quantity
+
+
+def changes(reasons: Sequence[Reason]) -> Iterator[Change]:
+    """Changes against all these reasons together, the smallest first.
+
+    None if there is a reason that no change of the request removes, such as a device in use, or if
+    several conditions of selectors are false: that device is not what the request is for.
+    """
+    if sum(reason.code is Code.SELECTOR for reason in reasons) > 1:
+        return
+    alternatives = [list(_CHANGES.get(reason.code, _none)(reason)) for reason in reasons]
+    for combination in itertools.product(*alternatives):
+        yield Change(" and ".join(item.text for item in combination), _all(combination))
+
+
+def _all(combination: Sequence[Change]) -> Callable[[ExactRequest], ExactRequest]:
+    def apply(request: ExactRequest) -> ExactRequest:
+        for change in combination:
+            request = change.apply(request)
+        return request
+
+    return apply
+
+
+def _none(_: Reason) -> Iterator[Change]:
+    yield from ()
+
+
+def _amount(reason: Reason) -> Iterator[Change]:
+    name, possible = reason.facts["capacity"], Quantity.parse(reason.facts["possible"])
+    if possible.sign() > 0:
+        yield Change(f"with {name}: {possible}", lambda r: _with_amount(r, name, possible))
+
+
+def _capacity_name(reason: Reason) -> Iterator[Change]:
+    name, similar = reason.facts["capacity"], reason.facts.get("similar")
+    if similar:
+        yield Change(
+            f"with {similar} instead of {name}",
+            lambda r: _with_amount(_with_amount(r, name, None), similar, capacity.wanted(r)[name]),
+        )
+    yield Change(f"without {name}", lambda r: _with_amount(r, name, None))
+
+
+def _with_amount(request: ExactRequest, name: str, amount: Quantity | None) -> ExactRequest:
+    amounts = {key: value for key, value in capacity.wanted(request).items() if key != name}
+    if amount is not None:
+        amounts[name] = amount
+    return replace(request, capacity=CapacityRequirements(amounts))
+
+
+def _toleration(reason: Reason) -> Iterator[Change]:
+    key, effect = reason.facts["key"], reason.facts["effect"]
+    added = DeviceToleration(key=key, operator="Exists", effect=effect)
+    text = f"with the toleration {{key: {key}, operator: Exists, effect: {effect}}} in the request"
+    yield Change(text, lambda r: replace(r, tolerations=(*r.tolerations, added)))
+
+
+_CHANGES: Final[dict[Code, Callable[[Reason], Iterator[Change]]]] = {
+    Code.CAPACITY_TOTAL: _amount,
+    Code.CAPACITY_POLICY: _amount,
+    Code.CAPACITY_LEFT: _amount,
+    Code.CAPACITY_MISSING: _capacity_name,
+    Code.SELECTOR: selector_changes.for_false_operand,
+    Code.SELECTOR_ERROR: selector_changes.for_error,
+    Code.TAINT: _toleration,
+}

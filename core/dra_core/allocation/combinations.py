@@ -1,0 +1,127 @@
+"""Why requests that fit alone do not fit together."""
+
+from __future__ import annotations
+
+import difflib
+from collections.abc import Iterator, Sequence
+from dataclasses import replace
+
+from dra_core.allocation.devices import PublishedDevice
+from dra_core.allocation.groups import grouped
+from dra_core.allocation.places import Places
+from dra_core.allocation.reasons import Code, Finding
+from dra_core.allocation.requests import Option, options
+from dra_core.allocation.selector_reasons import value_text
+from dra_core.allocation.trials import change_finding, with_devices
+from dra_core.cel import CelError
+from dra_core.model.claims import Claim
+from dra_core.model.requests import DeviceConstraint
+
+#: How many values of an attribute are shown.
+_VALUES = 3
+_DISTINCT = "distinctAttribute", "different values"
+
+
+def explain_together(claims: Sequence[Claim], places: Places) -> Finding:
+    """Whether a node has devices for all claims, and if not, which constraints prevent it."""
+    found = places.find_node(claims, places.nodes.values())
+    if found.node:
+        text = f"node {found.node} has devices for all requests"
+        return Finding(Code.FITS, text, {"node": found.node})
+    if found.short:
+        return Finding(Code.NODE_RESOURCES, f"devices fit, but {found.short}")
+    if not found.complete:
+        return Finding(
+            Code.NOT_SEARCHED,
+            "each request fits alone; whether a node has devices for all of them together, only "
+            "the search of kube-scheduler can tell",
+        )
+    text = "each request fits alone, but no node has enough devices for all of them together"
+    if any(claim.spec.devices.constraints for claim in claims):
+        text = "each device fits alone, but on no node do enough of them satisfy the constraints"
+    if found.failed:
+        text = f"an expression fails, which ends the search: {found.error}"
+    code = Code.SELECTOR_ERROR if found.failed else Code.COMBINATION
+    return Finding(code, text, details=tuple(_constraints(claims, places)))
+
+
+def _constraints(claims: Sequence[Claim], places: Places) -> Iterator[Finding]:
+    """The constraints with which the claims do not fit, but with a change would."""
+    for claim in claims:
+        for constraint in claim.spec.devices.constraints:
+            devices = [
+                (option, device)
+                for request in claim.spec.devices.requests
+                for option in options(claim, request, places.classes, places.devices.gates_off)
+                if option.is_in(constraint.requests)
+                for device in grouped(option, places)[0]
+            ]
+            for text, changed in _changes(constraint, devices):
+                others = (changed if c is constraint else c for c in claim.spec.devices.constraints)
+                kept = replace(claim.spec.devices, constraints=tuple(filter(None, others)))
+                trial = with_devices(claim, kept)
+                all_claims = [trial if item is claim else item for item in claims]
+                if places.find_node(all_claims, places.nodes.values()).node:
+                    change = change_finding(text, trial)
+                    yield _constraint(constraint, devices, change)
+                    break
+
+
+def _changes(
+    constraint: DeviceConstraint, devices: Sequence[tuple[Option, PublishedDevice]]
+) -> Iterator[tuple[str, DeviceConstraint | None]]:
+    """Correct the name of an attribute that no device has, or leave out the constraint."""
+    attribute = _attribute(constraint)
+    if similar := _similar(attribute, devices):
+        corrected = (
+            replace(constraint, match_attribute=similar)
+            if constraint.match_attribute
+            else replace(constraint, distinct_attribute=similar)
+        )
+        yield f"with {similar} instead of {attribute}", corrected
+    yield "without this constraint", None
+
+
+def _attribute(constraint: DeviceConstraint) -> str:
+    return constraint.match_attribute or constraint.distinct_attribute or ""
+
+
+def _similar(attribute: str, devices: Sequence[tuple[Option, PublishedDevice]]) -> str | None:
+    if any(_value(attribute, *item) for item in devices):
+        return None
+    known = {
+        name if "/" in name else f"{device.id.driver}/{name}"
+        for _, device in devices
+        for name in device.device.attributes
+    }
+    return next(iter(difflib.get_close_matches(attribute, sorted(known), 1)), None)
+
+
+def _value(attribute: str, option: Option, device: PublishedDevice) -> str | None:
+    try:
+        found = option.derived.find(attribute, device.candidate)
+    except CelError:
+        return "an attribute that fails"
+    return None if found is None else value_text(found)
+
+
+def _constraint(
+    constraint: DeviceConstraint,
+    devices: Sequence[tuple[Option, PublishedDevice]],
+    change: Finding,
+) -> Finding:
+    """Tells the values that the devices of each request have."""
+    attribute = _attribute(constraint)
+    values: dict[str, dict[str, None]] = {}
+    for option, device in devices:
+        text = _value(attribute, option, device) or "no such attribute"
+        values.setdefault(option.name, {})[text] = None
+    shown = "; ".join(f"{name} has {_listed(list(found))}" for name, found in values.items())
+    kind, needed = ("matchAttribute", "one value") if constraint.match_attribute else _DISTINCT
+    facts = {"attribute": attribute, "values": {name: list(v) for name, v in values.items()}}
+    return Finding(Code.CONSTRAINT, f"{kind} {attribute} needs {needed}; {shown}", facts, (change,))
+
+
+def _listed(values: Sequence[str]) -> str:
+    more = f" and {len(values) - _VALUES} more" if len(values) > _VALUES else ""
+    return ", ".join(values[:_VALUES]) + more

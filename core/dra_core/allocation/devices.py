@@ -1,0 +1,332 @@
+"""Published devices with their taints, and which claims use them."""
+
+from __future__ import annotations
+
+from collections import Counter
+from collections.abc import Iterator, Mapping
+from dataclasses import dataclass, field
+from typing import Any, Final
+
+from dra_core import wire
+from dra_core.allocation import gates
+from dra_core.allocation.counters import Counters, consumed_counters
+from dra_core.allocation.nodes import declares, matches_node
+from dra_core.cel import Candidate, DeviceField, compile_selector
+from dra_core.model.devices import Device, DeviceId
+from dra_core.model.nodes import NodeSelector
+from dra_core.model.slices import ResourceSlice, SliceSpec
+from dra_core.model.taints import DeviceTaint, DeviceTaintRule
+from dra_core.names import DriverName, PoolName
+from dra_core.pools import pool_state, taints
+from dra_core.quantity import Quantity
+from dra_core.wire import JSON
+
+PoolId = tuple[DriverName, PoolName]
+#: For the many devices that are not shared; never changed.
+_NOTHING: Final[Counter[str]] = Counter()
+
+
+@dataclass(slots=True, eq=False)
+class PublishedDevice:
+    id: DeviceId
+    candidate: Candidate
+    slice: SliceSpec
+    #: What the device consumes of the pool's shared counters.
+    counters: Counters
+    _selected: dict[str, bool] = field(default_factory=dict)
+
+    @property
+    def device(self) -> Device:
+        return self.candidate.device
+
+    def is_selected_by(self, expression: str) -> bool:
+        """Whether a CEL expression selects the device. Raises CelError if the evaluation fails."""
+        known = self._selected.get(expression)
+        if known is None:
+            known = compile_selector(expression).matches(self.candidate.input)
+            self._selected[expression] = known
+        return known
+
+    @property
+    def node_selection(self) -> tuple[str | None, NodeSelector | None, bool | None]:
+        """Returns ``nodeName``, ``nodeSelector`` and ``allNodes`` of the device or its slice."""
+        where = self.device if self.slice.per_device_node_selection else self.slice
+        return where.node_name, where.node_selector, where.all_nodes
+
+    def is_available_on(self, node: Mapping[str, Any]) -> bool:
+        if self.slice.skip_node_operations and not declares(node, gates.NODE_OPERATIONS):
+            return False
+        name, selector, all_nodes = self.node_selection
+        if name:
+            return bool(name == node["metadata"]["name"])
+        return bool(all_nodes) or (selector is not None and matches_node(selector, node))
+
+
+@dataclass(frozen=True, slots=True)
+class PublishedPool:
+    """The newest generation of a pool.
+
+    If the pool has ``problems``, its devices are not allocated.
+    """
+
+    id: PoolId
+    devices: tuple[PublishedDevice, ...]
+    problems: tuple[str, ...]
+    slices: tuple[ResourceSlice, ...]
+    invalid: bool = False
+
+    @property
+    def order(self) -> tuple[bool, PoolId]:
+        """A sort key. The scheduler tries pools with binding conditions last."""
+        return any(found.device.binding_conditions for found in self.devices), self.id
+
+
+class Devices:
+    """``gates_off`` has the feature gates that are off in the scheduler."""
+
+    def __init__(self, gates_off: frozenset[str] = gates.DEFAULT_OFF) -> None:
+        self.gates_off = gates_off
+        self._slices: dict[PoolId, dict[str, ResourceSlice]] = {}
+        self._pool_of_slice: dict[str, PoolId] = {}
+        self._pools: dict[PoolId, PublishedPool] = {}
+        self._node_pools: dict[str, set[PoolId]] = {}
+        self._shared_pools: set[PoolId] = set()
+        self._rules: dict[str, DeviceTaintRule] = {}
+        self._allocations: dict[str, list[tuple[DeviceId, Counter[str] | None]]] = {}
+        #: The claims that use a whole device, and those that use shares, with their number.
+        self._in_use: dict[DeviceId, str] = {}
+        self._shares: dict[DeviceId, Counter[str]] = {}
+        self._users: dict[str, str] = {}
+        self._consumed: dict[DeviceId, Counter[str]] = {}
+        self._counters_left: dict[PoolId, Counters] = {}
+        self._consumers: dict[PoolId, list[Device]] = {}
+        self._fields: dict[DeviceField, bool] = {}
+
+    def slice_changed(self, kind: str, item: JSON) -> None:
+        """Raises InvalidObject for an invalid ResourceSlice, which is then ignored."""
+        name = item["metadata"]["name"]
+        before = self._pool_of_slice.pop(name, None)
+        if before is not None:
+            del self._slices[before][name]
+            self._forget(before)
+            if not self._slices[before]:
+                del self._slices[before]
+                self._shared_pools.discard(before)
+        if kind == "DELETED":
+            return
+        found = wire.read(item)
+        assert isinstance(found, ResourceSlice)  # noqa: S101 - for the type checker
+        pool = found.spec.driver, found.spec.pool.name
+        self._pool_of_slice[name] = pool
+        self._slices.setdefault(pool, {})[name] = found
+        self._forget(pool)
+        if found.spec.node_name:
+            self._node_pools.setdefault(found.spec.node_name, set()).add(pool)
+        else:
+            self._shared_pools.add(pool)
+
+    def _forget(self, pool: PoolId) -> None:
+        self._fields.clear()
+        self._pools.pop(pool, None)
+        self._use_changed(pool)
+
+    def _use_changed(self, pool: PoolId) -> None:
+        self._counters_left.pop(pool, None)
+        self._consumers.pop(pool, None)
+
+    def rule_changed(self, kind: str, item: JSON) -> None:
+        """Raises InvalidObject for an invalid DeviceTaintRule, which is then ignored."""
+        self._rules.pop(item["metadata"]["name"], None)
+        if kind != "DELETED":
+            rule = wire.read(item)
+            assert isinstance(rule, DeviceTaintRule)  # noqa: S101 - for the type checker
+            self._rules[rule.metadata.name] = rule
+
+    def set_allocation(self, claim: str, allocation: JSON, user: str = "") -> bool:
+        """Replace the allocation of a claim. Returns whether this may have freed a device.
+
+        ``claim`` is any text that identifies the claim. :meth:`users` returns ``user`` instead, if
+        it is set.
+        """
+        self._users.pop(claim, None)
+        if user:
+            self._users[claim] = user
+        before = self._allocations.pop(claim, [])
+        for device, amounts in before:
+            self._use_changed(device[:2])
+            if amounts is not None:
+                self._consumed[device].subtract(amounts)
+                self._shares[device] -= Counter({claim: 1})
+                if not self._shares[device]:
+                    del self._shares[device], self._consumed[device]
+            elif self._in_use.get(device) == claim:
+                del self._in_use[device]
+        current = [
+            (DeviceId(result["driver"], result["pool"], result["device"]), _consumed(result))
+            for result in (allocation.get("devices") or {}).get("results") or []
+            if not result.get("adminAccess")
+        ]
+        for device, amounts in current:
+            self._use_changed(device[:2])
+            if amounts is None:
+                self._in_use[device] = claim
+            else:
+                self._consumed.setdefault(device, Counter()).update(amounts)
+                self._shares.setdefault(device, Counter())[claim] += 1
+        if current:
+            self._allocations[claim] = current
+        return bool(before) and before != current
+
+    def allocated(self) -> set[DeviceId]:
+        return {*self._in_use, *self._shares}
+
+    def is_in_use(self, device: DeviceId) -> bool:
+        """Whether a claim uses the whole device. A share of its capacity does not count."""
+        return device in self._in_use
+
+    def has_shares(self, published: PublishedDevice) -> bool:
+        """Whether claims share the device, so that another one can."""
+        return published.device.allow_multiple_allocations is True and bool(
+            self._shares.get(published.id)
+        )
+
+    def claims(self, device: DeviceId) -> list[str]:
+        whole = self._in_use.get(device)
+        return sorted(self._shares.get(device, ())) if whole is None else [whole]
+
+    def users(self, device: DeviceId) -> list[str]:
+        return [self._users.get(claim, claim) for claim in self.claims(device)]
+
+    def consumed(self, device: DeviceId) -> Counter[str]:
+        """Returns the consumed capacity of a shared device, in units of 10^-9."""
+        return self._consumed.get(device) or _NOTHING
+
+    def counters_left(self, pool: PoolId) -> Counters:
+        """Returns what the allocated devices leave of the shared counters of a pool."""
+        found = self._counters_left.get(pool)
+        if found is None:
+            whole = self.pool(pool)
+            found = Counter(
+                {
+                    (counters.name, name): counter.value.nanos
+                    for item in whole.slices
+                    for counters in item.spec.shared_counters
+                    for name, counter in counters.counters.items()
+                }
+            )
+            for device in self.consumers(pool):
+                found.subtract(consumed_counters(device))
+            self._counters_left[pool] = found
+        return found
+
+    def consumers(self, pool: PoolId) -> list[Device]:
+        """Returns the devices in use that consume shared counters of a pool."""
+        found = self._consumers.get(pool)
+        if found is None:
+            found = self._consumers[pool] = [
+                other.device
+                for other in self.pool(pool).devices
+                if other.counters and (self.is_in_use(other.id) or self._shares.get(other.id))
+            ]
+        return found
+
+    def counter_users(self, pool: PoolId, counter_set: str) -> list[str]:
+        """Returns who uses devices that consume a counter set of the pool."""
+        found = {
+            user: None
+            for other in self.pool(pool).devices
+            if any(name == counter_set for name, _ in other.counters)
+            for user in self.users(other.id)
+        }
+        return list(found)
+
+    def taints_of(self, published: PublishedDevice) -> Iterator[tuple[DeviceTaint, str]]:
+        """Returns the device's taints, each with the name of its DeviceTaintRule or ""."""
+        for taint in published.device.taints:
+            yield taint, ""
+        for rule in self._rules.values():
+            if taints.selects(rule.spec, published.id):
+                yield rule.spec.taint, rule.metadata.name
+
+    @property
+    def taint_rules(self) -> list[DeviceTaintRule]:
+        return list(self._rules.values())
+
+    def pool(self, pool: PoolId) -> PublishedPool:
+        found = self._pools.get(pool)
+        if found is None:
+            found = self._pools[pool] = _published_pool(pool, self._slices[pool], self.gates_off)
+        return found
+
+    def slices(self, pool: PoolId) -> list[ResourceSlice]:
+        """Returns the slices of all generations of a pool."""
+        return list(self._slices[pool].values())
+
+    def pools(self) -> list[PublishedPool]:
+        return [self.pool(pool) for pool in sorted(self._slices) if self._slices[pool]]
+
+    def find(self, device: DeviceId) -> PublishedDevice | None:
+        if not self._slices.get(device[:2]):
+            return None
+        return next((item for item in self.pool(device[:2]).devices if item.id == device), None)
+
+    def have(self, named: DeviceField) -> bool:
+        """Whether any device has the attribute or capacity."""
+        if named not in self._fields:
+            inputs = (item.candidate.input for pool in self.pools() for item in pool.devices)
+            self._fields[named] = any(
+                named.identifier in found.identifiers(named.map).get(named.domain, ())
+                for found in inputs
+            )
+        return self._fields[named]
+
+    def removed_devices(self, pool: PoolId) -> Iterator[tuple[PublishedDevice, int]]:
+        """Devices that only older generations of a pool have, with their newest generation."""
+        if len(self._slices[pool]) == len(self.pool(pool).slices):
+            return
+        known = {item.id.device for item in self.pool(pool).devices}
+        for item in sorted(
+            self._slices[pool].values(), key=lambda item: -item.spec.pool.generation
+        ):
+            for device in item.spec.devices:
+                if device.name not in known:
+                    known.add(device.name)
+                    yield _published(pool, device, item.spec), item.spec.pool.generation
+
+    def pools_for(self, node: JSON) -> list[PublishedPool]:
+        """Returns the pools with devices for the node. The scheduler tries them in this order."""
+        found = []
+        for pool in self._node_pools.get(node["metadata"]["name"], set()) | self._shared_pools:
+            if self._slices.get(pool):
+                whole = self.pool(pool)
+                devices = tuple(item for item in whole.devices if item.is_available_on(node))
+                if devices:
+                    found.append(PublishedPool(pool, devices, whole.problems, whole.slices))
+        return sorted(found, key=lambda item: item.order)
+
+
+def _consumed(result: JSON) -> Counter[str] | None:
+    if "shareID" not in result:
+        return None
+    amounts = result.get("consumedCapacity") or {}
+    return Counter({name: Quantity.parse(amount).nanos for name, amount in amounts.items()})
+
+
+def _published_pool(
+    pool: PoolId, slices: Mapping[str, ResourceSlice], gates_off: frozenset[str]
+) -> PublishedPool:
+    (state,) = pool_state.pool_states(slices.values())
+    devices = tuple(
+        _published(pool, device, item.spec) for item in state.slices for device in item.spec.devices
+    )
+    problems = () if state.usable else state.problems
+    if gates.COMPATIBILITY in gates_off and any(
+        gates.has_compatibility_groups(item.spec) for item in state.slices
+    ):
+        problems = (*problems, gates.NO_COMPATIBILITY_GROUPS)
+    return PublishedPool(pool, devices, problems, state.slices, state.invalid)
+
+
+def _published(pool: PoolId, device: Device, spec: SliceSpec) -> PublishedDevice:
+    identity = DeviceId(*pool, device.name)
+    return PublishedDevice(identity, Candidate(*pool, device), spec, consumed_counters(device))

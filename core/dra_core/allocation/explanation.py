@@ -1,0 +1,180 @@
+"""Explains which devices the requests of claims can get, and why not the others.
+
+Whether something fits is always decided by :func:`dra_core.allocation.search.search`, for suggested
+changes, too.
+"""
+
+from __future__ import annotations
+
+import difflib
+from collections.abc import Iterator, Sequence
+from typing import Final
+
+from dra_core.allocation.combinations import explain_together
+from dra_core.allocation.devices import PublishedDevice
+from dra_core.allocation.groups import Group, grouped
+from dra_core.allocation.places import Places
+from dra_core.allocation.reasons import Code, Finding, Unschedulable
+from dra_core.allocation.requests import Option, options
+from dra_core.allocation.selector_reasons import not_of_class
+from dra_core.allocation.trials import Trial, with_devices
+from dra_core.errors import InvalidValue
+from dra_core.model.claims import DEVICES_MAX, Claim
+from dra_core.model.requests import DeviceClaim, DeviceRequest, ExactRequest
+
+#: How many groups of devices are shown, and for how many of them changes are tried.
+_GROUPS, _TRIED = 5, 3
+#: How many devices are compared with a class to which none belongs.
+_COMPARED: Final = 1000
+
+
+def explain_claims(claims: Sequence[Claim], places: Places) -> list[Finding]:
+    """One finding for each request, and one for all together if each fits alone.
+
+    If they also fit together, this is the only one.
+    """
+    found = [
+        explain_request(claim, request, places)
+        for claim in claims
+        for request in claim.spec.devices.requests
+    ]
+    if any(finding.code is not Code.FITS for finding in found):
+        return found
+    together = explain_together(claims, places)
+    return [together] if together.code is Code.FITS else [*found, together]
+
+
+def explain_request(claim: Claim, request: DeviceRequest, places: Places) -> Finding:
+    """Which devices one request of the claim can get, ignoring its other requests."""
+    name = f"request {request.name} of claim {claim.metadata.name}"
+    for exact in [*filter(None, [request.exactly]), *request.first_available]:
+        if exact.device_class_name not in places.classes:
+            return _missing_class(claim, request, exact, places)
+    try:
+        found = options(claim, request, places.classes, places.devices.gates_off)
+        parts = [_explain_option(option, request, places) for option in found]
+    except (Unschedulable, InvalidValue) as error:
+        return Finding(Code.INVALID_REQUEST, f"{name}: {error}")
+    if len(parts) == 1:
+        return parts[0]
+    fits = any(part.code is Code.FITS for part in parts)
+    text = f"{name}: {'one' if fits else 'none'} of {len(parts)} alternatives fits"
+    code = Code.FITS if fits else Code.NO_DEVICE_FITS
+    alone = with_devices(claim, DeviceClaim((request,)))
+    if fits and places.find_node([alone], places.nodes.values()).failed:
+        code, text = Code.SELECTOR_ERROR, f"{text}, but an error in another one ends the search"
+    return Finding(code, text, {"request": request.name}, tuple(parts))
+
+
+def _missing_class(
+    claim: Claim, request: DeviceRequest, exact: ExactRequest, places: Places
+) -> Finding:
+    missing = exact.device_class_name
+    near = difflib.get_close_matches(missing, places.classes)
+    known = ", ".join(sorted(places.classes)[:_GROUPS]) or "none"
+    hint = f"did you mean {' or '.join(near)}?" if near else f"existing classes: {known}"
+    facts = {"class": missing} | ({"similar": near[0]} if near else {})
+    change = Trial(claim, request, exact, places).other_class(near)
+    return Finding(
+        Code.CLASS_MISSING,
+        f"request {request.name} of claim {claim.metadata.name}: DeviceClass {missing} does not "
+        f"exist; {hint}",
+        facts,
+        (change,) if change else (),
+    )
+
+
+def _explain_option(option: Option, request: DeviceRequest, places: Places) -> Finding:
+    fitting, groups = grouped(option, places)
+    total = len(fitting) + sum(len(group.devices) for group in groups)
+    what = _what(option)
+    facts = {
+        "request": option.name,
+        "class": option.request.device_class_name,
+        "devices": total,
+        "fitting": len(fitting),
+    }
+    if not total:
+        return Finding(Code.NO_DEVICES, f"{what}: {_no_devices(option, places)}", facts)
+    trial = Trial(option.claim, request, option.request, places)
+    text = f"{what}: {_fit(len(fitting), total)}"
+    failing = [d for group in groups if Code.SELECTOR_ERROR in group.codes for d in group.devices]
+    ended = bool(fitting) and trial.ends(option.request, trial.nodes(failing))
+    if fitting and not ended:
+        result = trial.search(option.request, trial.nodes(fitting))
+        if result.node:
+            return Finding(Code.FITS, text, facts)
+        if result.short:
+            return Finding(Code.NODE_RESOURCES, f"{text}, but {result.short}", facts)
+    details = tuple(_details(groups, fitting, trial))
+    if not fitting:
+        return Finding(Code.NO_DEVICE_FITS, text, facts, details)
+    if ended:
+        text += ", but errors on others end the search"
+        return Finding(Code.SELECTOR_ERROR, text, facts, details)
+    if option.needs_all:
+        total -= sum(len(g.devices) for g in groups if Code.SELECTOR in g.codes)
+    found = _too_few(option, fitting, total, trial)
+    return Finding(found.code, f"{what}: {found.text}", facts, (*found.details, *details))
+
+
+def _what(option: Option) -> str:
+    devices = f"class {option.request.device_class_name}"
+    if option.needs_all:
+        devices = f"all devices of {devices}"
+    elif option.request.device_count > 1:
+        devices = f"{option.request.device_count} devices of {devices}"
+    return f"request {option.name} of claim {option.claim.metadata.name} ({devices})"
+
+
+def _fit(count: int, total: int) -> str:
+    if total == 1:
+        return "the only device fits" if count else "the only device does not fit"
+    return f"{count or 'none'} of {total} devices {'fit' if count > 1 else 'fits'}"
+
+
+def _no_devices(option: Option, places: Places) -> str:
+    """Why there are no devices of the class."""
+    drivers = sorted({pool.id[0] for pool in places.devices.pools()})
+    if not drivers:
+        return "there are no ResourceSlices; is a DRA driver running on the nodes?"
+    devices = [device for pool in places.devices.pools() for device in pool.devices]
+    why = not_of_class(option, devices[:_COMPARED]) if devices else "the ResourceSlices are empty"
+    return f"no device belongs to the class: {why}; there are devices of {', '.join(drivers)}"
+
+
+def _details(
+    ordered: Sequence[Group], fitting: Sequence[PublishedDevice], trial: Trial
+) -> Iterator[Finding]:
+    total = len(fitting) + sum(len(group.devices) for group in ordered)
+    tried: set[frozenset[Code]] = set()
+    for group in ordered[:_GROUPS]:
+        change = None
+        if group.codes not in tried and len(tried) < _TRIED:
+            tried.add(group.codes)
+            change = trial.change(group, fitting)
+        text = f"{len(group.devices)} of {total}: {group}"
+        details = (change,) if change else ()
+        yield Finding(group.reasons[0].code, text, group.facts(), details)
+    if others := sum(len(group.devices) for group in ordered[_GROUPS:]):
+        yield Finding(Code.NO_DEVICE_FITS, f"{others} of {total}: other reasons")
+
+
+def _too_few(
+    option: Option, fitting: Sequence[PublishedDevice], total: int, trial: Trial
+) -> Finding:
+    """Why the fitting devices do not satisfy the request, and a change that would help."""
+    nodes = list(trial.nodes(fitting))
+    if option.needs_all:
+        text = f"all devices are requested, but only {len(fitting)} of {total} fit"
+        if len(fitting) == total:
+            text = trial.error(option.request, nodes)
+        return Finding(Code.NOT_ALL, text, details=trial.any_device(nodes))
+    best, wanted = trial.most_on_one_node(fitting), option.request.device_count
+    text = f"{_fit(len(fitting), total)}, at most {best} on one node"
+    if 1 < wanted <= best:
+        text = f"{_fit(len(fitting), total)} alone, but not {wanted} together"
+    if wanted > DEVICES_MAX:
+        text = f"a claim can have at most {DEVICES_MAX} devices"
+    count = max(min(best, wanted - 1, DEVICES_MAX), 1)
+    return Finding(Code.TOO_FEW, text, details=trial.fewer_devices(count, nodes))

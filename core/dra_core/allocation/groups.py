@@ -1,0 +1,142 @@
+"""Groups the devices of a class by the reasons why they cannot be allocated."""
+
+from __future__ import annotations
+
+from collections.abc import Iterator, Sequence
+from dataclasses import dataclass, field, replace
+from typing import Final
+
+from dra_core.allocation import selector_reasons
+from dra_core.allocation.changes import changes
+from dra_core.allocation.devices import PublishedDevice, PublishedPool
+from dra_core.allocation.places import Places
+from dra_core.allocation.reasons import Code, Reason
+from dra_core.allocation.requests import Option, refusals
+from dra_core.cel import CelError
+
+#: How many values of a reason are shown.
+_VALUES: Final = 3
+#: Reasons against a device that depend on the request alone. Of a device that the request does not
+#: select, others do not matter.
+_OF_REQUEST: Final = frozenset(
+    {Code.CAPACITY_MISSING, Code.CAPACITY_POLICY, Code.CAPACITY_TOTAL, Code.FEATURE_GATE}
+)
+
+
+@dataclass(slots=True)
+class Group:
+    """Devices with the same reasons. ``values`` has the values of each reason."""
+
+    reasons: tuple[Reason, ...]
+    devices: list[PublishedDevice] = field(default_factory=list)
+    values: list[dict[str, None]] = field(default_factory=list)
+
+    def add(self, published: PublishedDevice, reasons: Sequence[Reason]) -> None:
+        self.devices.append(published)
+        self.values = self.values or [{} for _ in reasons]
+        for values, reason in zip(self.values, reasons, strict=True):
+            values[reason.value] = None
+
+    @property
+    def codes(self) -> frozenset[Code]:
+        return frozenset(reason.code for reason in self.reasons)
+
+    @property
+    def order(self) -> tuple[object, ...]:
+        """First errors, then the nearest misses; devices that the request does not select are last.
+
+        Among devices with as many reasons, those come first with which a change of the request
+        helps, and last those with taints, which often mark broken devices.
+        """
+        changeable = next(changes(self.reasons), None) is not None
+        distance = max(reason.distance for reason in self.reasons)
+        return (
+            Code.SELECTOR_ERROR not in self.codes,
+            Code.SELECTOR in self.codes,
+            len(self.reasons),
+            Code.TAINT in self.codes,
+            not changeable,
+            distance,
+            -len(self.devices),
+        )
+
+    def facts(self) -> dict[str, object]:
+        return {
+            "devices": len(self.devices),
+            "examples": [str(item.id) for item in self.devices[:_VALUES]],
+            "reasons": [
+                {"code": reason.code.value, **reason.facts, "values": list(filter(None, values))}
+                for reason, values in zip(self.reasons, self.values, strict=True)
+            ],
+        }
+
+    def __str__(self) -> str:
+        texts = []
+        for reason, values in zip(self.reasons, self.values, strict=True):
+            shown = [value for value in values if value]
+            more = f" and {len(shown) - _VALUES} more" if len(shown) > _VALUES else ""
+            texts.append(" ".join([reason.text, ", ".join(shown[:_VALUES])]).strip() + more)
+        return "; ".join(texts)
+
+
+def grouped(option: Option, places: Places) -> tuple[list[PublishedDevice], list[Group]]:
+    """The devices of the class that fit, and groups of those that do not."""
+    fitting, groups = [], dict[object, Group]()
+    for published, reasons in _candidates(option, places):
+        if reasons:
+            key = tuple((reason.code, reason.text) for reason in reasons)
+            groups.setdefault(key, Group(reasons)).add(published, reasons)
+        else:
+            fitting.append(published)
+    return fitting, sorted(groups.values(), key=lambda group: group.order)
+
+
+def _candidates(
+    option: Option, places: Places
+) -> Iterator[tuple[PublishedDevice, tuple[Reason, ...]]]:
+    """The devices of the class, each with all reasons why it cannot be allocated."""
+    for pool in places.devices.pools():
+        for published in pool.devices:
+            reasons = _reasons(option, published, pool, places)
+            if reasons is not None:
+                yield published, reasons
+        for published, generation in places.devices.removed_devices(pool.id):
+            if _reasons(option, published, pool, places) is not None:
+                newest = pool.slices[0].spec.pool.generation
+                text = (
+                    f"only in an older generation of pool {pool.id[1]} ({generation}; the newest "
+                    f"is {newest})"
+                )
+                facts = {"pool": pool.id[1], "generation": str(generation), "newest": str(newest)}
+                yield published, (Reason(Code.POOL_GENERATION, text, text, facts=facts),)
+
+
+def _reasons(
+    option: Option, published: PublishedDevice, pool: PublishedPool, places: Places
+) -> tuple[Reason, ...] | None:
+    """None if the device does not belong to the class."""
+    try:
+        found = list(refusals(option, published, places.devices))
+    except CelError as error:
+        against = places.reason_against(published)
+        return (against or selector_reasons.failure(option, published, places.devices, error),)
+    if found and found[0].code is Code.CLASS_SELECTOR:
+        return None
+    if pool.problems:
+        code = Code.POOL_INVALID if pool.invalid else Code.POOL_INCOMPLETE
+        text = f"pool {pool.id[1]} of {pool.id[0]}: {pool.problems[0]}"
+        return (Reason(code, text, text, facts={"pool": pool.id[1], "driver": pool.id[0]}),)
+    if found and found[0].code is Code.SELECTOR:
+        of_request = [reason for reason in found if reason.code in _OF_REQUEST]
+        return (*selector_reasons.false_operands(option, published), *of_request)
+    if against := places.reason_against(published):
+        found.append(against)
+    return tuple(_with_users(reason, published, places) for reason in found)
+
+
+def _with_users(reason: Reason, published: PublishedDevice, places: Places) -> Reason:
+    """Add who consumes shared counters, which the scheduler need not know."""
+    if "counterSet" not in reason.facts:
+        return reason
+    users = places.devices.counter_users(published.id[:2], reason.facts["counterSet"])
+    return replace(reason, value=", ".join(users))

@@ -1,0 +1,88 @@
+"""What devices need of their node's cpu, memory and hugepages.
+
+kube-scheduler first chooses the devices, and then refuses the node if it has too little left.
+"""
+
+from __future__ import annotations
+
+from collections import Counter
+from collections.abc import Iterator, Sequence
+from typing import Final
+
+from dra_core.allocation.capacity import of_nanos
+from dra_core.allocation.devices import PublishedDevice
+from dra_core.allocation.nodes import Amounts, requests
+from dra_core.allocation.requests import Option
+from dra_core.quantity import Quantity
+from dra_core.wire import JSON
+
+_NONE: Final = Quantity.parse("0")
+_ONE: Final = Quantity.parse("1")
+
+
+def shortage(
+    pod: JSON | None, node: JSON, used: Amounts, chosen: Sequence[tuple[Option, PublishedDevice]]
+) -> str:
+    """Why the pod does not fit on the node with these devices; empty if it does, or if the size of
+    the node is unknown. ``used`` is what other pods request.
+    """
+    allocatable: JSON = (node.get("status") or {}).get("allocatable") or {}
+    needs: Amounts = Counter()
+    for option, published in chosen:
+        for resource, amount in _needs(pod, option, published):
+            needs[resource] += amount
+    own = requests(pod) if pod else Counter[str]()
+    for resource, needed in needs.items() if allocatable else ():
+        total = Quantity.parse(str(allocatable.get(resource, "0")))
+        if needed + own[resource] + used[resource] > total.nanos:
+            left = of_nanos(max(total.nanos - used[resource], 0), total)
+            need, others = of_nanos(needed, total), of_nanos(own[resource], total)
+            return (
+                f"node {node['metadata']['name']} has {left} of {total} {resource} left; the "
+                f"devices need {need}, the containers {others}"
+            )
+    return ""
+
+
+def replaces_requests(published: PublishedDevice) -> bool:
+    """Whether the device counts as cpu, memory or hugepages of a pod, which then has it alone."""
+    device = published.device
+    return bool(device.node_allocatable_136) or any(
+        need.mapping for need in device.node_allocatable.values()
+    )
+
+
+def _needs(
+    pod: JSON | None, option: Option, published: PublishedDevice
+) -> Iterator[tuple[str, int]]:
+    """Resources and amounts in units of 10^-9."""
+    device, consumed = published.device, option.consumption(published)
+    mappings = [
+        (name, m.capacity_key, m.capacity_multiplier or m.device_multiplier)
+        for name, need in device.node_allocatable.items()
+        if (m := need.mapping)
+    ]
+    mappings += [
+        (name, m.capacity_key, m.allocation_multiplier)
+        for name, m in device.node_allocatable_136.items()
+    ]
+    for name, key, multiplier in mappings:
+        amount = consumed.get(key, _NONE) if key else _ONE
+        yield name, amount.nanos * (multiplier or _ONE).nanos // _ONE.nanos
+    for name, need in device.node_allocatable.items():
+        if need.overhead:
+            yield name, (need.overhead.per_pod or _NONE).nanos
+            each = (need.overhead.per_container or _NONE).nanos
+            yield name, each * _containers(pod, option.claim.metadata.name)
+
+
+def _containers(pod: JSON | None, claim: str) -> int:
+    """How many containers of the pod use the claim."""
+    if pod is None:
+        return 1
+    spec, status = pod["spec"], pod.get("status") or {}
+    entries = [*(spec.get("resourceClaims") or []), *(status.get("resourceClaimStatuses") or [])]
+    names = {entry["name"] for entry in entries if entry.get("resourceClaimName") == claim}
+    containers = [*(spec.get("initContainers") or []), *spec["containers"]]
+    used = [c for item in containers for c in (item.get("resources") or {}).get("claims") or []]
+    return sum(entry["name"] in names for entry in used)

@@ -1,0 +1,98 @@
+"""The nodes on which a pod can run, and the search for one that has its devices."""
+
+from __future__ import annotations
+
+from collections import Counter
+from collections.abc import Iterable, Iterator, Mapping, Sequence
+from dataclasses import dataclass
+from typing import Final
+
+from dra_core.allocation import gates
+from dra_core.allocation.devices import Devices, PublishedDevice
+from dra_core.allocation.node_resources import shortage
+from dra_core.allocation.nodes import Amounts
+from dra_core.allocation.reasons import Code, Reason, SelectorFailed, Unschedulable
+from dra_core.allocation.search import Choice, SearchStopped, search
+from dra_core.model.claims import Claim
+from dra_core.model.objects import empty_map
+from dra_core.model.requests import DeviceClass
+from dra_core.wire import JSON
+
+#: How many nodes are searched at most, and after how many searches that were stopped no more.
+_NODES_MAX: Final = 5000
+_STOPPED_MAX: Final = 3
+
+
+@dataclass(frozen=True, slots=True)
+class Places:
+    """The devices, and the nodes on which a pod can run; for other nodes the reason against it.
+
+    ``used`` is what pods on the nodes request, as far as it is known.
+    """
+
+    devices: Devices
+    classes: Mapping[str, DeviceClass]
+    nodes: Mapping[str, JSON]
+    refused: Mapping[str, str]
+    pod: JSON | None = None
+    used: Mapping[str, Amounts] = empty_map()
+
+    def of(self, published: PublishedDevice) -> Iterator[JSON]:
+        """The nodes on which the pod can use the device."""
+        name = published.node_selection[0]
+        nodes = self.nodes.values() if not name else filter(None, [self.nodes.get(name)])
+        yield from (node for node in nodes if published.is_available_on(node))
+
+    def reason_against(self, published: PublishedDevice) -> Reason | None:
+        if next(self.of(published), None):
+            return None
+        name = published.node_selection[0]
+        if not name:
+            text = "only for nodes on which the pod cannot run"
+            return Reason(Code.NODE, text, text)
+        why = self.refused.get(name, "the node does not exist")
+        text = f"the pod cannot run there: {why}; on"
+        return Reason(Code.NODE, "on other nodes", text, name, {"reason": why})
+
+    def find_node(self, claims: Sequence[Claim], nodes: Iterable[JSON]) -> Result:
+        """Search the nodes for one that has devices for all claims."""
+        stopped, error, short = 0, "", ""
+        for searched, node in enumerate(nodes):
+            if stopped == _STOPPED_MAX or searched == _NODES_MAX:
+                return Result(complete=False, error=error)
+            try:
+                found = search(claims, self.classes, self.devices.pools_for(node), self.devices)
+            except SearchStopped:
+                stopped += 1
+            except SelectorFailed as failure:
+                return Result(error=str(failure), failed=True)
+            except Unschedulable as reason:
+                error = str(reason)
+            else:
+                name = node["metadata"]["name"]
+                lack = self._shortage(node, self.used.get(name, Counter()), found)
+                if not lack:
+                    return Result(name)
+                short = short or lack
+        return Result(complete=not stopped, error=error, short=short)
+
+    def _shortage(self, node: JSON, used: Amounts, found: Sequence[Choice]) -> str:
+        if gates.NODE_ALLOCATABLE in self.devices.gates_off:
+            return ""
+        return shortage(self.pod, node, used, found)
+
+
+@dataclass(frozen=True, slots=True)
+class Result:
+    """The node found, if any. Otherwise ``complete`` tells whether there is none.
+
+    ``error`` is the reason against the last node. ``failed``: a selector fails, which ends the
+    search on all nodes. ``short`` tells of a node that has the devices, but too little cpu, memory
+    or hugepages for them.
+    """
+
+    node: str = ""
+    complete: bool = True
+    error: str = ""
+    failed: bool = False
+    short: str = ""

@@ -1,0 +1,235 @@
+"""The requests of a claim, and the devices that satisfy each request."""
+
+from __future__ import annotations
+
+from collections import Counter
+from collections.abc import Iterable, Iterator, Mapping, Sequence
+from dataclasses import dataclass, field, replace
+from typing import Final
+
+from dra_core.allocation import capacity, gates
+from dra_core.allocation.counters import counter_shortage, incompatible
+from dra_core.allocation.devices import Devices, PublishedDevice
+from dra_core.allocation.reasons import Code, Reason, Unschedulable
+from dra_core.cel import CelError, DerivedAttributes
+from dra_core.model.claims import Claim
+from dra_core.model.devices import DeviceId
+from dra_core.model.requests import (
+    AllocationMode,
+    DeviceClass,
+    DeviceRequest,
+    DeviceSelector,
+    ExactRequest,
+)
+from dra_core.model.taints import Effect
+from dra_core.pools.taints import tolerates
+from dra_core.quantity import Quantity
+
+#: Reasons against devices that match the request. With ``allocationMode: All`` one such device
+#: prevents the allocation; devices with other reasons are left out.
+_MATCHING: Final = frozenset(
+    {
+        Code.IN_USE,
+        Code.TAINT,
+        Code.CAPACITY_LEFT,
+        Code.COUNTERS_LEFT,
+        Code.COMPATIBILITY_GROUPS,
+    }
+)
+_OTHER_CLASS: Final = Reason(Code.CLASS_SELECTOR, "of other classes", "not selected by the class")
+
+
+@dataclass(slots=True, eq=False)
+class Option:
+    """A request of a claim, or a subrequest in ``firstAvailable``.
+
+    ``name`` is ``REQUEST`` or ``REQUEST/SUBREQUEST``. ``devices`` can be allocated, except those in
+    ``failing``, for which a selector fails: the search ends once it reaches one of them.
+    ``reasons`` counts other devices by the reason why they cannot be allocated. ``unavailable``
+    counts devices that match the request, but are for example in use; ``reachable`` counts the
+    ``devices`` before the first of these.
+    """
+
+    claim: Claim
+    name: str
+    request: ExactRequest
+    device_class: DeviceClass
+    derived: DerivedAttributes
+    #: Feature gates of the scheduler that are off.
+    off: frozenset[str] = gates.DEFAULT_OFF
+    devices: list[PublishedDevice] = field(default_factory=list)
+    failing: dict[DeviceId, CelError] = field(default_factory=dict)
+    reasons: Counter[str] = field(default_factory=Counter)
+    unavailable: int = 0
+    reachable: int = 0
+
+    @property
+    def needs_all(self) -> bool:
+        return self.request.mode is AllocationMode.ALL
+
+    @property
+    def counts_fractions(self) -> bool:
+        return gates.FRACTIONS not in self.off
+
+    @property
+    def count(self) -> int:
+        if self.needs_all:
+            return 0 if self.unavailable else len(self.devices)
+        return self.request.device_count if self.request.device_count <= len(self.devices) else 0
+
+    def is_in(self, requests: Sequence[str]) -> bool:
+        """Whether ``requests`` of a constraint or configuration includes this request.
+
+        An empty list includes all requests.
+        """
+        return not requests or self.name in requests or self.name.partition("/")[0] in requests
+
+    def find_devices(self, published: Iterable[PublishedDevice], devices: Devices) -> None:
+        """Raises CelError if all devices are requested and a selector fails for one of them."""
+        for device in published:
+            try:
+                reason = next(refusals(self, device, devices), None)
+            except CelError as error:
+                if self.needs_all:
+                    raise
+                self.failing[device.id] = error
+                reason = None
+            if reason is None:
+                self.devices.append(device)
+                self.reachable += not self.unavailable
+            elif reason.code is not Code.CLASS_SELECTOR:  # too many to be worth a reason
+                self.reasons[reason.summary] += 1
+                self.unavailable += reason.code in _MATCHING
+
+    def consumption(self, published: PublishedDevice) -> dict[str, Quantity]:
+        """Returns the capacity that the request consumes of a device that fits."""
+        amounts = capacity.consumption(
+            self.request, published.device, fractions=self.counts_fractions
+        )
+        return {name: amount for name, amount in amounts.items() if amount is not None}
+
+    def has_capacity(self, published: PublishedDevice, consumed: Counter[str]) -> bool:
+        """Whether the device has enough capacity left. ``consumed`` is in units of 10^-9."""
+        return capacity.has_capacity(
+            self.request, published.device, consumed, fractions=self.counts_fractions
+        )
+
+    def __str__(self) -> str:
+        count = "all devices" if self.needs_all else f"{self.request.device_count} device(s)"
+        return f"{self.name} needs {count} of class {self.request.device_class_name}"
+
+
+def refusals(option: Option, published: PublishedDevice, devices: Devices) -> Iterator[Reason]:
+    """Returns the reasons why the device cannot be allocated for the request.
+
+    Constraints and the devices of other requests are not considered. Raises CelError if the
+    evaluation of a selector fails: then the whole claim gets no device. Only with
+    ``allocationMode: All`` the scheduler evaluates selectors for devices that are in use.
+    """
+    is_taken = devices.is_in_use(published.id) and not option.request.admin_access
+    try:
+        of_class = _selects(option.device_class.spec.selectors, published)
+        selected = of_class and _selects(option.request.selectors, published)
+    except CelError:
+        if not is_taken or option.needs_all:
+            raise
+        yield _in_use(published, devices, option.request)
+        return
+    if not of_class:
+        yield _OTHER_CLASS
+        return
+    if not selected:
+        yield Reason(Code.SELECTOR, "not selected by the request", "not selected by the request")
+    yield from gates.refusals(published.device, published.slice, option.off)
+    fractions = option.counts_fractions
+    consumed = devices.consumed(published.id)
+    yield from capacity.total_refusals(
+        option.request, published.device, consumed, fractions=fractions
+    )
+    if is_taken:
+        yield _in_use(published, devices, option.request)
+    yield from _taints(option.request, published, devices)
+    if consumed:
+        for reason in capacity.left_refusals(
+            option.request, published.device, consumed, fractions=fractions
+        ):
+            yield replace(reason, value=", ".join(devices.users(published.id)))
+    if not is_taken:
+        yield from _counters(published, devices)
+
+
+def _in_use(published: PublishedDevice, devices: Devices, request: ExactRequest) -> Reason:
+    amounts, total = capacity.wanted(request), published.device.capacity
+    in_part = any(name in total and amounts[name] < total[name].value for name in amounts)
+    text = "not shared, and in use by" if in_part else "in use by"
+    return Reason(Code.IN_USE, "in use", text, ", ".join(devices.users(published.id)))
+
+
+def _selects(selectors: Iterable[DeviceSelector], published: PublishedDevice) -> bool:
+    return all(published.is_selected_by(selector.expression or "") for selector in selectors)
+
+
+def _taints(
+    request: ExactRequest, published: PublishedDevice, devices: Devices
+) -> Iterator[Reason]:
+    for taint, rule in devices.taints_of(published):
+        if taint.known_effect is Effect.NONE or any(
+            tolerates(toleration, taint) for toleration in request.tolerations
+        ):
+            continue
+        summary = f"untolerated taint {taint.key}:{taint.effect}"
+        value = f"={taint.value}" if taint.value else ""
+        source = f" of DeviceTaintRule {rule}" if rule else ""
+        facts = {"key": taint.key, "value": taint.value, "effect": taint.effect, "rule": rule}
+        text = f"untolerated taint {taint.key}{value}:{taint.effect}{source}"
+        yield Reason(Code.TAINT, summary, text, facts=facts)
+
+
+def _counters(published: PublishedDevice, devices: Devices) -> Iterator[Reason]:
+    if not published.device.consumes_counters or devices.has_shares(published):
+        return  # the first share of a device consumes its counters
+    if unlike := incompatible(published.device, devices.consumers(published.id[:2])):
+        yield Reason(
+            Code.COMPATIBILITY_GROUPS,
+            "without a common compatibility group",
+            f"shares no compatibility group with other devices of counter set {unlike}, used by",
+            facts={"counterSet": unlike},
+        )
+    left = devices.counters_left(published.id[:2])
+    if short := counter_shortage(published.counters, left):
+        names = {"counterSet": short[0], "counter": short[1]}
+        needed = capacity.of_nanos(published.counters[short], Quantity.parse("1Ki"))
+        free = capacity.of_nanos(max(left[short], 0), Quantity.parse("1Ki"))
+        yield Reason(
+            Code.COUNTERS_LEFT,
+            "without enough shared counters left",
+            f"needs {needed} of the shared counter {short[1]}, {free} left; used by",
+            facts=names | {"available": str(free), "requested": str(needed)},
+        )
+
+
+def options(
+    claim: Claim,
+    request: DeviceRequest,
+    classes: Mapping[str, DeviceClass],
+    off: frozenset[str] = gates.DEFAULT_OFF,
+) -> list[Option]:
+    """Returns the request or its subrequests, in order of preference.
+
+    ``off`` has the feature gates that are off. Raises Unschedulable if a DeviceClass does not
+    exist, or if the request needs such a gate.
+    """
+    wanted = [(request.name, request.exactly)] if request.exactly else []
+    wanted += [(f"{request.name}/{sub.name}", sub) for sub in request.first_available]
+    found = []
+    for name, exact in wanted:
+        device_class = classes.get(exact.device_class_name)
+        if device_class is None:
+            detail = f"request {name}: DeviceClass {exact.device_class_name!r} does not exist"
+            raise Unschedulable(detail)
+        gates.check_request(name, exact, off)
+        derived = DerivedAttributes(exact.derived_attributes)
+        found.append(Option(claim, name, exact, device_class, derived, off))
+    if not found:
+        raise Unschedulable(f"request {request.name} is of an unsupported type")
+    return found

@@ -1,0 +1,84 @@
+"""Changes of a request's selectors, with which a device would be selected."""
+
+from __future__ import annotations
+
+import re
+from collections.abc import Iterator
+from dataclasses import replace
+from typing import Final
+
+from dra_core.allocation.reasons import Change, Reason
+from dra_core.cel import conjuncts
+from dra_core.model.requests import DeviceSelector, ExactRequest
+
+#: A version as text in an expression.
+_VERSION: Final = re.compile(r"""(['"])[0-9]+\.[0-9]+\.[0-9]+[^'"]*\1""")
+
+
+def for_false_operand(reason: Reason) -> Iterator[Change]:
+    """Compare with the value that the device has, or leave out the condition."""
+    operand = reason.facts["operand"]
+    if value := reason.facts.get("value"):
+        old = reason.facts["compared"]
+        new = value.join(operand.rsplit(old, 1))
+        yield Change(f"with {value} instead of {old}", lambda r: _with_operand(r, operand, new))
+    yield Change("without this condition", lambda r: _with_operand(r, operand, ""))
+
+
+def _with_operand(request: ExactRequest, old: str, new: str) -> ExactRequest:
+    selectors = []
+    for selector in request.selectors:
+        parts = conjuncts(selector.expression or "")
+        if old not in parts:
+            selectors.append(selector)
+        elif kept := [new if part == old else part for part in parts if new or part != old]:
+            selectors.append(DeviceSelector(" && ".join(kept)))
+    return replace(request, selectors=tuple(selectors))
+
+
+def for_error(reason: Reason) -> Iterator[Change]:
+    """Correct a name, check for the field first, or compare a version with a version."""
+    if reason.facts["selectorOf"] == "class":
+        return
+    expression, missing = reason.facts["expression"], reason.facts.get("missing")
+    if "version" in reason.facts and (literal := _VERSION.search(expression)):
+        yield _replacement(expression, literal[0], f"semver({literal[0]})")
+    if missing is None:
+        return
+    if similar := reason.facts.get("similar"):
+        yield _corrected(expression, missing, similar)
+    guard = f"has({missing}) && "
+    yield Change(
+        f"with {guard}before the selector",
+        lambda r: _with_expression(r, expression, f"{guard}({expression})"),
+    )
+
+
+def _corrected(expression: str, missing: str, similar: str) -> Change:
+    """Correct the domain or identifier of a field; other fields of the domain stay."""
+    (old_domain, old), (domain, new) = map(_parts, (missing, similar))
+    if domain == old_domain:
+        return _replacement(expression, old, new)
+    field = re.compile(rf"""(["']){re.escape(old_domain)}(\1\]\.\??{re.escape(old)})\b""")
+    changed = field.sub(rf"\g<1>{domain}\g<2>", expression)
+    text = f"with {domain} instead of {old_domain}"
+    return Change(text, lambda r: _with_expression(r, expression, changed))
+
+
+def _parts(field: str) -> list[str]:
+    """Domain and identifier."""
+    return field.split('["')[1].split('"].')
+
+
+def _replacement(expression: str, old: str, new: str) -> Change:
+    changed = expression.replace(old, new)
+    text = f"with {new} instead of {old}"
+    return Change(text, lambda r: _with_expression(r, expression, changed))
+
+
+def _with_expression(request: ExactRequest, old: str, new: str) -> ExactRequest:
+    selectors = (
+        DeviceSelector(new) if selector.expression == old else selector
+        for selector in request.selectors
+    )
+    return replace(request, selectors=tuple(selectors))

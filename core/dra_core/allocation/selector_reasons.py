@@ -1,0 +1,171 @@
+"""Which part of a selector excludes a device, or fails on it."""
+
+from __future__ import annotations
+
+import re
+from collections.abc import Iterator, Sequence
+from itertools import chain
+from typing import Final
+
+from dra_core.allocation.devices import Devices, PublishedDevice
+from dra_core.allocation.reasons import Code, Reason
+from dra_core.allocation.requests import Option
+from dra_core.cel import (
+    CelError,
+    CompileError,
+    DeviceField,
+    EvaluationFailed,
+    compile_selector,
+    conjuncts,
+    similar_field,
+)
+from dra_core.model.devices import AttributeValue, Version
+from dra_core.quantity import Quantity
+
+_SUMMARY: Final = "not selected by the request"
+#: A field of the device, or a literal.
+_TOKEN: Final = re.compile(
+    r"""device\.\w+\[(["']).*?\1\]\.\??\w+
+    | (?P<literal>"[^"\\]*" | '[^'\\]*' | \b\d+\b | \btrue\b | \bfalse\b)""",
+    re.VERBOSE,
+)
+
+
+def false_operands(option: Option, published: PublishedDevice) -> Iterator[Reason]:
+    """One reason for each operand of ``&&`` that is false for the device."""
+    for selector in option.request.selectors:
+        expression = selector.expression or ""
+        if _result(expression, published) is not False:
+            continue
+        operands = [o for o in conjuncts(expression) if _result(o, published) is False]
+        for operand in operands or [expression]:
+            values = ", ".join(_values(operand, published))
+            text = f"{_one_line(operand)} is false" + ("; found" if values else "")
+            facts = {"expression": expression, "operand": operand}
+            facts |= _compared(operand, published)
+            yield Reason(Code.SELECTOR, _SUMMARY, text, values, facts)
+
+
+def _compared(operand: str, published: PublishedDevice) -> dict[str, str]:
+    """The literal with which the operand compares a field, and what the device has instead.
+
+    Empty if there are several fields or literals.
+    """
+    found = [token["literal"] for token in _TOKEN.finditer(operand) if token["literal"]]
+    literals = [literal for literal in found if literal[0] in "\"'"] or found
+    values = [value for _, value in _fields(operand, published)]
+    if len(literals) != 1 or len(values) != 1 or values[0] is None or isinstance(values[0], tuple):
+        return {}
+    value = value_text(values[0])
+    if isinstance(values[0], Version | Quantity):
+        value = f'"{value}"'
+    literal = literals[0]
+    return {} if literal.replace("'", '"') == value else {"compared": literal, "value": value}
+
+
+def not_of_class(option: Option, devices: Sequence[PublishedDevice]) -> str:
+    """Why the device that is most like those of the class does not belong to it."""
+    selectors = option.device_class.spec.selectors
+    operands = [o for selector in selectors for o in conjuncts(selector.expression or "")]
+    unmet = [[o for o in operands if not _result(o, published)] for published in devices]
+    nearest = min(range(len(devices)), key=lambda index: len(unmet[index]))
+    operand = unmet[nearest][0]
+    values = ", ".join(_values(operand, devices[nearest]))
+    return f"{_one_line(operand)} is false" + (f" (found {values})" if values else "")
+
+
+def failure(
+    option: Option, published: PublishedDevice, devices: Devices, error: CelError
+) -> Reason:
+    """The reason for an error of a selector, which ends the allocation of the whole claim."""
+    of_class = [item.expression or "" for item in option.device_class.spec.selectors]
+    of_request = [item.expression or "" for item in option.request.selectors]
+    failed = next(e for e in chain(of_class, of_request) if _result(e, published) is None)
+    where = "class" if failed in of_class else "request"
+    facts = {"expression": failed, "selectorOf": where}
+    hint = ""
+    if isinstance(error, EvaluationFailed):
+        if named := next(missing_fields(failed, published), None):
+            facts["missing"] = str(named)
+            similar, hint = _about_missing(named, published, devices)
+            facts |= {"similar": str(similar)} if similar else {}
+        elif version := next(_versions(failed, published), None):
+            facts["version"] = version
+            hint = f"; {version} is a version, compare it with semver(…)"
+    problem = error.summary if isinstance(error, CompileError) else str(error)
+    failing = f"the selector of the {where} fails, so the claim gets no device at all"
+    return Reason(Code.SELECTOR_ERROR, "selector fails", f"{failing}: {problem}{hint}", facts=facts)
+
+
+def _about_missing(
+    named: DeviceField, published: PublishedDevice, devices: Devices
+) -> tuple[DeviceField | None, str]:
+    """A similar field of the device, and what to tell about the missing one."""
+    if devices.have(named):
+        return None, "; other devices have it"
+    if near := similar_field(named, [published.candidate.input]):
+        same = near.domain == named.domain
+        return near, f"; did you mean {near.identifier if same else near}?"
+    known = published.candidate.input.identifiers(named.map).get(named.domain, ())
+    return None, f"; it has: {', '.join(sorted(known)) or 'none'}"
+
+
+def _result(expression: str, published: PublishedDevice) -> bool | None:
+    """None after an error."""
+    try:
+        return published.is_selected_by(expression)
+    except CelError:
+        return None
+
+
+def missing_fields(expression: str, published: PublishedDevice) -> Iterator[DeviceField]:
+    """The attributes and capacities in the expression that the device does not have."""
+    for named in compile_selector(expression).referenced_fields:
+        known = published.candidate.input.identifiers(named.map)
+        if named.identifier not in known.get(named.domain, ()):
+            yield named
+
+
+def _versions(expression: str, published: PublishedDevice) -> Iterator[str]:
+    """Names of attributes in the expression that are versions, which are not comparable to text."""
+    for named, value in _fields(expression, published):
+        if isinstance(value, Version):
+            yield named.identifier
+
+
+def _values(expression: str, published: PublishedDevice) -> Iterator[str]:
+    """What the device has for the fields in the expression."""
+    for named, value in _fields(expression, published):
+        found = f"no {named.identifier}"
+        yield found if value is None else f"{named.identifier} {value_text(value)}"
+
+
+def _fields(
+    expression: str, published: PublishedDevice
+) -> Iterator[tuple[DeviceField, AttributeValue | Quantity | None]]:
+    """The attributes and capacities in the expression, with their values."""
+    device = published.device
+    for named in compile_selector(expression).referenced_fields:
+        names = [f"{named.domain}/{named.identifier}"]
+        names += [named.identifier] if named.domain == published.id.driver else []
+        attributes = [device.attributes[n] for n in names if n in device.attributes]
+        capacities = [device.capacity[n].value for n in names if n in device.capacity]
+        found = attributes if named.map == "attributes" else capacities
+        yield named, found[0] if found else None
+
+
+def value_text(value: AttributeValue | Quantity) -> str:
+    if isinstance(value, bool):
+        return str(value).lower()
+    if isinstance(value, str):
+        return f'"{value}"'
+    if isinstance(value, Version):
+        return value.text
+    if isinstance(value, tuple):
+        return f"[{', '.join(map(value_text, value))}]"
+    return str(value)
+
+
+def _one_line(expression: str) -> str:
+    text = " ".join(expression.split())
+    return text if len(text) <= 120 else f"{text[:117]}..."

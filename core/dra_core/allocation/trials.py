@@ -1,0 +1,134 @@
+"""Tries whether a claim with a changed request gets its devices."""
+
+from __future__ import annotations
+
+import itertools
+from collections import Counter
+from collections.abc import Iterable, Iterator
+from dataclasses import replace
+from typing import Final
+
+from dra_core import wire
+from dra_core.allocation.changes import changes
+from dra_core.allocation.devices import PublishedDevice
+from dra_core.allocation.groups import Group
+from dra_core.allocation.places import Places, Result
+from dra_core.allocation.reasons import Code, Finding
+from dra_core.model.claims import Claim
+from dra_core.model.requests import DeviceClaim, DeviceRequest, ExactRequest
+from dra_core.wire import JSON
+
+#: On how many nodes a change is tried.
+_TRIAL_NODES: Final = 10
+
+
+class Trial:
+    """Searches devices for a claim that has a changed request and nothing else.
+
+    ``exact`` is the part of the request that changes: ``exactly``, or one of ``firstAvailable``.
+    """
+
+    def __init__(
+        self, claim: Claim, request: DeviceRequest, exact: ExactRequest, places: Places
+    ) -> None:
+        self._claim = claim
+        self._request = request
+        self._exact = exact
+        self._places = places
+        #: Whether the pod requests an extended resource, of which only the amount can change.
+        self._is_resource = "/" in request.name
+
+    def search(self, changed: ExactRequest, nodes: Iterable[JSON]) -> Result:
+        request = DeviceRequest(self._request.name, exactly=changed)
+        claim = with_devices(self._claim, DeviceClaim((request,)))
+        return self._places.find_node([claim], nodes)
+
+    def fits(self, changed: ExactRequest, nodes: Iterable[JSON]) -> bool:
+        """Whether a node has devices for the changed request."""
+        return bool(self.search(changed, nodes).node)
+
+    def ends(self, request: ExactRequest, nodes: Iterable[JSON]) -> bool:
+        """Whether a selector fails on one of the nodes, which ends the search on all."""
+        return any(self.search(request, [node]).failed for node in nodes)
+
+    def error(self, request: ExactRequest, nodes: Iterable[JSON]) -> str:
+        """Why the last node does not have the devices."""
+        prefix = f"claim {self._claim.metadata.name}: "
+        return self.search(request, nodes).error.removeprefix(prefix)
+
+    def nodes(self, devices: Iterable[PublishedDevice]) -> Iterator[JSON]:
+        """The nodes on which the pod can use any of the devices."""
+        known = set()
+        for published in devices:
+            for node in self._places.of(published):
+                name = node["metadata"]["name"]
+                if name not in known:
+                    known.add(name)
+                    yield node
+
+    def most_on_one_node(self, devices: Iterable[PublishedDevice]) -> int:
+        nodes = (node["metadata"]["name"] for item in devices for node in self._places.of(item))
+        return max(Counter(nodes).values())
+
+    def any_device(self, nodes: Iterable[JSON]) -> tuple[Finding, ...]:
+        """Whether one device instead of all would do."""
+        changed = replace(self._exact, allocation_mode="ExactCount", count=1)
+        return self._tried("with allocationMode: ExactCount", changed, nodes)
+
+    def fewer_devices(self, count: int, nodes: Iterable[JSON]) -> tuple[Finding, ...]:
+        name = self._request.name if self._is_resource else "count"
+        return self._tried(f"with {name}: {count}", replace(self._exact, count=count), nodes)
+
+    def _tried(
+        self, text: str, changed: ExactRequest, nodes: Iterable[JSON]
+    ) -> tuple[Finding, ...]:
+        return (self._finding(text, changed),) if self.fits(changed, nodes) else ()
+
+    def change(self, group: Group, fitting: Iterable[PublishedDevice]) -> Finding | None:
+        """The smallest change with which a device of the group can be allocated.
+
+        A change of a selector that fails must not fail on the ``fitting`` devices either.
+        """
+        if self._is_resource:
+            return None
+        free_first = sorted(group.devices, key=lambda d: self._places.devices.is_in_use(d.id))
+        nodes = list(itertools.islice(self.nodes(free_first), _TRIAL_NODES))
+        failed = Code.SELECTOR_ERROR in group.codes
+        if failed:
+            nodes += itertools.islice(self.nodes(fitting), _TRIAL_NODES)
+        for change in changes(group.reasons):
+            changed = change.apply(self._exact)
+            if self.fits(changed, nodes) and not (failed and self.ends(changed, nodes)):
+                return self._finding(change.text, changed)
+        return self.other_class(self._places.classes) if failed else None
+
+    def other_class(self, names: Iterable[str]) -> Finding | None:
+        """Another class, of which devices fit."""
+        for name in names:
+            if name == self._exact.device_class_name:
+                continue
+            changed = replace(self._exact, device_class_name=name)
+            if self.fits(changed, self._places.nodes.values()):
+                return self._finding(f"with deviceClassName: {name}", changed)
+        return None
+
+    def _finding(self, text: str, changed: ExactRequest) -> Finding:
+        """``facts`` has ``spec.devices`` of the claim with the changed request."""
+        request = replace(self._request, exactly=changed)
+        if self._request.first_available:
+            options = (changed if o.name == changed.name else o for o in request.first_available)
+            request = replace(self._request, first_available=tuple(options))
+        devices = self._claim.spec.devices
+        requests = (request if r is self._request else r for r in devices.requests)
+        claim = with_devices(self._claim, replace(devices, requests=tuple(requests)))
+        return change_finding(text, claim)
+
+
+def change_finding(text: str, changed: Claim) -> Finding:
+    """``text`` completes "would fit"."""
+    facts = {"claim": changed.metadata.name, "devices": wire.write(changed)["spec"]["devices"]}
+    return Finding(Code.CHANGE, f"would fit {text} (tried)", facts)
+
+
+def with_devices(claim: Claim, devices: DeviceClaim) -> Claim:
+    return replace(claim, spec=replace(claim.spec, devices=devices))

@@ -1,0 +1,1 @@
+"""The type check of expressions, and the variables and functions that they can use."""

@@ -1,0 +1,85 @@
+"""Ranges of sizes and costs.
+
+In cel-go all numbers are 64-bit unsigned integers. Larger results become ``MAX``, which also means
+"unbounded".
+"""
+
+from __future__ import annotations
+
+import math
+from dataclasses import dataclass
+from typing import Final, Self
+
+from dra_core.cel.celtypes import Type
+from dra_core.cel.syntax.tree import Node
+
+#: The largest number; it also means "unbounded".
+MAX: Final = 2**64 - 1
+_TWO_TO_64: Final = 2.0**64
+
+
+def scaled(number: int, factor: float) -> int:
+    """Returns ``number * factor``, rounded up. The product is a double, as in cel-go."""
+    product = math.ceil(float(number) * factor)
+    return product if product < _TWO_TO_64 else MAX
+
+
+@dataclass(frozen=True, slots=True)
+class _Range:
+    min: int
+    max: int
+
+    def add(self, other: Self) -> Self:
+        return type(self)(min(self.min + other.min, MAX), min(self.max + other.max, MAX))
+
+    def multiply(self, other: Self) -> Self:
+        return type(self)(min(self.min * other.min, MAX), min(self.max * other.max, MAX))
+
+    def multiply_by_cost_factor(self, factor: float) -> CostEstimate:
+        return CostEstimate(scaled(self.min, factor), scaled(self.max, factor))
+
+    def union(self, other: Self) -> Self:
+        return type(self)(min(self.min, other.min), max(self.max, other.max))
+
+
+class CostEstimate(_Range):
+    __slots__ = ()
+
+
+class SizeEstimate(_Range):
+    """The least and the greatest size of a value in code points, bytes, items or entries."""
+
+    __slots__ = ()
+
+    def multiply_by_cost(self, cost: CostEstimate) -> CostEstimate:
+        return CostEstimate(min(self.min * cost.min, MAX), min(self.max * cost.max, MAX))
+
+
+UNKNOWN_SIZE: Final = SizeEstimate(0, MAX)
+UNKNOWN_COST: Final = CostEstimate(0, MAX)
+
+
+def fixed_size(size: int) -> SizeEstimate:
+    return SizeEstimate(size, size)
+
+
+def fixed_cost(cost: int) -> CostEstimate:
+    return CostEstimate(cost, cost)
+
+
+@dataclass(frozen=True, slots=True)
+class CallEstimate:
+    """The cost of a call without its arguments, and the size of its result."""
+
+    cost: CostEstimate
+    result_size: SizeEstimate | None = None
+
+
+@dataclass(frozen=True, slots=True)
+class Operand:
+    #: None if the value is not part of the expression, such as the items of a list.
+    node: Node | None
+    type: Type
+    #: Leads from a variable to the value: ``device, attributes, @values``.
+    path: tuple[str, ...] = ()
+    computed_size: SizeEstimate | None = None

@@ -1,0 +1,84 @@
+"""Errors when a CEL expression is compiled (:class:`CompileError`) or evaluated."""
+
+from __future__ import annotations
+
+from dataclasses import dataclass
+
+from dra_core.errors import DraError
+
+
+@dataclass(frozen=True, slots=True)
+class Issue:
+    """A reason why an expression does not compile. ``offset`` counts code points."""
+
+    offset: int
+    text: str
+
+    def located(self, source: str) -> str:
+        line, column = self._position(source)
+        return f"{line + 1}:{column + 1}: {self.text}"
+
+    def with_caret(self, source: str) -> str:
+        line, column = self._position(source)
+        shown = source.split("\n")[line]
+        return f"{self.located(source)}\n | {shown}\n | {'.' * column}^"
+
+    def _position(self, source: str) -> tuple[int, int]:
+        before = source[: max(self.offset, 0)]
+        return before.count("\n"), len(before) - (before.rfind("\n") + 1)
+
+
+class CelError(DraError): ...
+
+
+class CompileError(CelError):
+    """Raised if an expression does not compile. ``issues`` lists the reasons."""
+
+    def __init__(self, source: str, issues: tuple[Issue, ...]) -> None:
+        self.source = source
+        self.issues = issues
+        super().__init__("\n".join(issue.with_caret(source) for issue in issues))
+
+    @property
+    def summary(self) -> str:
+        """Returns the first issue in one line, and the number of further issues."""
+        more = len(self.issues) - 1
+        return self.issues[0].located(self.source) + (f" (and {more} more)" if more else "")
+
+
+class InvalidConstant(CompileError):
+    """Raised if a constant part of an expression fails, such as ``int("x")``.
+
+    An API server reports an internal error in this case, not an invalid value.
+    """
+
+
+class EvaluationFailed(CelError):
+    """Raised if the evaluation of an expression fails for a device.
+
+    The allocation of the whole claim then fails, even if other devices match.
+    """
+
+    def __init__(self, text: str, node: int = 0) -> None:
+        super().__init__(text)
+        self.text = text
+        #: The identifier of the part that failed; 0 if unknown.
+        self.node = node
+
+
+class EvalError(EvaluationFailed):
+    """An error that ``||``, ``&&`` and loops can ignore: ``1 / 0 == 1 || true`` is true."""
+
+
+class Aborted(EvaluationFailed):
+    """An error that ``||``, ``&&`` and loops cannot ignore."""
+
+
+class CostExceeded(Aborted): ...
+
+
+class DeadlineExceeded(Aborted): ...
+
+
+def no_such_overload(function: str = "") -> EvalError:
+    return EvalError(f"no such overload: {function}" if function else "no such overload")

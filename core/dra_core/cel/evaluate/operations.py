@@ -1,0 +1,166 @@
+"""Operations on values that both evaluators share: fields and items, literals, loops."""
+
+from __future__ import annotations
+
+import copy
+from collections.abc import Callable
+from typing import Any, Final
+
+from dra_core.cel.cost.call_costs import traversal_cost
+from dra_core.cel.errors import EvalError
+from dra_core.cel.evaluate.limits import Deadline
+from dra_core.cel.evaluate.steps import ObjectStep
+from dra_core.cel.library.bounds import check_items
+from dra_core.cel.library.messages import ObjectValue
+from dra_core.cel.library.two_variable import insert_in_place, merge_in_place
+from dra_core.cel.values import INT_MAX, INT_MIN, Map, Optional, Uint, Value, equal, key_of, type_of
+
+#: Each converted item of an object counts as this number of copied items.
+_CONVERTED: Final = 4
+#: The result of a loop before the first iteration uses it.
+UNSET: Final = object()
+
+
+def is_empty(value: Value) -> bool:
+    return (type(value) is list or type(value) is Map) and not value
+
+
+def unequal(left: Value, right: Value) -> bool:
+    try:
+        return not equal(left, right)
+    except EvalError:
+        return True
+
+
+def has_value(value: Value) -> bool:
+    if type(value) is not Optional:
+        raise EvalError("cannot initialize an optional item from a value that is not optional")
+    return value.has_value
+
+
+def put_entry(
+    entries: dict[Any, tuple[Value, Value]], key: Value, value: Value, *, optional: bool
+) -> None:
+    """Adds an entry to a new map.
+
+    The entry ``?key: optional.none()`` removes the key instead.
+    """
+    if type(key) is Optional and key.has_value:
+        key = copy.copy(key)  # each use of an optional is a different key
+    held = key_of(key)
+    if optional:
+        if not has_value(value):
+            entries.pop(held, None)
+            return
+        value = value.value
+    entries[held] = (key, value)
+
+
+def construct(step: ObjectStep, values: list[Value], deadline: Deadline) -> Value:
+    fields: dict[str, Value] = {}
+    for place, (name, value) in enumerate(zip(step.names, values, strict=True)):
+        if place in step.optional:
+            if not has_value(value):
+                fields.pop(name, None)
+                continue
+            fields[name] = value.value
+        else:
+            fields[name] = value
+    value = step.make(fields)
+    deadline.count_items(_CONVERTED * traversal_cost(value))
+    return value
+
+
+def is_member(value: Value, keys: frozenset[object]) -> bool:
+    """Whether ``keys`` contains the value.
+
+    Raises ``Aborted`` for types that cannot be keys, such as bytes.
+    """
+    return key_of(value) in keys
+
+
+def loop_items(value: Value, *, pairs: bool) -> list[Value]:
+    """Returns the items of a list or the keys of a map.
+
+    With ``pairs``, returns pairs of index and item, or of key and value.
+    """
+    if type(value) is list:
+        return list(enumerate(value)) if pairs else value
+    if type(value) is Map:
+        return list(value.items()) if pairs else list(value.keys())
+    raise EvalError(f"got '{type_of(value).name}', expected iterable type")
+
+
+def extend_list(call: Callable[..., Value], accu: Value, more: Value) -> Value:
+    """Returns ``accu + more``. If ``accu`` is a list, it is extended in place."""
+    if type(accu) is not list or type(more) is not list:
+        return call(accu, more)
+    check_items(len(accu) + len(more))
+    accu.extend(more)
+    return accu
+
+
+def insert_entries(call: Callable[..., Value], accu: Value, *more: Value) -> Value:
+    """Adds entries to the map ``accu`` in place, to save a copy."""
+    if type(accu) is not Map:
+        return call(accu, *more)
+    if len(more) == 2:
+        return insert_in_place(accu, *more)
+    return merge_in_place(accu, *more) if type(more[0]) is Map else call(accu, *more)
+
+
+#: Types that ``key`` can have in ``container[key]``.
+KEYS: Final = frozenset((str, int, Uint, bool, float))
+
+
+def check_key(value: Value) -> Value:
+    """Returns ``value``. Raises ``EvalError`` if its type cannot be a key."""
+    if type(value) not in KEYS:
+        raise EvalError(f"invalid qualifier type: {type_of(value).name}")
+    return value
+
+
+def get_item(container: Value, key: Value) -> Value:
+    found = find_item(container, key)
+    if found is None:
+        if type(container) is ObjectValue:
+            return container.defaults[key]
+        raise no_such_key(container, key)
+    return found[0]
+
+
+def find_item(container: Value, key: Value) -> tuple[Value] | None:
+    """Returns a tuple with ``container[key]``, or None if the key is missing.
+
+    Raises ``EvalError`` for an invalid list index or an undeclared field.
+    """
+    if type(container) is Map:
+        entry = container.find(key)
+        if entry is not None:
+            return (entry[1],)
+        return None if container.default is None else (container.default,)
+    if type(container) is list:
+        place = index_of(key)
+        return (container[place],) if 0 <= place < len(container) else None
+    return container.find(key) if type(container) is ObjectValue else None
+
+
+def index_of(key: Value) -> int:
+    kind = type(key)
+    if kind is int:
+        return key  # type: ignore[no-any-return]
+    if kind is Uint:
+        if key > INT_MAX:
+            raise EvalError(f"unsupported index value {key} in list")
+        return int(key)
+    if kind is float:
+        if key.is_integer() and INT_MIN < key < 2.0**63:
+            return int(key)
+        raise EvalError(f"unsupported index value {key} in list")
+    raise EvalError(f"unsupported index type '{type_of(key).name}' in list")
+
+
+def no_such_key(container: Value, key: Value) -> EvalError:
+    if type(container) is list:
+        return EvalError(f"index out of bounds: {key}")
+    return EvalError(f"no such key: {key}")

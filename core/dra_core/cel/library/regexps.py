@@ -1,0 +1,199 @@
+r"""Regular expressions with the syntax of Go. google-re2 matches them in linear time.
+
+:mod:`.patterns` rewrites patterns that RE2 would read differently. Two differences to Go remain.
+RE2 refuses patterns that need more than 8 MiB when compiled, such as ``\pL{400}``; Go's limit is
+128 MiB. And RE2 knows characters of newer Unicode versions than Go's 15.0.
+
+The cache keeps 32 compiled patterns. They need at most 256 MiB, usually a few KiB each. Nothing
+else keeps compiled patterns, so an expression with many patterns cannot use more memory.
+"""
+
+from __future__ import annotations
+
+import functools
+import importlib
+from collections.abc import Callable, Sequence
+from typing import Any, Final
+
+from dra_core.cel.celtypes import BOOL, INT, STRING, list_of
+from dra_core.cel.errors import EvalError, no_such_overload
+from dra_core.cel.library.patterns import BadPattern, translated
+from dra_core.cel.library.signatures import Overload, member
+from dra_core.cel.values import TypeValue, Value
+from dra_core.errors import DraError
+
+_MEMORY: Final = 8 << 20
+_KEPT: Final = 32
+
+#: Matches a pattern in a text between two positions in bytes. Returns the start and end of each
+#: match.
+_Matcher = Callable[[bytes, int, int], list[tuple[int, int]]]
+
+
+class RegexpsMissing(DraError): ...
+
+
+def matches(text: str, pattern: str) -> bool:
+    """Whether the text contains a match. Raises ``EvalError`` for an invalid pattern."""
+    return _search(compiled(pattern), text.encode(), 0)[0] >= 0
+
+
+def find(text: str, pattern: str) -> str:
+    """Returns the first match, or an empty string.
+
+    Raises ``EvalError`` for an invalid pattern.
+    """
+    encoded = text.encode()
+    start, end = _search(compiled(pattern), encoded, 0)
+    return encoded[start:end].decode() if start >= 0 else ""
+
+
+def find_all(text: str, pattern: str, limit: int = -1) -> list[str]:
+    """Returns the first ``limit`` matches, or all matches if ``limit`` is negative.
+
+    Raises ``EvalError`` for an invalid pattern.
+    """
+    match = compiled(pattern)
+    encoded = text.encode()
+    found: list[str] = []
+    position, before = 0, -1
+    while position <= len(encoded) and len(found) != limit:
+        start, end = _search(match, encoded, position)
+        if start < 0:
+            break
+        if end > position or start != before:
+            found.append(encoded[start:end].decode())
+        position = end if end > position else position + 1
+        before = end
+    return found
+
+
+# ``constants`` has the values of the target and the arguments in tuples, None if not constant.
+def precompiled(
+    function: str, overload: str, constants: Sequence[tuple[Value] | None]
+) -> Callable[..., Value] | None:
+    """Returns the function for a call with a constant pattern, or None for any other call.
+
+    Raises ``EvalError`` for an invalid pattern.
+    """
+    call = _SEARCHES.get(function)
+    if call is None or len(constants) < 2 or (constant := constants[1]) is None:
+        return None
+    pattern = constant[0]
+    if type(pattern) is not str:
+        return None
+    compiled(pattern)
+    search: Callable[..., Value] = call
+
+    def searched(text: Value, _: Value, *limit: Value) -> Value:
+        if type(text) is TypeValue:
+            text = text.name
+        if type(text) is not str or not all(type(number) is int for number in limit):
+            raise no_such_overload(overload or function)
+        return search(text, pattern, *limit)
+
+    return searched
+
+
+#: Functions whose second argument is a pattern.
+_SEARCHES: Final[dict[str, Callable[..., Value]]] = {
+    "matches": matches,
+    "find": find,
+    "findAll": find_all,
+}
+
+
+def _search(match: _Matcher, encoded: bytes, position: int) -> tuple[int, int]:
+    """Returns the byte offsets of the next match, or (-1, -1) if there is no match."""
+    size = len(encoded)
+    start, end = match(encoded, position, size)[0]
+    while 0 < start < size and encoded[start] & 0xC0 == 0x80:
+        # The match starts inside a character: RE2 tests ``\B`` at each byte, Go at each character.
+        start, end = match(encoded, start + 1, size)[0]
+    return start, end
+
+
+@functools.lru_cache(maxsize=_KEPT)
+def compiled(pattern: str) -> _Matcher:
+    """Raises ``EvalError`` for an invalid pattern."""
+    try:
+        return _compile(translated(pattern, _ranges), pattern)
+    except BadPattern as error:
+        raise _invalid(pattern, str(error)) from error
+
+
+def _compile(translated: str, pattern: str) -> _Matcher:
+    re2 = _re2()
+    compiled = re2.RE2(translated.encode(), _options(re2))
+    if not compiled.ok():
+        raise _invalid(pattern, compiled.error().decode(errors="replace"))
+    # Groups do not capture (see ``_options``), so the result has only the span of the whole match.
+    return functools.partial(compiled.Match, re2.RE2.Anchor.UNANCHORED)
+
+
+@functools.cache
+def _re2() -> Any:
+    """Returns the C extension of google-re2.
+
+    The Python wrapper of google-re2 is not used, because it has its own cache of patterns.
+    """
+    try:
+        return importlib.import_module("re2")._re2  # noqa: SLF001
+    except (ImportError, AttributeError) as error:
+        raise RegexpsMissing(
+            "regular expressions in CEL need a supported version of google-re2. "
+            "Run: pip install 'dragoman[cel]'"
+        ) from error
+
+
+def _options(re2: Any) -> Any:
+    options = re2.RE2.Options()
+    options.max_mem = _MEMORY
+    options.log_errors = False
+    options.never_capture = True  # faster
+    return options
+
+
+def _invalid(pattern: str, why: str) -> EvalError:
+    shown = pattern if len(pattern) <= 80 else pattern[:77] + "..."
+    return EvalError(f"regular expression {shown!r} is not valid: {why}")
+
+
+@functools.cache
+def _ranges(expression: str) -> str:
+    r"""Returns the characters of a class such as ``\pL`` as ranges.
+
+    The function tries all characters, because RE2 cannot list them.
+    """
+    match = _compile(f"(?:{expression})+", expression)
+    ranges: list[str] = []
+    for first in range(0, 0x110000, 0x800):
+        if 0xD800 <= first < 0xE000:
+            continue  # surrogates are no characters
+        block = "".join(map(chr, range(first, first + 0x800))).encode()
+        position = 0
+        while position < len(block):
+            start, position = match(block, position, len(block))[0]
+            if start < 0:
+                break
+            run = block[start:position].decode()
+            ranges.append(rf"\x{{{ord(run[0]):x}}}-\x{{{ord(run[-1]):x}}}")
+    return "".join(ranges)
+
+
+_STRINGS = (STRING, STRING)
+
+
+OVERLOADS: Final[tuple[Overload, ...]] = (
+    Overload("matches", "matches", _STRINGS, BOOL, matches),
+    member("matches_string", "matches", _STRINGS, BOOL, matches),
+    member("string_find_string", "find", _STRINGS, STRING, find),
+    member("string_find_all_string", "findAll", _STRINGS, list_of(STRING), find_all),
+    member(
+        "string_find_all_string_int",
+        "findAll",
+        (STRING, STRING, INT),
+        list_of(STRING),
+        find_all,
+    ),
+)

@@ -1,0 +1,1 @@
+"""Parses the text of an expression to a syntax tree."""

@@ -1,0 +1,26 @@
+"""Splits ``a && b`` into ``a`` and ``b``."""
+
+from __future__ import annotations
+
+from dra_core.cel.syntax.lexer import tokenize
+
+
+def conjuncts(source: str) -> list[str]:
+    """Returns the conditions that ``&&`` joins outside of parentheses.
+
+    An expression with ``||`` or ``?:`` outside of parentheses is returned as a whole.
+    """
+    found, start, end, depth, before = [], 0, 0, 0, "&&"
+    for kind, text, at in tokenize(source):
+        if depth == 0 and before == "&&":
+            start = at  # leaves out comments around an operand
+        if kind in ("(", "[", "{"):
+            depth += 1
+        elif kind in (")", "]", "}"):
+            depth -= 1
+        elif depth == 0 and (kind == "||" or (kind == "?" and before != ".")):
+            return [source.strip()]
+        elif depth == 0 and kind == "&&":
+            found.append(source[start:end])
+        before, end = kind, at + len(text)
+    return [*found, source[start:].strip()]

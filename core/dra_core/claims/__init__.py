@@ -1,0 +1,1 @@
+"""Binding conditions, evictions, CDI documents, and what a pending pod waits for."""

@@ -1,0 +1,255 @@
+"""Binding conditions of allocated devices, which report that a device is attached to its node.
+
+The scheduler binds a pod when all ``bindingConditions`` of its allocated devices are True
+(KEP-5007). The conditions are in ``status.devices`` of the claim. The scheduler gives up when one
+of the ``bindingFailureConditions`` is True, or after a timeout that starts at
+``allocationTimestamp``.
+
+The scheduler ignores the share ID when it looks up conditions. Therefore the operator attaches all
+shares of a device in a claim together, and gives them the same conditions.
+"""
+
+from __future__ import annotations
+
+import enum
+import re
+from collections.abc import Mapping, Sequence
+from dataclasses import dataclass, replace
+from datetime import UTC, datetime
+from typing import Final
+
+from dra_core import times
+from dra_core.errors import InvalidValue
+from dra_core.model.claims import AllocationResult, Claim, ClaimReference, DeviceStatus
+from dra_core.model.devices import DeviceId
+from dra_core.model.objects import Condition
+from dra_core.model.usage import ClaimInUse
+from dra_core.names import DriverName
+
+#: Syntax and limits of ``reason`` and ``message`` (metav1.Condition).
+_REASON: Final = re.compile(r"[A-Za-z]([A-Za-z0-9_,:]*[A-Za-z0-9_])?", re.ASCII)
+_REASON_MAX, _MESSAGE_MAX = 1024, 1024
+
+
+@dataclass(frozen=True, slots=True)
+class AttachTarget:
+    claim: ClaimReference
+    device: DeviceId
+    #: The share IDs of the device, or one None if the device is not shared.
+    shares: tuple[str | None, ...]
+    #: Binding conditions that this operator sets.
+    binding_conditions: tuple[str, ...]
+    #: Binding failure conditions that this operator sets.
+    failure_conditions: tuple[str, ...] = ()
+    #: Binding failure conditions that other components set.
+    external_conditions: tuple[str, ...] = ()
+    #: Empty if the allocation allows several nodes.
+    node: str = ""
+    allocated_at: datetime | None = None
+    results: tuple[AllocationResult, ...] = ()
+
+    def same_allocation(self, other: AttachTarget) -> bool:
+
+        def key(target: AttachTarget) -> tuple[object, ...]:
+            return target.claim.uid, target.device, target.shares, target.node, target.allocated_at
+
+        return key(self) == key(other)
+
+
+class ConditionState(enum.Enum):
+    PENDING = "pending"
+    READY = "ready"
+    FAILED = "failed"
+    #: A failure condition that another component sets is True.
+    FAILED_EXTERNALLY = "failed externally"
+
+
+class Action(enum.Enum):
+    ATTACH = "attach"
+    #: The device is attached and reported as ready: nothing to do.
+    KEEP = "keep"
+    #: Taint the device, report the failure, then detach.
+    FAIL = "fail"
+    #: The failure is reported already: detach the device.
+    ROLL_BACK = "roll back"
+    #: Do nothing until the claim is deallocated.
+    WAIT = "wait"
+    #: The device is no longer allocated: detach it.
+    DETACH = "detach"
+
+
+#: For each driver, the conditions that other components set instead of this operator.
+ExternalConditions = Mapping[DriverName, frozenset[str]]
+
+
+def attach_targets(
+    claim: ClaimInUse, external_conditions: ExternalConditions
+) -> dict[DeviceId, AttachTarget]:
+    """Returns the devices of a claim that the operator has to attach.
+
+    Leaves out devices whose binding conditions all belong to other components.
+    """
+    reference = ClaimReference(claim.namespace, claim.name, claim.uid)
+    found: dict[DeviceId, AttachTarget] = {}
+    for result in claim.results:
+        device, external = result.device_id, external_conditions.get(result.driver)
+        if external is None:
+            continue
+        conditions = tuple(c for c in result.binding_conditions if c not in external)
+        if not conditions:
+            continue
+        if (known := found.get(device)) is not None:
+            shares = tuple(dict.fromkeys((*known.shares, result.share_id)))
+            found[device] = replace(known, shares=shares, results=(*known.results, result))
+            continue
+        failures = result.binding_failure_conditions
+        found[device] = AttachTarget(
+            claim=reference,
+            device=device,
+            shares=(result.share_id,),
+            binding_conditions=conditions,
+            failure_conditions=tuple(c for c in failures if c not in external),
+            external_conditions=tuple(c for c in failures if c in external),
+            node=claim.node,
+            allocated_at=claim.allocated_at,
+            results=(result,),
+        )
+    return found
+
+
+def condition_state(target: AttachTarget, devices: Sequence[DeviceStatus]) -> ConditionState:
+    entries = [_conditions(target.device, share, devices) for share in target.shares]
+
+    def is_true(name: str, entry: Mapping[str, Condition]) -> bool:
+        return name in entry and entry[name].status == "True"
+
+    if any(is_true(name, entry) for entry in entries for name in target.failure_conditions):
+        return ConditionState.FAILED
+    if any(is_true(name, entry) for entry in entries for name in target.external_conditions):
+        return ConditionState.FAILED_EXTERNALLY
+    if all(is_true(name, entry) for entry in entries for name in target.binding_conditions):
+        return ConditionState.READY
+    return ConditionState.PENDING
+
+
+def next_action(
+    target: AttachTarget | None, state: ConditionState, failed: bool, expired: bool
+) -> Action:
+    """Returns the next step. ``target`` is None if the device is no longer allocated.
+
+    ``failed`` means that the device cannot be attached, ``expired`` that the deadline has passed.
+    """
+    if target is None:
+        return Action.DETACH
+    if state is ConditionState.READY:
+        return Action.KEEP  # a pod may be using it: only deallocation ends the attachment
+    if state is ConditionState.FAILED:
+        return Action.ROLL_BACK
+    if state is ConditionState.FAILED_EXTERNALLY:
+        return Action.WAIT
+    return Action.FAIL if failed or expired else Action.ATTACH
+
+
+def deadline(target: AttachTarget, seen: datetime, seconds: float) -> datetime:
+    """Returns the time ``seconds`` after the allocation.
+
+    If the allocation has no timestamp, ``seen`` takes its place.
+    """
+    return times.add_seconds(target.allocated_at or seen, seconds)
+
+
+class ReportedState(enum.Enum):
+    WAITING = "waiting"
+    READY = "ready"
+    FAILED = "failed"
+
+
+@dataclass(frozen=True, slots=True)
+class StatusReport:
+    state: ReportedState
+    reason: str
+    message: str = ""
+
+
+def status_entries(
+    target: AttachTarget, report: StatusReport, devices: Sequence[DeviceStatus], now: datetime
+) -> tuple[DeviceStatus, ...]:
+    """Returns the ``status.devices`` entries that report the state of an attachment.
+
+    If attaching failed, the first failure condition becomes True. Without failure conditions, the
+    binding conditions become False.
+    """
+    now = now.astimezone(UTC).replace(microsecond=0)
+    ready = "True" if report.state is ReportedState.READY else "False"
+    statuses = dict.fromkeys(target.binding_conditions, ready)
+    if report.state is ReportedState.FAILED and target.failure_conditions:
+        statuses = {target.failure_conditions[0]: "True"}
+    reason = report.reason if _REASON.fullmatch(report.reason) else "Unspecified"
+    entries = []
+    for share in target.shares:
+        before = _conditions(target.device, share, devices)
+        conditions = tuple(
+            Condition(
+                type=name,
+                status=status,
+                reason=reason[:_REASON_MAX],
+                message=report.message[:_MESSAGE_MAX],
+                last_transition_time=_transition_time(before.get(name), status, now),
+            )
+            for name, status in statuses.items()
+        )
+        entries.append(DeviceStatus(*target.device, share_id=share, conditions=conditions))
+    return tuple(entries)
+
+
+def _transition_time(before: Condition | None, status: str, now: datetime) -> datetime:
+    if before is None or before.status != status:
+        return now
+    return before.last_transition_time or now
+
+
+def _conditions(
+    device: DeviceId, share: str | None, devices: Sequence[DeviceStatus]
+) -> dict[str, Condition]:
+    for entry in devices:
+        if (entry.driver, entry.pool, entry.device) == device and entry.share_id == share:
+            return {condition.type: condition for condition in entry.conditions}
+    return {}
+
+
+def binding_state(
+    claim: Claim, result: AllocationResult
+) -> tuple[tuple[str, ...], Condition | None]:
+    """Returns the binding conditions that an allocated device still needs, and its failure."""
+    listed = claim.status.devices if claim.status else ()
+    found = _conditions(result.device_id, result.share_id, listed)
+    true = {name: item for name, item in found.items() if item.status == "True"}
+    failed = next((true[name] for name in result.binding_failure_conditions if name in true), None)
+    return tuple(name for name in result.binding_conditions if name not in true), failed
+
+
+def condition_update(
+    claim: Claim, device: DeviceId, condition: Condition, now: datetime
+) -> tuple[DeviceStatus, ...]:
+    """Returns the ``status.devices`` entries that set a condition of an allocated device.
+
+    Returns no entries if the condition already has the wanted status. Raises InvalidValue if the
+    allocation does not list the condition.
+    """
+    results = [r for r in claim.results or () if r.device_id == device]
+    known = {c for r in results for c in (*r.binding_conditions, *r.binding_failure_conditions)}
+    if condition.type not in known:
+        raise InvalidValue(
+            f"the allocation of claim {claim.reference} has no condition {condition.type!r} for "
+            f"device {device}; its conditions: {', '.join(sorted(known)) or 'none'}"
+        )
+    now = now.astimezone(UTC).replace(microsecond=0)
+    devices = claim.status.devices if claim.status else ()
+    entries, unchanged = [], True
+    for share in dict.fromkeys(r.share_id for r in results):
+        before = _conditions(device, share, devices).get(condition.type)
+        unchanged = unchanged and before is not None and before.status == condition.status
+        changed = _transition_time(before, condition.status, now)
+        conditions = (replace(condition, last_transition_time=changed),)
+        entries.append(DeviceStatus(*device, share_id=share, conditions=conditions))
+    return () if unchanged else tuple(entries)

@@ -1,0 +1,212 @@
+"""What a container runtime changes in the containers that use a device.
+
+Source: "containerEdits" in SPEC.md of the Container Device Interface specification.
+"""
+
+from __future__ import annotations
+
+from collections.abc import Mapping, Sequence
+from dataclasses import dataclass, field
+from types import MappingProxyType
+from typing import Any, Final, cast
+
+from dra_core import names
+from dra_core.errors import InvalidName, InvalidValue
+
+_MOMENTS: Final = (
+    "prestart",
+    "createRuntime",
+    "createContainer",
+    "startContainer",
+    "poststart",
+    "poststop",
+)
+_GID_MAX: Final = 2**32 - 1
+
+
+@dataclass(frozen=True, slots=True)
+class DeviceNode:
+    """A device node that the container runtime creates in the container.
+
+    ``kind`` is 'c' for a character device and 'b' for a block device. ``permissions`` are letters
+    for the device cgroup: r (read), w (write) and m (mknod).
+
+    With a ``host_path``, the runtime reads the numbers from that device node. This is for host
+    devices whose numbers can change. Symbolic links are refused.
+    """
+
+    path: str
+    kind: str
+    major: int
+    minor: int
+    permissions: str = "rw"
+    file_mode: int = 0o666
+    host_path: str = ""
+
+
+@dataclass(frozen=True, slots=True)
+class Mount:
+    """A bind mount from the host, read-only by default."""
+
+    host_path: str
+    container_path: str
+    options: tuple[str, ...] = ("ro", "nosuid", "nodev", "bind")
+
+
+@dataclass(frozen=True, slots=True)
+class Hook:
+    """A program of the host that the container runtime runs at a moment in a container's life.
+
+    ``moment`` is one of the hooks in the OCI runtime specification, e.g. ``createContainer``. The
+    first item of ``arguments`` is the name of the program. ``timeout`` is in seconds.
+    """
+
+    moment: str
+    path: str
+    arguments: tuple[str, ...] = ()
+    env: Mapping[str, str] = field(default_factory=lambda: MappingProxyType({}))
+    timeout: int | None = None
+
+
+@dataclass(frozen=True, slots=True)
+class ContainerEdits:
+    """What the container runtime changes in each container that uses the device.
+
+    ``additional_gids`` are groups of the container's process; they need CDI 0.7.0 (containerd 2.0).
+
+    ``cdi_devices`` are full names of devices in CDI specs of others, e.g. ``nvidia.com/gpu=0``.
+    Containers get them, too.
+    """
+
+    env: Mapping[str, str] = field(default_factory=lambda: MappingProxyType({}))
+    device_nodes: tuple[DeviceNode, ...] = ()
+    mounts: tuple[Mount, ...] = ()
+    hooks: tuple[Hook, ...] = ()
+    additional_gids: tuple[int, ...] = ()
+    cdi_devices: tuple[str, ...] = ()
+
+
+def to_json(device: str, edits: ContainerEdits) -> dict[str, Any]:
+    """Returns ``containerEdits`` of the CDI device; raises InvalidValue if runtimes refuse them."""
+    data: dict[str, Any] = {}
+    if edits.env:
+        data["env"] = [_variable(device, key, value) for key, value in edits.env.items()]
+    if edits.device_nodes:
+        data["deviceNodes"] = [_node(device, node) for node in edits.device_nodes]
+    if edits.mounts:
+        data["mounts"] = [_mount(device, mount) for mount in edits.mounts]
+    if edits.hooks:
+        data["hooks"] = [_hook(device, hook) for hook in edits.hooks]
+    if edits.additional_gids:
+        data["additionalGids"] = [_gid(device, gid) for gid in edits.additional_gids]
+    if not data:
+        # The specification requires at least one edit per device.
+        data["env"] = [f"DRA_DEVICE_{''.join(c if c.isalnum() else '_' for c in device)}=1"]
+    return data
+
+
+def _variable(device: str, key: str, value: str) -> str:
+    if not key or "=" in key or "\0" in key + value:
+        raise InvalidValue(
+            f"CDI device {device!r}: environment variable {key!r} needs a name without '=', and "
+            "must not contain NUL characters"
+        )
+    return f"{key}={value}"
+
+
+def _tuple(device: str, what: str, value: object) -> tuple[str, ...]:
+    if isinstance(value, str):
+        raise InvalidValue(f"CDI device {device!r}: {what} must be a tuple, such as ({value!r},)")
+    return cast("tuple[str, ...]", value)
+
+
+def _absolute(device: str, what: str, path: str) -> str:
+    if not path.startswith("/") or ".." in path.split("/") or "\0" in path:
+        raise InvalidValue(
+            f"CDI device {device!r}: {what} {path!r} must be an absolute path without '..'"
+        )
+    return path
+
+
+def _node(device: str, node: DeviceNode) -> dict[str, Any]:
+    if node.kind not in ("b", "c") or node.major < 0 or node.minor < 0:
+        raise InvalidValue(
+            f"CDI device {device!r}: device node {node.path!r} needs kind 'b' or 'c' and numbers "
+            f"of 0 or more, but has {node.kind!r} and {node.major}:{node.minor}"
+        )
+    if not (node.permissions and set(node.permissions) <= set("rwm")):
+        raise InvalidValue(
+            f"CDI device {device!r}: permissions of device node {node.path!r} must be letters of "
+            f"'rwm', but are {node.permissions!r}"
+        )
+    if not 0 <= node.file_mode <= 0o777:
+        raise InvalidValue(
+            f"CDI device {device!r}: file mode of device node {node.path!r} must be from 0 to "
+            f"0o777, but is {node.file_mode:#o}"
+        )
+    source: dict[str, str | int]
+    if node.host_path:
+        source = {"hostPath": _absolute(device, "host path", node.host_path)}
+    else:
+        source = {"type": node.kind, "major": node.major, "minor": node.minor}
+    return {
+        "path": _absolute(device, "device node", node.path),
+        **source,
+        "fileMode": node.file_mode,
+        "permissions": node.permissions,
+    }
+
+
+def _mount(device: str, mount: Mount) -> dict[str, Any]:
+    options = _tuple(device, f"options of mount {mount.container_path!r}", mount.options)
+    return {
+        "hostPath": _absolute(device, "host path", mount.host_path),
+        "containerPath": _absolute(device, "container path", mount.container_path),
+        "options": list(options),
+    }
+
+
+def _hook(device: str, hook: Hook) -> dict[str, Any]:
+    if hook.moment not in _MOMENTS:
+        raise InvalidValue(
+            f"CDI device {device!r}: hook {hook.path!r} cannot run at {hook.moment!r}; use one of "
+            f"{', '.join(_MOMENTS)}"
+        )
+    if hook.timeout is not None and hook.timeout <= 0:
+        raise InvalidValue(
+            f"CDI device {device!r}: timeout of hook {hook.path!r} must be 1 second or more, but "
+            f"is {hook.timeout}"
+        )
+    optional = {
+        "args": list(_tuple(device, f"arguments of hook {hook.path!r}", hook.arguments)),
+        "env": [_variable(device, key, value) for key, value in hook.env.items()],
+        "timeout": hook.timeout,
+    }
+    return {
+        "hookName": hook.moment,
+        "path": _absolute(device, "hook", hook.path),
+        **{key: value for key, value in optional.items() if value},
+    }
+
+
+def _gid(device: str, gid: int) -> int:
+    if not 0 < gid <= _GID_MAX:
+        raise InvalidValue(
+            f"CDI device {device!r}: additional group must be from 1 to {_GID_MAX}, but is {gid}"
+        )
+    return gid
+
+
+def check_cdi_devices(device: str, edits: ContainerEdits) -> Sequence[str]:
+    """Returns the CDI devices of others; raises InvalidValue if a name is not a full one."""
+    for name in _tuple(device, "cdi_devices", edits.cdi_devices):
+        kind, _, own_name = name.partition("=")
+        try:
+            names.check_cdi_kind(kind)
+            names.check_cdi_device(own_name)
+        except InvalidName as error:
+            raise InvalidValue(
+                f"CDI device {device!r}: {name!r} is not the full name of a CDI device, such as "
+                "nvidia.com/gpu=0"
+            ) from error
+    return edits.cdi_devices

@@ -1,0 +1,183 @@
+"""Decides whether taints on devices evict a pod, and when.
+
+A NoExecute taint on an allocated device evicts the pod as soon as no toleration covers the taint.
+Only tolerations in the allocation results count. Those in the spec of the claim or the pod are
+ignored, as the API documentation requires.
+"""
+
+from __future__ import annotations
+
+import math
+from collections.abc import Callable, Iterable, Sequence
+from dataclasses import dataclass, replace
+from datetime import datetime
+
+from dra_core import times
+from dra_core.model.devices import DeviceId
+from dra_core.model.usage import ClaimInUse, Pod
+from dra_core.pools.taints import (
+    API_SEMANTICS,
+    EffectiveTaint,
+    TolerationSemantics,
+    is_no_execute,
+    toleration_seconds,
+)
+
+#: Seconds that a kubelet may need to clean up after a pod's grace period, and the upper limit for
+#: grace period and cleanup together.
+_CLEANUP, _LONGEST_SHUTDOWN = 15, 300
+
+
+@dataclass(frozen=True, slots=True)
+class Cause:
+    claim: str
+    device: DeviceId
+    taint: EffectiveTaint
+    tolerated_seconds: float
+
+    @property
+    def evict_at(self) -> datetime | None:
+        if math.isinf(self.tolerated_seconds):
+            return None
+        return times.add_seconds(self.taint.since, self.tolerated_seconds)
+
+    def __str__(self) -> str:
+        if math.isinf(self.tolerated_seconds):
+            how = "is tolerated without limit"
+        elif self.tolerated_seconds:
+            how = f"is tolerated for {self.tolerated_seconds:g} s"
+        else:
+            how = "is not tolerated"
+        return f"{self.taint} on {self.device} (claim {self.claim}) {how}"
+
+
+@dataclass(frozen=True, slots=True)
+class EvictionDecision:
+    """Whether a pod is evicted, and when.
+
+    ``evict_at`` is None if the pod is not evicted. ``tainted`` is True if a device of the pod's
+    claims has a NoExecute taint, whether or not the taint evicts the pod.
+    """
+
+    pod: Pod
+    evict_at: datetime | None
+    reason: str
+    causes: tuple[Cause, ...] = ()
+    tainted: bool = False
+
+
+#: Returns the taints of a device, from ResourceSlices and DeviceTaintRules.
+TaintsOf = Callable[[DeviceId], Sequence[EffectiveTaint]]
+
+
+def causes(
+    claim: ClaimInUse, taints: TaintsOf, semantics: TolerationSemantics = API_SEMANTICS
+) -> tuple[Cause, ...]:
+    """Returns the NoExecute taints on the devices of a claim, sorted by time of eviction.
+
+    Taints that never evict the pod come last.
+    """
+    found = [
+        Cause(
+            claim.name,
+            result.device_id,
+            taint,
+            toleration_seconds(result.tolerations, taint.taint, semantics),
+        )
+        for result in claim.results
+        for taint in taints(result.device_id)
+        if is_no_execute(taint)
+    ]
+    return tuple(sorted(found, key=_order))
+
+
+def _order(cause: Cause) -> tuple[bool, float, str]:
+    at = cause.evict_at
+    return at is None, at.timestamp() if at else 0.0, str(cause.taint.source)
+
+
+def reason_not_evicted(claim: ClaimInUse, pod: Pod) -> str:
+    """Returns why taints on the claim's devices cannot evict the pod, or "" if they can.
+
+    The rules are those of the eviction controller in Kubernetes.
+    """
+    if reason := _reason_by_pod(pod):
+        return reason
+    uses = [item for item in pod.claims if item.name == claim.name]
+    if claim.namespace != pod.namespace or not uses:
+        return f"does not use claim {claim}"
+    if all(item.generated for item in uses) and not _generated_for(claim, pod):
+        return f"cannot use claim {claim}, which was generated for another pod"
+    if not _reserved(claim, pod):
+        return f"is not in status.reservedFor of claim {claim}"
+    return ""
+
+
+def uses(claim: ClaimInUse, pod: Pod) -> bool:
+    """Whether the pod has the devices of the claim. A terminating pod still has them."""
+    return not reason_not_evicted(claim, replace(pod, deleting=False))
+
+
+def _reason_by_pod(pod: Pod) -> str:
+    if pod.deleting:
+        return "is being deleted already"
+    if pod.finished:
+        return "has finished"
+    return "" if pod.node else "is not on a node yet"
+
+
+def _generated_for(claim: ClaimInUse, pod: Pod) -> bool:
+    owner = claim.controller
+    if owner is None:
+        return False
+    by_group = owner.kind == "PodGroup" and owner.api_group == "scheduling.k8s.io"
+    return owner.uid == pod.uid or (by_group and bool(pod.group) and owner.name == pod.group)
+
+
+def _reserved(claim: ClaimInUse, pod: Pod) -> bool:
+    return any(
+        consumer.uid == pod.uid
+        or (
+            consumer.api_group == "scheduling.k8s.io"
+            and consumer.resource == "podgroups"
+            and bool(pod.group)
+            and consumer.name == pod.group
+        )
+        for consumer in claim.reserved_for
+    )
+
+
+def termination_seconds(pod: Pod) -> int:
+    """Returns how many seconds the deletion of a pod may take.
+
+    The result has an upper limit, because a pod with a long grace period would delay other
+    evictions for hours.
+    """
+    return min(max(pod.grace_seconds, 0) + _CLEANUP, _LONGEST_SHUTDOWN)
+
+
+def decide(
+    claim: ClaimInUse,
+    pods: Iterable[Pod],
+    taints: TaintsOf,
+    semantics: TolerationSemantics = API_SEMANTICS,
+) -> list[EvictionDecision]:
+    found = causes(claim, taints, semantics)
+    return [_decision(claim, pod, found) for pod in pods]
+
+
+def _decision(claim: ClaimInUse, pod: Pod, found: tuple[Cause, ...]) -> EvictionDecision:
+    if reason := reason_not_evicted(claim, pod):
+        return EvictionDecision(pod, None, f"pod {reason}", tainted=bool(found))
+    if not found:
+        return EvictionDecision(pod, None, f"no device of claim {claim} has a NoExecute taint")
+    return EvictionDecision(pod, found[0].evict_at, str(found[0]), found, tainted=True)
+
+
+def combine(pod: Pod, decisions: Sequence[EvictionDecision]) -> EvictionDecision:
+    found = sorted((cause for decision in decisions for cause in decision.causes), key=_order)
+    if found:
+        return EvictionDecision(pod, found[0].evict_at, str(found[0]), tuple(found), tainted=True)
+    tainted = (decision for decision in decisions if decision.tainted)
+    none = EvictionDecision(pod, None, "pod uses no allocated claim")
+    return next(tainted, next(iter(decisions), none))

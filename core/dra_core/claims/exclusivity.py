@@ -1,0 +1,31 @@
+"""Whether claims can use the same device at the same time."""
+
+from __future__ import annotations
+
+import functools
+from collections.abc import Mapping, Sequence
+
+from dra_core.model.claims import AllocationResult
+from dra_core.quantity import Quantity
+
+
+def conflicts(wanted: AllocationResult, held: AllocationResult) -> bool:
+    """Returns whether two claims cannot both have the device in these allocation results.
+
+    Admin access disturbs nobody. A device that several claims can share has another share ID in
+    each allocation.
+    """
+    if wanted.device_id != held.device_id or wanted.admin_access or held.admin_access:
+        return False
+    return None in (wanted.share_id, held.share_id) or wanted.share_id == held.share_id
+
+
+def exceeded_capacity(
+    shares: Sequence[AllocationResult], capacity: Mapping[str, Quantity]
+) -> str | None:
+    """Returns a capacity of a device of which its shares consume more than the device has."""
+    for name, available in capacity.items():
+        consumed = [s.consumed_capacity[name] for s in shares if name in s.consumed_capacity]
+        if consumed and functools.reduce(Quantity.add, consumed) > available:
+            return name
+    return None

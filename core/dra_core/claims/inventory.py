@@ -1,0 +1,160 @@
+"""Which devices are free, and which claims and pods use the others."""
+
+from __future__ import annotations
+
+import enum
+from collections import Counter
+from collections.abc import Iterator
+from dataclasses import dataclass
+
+from dra_core.allocation.capacity import of_nanos
+from dra_core.allocation.counters import counter_shortage, incompatible
+from dra_core.allocation.devices import Devices, PublishedDevice, PublishedPool
+from dra_core.claims import maintenance
+from dra_core.claims.snapshot import Snapshot
+from dra_core.model.taints import Effect
+from dra_core.names import DriverName
+from dra_core.wire import JSON
+
+
+class State(enum.Enum):
+    """Whether the scheduler can allocate a device."""
+
+    FREE = "free"
+    #: Claims use a part of the device, and others can use the rest.
+    SHARED = "shared"
+    USED = "used"
+    #: Only claims that tolerate its taints get the device.
+    TAINTED = "tainted"
+    #: Tainted by a DeviceMaintenance, and empty.
+    MAINTENANCE = "maintenance"
+    #: Its pool has a problem, or other devices of the same hardware are in use.
+    BLOCKED = "blocked"
+
+
+@dataclass(frozen=True, slots=True)
+class ListedDevice:
+    """``claims`` and ``pods`` use the device; they are written as ``namespace/name``.
+
+    ``notes`` are its taints, what is left of a shared device, whether a device with binding
+    conditions is attached, and why a device is blocked.
+    """
+
+    published: PublishedDevice
+    state: State
+    claims: tuple[str, ...]
+    pods: tuple[str, ...]
+    notes: tuple[str, ...]
+
+
+def list_devices(cluster: Snapshot) -> Iterator[ListedDevice]:
+    """Yields all published devices, pool by pool."""
+    for pool in cluster.devices.pools():
+        for published in pool.devices:
+            yield _listed(published, pool, cluster)
+
+
+@dataclass(frozen=True, slots=True)
+class Counts:
+    """How many devices there are by driver and state, and in use by namespace and class.
+
+    The class is that of the claim's request. A device that namespaces share counts in each.
+    """
+
+    states: Counter[tuple[DriverName, State]]
+    in_use: Counter[tuple[str, str]]
+
+
+def count_devices(cluster: Snapshot) -> Counts:
+    states: Counter[tuple[DriverName, State]] = Counter()
+    in_use: Counter[tuple[str, str]] = Counter()
+    for found in list_devices(cluster):
+        states[found.published.id.driver, found.state] += 1
+        in_use.update({use for claim in found.claims for use in _uses(found, claim, cluster)})
+    return Counts(states, in_use)
+
+
+def _uses(found: ListedDevice, claim: str, cluster: Snapshot) -> Iterator[tuple[str, str]]:
+    namespace, _, name = claim.partition("/")
+    item = cluster.objects["ResourceClaim"][namespace, name]
+    classes = requested_classes(item)
+    for result in item["status"]["allocation"]["devices"]["results"]:
+        if (result["driver"], result["pool"], result["device"]) == found.published.id:
+            yield namespace, classes.get(result["request"], "")
+
+
+def requested_classes(claim: JSON) -> dict[str, str]:
+    """Returns the DeviceClass of each request, by its name in allocation results."""
+    found = {}
+    for request in (claim["spec"].get("devices") or {}).get("requests") or []:
+        if exactly := request.get("exactly"):
+            found[request["name"]] = exactly["deviceClassName"]
+        for option in request.get("firstAvailable") or []:
+            found[f"{request['name']}/{option['name']}"] = option["deviceClassName"]
+    return found
+
+
+def _listed(published: PublishedDevice, pool: PublishedPool, cluster: Snapshot) -> ListedDevice:
+    devices = cluster.devices
+    claims = tuple(devices.claims(published.id))
+    pods = tuple(dict.fromkeys(pod for claim in claims for pod in _pods(claim, cluster)))
+    taints = tuple(
+        f"{taint.key}{f'={taint.value}' if taint.value else ''}:{taint.effect}"
+        for taint, _ in devices.taints_of(published)
+        if taint.effect != Effect.NONE.value
+    )
+    if claims:
+        left = _capacity_left(published, devices)
+        shared = devices.has_shares(published) and all(amount for _, amount in left)
+        notes = tuple(f"{text} left" for text, _ in left)
+        attached = _attachment(published, claims[0], cluster)
+        state = State.SHARED if shared else State.USED
+        return ListedDevice(published, state, claims, pods, (*notes, *attached, *taints))
+    if any(text.startswith(f"{maintenance.TAINT_KEY}=") for text in taints):
+        return ListedDevice(published, State.MAINTENANCE, claims, pods, taints)
+    if blocked := (*pool.problems, *_exclusions(published, devices)):
+        return ListedDevice(published, State.BLOCKED, claims, pods, (*blocked, *taints))
+    return ListedDevice(published, State.TAINTED if taints else State.FREE, claims, pods, taints)
+
+
+def _pods(claim: str, cluster: Snapshot) -> Iterator[str]:
+    namespace, _, name = claim.partition("/")
+    found = cluster.find("ResourceClaim", namespace, name) or {}
+    for user in (found.get("status") or {}).get("reservedFor") or []:
+        if user.get("resource") == "pods":
+            yield f"{namespace}/{user['name']}"
+
+
+def _attachment(published: PublishedDevice, claim: str, cluster: Snapshot) -> Iterator[str]:
+    if needed := published.device.binding_conditions:
+        namespace, _, name = claim.partition("/")
+        met = {
+            condition["type"]
+            for entry in cluster.objects["ResourceClaim"][namespace, name]["status"].get("devices")
+            or []
+            if (entry["driver"], entry["pool"], entry["device"]) == published.id
+            for condition in entry.get("conditions") or []
+            if condition["status"] == "True"
+        }
+        yield "attached" if met.issuperset(needed) else "not attached yet"
+
+
+def _capacity_left(published: PublishedDevice, devices: Devices) -> list[tuple[str, int]]:
+    """Returns what is left of each capacity of a shared device: as text, and in units of 10^-9."""
+    if not devices.has_shares(published):
+        return []
+    consumed, found = devices.consumed(published.id), []
+    for name, capacity in published.device.capacity.items():
+        left = max(0, capacity.value.nanos - consumed[name])
+        found.append((f"{name} {of_nanos(left, capacity.value)} of {capacity.value}", left))
+    return found
+
+
+def _exclusions(published: PublishedDevice, devices: Devices) -> Iterator[str]:
+    """Yields which devices of the same hardware make an unused device unavailable."""
+    pool = published.id[:2]
+    if short := counter_shortage(published.counters, devices.counters_left(pool)):
+        users = ", ".join(devices.counter_users(pool, short[0]))
+        yield f"{short[1]} of {short[0]} is used up by {users or 'other devices'}"
+    elif name := incompatible(published.device, devices.consumers(pool)):
+        yield f"not compatible with devices in use of {name}"

@@ -1,0 +1,214 @@
+"""A DeviceMaintenance: which devices it selects, its rules, and which pods it evicts together."""
+
+from __future__ import annotations
+
+import enum
+import hashlib
+from collections.abc import Collection, Iterable, Mapping, Sequence
+from dataclasses import dataclass
+from datetime import datetime
+from typing import Any, Final, Self
+
+from dra_core import times
+from dra_core.allocation.devices import PublishedDevice
+from dra_core.model.devices import DeviceId
+from dra_core.model.taints import DeviceTaint, DeviceTaintRule, Effect
+from dra_core.model.usage import ClaimInUse, Pod
+from dra_core.pools.taints import tolerates
+from dra_core.wire import JSON
+
+GROUP, VERSION, PLURAL = "dragoman.internal", "v1alpha1", "devicemaintenances"
+KIND: Final = {"apiVersion": f"{GROUP}/{VERSION}", "kind": "DeviceMaintenance"}
+PATH: Final = f"/apis/{GROUP}/{VERSION}/{PLURAL}"
+#: The value of this taint is the name of the maintenance.
+TAINT_KEY: Final = f"{GROUP}/maintenance"
+#: Each device gets a rule, and the scheduler compares each rule with each slice.
+MAX_SELECTED: Final = 1000
+#: Seconds that the scheduler has to notice a new rule.
+SCHEDULER_DELAY: Final = 2.0
+
+#: A claim with the pods that use it.
+Use = tuple[ClaimInUse, Sequence[Pod]]
+#: What one rule of a maintenance does.
+Taint = tuple[DeviceId, Effect]
+
+
+class Phase(enum.Enum):
+    #: No device is selected, or not all are tainted yet.
+    PENDING = "Pending"
+    DRAINING = "Draining"
+    DONE = "Done"
+    DRY_RUN = "DryRun"
+    REFUSED = "Refused"
+
+
+@dataclass(frozen=True, slots=True)
+class Selector:
+    """An item of ``spec.devices``. An empty field matches all devices."""
+
+    driver: str = ""
+    pool: str = ""
+    device: str = ""
+    node: str = ""
+    expression: str = ""
+
+    def selects(self, published: PublishedDevice) -> bool:
+        """Raises CelError."""
+        return (
+            self.has_names_of(published.id)
+            and self.node in ("", published.node_selection[0])
+            and (not self.expression or published.is_selected_by(self.expression))
+        )
+
+    def has_names_of(self, device: DeviceId) -> bool:
+        wanted = self.driver, self.pool, self.device
+        return all(one in ("", actual) for one, actual in zip(wanted, device, strict=True))
+
+
+@dataclass(frozen=True, slots=True)
+class Maintenance:
+    name: str
+    uid: str
+    generation: int
+    resource_version: str
+    selectors: tuple[Selector, ...]
+    max_terminating: int
+    deadline: datetime | None
+    dry_run: bool
+    status: Mapping[str, Any]
+
+    @classmethod
+    def read(cls, data: Mapping[str, Any]) -> Self:
+        """``data`` comes from an API server, which has validated it and set the defaults."""
+        metadata, spec = data["metadata"], data["spec"]
+        deadline, created = spec.get("deadline"), times.parse(metadata["creationTimestamp"])
+        return cls(
+            name=metadata["name"],
+            uid=metadata["uid"],
+            generation=metadata["generation"],
+            resource_version=metadata["resourceVersion"],
+            selectors=tuple(Selector(**item) for item in spec["devices"]),
+            max_terminating=spec["maxTerminating"],
+            deadline=deadline and max(times.parse(deadline.upper()), created),
+            dry_run=spec["dryRun"],
+            status=data.get("status") or {},
+        )
+
+    def is_overdue(self, now: datetime) -> bool:
+        return self.deadline is not None and now >= self.deadline
+
+    def taints(
+        self, devices: Collection[DeviceId], groups: Iterable[Group], now: datetime
+    ) -> frozenset[Taint]:
+        """NoExecute is added only while a device has pods from before the deadline.
+
+        It must not end a pod that tests or monitors a device which was drained in time.
+        """
+        overdue = (
+            (result.device_id, Effect.NO_EXECUTE)
+            for group in (groups if self.is_overdue(now) else ())
+            if not all(pod.created and self.is_overdue(pod.created) for pod in group.pods)
+            for claim in group.claims
+            for result in claim.results
+            if result.device_id in devices
+        )
+        return frozenset((device, Effect.NO_SCHEDULE) for device in devices).union(overdue)
+
+    @property
+    def rule_prefix(self) -> str:
+        """Each maintenance has its own rules, so that deleting one does not undo another."""
+        return f"dragoman-maintenance-{_digest([self.uid])}-"
+
+    def rule_name(self, device: DeviceId, effect: Effect) -> str:
+        return self.rule_prefix + _digest([*device, effect.value])
+
+    def rule(self, device: DeviceId, effect: Effect) -> JSON:
+        """Returns a DeviceTaintRule without ``apiVersion``: all versions have these fields."""
+        owner = {**KIND, "name": self.name, "uid": self.uid, "controller": True}
+        return {
+            "kind": "DeviceTaintRule",
+            "metadata": {"name": self.rule_name(device, effect), "ownerReferences": [owner]},
+            "spec": {
+                "deviceSelector": device._asdict(),
+                "taint": {"key": TAINT_KEY, "value": self.name, "effect": effect.value},
+            },
+        }
+
+
+def _digest(parts: Iterable[str]) -> str:
+    return hashlib.sha256("\0".join(parts).encode()).hexdigest()[:12]
+
+
+@dataclass(frozen=True, slots=True)
+class Group:
+    """Pods that share claims. Their devices are free only when all of the pods are gone."""
+
+    claims: tuple[ClaimInUse, ...]
+    pods: tuple[Pod, ...]
+
+    @property
+    def running(self) -> list[Pod]:
+        return [pod for pod in self.pods if not pod.deleting]
+
+    def __str__(self) -> str:
+        if len(self.pods) == 1:
+            return f"pod {self.pods[0]}"
+        return f"{f'{len(self.pods)} pods of ' if self.pods else ''}claim {self.claims[0]}"
+
+
+def groups(uses: Iterable[Use]) -> list[Group]:
+    """Returns the groups in the order of their eviction: lowest priority first."""
+    by_member: dict[str, Group] = {}
+    for claim, pods in uses:
+        joined = [by_member[pod.uid] for pod in pods if pod.uid in by_member]
+        claims = {c.uid: c for group in joined for c in group.claims} | {claim.uid: claim}
+        members = {*pods, *(pod for group in joined for pod in group.pods)}
+        group = Group(tuple(sorted(claims.values(), key=str)), tuple(sorted(members, key=str)))
+        by_member |= dict.fromkeys([*claims, *(pod.uid for pod in members)], group)
+    found = {group.claims[0].uid: group for group in by_member.values()}.values()
+    return sorted(found, key=lambda g: (max((p.priority for p in g.pods), default=0), str(g)))
+
+
+def obstacle(
+    group: Group,
+    maintenance: Maintenance,
+    devices: Collection[DeviceId],
+    rules: Mapping[Taint, DeviceTaintRule],
+) -> str:
+    """Returns why the group is not evicted, whatever PodDisruptionBudgets allow, or ""."""
+    if not group.pods:
+        return "still allocated, but no running pod uses it"
+    if not group.running:
+        finalizers = sorted({name for pod in group.pods for name in pod.finalizers})
+        return f"terminating, finalizers: {', '.join(finalizers)}" if finalizers else "terminating"
+    results = [r for claim in group.claims for r in claim.results if r.device_id in devices]
+    taint = DeviceTaint(TAINT_KEY, Effect.NO_SCHEDULE.value, maintenance.name)
+    if any(tolerates(item, taint) for result in results for item in result.tolerations):
+        return "the claim tolerates the taint, so a new pod could get the same device; stop the pod"
+    own = (rules.get((result.device_id, Effect.NO_SCHEDULE)) for result in results)
+    tainted = max((rule and rule.metadata.creation_timestamp) or times.LAST for rule in own)
+    if reason := _reason_returned(group, times.add_seconds(tainted, SCHEDULER_DELAY)):
+        return reason
+    if len(group.pods) > maintenance.max_terminating:
+        return (
+            f"they are evicted together, but maxTerminating is {maintenance.max_terminating}; "
+            f"raise it to {len(group.pods)}"
+        )
+    return ""
+
+
+def _reason_returned(group: Group, since: datetime) -> str:
+    """If a new pod has got a tainted device, so would its replacement, again and again."""
+    late = [pod for pod in group.running if pod.created and pod.created >= since]
+    if not late:
+        return ""
+    named = {claim.name for pod in late for claim in pod.claims if not claim.generated}
+    if len(group.pods) > 1 or any(claim.name in named for claim in group.claims):
+        return (
+            "new pods use the claim, which keeps its device as long as it has a pod; scale the "
+            "workload to zero until the claim is deallocated"
+        )
+    return (
+        "got the device in spite of the taint; check that kube-scheduler has the feature gate "
+        "DRADeviceTaintRules, then delete the pod"
+    )

@@ -1,0 +1,354 @@
+"""Explains what a pod waits for before it can use its devices.
+
+A pod's claims are created from templates, allocated, reserved, bound (if a device has binding
+conditions) and prepared on the node.
+"""
+
+from __future__ import annotations
+
+import difflib
+from collections import Counter
+from collections.abc import Iterable, Iterator, Sequence
+from dataclasses import replace
+from typing import Final
+
+from dra_core.allocation.explanation import explain_claims
+from dra_core.allocation.extended_resources import request_mappings
+from dra_core.allocation.node_resources import replaces_requests
+from dra_core.allocation.nodes import check_node, matches_node, missing_labels
+from dra_core.allocation.places import Places
+from dra_core.allocation.reasons import Code, Finding, Unschedulable
+from dra_core.claims.binding import binding_state
+from dra_core.claims.snapshot import Snapshot
+from dra_core.errors import InvalidObject
+from dra_core.model.claims import PODS_MAX, AllocationResult, Claim
+from dra_core.wire import JSON, read, to_v1
+
+_REASONS: Final = 3
+
+
+def explain_pod(pod: JSON, cluster: Snapshot) -> Finding:
+    """Returns why the pod does not run, or which devices it has. Raises InvalidObject."""
+    metadata, spec, status = pod["metadata"], pod["spec"], pod.get("status") or {}
+    name = f"pod {metadata.get('namespace') or 'default'}/{metadata['name']}"
+    phase = status.get("phase") or "Pending"
+    if "deletionTimestamp" in metadata:
+        return _deleted(name, status)
+    if phase in ("Succeeded", "Failed"):
+        text = f"{name} has ended ({phase}); its devices are free for other pods"
+        return Finding(Code.POD_FINISHED, text, {"phase": phase})
+    if spec.get("nodeName"):
+        return _on_node(name, pod, cluster)
+    if gates := [gate["name"] for gate in spec.get("schedulingGates") or []]:
+        text = (
+            f"{name} has scheduling gates: {', '.join(gates)}; it waits until those who set them "
+            "remove them"
+        )
+        return Finding(Code.POD_GATED, text, {"gates": gates})
+    details = tuple(_pending(pod, cluster))
+    return Finding(Code.POD_PENDING, f"{name} is pending", details=details)
+
+
+def _deleted(name: str, status: JSON) -> Finding:
+    for condition in status.get("conditions") or []:
+        if condition.get("type") == "DisruptionTarget" and condition.get("status") == "True":
+            text = f"{name} is being evicted: {condition.get('message') or condition.get('reason')}"
+            return Finding(Code.POD_EVICTED, text)
+    return Finding(Code.POD_DELETED, f"{name} is being deleted")
+
+
+def _on_node(name: str, pod: JSON, cluster: Snapshot) -> Finding:
+    node = pod["spec"]["nodeName"]
+    devices = tuple(
+        _allocated(claim)
+        for claim in _claims(pod, cluster)
+        if isinstance(claim, Claim) and claim.results is not None
+    )
+    if (pod.get("status") or {}).get("phase") == "Running":
+        return Finding(Code.POD_RUNNING, f"{name} runs on {node}", {"node": node}, devices)
+    scheduling = ("Scheduled", "FailedScheduling")
+    events = [event for event in _events(pod, cluster) if event.get("reason") not in scheduling]
+    latest = ""
+    if events:
+        reason, message = events[-1].get("reason"), events[-1].get("message")
+        if reason == "FailedPrepareDynamicResources":
+            text = f"{name} is on {node}, but its devices are not prepared: {message}"
+            return Finding(Code.PREPARE_FAILED, text, {"node": node}, devices)
+        latest = f"; last Event: {reason}: {message}"
+    text = f"{name} is starting on {node}{latest}"
+    return Finding(Code.POD_STARTING, text, {"node": node}, devices)
+
+
+def _events(pod: JSON, cluster: Snapshot) -> list[JSON]:
+    """Returns the Events of the pod, the oldest first."""
+    name, uid = pod["metadata"]["name"], pod["metadata"].get("uid")
+    found = [
+        event
+        for event in cluster.objects.get("Event", {}).values()
+        if (event.get("involvedObject") or {}).get("name") == name
+        and (event["involvedObject"].get("uid") or uid) == uid
+    ]
+    return sorted(found, key=lambda e: str(e.get("lastTimestamp") or e.get("eventTime") or ""))
+
+
+def _pending(pod: JSON, cluster: Snapshot) -> Iterator[Finding]:
+    places = _places(pod, cluster)
+    if not places.nodes:
+        yield _no_node(places, missing_labels(pod, cluster.nodes()))
+        return
+    waiting, stopped = [], False
+    for claim in _claims(pod, cluster):
+        if isinstance(claim, Finding):
+            stopped = True
+            yield claim
+        elif claim.results is None:
+            waiting.append(claim)
+        elif found := _not_usable(claim, pod, places):
+            stopped = True
+            yield found
+        else:
+            places = _restricted(places, claim)
+    if waiting:
+        found_all = explain_claims(waiting, places)
+        stopped = stopped or any(item.code is not Code.FITS for item in found_all)
+        yield from found_all
+    if not stopped:
+        yield _scheduler(pod, uses_claims=bool(waiting or pod["spec"].get("resourceClaims")))
+
+
+def _restricted(places: Places, claim: Claim) -> Places:
+    """Returns the nodes on which an allocated claim can be used."""
+    allocation = claim.status.allocation if claim.status else None
+    selector = allocation.node_selector if allocation else None
+    if selector is None:
+        return places
+    nodes = {name: node for name, node in places.nodes.items() if matches_node(selector, node)}
+    reason = f"claim {claim.metadata.name} is allocated on another node"
+    refused = dict.fromkeys(places.nodes.keys() - nodes.keys(), reason)
+    return replace(places, nodes=nodes, refused={**places.refused, **refused})
+
+
+def _scheduler(pod: JSON, *, uses_claims: bool) -> Finding:
+    conditions = (pod.get("status") or {}).get("conditions") or []
+    found = [c.get("message") for c in conditions if c.get("type") == "PodScheduled"]
+    said = f"the scheduler says: {found[0]}" if found else "the scheduler has not reported a reason"
+    if uses_claims:
+        return Finding(Code.SCHEDULER, f"devices are not the reason; {said}")
+    return Finding(Code.NO_CLAIMS, f"it uses no ResourceClaim; {said}")
+
+
+def _places(pod: JSON | None, cluster: Snapshot) -> Places:
+    """Returns the nodes on which the pod can run, or all if the Node objects are unknown."""
+    nodes, refused, used = {}, {}, cluster.used_by_pods()
+    if pod is not None:
+        pod = _with_backed_resources(pod, cluster)
+    for node in cluster.nodes():
+        name = node["metadata"]["name"]
+        try:
+            if pod is not None and cluster.knows_nodes:
+                check_node(pod, _complete(node), used.get(name, Counter()))
+        except Unschedulable as error:
+            refused[name] = str(error)
+        else:
+            nodes[name] = node
+    return Places(cluster.devices, cluster.classes, nodes, refused, pod, used)
+
+
+def _complete(node: JSON) -> JSON:
+    status = node.get("status") or {}
+    return {
+        **node,
+        "spec": node.get("spec") or {},
+        "status": {**status, "allocatable": status.get("allocatable") or {}},
+    }
+
+
+def _with_backed_resources(pod: JSON, cluster: Snapshot) -> JSON:
+    """Set the status by which the scheduler marks extended resources that devices provide."""
+    status = pod.get("status") or {}
+    if "extendedResourceClaimStatus" in status:
+        return pod
+    mappings = [mapping for _, mapping in request_mappings(pod, cluster.classes)]
+    marked = {**status, "extendedResourceClaimStatus": {"requestMappings": mappings}}
+    return {**pod, "status": marked} if mappings else pod
+
+
+def _no_node(places: Places, labels: Iterable[str]) -> Finding:
+    counts = Counter(places.refused.values())
+    details = [
+        Finding(Code.NODE, f"{count} of {len(places.refused)} nodes: {reason}", {"nodes": count})
+        for reason, count in counts.most_common(_REASONS)
+    ]
+    details += [Finding(Code.NODE, text) for text in labels]
+    text = "no node can run the pod, whatever devices it gets"
+    return Finding(Code.NO_NODE, text if counts else "there are no nodes", details=tuple(details))
+
+
+def _claims(pod: JSON, cluster: Snapshot) -> Iterator[Claim | Finding]:
+    """Yields the pod's claims, or for a missing claim why it is missing."""
+    namespace = pod["metadata"].get("namespace") or "default"
+    status = pod.get("status") or {}
+    made = {
+        item["name"]: item.get("resourceClaimName")
+        for item in status.get("resourceClaimStatuses") or []
+    }
+    for entry in pod["spec"].get("resourceClaims") or []:
+        template = entry.get("resourceClaimTemplateName")
+        if template and entry["name"] not in made:
+            yield _not_created(pod, entry["name"], template, cluster)
+        elif name := entry.get("resourceClaimName") or made.get(entry["name"]):
+            yield _claim(namespace, name, cluster)
+    if name := (status.get("extendedResourceClaimStatus") or {}).get("resourceClaimName"):
+        yield _claim(namespace, name, cluster)
+    elif mappings := request_mappings(pod, cluster.classes):
+        requests = [{**request, "name": found["resourceName"]} for request, found in mappings]
+        yield _made_up("for extended resources", {"devices": {"requests": requests}})
+
+
+def _made_up(name: str, spec: JSON) -> Claim:
+    body = {"metadata": {"name": name}, "spec": spec}
+    found = read({"apiVersion": "resource.k8s.io/v1", "kind": "ResourceClaim", **body})
+    assert isinstance(found, Claim)  # noqa: S101 - for the type checker
+    return found
+
+
+def _claim(namespace: str, name: str, cluster: Snapshot) -> Claim | Finding:
+    data = cluster.find("ResourceClaim", namespace, name)
+    if data is None:
+        text = _does_not_exist("ResourceClaim", namespace, name, cluster)
+        return Finding(Code.CLAIM_MISSING, text, {"claim": name})
+    if "deletionTimestamp" in data["metadata"]:
+        text = f"claim {name} is being deleted; the pod needs a new one"
+        return Finding(Code.CLAIM_DELETED, text, {"claim": name})
+    found = read(data)
+    if not isinstance(found, Claim):
+        raise InvalidObject(f"{name} is not a ResourceClaim")
+    return found
+
+
+def _does_not_exist(kind: str, namespace: str, name: str, cluster: Snapshot) -> str:
+    where = f"in namespace {namespace}" if cluster.whole else "in the files"
+    near = difflib.get_close_matches(name, cluster.names(kind, namespace), 1)
+    hint = f"did you mean {near[0]}?" if near else "create it"
+    return f"{kind} {name} does not exist {where}; {hint}"
+
+
+def _not_created(pod: JSON, entry: str, template: str, cluster: Snapshot) -> Claim | Finding:
+    namespace = pod["metadata"].get("namespace") or "default"
+    data = cluster.find("ResourceClaimTemplate", namespace, template)
+    facts = {"template": template}
+    if data is None and "ResourceClaimTemplate" not in cluster.unlisted:
+        text = _does_not_exist("ResourceClaimTemplate", namespace, template, cluster)
+        return Finding(Code.TEMPLATE_MISSING, text, facts)
+    if data is not None and not cluster.whole:
+        return _made_up(f"from template {template}", to_v1(data)["spec"]["spec"])
+    for event in reversed(_events(pod, cluster)):
+        if event.get("reason") == "FailedResourceClaimCreation":
+            text = f"no claim could be created from template {template}: {event.get('message')}"
+            return Finding(Code.CLAIM_NOT_CREATED, text, facts)
+    text = (
+        f"no claim has been created from template {template} for {entry} yet; if this lasts, is "
+        "kube-controller-manager running?"
+    )
+    return Finding(Code.CLAIM_NOT_CREATED, text, facts)
+
+
+def _not_usable(claim: Claim, pod: JSON, places: Places) -> Finding | None:
+    """Returns why the pod cannot use an allocated claim yet, or None if it can."""
+    name = claim.metadata.name
+    status = claim.status
+    users = status.reserved_for if status else ()
+    if users and pod["metadata"].get("uid") not in {user.uid for user in users}:
+        if len(users) >= PODS_MAX:
+            text = f"claim {name} is in use by {len(users)} pods, the limit; use another claim"
+            return Finding(Code.CLAIM_FULL, text, {"claim": name})
+        devices = (places.devices.find(result.device_id) for result in claim.results or ())
+        if any(device and replaces_requests(device) for device in devices):
+            text = (
+                f"claim {name} is in use by pod {users[0].name}, and its devices count as cpu or "
+                "memory of one pod; use another claim"
+            )
+            return Finding(Code.CLAIM_OF_ONE_POD, text, {"claim": name})
+    selector = status.allocation.node_selector if status and status.allocation else None
+    if selector and not any(matches_node(selector, node) for node in places.nodes.values()):
+        reasons = "; ".join(
+            f"{node}: {why}"
+            for node, why in places.refused.items()
+            if matches_node(selector, {"metadata": {"name": node}})
+        )
+        text = f"claim {name} is allocated on a node where the pod cannot run"
+        return Finding(
+            Code.OTHER_NODES, text + (f" ({reasons})" if reasons else ""), {"claim": name}
+        )
+    return _binding(claim)
+
+
+def _binding(claim: Claim) -> Finding | None:
+    """Returns what an allocated claim waits for before its pod is bound to a node."""
+    for result in claim.results or ():
+        missing, failed = binding_state(claim, result)
+        device = f"claim {claim.metadata.name}: device {result.device_id}"
+        facts = {"claim": claim.metadata.name, "device": str(result.device_id)}
+        if failed:
+            text = f"{device} cannot be attached: {failed.type}: {failed.message or failed.reason}"
+            return Finding(Code.BINDING_FAILED, text, facts)
+        if missing:
+            text = (
+                f"{device} is allocated, and the pod waits until it is attached: the controller of "
+                f"{result.driver} has to set the condition {', '.join(missing)}"
+            )
+            return Finding(Code.BINDING, text, facts | {"conditions": list(missing)})
+    return None
+
+
+def _allocated(claim: Claim) -> Finding:
+    results = claim.results or ()
+    text = ", ".join(f"{result.request} {_device(result)}" for result in results) or "no devices"
+    facts = {"claim": claim.metadata.name, "devices": [str(r.device_id) for r in results]}
+    return Finding(Code.ALLOCATED, f"claim {claim.metadata.name}: {text}", facts)
+
+
+def _device(result: AllocationResult) -> str:
+    amounts = ", ".join(f"{name} {amount}" for name, amount in result.consumed_capacity.items())
+    return f"{result.device_id}{f' ({amounts})' if amounts else ''}"
+
+
+def explain_claim(claim: JSON, cluster: Snapshot) -> Finding:
+    """Returns why the claim is not allocated, or which devices it has. Raises InvalidObject."""
+    namespace, name = claim["metadata"].get("namespace") or "default", claim["metadata"]["name"]
+    found = _claim(namespace, name, cluster)
+    if isinstance(found, Finding):
+        return found
+    users = [user.name for user in found.status.reserved_for] if found.status else []
+    waiting = [pod for pod in _pods_of(found, namespace, cluster) if pod not in users]
+    whole = f"claim {namespace}/{name}"
+    if found.results is not None:
+        details: Sequence[Finding] = [*filter(None, [_binding(found)]), _allocated(found)]
+        by = f" and in use by pod {', '.join(users)}" if users else ", but no pod uses it"
+        by += f"; waiting: pod {', '.join(waiting)}" if waiting else ""
+        return Finding(Code.ALLOCATED, f"{whole} is allocated{by}", details=tuple(details))
+    findings = tuple(explain_claims([found], _places(None, cluster)))
+    if waiting:
+        text = f"{whole} is not allocated; pod {waiting[0]} waits for it"
+        return Finding(Code.CLAIM_PENDING, text, {"pods": waiting}, findings)
+    text = f"{whole} is not allocated, because no pod uses it"
+    return Finding(Code.CLAIM_UNUSED, text, details=findings)
+
+
+def _pods_of(claim: Claim, namespace: str, cluster: Snapshot) -> list[str]:
+    """Returns the names of pods that refer to the claim and have not ended."""
+    found = []
+    for (space, name), pod in cluster.objects.get("Pod", {}).items():
+        status = pod.get("status") or {}
+        named = [
+            *(pod["spec"].get("resourceClaims") or []),
+            *(status.get("resourceClaimStatuses") or []),
+        ]
+        waits = status.get("phase") not in ("Succeeded", "Failed")
+        if (
+            space == namespace
+            and waits
+            and claim.metadata.name in {entry.get("resourceClaimName") for entry in named}
+        ):
+            found.append(name)
+    return found

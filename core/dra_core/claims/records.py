@@ -1,0 +1,80 @@
+"""The record of a claim on its node, from which a driver continues after a crash or a reboot.
+
+A record has two lines: the version of the format and a checksum of the second line, and then the
+data as JSON. The checksum is that of the stored bytes, so a release that knows more or fewer fields
+can verify it. Unknown fields are kept.
+"""
+
+from __future__ import annotations
+
+import hashlib
+import json
+from collections.abc import Mapping
+from dataclasses import dataclass, replace
+from typing import Any, Final
+
+from dra_core import wire
+from dra_core.errors import InvalidObject
+from dra_core.model.claims import Claim
+from dra_core.model.objects import EMPTY, empty_map
+
+#: New fields do not change the version. A release that writes the next version must come after a
+#: release that can read it.
+VERSION: Final = 1
+
+
+@dataclass(frozen=True, slots=True)
+class ClaimRecord:
+    """What a node knows about a claim that it has prepared, or is preparing.
+
+    ``boot_id`` identifies the boot of the machine in which the claim was prepared.
+
+    ``cdi`` is the claim's CDI document. It is empty while the claim is not prepared.
+    """
+
+    claim: Claim
+    boot_id: str = ""
+    cdi: Mapping[str, Any] = empty_map()
+    unknown: Mapping[str, Any] = empty_map()
+
+
+def new(claim: Claim, boot_id: str, old: ClaimRecord | None = None) -> ClaimRecord:
+    """Returns the record of a claim that is not prepared yet, or was before a reboot."""
+    metadata = claim.metadata
+    others = {k: v for k, v in metadata.unknown.items() if k != "managedFields"}
+    stored = replace(claim, metadata=replace(metadata, unknown=others))
+    return ClaimRecord(stored, boot_id, unknown=old.unknown if old else EMPTY)
+
+
+def encode(record: ClaimRecord) -> bytes:
+    data = {
+        **record.unknown,
+        "claim": wire.write(record.claim),
+        "bootID": record.boot_id,
+        "cdi": dict(record.cdi),
+    }
+    body = json.dumps(data, separators=(",", ":")).encode()
+    header = json.dumps({"version": VERSION, "sha256": hashlib.sha256(body).hexdigest()})
+    return header.encode() + b"\n" + body + b"\n"
+
+
+def decode(content: bytes) -> ClaimRecord:
+    """Raises InvalidObject if the record is damaged or has another version."""
+    first, _, rest = content.partition(b"\n")
+    try:
+        header = json.loads(first)
+        version, checksum = header["version"], header["sha256"]
+    except (ValueError, KeyError, TypeError, RecursionError) as error:
+        raise InvalidObject("its first line is not valid") from error
+    if version != VERSION:
+        raise InvalidObject(f"it has version {version!r}, but this release reads {VERSION}")
+    body = rest.removesuffix(b"\n")
+    if hashlib.sha256(body).hexdigest() != checksum:
+        raise InvalidObject("its checksum is wrong")
+    data = json.loads(body)
+    return ClaimRecord(
+        claim=wire.claim_from_json(data.pop("claim")),
+        boot_id=data.pop("bootID", None) or "",
+        cdi=data.pop("cdi", None) or {},
+        unknown=data,
+    )

@@ -1,0 +1,120 @@
+"""The objects of a cluster that decide whether a pod gets its devices."""
+
+from __future__ import annotations
+
+from collections import Counter
+from collections.abc import Iterable
+
+from dra_core import wire
+from dra_core.allocation.devices import Devices
+from dra_core.allocation.gates import DEFAULT_OFF
+from dra_core.allocation.nodes import Amounts, requests, unknown_node
+from dra_core.model.requests import DeviceClass
+from dra_core.wire import JSON
+
+#: Namespace and name.
+Key = tuple[str, str]
+
+
+class Snapshot:
+    """Reads JSON objects of the API, and ignores kinds that do not affect devices.
+
+    ``whole``: the objects come from an API server, so a missing object does not exist.
+    ``gates_off`` has the feature gates that are off in the scheduler. Without Node objects, the
+    nodes are those that ResourceSlices name, and node selectors match their labels.
+    """
+
+    def __init__(self, *, whole: bool, gates_off: frozenset[str] = DEFAULT_OFF) -> None:
+        self.whole = whole
+        self.devices = Devices(gates_off)
+        self.classes: dict[str, DeviceClass] = {}
+        self.objects: dict[str, dict[Key, JSON]] = {}
+        #: Kinds that the user may not list: an object that is missing here may exist.
+        self.unlisted: set[str] = set()
+        self._slice_nodes: set[str] = set()
+
+    def add(self, items: Iterable[JSON]) -> None:
+        """Raises InvalidObject for an object that lacks required fields."""
+        for item in items:
+            self._add(str(item.get("kind")), item)
+
+    def change(self, event: str, item: JSON) -> None:
+        """Apply an event of a watch: ADDED, MODIFIED or DELETED. Raises InvalidObject."""
+        kind, metadata = str(item.get("kind")), item["metadata"]
+        if event != "DELETED":
+            self._add(kind, item)
+        elif kind == "ResourceSlice":
+            self.devices.slice_changed(event, item)
+        elif kind == "DeviceTaintRule":
+            self.devices.rule_changed(event, item)
+        else:
+            key = metadata.get("namespace") or "default", str(metadata["name"])
+            self.objects.get(kind, {}).pop(key, None)
+            self.devices.set_allocation("/".join(key), {})
+
+    def _add(self, kind: str, item: JSON) -> None:
+        if kind == "ResourceSlice":
+            self.devices.slice_changed("ADDED", item)
+            if node := item["spec"].get("nodeName"):
+                self._slice_nodes.add(node)
+        elif kind == "DeviceTaintRule":
+            self.devices.rule_changed("ADDED", item)
+        elif kind == "DeviceClass":
+            found = wire.read(item)
+            assert isinstance(found, DeviceClass)  # noqa: S101 - for the type checker
+            self.classes[found.metadata.name] = found
+        else:
+            metadata = item.get("metadata") or {}
+            key = metadata.get("namespace") or "default", str(metadata.get("name"))
+            self.objects.setdefault(kind, {})[key] = item
+            if kind == "ResourceClaim":
+                status, name = item.get("status") or {}, "/".join(key)
+                allocation = status.get("allocation") or {}
+                self.devices.set_allocation(name, allocation, _user(name, status))
+
+    def find(self, kind: str, namespace: str, name: str) -> JSON | None:
+        return self.objects.get(kind, {}).get((namespace, name))
+
+    def names(self, kind: str, namespace: str) -> list[str]:
+        return [name for space, name in self.objects.get(kind, {}) if space == namespace]
+
+    def knows(self, kind: str) -> bool:
+        """Whether a missing object of this kind does not exist."""
+        return kind in self.objects or (self.whole and kind not in self.unlisted)
+
+    @property
+    def knows_nodes(self) -> bool:
+        return "Node" in self.objects
+
+    def nodes(self) -> list[JSON]:
+        """Returns the Nodes; if there are none, one for each name in ResourceSlices."""
+        if self.knows_nodes:
+            return list(self.objects["Node"].values())
+        names = sorted(self._slice_nodes) or ["any-node"]
+        return [unknown_node(name) for name in names]
+
+    def nodes_with_needed_resources(self) -> list[str]:
+        """Returns the nodes of which devices need cpu, memory or hugepages."""
+        needing = (
+            pool.slices[0].spec.node_name
+            for pool in self.devices.pools()
+            if any(d.device.node_allocatable or d.device.node_allocatable_136 for d in pool.devices)
+        )
+        return sorted(set(filter(None, needing)))
+
+    def used_by_pods(self) -> dict[str, Amounts]:
+        """Returns what the known pods on each node request."""
+        used: dict[str, Amounts] = {}
+        for pod in self.objects.get("Pod", {}).values():
+            node = pod["spec"].get("nodeName")
+            if node and (pod.get("status") or {}).get("phase") not in ("Succeeded", "Failed"):
+                used.setdefault(node, Counter()).update(requests(pod))
+        return used
+
+
+def _user(claim: str, status: JSON) -> str:
+    """Returns who uses a claim: its pod, or the claim itself if it has none or several."""
+    users = status.get("reservedFor") or []
+    if len(users) == 1 and users[0].get("resource") == "pods":
+        return f"pod {claim.partition('/')[0]}/{users[0]['name']}"
+    return f"claim {claim} ({len(users) or 'no'} pods)"

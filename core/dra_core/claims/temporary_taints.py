@@ -1,0 +1,63 @@
+"""DeviceTaintRules that keep new claims off a device for a while after a failed attachment.
+
+The value of the taint is its end time. Any instance of the operator can therefore delete the rule
+in time.
+"""
+
+from __future__ import annotations
+
+import hashlib
+from dataclasses import dataclass
+from datetime import UTC, datetime
+from typing import Final
+
+from dra_core.model.devices import DeviceId
+from dra_core.model.objects import Metadata
+from dra_core.model.taints import (
+    DeviceTaint,
+    DeviceTaintRule,
+    DeviceTaintSelector,
+    Effect,
+    RuleSpec,
+)
+from dra_core.pools.taints import single_device
+
+_NAME_PREFIX: Final = "dragoman-attach-failed-"
+_TAINT_KEY: Final = "dragoman-attach-failed"
+#: Without colons, which taint values must not contain.
+_TIME_FORMAT: Final = "%Y-%m-%dT%H.%M.%SZ"
+
+
+@dataclass(frozen=True, slots=True)
+class TemporaryTaint:
+    """Keeps the scheduler from allocating the device before the time ``until``."""
+
+    device: DeviceId
+    until: datetime
+
+    @property
+    def name(self) -> str:
+        return _NAME_PREFIX + hashlib.sha256("\0".join(self.device).encode()).hexdigest()[:16]
+
+
+def taint_rule(taint: TemporaryTaint) -> DeviceTaintRule:
+    until = taint.until.astimezone(UTC).strftime(_TIME_FORMAT)
+    return DeviceTaintRule(
+        Metadata(name=taint.name),
+        RuleSpec(
+            DeviceTaint(_TAINT_KEY, Effect.NO_SCHEDULE.value, until),
+            DeviceTaintSelector(*taint.device),
+        ),
+    )
+
+
+def temporary_taint(rule: DeviceTaintRule) -> TemporaryTaint | None:
+    device, taint = single_device(rule.spec), rule.spec.taint
+    if taint.key != _TAINT_KEY or device is None:
+        return None
+    try:
+        until = datetime.strptime(taint.value, _TIME_FORMAT).replace(tzinfo=UTC)
+    except ValueError:
+        return None
+    found = TemporaryTaint(device, until)
+    return found if rule.metadata.name == found.name else None

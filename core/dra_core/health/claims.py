@@ -1,0 +1,120 @@
+"""Checks of claims, and of the pods that use them."""
+
+from __future__ import annotations
+
+from collections import defaultdict
+from collections.abc import Iterator
+
+from dra_core.health.findings import Code, Finding
+from dra_core.health.view import View, listed, writes
+from dra_core.model.claims import AllocationResult
+from dra_core.model.taints import Effect
+from dra_core.pools.taints import tolerates
+from dra_core.wire import JSON
+from dra_core.wire.tables import ALLOCATION
+
+_FINISHED = ("Succeeded", "Failed")
+
+
+def unused(view: View) -> Iterator[Finding]:
+    """Claims that keep devices although no pod uses them, and claims that cannot be deleted."""
+    for (namespace, name), claim in view.cluster.objects.get("ResourceClaim", {}).items():
+        metadata, status = claim["metadata"], claim.get("status") or {}
+        subject = f"ResourceClaim {namespace}/{name}"
+        users = [user["name"] for user in _users(view, namespace, status)]
+        if deleted := metadata.get("deletionTimestamp"):
+            if view.lasts([deleted]):
+                finalizers = listed(metadata.get("finalizers") or ["nothing"])
+                waits = f"is used by {listed(users)}" if users else f"waits for {finalizers}"
+                yield Finding(Code.CLAIM_DELETED, subject, f"was deleted at {deleted}, but {waits}")
+        elif status.get("allocation") and not users and view.lasts(writes(metadata)):
+            yield Finding(Code.CLAIM_UNUSED, subject, "keeps its devices, but no pod uses it")
+
+
+def _users(view: View, namespace: str, status: JSON) -> Iterator[JSON]:
+    """Yields those who have reserved a claim, without pods that are gone or have ended."""
+    for user in status.get("reservedFor") or []:
+        if user.get("resource") == "pods":
+            pod = view.cluster.find("Pod", namespace, user["name"])
+            if pod is None or (pod.get("status") or {}).get("phase") in _FINISHED:
+                continue
+            if pod["metadata"].get("uid", user.get("uid")) != user.get("uid"):
+                continue
+        yield user
+
+
+def gone(view: View) -> Iterator[Finding]:
+    """Devices in use that are not published any more. Incomplete pools are another finding."""
+    known = {device.id for device in view.devices()}
+    incomplete = {pool.id for pool in view.cluster.devices.pools() if pool.problems}
+    found: dict[tuple[str, str], list[str]] = defaultdict(list)
+    for result, claim in _allocated(view):
+        pool = result.driver, result.pool
+        if result.device_id not in known and pool not in incomplete:
+            found[pool].append(f"{result.device} of claim {claim}")
+    for (driver, name), devices in found.items():
+        text = f"devices in use are not published any more: {listed(devices)}"
+        yield Finding(Code.DEVICE_GONE, f"pool {name} of driver {driver}", text)
+
+
+def tainted(view: View) -> Iterator[Finding]:
+    """Devices in use with taints that their claims do not tolerate."""
+    taints = {device.id: list(view.cluster.devices.taints_of(device)) for device in view.devices()}
+    found: dict[tuple[str, str, str], list[str]] = defaultdict(list)
+    for result, claim in _allocated(view):
+        for taint, _ in taints.get(result.device_id, ()):
+            tolerated = any(tolerates(toleration, taint) for toleration in result.tolerations)
+            if taint.known_effect is not Effect.NONE and not tolerated:
+                key = result.driver, result.pool, f"{taint.key}:{taint.effect}"
+                found[key].append(f"{result.device} of claim {claim}")
+    for (driver, pool, name), devices in found.items():
+        text = f"devices in use have the taint {name}: {listed(devices)}"
+        yield Finding(Code.TAINTED_IN_USE, f"pool {pool} of driver {driver}", text)
+
+
+def _allocated(view: View) -> Iterator[tuple[AllocationResult, str]]:
+    """Yields each device in use with its claim."""
+    for key, claim in view.cluster.objects.get("ResourceClaim", {}).items():
+        if allocation := (claim.get("status") or {}).get("allocation"):
+            for result in ALLOCATION.read(allocation, "status.allocation").devices.results:
+                if not result.admin_access:
+                    yield result, "/".join(key)
+
+
+def preparation(view: View) -> Iterator[Finding]:
+    """Pods that have a node but wait for their devices there."""
+    latest: dict[tuple[str, str], tuple[str, JSON]] = {}
+    for event in view.cluster.objects.get("Event", {}).values():
+        about = event.get("involvedObject") or {}
+        if event.get("reason") == "FailedPrepareDynamicResources":
+            key = str(about.get("namespace")), str(about.get("name"))
+            time = str(event.get("lastTimestamp") or event.get("eventTime") or "")
+            if key not in latest or time >= latest[key][0]:
+                latest[key] = time, event
+    for (namespace, name), (_, event) in latest.items():
+        pod = view.cluster.find("Pod", namespace, name)
+        if pod and _waits(pod) and _is_about(event, pod) and view.lasts([_scheduled(pod)]):
+            where = f"its devices are not prepared on {pod['spec'].get('nodeName')}"
+            text = f"{where}: {event.get('message')}"
+            yield Finding(Code.PREPARE_FAILED, f"Pod {namespace}/{name}", text)
+
+
+def _is_about(event: JSON, pod: JSON) -> bool:
+    uid = pod["metadata"].get("uid")
+    return event["involvedObject"].get("uid") in (None, "", uid)
+
+
+def _conditions(pod: JSON) -> dict[str, JSON]:
+    return {item["type"]: item for item in (pod.get("status") or {}).get("conditions") or []}
+
+
+def _waits(pod: JSON) -> bool:
+    """Whether no container could be started yet. Devices are prepared before that."""
+    started = _conditions(pod).get("PodReadyToStartContainers", {}).get("status") == "True"
+    return (pod.get("status") or {}).get("phase") == "Pending" and not started
+
+
+def _scheduled(pod: JSON) -> str | None:
+    condition = _conditions(pod).get("PodScheduled", {})
+    found: str | None = condition.get("lastTransitionTime")
+    return found or pod["metadata"].get("creationTimestamp")

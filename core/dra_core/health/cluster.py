@@ -1,0 +1,79 @@
+"""All checks of a cluster, and what each of them must know."""
+
+from __future__ import annotations
+
+from collections.abc import Callable, Iterator
+from dataclasses import dataclass
+from typing import Final
+
+from dra_core.health import claims, published
+from dra_core.health.findings import Code, Finding
+from dra_core.health.view import ApiFacts, View
+from dra_core.validation.gates import gated_fields
+from dra_core.validation.servers import GATES
+
+#: Seconds. A slow request of the kubelet also looks like a wrong clock.
+_CLOCK_TOLERANCE: Final = 30
+
+
+@dataclass(frozen=True, slots=True)
+class Check:
+    find: Callable[[View], Iterator[Finding]]
+    #: What is not known without the check.
+    about: str
+    #: The kinds that it needs besides devices and claims. Without one of them it is left out.
+    needs: tuple[str, ...] = ()
+
+
+CHECKS: Final = (
+    Check(published.pools, "pools"),
+    Check(published.hardware, "devices that two drivers publish"),
+    Check(published.nodes, "slices of nodes that are missing or not ready", ("Node",)),
+    Check(published.device_plugins, "devices that a device plugin hands out as well", ("Node",)),
+    Check(published.classes, "DeviceClasses"),
+    Check(published.taint_rules, "DeviceTaintRules"),
+    Check(claims.unused, "claims that no pod uses", ("Pod",)),
+    Check(claims.gone, "devices in use that are not published"),
+    Check(claims.tainted, "tainted devices in use"),
+    Check(claims.preparation, "pods whose devices cannot be prepared", ("Pod", "Event")),
+)
+
+
+def examine(view: View) -> Iterator[Finding]:
+    for check in CHECKS:
+        if all(map(view.cluster.knows, check.needs)):
+            yield from check.find(view)
+
+
+def left_out(view: View) -> Iterator[str]:
+    """Yields which checks are left out, since their objects are missing or cannot be read."""
+    why = "not allowed to list" if view.cluster.whole else "the files do not contain"
+    for check in CHECKS:
+        if missing := [f"{kind}s" for kind in check.needs if not view.cluster.knows(kind)]:
+            yield f"{why} {' and '.join(missing)}, so not checked: {check.about}"
+
+
+def examine_api(server: ApiFacts) -> Iterator[Finding]:
+    if "v1" not in server.versions:
+        known = ", ".join(server.versions) or "no version"
+        text = f"serves {known} of resource.k8s.io, not v1"
+        yield Finding(Code.API_VERSION, "API server", text)
+    defaults = GATES.get(server.minor, {})
+    for gate, on in (server.gates or {}).items():
+        if not on and defaults.get(gate):
+            fields = ", ".join(dropped_fields(server).get(gate, ())) or "nothing else"
+            text = f"feature gate {gate} is off, though its default is on; dropped are: {fields}"
+            yield Finding(Code.GATE_OFF, "API server", text)
+    for node, ahead in server.clocks.items():
+        if abs(ahead) > _CLOCK_TOLERANCE:
+            text = (
+                f"its clock is {abs(ahead):.0f} s {'ahead of' if ahead > 0 else 'behind'} the API "
+                "server, so taints that its drivers add may evict pods at the wrong time"
+            )
+            yield Finding(Code.NODE_CLOCK, f"Node {node}", text)
+
+
+def dropped_fields(server: ApiFacts) -> dict[str, tuple[str, ...]]:
+    """Returns the fields that the server drops, by the feature gate that is off."""
+    off = {gate for gate, on in (server.gates or {}).items() if not on}
+    return {gate: fields for gate, fields in gated_fields().items() if gate in off}

@@ -1,0 +1,143 @@
+"""Checks of published devices: pools, their nodes, DeviceClasses and DeviceTaintRules."""
+
+from __future__ import annotations
+
+from collections import defaultdict
+from collections.abc import Iterator
+from typing import Final
+
+from dra_core.allocation.devices import PublishedDevice
+from dra_core.cel import CelError
+from dra_core.health.findings import Code, Finding
+from dra_core.health.view import View, listed, writes
+from dra_core.model.requests import DeviceClass
+from dra_core.model.taints import Effect
+from dra_core.pools.taints import selects
+from dra_core.quantity import Quantity
+
+_PCI_ADDRESS: Final = "resource.kubernetes.io/pciBusID"
+
+
+def pools(view: View) -> Iterator[Finding]:
+    for pool in view.cluster.devices.pools():
+        driver, name = pool.id
+        subject = f"pool {name} of driver {driver}"
+        slices = view.cluster.devices.slices(pool.id)
+        nodes = sorted({item.spec.node_name for item in slices if item.spec.node_name})
+        written = [
+            time
+            for item in slices
+            for time in (item.metadata.creation_timestamp, *writes(item.metadata.unknown))
+        ]
+        if len(nodes) > 1:
+            text = (
+                f"is written by several nodes, which replace each other's slices: {listed(nodes)}"
+            )
+            yield Finding(Code.POOL_OF_SEVERAL_NODES, subject, text)
+        elif pool.invalid:
+            yield Finding(Code.POOL_INVALID, subject, listed(pool.problems, 1))
+        elif pool.problems and view.lasts(written):
+            yield Finding(Code.POOL_INCOMPLETE, subject, listed(pool.problems, 1))
+
+
+def hardware(view: View) -> Iterator[Finding]:
+    """Devices that two drivers offer, so that two pods can get the same hardware."""
+    found: dict[tuple[str, str], dict[str, str]] = defaultdict(dict)
+    for published in view.devices():
+        node, address = published.node_selection[0], published.device.attributes.get(_PCI_ADDRESS)
+        if node and isinstance(address, str):
+            found[node, address].setdefault(published.id.driver, str(published.id))
+    for (node, address), devices in found.items():
+        if len(devices) > 1:
+            text = (
+                f"PCI device {address} is published by several drivers: {listed(devices.values())}"
+            )
+            yield Finding(Code.PUBLISHED_TWICE, f"Node {node}", text)
+
+
+def nodes(view: View) -> Iterator[Finding]:
+    drivers: dict[str, set[str]] = defaultdict(set)
+    for pool in view.cluster.devices.pools():
+        for item in pool.slices:
+            if item.spec.node_name:
+                drivers[item.spec.node_name].add(item.spec.driver)
+    for name, found in drivers.items():
+        node, those = view.cluster.find("Node", "default", name), listed(sorted(found))
+        if node is None:
+            text = f"does not exist, but has ResourceSlices of {those}"
+            yield Finding(Code.NODE_MISSING, f"Node {name}", text)
+            continue
+        for condition in (node.get("status") or {}).get("conditions") or []:
+            ready = condition["type"] != "Ready" or condition["status"] == "True"
+            if not ready and view.lasts([condition.get("lastTransitionTime")]):
+                text = f"is not ready, so no pod can start with its devices of {those}"
+                yield Finding(Code.NODE_NOT_READY, f"Node {name}", text)
+
+
+def device_plugins(view: View) -> Iterator[Finding]:
+    backed = {
+        item.spec.extended_resource_name: item
+        for item in view.cluster.classes.values()
+        if item.spec.extended_resource_name
+    }
+    for node in view.cluster.nodes():
+        allocatable = (node.get("status") or {}).get("allocatable") or {}
+        for resource in allocatable.keys() & backed.keys():
+            if Quantity.from_json(allocatable[resource]).nanos <= 0:
+                continue
+            found = [
+                str(device.id)
+                for pool in view.cluster.devices.pools_for(node)
+                for device in pool.devices
+                if _selects(backed[resource], device)
+            ]
+            if found:
+                text = f"a device plugin hands out {resource}, and DRA the same: {listed(found)}"
+                yield Finding(Code.DEVICE_PLUGIN, f"Node {node['metadata']['name']}", text)
+
+
+def _selects(device_class: DeviceClass, device: PublishedDevice) -> bool:
+    """Raises no error: :func:`classes` reports selectors that fail."""
+    try:
+        return _is_selected(device_class, device)
+    except CelError:
+        return False
+
+
+def _is_selected(device_class: DeviceClass, device: PublishedDevice) -> bool:
+    return all(
+        item.expression is not None and device.is_selected_by(item.expression)
+        for item in device_class.spec.selectors
+    )
+
+
+def classes(view: View) -> Iterator[Finding]:
+    devices = list(view.devices())
+    for name, device_class in view.cluster.classes.items():
+        subject, selected = f"DeviceClass {name}", 0
+        for device in devices:
+            try:
+                selected += _is_selected(device_class, device)
+            except CelError as error:
+                text = f"its selector fails on {device.id}, so no claim of the class gets a device"
+                yield Finding(Code.CLASS_FAILS, subject, f"{text}: {error}")
+                break
+        else:
+            if not selected:
+                text = f"selects none of {len(devices)} devices"
+                yield Finding(Code.CLASS_EMPTY, subject, text)
+
+
+def taint_rules(view: View) -> Iterator[Finding]:
+    devices = [device.id for device in view.devices()]
+    for rule in view.cluster.devices.taint_rules:
+        subject, taint = f"DeviceTaintRule {rule.metadata.name}", rule.spec.taint
+        if not any(selects(rule.spec, device) for device in devices):
+            yield Finding(Code.RULE_WITHOUT_DEVICES, subject, "selects no published device")
+        elif (
+            len(devices) > 1
+            and taint.known_effect is not Effect.NONE
+            and all(selects(rule.spec, device) for device in devices)
+        ):
+            text = f"taints all {len(devices)} devices of the cluster with {taint.effect}"
+            yield Finding(Code.RULE_FOR_ALL_DEVICES, subject, text)

@@ -1,0 +1,1 @@
+"""Warnings about objects that are valid but probably wrong."""

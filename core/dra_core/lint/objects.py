@@ -1,0 +1,240 @@
+"""Warnings about objects that are valid but probably wrong, alone or in combination.
+
+Some checks compare objects of two kinds, e.g. DeviceClasses with ResourceSlices. These checks are
+skipped if no object of one kind is given.
+"""
+
+from __future__ import annotations
+
+import re
+from collections.abc import Iterable, Iterator, Mapping, Sequence
+from dataclasses import dataclass
+from typing import Final, NamedTuple
+
+from dra_core.model.claims import Claim, ClaimTemplate
+from dra_core.model.devices import Device
+from dra_core.model.requests import DeviceClaim, DeviceClass, ExactRequest
+from dra_core.model.slices import ResourceSlice
+from dra_core.model.taints import DeviceTaint, DeviceTaintRule, DeviceToleration, Effect
+from dra_core.pools.pool_state import pool_states
+from dra_core.pools.taints import tolerates
+from dra_core.wire import AnyObject
+
+
+@dataclass(frozen=True, slots=True)
+class LintWarning:
+    """Something in a valid object that is probably a mistake.
+
+    ``subject`` is the object that the warning is about, e.g. ``ResourceClaim ml/gpu``.
+    """
+
+    code: str
+    subject: str
+    field: str
+    message: str
+
+
+class _Finding(NamedTuple):
+    code: str
+    field: str
+    message: str
+
+
+#: ``DeviceTolerationsMaxLength`` of the API.
+_MAX_TOLERATIONS: Final = 16
+#: The usual selector of a class: all devices of one driver. Group 2 is the driver's name.
+DRIVER_ONLY: Final = re.compile(r"""\s*device\.driver\s*==\s*(['"])([a-z0-9.-]+)\1\s*""")
+
+
+def warnings(objects: Sequence[AnyObject]) -> Iterator[LintWarning]:
+    for about, found in _checks(objects):
+        for code, field, message in found:
+            yield LintWarning(code, about, field, message)
+
+
+def _checks(objects: Sequence[AnyObject]) -> Iterator[tuple[str, Iterator[_Finding]]]:
+    slices = [o for o in objects if isinstance(o, ResourceSlice)]
+    states = pool_states(slices)
+    drivers: set[str] = {state.driver for state in states}
+    for state in states:
+        problems = (_Finding("invalid-pool", "spec.pool", problem) for problem in state.problems)
+        yield f"pool {state.name} of driver {state.driver}", problems
+    for driver in sorted(drivers):
+        yield f"driver {driver}", _driver(driver)
+    for item in slices:
+        for index, device in enumerate(item.spec.devices):
+            found = _device(f"spec.devices[{index}]", device, item.spec.driver)
+            yield f"ResourceSlice {item.metadata.name}", found
+    classes = {o.metadata.name: o for o in objects if isinstance(o, DeviceClass)}
+    for name, device_class in classes.items() if drivers else ():
+        yield f"DeviceClass {name}", _class(device_class, drivers)
+    taints, published = _all_taints(objects), _published(slices)
+    for item_ in objects:
+        if isinstance(item_, DeviceTaintRule):
+            yield f"DeviceTaintRule {item_.metadata.name}", _rule(item_)
+        elif isinstance(item_, Claim | ClaimTemplate):
+            about, where, spec = devices_of(item_)
+            yield about, _claim(where, spec, classes, taints, published)
+
+
+def subject(kind: str, namespace: str, name: str) -> str:
+    """Returns for example ``ResourceClaim ml/gpu``."""
+    return f"{kind} {namespace}/{name}" if namespace else f"{kind} {name}"
+
+
+def devices_of(item: Claim | ClaimTemplate) -> tuple[str, str, DeviceClaim]:
+    namespace, name = item.metadata.namespace, item.metadata.name
+    if isinstance(item, Claim):
+        return subject("ResourceClaim", namespace, name), "spec.devices", item.spec.devices
+    claim = item.spec.spec.devices
+    return subject("ResourceClaimTemplate", namespace, name), "spec.spec.devices", claim
+
+
+def _rule(rule: DeviceTaintRule) -> Iterator[_Finding]:
+    selector = rule.spec.selector
+    if selector is None or rule.spec.taint.known_effect is not Effect.NO_EXECUTE:
+        return
+    if (selector.driver, selector.pool, selector.device) == (None, None, None):
+        yield _Finding(
+            "taints-every-device",
+            "spec.deviceSelector",
+            "is empty, so NoExecute evicts all pods with devices; set driver, pool or device",
+        )
+
+
+def _driver(name: str) -> Iterator[_Finding]:
+    if "." not in name:
+        rule = "should end in a DNS domain of the vendor"
+        yield _Finding("vendor-domain", "spec.driver", f"{rule}, e.g. 'gpu.example.com'")
+    if name != name.lower():
+        yield _Finding("lower-case", "spec.driver", "should use only lower case characters")
+
+
+def _device(where: str, device: Device, driver: str) -> Iterator[_Finding]:
+    for kind, named in (("attributes", device.attributes), ("capacity", device.capacity)):
+        for name in named:
+            short = name.removeprefix(f"{driver}/")
+            if short != name and short in named:
+                yield _Finding(
+                    "shadowed-name",
+                    f"{where}.{kind}[{name}]",
+                    f"{name!r} and {short!r} are the same name, because the driver is the default "
+                    "domain; remove one",
+                )
+    # The API documentation requires min >= 0; servers check that only if there is a step.
+    for name, capacity in device.capacity.items():
+        span = capacity.request_policy.valid_range if capacity.request_policy else None
+        if span and span.minimum is not None and span.minimum.sign() < 0:
+            field = f"{where}.capacity[{name}].requestPolicy.validRange.min"
+            yield _Finding("negative-minimum", field, f"{span.minimum} must be 0 or more")
+    # It also requires exactly one node selector term; servers check that only in the slice's spec.
+    terms = device.node_selector.terms if device.node_selector else ()
+    if len(terms) > 1:
+        yield _Finding(
+            "several-terms",
+            f"{where}.nodeSelector.nodeSelectorTerms",
+            f"has {len(terms)} terms, but the API allows only one; Kubernetes up to 1.37 does not "
+            "check this",
+        )
+    for resource in device.node_allocatable:
+        if resource not in device.node_allocatable_136:
+            continue
+        yield _Finding(
+            "counted-twice",
+            f"{where}.nodeAllocatableResources[{resource}]",
+            f"{resource} is set here for Kubernetes 1.37 and in nodeAllocatableResourceMappings "
+            "for 1.36; keep the field for your cluster",
+        )
+
+
+def _class(device_class: DeviceClass, drivers: set[str]) -> Iterator[_Finding]:
+    for index, selector in enumerate(device_class.spec.selectors):
+        match = DRIVER_ONLY.fullmatch(selector.expression or "")
+        if match and match[2] not in drivers:
+            yield _Finding(
+                "class-without-devices",
+                f"spec.selectors[{index}].cel.expression",
+                f"no ResourceSlice has driver {match[2]!r}; the drivers are: "
+                f"{', '.join(sorted(drivers))}",
+            )
+
+
+def _all_taints(objects: Iterable[AnyObject]) -> list[DeviceTaint]:
+    found: list[DeviceTaint] = []
+    for item in objects:
+        if isinstance(item, ResourceSlice):
+            found += [taint for device in item.spec.devices for taint in device.taints]
+        elif isinstance(item, DeviceTaintRule):
+            found.append(item.spec.taint)
+    return found
+
+
+def _published(slices: Iterable[ResourceSlice]) -> frozenset[str]:
+    return frozenset(
+        name if "/" in name else f"{item.spec.driver}/{name}"
+        for item in slices
+        for device in item.spec.devices
+        for name in device.attributes
+    )
+
+
+def _claim(
+    where: str,
+    spec: DeviceClaim,
+    classes: Mapping[str, DeviceClass],
+    taints: Sequence[DeviceTaint],
+    published: frozenset[str],
+) -> Iterator[_Finding]:
+    for place, request in requests_of(where, spec):
+        if classes and request.device_class_name not in classes:
+            yield _Finding(
+                "unknown-class",
+                f"{place}.deviceClassName",
+                f"{request.device_class_name!r} is not one of the given DeviceClasses: "
+                f"{', '.join(sorted(classes))}",
+            )
+        count = len(request.tolerations)
+        if count > _MAX_TOLERATIONS:
+            yield _Finding(
+                "many-tolerations",
+                f"{place}.tolerations",
+                f"has {count} items, but the API allows only {_MAX_TOLERATIONS}; Kubernetes up to "
+                "1.37 does not check this",
+            )
+        for index, toleration in enumerate(request.tolerations):
+            yield from _toleration(f"{place}.tolerations[{index}]", toleration, taints)
+        for index, derived in enumerate(request.derived_attributes):
+            if derived.name in published:
+                yield _Finding(
+                    "shadowed-name",
+                    f"{place}.derivedAttributes[{index}].name",
+                    f"{derived.name!r} is also an attribute that a driver publishes; use another "
+                    "domain, e.g. 'derived/…'",
+                )
+
+
+def requests_of(where: str, spec: DeviceClaim) -> Iterator[tuple[str, ExactRequest]]:
+    for index, request in enumerate(spec.requests):
+        place = f"{where}.requests[{index}]"
+        if request.exactly is not None:
+            yield f"{place}.exactly", request.exactly
+        for number, sub in enumerate(request.first_available):
+            yield f"{place}.firstAvailable[{number}]", sub
+
+
+def _toleration(
+    where: str, toleration: DeviceToleration, taints: Sequence[DeviceTaint]
+) -> Iterator[_Finding]:
+    if toleration.toleration_seconds is not None and toleration.effect != "NoExecute":
+        field = f"{where}.tolerationSeconds"
+        yield _Finding("ignored-seconds", field, "has no meaning without effect NoExecute")
+    if toleration.effect == Effect.NONE.value:
+        rule = "taints with effect None need no toleration: use NoSchedule or NoExecute"
+        yield _Finding("no-effect", f"{where}.effect", f"{rule}, or remove the field")
+    if not toleration.key and toleration.operator != "Exists":
+        yield _Finding("empty-key", where, "an empty key needs operator Exists")
+    elif taints and not any(tolerates(toleration, taint) for taint in taints):
+        known = sorted({f"{t.key}={t.value}:{t.effect}" for t in taints})
+        yield _Finding(
+            "tolerates-nothing", where, f"matches none of the given taints: {', '.join(known)}"
+        )

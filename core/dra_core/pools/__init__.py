@@ -1,0 +1,1 @@
+"""Pools as their ResourceSlices describe them: completeness, devices, taints."""

@@ -1,0 +1,98 @@
+"""Whether the scheduler can allocate from a pool.
+
+The scheduler uses only the slices with the pool's highest generation. A pool is complete if the
+number of these slices equals ``resourceSliceCount``. The scheduler reads ``resourceSliceCount``
+from the first slice. ``PoolState.problems`` is stricter: all slices must have the same value.
+"""
+
+from __future__ import annotations
+
+from collections import Counter
+from collections.abc import Iterable, Sequence
+from dataclasses import dataclass
+
+from dra_core.model.slices import ResourceSlice
+from dra_core.names import DriverName, PoolName
+
+
+@dataclass(frozen=True, slots=True)
+class PoolState:
+    """The slices of a pool's highest generation.
+
+    ``invalid`` is true if a name is used twice or a counter does not exist.
+    """
+
+    driver: DriverName
+    name: PoolName
+    generation: int
+    slices: tuple[ResourceSlice, ...]
+    problems: tuple[str, ...]
+    invalid: bool = False
+
+    @property
+    def usable(self) -> bool:
+        """Whether the scheduler allocates devices from the pool."""
+        return not self.invalid and len(self.slices) == self.slices[0].spec.pool.slice_count
+
+
+def pool_states(slices: Iterable[ResourceSlice]) -> list[PoolState]:
+    grouped: dict[tuple[DriverName, PoolName], list[ResourceSlice]] = {}
+    for item in slices:
+        grouped.setdefault((item.spec.driver, item.spec.pool.name), []).append(item)
+    return [_state(driver, name, found) for (driver, name), found in sorted(grouped.items())]
+
+
+def _state(driver: DriverName, name: PoolName, found: Sequence[ResourceSlice]) -> PoolState:
+    newest = max(item.spec.pool.generation for item in found)
+    current = sorted(
+        (item for item in found if item.spec.pool.generation == newest),
+        key=lambda item: item.metadata.name,
+    )
+    invalid = (*_duplicates(current), *_counters(current))
+    problems = (*_completeness(current), *invalid)
+    return PoolState(driver, name, newest, tuple(current), problems, bool(invalid))
+
+
+def _completeness(current: Sequence[ResourceSlice]) -> Iterable[str]:
+    counts = sorted({item.spec.pool.slice_count for item in current})
+    if len(counts) > 1:
+        yield (
+            f"its slices have different values of resourceSliceCount "
+            f"({', '.join(map(str, counts))}); the scheduler uses the value of the first slice"
+        )
+    elif len(current) < counts[0]:
+        yield f"incomplete: {len(current)} of {counts[0]} slices; its devices are not allocated"
+    elif len(current) > counts[0]:
+        yield (
+            f"has {len(current)} slices, but resourceSliceCount is {counts[0]}; the scheduler "
+            "treats it as incomplete"
+        )
+
+
+def _duplicates(current: Sequence[ResourceSlice]) -> Iterable[str]:
+    devices = Counter(d.name for item in current for d in item.spec.devices)
+    sets = Counter(s.name for item in current for s in item.spec.shared_counters)
+    for kind, found in (("device", devices), ("counter set", sets)):
+        for name, count in found.items():
+            if count > 1:
+                yield f"invalid: has {count} {kind}s named {name!r}"
+
+
+def _counters(current: Sequence[ResourceSlice]) -> Iterable[str]:
+    known = {s.name: s.counters for item in current for s in item.spec.shared_counters}
+    for item in current:
+        for device in item.spec.devices:
+            for consumed in device.consumes_counters:
+                counters = known.get(consumed.counter_set)
+                if counters is None:
+                    yield (
+                        f"invalid: device {device.name!r} consumes counter set "
+                        f"{consumed.counter_set!r}, which the pool does not have"
+                    )
+                    continue
+                for name in consumed.counters:
+                    if name not in counters:
+                        yield (
+                            f"invalid: device {device.name!r} consumes counter {name!r}, which "
+                            f"counter set {consumed.counter_set!r} does not have"
+                        )

@@ -1,0 +1,207 @@
+"""Taints of devices, from ResourceSlices and DeviceTaintRules, and how long they are tolerated."""
+
+from __future__ import annotations
+
+import math
+from collections.abc import Iterable, Mapping, Sequence
+from dataclasses import dataclass
+from datetime import datetime
+from typing import Final
+
+from dra_core.model.devices import DeviceId
+from dra_core.model.taints import DeviceTaint, DeviceTaintRule, DeviceToleration, Effect, RuleSpec
+from dra_core.model.usage import SliceTaints
+from dra_core.names import DeviceName, DriverName, PoolName
+
+#: A toleration of this many seconds (300 years) or more counts as unlimited: the API accepts any
+#: int64, but ``datetime`` cannot hold the time at which such a toleration ends.
+UNLIMITED: Final = 10**10
+
+
+@dataclass(frozen=True, slots=True)
+class TaintSource:
+    kind: str
+    name: str
+    uid: str
+
+    def __str__(self) -> str:
+        return f"{self.kind} {self.name}"
+
+
+@dataclass(frozen=True, slots=True)
+class EffectiveTaint:
+    """A taint that applies to a device, and where it comes from.
+
+    ``since`` is ``timeAdded``, or the time at which dragoman first saw the taint.
+    """
+
+    taint: DeviceTaint
+    source: TaintSource
+    since: datetime
+
+    def __str__(self) -> str:
+        t = self.taint
+        value = f"={t.value}" if t.value else ""
+        return f"{t.key}{value}:{t.effect} of {self.source}"
+
+
+@dataclass(frozen=True, slots=True)
+class TolerationSemantics:
+    """Whether a toleration with an empty effect matches NoExecute taints.
+
+    True follows the API documentation. False follows the eviction controller of Kubernetes 1.36 and
+    1.37.
+    """
+
+    empty_effect: bool = True
+
+
+API_SEMANTICS: Final = TolerationSemantics()
+Taints = Mapping[DeviceName, tuple[EffectiveTaint, ...]]
+
+
+# -- taints of devices -----------------------------------------------------------------------------
+def pool_taints(
+    slices: Iterable[SliceTaints], before: Taints | None, seen: datetime
+) -> dict[DeviceName, tuple[EffectiveTaint, ...]]:
+    """Returns the taints of the devices in one pool.
+
+    While a driver rewrites the pool, some slices are missing. Devices in missing slices keep the
+    taints from ``before``, the previous result.
+    """
+    found = list(slices)
+    if not found:
+        return {}
+    newest = max(item.generation for item in found)
+    current = [item for item in found if item.generation == newest]
+    known = before or {}
+    tainted = {}
+    # Must be quick: a pool may have thousands of slices, and each change of one calls this.
+    for item in sorted((item for item in current if item.taints), key=lambda item: item.name):
+        for device, taints in item.taints.items():
+            tainted[device] = _effective(item, taints, known.get(device, ()), seen)
+    if len(current) >= max(item.slice_count for item in current):
+        return tainted
+    last = known if before is not None else _older(found, newest, seen)
+    missing = last.keys() - tainted.keys()
+    if missing:
+        missing.difference_update(*(item.devices for item in current))
+    return tainted | {device: last[device] for device in missing}
+
+
+def device_names(slices: Iterable[SliceTaints]) -> frozenset[DeviceName]:
+    found = list(slices)
+    newest = max((item.generation for item in found), default=0)
+    return frozenset().union(*(item.devices for item in found if item.generation == newest))
+
+
+def _older(found: Sequence[SliceTaints], newest: int, seen: datetime) -> Taints:
+    last: dict[DeviceName, tuple[EffectiveTaint, ...]] = {}
+    older = (item for item in found if item.generation < newest)
+    for item in sorted(older, key=lambda item: (item.generation, item.name)):
+        for device in item.devices:
+            last[device] = _effective(item, item.taints.get(device, ()), (), seen)
+    return {device: taints for device, taints in last.items() if taints}
+
+
+def _effective(
+    item: SliceTaints,
+    taints: Sequence[DeviceTaint],
+    before: Sequence[EffectiveTaint],
+    seen: datetime,
+) -> tuple[EffectiveTaint, ...]:
+    source = TaintSource("ResourceSlice", item.name, item.uid)
+    return tuple(EffectiveTaint(t, source, t.time_added or _since(t, before, seen)) for t in taints)
+
+
+def _since(taint: DeviceTaint, before: Sequence[EffectiveTaint], seen: datetime) -> datetime:
+    """A taint without ``timeAdded`` keeps the time at which it was first seen."""
+    same = (p.since for p in before if _identity(p.taint) == _identity(taint))
+    return next(same, seen)
+
+
+def _identity(taint: DeviceTaint) -> tuple[str, str, str]:
+    return taint.key, taint.value, taint.effect
+
+
+def rule_taint(rule: DeviceTaintRule, seen: datetime) -> EffectiveTaint:
+    taint, metadata = rule.spec.taint, rule.metadata
+    since = taint.time_added or metadata.creation_timestamp or seen
+    return EffectiveTaint(taint, TaintSource("DeviceTaintRule", metadata.name, metadata.uid), since)
+
+
+def selects(spec: RuleSpec, device: DeviceId) -> bool:
+    """Whether the rule applies to the device.
+
+    A missing ``deviceSelector`` selects no device, an empty ``deviceSelector`` selects all devices.
+    A rule with unknown fields selects no device.
+    """
+    selector = spec.selector
+    if selector is None or selector.unknown or spec.unknown:
+        return False
+    return all(
+        wanted is None or wanted == actual
+        for wanted, actual in (
+            (selector.driver, device.driver),
+            (selector.pool, device.pool),
+            (selector.device, device.device),
+        )
+    )
+
+
+def single_device(spec: RuleSpec) -> DeviceId | None:
+    """Returns the device of a rule that names driver, pool and device."""
+    named = spec.selector
+    if named is None or named.driver is None or named.pool is None or named.device is None:
+        return None
+    return DeviceId(DriverName(named.driver), PoolName(named.pool), DeviceName(named.device))
+
+
+def unsupported_fields(spec: RuleSpec) -> list[str]:
+    """Returns the paths of fields in the rule that this release does not know.
+
+    Do not apply a rule with unknown fields: they may restrict the rule to fewer devices.
+    """
+    selector = () if spec.selector is None else spec.selector.unknown
+    return sorted([*spec.unknown, *(f"deviceSelector.{name}" for name in selector)])
+
+
+def is_no_execute(taint: EffectiveTaint) -> bool:
+    return taint.taint.known_effect is Effect.NO_EXECUTE
+
+
+# -- tolerations -----------------------------------------------------------------------------------
+def tolerates(toleration: DeviceToleration, taint: DeviceTaint) -> bool:
+    if toleration.effect and toleration.effect != taint.effect:
+        return False
+    if toleration.key and toleration.key != taint.key:
+        return False
+    if toleration.operator == "Exists":
+        return True
+    return (
+        toleration.operator in ("", "Equal")
+        and bool(toleration.key)
+        and toleration.value == taint.value
+    )
+
+
+def toleration_seconds(
+    tolerations: Iterable[DeviceToleration],
+    taint: DeviceTaint,
+    semantics: TolerationSemantics = API_SEMANTICS,
+) -> float:
+    """Returns for how many seconds a NoExecute taint is tolerated.
+
+    This is the lowest ``tolerationSeconds`` of the matching tolerations. If one of them has no
+    ``tolerationSeconds``, the result is ``inf``.
+    """
+    matching = [
+        toleration.toleration_seconds
+        for toleration in tolerations
+        if (toleration.effect or semantics.empty_effect) and tolerates(toleration, taint)
+    ]
+    if not matching:
+        return 0.0
+    limits = [seconds for seconds in matching if seconds is not None]
+    shortest = max(0, min(limits)) if len(limits) == len(matching) else UNLIMITED
+    return math.inf if shortest >= UNLIMITED else float(shortest)

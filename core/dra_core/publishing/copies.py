@@ -1,0 +1,68 @@
+"""Copies of pools, which stay the same when a driver changes its own objects later.
+
+Dataclasses are frozen, but the maps in them are not. Without a copy, a driver that changes a map
+would also change the last published pool, and the publisher would find no difference.
+"""
+
+from __future__ import annotations
+
+from collections.abc import Mapping
+from copy import deepcopy
+from dataclasses import is_dataclass, replace
+from typing import Any, Final
+
+from dra_core.model.devices import Device, RawAttribute
+from dra_core.model.objects import EMPTY
+from dra_core.model.slices import Pool
+
+_SIMPLE: Final = (str, int, bool, type(None))
+#: Fields that hold plain JSON.
+_JSON: Final = ("unknown",)
+
+
+def copy_pool(pool: Pool, previous: Pool | None) -> Pool:
+    """Returns a copy of the pool without mutable parts.
+
+    Unchanged devices are the same objects as in ``previous``, which makes later comparisons fast.
+    """
+    known = {device.name: device for device in previous.devices} if previous else {}
+    devices = []
+    for device in pool.devices:
+        same = known.get(device.name)
+        devices.append(same if same == device and same is not None else copy_device(device))
+    return replace(
+        pool,
+        devices=tuple(devices),
+        shared_counters=_value(pool.shared_counters),
+        nodes=_value(pool.nodes),
+        skip_node_operations=_value(pool.skip_node_operations),
+        fallbacks=dict(pool.fallbacks),
+        problems=dict(pool.problems),
+    )
+
+
+def copy_device(device: Device) -> Device:
+    copied: Device = _part(device)
+    return copied
+
+
+def _value(value: Any) -> Any:
+    if type(value) in _SIMPLE:
+        return value
+    if isinstance(value, Mapping):
+        return {key: _value(item) for key, item in value.items()}
+    if isinstance(value, list | tuple):
+        return tuple([_value(item) for item in value])
+    if isinstance(value, RawAttribute):
+        return RawAttribute(deepcopy(dict(value.data)))
+    return _part(value) if is_dataclass(value) else value
+
+
+def _part(part: Any) -> Any:
+    found = {}
+    for name in part.__dataclass_fields__:
+        value = getattr(part, name)
+        if type(value) in _SIMPLE or value is EMPTY or (type(value) is tuple and not value):
+            continue
+        found[name] = deepcopy(dict(value)) if name in _JSON else _value(value)
+    return replace(part, **found) if found else part

@@ -1,0 +1,82 @@
+"""Splits pools into slices.
+
+A slice has devices or counter sets, never both. Counter sets come first: their number seldom
+changes, so slices of devices keep their index. A slice may have 128 devices, but only 64 if one of
+them has taints, consumes counters or has a list attribute. Devices keep the vendor's order.
+
+Only node selectors of devices have no limit in the API. With long ones a slice gets fewer devices.
+"""
+
+from __future__ import annotations
+
+from dataclasses import dataclass
+
+from dra_core.model.devices import Device, is_advanced
+from dra_core.model.slices import MAX_ADVANCED_DEVICES, MAX_COUNTER_SETS, MAX_DEVICES, CounterSet
+
+Devices = tuple[Device, ...]
+Counters = tuple[CounterSet, ...]
+#: Bytes of node selectors in a slice. etcd stores no object above 1.5 MiB.
+_SELECTOR_BYTES = 2**19
+
+
+@dataclass(frozen=True, slots=True)
+class SliceContent:
+    devices: Devices = ()
+    counters: Counters = ()
+
+
+def split_pool(devices: Devices, counters: Counters = ()) -> list[SliceContent]:
+    """Splits a pool into as few slices as possible; an empty pool gets one empty slice."""
+    found = [SliceContent(counters=c) for c in split_counters(counters)]
+    found += [SliceContent(devices=d) for d in split_devices(devices)]
+    return found or [SliceContent()]
+
+
+def split_counters(counters: Counters) -> list[Counters]:
+    return [counters[i : i + MAX_COUNTER_SETS] for i in range(0, len(counters), MAX_COUNTER_SETS)]
+
+
+def split_devices(devices: Devices) -> list[Devices]:
+    found: list[Devices] = []
+    at = 0
+    while at < len(devices):
+        size = _slice_size(devices, at)
+        found.append(devices[at : at + size])
+        at += size
+    return found
+
+
+def distribute(devices: Devices, count: int) -> list[Devices] | None:
+    """Splits the devices into exactly ``count`` slices, none of them empty.
+
+    Returns None if that is impossible.
+    """
+    if len(devices) < count:
+        return None
+    found: list[Devices] = []
+    at = 0
+    for slices_left in reversed(range(count)):
+        # As many as possible, but leave one device for each slice after this one.
+        size = min(_slice_size(devices, at), len(devices) - at - slices_left)
+        found.append(devices[at : at + size])
+        at += size
+    return found if at == len(devices) else None
+
+
+def fits_one_slice(devices: Devices) -> bool:
+    return _slice_size(devices, 0) == len(devices)
+
+
+def _slice_size(devices: Devices, start: int) -> int:
+    limit, selectors = MAX_DEVICES, 0
+    for size, device in enumerate(devices[start : start + MAX_DEVICES]):
+        if limit == MAX_DEVICES and is_advanced(device):
+            if size >= MAX_ADVANCED_DEVICES:
+                return size
+            limit = MAX_ADVANCED_DEVICES
+        if device.node_selector is not None:
+            selectors += len(repr(device.node_selector))  # a little more than its JSON
+        if size == limit or (size and selectors > _SELECTOR_BYTES):
+            return size
+    return min(limit, len(devices) - start)

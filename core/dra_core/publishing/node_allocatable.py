@@ -1,0 +1,88 @@
+"""Converts the node resources that devices need between the APIs of Kubernetes 1.37 and 1.36.
+
+1.37 has the field ``nodeAllocatableResources``, with overhead and two multipliers: one for consumed
+capacity and one for the number of devices. 1.36 has the field ``nodeAllocatableResourceMappings``,
+with only one multiplier.
+"""
+
+from __future__ import annotations
+
+from dataclasses import dataclass, replace
+from typing import Final
+
+from dra_core.model.devices import (
+    AllocatableMapping,
+    Device,
+    NodeAllocatable,
+    NodeAllocatableMapping136,
+)
+from dra_core.model.slices import Pool
+from dra_core.quantity import Quantity
+
+_ONE: Final = Quantity.parse("1")
+#: Minor versions of Kubernetes 1 that introduced the older and the newer field.
+_FIRST, _FIRST_137 = 36, 37
+
+
+def to_137(mapping: NodeAllocatableMapping136) -> NodeAllocatable:
+    """Sets a missing multiplier to 1, because Kubernetes 1.37 has no default for it."""
+    multiplier = mapping.allocation_multiplier or _ONE
+    if mapping.capacity_key is None:
+        return NodeAllocatable(AllocatableMapping(device_multiplier=multiplier))
+    return NodeAllocatable(
+        AllocatableMapping(capacity_key=mapping.capacity_key, capacity_multiplier=multiplier)
+    )
+
+
+def to_136(allocatable: NodeAllocatable) -> NodeAllocatableMapping136 | None:
+    """Returns None if there is only overhead, which Kubernetes 1.36 does not support."""
+    mapping = allocatable.mapping
+    if mapping is None:
+        return None
+    if mapping.capacity_key is None:
+        return NodeAllocatableMapping136(None, mapping.device_multiplier)
+    return NodeAllocatableMapping136(mapping.capacity_key, mapping.capacity_multiplier)
+
+
+@dataclass(frozen=True, slots=True)
+class ConvertedPool:
+    pool: Pool
+    unsupported: tuple[str, ...] = ()
+
+
+def convert(pool: Pool, minor: int) -> ConvertedPool:
+    if not any(d.node_allocatable or d.node_allocatable_136 for d in pool.devices):
+        return ConvertedPool(pool)
+    unsupported: dict[str, None] = {}
+    devices = tuple(_device(device, minor, unsupported) for device in pool.devices)
+    return ConvertedPool(replace(pool, devices=devices), tuple(unsupported))
+
+
+def _device(device: Device, minor: int, unsupported: dict[str, None]) -> Device:
+    given = {k: to_137(m) for k, m in device.node_allocatable_136.items()}
+    given |= device.node_allocatable
+    if not given:
+        return device
+    if minor >= _FIRST_137:
+        return replace(device, node_allocatable=given, node_allocatable_136={})
+    if minor < _FIRST:
+        unsupported[f"Kubernetes 1.{minor} does not count node resources of devices"] = None
+        return replace(device, node_allocatable={}, node_allocatable_136={})
+    older = {}
+    for name, resource in given.items():
+        if resource.overhead is not None:
+            unsupported[f"Kubernetes 1.{minor} has no overhead (resource {name!r})"] = None
+        mapping = to_136(resource)
+        if mapping is not None:
+            older[name] = mapping
+    return replace(device, node_allocatable={}, node_allocatable_136=older)
+
+
+def accounting(minor: int, inactive_reason: str = "") -> str:
+    if inactive_reason:
+        return f"inactive: {inactive_reason}"
+    if minor < _FIRST:
+        return f"inactive: not supported by Kubernetes 1.{minor}"
+    if minor < _FIRST_137:
+        return f"scheduler only: in Kubernetes 1.{minor} the kubelet sets no cgroup"
+    return "scheduler and kubelet"

@@ -1,0 +1,269 @@
+"""Plans the writes that make the ResourceSlices in the cluster match a pool.
+
+Consumers use only the slices of a pool's highest generation. They treat the pool as complete if the
+number of these slices equals their ``resourceSliceCount``. The plan guarantees, after each write
+and wherever the writes stop: **a pool that looks complete is one that a driver returned**. How:
+
+* A change within one slice is a single update, which is atomic and keeps the generation. With
+  ``strict`` it starts a new generation, as the API documentation requires (docs/adr/0003, 0008).
+* Any other change starts a new generation. Slices are updated or created in the order of their
+  index, and superfluous ones are deleted at the end. The pool looks incomplete from the first write
+  until the last update or create.
+* An incomplete generation (after a crash, or if somebody deleted a slice) is completed if its
+  slices match the pool. Otherwise a new generation is started.
+* ``nodeName`` of a slice is immutable. If it has to change, the slice is deleted just before its
+  replacement is created.
+
+Devices keep the vendor's order. The allocator sorts slices by name, so names start with the slice's
+index. Slices with counter sets come first.
+"""
+
+from __future__ import annotations
+
+from collections.abc import Callable, Iterable, Mapping, Sequence
+from dataclasses import dataclass, replace
+
+from dra_core.model.slices import MAX_GENERATION, Nodes, Pool, PublishedSlice
+from dra_core.names import slice_index
+from dra_core.publishing import layout, taint_times
+from dra_core.publishing.layout import Devices, SliceContent
+from dra_core.publishing.taint_times import Times
+
+Layout = Mapping[int, SliceContent]
+
+
+@dataclass(frozen=True, slots=True)
+class Create:
+    slice: PublishedSlice
+
+
+@dataclass(frozen=True, slots=True)
+class Update:
+    slice: PublishedSlice
+
+
+@dataclass(frozen=True, slots=True)
+class Delete:
+    name: str
+
+
+Write = Create | Update | Delete
+
+
+@dataclass(frozen=True, slots=True)
+class Plan:
+    """The caller must make the writes one after the other, in the given order."""
+
+    generation: int
+    writes: tuple[Write, ...]
+
+
+def plan(
+    pool: Pool,
+    actual: Iterable[PublishedSlice],
+    name: Callable[[int], str],
+    *,
+    last_generation: int = 0,
+    strict: bool = False,
+    taint_memory: Times | None = None,
+) -> Plan:
+    """Returns the writes that make the slices in the cluster match the pool.
+
+    ``name`` returns the name of a slice from its index. ``last_generation`` and ``taint_memory``
+    matter only if somebody deleted slices.
+    """
+    mine = sorted((s for s in actual if s.pool == pool.name), key=lambda s: (s.generation, s.name))
+    known = dict(taint_memory or {}) | taint_times.times(d for s in mine for d in s.devices)
+    wanted = replace(pool, devices=taint_times.with_known_times(pool.devices, known))
+    generation = max((s.generation for s in mine), default=last_generation)
+    same = _same_generation(wanted, mine, generation, name, strict=strict)
+    if same is not None:
+        return same
+    fresh = dict(enumerate(layout.split_pool(wanted.devices, wanted.shared_counters)))
+    following = max(generation, last_generation) + 1
+    if following <= MAX_GENERATION:
+        return _writes(wanted, mine, following, fresh, name)
+    # There is no higher generation: delete all slices and start again with 1.
+    restart = _writes(wanted, [], 1, fresh, name)
+    return Plan(1, (*(Delete(s.name) for s in mine), *restart.writes))
+
+
+def _same_generation(
+    pool: Pool,
+    mine: Sequence[PublishedSlice],
+    generation: int,
+    name: Callable[[int], str],
+    *,
+    strict: bool,
+) -> Plan | None:
+    if not mine:
+        if not 0 < generation <= MAX_GENERATION:
+            return None
+        again = dict(enumerate(layout.split_pool(pool.devices, pool.shared_counters)))
+        return _writes(pool, mine, generation, again, name)  # all slices were deleted
+    current = [s for s in mine if s.generation == generation]
+    in_place = _changed_in_place(pool, current)
+    if in_place is not None:
+        found = _writes(pool, mine, generation, in_place, name)
+        changed = [w for w in found.writes if not isinstance(w, Delete)]
+        allowed = 0 if strict else 1
+        if len(changed) <= allowed and all(isinstance(w, Update) for w in changed):
+            return found
+    completed = _completed(pool, current)
+    if completed is not None:
+        found = _writes(pool, mine, generation, completed, name)
+        right = {s.name for s in current}
+        # Otherwise the pool could look complete before all existing slices are changed.
+        if right.isdisjoint(w.name for w in found.writes if isinstance(w, Delete)) and (
+            right.isdisjoint(w.slice.name for w in found.writes if isinstance(w, Update))
+        ):
+            return found
+    return None
+
+
+def _changed_in_place(pool: Pool, current: Sequence[PublishedSlice]) -> Layout | None:
+    """Returns the new content of the existing slices, by index.
+
+    Returns None if slices are missing, or if it is not enough to change one of them.
+    """
+    present = _indexed(current)
+    count = len(current)
+    if not present or list(present) != list(range(count)):
+        return None
+    if any(s.slice_count != count for s in current):
+        return None
+    counters = layout.split_counters(pool.shared_counters)
+    others = list(present.values())[len(counters) :]
+    if any(part.counters for part in others):
+        return None
+    contents = [part.devices for part in others]
+    if not contents and not pool.devices:
+        return dict(enumerate(SliceContent(counters=c) for c in counters))
+    devices = _one_replaced(pool.devices, contents, alone=count == 1)
+    if devices is None:
+        return None
+    return dict(
+        enumerate([*(SliceContent(counters=c) for c in counters), *map(SliceContent, devices)])
+    )
+
+
+def _one_replaced(
+    wanted: Devices, contents: Sequence[Devices], *, alone: bool
+) -> list[Devices] | None:
+    before, changed = 0, 0
+    for devices in contents[:-1]:
+        if wanted[before : before + len(devices)] != devices:
+            break
+        before += len(devices)
+        changed += 1
+    after = sum(len(devices) for devices in contents[changed + 1 :])
+    middle = wanted[before : len(wanted) - after]
+    proposal = [*contents[:changed], middle, *contents[changed + 1 :]]
+    # Only the single slice of a pool may be empty.
+    if not layout.fits_one_slice(middle) or not (middle or alone):
+        return None
+    return proposal if tuple(d for c in proposal for d in c) == wanted else None
+
+
+def _completed(pool: Pool, current: Sequence[PublishedSlice]) -> Layout | None:
+    """Returns the slices of a pool, by index, after adding those that are missing.
+
+    Returns None if the existing slices do not match the pool.
+    """
+    present = _indexed(current)
+    counts = {s.slice_count for s in current}
+    if not present or len(counts) != 1:
+        return None
+    count = counts.pop()
+    if len(present) >= count or max(present) >= count:
+        return None
+    counters = layout.split_counters(pool.shared_counters)
+    first = len(counters)
+    existing = {index - first: part.devices for index, part in present.items() if index >= first}
+    if not all(existing.values()):
+        return None
+    devices = _gaps_filled(pool.devices, existing, count - first)
+    if devices is None:
+        return None
+    return dict(
+        enumerate([*(SliceContent(counters=c) for c in counters), *map(SliceContent, devices)])
+    )
+
+
+def _gaps_filled(
+    wanted: Devices, existing: Mapping[int, Devices], count: int
+) -> list[Devices] | None:
+    position = {device.name: at for at, device in enumerate(wanted)}
+    found: list[Devices] = []
+    reached = 0  # the next device to place
+    for index, devices in sorted(existing.items()):
+        start = position.get(devices[0].name, -1)
+        if start < reached or wanted[start : start + len(devices)] != devices:
+            return None
+        gap = layout.distribute(wanted[reached:start], index - len(found))
+        if gap is None:
+            return None
+        found += [*gap, devices]
+        reached = start + len(devices)
+    rest = layout.distribute(wanted[reached:], count - len(found)) if count >= len(found) else None
+    return None if rest is None else [*found, *rest]
+
+
+def _indexed(slices: Sequence[PublishedSlice]) -> dict[int, SliceContent] | None:
+    found: dict[int, SliceContent] = {}
+    for published in slices:
+        index = slice_index(published.name)
+        if index is None or index in found:
+            return None
+        found[index] = SliceContent(published.devices, published.shared_counters)
+    return dict(sorted(found.items()))
+
+
+def _writes(
+    pool: Pool,
+    mine: Sequence[PublishedSlice],
+    generation: int,
+    parts: Layout,
+    name: Callable[[int], str],
+) -> Plan:
+    by_index: dict[int | None, PublishedSlice] = {}
+    for published in sorted(mine, key=lambda s: s.generation != generation):
+        by_index.setdefault(slice_index(published.name), published)
+    kept: set[str] = set()
+    writes: list[Write] = []
+    for index, part in sorted(parts.items()):
+        existing = by_index.get(index)
+        wanted = _slice(pool, part, generation, len(parts))
+        if existing is None or not _same_node_name(existing, wanted):
+            wanted = replace(wanted, name=name(index))
+            if existing is not None:
+                writes.append(Delete(existing.name))
+                kept.add(existing.name)
+            writes.append(Create(wanted))
+        else:
+            wanted = replace(wanted, name=existing.name)
+            if existing != wanted:
+                writes.append(Update(wanted))
+        kept.add(wanted.name)
+    writes.extend(Delete(s.name) for s in mine if s.name not in kept)
+    return Plan(generation, tuple(writes))
+
+
+def _slice(pool: Pool, part: SliceContent, generation: int, count: int) -> PublishedSlice:
+    # The API accepts partitionTypeAttribute only if a device in the slice consumes counters.
+    partitions = any(device.consumes_counters for device in part.devices)
+    return PublishedSlice(
+        name="",
+        pool=pool.name,
+        generation=generation,
+        slice_count=count,
+        devices=part.devices,
+        shared_counters=part.counters,
+        nodes=pool.nodes,
+        partition_type_attribute=pool.partition_type_attribute if partitions else None,
+        skip_node_operations=pool.skip_node_operations,
+    )
+
+
+def _same_node_name(a: PublishedSlice, b: PublishedSlice) -> bool:
+    return (a.nodes is Nodes.THIS) == (b.nodes is Nodes.THIS)

@@ -1,0 +1,247 @@
+"""Finds the devices of a pool that the API server would refuse, before slices are written.
+
+The API server refuses a whole slice if one of its devices is invalid. Therefore invalid devices are
+rejected, each with its reason, and the others are published.
+"""
+
+from __future__ import annotations
+
+from collections import Counter as Tally
+from collections.abc import Mapping, Sequence
+from dataclasses import dataclass, field, fields, replace
+from operator import attrgetter
+from typing import Any, Final
+
+from dra_core import names, wire
+from dra_core.errors import InvalidValue
+from dra_core.model.devices import AttributeValue, Capacity, Device, RawAttribute, Version
+from dra_core.model.slices import CounterSet, Nodes, Pool, PublishedSlice
+from dra_core.names import DriverName, NodeName
+from dra_core.validation import devices as device_rules
+from dra_core.validation import slices
+from dra_core.validation.names import dns_label
+from dra_core.validation.problems import Path, Problem
+from dra_core.validation.servers import GATES, Server
+
+#: The newest known server with all feature gates on: what it refuses, every server refuses.
+NEWEST: Final = Server(max(GATES), dict.fromkeys(GATES[max(GATES)], True))
+#: :func:`has_same_verdict` compares each device with at most this many valid devices.
+_REFERENCES: Final = 8
+_INT64: Final = range(-(2**63), 2**63)
+_NO_PATH: Final = Path("")
+
+
+@dataclass(frozen=True, slots=True)
+class ValidatedPool:
+    """The result of validating a pool.
+
+    ``pool`` has only valid devices. ``rejected`` says why the other devices are invalid.
+    """
+
+    pool: Pool
+    rejected: Mapping[str, str]
+
+
+@dataclass(frozen=True, slots=True)
+class _Checked:
+    #: The pool without devices and counter sets.
+    bare: Pool
+    server: Server
+    #: By name, each device and why it is invalid ("" if it is valid).
+    devices: Mapping[str, tuple[Device, str]]
+
+
+@dataclass(slots=True)
+class PoolValidator:
+    """Validates the pools of one driver, and remembers the results for unchanged devices.
+
+    If ``node`` is None, each pool must say on which nodes its devices are.
+    """
+
+    driver: DriverName
+    node: NodeName | None
+    server: Server = NEWEST
+    _checked: dict[str, _Checked] = field(default_factory=dict)
+
+    def validate(self, pool: Pool) -> ValidatedPool:
+        """Rejects invalid devices; raises InvalidValue for any other mistake in the pool.
+
+        The check is faster if unchanged devices are the same objects as in the last call.
+        """
+        names.check_pool_name(pool.name)
+        if self.node is None and pool.nodes is Nodes.THIS:
+            raise InvalidValue(
+                f"pool {pool.name!r} has nodes=Nodes.THIS (the default), but this publisher has no "
+                "node; set nodes to a NodeSelector, Nodes.ALL or Nodes.EACH_DEVICE"
+            )
+        bare = replace(pool, devices=(), shared_counters=(), fallbacks={}, problems={})
+        self._check_pool(pool, bare)
+        checked = self._check_devices(pool, bare)
+        self._checked[pool.name] = _Checked(bare, self.server, checked)
+        valid, rejected = [], {}
+        for name, (device, reason) in checked.items():
+            if found := reason or _unknown_counter(device, pool.shared_counters):
+                rejected[name] = found
+            else:
+                valid.append(device)
+        return ValidatedPool(replace(pool, devices=tuple(valid)), rejected)
+
+    def forget(self, pool: str) -> None:
+        self._checked.pop(pool, None)
+
+    def _check_devices(self, pool: Pool, bare: Pool) -> dict[str, tuple[Device, str]]:
+        last = self._checked.get(pool.name)
+        known = last.devices if last and (last.bare, last.server) == (bare, self.server) else {}
+        found: dict[str, tuple[Device, str]] = {}
+        references: list[Device] = []
+        for device in pool.devices:
+            name = str(device.name)
+            before = known.get(name)
+            if before is not None and before[0] == device:
+                found[name] = before
+                continue
+            reason = ""
+            if not any(has_same_verdict(device, other) for other in references):
+                reason = self._reason(device, pool)
+                if not reason:
+                    references = [device, *references[: _REFERENCES - 1]]
+            found[name] = (device, reason)
+        return found
+
+    def _check_pool(self, pool: Pool, bare: Pool) -> None:
+        for kind, listed in (
+            ("devices", [str(d.name) for d in pool.devices]),
+            ("counter sets", [s.name for s in pool.shared_counters]),
+        ):
+            duplicates = [name for name, count in Tally(listed).items() if count > 1]
+            if duplicates:
+                raise InvalidValue(
+                    f"pool {pool.name!r} has two {kind} named {duplicates[0]!r}; names must be "
+                    "unique"
+                )
+        bare = replace(bare, partition_type_attribute=None)
+        problems = self._problems(bare)
+        for counter_set in pool.shared_counters:
+            problems += self._problems(replace(bare, shared_counters=(counter_set,)))
+        if problems:
+            raise InvalidValue(f"pool {pool.name!r}: {_sentences(problems)}")
+
+    def _reason(self, device: Device, pool: Pool) -> str:
+        try:
+            if reason := _wrong_type(device) or _named_twice(device, self.driver):
+                return reason
+            attribute = pool.partition_type_attribute if device.consumes_counters else None
+            alone = replace(
+                pool, devices=(device,), shared_counters=(), partition_type_attribute=attribute
+            )
+            return _sentences(self._problems(alone))
+        except InvalidValue as error:
+            return str(error).replace("spec.devices[0].", "")
+        except (AttributeError, KeyError, TypeError) as error:
+            return f"cannot be written as JSON: {type(error).__name__}: {error}"
+
+    def _problems(self, pool: Pool) -> list[Problem]:
+        published = PublishedSlice(
+            name="00000-check",
+            pool=pool.name,
+            generation=1,
+            slice_count=1,
+            devices=pool.devices,
+            shared_counters=pool.shared_counters,
+            nodes=pool.nodes,
+            partition_type_attribute=pool.partition_type_attribute,
+            skip_node_operations=pool.skip_node_operations,
+        )
+        data = wire.slice_to_json(published, self.driver, self.node, None)
+        return slices.validate_create(data, self.server)
+
+
+def _sentences(problems: Sequence[Problem]) -> str:
+    """Leaves out ``spec.devices[0]`` in field paths, because vendors define no slices."""
+    return "; ".join(
+        f"{p.field.removeprefix('spec.').removeprefix('devices[0].')}: {p.detail}" for p in problems
+    )
+
+
+def _unknown_counter(device: Device, sets: Sequence[CounterSet]) -> str:
+    known = {s.name: s.counters for s in sets}
+    for consumed in device.consumes_counters:
+        if consumed.counter_set not in known:
+            return (
+                f"consumes counter set {consumed.counter_set!r}, which the pool does not have; "
+                f"its counter sets: {', '.join(known) or 'none'}"
+            )
+        for name in consumed.counters:
+            if name not in known[consumed.counter_set]:
+                return (
+                    f"consumes counter {name!r}, which counter set {consumed.counter_set!r} does "
+                    "not have"
+                )
+    return ""
+
+
+def _named_twice(device: Device, driver: DriverName) -> str:
+    """The API server accepts both names, and selectors then get either value."""
+    for kind, named in (("attribute", device.attributes), ("capacity", device.capacity)):
+        for name in named:
+            if f"{driver}/{name}" in named:
+                return f"{name!r} and '{driver}/{name}' are the same {kind}; remove one"
+    return ""
+
+
+def _wrong_type(device: Device) -> str:
+    for name, value in device.attributes.items():
+        items: tuple[Any, ...] = value if isinstance(value, tuple) else (value,)
+        if any(not isinstance(v, bool | int | str | Version | RawAttribute) for v in items):
+            return (
+                f"attribute {name!r} is {value!r}; use str, int, bool or Version, or a tuple of "
+                "one of these"
+            )
+        if len({type(v) for v in items}) != 1:
+            return f"attribute {name!r} is {value!r}; a tuple needs values of one type"
+    capacities: Mapping[str, object] = device.capacity
+    for name, capacity in capacities.items():
+        if not isinstance(capacity, Capacity):
+            return f"capacity {name!r} is {capacity!r}; use Capacity.of('80Gi')"
+    return ""
+
+
+# -- quick check: most devices of a pool differ only in names and values; ten times faster ---------
+_other_fields = attrgetter(
+    *(f.name for f in fields(Device) if f.name not in ("name", "attributes"))
+)
+
+
+def has_same_verdict(device: Device, valid: Device) -> bool:
+    """Whether ``device`` is valid because it hardly differs from ``valid``, a valid device.
+
+    False means that the device has to be validated itself.
+    """
+    try:
+        return (
+            tuple(device.attributes) == tuple(valid.attributes)
+            and all(map(_valid_value, device.attributes.values(), valid.attributes.values()))
+            and all(map(_same, _other_fields(device), _other_fields(valid)))
+            and not dns_label(device.name, _NO_PATH)
+        )
+    except (AttributeError, TypeError):  # not a device
+        return False
+
+
+def _same(part: object, other: object) -> bool:
+    """Stricter than ``==``: 1 is not True, and ``1000m`` is not ``1``."""
+    if isinstance(part, dict) and isinstance(other, dict):
+        return tuple(part) == tuple(other) and all(map(_same, part.values(), other.values()))
+    return part is other or repr(part) == repr(other)
+
+
+def _valid_value(value: AttributeValue, valid: AttributeValue) -> bool:
+    if type(value) is not type(valid):
+        return False
+    if isinstance(value, str):
+        return value == valid or not device_rules.string_value(value, _NO_PATH)
+    if isinstance(value, int):
+        return value in _INT64
+    if isinstance(value, Version):
+        return value == valid or not device_rules.version_value(value.text, _NO_PATH)
+    return value is valid

@@ -1,0 +1,114 @@
+"""Keeps a removed device published, with a taint, while the device is allocated.
+
+The scheduler computes free shared counters from the allocated devices in ResourceSlices. Without
+the removed device, the scheduler would allocate the device's counters a second time.
+"""
+
+from __future__ import annotations
+
+from collections.abc import Collection, Iterable, Mapping, Sequence
+from dataclasses import replace
+from typing import Final
+
+from dra_core.model.devices import Device
+from dra_core.model.nodes import NodeSelector
+from dra_core.model.slices import CounterSet, Nodes, Pool, PublishedSlice
+from dra_core.model.taints import DeviceTaint, Effect
+from dra_core.names import DeviceName, DriverName, NodeName
+
+#: Part of the taint's key, ``<driver>/removed``. Also the partition type of devices without one.
+REMOVED: Final = "removed"
+
+
+def merge_published(last: Pool | None, published: Sequence[PublishedSlice]) -> Pool:
+    """Returns a pool with all devices of ``last`` and of the published slices.
+
+    If several slices have the same device, the newest generation takes precedence.
+    """
+    ordered = sorted(published, key=lambda s: s.generation)
+    devices = {d.name: d for d in last.devices} if last else {}
+    devices |= {d.name: d for s in ordered for d in s.devices}
+    sets = {s.name: s for s in last.shared_counters} if last else {}
+    for counters in (c for s in ordered for c in s.shared_counters):
+        before = sets.get(counters.name, counters)
+        sets[counters.name] = replace(counters, counters={**before.counters, **counters.counters})
+    newest = ordered[-1]
+    found = Pool(
+        newest.pool,
+        tuple(devices.values()),
+        tuple(sets.values()),
+        newest.nodes,
+        skip_node_operations=newest.skip_node_operations,
+    )
+    return without_devices(found, ())
+
+
+def without_devices(pool: Pool, names: Collection[str]) -> Pool:
+    """Removes the devices ``names``, and counter sets that no other device consumes."""
+    devices = tuple(d for d in pool.devices if d.name not in names)
+    consumed = {c.counter_set for d in devices for c in d.consumes_counters}
+    sets = tuple(s for s in pool.shared_counters if s.name in consumed)
+    return replace(pool, devices=devices, shared_counters=sets)
+
+
+def retained_devices(
+    pool: Pool,
+    last: Pool,
+    names: Mapping[DeviceName, float],
+    driver: DriverName,
+    node: NodeName | None,
+) -> Pool:
+    """Returns a pool with only the removed devices ``names``, each with a taint.
+
+    ``last`` is the pool before the devices were removed, ``pool`` is the pool without them. The
+    values of ``names`` are the seconds since their removal.
+    """
+    key = f"{driver}/{REMOVED}"
+    devices = []
+    for device in last.devices:
+        if device.name in names:
+            others = tuple(t for t in device.taints if t.key != key)
+            grace = pool.evict_after(device)
+            evicted = grace is not None and names[device.name] >= grace
+            effect = Effect.NO_EXECUTE if evicted else Effect.NO_SCHEDULE
+            taint = DeviceTaint(key, effect.value)
+            placed = _placed(device, last, pool, node)
+            devices.append(replace(_typed(placed, pool), taints=(*others, taint)))
+    counters = _counters(pool.shared_counters, last.shared_counters, devices)
+    return replace(pool, devices=tuple(devices), shared_counters=counters, fallbacks={})
+
+
+def _placed(device: Device, last: Pool, pool: Pool, node: NodeName | None) -> Device:
+    """Adapt the node fields, which only devices in a pool with ``Nodes.EACH_DEVICE`` may have."""
+    if (last.nodes is Nodes.EACH_DEVICE) == (pool.nodes is Nodes.EACH_DEVICE):
+        return device
+    if pool.nodes is not Nodes.EACH_DEVICE:
+        return replace(device, node_name=None, node_selector=None, all_nodes=None)
+    if last.nodes is Nodes.THIS:
+        return replace(device, node_name=node)
+    if isinstance(last.nodes, NodeSelector):
+        return replace(device, node_selector=last.nodes)
+    return replace(device, all_nodes=True)
+
+
+def _typed(device: Device, pool: Pool) -> Device:
+    name = pool.partition_type_attribute
+    if name is None or not device.consumes_counters or name in device.attributes:
+        return device
+    return replace(device, attributes={**device.attributes, name: REMOVED})
+
+
+def _counters(
+    sets: Iterable[CounterSet], last: Iterable[CounterSet], devices: Iterable[Device]
+) -> tuple[CounterSet, ...]:
+    found = {s.name: s for s in sets}
+    before = {s.name: s.counters for s in last}
+    for consumed in (c for device in devices for c in device.consumes_counters):
+        known = before.get(consumed.counter_set, {})
+        present = found.get(consumed.counter_set, CounterSet(consumed.counter_set))
+        missing = {
+            n: known[n] for n in consumed.counters if n in known and n not in present.counters
+        }
+        if missing:
+            found[present.name] = replace(present, counters={**present.counters, **missing})
+    return tuple(found.values())

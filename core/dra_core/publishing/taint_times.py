@@ -1,0 +1,52 @@
+"""Keeps ``timeAdded`` of unchanged taints when slices are rewritten.
+
+The API server sets a missing ``timeAdded`` to the present time on each write. That would restart
+``tolerationSeconds``, therefore every write includes the known time. A taint is unchanged if its
+key, value and effect are the same. A taint that was removed and added again gets a new time.
+"""
+
+from __future__ import annotations
+
+from collections.abc import Iterable, Mapping
+from dataclasses import replace
+from datetime import UTC, datetime
+
+from dra_core.model.devices import Device
+from dra_core.model.taints import DeviceTaint
+from dra_core.names import DeviceName
+
+#: ``timeAdded`` by name of the device, and key, value and effect of the taint.
+Times = Mapping[tuple[DeviceName, str, str, str], datetime]
+
+
+def times(devices: Iterable[Device]) -> dict[tuple[DeviceName, str, str, str], datetime]:
+    return {
+        _identity(device, taint): taint.time_added
+        for device in devices
+        for taint in device.taints
+        if taint.time_added is not None
+    }
+
+
+def with_known_times(devices: Iterable[Device], known: Times) -> tuple[Device, ...]:
+    """Sets a missing ``timeAdded`` of a taint to the time in ``known``.
+
+    A time set by the vendor stays, but loses fractions of a second, as on the API server.
+    """
+    return tuple(_with_times(device, known) if device.taints else device for device in devices)
+
+
+def _with_times(device: Device, known: Times) -> Device:
+    taints = tuple(_with_time(device, taint, known) for taint in device.taints)
+    return device if taints == device.taints else replace(device, taints=taints)
+
+
+def _with_time(device: Device, taint: DeviceTaint, known: Times) -> DeviceTaint:
+    if taint.time_added is None:
+        return replace(taint, time_added=known.get(_identity(device, taint)))
+    # metav1.Time is written as RFC 3339 without fractions: cut off, not rounded.
+    return replace(taint, time_added=taint.time_added.astimezone(UTC).replace(microsecond=0))
+
+
+def _identity(device: Device, taint: DeviceTaint) -> tuple[DeviceName, str, str, str]:
+    return device.name, taint.key, taint.value, taint.effect

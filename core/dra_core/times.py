@@ -1,0 +1,36 @@
+"""Times outside of the years 1 to 9999, which ``datetime`` cannot hold.
+
+The functions return the first or last possible ``datetime`` instead. The API server can return such
+times: it stores ``9999-12-31T23:59:59-01:00`` as ``10000-01-01T00:59:59Z``.
+"""
+
+from __future__ import annotations
+
+import re
+from datetime import UTC, datetime, timedelta
+from typing import Final
+
+FIRST: Final = datetime(1, 1, 1, tzinfo=UTC)
+LAST: Final = datetime(9999, 12, 31, 23, 59, 59, tzinfo=UTC)
+_OUTSIDE: Final = re.compile(r"(0000|[1-9]\d{4,})-\d\d-\d\dT\d\d:\d\d:\d\d", re.ASCII)
+
+
+def parse(text: str) -> datetime:
+    """Returns the time in UTC. Raises ValueError if the text has no time zone."""
+    if outside := _OUTSIDE.match(text):
+        return FIRST if outside[1] == "0000" else LAST
+    moment = datetime.fromisoformat(text)
+    if moment.tzinfo is None:
+        raise ValueError(text)
+    try:
+        return moment.astimezone(UTC)
+    except OverflowError:
+        return FIRST if moment.year == FIRST.year else LAST
+
+
+def add_seconds(moment: datetime, seconds: float) -> datetime:
+    """Returns the first or last possible ``datetime`` if the sum is out of range."""
+    try:
+        return moment + timedelta(seconds=seconds)
+    except OverflowError:
+        return LAST if seconds > 0 else FIRST

@@ -1,0 +1,175 @@
+"""Fields that an API server drops because a feature gate is off.
+
+The server drops the fields before validation. It keeps all fields of a gate if the stored object
+already uses one of them. The gate of each field is in :mod:`dra_core.validation.api_fields`.
+"""
+
+from __future__ import annotations
+
+from collections.abc import Iterable, Iterator, Mapping
+from typing import Any, Final
+
+from dra_core.validation import api_fields
+from dra_core.validation.problems import Path, Problem
+from dra_core.validation.servers import GATES, Server
+from dra_core.validation.shapes import JSON, ListOf, MapOf, Presence, Reader, Shape, Struct
+
+#: Driver, pool, device and shareID.
+DeviceKey = tuple[str, str, str, str]
+
+
+def is_on(server: Server, gate: str) -> bool:
+    """Whether the feature gate is on. ``A + B`` stands for two gates that must both be on.
+
+    A gate that the Kubernetes version does not list counts as on.
+    """
+    known = GATES[server.minor]
+    return all(server.gates.get(one, known.get(one, True)) for one in gate.split(" + "))
+
+
+def read(
+    kind: str, obj: Mapping[str, Any], server: Server, *, as_written: bool = False
+) -> tuple[JSON, list[Problem]]:
+    reader = Reader(server.minor, as_written=as_written)
+    shape = api_fields.KINDS[kind]
+    value = reader.read(shape, {n: obj.get(n) for n in shape.fields}, Path())
+    reader.read(api_fields.METADATA, obj.get("metadata"), Path("metadata"))
+    return value, reader.problems
+
+
+def metadata_of(obj: Mapping[str, Any]) -> JSON:
+    found: JSON = Reader(0).read(api_fields.METADATA, obj.get("metadata"), Path())
+    return found
+
+
+def wrong_types(kind: str, *objects: Mapping[str, Any], server: Server) -> list[Problem]:
+    """Returns a problem for each value that the API server cannot decode.
+
+    The API server answers 400 for these values, and validates nothing else.
+    """
+    return [p for obj in objects for p in read(kind, obj, server)[1]]
+
+
+def equal(shape: Shape, one: Any, other: Any, server: Server) -> bool:
+    """Whether the API server treats the values as equal, e.g. ``1`` and ``1000m``."""
+    reader = Reader(server.minor, comparing=True)
+    return bool(reader.read(shape, one, Path()) == reader.read(shape, other, Path()))
+
+
+def drop_disabled(
+    kind: str,
+    obj: Mapping[str, Any],
+    old: Mapping[str, Any] | None,
+    server: Server,
+    *,
+    subresource: str = "",
+) -> JSON:
+    """Returns the object with spec and status as the API server would store them.
+
+    ``old`` is the stored object, or None for a create. A missing ``timeAdded`` of a taint stays
+    missing, though the API server would set it.
+    """
+    new, _ = read(kind, obj, server)
+    before, _ = read(kind, old, server) if old is not None else ({}, [])
+    if subresource == "status":
+        new = {**new, "spec": before.get("spec", {})}
+        drop_gated_fields(kind, new, before, server, "status")
+    else:
+        if "status" in new:
+            new = {**new, "status": before.get("status", {})}
+        drop_gated_fields(kind, new, {"spec": before.get("spec", {})}, server)
+    if kind == "ResourceClaim" and subresource == "status":
+        _drop_deallocated(new["status"], before.get("status", {}))
+    if kind == "DeviceTaintRule" and old is not None and not subresource:
+        _reset_time(new["spec"]["taint"], before["spec"]["taint"])
+    return {**obj, **new}
+
+
+def drop_gated_fields(kind: str, new: JSON, old: JSON, server: Server, part: str = "spec") -> None:
+    """Removes the fields whose feature gate is off.
+
+    Keeps them if the stored object ``old`` has a field of the same gate.
+    """
+    shape = api_fields.KINDS[kind]
+    disabled = frozenset(g for g in _GATES[kind] if not is_on(server, g))
+    if disabled:
+        _drop(shape.fields[part].shape, new[part], disabled - _used(shape, old))
+
+
+def device_key(device: Mapping[str, Any]) -> DeviceKey:
+    return device["driver"], device["pool"], device["device"], device.get("shareID") or ""
+
+
+def allocated(status: Mapping[str, Any]) -> set[DeviceKey]:
+    results = ((status.get("allocation") or {}).get("devices") or {}).get("results") or []
+    return {device_key(result) for result in results}
+
+
+def _drop_deallocated(status: JSON, before: Mapping[str, Any]) -> None:
+    deallocated = allocated(before) - allocated(status)
+    kept = [d for d in status.pop("devices", []) if device_key(d) not in deallocated]
+    if kept:
+        status["devices"] = kept
+
+
+def _reset_time(taint: JSON, before: Mapping[str, Any]) -> None:
+    """Replaces ``timeAdded`` of a taint whose effect has changed, as the API server does."""
+    if taint["effect"] != before["effect"] and taint.get("timeAdded") == before.get("timeAdded"):
+        taint.pop("timeAdded", None)
+
+
+def _gates(shape: Shape) -> Iterator[tuple[str, str]]:
+    """Yields the gate and the name of each field that needs one."""
+    if isinstance(shape, ListOf | MapOf):
+        yield from _gates(shape.item)
+    elif isinstance(shape, Struct):
+        for name, field in shape.fields.items():
+            if field.gate:
+                yield field.gate, name
+            yield from _gates(field.shape)
+
+
+def gated_fields() -> dict[str, tuple[str, ...]]:
+    """Returns the names of the fields that need each feature gate."""
+    found: dict[str, dict[str, None]] = {}
+    for shape in api_fields.KINDS.values():
+        for gates, name in _gates(shape):
+            for gate in gates.split(" + "):
+                found.setdefault(gate, {})[name] = None
+    return {gate: tuple(names) for gate, names in sorted(found.items())}
+
+
+def _used(shape: Shape, value: Any) -> frozenset[str]:
+    if isinstance(shape, ListOf | MapOf):
+        return frozenset().union(*(_used(shape.item, item) for item in _items(value)))
+    if not isinstance(shape, Struct):
+        return frozenset()
+    found: set[str] = set()
+    for name, field in shape.fields.items():
+        if name in value:
+            if field.gate and (value[name] not in ([], {}) or field.presence is Presence.POINTER):
+                found.add(field.gate)
+            found |= _used(field.shape, value[name])
+    return frozenset(found)
+
+
+def _drop(shape: Shape, value: Any, disabled: frozenset[str]) -> None:
+    if isinstance(shape, ListOf | MapOf):
+        for item in _items(value):
+            _drop(shape.item, item, disabled)
+    elif isinstance(shape, Struct):
+        for name, field in shape.fields.items():
+            if field.gate in disabled:
+                value.pop(name, None)
+            elif name in value:
+                _drop(field.shape, value[name], disabled)
+
+
+def _items(value: Any) -> Iterable[Any]:
+    return value.values() if isinstance(value, dict) else value
+
+
+#: The gates of the fields of each kind.
+_GATES: Final = {
+    kind: frozenset(gate for gate, _ in _gates(shape)) for kind, shape in api_fields.KINDS.items()
+}

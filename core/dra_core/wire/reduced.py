@@ -1,0 +1,259 @@
+"""Reads from API objects only what evictions and attachments need, to save memory.
+
+Objects may be of any version that :mod:`dra_core.wire.versions` knows. All functions raise
+:class:`~dra_core.errors.InvalidObject` for data of the wrong type.
+"""
+
+from __future__ import annotations
+
+from collections.abc import Mapping
+from datetime import datetime
+from typing import Any, Final
+
+from dra_core.model import usage
+from dra_core.model.claims import Allocation
+from dra_core.model.devices import DeviceId
+from dra_core.model.nodes import NodeSelector
+from dra_core.model.objects import Metadata
+from dra_core.model.taints import DeviceTaintRule
+from dra_core.names import ClaimUID, DeviceName, DriverName, PodUID, PoolName
+from dra_core.wire import tables
+from dra_core.wire.codec import INT, JSON, STRING, TIME, ListOf, wrong_type
+from dra_core.wire.versions import to_v1
+
+_METADATA: Final = ("name", "namespace", "uid", "generation", "creationTimestamp")
+#: Annotation of a DeviceTaintRule with which an admin confirms its evictions, however many.
+CONFIRMED: Final = "dragoman/confirmed"
+#: ``reason`` of the condition of a held rule, whose evictions wait for :data:`CONFIRMED`.
+HELD: Final = "Held"
+_CONDITION: Final = ("type", "status", "reason", "observedGeneration")
+_RESULT: Final = (
+    *("request", "driver", "pool", "device", "adminAccess", "tolerations", "shareID"),
+    *("bindingConditions", "bindingFailureConditions"),
+)
+_DEVICE: Final = ("driver", "pool", "device", "shareID", "conditions")
+#: What decides whether a device is free. Its attributes, most of its size, do not.
+_SHAREABLE: Final = "allowMultipleAllocations"
+_LISTED: Final = ("name", "taints", "consumesCounters", _SHAREABLE)
+_TAINTS: Final = ListOf(tables.TAINT)
+_STRINGS: Final = ListOf(STRING)
+_FINISHED: Final = frozenset({"Succeeded", "Failed"})
+
+
+def claim(data: Mapping[str, Any]) -> usage.ClaimInUse:
+    v1 = to_v1(data)
+    metadata = _metadata(v1)
+    status, allocation, listed = _allocation(v1)
+    results = [_only(result, _RESULT) for result in listed]
+    reduced: JSON = {"reservedFor": status.get("reservedFor")}
+    if allocation:
+        reduced["allocation"] = {"devices": {"results": results}}
+    if any(result.get("bindingConditions") for result in results):
+        reduced["allocation"] |= _only(allocation, ("allocationTimestamp", "nodeSelector"))
+        devices = _list(status.get("devices"), "status.devices")
+        reduced["devices"] = [_only(device, _DEVICE) for device in devices]
+    read = tables.CLAIM_STATUS.read(reduced, "status")
+    allocated = read.allocation or Allocation()
+    return usage.ClaimInUse(
+        namespace=metadata.namespace,
+        name=metadata.name,
+        uid=ClaimUID(metadata.uid),
+        results=allocated.devices.results,
+        reserved_for=read.reserved_for,
+        controller=_controller(v1),
+        node=single_node(allocated.node_selector),
+        allocated_at=allocated.allocation_timestamp,
+        devices=read.devices,
+    )
+
+
+def allocated_devices(data: Mapping[str, Any], driver: DriverName) -> set[DeviceId]:
+    """Returns the driver's devices in the claim, except those with admin access."""
+    return {
+        DeviceId(driver, PoolName(result.get("pool", "")), DeviceName(result.get("device", "")))
+        for result in _allocation(data)[2]
+        if result.get("driver") == driver and not result.get("adminAccess")
+    }
+
+
+def _allocation(data: Mapping[str, Any]) -> tuple[JSON, JSON, list[JSON]]:
+    status = _object(data.get("status"), "status")
+    allocation = _object(status.get("allocation"), "status.allocation")
+    devices = _object(allocation.get("devices"), "status.allocation.devices")
+    return status, allocation, _list(devices.get("results"), "results")
+
+
+def single_node(selector: NodeSelector | None) -> str:
+    """Returns the node's name if the selector names exactly one node, otherwise ""."""
+    if selector is None or len(selector.terms) != 1:
+        return ""
+    named = [
+        requirement.values[0]
+        for requirement in selector.terms[0].match_fields
+        if requirement.key == "metadata.name"
+        and requirement.operator == "In"
+        and len(requirement.values) == 1
+    ]
+    return named[0] if named else ""
+
+
+def resource_slice(data: Mapping[str, Any]) -> usage.SliceTaints:
+    v1 = to_v1(data)
+    metadata = _metadata(v1)
+    spec = _object(v1.get("spec"), "spec")
+    pool = tables.POOL.read(spec.get("pool"), "spec.pool")
+    devices, taints = set(), {}
+    for index, device in enumerate(_list(spec.get("devices"), "spec.devices")):
+        where = f"spec.devices[{index}]"
+        name = DeviceName(STRING.read(_object(device, where).get("name"), f"{where}.name"))
+        devices.add(name)
+        if device.get("taints"):
+            taints[name] = _TAINTS.read(device["taints"], f"{where}.taints")
+    return usage.SliceTaints(
+        name=metadata.name,
+        uid=metadata.uid,
+        driver=DriverName(STRING.read(spec.get("driver"), "spec.driver")),
+        pool=pool.name,
+        generation=pool.generation,
+        slice_count=pool.slice_count,
+        devices=frozenset(devices),
+        taints=taints,
+    )
+
+
+def listed(data: Mapping[str, Any]) -> JSON:
+    """Returns a slice, claim or rule as v1, with only what decides which devices are free."""
+    v1 = to_v1(data)
+    item = v1 | {"metadata": _only(_object(v1.get("metadata"), "metadata"), _METADATA)}
+    spec = _object(v1.get("spec"), "spec")
+    if v1.get("kind") == "ResourceSlice":
+        devices = [
+            _only(device, (*_LISTED, *(["capacity"] if device.get(_SHAREABLE) else [])))
+            for device in _list(spec.get("devices"), "spec.devices")
+        ]
+        shared = _only(spec, ("driver", "pool", "sharedCounters"))
+        return item | {"spec": shared | {"devices": devices}}
+    if v1.get("kind") == "ResourceClaim":
+        requests = _only(_object(spec.get("devices"), "spec.devices"), ("requests",))
+        status = _only(_object(v1.get("status"), "status"), ("allocation",))
+        return item | {"spec": {"devices": requests}, "status": status}
+    return item
+
+
+def rule(data: Mapping[str, Any]) -> DeviceTaintRule:
+    """Leaves out annotations and conditions that evictions do not need."""
+    v1 = to_v1(data)
+    whole = _object(v1.get("metadata"), "metadata")
+    annotations = _object(whole.get("annotations"), "metadata.annotations")
+    metadata = _only(whole, _METADATA) | {"annotations": _only(annotations, (CONFIRMED,))}
+    conditions = _list(_object(v1.get("status"), "status").get("conditions"), "status.conditions")
+    held = [_only(item, _CONDITION) for item in conditions if item.get("reason") == HELD]
+    status = {"status": {"conditions": held}} if held else {}
+    found: DeviceTaintRule = tables.OBJECTS["DeviceTaintRule"].read(
+        {"metadata": metadata, "spec": v1.get("spec"), **status}, ""
+    )
+    return found
+
+
+def pod(data: Mapping[str, Any]) -> usage.Pod:
+    """Leaves out claims that Kubernetes has not created yet."""
+    metadata = _metadata(data)
+    spec = _object(data.get("spec"), "spec")
+    status = _object(data.get("status"), "status")
+    group = _object(spec.get("schedulingGroup"), "spec.schedulingGroup")
+    priority = spec.get("priority")
+    whole = _object(data.get("metadata"), "metadata")
+    deleting = whole.get("deletionTimestamp") is not None
+    return usage.Pod(
+        namespace=metadata.namespace,
+        name=metadata.name,
+        uid=PodUID(metadata.uid),
+        claims=_pod_claims(spec, status),
+        node=_text(spec, "nodeName"),
+        priority=0 if priority is None else INT.read(priority, "spec.priority"),
+        created=metadata.creation_timestamp,
+        deleting=deleting,
+        evicted=deleting and _disrupted(status),
+        grace_seconds=INT.read(whole.get("deletionGracePeriodSeconds") or 0, "grace")
+        if deleting
+        else 0,
+        finalizers=_STRINGS.read(whole.get("finalizers") or [], "finalizers") if deleting else (),
+        finished=status.get("phase") in _FINISHED,
+        group=_text(group, "podGroupName"),
+        pending_since=_pending_since(spec, status),
+    )
+
+
+def _disrupted(status: JSON) -> bool:
+    conditions = _list(status.get("conditions"), "status.conditions")
+    return any((c.get("type"), c.get("status")) == ("DisruptionTarget", "True") for c in conditions)
+
+
+def _pending_since(spec: JSON, status: JSON) -> datetime | None:
+    if status.get("phase") != "Pending" or not spec.get("nodeName") or not status.get("startTime"):
+        return None
+    return TIME.read(status["startTime"], "status.startTime")
+
+
+def has_claims(data: Mapping[str, Any]) -> bool:
+    spec, status = data.get("spec") or {}, data.get("status") or {}
+    return bool(spec.get("resourceClaims") or status.get("extendedResourceClaimStatus"))
+
+
+def _pod_claims(spec: JSON, status: JSON) -> tuple[usage.PodClaim, ...]:
+    statuses = _list(status.get("resourceClaimStatuses"), "status.resourceClaimStatuses")
+    generated = {_text(item, "name"): _text(item, "resourceClaimName") for item in statuses}
+    found = []
+    for item in _list(spec.get("resourceClaims"), "spec.resourceClaims"):
+        if name := _text(item, "resourceClaimName"):
+            found.append(usage.PodClaim(name))
+        elif name := generated.get(_text(item, "name"), ""):
+            found.append(usage.PodClaim(name, generated=True))
+    extended = _object(status.get("extendedResourceClaimStatus"), "extendedResourceClaimStatus")
+    if name := _text(extended, "resourceClaimName"):
+        found.append(usage.PodClaim(name, generated=True))
+    return tuple(found)
+
+
+def _controller(data: JSON) -> usage.Controller | None:
+    metadata = _object(data.get("metadata"), "metadata")
+    for owner in _list(metadata.get("ownerReferences"), "metadata.ownerReferences"):
+        if owner.get("controller"):
+            group, slash, _ = str(owner.get("apiVersion", "")).partition("/")
+            return usage.Controller(
+                api_group=group if slash else "",
+                kind=str(owner.get("kind", "")),
+                name=str(owner.get("name", "")),
+                uid=str(owner.get("uid", "")),
+            )
+    return None
+
+
+def _metadata(data: Mapping[str, Any]) -> Metadata:
+    wanted = _only(_object(data.get("metadata"), "metadata"), _METADATA)
+    return tables.METADATA.read(wanted, "metadata")
+
+
+def _only(data: Mapping[str, Any], names: tuple[str, ...]) -> JSON:
+    return {name: data[name] for name in names if name in data}
+
+
+def _text(data: JSON, name: str) -> str:
+    found = data.get(name)
+    return "" if found is None else STRING.read(found, name)
+
+
+def _object(data: object, where: str) -> JSON:
+    if data is None:
+        return {}
+    if not isinstance(data, Mapping):
+        raise wrong_type(where, data, "an object")
+    return dict(data) if type(data) is not dict else data
+
+
+def _list(data: object, where: str) -> list[JSON]:
+    if data is None:
+        return []
+    if not isinstance(data, list) or not all(isinstance(item, Mapping) for item in data):
+        raise wrong_type(where, data, "a list of objects")
+    return data
