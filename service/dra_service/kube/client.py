@@ -1,8 +1,7 @@
-"""The Kubernetes API, as JSON data.
+"""A client of the Kubernetes API that exchanges JSON data.
 
-Credentials come from the ``kubernetes`` package (a kubeconfig with everything it may hold, or the
-service account of the pod, read again when the token is rotated). Objects stay plain data: its
-models would drop fields that are newer than the package.
+It uses the ``kubernetes`` package for credentials only: the models of that package would drop
+fields that are newer than the package.
 """
 
 from __future__ import annotations
@@ -10,10 +9,11 @@ from __future__ import annotations
 import contextlib
 import json
 import socket
+import ssl
 import time
 from collections.abc import Iterator, Mapping
 from pathlib import Path
-from typing import Any, ClassVar, Final, Self
+from typing import Any, Final, Self
 from urllib.parse import urlencode
 
 import kubernetes.client
@@ -21,50 +21,39 @@ import kubernetes.client.rest
 import structlog
 import urllib3
 
-from dra_core.errors import (
-    ApiBusy,
-    ApiConflict,
-    ApiError,
-    ApiExpired,
-    ApiForbidden,
-    ApiInvalid,
-    ApiNotFound,
-    ApiUnauthorized,
-    ApiUnavailable,
-)
-from dra_service import credentials
+from dra_core.errors import ApiError, ApiUnauthorized, ApiUnavailable, ApiUnreachable
+from dra_service.kube import credentials
+from dra_service.kube.api_errors import api_error
 
 _log = structlog.get_logger(__name__)
 
 JSON = dict[str, Any]
 
 _JSON: Final = "application/json"
-#: Seconds to connect, and for the whole answer.
+#: Media types of patches, and of lists that have only metadata.
+APPLY: Final = "application/apply-patch+yaml"
+MERGE: Final = "application/merge-patch+json"
+STRATEGIC: Final = "application/strategic-merge-patch+json"
+METADATA_ONLY: Final = (
+    "application/json;as=PartialObjectMetadataList;g=meta.k8s.io;v=v1,application/json"
+)
+#: Timeouts in seconds: to connect, and to receive a complete response.
 _CONNECT, _ANSWER = 5.0, 20.0
-#: Connections that are kept: requests run side by side.
+#: Connections that are kept open for parallel requests.
 _CONNECTIONS: Final = 16
 _PAGE: Final = 500
-#: Characters of an error that are kept.
-_MESSAGE: Final = 4096
-_BY_STATUS: Final[Mapping[int, type[ApiError]]] = {
-    400: ApiInvalid,
-    401: ApiUnauthorized,
-    403: ApiForbidden,
-    404: ApiNotFound,
-    409: ApiConflict,
-    410: ApiExpired,
-    422: ApiInvalid,
-    429: ApiBusy,
-}
+_NOT_CONNECTED: Final = (
+    urllib3.exceptions.NewConnectionError,
+    urllib3.exceptions.ConnectTimeoutError,
+)
 
 
-class ApiServer:
-    """JSON requests to one API server; any thread may use it."""
+class ApiClient:
+    """Thread-safe. A failed request raises the subclass of ApiError for its HTTP status."""
 
-    #: How a program calls itself, ``User-Agent``.
-    AGENT: ClassVar[str] = "dragoman"
-
-    def __init__(self, configuration: kubernetes.client.Configuration) -> None:
+    def __init__(
+        self, configuration: kubernetes.client.Configuration, user_agent: str = "dragoman"
+    ) -> None:
         configuration.socket_options = [
             *urllib3.connection.HTTPConnection.default_socket_options,
             (socket.SOL_SOCKET, socket.SO_KEEPALIVE, 1),
@@ -74,36 +63,48 @@ class ApiServer:
         ]
         configuration.connection_pool_maxsize = _CONNECTIONS
         self._configuration = configuration
+        self.user_agent = user_agent
         self._http: urllib3.PoolManager = kubernetes.client.rest.RESTClientObject(
             configuration
         ).pool_manager
 
     @classmethod
-    def connect(cls, kubeconfig: Path | None) -> Self:
-        """Use ``kubeconfig``, else ``$KUBECONFIG``, else the pod's service account, else ~/.kube.
+    def connect(
+        cls, kubeconfig: Path | None, user_agent: str = "dragoman", context: str | None = None
+    ) -> Self:
+        """Load credentials with :func:`dra_service.kube.credentials.configuration`.
 
-        Raises InvalidValue with one sentence if the credentials cannot be read; does not connect.
+        Raises InvalidValue if this fails. The first request opens a connection.
         """
-        configuration = credentials.configuration(kubeconfig)
+        configuration = credentials.configuration(kubeconfig, context)
         try:
-            return cls(configuration)
-        except Exception as error:  # certificates, say, that are none
+            return cls(configuration, user_agent)
+        except Exception as error:  # e.g. for an invalid certificate
             raise credentials.unusable(kubeconfig, error) from error
 
     @property
     def url(self) -> str:
-        """Of the API server."""
         host: str = self._configuration.host
         return host
 
+    def tls(self) -> ssl.SSLContext:
+        c = self._configuration
+        context = ssl.create_default_context(cafile=c.ssl_ca_cert)
+        if c.cert_file:
+            context.load_cert_chain(c.cert_file, c.key_file)
+        if not c.verify_ssl:
+            context.check_hostname = False
+            context.verify_mode = ssl.CERT_NONE
+        return context
+
     def authorization(self) -> str | None:
-        """The header of that name, with the token as it is now."""
+        """Returns the value of the HTTP header ``Authorization``, or None if there is no token."""
         try:
             token: str | None = self._configuration.get_api_key_with_prefix(
                 "BearerToken", "authorization"
             )
-        except Exception as error:  # the package raises what its sources of tokens raise
-            raise ApiUnauthorized(f"the credentials cannot be read: {error}") from error
+        except Exception as error:  # the package may raise anything
+            raise ApiUnauthorized(f"cannot read credentials: {error}") from error
         return token
 
     def request(
@@ -116,28 +117,32 @@ class ApiServer:
         content: str = _JSON,
         accept: str = _JSON,
     ) -> JSON:
-        """The answer as JSON; raises the :class:`ApiError` of its status."""
         what = f"{method} {path}"
-        with self.opened(
+        with self.open(
             method, path, query, body, content=content, accept=accept, silence=_ANSWER
         ) as response:
             whole = _content(what, response)
         for warning in response.headers.getlist("Warning"):
-            _log.warning("the API server warns", path=path, warning=warning)
+            _log.warning("API server warning", path=path, warning=warning)
         return json_object(what, whole)
 
+    def text(self, path: str) -> bytes:
+        """Returns a document that is not JSON, such as ``/metrics``."""
+        with self.open("GET", path, accept="text/plain", silence=_ANSWER) as response:
+            return _content(f"GET {path}", response)
+
     def minor_version(self) -> int:
-        """From ``/version``, which any service account may read (role system:discovery)."""
+        """Returns 34 for Kubernetes 1.34."""
         found = self.request("GET", "/version")
         digits = "".join(c for c in str(found.get("minor")) if c.isascii() and c.isdigit())
         if not digits:
-            raise ApiUnavailable(f"/version gives no minor version: {str(found)[:80]}")
+            raise ApiUnavailable(f"/version has no minor version: {str(found)[:80]}")
         return int(digits)
 
     def pages(
         self, path: str, query: Mapping[str, str] | None = None, accept: str = _JSON
     ) -> Iterator[JSON]:
-        """All pages of a list; ApiExpired if it has aged while we read it."""
+        """Returns the pages of a list. Raises ApiExpired if reading all of them takes too long."""
         position = {"continue": ""}
         while True:
             asked = {**(query or {}), "limit": str(_PAGE)}
@@ -148,7 +153,7 @@ class ApiServer:
             if not position["continue"]:
                 return
 
-    def opened(
+    def open(
         self,
         method: str,
         path: str,
@@ -159,11 +164,11 @@ class ApiServer:
         accept: str = _JSON,
         silence: float,
     ) -> urllib3.BaseHTTPResponse:
-        """An answer to be read; raises the :class:`ApiError` of its status.
+        """Send a request and return the response, which the caller must read.
 
-        ``silence`` is how many seconds may pass without a byte.
+        Reading fails after ``silence`` seconds without data.
         """
-        headers = {"Accept": accept, "User-Agent": self.AGENT}
+        headers = {"Accept": accept, "User-Agent": self.user_agent}
         if body is not None:
             headers["Content-Type"] = content
         if token := self.authorization():
@@ -179,6 +184,8 @@ class ApiServer:
                 retries=False,
                 timeout=urllib3.Timeout(connect=_CONNECT, read=silence),
             )
+        except _NOT_CONNECTED as error:
+            raise ApiUnreachable(f"{what}: no answer: {error}") from error
         except (urllib3.exceptions.HTTPError, OSError) as error:
             raise ApiUnavailable(f"{what}: no answer: {error}") from error
         if response.status >= 300:
@@ -187,60 +194,34 @@ class ApiServer:
         return response
 
 
-def error_kind(status: int, other: type[ApiError] = ApiError) -> type[ApiError]:
-    """The error of an HTTP status, or of the code of a ``Status``; ``other`` of those below 500."""
-    return _BY_STATUS.get(status, ApiUnavailable if status >= 500 else other)
-
-
 def _content(what: str, response: urllib3.BaseHTTPResponse) -> bytes:
-    """All of the answer, which must not take longer than one may."""
+    """Raises ApiUnavailable if reading the response takes more than 20 seconds."""
     until = time.monotonic() + _ANSWER
     parts = []
     try:
         for part in response.stream(2**16):
             parts.append(part)
             if time.monotonic() > until:
-                raise ApiUnavailable(f"{what}: the answer took longer than {_ANSWER:g} s")
+                raise ApiUnavailable(f"{what}: no complete answer within {_ANSWER:g} s")
     except (urllib3.exceptions.HTTPError, OSError) as error:
-        raise ApiUnavailable(f"{what}: the answer broke off: {error}") from error
+        raise ApiUnavailable(f"{what}: connection lost: {error}") from error
     return b"".join(parts)
 
 
 def json_object(what: str, content: bytes) -> JSON:
-    """A JSON object; anything else is no answer of an API server (a proxy's page, say)."""
+    """Raises ApiUnavailable if the content is not a JSON object, e.g. a proxy's error page."""
     try:
         data = json.loads(content)
     except ValueError as error:
         raise ApiUnavailable(f"{what}: the answer is not JSON: {content[:40]!r}") from error
     if not isinstance(data, dict):
-        raise ApiUnavailable(f"{what}: the answer is no object: {content[:40]!r}")
+        raise ApiUnavailable(f"{what}: the answer is not an object: {content[:40]!r}")
     return data
 
 
 def _error(what: str, response: urllib3.BaseHTTPResponse) -> ApiError:
-    status: JSON = {}
+    answer: JSON = {}
     with contextlib.suppress(urllib3.exceptions.HTTPError, OSError, ApiUnavailable):
-        # Messages can be long: 64 devices with a few problems each.
-        status = json_object("", response.read(2**20))
-    kind = error_kind(response.status)
-    text = str(status.get("message") or response.reason or "no reason given")
-    message = f"{what}: {response.status}: {text[:_MESSAGE]}"
-    if kind is ApiInvalid:
-        return ApiInvalid(message, _causes(status))
-    if issubclass(kind, ApiUnavailable):
-        return kind(message, _seconds(response.headers.get("Retry-After", "")))
-    return kind(message)
-
-
-def _causes(status: JSON) -> tuple[tuple[str, str], ...]:
-    details = status.get("details")
-    causes = details.get("causes") if isinstance(details, dict) else None
-    return tuple(
-        (str(cause.get("field", "")), str(cause.get("message", "")))
-        for cause in causes or []
-        if isinstance(cause, dict)
-    )
-
-
-def _seconds(text: str) -> float:
-    return float(text) if text.isdecimal() and len(text) < 6 else 0.0
+        answer = json_object("", response.read(2**20))
+    retry_after = response.headers.get("Retry-After", "")
+    return api_error(what, response.status, answer, response.reason, retry_after)

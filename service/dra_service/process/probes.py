@@ -1,41 +1,46 @@
-"""``/healthz``, ``/readyz`` and ``/metrics``, on an address of their own if one is given."""
+"""An HTTP server for ``/healthz``, ``/readyz`` and ``/metrics``."""
 
 from __future__ import annotations
 
 import json
+import socket
 import threading
 import time
 from collections.abc import Callable, Sequence
 from dataclasses import asdict, dataclass
 from http.server import BaseHTTPRequestHandler, ThreadingHTTPServer
-from typing import Final
+from typing import Any, Final
 
 import structlog
 
 from dra_core.errors import StorageError
+from dra_service.process import threads
 
 _log = structlog.get_logger(__name__)
 
-#: Seconds after which a connection that says nothing is closed.
+#: Seconds after which an idle connection is closed.
 _IDLE: Final = 10.0
+#: Pause in seconds after a connection could not be accepted.
+_RETRY: Final = 0.2
 
 
 @dataclass(frozen=True, slots=True)
-class Condition:
-    """One thing that has to be so; ``message`` says what is the case and, if not ok, the fix."""
+class CheckResult:
+    """The result of one check. If the check fails, ``message`` says why and how to fix it."""
 
     name: str
     ok: bool
     message: str
 
 
-Check = Callable[[], Sequence[Condition]]
+Check = Callable[[], Sequence[CheckResult]]
 
 
-class Endpoint:
-    """Answers GET of the paths of ``checks``: 200 if all conditions hold, else 503, with JSON.
+class ProbeServer:
+    """Answers probes with JSON, and with status 503 if a check fails.
 
-    ``texts`` are paths with plain text.
+    The keys of ``checks`` and ``texts`` are URL paths such as ``/healthz``. An empty host in
+    ``address`` means all addresses of the machine, IPv4 and IPv6.
     """
 
     def __init__(
@@ -55,12 +60,10 @@ class Endpoint:
         self.port: int = self._server.server_address[1]
 
     def start(self) -> None:
-        """Serve in a thread of its own."""
-        threading.Thread(target=self._server.serve_forever, name="http", daemon=True).start()
-        _log.debug("answering probes", port=self.port)
+        threads.start("http", self._server.serve_forever)
+        _log.debug("probe server started", port=self.port)
 
     def stop(self) -> None:
-        """End at once."""
         self._server.shutdown()
         self._server.server_close()
 
@@ -69,20 +72,41 @@ class _Server(ThreadingHTTPServer):
     daemon_threads = True
     request_queue_size = 128
 
+    def __init__(self, address: tuple[str, int], handler: type[BaseHTTPRequestHandler]) -> None:
+        host, port = address
+        if not host and socket.has_dualstack_ipv6():
+            host = "::"
+        if ":" in host:
+            self.address_family = socket.AF_INET6
+        super().__init__((host, port), handler)
+
+    def server_bind(self) -> None:
+        if self.address_family == socket.AF_INET6:
+            self.socket.setsockopt(socket.IPPROTO_IPV6, socket.IPV6_V6ONLY, 0)
+        super().server_bind()
+
+    def get_request(self) -> tuple[socket.socket, Any]:
+        """Pause after an error such as too many open files: the server retries immediately."""
+        try:
+            return super().get_request()
+        except OSError:
+            time.sleep(_RETRY)
+            raise
+
     def handle_error(self, request: object, client_address: object) -> None:
-        """A client that hangs up is nobody's concern."""
+        """Prints no traceback when a client closes the connection."""
 
 
 class _Cached:
-    """An answer that is good for a second, however many ask."""
+    """Runs a check at most once a second."""
 
     def __init__(self, check: Check) -> None:
         self._check = check
         self._lock = threading.Lock()
         self._until = 0.0
-        self._answer: Sequence[Condition] = ()
+        self._answer: Sequence[CheckResult] = ()
 
-    def __call__(self) -> Sequence[Condition]:
+    def __call__(self) -> Sequence[CheckResult]:
         with self._lock:
             if time.monotonic() >= self._until:
                 self._answer = self._check()
@@ -98,7 +122,6 @@ class _Handler(BaseHTTPRequestHandler):
     sys_version = ""
 
     def do_GET(self) -> None:
-        """One of the checks or texts, or 404."""
         path = self.path.partition("?")[0]
         if path in self.texts:
             self._send(200, self.texts[path]().encode(), "text/plain; version=0.0.4")
@@ -106,7 +129,7 @@ class _Handler(BaseHTTPRequestHandler):
         check = self.checks.get(path)
         if check is None:
             known = ", ".join(sorted([*self.checks, *self.texts]))
-            self._answer(404, {"error": f"use one of {known}"})
+            self._answer(404, {"error": f"not found; use one of {known}"})
             return
         conditions = check()
         ok = all(condition.ok for condition in conditions)
@@ -123,4 +146,4 @@ class _Handler(BaseHTTPRequestHandler):
         self.wfile.write(content)
 
     def log_message(self, format: str, *args: object) -> None:  # noqa: A002 - its names
-        """Probes come every few seconds: nothing to say."""
+        """Does not log requests."""

@@ -1,12 +1,14 @@
-"""Numbers for monitoring in the text format of Prometheus, at ``/metrics``."""
+"""Metrics in the text format of Prometheus."""
 
 from __future__ import annotations
 
 import threading
-from collections.abc import Mapping
+from collections.abc import Mapping, Sequence
 from dataclasses import dataclass
+from typing import TypeVar
 
 _Labels = tuple[tuple[str, str], ...]
+K = TypeVar("K", bound=tuple[str, ...])
 
 
 @dataclass(frozen=True, slots=True)
@@ -16,41 +18,47 @@ class _Series:
 
 
 class Registry:
-    """Numbers of a program; any thread may use it.
+    """Thread-safe. Metrics whose name ends in ``_total`` are counters, all others are gauges.
 
-    ``described`` says what there is: name without ``prefix`` -> help. Names that end in ``_total``
-    are counters, all others gauges.
+    ``descriptions`` maps names without ``prefix`` to help texts.
     """
 
-    def __init__(self, prefix: str, described: Mapping[str, str]) -> None:
+    def __init__(self, prefix: str, descriptions: Mapping[str, str]) -> None:
         self._prefix = prefix
-        self._described = described
+        self._descriptions = descriptions
         self._lock = threading.Lock()
         self._values: dict[_Series, float] = {}
 
     def add(self, name: str, amount: float = 1.0, **labels: str) -> None:
-        """Count up."""
         series = self._series(name, labels)
         with self._lock:
             self._values[series] = self._values.get(series, 0.0) + amount
 
     def set(self, name: str, value: float, **labels: str) -> None:
-        """Set a gauge."""
         with self._lock:
             self._values[self._series(name, labels)] = float(value)
 
-    def forget(self, **labels: str) -> None:
-        """Drop all numbers that have these labels."""
-        gone = set(labels.items())
+    def replace(self, name: str, labels: Sequence[str], values: Mapping[K, float]) -> None:
+        """Set all time series of a metric, by the values of ``labels``, and remove others."""
+        made = {
+            self._series(name, dict(zip(labels, key, strict=True))): float(value)
+            for key, value in values.items()
+        }
         with self._lock:
-            self._values = {s: v for s, v in self._values.items() if not gone <= set(s.labels)}
+            kept = {series: v for series, v in self._values.items() if series.name != name}
+            self._values = kept | made
+
+    def forget(self, **labels: str) -> None:
+        """Remove all time series that have these labels."""
+        removed = set(labels.items())
+        with self._lock:
+            self._values = {s: v for s, v in self._values.items() if not removed <= set(s.labels)}
 
     def text(self) -> str:
-        """All of it."""
         with self._lock:
             values = sorted(self._values.items(), key=lambda e: (e[0].name, e[0].labels))
         lines = []
-        for name, what in self._described.items():
+        for name, what in self._descriptions.items():
             found = [(s, v) for s, v in values if s.name == name]
             if found:
                 kind = "counter" if name.endswith("_total") else "gauge"
@@ -60,7 +68,7 @@ class Registry:
         return "\n".join(lines) + "\n"
 
     def _series(self, name: str, labels: Mapping[str, str]) -> _Series:
-        if name not in self._described:
+        if name not in self._descriptions:
             raise KeyError(name)
         return _Series(name, tuple(sorted(labels.items())))
 

@@ -8,29 +8,24 @@ from dataclasses import dataclass
 from typing import Final
 from urllib.parse import quote
 
-from dra_service.api_server import JSON, ApiServer
+from dra_service.kube.client import JSON, ApiClient
 
-#: Limits: bytes of ``note``, characters of ``reportingInstance``, of a name that others follow.
+#: Limits of the API: bytes of ``note``, characters of ``reportingInstance`` and ``generateName``.
 _NOTE, _INSTANCE, _NAME = 1024, 128, 200
-#: Events about objects without a namespace, such as Nodes, stand in this one.
+#: Namespace of Events about objects without a namespace, such as Nodes.
 _DEFAULT: Final = "default"
 
 
 @dataclass(frozen=True, slots=True)
-class Reporter:
-    """Who reports: a controller, one instance of it, and what it was doing."""
-
+class EventSource:
     controller: str
     instance: str
     action: str
 
-    def event(
+    def new_event(
         self, regarding: Mapping[str, str], kind: str, reason: str, note: str, *, name: str
     ) -> JSON:
-        """An Event beside what it regards (an ObjectReference); its name begins with ``name``.
-
-        ``kind`` is Normal or Warning.
-        """
+        """Returns an Event of type ``kind``, Normal or Warning. Its name begins with ``name``."""
         namespace = regarding.get("namespace", _DEFAULT)
         return {
             "apiVersion": "events.k8s.io/v1",
@@ -42,22 +37,21 @@ class Reporter:
             "action": self.action,
             "reason": reason,
             "type": kind,
-            "note": cut(note),
+            "note": truncate(note),
             "regarding": dict(regarding),
         }
 
 
-def send(api: ApiServer, event: JSON) -> None:
-    """POST; raises ApiError."""
+def post_event(api: ApiClient, event: JSON) -> None:
+    """Raises ApiError."""
     namespace = quote(event["metadata"]["namespace"], safe="")
     api.request("POST", f"/apis/events.k8s.io/v1/namespaces/{namespace}/events", None, event)
 
 
 def micro_time() -> str:
-    """Now, as ``metav1.MicroTime``."""
     return dt.datetime.now(dt.UTC).strftime("%Y-%m-%dT%H:%M:%S.%fZ")
 
 
-def cut(text: str) -> str:
-    """As much of it as a note or a message of a condition holds."""
+def truncate(text: str) -> str:
+    """Shorten a text to 1024 bytes, for the note of an Event or the message of a condition."""
     return text.encode()[:_NOTE].decode(errors="ignore")

@@ -1,9 +1,9 @@
-"""Logs: structured, JSON where a machine reads them, readable on a terminal.
+"""Structured logs: JSON, or text on a terminal.
 
-debug    what helps to follow a single call
-info     something happened that an admin may look for: published, prepared, evicted, leading
-warning  it did not work and will be tried again, or works with less than was asked for
-error    it did not work and someone has to do something
+debug    details of a single request or event
+info     something was changed: pool published, claim prepared, pod evicted, leader elected
+warning  something failed and will be retried, or works only in part
+error    something failed that an administrator has to fix
 """
 
 from __future__ import annotations
@@ -26,7 +26,7 @@ LEVELS: Final = {
     "error": logging.ERROR,
 }
 
-# Tracebacks without the values of variables: one may hold a credential.
+# Tracebacks do not show the values of variables, which may be credentials.
 _TRACEBACKS: Final = structlog.processors.ExceptionRenderer(
     structlog.tracebacks.ExceptionDictTransformer(show_locals=False)
 )
@@ -36,13 +36,12 @@ _CONSOLE: Final = functools.partial(
 
 
 class _Lines:
-    """Writes lines to standard error; a log that cannot be written is no reason to fail."""
+    """Writes lines to standard error, and ignores errors such as a full disk."""
 
     def __init__(self, *_: object) -> None:
         self._lock = threading.Lock()
 
     def msg(self, message: str) -> None:
-        """One line."""
         with self._lock, contextlib.suppress(OSError, ValueError):
             sys.stderr.write(message + "\n")
             sys.stderr.flush()
@@ -52,7 +51,6 @@ class _Lines:
 
 
 def configure(level: str, log_format: LogFormat) -> None:
-    """Set up structlog for the process; logs go to standard error."""
     text = log_format == "text" or (log_format == "auto" and sys.stderr.isatty())
     shared: list[structlog.typing.Processor] = [
         structlog.contextvars.merge_contextvars,
@@ -73,20 +71,18 @@ def configure(level: str, log_format: LogFormat) -> None:
 
 
 class _Bridge(logging.Handler):
-    """Hands records of libraries (kopf, asyncio) on; their text is all there is to them."""
+    """Passes the log records of libraries, such as kopf, to structlog."""
 
     def emit(self, record: logging.LogRecord) -> None:
-        """One record."""
         if "OS signals are ignored" in record.getMessage():
-            return  # kopf runs in a thread of its own; signals are handled by the program
-        # kopf calls an error what it tries again, as every request that fails.
+            return  # kopf warns about this because it does not run in the main thread
+        # kopf logs failed requests as errors although it retries them.
         level = record.levelno if record.exc_info else min(record.levelno, logging.WARNING)
         log = structlog.get_logger(record.name)
         log.log(level, record.getMessage(), exc_info=record.exc_info or None)
 
 
-def bridge(*names: str) -> None:
-    """Warnings and errors of these libraries go the same way; events about objects do not."""
+def forward_library_logs(*names: str) -> None:
     for name in names:
         logger = logging.getLogger(name)
         logger.setLevel(logging.WARNING)

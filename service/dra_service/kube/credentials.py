@@ -1,6 +1,6 @@
-"""Credentials for the Kubernetes API, as the ``kubernetes`` package reads them.
+"""Loads credentials for the Kubernetes API with the ``kubernetes`` package.
 
-What it does not do is done here: name what is wrong in one sentence, and follow a token file.
+This module adds what the package lacks: it reads renewed token files, and explains errors.
 """
 
 from __future__ import annotations
@@ -8,6 +8,7 @@ from __future__ import annotations
 import contextlib
 import os
 from pathlib import Path
+from typing import Final
 
 import kubernetes.client
 import kubernetes.config
@@ -15,51 +16,75 @@ import yaml
 
 from dra_core.errors import InvalidValue
 
+#: In a pod, this file contains the pod's namespace.
+_POD_NAMESPACE: Final = Path("/var/run/secrets/kubernetes.io/serviceaccount/namespace")
 
-def configuration(kubeconfig: Path | None) -> kubernetes.client.Configuration:
-    """``kubeconfig``, else ``$KUBECONFIG``, else the pod's service account, else ~/.kube/config.
 
-    Raises InvalidValue with one sentence if they cannot be read.
+def configuration(
+    kubeconfig: Path | None, context: str | None = None
+) -> kubernetes.client.Configuration:
+    """Load ``kubeconfig``, ``$KUBECONFIG``, the pod's service account, or ``~/.kube/config``.
+
+    Only the first of these that is set is loaded. ``context`` is the current context by default.
+    Raises InvalidValue if this fails.
     """
     made = kubernetes.client.Configuration()
     _check_readable(kubeconfig)
     try:
-        in_pod = "KUBERNETES_SERVICE_HOST" in os.environ
-        if kubeconfig is None and "KUBECONFIG" not in os.environ and in_pod:
+        if context is None and _is_in_pod(kubeconfig):
             kubernetes.config.load_incluster_config(made)  # type: ignore[no-untyped-call]
         else:
             kubernetes.config.load_kube_config(  # type: ignore[no-untyped-call]
                 config_file=None if kubeconfig is None else str(kubeconfig),
+                context=context,
                 client_configuration=made,
                 persist_config=False,
             )
-            _follow_token_file(made, kubeconfig)
+            _follow_token_file(made, kubeconfig, context)
     except Exception as error:  # the package raises OSError, YAML, SSL and errors of its own
         raise unusable(kubeconfig, error) from error
     return made
 
 
+def _is_in_pod(kubeconfig: Path | None) -> bool:
+    """Whether the credentials are those of the pod's service account."""
+    in_pod = "KUBERNETES_SERVICE_HOST" in os.environ
+    return kubeconfig is None and "KUBECONFIG" not in os.environ and in_pod
+
+
+def namespace(kubeconfig: Path | None, context: str | None = None) -> str:
+    """Returns the namespace of a context, or ``default``. Call :func:`configuration` first."""
+    if context is None and _is_in_pod(kubeconfig):
+        return _POD_NAMESPACE.read_text().strip() if _POD_NAMESPACE.exists() else "default"
+    return _context(kubeconfig, context).get("namespace") or "default"
+
+
+def _context(kubeconfig: Path | None, name: str | None) -> dict[str, str]:
+    file = None if kubeconfig is None else str(kubeconfig)
+    known, active = kubernetes.config.list_kube_config_contexts(config_file=file)  # type: ignore[no-untyped-call]
+    found: dict[str, str] = next(
+        (item["context"] for item in known if item["name"] == name), active["context"]
+    )
+    return found
+
+
 def unusable(kubeconfig: Path | None, error: Exception) -> InvalidValue:
-    """One sentence about credentials that were refused."""
-    where = kubeconfig or os.environ.get("KUBECONFIG") or "the default place"
+    where = kubeconfig or os.environ.get("KUBECONFIG") or "the default location"
     lines = str(error).strip().splitlines() or [type(error).__name__]
     return _refusal(where, lines[0])
 
 
 def _refusal(where: object, why: str | None) -> InvalidValue:
     return InvalidValue(
-        f"cannot use the kubeconfig {where}: {why}; give a readable one with --kubeconfig"
+        f"cannot load credentials from {where}: {why}; set --kubeconfig to a valid kubeconfig file"
     )
 
 
-def _follow_token_file(made: kubernetes.client.Configuration, kubeconfig: Path | None) -> None:
-    """Read the file of ``tokenFile`` at each request, as client-go does: tokens are rotated.
-
-    The package reads it once.
-    """
-    file = None if kubeconfig is None else str(kubeconfig)
-    _, active = kubernetes.config.list_kube_config_contexts(config_file=file)  # type: ignore[no-untyped-call]
-    path = _token_file(_paths(kubeconfig), active["context"].get("user"))
+def _follow_token_file(
+    made: kubernetes.client.Configuration, kubeconfig: Path | None, context: str | None
+) -> None:
+    """Read ``tokenFile`` for each request: the ``kubernetes`` package reads it only once."""
+    path = _token_file(_paths(kubeconfig), _context(kubeconfig, context).get("user"))
     if path is None:
         return
 
@@ -69,12 +94,11 @@ def _follow_token_file(made: kubernetes.client.Configuration, kubeconfig: Path |
             raise ValueError(f"the token file {path} is empty")
         current.api_key["BearerToken"] = f"Bearer {token}"
 
-    # The package sets it to None and says nothing about its type.
+    # The package declares no type for this hook.
     made.refresh_api_key_hook = refresh  # type: ignore[assignment]
 
 
 def _token_file(paths: list[Path], user: str | None) -> Path | None:
-    """Of the first of the files that has the user; relative to that file."""
     for path in paths:
         if not path.exists():
             continue
@@ -86,7 +110,6 @@ def _token_file(paths: list[Path], user: str | None) -> Path | None:
 
 
 def _paths(kubeconfig: Path | None) -> list[Path]:
-    """Where the configuration may stand, in order."""
     if kubeconfig is not None:
         return [kubeconfig]
     listed = os.environ.get("KUBECONFIG", "").split(os.pathsep)
@@ -94,7 +117,7 @@ def _paths(kubeconfig: Path | None) -> list[Path]:
 
 
 def _check_readable(kubeconfig: Path | None) -> None:
-    """Name the trouble with a file that was asked for; the package would call it all invalid."""
+    """Raises InvalidValue with the exact reason, which the ``kubernetes`` package omits."""
     asked = kubeconfig is not None or "KUBECONFIG" in os.environ
     for path in _paths(kubeconfig) if asked else []:
         try:

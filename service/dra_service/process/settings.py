@@ -1,6 +1,6 @@
-"""Settings of a program: flags, over environment, over a YAML file, over defaults.
+"""Settings of a program, from flags, environment variables and a YAML file.
 
-Whatever is wrong is ``InvalidValue`` with one sentence on one line.
+An invalid setting raises InvalidValue with a message of one line.
 """
 
 from __future__ import annotations
@@ -19,20 +19,18 @@ _MAX_FILE: Final = 2**20
 
 
 class Number(click.FloatRange):
-    """A range that NaN, which compares with nothing, is not in."""
+    """Rejects ``nan`` and ``inf``, which click accepts."""
 
     def convert(
         self, value: Any, param: click.Parameter | None, ctx: click.Context | None
     ) -> float:
-        """As its base class, but finite."""
         number: float = super().convert(value, param, ctx)
         if not math.isfinite(number):
-            self.fail(f"{value!r} is no finite number.", param, ctx)
+            self.fail(f"{value!r} is not a finite number.", param, ctx)
         return number
 
 
 def kubeconfig() -> click.Option:
-    """``--kubeconfig``, as :func:`dra_service.credentials.configuration` takes it."""
     return click.Option(
         ["--kubeconfig"],
         type=click.Path(path_type=Path),
@@ -41,7 +39,10 @@ def kubeconfig() -> click.Option:
 
 
 def context_settings(environment: str) -> dict[str, Any]:
-    """For ``click.Command``: a flag is also a variable, ``environment`` before its name."""
+    """Returns the settings of a ``click`` command.
+
+    ``environment`` is the prefix of the environment variables that the command reads.
+    """
     return {
         "auto_envvar_prefix": environment,
         "help_option_names": ["-h", "--help"],
@@ -50,7 +51,7 @@ def context_settings(environment: str) -> dict[str, Any]:
 
 
 def with_version(command: click.Command, program: str) -> click.Command:
-    """The command with ``--version``, which no variable asks for."""
+    """Add ``--version``, and make sure that no environment variable can set it."""
     command = click.version_option(package_name="dragoman", prog_name=program)(command)
     for parameter in command.params:
         if parameter.name == "version":
@@ -59,7 +60,7 @@ def with_version(command: click.Command, program: str) -> click.Command:
 
 
 def parsed(command: click.Command, arguments: Sequence[str], program: str) -> Any:
-    """What the command's callback gave, or an exit status after help and the version."""
+    """Run the command; returns its result, or the exit status after ``--help`` or ``--version``."""
     try:
         return command.main(list(arguments), prog_name=program, standalone_mode=False)
     except click.UsageError as error:
@@ -74,18 +75,20 @@ def address(
     parameter: click.Parameter,  # noqa: ARG001 - click's shape
     value: str | None,
 ) -> tuple[str, int] | None:
-    """``HOST:PORT``, the callback of ``--http-address``."""
     if not value:
         return None
-    host, _, port = value.rpartition(":")
+    host, colon, port = value.rpartition(":")
     host = host.removeprefix("[").removesuffix("]")
-    if not host or not port.isdecimal() or int(port) > 65535:
-        raise InvalidValue(f"--http-address {value!r} is not HOST:PORT, e.g. 127.0.0.1:8080")
+    if not colon or not port.isdecimal() or int(port) > 65535:
+        raise InvalidValue(
+            f"--http-address {value!r} is not valid; use HOST:PORT, e.g. 127.0.0.1:8080, "
+            "or :PORT for all addresses"
+        )
     return host, int(port)
 
 
 def read_file(path: Path) -> Any:
-    """The content of a settings file, whatever it is; empty is an empty mapping."""
+    """Raises InvalidValue if the file cannot be read, is too large, or is not valid YAML."""
     try:
         with path.open("rb") as file:
             content = file.read(_MAX_FILE + 1)
@@ -100,10 +103,9 @@ def read_file(path: Path) -> Any:
 
 
 def check_known(path: Path, given: Collection[Any], known: Collection[str]) -> None:
-    """Refuse a setting of a file that there is not."""
     unknown = sorted(str(key) for key in given if key not in known)
     if unknown:
         raise InvalidValue(
             f"settings file {path}: unknown setting {unknown[0]!r}; "
-            f"known are: {', '.join(sorted(known))}"
+            f"use one of: {', '.join(sorted(known))}"
         )

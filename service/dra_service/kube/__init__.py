@@ -1,0 +1,1 @@
+"""Client of the Kubernetes API: requests, watches, Events, leader election."""

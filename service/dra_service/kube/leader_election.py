@@ -1,0 +1,180 @@
+"""Leader election with a Lease: of several instances only the leader may write.
+
+The leader renews the Lease every 2 s, and stops writing 10 s after its last renewal. Another
+instance takes over when it has seen no renewal for 15 s. As in client-go, each instance uses its
+own monotonic clock: clocks need not be synchronized, and an instance that was suspended knows that
+it is no longer the leader.
+"""
+
+from __future__ import annotations
+
+from collections.abc import Callable
+from dataclasses import dataclass
+from typing import Any, Final, Protocol
+
+import structlog
+
+from dra_core.errors import ApiConflict, ApiError, ApiNotFound
+from dra_service.kube.client import JSON, ApiClient
+from dra_service.kube.events import micro_time
+
+_log = structlog.get_logger(__name__)
+
+#: Seconds: duration of the Lease, how long the leader relies on its last renewal, and the time
+#: between renewals.
+_DURATION, _TRUST, _RETRY = 15, 10.0, 2.0
+#: ``leaseTransitions`` is an int32.
+_TRANSITIONS_MAX: Final = 2**31 - 1
+
+
+@dataclass(frozen=True, slots=True)
+class LeaseRecord:
+    """A Lease. Do not compare ``renewed`` with a clock, because the clocks of machines differ."""
+
+    holder: str
+    renewed: str
+    version: str
+    transitions: int = 0
+    acquired: str = ""
+
+
+class LeaseClient:
+    """All methods may raise :class:`~dra_core.errors.ApiError`."""
+
+    def __init__(self, api: ApiClient, namespace: str, name: str) -> None:
+        self._api = api
+        self._namespace = namespace
+        self._name = name
+        self._path = f"/apis/coordination.k8s.io/v1/namespaces/{namespace}/leases"
+
+    def read(self) -> LeaseRecord | None:
+        try:
+            return _record(self._api.request("GET", f"{self._path}/{self._name}"))
+        except ApiNotFound:
+            return None
+
+    def write(self, holder: str, last: LeaseRecord | None, seconds: int) -> LeaseRecord:
+        """Create the Lease if ``last`` is None, otherwise replace it.
+
+        Raises ApiConflict if another instance has changed the Lease since ``last`` was read.
+        """
+        now = micro_time()
+        changed = last is None or last.holder != holder
+        spec: dict[str, Any] = {
+            "holderIdentity": holder,
+            "leaseDurationSeconds": seconds,
+            "renewTime": now,
+            "acquireTime": now if changed or last is None else last.acquired or now,
+            "leaseTransitions": (
+                0 if last is None else min(last.transitions + changed, _TRANSITIONS_MAX)
+            ),
+        }
+        metadata = {"name": self._name, "namespace": self._namespace}
+        body = {"apiVersion": "coordination.k8s.io/v1", "kind": "Lease", "spec": spec}
+        if last is None:
+            return _record(
+                self._api.request("POST", self._path, None, {**body, "metadata": metadata})
+            )
+        body["metadata"] = {**metadata, "resourceVersion": last.version}
+        return _record(self._api.request("PUT", f"{self._path}/{self._name}", None, body))
+
+
+def _record(data: JSON) -> LeaseRecord:
+    spec = data.get("spec") or {}
+    return LeaseRecord(
+        holder=spec.get("holderIdentity") or "",
+        renewed=spec.get("renewTime") or "",
+        version=data["metadata"]["resourceVersion"],
+        transitions=spec.get("leaseTransitions") or 0,
+        acquired=spec.get("acquireTime") or "",
+    )
+
+
+class Metrics(Protocol):
+    def set(self, name: str, value: float, **labels: str) -> None: ...
+
+
+class LeaderElection:
+    """Acquires and renews a Lease. Only the properties are thread-safe.
+
+    ``changed`` is called when this instance becomes the leader, and when it stops being the leader.
+    """
+
+    def __init__(
+        self,
+        lease: LeaseClient,
+        identity: str,
+        metrics: Metrics,
+        monotonic: Callable[[], float],
+        changed: Callable[[], None],
+    ) -> None:
+        self._lease = lease
+        self._identity = identity
+        self._metrics = metrics
+        self._monotonic = monotonic
+        self._changed = changed
+        self._seen: LeaseRecord | None = None
+        self._seen_at = 0.0
+        self._leader_until = float("-inf")
+        self._terms = 0
+        self._was_leader = False
+
+    @property
+    def term(self) -> int | None:
+        """How often this instance has become the leader; None while it is not the leader."""
+        terms = self._terms
+        return terms if self.is_leader else None
+
+    @property
+    def is_leader(self) -> bool:
+        """Whether this instance holds the Lease and has renewed it recently."""
+        return self._monotonic() < self._leader_until
+
+    @property
+    def holder(self) -> str:
+        return self._seen.holder if self._seen else ""
+
+    def renew(self) -> float:
+        """Acquire or renew the Lease if possible; returns the seconds until the next call."""
+        try:
+            self._acquire_or_renew()
+        except ApiConflict:
+            _log.debug("another instance acquired the lease")
+        except ApiError as error:
+            _log.warning("failed to renew lease", error=str(error))
+        self._report_change()
+        return _RETRY
+
+    def release(self) -> None:
+        """Give up the Lease, so that another instance can become the leader immediately."""
+        last = self._seen
+        if not self.is_leader or last is None:
+            return
+        self._leader_until = float("-inf")
+        try:
+            self._lease.write("", last, _DURATION)
+        except ApiError as error:
+            _log.warning("failed to release lease", error=str(error))
+        self._report_change()
+
+    def _acquire_or_renew(self) -> None:
+        started = self._monotonic()
+        found = self._lease.read()
+        if found != self._seen:
+            self._seen, self._seen_at = found, started
+        if found is not None and found.holder and found.holder != self._identity:
+            self._leader_until = float("-inf")
+            if started < self._seen_at + _DURATION:
+                return
+        self._seen = self._lease.write(self._identity, found, _DURATION)
+        self._seen_at = started
+        self._terms += not self.is_leader
+        self._leader_until = started + _TRUST
+
+    def _report_change(self) -> None:
+        is_leader = self.is_leader
+        self._metrics.set("leading", float(is_leader))
+        if is_leader is not self._was_leader:
+            self._was_leader = is_leader
+            _log.info("became leader" if is_leader else "no longer leader", holder=self.holder)
+            self._changed()

@@ -1,0 +1,130 @@
+"""Reads the objects of an API server that decide whether pods get their devices."""
+
+from __future__ import annotations
+
+from collections.abc import Callable, Iterator, Mapping
+from typing import TYPE_CHECKING, Any, Final
+
+from dra_core.claims.snapshot import Snapshot
+from dra_core.errors import ApiForbidden, ApiNotFound
+from dra_core.wire.versions import GROUP, VERSIONS
+
+if TYPE_CHECKING:
+    from dra_service.kube.client import ApiClient
+
+JSON = dict[str, Any]
+#: A function that tells the user which objects could not be read.
+Notice = Callable[[str], None]
+
+CORE: Final = "/api/v1"
+RESOURCES: Final = f"/apis/{GROUP}/v1"
+#: Of how many nodes the pods are read, if devices need cpu or memory of their node.
+_NODES: Final = 20
+
+
+def read(client: ApiClient, cluster: Snapshot, namespace: str, notice: Notice) -> None:
+    """Read what the devices of pods in a namespace depend on, or in all if it is empty.
+
+    Raises ApiError. Missing permissions for less important objects are only noticed.
+    """
+    read_devices(client, cluster, namespace, notice)
+    missing = "taints, labels and size of nodes are not checked"
+    read_if_allowed(client, cluster, f"{CORE}/nodes", "Node", notice, missing=missing)
+    missing = "cpu and memory that they use are not considered"
+    for node in cluster.nodes_with_needed_resources()[:_NODES]:
+        query = {"fieldSelector": f"spec.nodeName={node}"}
+        read_if_allowed(
+            client, cluster, f"{CORE}/pods", "Pod", notice, missing=missing, query=query
+        )
+        if "Pod" in cluster.unlisted:
+            break
+
+
+def read_all(client: ApiClient, cluster: Snapshot, namespace: str, notice: Notice) -> None:
+    """Read also nodes, pods with claims, and why devices could not be prepared. Raises ApiError.
+
+    If one of these kinds may not be listed, it is in ``cluster.unlisted``. Pods come first: then
+    all users of a claim are known.
+    """
+    running = {"fieldSelector": "status.phase!=Succeeded,status.phase!=Failed"}
+    failed = {"fieldSelector": "reason=FailedPrepareDynamicResources"}
+
+    def read_kind(kind: str, **options: Any) -> None:
+        path = f"{CORE}/{kind.lower()}s"
+        read_if_allowed(client, cluster, path, kind, lambda _: None, missing="", **options)
+
+    read_kind("Pod", query=running, wanted=_uses_claims)
+    read_kind("Event", query=failed)
+    read_devices(client, cluster, namespace, notice)
+    read_kind("Node")
+
+
+def _uses_claims(pod: JSON) -> bool:
+    by_resources = (pod.get("status") or {}).get("extendedResourceClaimStatus")
+    return bool(pod["spec"].get("resourceClaims") or by_resources)
+
+
+def read_devices(client: ApiClient, cluster: Snapshot, namespace: str, notice: Notice) -> None:
+    """Read all devices, and the claims that use them. Raises ApiError.
+
+    Only claims in ``namespace`` are read if the user may not list all of them.
+    """
+    cluster.add(_items(client, f"{RESOURCES}/resourceslices", "ResourceSlice"))
+    cluster.add(_items(client, f"{RESOURCES}/deviceclasses", "DeviceClass"))
+    cluster.add(taint_rules(client, notice))
+    cluster.add(_claims(client, namespace, notice))
+
+
+def read_if_allowed(
+    client: ApiClient,
+    cluster: Snapshot,
+    path: str,
+    kind: str,
+    notice: Notice,
+    *,
+    missing: str,
+    query: Mapping[str, str] | None = None,
+    wanted: Callable[[JSON], bool] | None = None,
+) -> None:
+    """``missing`` is what an explanation lacks without these objects."""
+    try:
+        cluster.add(filter(wanted, _items(client, path, kind, query)))
+    except ApiForbidden:
+        cluster.unlisted.add(kind)
+        notice(f"not allowed to list {kind}s: {missing}")
+
+
+def _items(
+    client: ApiClient, path: str, kind: str, query: Mapping[str, str] | None = None
+) -> Iterator[JSON]:
+    for page in client.pages(path, query):
+        for item in page.get("items") or []:
+            yield {"apiVersion": page.get("apiVersion"), **item, "kind": kind}
+
+
+def taint_rules(client: ApiClient, notice: Notice) -> Iterator[JSON]:
+    """Yields DeviceTaintRules in the newest API version that the server has."""
+    for version in VERSIONS["DeviceTaintRule"]:
+        try:
+            yield from _items(
+                client, f"/apis/{GROUP}/{version}/devicetaintrules", "DeviceTaintRule"
+            )
+        except ApiNotFound:
+            continue
+        except ApiForbidden:
+            notice("not allowed to list DeviceTaintRules: a device tainted by a rule looks free")
+        return
+
+
+def _claims(client: ApiClient, namespace: str, notice: Notice) -> list[JSON]:
+    try:
+        return list(_items(client, f"{RESOURCES}/resourceclaims", "ResourceClaim"))
+    except ApiForbidden:
+        if not namespace:
+            raise
+        notice(
+            f"not allowed to list the ResourceClaims of all namespaces, only {namespace} is "
+            "considered: a device in use elsewhere looks free"
+        )
+        path = f"{RESOURCES}/namespaces/{namespace}/resourceclaims"
+        return list(_items(client, path, "ResourceClaim"))
