@@ -1,7 +1,7 @@
-"""A kubelet plugin for Dynamic Resource Allocation: framework for vendors, example drivers."""
+"""A kubelet plugin for Dynamic Resource Allocation: a framework for vendors, and examples."""
 
 import os
 
-# Before gRPC is imported: with its fork handlers, external programs started beside a server may
-# hang (see dra_driver.commands).
+# Must be set before gRPC is imported: its fork handlers can make external programs hang, see
+# dra_driver.linux.commands.
 os.environ.setdefault("GRPC_ENABLE_FORK_SUPPORT", "0")

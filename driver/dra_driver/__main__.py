@@ -1,4 +1,4 @@
-"""``dra-driver`` and ``python -m dra_driver``."""
+"""Entry point of ``dra-driver`` and ``python -m dra_driver``."""
 
 from __future__ import annotations
 
@@ -6,9 +6,8 @@ import sys
 
 
 def main() -> int:
-    """Start the program, or say which extra is missing."""
     try:
-        from dra_driver.app import main as run  # noqa: PLC0415 - its imports are the question
+        from dra_driver.app import main as run  # noqa: PLC0415 - its imports may fail
     except ModuleNotFoundError as error:
         sys.stderr.write(
             f"dra-driver: the package {error.name!r} is missing; "

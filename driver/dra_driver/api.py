@@ -1,28 +1,29 @@
-"""What a vendor imports to write a driver.
+"""The API for device vendors. A driver needs no other module of dragoman.
 
-A driver says which devices a node has and what a container needs to use them. The framework does
-the rest: it registers with the kubelet, publishes ResourceSlices, reads claims, writes CDI files,
-answers every claim of a call, and starts again where it stopped.
-
-::
+A driver reports the devices of a node and prepares them for containers::
 
     class MyDriver:
+        DRIVER_NAME, SUMMARY, OPTIONS = "gpu.example.com", "my GPUs", ()
+
         def __init__(self, context: Context) -> None: ...
         def pools(self) -> Sequence[Pool]: ...
         def prepare(self, claim, results) -> Sequence[ContainerEdits]: ...
         def unprepare(self, claim) -> None: ...
 
-and either an entry point in the group ``dragoman.profiles`` or a program of its own::
-
-    from dra_driver.app import main
     raise SystemExit(main(profiles={"mine": MyDriver}))
 
-Devices that belong to no node are published once for the cluster, by the same program with
-``--no-node``: ``context.node`` is None then, and a class with ``pools`` alone is enough.
+Instead of calling :func:`main`, a package can register the class as the entry point ``mine`` in the
+group ``dragoman.profiles``; ``dra-driver --profile mine`` then runs the driver.
 
-Threads: the framework calls ``pools`` from one thread, ``prepare`` and ``unprepare`` from many,
-but never twice at a time for one claim. Work that needs an external program goes through
-:func:`dra_driver.commands.run`; never fork a process that serves gRPC in any other way.
+The framework (dragoman) registers the driver with the kubelet, publishes ResourceSlices, reads
+claims and writes CDI files. Devices that belong to no node are published by a separate instance,
+started with ``--no-node``. There ``context.node`` is None, and the framework calls only ``pools``.
+
+Threads: the framework calls ``pools`` from one thread. It calls ``prepare`` and ``unprepare`` from
+many threads, for several claims at the same time, but makes only one call at a time for each claim.
+The driver must run external programs with :func:`run_command`. It must not fork in any other way
+(``os.fork``, ``multiprocessing``): the framework serves gRPC in the same process, so the child
+could hang.
 """
 
 from __future__ import annotations
@@ -32,7 +33,8 @@ from dataclasses import dataclass
 from pathlib import Path
 from typing import Protocol, runtime_checkable
 
-from dra_core.cdi import ContainerEdits, DeviceNode, Mount
+from dra_core.claims.configuration import configuration
+from dra_core.claims.container_edits import ContainerEdits, DeviceNode, Hook, Mount
 from dra_core.errors import DraError, InvalidValue, PreparationFailed, UnknownDevice
 from dra_core.model.claims import AllocationResult, Claim, ClaimReference
 from dra_core.model.devices import (
@@ -51,19 +53,22 @@ from dra_core.model.devices import (
 from dra_core.model.nodes import NodeSelector, NodeSelectorRequirement, NodeSelectorTerm
 from dra_core.model.slices import CounterSet, Fallback, Nodes, Pool
 from dra_core.model.taints import DeviceTaint
-from dra_core.names import ClaimUID, DeviceName, DriverName, NodeName, PoolName
+from dra_core.names import ClaimUID, DeviceName, DriverName, NodeName, PoolName, check_dns_label
 from dra_core.quantity import Quantity
+from dra_core.semver import has_syntax as is_semantic_version
+from dra_driver.linux.commands import run as run_command
+from dra_driver.linux.sysfs import NumaNode, Sysfs
 
 __all__ = [
     "AllocatableMapping",
     "AllocatableOverhead",
     "AllocationResult",
     "AttributeValue",
+    "BindingConditionUpdate",
     "Capacity",
     "Claim",
     "ClaimReference",
     "ClaimUID",
-    "Confirmation",
     "ContainerEdits",
     "Context",
     "Counter",
@@ -77,6 +82,7 @@ __all__ = [
     "Driver",
     "DriverName",
     "Fallback",
+    "Hook",
     "InvalidValue",
     "Mount",
     "NodeAllocatable",
@@ -85,6 +91,7 @@ __all__ = [
     "NodeSelectorRequirement",
     "NodeSelectorTerm",
     "Nodes",
+    "NumaNode",
     "Option",
     "Pool",
     "PoolName",
@@ -94,17 +101,24 @@ __all__ = [
     "Quantity",
     "RequestPolicy",
     "RequestRange",
+    "Sysfs",
     "UnknownDevice",
     "Version",
+    "check_dns_label",
+    "configuration",
+    "is_semantic_version",
+    "main",
+    "run_command",
 ]
 
 
 @dataclass(frozen=True, slots=True)
 class Option:
-    """One setting of a profile: ``--option NAME=VALUE``.
+    """A setting of a driver, which users set with ``--option NAME=VALUE``.
 
-    ``check`` turns the text into what the profile works with and raises ``ValueError`` with a
-    sentence that says what is allowed.
+    The framework calls ``check`` with the value as text. ``check`` must raise ``ValueError`` if the
+    value is not valid. The user sees its message, for example "option count='x' of profile 'gpu' is
+    not valid: expected a whole number from 0 to 10000".
     """
 
     name: str
@@ -113,16 +127,12 @@ class Option:
     check: Callable[[str], object] = str
 
 
-def _nobody_listens() -> None:
-    """A driver without the framework around it."""
-
-
 @dataclass(frozen=True, slots=True)
-class Confirmation:
-    """What a node agent finds out about a device that is being attached for a claim.
+class BindingConditionUpdate:
+    """The new status of a binding condition, or binding failure condition, of an allocated device.
 
-    ``condition`` is a binding condition or binding failure condition of the device, ``reason`` one
-    word in CamelCase.
+    ``condition`` is the type of the condition. Its status becomes "True" if ``met``, otherwise
+    "False". ``reason`` must be one word in CamelCase.
     """
 
     claim: ClaimReference
@@ -134,99 +144,115 @@ class Confirmation:
     message: str = ""
 
 
-def _nobody_is_told(confirmation: Confirmation) -> bool:  # noqa: ARG001 - as the framework's
-    """A driver without the framework around it."""
-    return False
-
-
 @dataclass(frozen=True, slots=True)
 class Context:
-    """What a driver gets to know.
+    """What the framework gives to a driver. Any thread may call the functions in it.
 
-    ``node`` and ``folder`` are None in an instance without a node (``--no-node``); drivers that
-    need a node say ``node_name`` and ``plugin_dir``. ``options`` gives the profile's options as
-    they are now: a reload (SIGHUP) changes them, and the framework then asks for the pools anew.
-    ``changed()`` says that the pools have changed, from any thread: they are asked for within a
-    second instead of at the next rescan.
-
-    ``confirm(Confirmation(…))`` sets a condition of a device in a claim beside those of others, and
-    says whether it had to be written. From any thread; takes as long as the API server does. Raises
-    ClaimGone, InvalidValue if the claim does not wait for such a condition, and ApiError.
+    ``node`` is the name of the node, ``folder`` the driver's folder on the node. Both are None with
+    ``--no-node``. A driver that always needs a node should use ``node_name`` and ``plugin_dir``
+    instead: they are never None, and with ``--no-node`` the user gets a clear error message.
     """
 
     driver_name: DriverName
     node: NodeName | None
     folder: Path | None
+    #: Returns the current options. After a SIGHUP the framework reads the options again and then
+    #: calls ``pools``.
     options: Callable[[], Mapping[str, str]]
-    changed: Callable[[], None] = _nobody_listens
-    confirm: Callable[[Confirmation], bool] = _nobody_is_told
+    #: The driver may call this when its devices have changed. The framework then calls ``pools``
+    #: soon, instead of at the next rescan.
+    pools_changed: Callable[[], None] = lambda: None
+    #: The driver may call this when :meth:`Driver.prepare` would now return other items, e.g. since
+    #: a device node has another number. The framework then calls it again for all prepared claims.
+    #: Running containers do not change, restarted ones get the new items.
+    edits_changed: Callable[[], None] = lambda: None
+    #: Returns ``status.capacity`` of the Node, e.g. what device plugins advertise; raises ApiError.
+    node_capacity: Callable[[], Mapping[str, str]] = dict
+    #: The folder in which the container runtime finds the CDI files of this driver, and of others.
+    cdi_folder: Path | None = None
+    #: Sets a binding condition in the status of a claim. Returns False if the condition already had
+    #: this status. Raises ClaimGone, ApiError, and InvalidValue if the device is not allocated to
+    #: the claim or does not have this condition.
+    set_binding_condition: Callable[[BindingConditionUpdate], bool] = lambda _: False
 
     @property
     def node_name(self) -> NodeName:
-        """``node``; raises InvalidValue, which ends an instance that is starting, without one."""
+        """The name of the node; raises InvalidValue with ``--no-node``."""
         if self.node is None:
-            raise self._no_node("a node's name")
+            raise self._no_node("a node name")
         return self.node
 
     @property
     def plugin_dir(self) -> Path:
-        """The driver's own folder on the host, the same path in a container; raises as above."""
+        """The driver's folder on the node; raises InvalidValue with ``--no-node``."""
         if self.folder is None:
             raise self._no_node("a folder on the node")
         return self.folder
 
     def _no_node(self, needed: str) -> InvalidValue:
         return InvalidValue(
-            f"driver {self.driver_name!r} needs {needed}, and this instance runs without a node; "
-            "leave --no-node out, or choose a profile that publishes for the whole cluster"
+            f"driver {self.driver_name!r} needs {needed} and cannot run with --no-node; remove "
+            "--no-node, or choose a profile that publishes devices for the whole cluster"
         )
 
 
 class PoolSource(Protocol):
-    """What an instance without a node needs of a driver: it publishes, and prepares nothing."""
+    """A driver that only publishes devices. It can run only with ``--no-node``."""
 
     def pools(self) -> Sequence[Pool]:
-        """All pools of this node, complete, in the order in which devices are to be handed out.
+        """Return all pools of this node, or with ``--no-node`` all pools that belong to no node.
 
-        An instance without a node gives those of the whole cluster, none of them ``Nodes.THIS``.
-        An empty pool says that there are no devices. Raise any exception if the devices cannot be
-        found out now: what was published last then stays, and the call comes again.
+        Each pool must contain all its devices. The framework stops publishing a missing device as
+        soon as no claim uses it. The scheduler prefers the devices that come first. If the driver
+        cannot determine its devices now, it must raise an exception, of any type. The framework
+        then leaves the published pools unchanged and calls this method again later.
         """
 
 
 @runtime_checkable
 class Driver(PoolSource, Protocol):
-    """A driver of one kind of device on one node."""
+    """A driver for the devices of a node."""
 
     def prepare(
         self, claim: Claim, results: Sequence[AllocationResult]
     ) -> Sequence[ContainerEdits]:
-        """Make the devices ready; one answer for each of ``results``, in the same order.
+        """Prepare the devices in ``results``; return one item for each device, in the same order.
 
-        ``results`` are those of this driver only. The same claim may come again (the kubelet keeps
-        no record over its restarts): do what is missing and answer the same. Raise a
-        :class:`~dra_core.errors.DraError` with a sentence for the pod's owner; the text of any
-        other exception goes to the log only.
+        The framework may call this method again for a claim that is already prepared, for example
+        after a reboot. If the driver cannot prepare a device, it must raise an exception. The owner
+        of the pod sees the message of a :class:`~dra_core.errors.DraError`; the message of any
+        other exception appears only in the driver's log.
         """
 
     def unprepare(self, claim: ClaimReference) -> None:
-        """Undo ``prepare``. Must succeed for a claim that was never prepared."""
+        """Undo ``prepare``. The driver must not raise an error if the claim is not prepared."""
 
 
 class Profile(Protocol):
-    """Makes a driver; usually the driver's class itself, with three constants."""
+    """Creates the driver. Usually a vendor passes the driver's class as the profile."""
 
     @property
-    def OPTIONS(self) -> Sequence[Option]:  # noqa: N802 - a constant of the class
-        """What ``--option`` takes."""
+    def OPTIONS(self) -> Sequence[Option]: ...  # noqa: N802 - a constant of the class
 
     @property
-    def SUMMARY(self) -> str:  # noqa: N802 - a constant of the class
-        """A few words for ``--help``."""
+    def SUMMARY(self) -> str:  # noqa: N802
+        """A few words about the devices. ``--help`` shows them."""
 
     @property
-    def DRIVER_NAME(self) -> str:  # noqa: N802 - a constant of the class
-        """Driver name unless ``--driver-name`` gives another."""
+    def DRIVER_NAME(self) -> str:  # noqa: N802
+        """The default of ``--driver-name``."""
 
     def __call__(self, context: Context) -> PoolSource:
-        """A driver for ``context``: a :class:`Driver` where ``context.node`` is one."""
+        """Return a new driver. Without ``--no-node`` it must be a :class:`Driver`."""
+
+
+def main(
+    arguments: Sequence[str] | None = None, profiles: Mapping[str, Profile] | None = None
+) -> int:
+    """Run ``dra-driver`` until it stops; returns the exit status.
+
+    ``profiles`` are the vendor's drivers, by the name that users give to ``--profile``.
+    """
+    from dra_driver import app  # noqa: PLC0415 - importing this module must not import gRPC
+
+    return app.main(arguments, profiles)

@@ -1,13 +1,13 @@
-"""Composition root of the kubelet plugin; without a node it is :mod:`dra_driver.cluster_instance`.
+"""Runs ``dra-driver``: on a node as a kubelet plugin, with ``--no-node`` as a cluster publisher.
 
-Start: settings, folders, the lock on our sockets, stale sockets and files away; then the DRA
-service, then publishing, and the registration socket last, so that the kubelet never meets a driver
-that cannot answer. Nothing of this waits for the API server.
+The kubelet plugin starts in this order: lock the sockets and remove stale ones, serve DRAPlugin,
+start publishing, create the registration socket. That socket is the last step because the kubelet
+connects to it immediately. No step waits for the API server.
 
-Stop (SIGTERM, SIGINT): the registration socket first, so that the kubelet sends nothing new, then
-the DRA service once running calls have ended. Slices and CDI files stay: a restart or a rolling
-update must not disturb anyone. With ``--on-stop=withdraw`` (to uninstall) the slices go before the
-registration socket does, so that no pod is sent to a node whose driver is leaving.
+SIGTERM or SIGINT stops the plugin: it removes the registration socket, so that the kubelet sends no
+new calls, and stops DRAPlugin once running calls have ended. Slices and CDI files stay, so that a
+restart or a rolling update affects no pod. With ``--on-stop=withdraw`` the plugin first deletes the
+slices, so that the scheduler places no pod on a node without the driver.
 """
 
 from __future__ import annotations
@@ -15,32 +15,47 @@ from __future__ import annotations
 import datetime as dt
 import os
 import sys
+import threading
 import time
 from collections.abc import Mapping, Sequence
 from contextlib import ExitStack
-from pathlib import Path
+from dataclasses import dataclass
+from functools import partial
 from typing import Final, cast
+from urllib.parse import quote
 
 import structlog
 
 from dra_core.errors import DraError, InvalidValue, StorageError
-from dra_driver import config
-from dra_driver.adapters import files, kube, kube_slices, metrics, services, sockets
+from dra_core.names import NodeName
 from dra_driver.api import Context, Driver, Profile
-from dra_driver.cluster_instance import ClusterInstance
-from dra_driver.config import OnNode, Profiles, Replica, Settings
-from dra_driver.confirmation import Confirmations
-from dra_driver.lifetime import Lifetime
-from dra_driver.preparer import Preparer
-from dra_driver.publication import Publication
-from dra_driver.turns import LockTurn
-from dra_service import logs, probes
+from dra_driver.claims.claim_client import ClaimClient
+from dra_driver.claims.conditions import BindingConditions
+from dra_driver.claims.controller import ClaimController
+from dra_driver.claims.orphans import OrphanPolicy
+from dra_driver.cluster_publisher import ClusterPublisher
+from dra_driver.kubelet import services, sockets
+from dra_driver.kubelet.unix_server import UnixServer
+from dra_driver.linux import files
+from dra_driver.process import config, metrics
+from dra_driver.process.config import ClusterSettings, NodeSettings, Profiles, Settings
+from dra_driver.process.lifetime import Lifetime
+from dra_driver.publishing.controller import SliceController
+from dra_driver.publishing.events import EventSender
+from dra_driver.publishing.publisher_lock import NodeLock
+from dra_driver.publishing.retention import PublishedRecord
+from dra_service.kube.client import ApiClient
+from dra_service.process import logs
+from dra_service.process.probes import CheckResult
 
 _log = structlog.get_logger(__name__)
 
-#: Seconds that running calls get to end when the driver stops.
+#: Seconds that running calls have to end when the driver stops: those of the registration socket,
+#: those of DRAPlugin, and then the vendor's ``prepare`` and ``unprepare``.
 _REGISTRATION_GRACE, _SERVICE_GRACE, _CLAIM_GRACE = 1.0, 25.0, 3.0
-#: Seconds between withdrawing and deregistering, for pods that were scheduled just before.
+#: Threads for calls of DRAPlugin: enough for one call for each pod of a node (110 by default).
+_CALLS: Final = 128
+#: Seconds that the driver keeps running after deleting its slices, for pods already scheduled.
 _AFTER_WITHDRAWING: Final = 3.0
 _USAGE: Final = 2
 
@@ -48,11 +63,12 @@ _USAGE: Final = 2
 def main(
     arguments: Sequence[str] | None = None, profiles: Mapping[str, Profile] | None = None
 ) -> int:
-    """Run the driver; the exit status.
+    """Run the driver until it stops; returns the exit status.
 
-    0 after a stop that was asked for, 1 if it had to give up, 2 if settings or surroundings do not
-    allow it to start. ``profiles`` are those of a vendor's own program.
+    0: stopped by a signal. 2: a setting is not valid, a folder cannot be used, or a socket is in
+    use. 1: any other error.
     """
+    os.umask(os.umask(0o077) | 0o022)  # whoever may write a socket or a CDI file gets any device
     known = Profiles(profiles)
     given = list(sys.argv[1:] if arguments is None else arguments)
     try:
@@ -60,213 +76,198 @@ def main(
         if not isinstance(settings, Settings):
             return settings
         logs.configure(settings.log_level, cast("logs.LogFormat", settings.log_format))
-        if isinstance(settings.place, Replica):
-            return ClusterInstance(settings, settings.place, known, given).run()
-        return _Instance(settings, settings.place, known, given).run()
+        if isinstance(settings.instance, ClusterSettings):
+            return ClusterPublisher(settings, settings.instance, known, given).run()
+        return _KubeletPlugin(settings, settings.instance, known, given).run()
     except (InvalidValue, StorageError, sockets.SocketInUse) as error:
-        sentence = " ".join(str(error).split())
-        print(f"{config.PROGRAM}: {sentence}", file=sys.stderr)  # noqa: T201 - to who starts it
+        message = " ".join(str(error).split())
+        print(f"{config.PROGRAM}: {message}", file=sys.stderr)  # noqa: T201 - for the terminal
         return _USAGE
     except DraError as error:
-        _log.error("giving up", error=str(error))
+        _log.error("driver failed", error=str(error))
         return 1
 
 
-class _Instance:
-    """One run of the driver on a node."""
-
+class _KubeletPlugin:
     def __init__(
-        self, settings: Settings, place: OnNode, profiles: Profiles, arguments: Sequence[str]
+        self, settings: Settings, node: NodeSettings, profiles: Profiles, arguments: Sequence[str]
     ) -> None:
         self._settings = settings
-        self._place = place
-        self._profiles = profiles
+        self._node = node
         self._lifetime = Lifetime(settings, profiles, arguments)
-        self._measures = metrics.registry()
-        self._hung = False
-        self._publication: Publication | None = None
+        self._metrics = metrics.registry()
+        self._claims_running = False
+        self._edits_changed = threading.Event()
 
     def run(self) -> int:
-        """Until a signal says stop."""
-        s, place = self._settings, self._place
-        where = sockets.paths(place.plugin_dir, place.registry_dir, s.driver_name, s.pod_uid)
-        api = kube.KubeApi.connect(s.kubeconfig)
-        sockets.make_folders(where)
-        cdi_files = files.CdiFolder(place.cdi_dir, s.driver_name)
-        driver = self._make_driver(kube.KubeClaims(api))
+        s, node = self._settings, self._node
+        own = sockets.paths(node.plugin_dir, node.registry_dir, s.driver_name, s.pod_uid)
+        api = ApiClient.connect(s.kubeconfig, "dragoman-driver")
+        sockets.make_folders(own)
+        driver = self._create_driver(api)
+        events = EventSender(api, s.driver_name, s.pod_uid or node.name)
+        # The kubelet, too, uses the name of the Node as the UID in its Events.
+        subject = {"apiVersion": "v1", "kind": "Node", "name": node.name, "uid": node.name}
+        claims = ClaimController(
+            s.driver_name,
+            driver,
+            ClaimClient(api),
+            node.plugin_dir,
+            cdi_folder=node.cdi_dir,
+            timeout=node.claim_timeout,
+            orphans=OrphanPolicy(node.orphan_interval, node.on_orphan == "unprepare"),
+            edits_changed=self._edits_changed,
+            others_run=partial(sockets.others_run, own),
+            report=partial(events.send, subject),
+        )
         with ExitStack() as stack:
-            stack.enter_context(sockets.owned(where))
-            cdi_files.open()
-            for path in (where.service, where.registration):
-                if sockets.remove_dead(path):
-                    _log.info("removed a socket that a crash left behind", socket=str(path))
-            for path in sockets.remove_dead_of_others(where, s.driver_name):
-                _log.info("removed a socket of an instance that is gone", socket=str(path))
-            self._serve(stack, where, api, cdi_files, driver)
-        status = 1 if self._lifetime.failed else 0
-        _log.info("stopped", driver=s.driver_name)
-        if self._hung:
-            # Threads of a vendor that does not return would keep the interpreter from ending.
-            os._exit(status)
+            lock = sockets.SocketLock(own)
+            stack.callback(lock.release)
+            lock.acquire()
+            claims.open()
+            stale = [path for path in (own.service, own.registration) if sockets.remove_stale(path)]
+            for path in (*stale, *sockets.remove_stale_of_others(own, s.driver_name)):
+                _log.info("stale socket removed", socket=str(path))
+            self._serve(stack, lock, api, claims, events=events)
+        status = self._lifetime.end()
+        if self._claims_running:
+            os._exit(status)  # a normal exit would wait for the vendor's threads
         return status
 
-    def _make_driver(self, claims: kube.KubeClaims) -> Driver:
-        s, place = self._settings, self._place
-        confirmations = Confirmations(s.driver_name, claims, lambda: dt.datetime.now(dt.UTC))
+    def _create_driver(self, api: ApiClient) -> Driver:
+        s = self._settings
+        conditions = BindingConditions(
+            s.driver_name, ClaimClient(api), lambda: dt.datetime.now(dt.UTC)
+        )
         context = Context(
             s.driver_name,
-            place.name,
-            place.plugin_dir,
+            self._node.name,
+            self._node.plugin_dir,
             self._lifetime.options,
-            self._refresh,
-            confirmations.set,
+            pools_changed=self._lifetime.refresh,
+            edits_changed=self._edits_changed.set,
+            cdi_folder=self._node.cdi_dir,
+            node_capacity=lambda: _capacity(api, self._node.name),
+            set_binding_condition=conditions.set,
         )
-        driver = self._profiles.get(s.profile)(context)
+        driver = self._lifetime.create_driver(context)
         if not isinstance(driver, Driver):
+            if hasattr(driver, "prepare"):
+                raise InvalidValue(
+                    f"profile {s.profile!r} has no method unprepare(); add one, even if it is empty"
+                )
             raise InvalidValue(
-                f"profile {s.profile!r} publishes only, it does not prepare claims; start it with "
-                "--no-node"
+                f"profile {s.profile!r} only publishes devices and cannot prepare claims; start it "
+                "with --no-node"
             )
         return driver
 
     def _serve(
         self,
         stack: ExitStack,
-        where: sockets.SocketPaths,
-        api: kube.KubeApi,
-        cdi_files: files.CdiFolder,
-        driver: Driver,
+        lock: sockets.SocketLock,
+        api: ApiClient,
+        claims: ClaimController,
+        *,
+        events: EventSender,
     ) -> None:
-        s = self._settings
-        preparer = Preparer(s.driver_name, driver, kube.KubeClaims(api), cdi_files)
-        stack.callback(self._end_claims, preparer)
-        service = services.UnixServer(where.service, services.dra_services(preparer))
-        service.start()
-        stack.callback(service.stop, _SERVICE_GRACE)
-
-        node = self._place.name
-        publication = Publication(
-            s,
-            node,
-            driver,
-            api,
-            turn=LockTurn(self._place.plugin_dir / "publisher.lock"),
-            thread=self._lifetime.thread,
-            events=kube_slices.KubeEvents(api, s.driver_name, s.pod_uid or node),
-            measures=self._measures,
-            in_use=cdi_files.devices,
+        s, node, own = self._settings, self._node, lock.sockets
+        stack.callback(self._end_claims, claims)
+        service = UnixServer(
+            own.service,
+            services.dra_services(claims.preparer),
+            workers=_CALLS,
+            grace=_SERVICE_GRACE,
+            prepare=lock.acquire,
         )
-        stack.callback(publication.stop)
-        self._publication = publication
-        publication.start()
+        stack.callback(service.stop)
+        service.start()
+        claims.start(self._lifetime.thread)
 
-        registration = services.Registration(s.driver_name, where.service, services.VERSIONS)
-        registry = _Registry(where.registration, registration)
-        registry.start()
+        controller = SliceController(
+            s,
+            node.name,
+            claims.pools,
+            api,
+            lock=NodeLock(node.plugin_dir / "publisher.lock"),
+            thread=self._lifetime.thread,
+            sender=events,
+            metrics=self._metrics,
+            identity=files.machine_identity(node.plugin_dir),
+            prepared=claims.prepared.devices,
+            record=PublishedRecord(node.plugin_dir / "published.json", s.driver_name, node.name),
+        )
+        stack.callback(controller.stop)
+        self._lifetime.refresh_pools = controller.refresh
+        controller.start()
+
+        registration = services.Registration(s.driver_name, own.service, services.VERSIONS)
+        registry = UnixServer(
+            own.registration, [registration.register], workers=4, grace=_REGISTRATION_GRACE
+        )
         stack.callback(registry.stop)
-        if s.http_address is not None:
-            health = _Health(self._place, service, publication, registration, cdi_files)
-            checks: dict[str, probes.Check] = {"/healthz": health.alive, "/readyz": health.ready}
-            texts = {"/metrics": self._measures.text}
-            endpoint = probes.Endpoint(s.http_address, checks, texts)
-            endpoint.start()
-            stack.callback(endpoint.stop)
+        registry.start()
+
+        def repair() -> None:
+            if not registry.is_intact():  # without the socket the kubelet deregisters the driver
+                registration.registered.clear()
+            service.repair()
+            registry.repair()
+
+        checks = _Checks(node, service, registry, controller, registration, claims)
+        self._lifetime.serve_probes(
+            stack, self._metrics, claims.orphans.metrics, alive=checks.alive, ready=checks.ready
+        )
         _log.info(
             "serving",
             driver=s.driver_name,
-            node=node,
+            node=node.name,
             profile=s.profile,
-            socket=str(where.service),
-            registration=str(where.registration),
+            socket=str(own.service),
+            registration=str(own.registration),
         )
-        self._lifetime.wait(registry.repair, self._refresh)
-        if s.on_stop == "withdraw" and not self._lifetime.failed and publication.withdraw():
-            # Pods may have been scheduled a moment ago: the kubelet still finds a driver for them.
+        self._lifetime.wait(repair)
+        if s.on_stop == "withdraw" and not self._lifetime.failed and controller.withdraw():
             time.sleep(_AFTER_WITHDRAWING)
 
-    def _refresh(self) -> None:
-        """Ask for the pools anew; before there is anybody to ask, they will be asked for anyway."""
-        if self._publication is not None:
-            self._publication.refresh()
-
-    def _end_claims(self, preparer: Preparer) -> None:
-        self._hung = not preparer.close(_CLAIM_GRACE)
-        if self._hung:
-            _log.warning("claims are still being worked on; their calls have been given up")
+    def _end_claims(self, claims: ClaimController) -> None:
+        self._claims_running = not claims.stop(_CLAIM_GRACE)
+        if self._claims_running:
+            _log.warning("claims interrupted: prepare() or unprepare() took too long")
 
 
-class _Registry:
-    """The registration socket, made again if somebody removes it."""
-
-    def __init__(self, path: Path, registration: services.Registration) -> None:
-        self._path = path
-        self._registration = registration
-        self._server = self._made()
-
-    def _made(self) -> services.UnixServer:
-        return services.UnixServer(self._path, [self._registration.register], threads=4)
-
-    def start(self) -> None:
-        """Serve."""
-        self._server.start()
-
-    def stop(self) -> None:
-        """Let a running call end, and remove the socket."""
-        self._server.stop(_REGISTRATION_GRACE)
-
-    def repair(self) -> None:
-        """The kubelet deregisters a driver whose socket is gone."""
-        if self._server.intact() or self._path.exists():
-            return
-        self._registration.registered.clear()
-        _log.warning("the registration socket was removed; making it again", path=str(self._path))
-        self._server.stop(0.0)
-        self._server = self._made()
-        try:
-            self._server.start()
-        except StorageError as error:
-            _log.error("the registration socket cannot be made", error=str(error))
+def _capacity(api: ApiClient, node: NodeName) -> Mapping[str, str]:
+    found = api.request("GET", f"/api/v1/nodes/{quote(node, safe='')}")
+    return dict((found.get("status") or {}).get("capacity") or {})
 
 
-class _Health:
-    """What probes are told."""
+@dataclass(frozen=True, slots=True)
+class _Checks:
+    node: NodeSettings
+    service: UnixServer
+    registry: UnixServer
+    controller: SliceController
+    registration: services.Registration
+    claims: ClaimController
 
-    def __init__(
-        self,
-        place: OnNode,
-        service: services.UnixServer,
-        publication: Publication,
-        registration: services.Registration,
-        cdi_files: files.CdiFolder,
-    ) -> None:
-        self._place = place
-        self._service = service
-        self._cdi_files = cdi_files
-        self._publication = publication
-        self._registration = registration
-
-    def alive(self) -> list[probes.Condition]:
-        """Whether the DRA service answers on its socket."""
-        gone = "" if self._service.intact() else f"{self._service.path} was removed or replaced"
-        trouble = gone or services.ask(self._service.path)
-        cdi = self._cdi_files.trouble()
+    def alive(self) -> list[CheckResult]:
+        """Returns only checks for problems that a restart of the container can repair."""
+        service = self.service.last_error or services.check_service(self.service.path)
+        registry = self.registry.last_error
+        cdi = self.claims.last_error()
         return [
-            probes.Condition("Serving", not trouble, trouble or "the DRA socket answers"),
-            probes.Condition("CdiFolder", not cdi, cdi or "CDI files can be written"),
+            CheckResult("ServiceSocket", not service, service or "DRAPlugin responds"),
+            CheckResult("RegistrationSocket", not registry, registry or "the socket exists"),
+            CheckResult("CDIFolder", not cdi, cdi or "CDI files can be written"),
         ]
 
-    def ready(self) -> list[probes.Condition]:
-        """Whether the kubelet knows us and the pools are published."""
-        registered = self._registration.registered.is_set()
-        return [
-            probes.Condition(
-                "Registered",
-                registered,
-                "the kubelet has registered this driver"
-                if registered
-                else f"the kubelet has not registered this driver: it must run and watch "
-                f"{self._place.registry_dir}, so --kubelet-root must be its --root-dir",
-            ),
-            self._publication.published(),
-            *self._publication.remarks(),
-        ]
+    def ready(self) -> list[CheckResult]:
+        registered = self.registration.registered.is_set()
+        message = (
+            "registered with the kubelet"
+            if registered
+            else "the kubelet has not registered this driver; check that the kubelet runs and that "
+            "the driver's --kubelet-root is the same folder as the kubelet's --root-dir (the "
+            f"registration socket is in {self.node.registry_dir})"
+        )
+        return [CheckResult("Registered", registered, message), *self.controller.checks()]

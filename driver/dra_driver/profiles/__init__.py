@@ -1,1 +1,1 @@
-"""Example devices, one small file each."""
+"""Example drivers for simulated devices, one file for each."""

@@ -1,10 +1,9 @@
 """Profile ``cpu``: the CPUs of each NUMA node as one device that many claims share.
 
-A claim asks for a capacity of ``cpus`` of one device, so all its CPUs are on one NUMA node. What it
-gets counts as cpu of the node (``nodeAllocatableResources``; Kubernetes 1.36 has another name for
-it, see :mod:`dra_core.node_allocatable`): pods do not ask for the same CPUs as a request for cpu.
-
-The topology is that of sysfs, or a simulated one: ``topology=2x8`` is two nodes of eight CPUs.
+A claim requests a capacity ``cpus`` of one device, so all CPUs of the claim are on one NUMA node.
+Kubernetes subtracts these CPUs from the node's allocatable ``cpu`` (``nodeAllocatableResources``),
+so the pod must not request ``cpu`` for them. The topology is read from sysfs, or simulated:
+``topology=2x8`` means two NUMA nodes with eight CPUs each.
 """
 
 from __future__ import annotations
@@ -14,25 +13,22 @@ from collections.abc import Sequence
 from pathlib import Path
 from typing import ClassVar, Final
 
-from dra_core.errors import PreparationFailed, UnknownDevice
-from dra_core.quantity import Quantity
 from dra_driver import api
-from dra_driver.sysfs import NumaNode, Sysfs
 
-#: The capacity that claims ask for.
+#: Name of the capacity that claims request.
 CPUS: Final = "cpus"
 _TOPOLOGY: Final = re.compile(r"([1-9]\d{0,2})x([1-9]\d{0,3})")
-_ONE: Final = Quantity.parse("1")
+_ONE: Final = api.Quantity.parse("1")
 
 
-def _topology(text: str) -> list[NumaNode]:
+def _topology(text: str) -> list[api.NumaNode]:
     if not text:
         return []
     match = _TOPOLOGY.fullmatch(text)
     if not match:
-        raise ValueError("expected NODESxCPUS such as 2x8, or nothing for the machine's own")
+        raise ValueError("expected NODESxCPUS such as 2x8, or an empty value to read sysfs")
     nodes, cpus = int(match[1]), int(match[2])
-    return [NumaNode(n, tuple(range(n * cpus, (n + 1) * cpus)), n) for n in range(nodes)]
+    return [api.NumaNode(n, tuple(range(n * cpus, (n + 1) * cpus)), n) for n in range(nodes)]
 
 
 def _folder(text: str) -> Path:
@@ -43,12 +39,14 @@ def _folder(text: str) -> Path:
 
 
 class CpuProfile:
-    """Devices ``numa-<node>`` in one pool named after the node."""
+    """Publishes the devices ``numa-0``, ``numa-1`` and so on, in a pool named after the Node."""
 
-    SUMMARY: ClassVar[str] = "CPUs of each NUMA node, shared"
+    SUMMARY: ClassVar[str] = "CPUs of each NUMA node, shared by claims"
     DRIVER_NAME: ClassVar[str] = "cpu.example.com"
     OPTIONS: ClassVar[Sequence[api.Option]] = (
-        api.Option("topology", "", "simulated NUMA nodes and CPUs of each, e.g. 2x8", _topology),
+        api.Option(
+            "topology", "", "simulated NUMA nodes and CPUs of each node, e.g. 2x8", _topology
+        ),
         api.Option("sysfs", "/sys", "where sysfs is mounted", _folder),
     )
 
@@ -60,24 +58,26 @@ class CpuProfile:
         nodes = self._nodes()
         if not nodes:
             where = self._context.options()["sysfs"]
-            raise PreparationFailed(f"no CPU is listed in {where}; is sysfs mounted there?")
+            raise api.PreparationFailed(
+                f"no CPUs found in {where}; check that sysfs is mounted there"
+            )
         devices = tuple(self._device(node) for node in nodes)
         return [api.Pool(api.PoolName(self._node), devices)]
 
-    def _nodes(self) -> list[NumaNode]:
+    def _nodes(self) -> list[api.NumaNode]:
         options = self._context.options()
         simulated = _topology(options["topology"])
-        return simulated or Sysfs(Path(options["sysfs"])).numa_nodes()
+        return simulated or api.Sysfs(Path(options["sysfs"])).numa_nodes()
 
-    def _device(self, node: NumaNode) -> api.Device:
-        count = Quantity.parse(str(len(node.cpus)))
-        attributes: dict[str, api.AttributeValue] = dict(Sysfs().numa_attribute(node.number))
+    def _device(self, node: api.NumaNode) -> api.Device:
+        count = api.Quantity.parse(str(len(node.cpus)))
+        attributes: dict[str, api.AttributeValue] = dict(api.Sysfs().numa_attribute(node.number))
         if node.socket is not None:
             attributes["socket"] = node.socket
         if len(node.cpus) > 1:
             whole_cpus = api.RequestRange(minimum=_ONE, maximum=count, step=_ONE)
             policy = api.RequestPolicy(default=_ONE, valid_range=whole_cpus)
-        else:  # the API wants a step that stays within the capacity
+        else:  # the API requires a step within the capacity
             policy = api.RequestPolicy(default=_ONE, valid_values=(_ONE,))
         mapping = api.AllocatableMapping(capacity_key=CPUS, capacity_multiplier=_ONE)
         return api.Device(
@@ -91,19 +91,19 @@ class CpuProfile:
     def prepare(
         self, claim: api.Claim, results: Sequence[api.AllocationResult]
     ) -> Sequence[api.ContainerEdits]:
-        """Containers learn how many CPUs of which node they have; the kubelet sets the cgroup."""
+        """Only sets environment variables: the kubelet assigns the CPUs to the containers."""
         known = {f"numa-{node.number}": node for node in self._nodes()}
         edits = []
         for result in results:
             node = known.get(result.device)
             if node is None:
-                raise UnknownDevice(
-                    f"device {result.device!r} in pool {result.pool!r} is not on node "
-                    f"{self._node!r}, which has: {', '.join(known)}"
+                raise api.UnknownDevice(
+                    f"pool {result.pool!r} has no device {result.device!r} (devices: "
+                    f"{', '.join(known)}); delete the pod to get another device allocated"
                 )
-            count = result.consumed_capacity.get(CPUS, Quantity.parse(str(len(node.cpus))))
+            count = result.consumed_capacity.get(CPUS, api.Quantity.parse(str(len(node.cpus))))
             edits.append(api.ContainerEdits(env={f"DRA_CPUS_NUMA_{node.number}": str(count)}))
         return edits
 
     def unprepare(self, claim: api.ClaimReference) -> None:
-        """Nothing was made."""
+        """Nothing to undo."""

@@ -1,9 +1,9 @@
-"""Profile ``fabric``: devices of a simulated fabric, attached while pods wait (:mod:`dra_fabric`).
+"""Profile ``fabric``: devices of a simulated fabric, each attached to a node when a pod needs it.
 
-An instance without a node (``--no-node``) publishes the pool of the fabric, for all nodes. Once a
-device is attached to a node, that sees it among its own; it stays in the pool of the fabric alone,
-so that no device is offered twice. With ``confirm=yes``, on all instances, the node has a say, too:
-the pod is bound only once the instance there has found the device on its node.
+An instance with ``--no-node`` publishes all devices of the fabric in one pool for all nodes. An
+attached device also appears on its node, but the instance on that node does not publish it again.
+With the option ``confirm=yes`` (to be set on all instances), a pod is bound to its node only after
+the instance on that node has found the device.
 """
 
 from __future__ import annotations
@@ -16,23 +16,20 @@ from typing import ClassVar, Final
 import structlog
 
 from dra_driver import api
-from dra_fabric.client import Attachment, Client, Refused, Unreachable
+from dra_sandbox.fabric.client import Attachment, Client, RequestError, Unreachable
 
 _log = structlog.get_logger(__name__)
 
 ATTACHED: Final = "fabric.example.com/Attached"
 ATTACH_FAILED: Final = "fabric.example.com/AttachFailed"
-#: Set here; the attacher leaves it to us.
+#: This driver sets this condition on the node. The operator, which attaches devices, ignores it.
 NODE_READY: Final = "fabric.example.com/NodeReady"
-#: Seconds for an answer of the manager, between looks at what has been attached, and before what
-#: was confirmed is confirmed again: the claim may have been allocated anew.
-_ANSWER, _LOOK, _AGAIN = 5.0, 0.5, 15.0
-#: See the profile gpu.
+#: Seconds: timeout of requests to the fabric manager; interval between checks for attached devices;
+#: interval between confirmations of a device, which are repeated because the claim may have been
+#: deallocated and allocated again.
+_TIMEOUT, _INTERVAL, _REPEAT = 5.0, 0.5, 15.0
+#: Major number of the device files, explained in the profile ``gpu``.
 _MAJOR: Final = 120
-
-
-def _url(text: str) -> Client:
-    return Client(text)
 
 
 def _yes(text: str) -> bool:
@@ -48,53 +45,52 @@ def _count(text: str) -> int:
 
 
 class FabricProfile:
-    """Pool ``fabric``; on a node a pool named after it, with the devices that are its own."""
+    """On a node, publishes local devices. With ``--no-node``, publishes the fabric's devices."""
 
     SUMMARY: ClassVar[str] = "devices of a simulated fabric"
     DRIVER_NAME: ClassVar[str] = "fabric.example.com"
     OPTIONS: ClassVar[Sequence[api.Option]] = (
-        api.Option("url", "http://127.0.0.1:8600", "of the fabric manager", _url),
-        api.Option("pool", "fabric", "name of the fabric's pool"),
-        api.Option("confirm", "no", "yes: pods also wait for this node to see the device", _yes),
-        api.Option("local", "0", "number of devices that the node has without the fabric", _count),
+        api.Option("url", "http://127.0.0.1:8600", "URL of the fabric manager", Client),
+        api.Option("pool", "fabric", "name of the pool of the fabric"),
+        api.Option(
+            "confirm", "no", "yes: the node must confirm that it has found the device", _yes
+        ),
+        api.Option("local", "0", "number of devices of the node itself", _count),
     )
 
     def __init__(self, context: api.Context) -> None:
         self._context = context
-        if context.node is not None and self._says("confirm"):
+        if context.node is not None and self._confirms():
             agent = Agent(self._attached, self._confirm)
             threading.Thread(target=agent.run, name="fabric-agent", daemon=True).start()
 
     def pools(self) -> Sequence[api.Pool]:
-        """The fabric's pool without a node, else the node's."""
         try:
-            inventory = self._client().devices(_ANSWER)
+            inventory = self._client().devices(_TIMEOUT)
             if self._context.node is None:
                 devices = tuple(self._device(name) for name in inventory)
                 pool = api.PoolName(self._options()["pool"])
                 return [api.Pool(pool, devices, nodes=api.Nodes.ALL)]
-            attached = self._client().attachments(_ANSWER)
-        except (Unreachable, Refused) as error:
+            attached = self._client().attachments(_TIMEOUT)
+        except (Unreachable, RequestError) as error:
             raise api.PreparationFailed(str(error)) from error
-        return [api.Pool(self._node_pool(), self._local(inventory, attached))]
+        return [api.Pool(self._node_pool(), self._local_devices(inventory, attached))]
 
-    def _local(
+    def _local_devices(
         self, inventory: Sequence[str], attached: Sequence[Attachment]
     ) -> tuple[api.Device, ...]:
-        """What the node sees, without what came through the fabric."""
         fabric = {*inventory, *(item.device for item in attached)}
         return tuple(
-            api.Device(api.DeviceName(name)) for name in self._seen(attached) if name not in fabric
+            api.Device(api.DeviceName(name)) for name in self._scan(attached) if name not in fabric
         )
 
-    def _seen(self, attached: Sequence[Attachment]) -> list[str]:
-        """As a scan of the node's buses would find them: nothing tells where one came from."""
+    def _scan(self, attached: Sequence[Attachment]) -> list[str]:
         own = [f"local-{index}" for index in range(_count(self._options()["local"]))]
         node = self._context.node_name
         return own + [i.device for i in attached if i.node == node and i.state == "attached"]
 
     def _device(self, name: str) -> api.Device:
-        conditions = (ATTACHED, NODE_READY) if self._says("confirm") else (ATTACHED,)
+        conditions = (ATTACHED, NODE_READY) if self._confirms() else (ATTACHED,)
         return api.Device(
             name=api.DeviceName(name),
             attributes={"model": "SIM-FABRIC"},
@@ -106,25 +102,24 @@ class FabricProfile:
     def prepare(
         self, claim: api.Claim, results: Sequence[api.AllocationResult]
     ) -> Sequence[api.ContainerEdits]:
-        """Only what is attached to this node, for this claim."""
         try:
             attached = {
                 item.device: item
                 for item in self._attached()
                 if item.tag.get("uid") == claim.reference.uid and item.state == "attached"
             }
-        except (Unreachable, Refused) as error:
+        except (Unreachable, RequestError) as error:
             raise api.PreparationFailed(str(error)) from error
         for result in results:
             if result.pool != self._node_pool() and result.device not in attached:
                 raise api.PreparationFailed(
                     f"device {result.device!r} is not attached to node "
-                    f"{self._context.node_name!r} for this claim"
+                    f"{self._context.node_name!r} for this claim; the kubelet will retry"
                 )
         return [self._edits(result.device) for result in results]
 
     def unprepare(self, claim: api.ClaimReference) -> None:
-        """The operator detaches once the claim is deallocated."""
+        """Does nothing: the operator detaches the device when the claim is deallocated."""
 
     def _edits(self, device: str) -> api.ContainerEdits:
         kind, _, index = device.rpartition("-")
@@ -136,7 +131,7 @@ class FabricProfile:
         )
 
     def _attached(self) -> list[Attachment]:
-        return self._client().attachments(_ANSWER, self._context.node_name)
+        return self._client().attachments(_TIMEOUT, self._context.node_name)
 
     def _confirm(self, item: Attachment) -> None:
         claim = api.ClaimReference(
@@ -144,25 +139,25 @@ class FabricProfile:
         )
         pool, device = api.PoolName(self._options()["pool"]), api.DeviceName(item.device)
         found = f"found on node {self._context.node_name}"
-        self._context.confirm(
-            api.Confirmation(claim, pool, device, NODE_READY, True, "DeviceFound", found)
+        self._context.set_binding_condition(
+            api.BindingConditionUpdate(claim, pool, device, NODE_READY, True, "DeviceFound", found)
         )
 
     def _node_pool(self) -> api.PoolName:
         return api.PoolName(self._context.node_name)
 
-    def _says(self, option: str) -> bool:
-        return _yes(self._options()[option])
+    def _confirms(self) -> bool:
+        return _yes(self._options()["confirm"])
 
     def _client(self) -> Client:
-        return _url(self._options()["url"])
+        return Client(self._options()["url"])
 
     def _options(self) -> dict[str, str]:
         return dict(self._context.options())
 
 
 class Agent:
-    """Looks what has come to the node, and confirms each attachment, again from time to time."""
+    """Runs on a node and confirms that the node has found its attached devices."""
 
     def __init__(
         self,
@@ -176,27 +171,25 @@ class Agent:
         self._next: dict[int, float] = {}
 
     def run(self) -> None:
-        """For ever; the process ends it."""
         pause = threading.Event()
         while True:
-            self.look()
-            pause.wait(_LOOK)
+            self.confirm_all()
+            pause.wait(_INTERVAL)
 
-    def look(self) -> None:
-        """Once. What could not be confirmed comes again, soon if that may be of use."""
+    def confirm_all(self) -> None:
         try:
             items = {item.id: item for item in self._attached() if item.state == "attached"}
-        except (Unreachable, Refused) as error:
-            _log.debug("the fabric manager cannot be asked", error=str(error))
+        except (Unreachable, RequestError) as error:
+            _log.debug("failed to list attachments", error=str(error))
             return
         now = self._monotonic()
         self._next = {number: at for number, at in self._next.items() if number in items}
         for number, item in items.items():
             if now < self._next.get(number, now):
                 continue
-            self._next[number] = now + _AGAIN
+            self._next[number] = now + _REPEAT
             try:
                 self._confirm(item)
             except api.DraError as error:
-                _log.warning("device not confirmed", device=item.device, error=str(error))
-                self._next[number] = now if error.retryable else now + _AGAIN
+                _log.warning("failed to confirm attachment", device=item.device, error=str(error))
+                self._next[number] = now if error.retryable else now + _REPEAT

@@ -1,8 +1,7 @@
 """Profile ``gpu``: simulated GPUs.
 
-Each has a device node of a character device that no driver claims, so opening it asks the kernel:
-where the container may, the answer is ENXIO (or success, should something register the number), and
-EPERM where it may not. Nothing is made on the host.
+Each GPU has a device file in ``/dev``, but no kernel driver. So no container can open the file: the
+error is ENXIO if the container may access the device, and EPERM if it may not.
 """
 
 from __future__ import annotations
@@ -13,22 +12,20 @@ from collections.abc import Mapping, Sequence
 from pathlib import Path
 from typing import ClassVar, Final
 
-from dra_core import semver
-from dra_core.errors import UnknownDevice
-from dra_core.model.slices import Pool
 from dra_driver import api
 
-#: Linux reserves character major 120 for local and experimental use (admin-guide/devices.txt) and
-#: never gives it out dynamically; container runtimes do not allow it by default.
+#: Major number of the device files. Linux reserves 120 for local and experimental use
+#: (admin-guide/devices.txt), and container runtimes do not allow access to it by default.
 _MAJOR: Final = 120
-_MOST: Final = 10_000
+_COUNT_MAX: Final = 10_000
 _RUNTIME_DIR: Final = "gpu-runtime"
+_FAILED: Final = api.DeviceTaint("gpu.example.com/failed", "NoExecute")
 
 
 def _count(text: str) -> int:
     count = int(text) if text.isascii() and text.isdigit() else -1
-    if not 0 <= count <= _MOST:
-        raise ValueError(f"expected a whole number from 0 to {_MOST}")
+    if not 0 <= count <= _COUNT_MAX:
+        raise ValueError(f"expected a whole number from 0 to {_COUNT_MAX}")
     return count
 
 
@@ -39,33 +36,46 @@ def _short(text: str) -> str:
 
 
 def _version(text: str) -> str:
-    if not semver.has_syntax(_short(text)):
+    if not api.is_semantic_version(_short(text)):
         raise ValueError("expected a semantic version such as 1.2.3")
     return text
 
 
+def _indices(text: str) -> frozenset[int]:
+    parts = text.split(",") if text else []
+    if not all(part.isascii() and part.isdigit() and len(part) <= 5 for part in parts):
+        raise ValueError("expected indices separated by commas, such as 0,3")
+    return frozenset(map(int, parts))
+
+
 class GpuProfile:
-    """N simulated GPUs named ``gpu-<index>`` in one pool named after the node."""
+    """Publishes the devices ``gpu-0``, ``gpu-1`` and so on, in a pool named after the Node."""
 
     SUMMARY: ClassVar[str] = "simulated GPUs"
     DRIVER_NAME: ClassVar[str] = "gpu.example.com"
     OPTIONS: ClassVar[Sequence[api.Option]] = (
-        api.Option("count", "8", f"number of GPUs, 0 to {_MOST}", _count),
+        api.Option("count", "8", f"number of GPUs, 0 to {_COUNT_MAX}", _count),
         api.Option("model", "SIM-100", "attribute 'model'", _short),
         api.Option(
             "driver-version", "1.0.0", "attribute 'driverVersion', a semantic version", _version
         ),
         api.Option("memory", "80Gi", "capacity 'memory', a quantity", api.Quantity.parse),
+        api.Option(
+            "failed",
+            "",
+            "indices of GPUs with the taint gpu.example.com/failed:NoExecute",
+            _indices,
+        ),
     )
 
     def __init__(self, context: api.Context) -> None:
         self._context = context
         self._node = context.node_name
 
-    def pools(self) -> Sequence[Pool]:
+    def pools(self) -> Sequence[api.Pool]:
         options = self._context.options()
         devices = tuple(self._device(i, options) for i in range(_count(options["count"])))
-        return [Pool(api.PoolName(self._node), devices)]
+        return [api.Pool(api.PoolName(self._node), devices)]
 
     def _device(self, index: int, options: Mapping[str, str]) -> api.Device:
         return api.Device(
@@ -77,6 +87,7 @@ class GpuProfile:
                 "index": index,
             },
             capacity={"memory": api.Capacity.of(options["memory"])},
+            taints=(_FAILED,) if index in _indices(options["failed"]) else (),
         )
 
     def _uuid(self, index: int) -> uuid.UUID:
@@ -88,30 +99,28 @@ class GpuProfile:
         return [self._edits(self._index(result)) for result in results]
 
     def unprepare(self, claim: api.ClaimReference) -> None:
-        """A simulated GPU keeps nothing of a claim."""
+        """Nothing to undo."""
 
     def _index(self, result: api.AllocationResult) -> int:
         prefix, _, digits = result.device.partition("-")
         count = _count(self._context.options()["count"])
         known = prefix == "gpu" and digits.isascii() and digits.isdigit() and int(digits) < count
         if not known or str(result.pool) != self._node:
-            raise UnknownDevice(
-                f"device {result.device!r} in pool {result.pool!r} is not on node "
-                f"{self._node!r}, which has {count} GPUs in pool "
-                f"{self._node!r}; delete the pod to have the claim allocated anew"
+            raise api.UnknownDevice(
+                f"pool {result.pool!r} has no device {result.device!r} (this driver has {count} "
+                f"GPUs in pool {self._node!r}); delete the pod to get another device allocated"
             )
         return int(digits)
 
     def _edits(self, index: int) -> api.ContainerEdits:
-        description = self._describe(index)
+        description = self._write_description(index)
         return api.ContainerEdits(
             env={f"GPU_DEVICE_{index}": f"gpu-{index}"},
             device_nodes=(api.DeviceNode(f"/dev/sim-gpu{index}", "c", _MAJOR, index),),
             mounts=(api.Mount(str(description), f"/run/sim-gpu/gpu-{index}.json"),),
         )
 
-    def _describe(self, index: int) -> Path:
-        """The file that is mounted into containers; shared by all claims, never removed."""
+    def _write_description(self, index: int) -> Path:
         path = self._context.plugin_dir / _RUNTIME_DIR / f"gpu-{index}.json"
         text = json.dumps({"index": index, "uuid": f"GPU-{self._uuid(index)}"}) + "\n"
         try:

@@ -1,7 +1,7 @@
-"""Profile ``ports``: simulated ports of a network, which belong to no node.
+"""Profile ``ports``: simulated network ports, which belong to no node.
 
-An instance without a node (``--no-node``) publishes them, for all nodes or zone by zone. Instances
-on nodes publish nothing; they prepare the ports that pods on their node were given.
+An instance with ``--no-node`` publishes the ports: in one pool for all nodes, or in one pool for
+each zone. Instances on nodes only prepare claims.
 """
 
 from __future__ import annotations
@@ -9,38 +9,38 @@ from __future__ import annotations
 from collections.abc import Sequence
 from typing import ClassVar, Final
 
-from dra_core import names
-from dra_core.errors import UnknownDevice
 from dra_driver import api
 
-_MOST: Final = 10_000
+_COUNT_MAX: Final = 10_000
 _ZONE: Final = "topology.kubernetes.io/zone"
 
 
 def _count(text: str) -> int:
     count = int(text) if text.isascii() and text.isdigit() else -1
-    if not 0 <= count <= _MOST:
-        raise ValueError(f"expected a whole number from 0 to {_MOST}")
+    if not 0 <= count <= _COUNT_MAX:
+        raise ValueError(f"expected a whole number from 0 to {_COUNT_MAX}")
     return count
 
 
 def _zones(text: str) -> tuple[str, ...]:
     zones = tuple(text.split(",")) if text else ()
     for zone in zones:
-        names.check_dns_label("zone", zone)
+        api.check_dns_label("zone", zone)
     if len(set(zones)) != len(zones):
-        raise ValueError("expected zones that are all different")
+        raise ValueError("expected each zone only once")
     return zones
 
 
 class PortsProfile:
-    """Ports ``port-<index>``, in a pool ``network`` or in one pool ``network-<zone>`` each."""
+    """Publishes simulated ports in the pool ``network``, or in one pool for each zone."""
 
-    SUMMARY: ClassVar[str] = "simulated ports of a network, of no node: see --no-node"
+    SUMMARY: ClassVar[str] = "simulated network ports, published with --no-node"
     DRIVER_NAME: ClassVar[str] = "ports.example.com"
     OPTIONS: ClassVar[Sequence[api.Option]] = (
-        api.Option("count", "8", f"number of ports in each pool, 0 to {_MOST}", _count),
-        api.Option("zones", "", f"values of {_ZONE}, joined by ','; none: all nodes", _zones),
+        api.Option("count", "8", f"number of ports in each pool, 0 to {_COUNT_MAX}", _count),
+        api.Option(
+            "zones", "", f"values of {_ZONE}, separated by commas; empty: all nodes", _zones
+        ),
     )
 
     def __init__(self, context: api.Context) -> None:
@@ -68,14 +68,14 @@ class PortsProfile:
         return [self._edits(result) for result in results]
 
     def unprepare(self, claim: api.ClaimReference) -> None:
-        """A simulated port keeps nothing of a claim."""
+        """Nothing to undo."""
 
     def _edits(self, result: api.AllocationResult) -> api.ContainerEdits:
         prefix, _, digits = result.device.partition("-")
         if prefix != "port" or not (digits.isascii() and digits.isdigit()):
-            raise UnknownDevice(
-                f"device {result.device!r} in pool {result.pool!r} is no port of the network "
-                "(port-<index>); delete the pod to have the claim allocated anew"
+            raise api.UnknownDevice(
+                f"pool {result.pool!r} has no device {result.device!r} (devices are named "
+                "port-<index>); delete the pod to get another device allocated"
             )
         return api.ContainerEdits(env={f"NETWORK_PORT_{digits}": f"{result.pool}/{result.device}"})
 

@@ -1,1 +1,0 @@
-"""gRPC, sockets, the Kubernetes API, files: everything that touches the world."""

@@ -1,0 +1,1 @@
+"""Prepares claims for the kubelet."""

@@ -1,0 +1,104 @@
+"""The CDI files of claims: one file for each prepared claim, written atomically."""
+
+from __future__ import annotations
+
+import contextlib
+import os
+from collections.abc import Mapping
+from pathlib import Path
+from typing import Any
+
+from dra_core.claims import cdi
+from dra_core.errors import StorageError
+from dra_core.model.devices import DeviceId
+from dra_core.names import ClaimUID, DriverName
+from dra_driver.linux.files import TEMPORARY_SUFFIX, remove_abandoned, write_atomically
+
+
+class CdiFolder:
+    """Methods may raise StorageError.
+
+    During a rolling update, two instances of the driver use the same folder.
+    """
+
+    def __init__(self, folder: Path, driver: DriverName) -> None:
+        self._folder = folder
+        self._driver = driver
+
+    def open(self) -> None:
+        """Create the folder, and delete unfinished files of drivers that have crashed."""
+        try:
+            self._folder.mkdir(mode=0o755, parents=True, exist_ok=True)
+            for path in self._folder.glob(f".*{TEMPORARY_SUFFIX}"):
+                name = path.name.removeprefix(".").removesuffix(TEMPORARY_SUFFIX).rpartition(".")[0]
+                if self._is_own(name):
+                    remove_abandoned(path)
+            if not os.access(self._folder, os.W_OK):
+                raise PermissionError(13, "not writable")
+        except OSError as error:
+            raise StorageError(
+                f"CDI folder {self._folder} cannot be used: {error.strerror}"
+            ) from error
+
+    def _is_own(self, name: str) -> bool:
+        return cdi.claim_of_file(self._driver, name) is not None
+
+    def claims(self) -> frozenset[ClaimUID]:
+        """Returns the claims that have a CDI file."""
+        try:
+            found = [cdi.claim_of_file(self._driver, p.name) for p in self._folder.iterdir()]
+        except OSError:
+            return frozenset()
+        return frozenset(claim for claim in found if claim is not None)
+
+    def write(self, claim: ClaimUID, document: Mapping[str, Any]) -> None:
+        """Does not touch a file that has this content already.
+
+        A power failure may damage the file: the claim's record has the same document.
+        """
+        if self.has_document(claim, document):
+            return
+        if not self._folder.exists():
+            with contextlib.suppress(OSError):
+                self._folder.mkdir(mode=0o755, parents=True, exist_ok=True)
+        write_atomically(self._path(claim), cdi.encode(document), durable=False)
+
+    def has_document(self, claim: ClaimUID, document: Mapping[str, Any]) -> bool:
+        """Returns whether the file of the claim has exactly this content."""
+        try:
+            return self._path(claim).read_bytes() == cdi.encode(document)
+        except OSError:
+            return False
+
+    def has(self, claim: ClaimUID) -> bool:
+        return self._path(claim).exists()
+
+    def devices(self, claim: ClaimUID) -> frozenset[DeviceId] | None:
+        """Returns the devices in the file of a claim, or None if they are not known."""
+        try:
+            return cdi.allocated_devices(self._path(claim).read_bytes(), self._driver)
+        except OSError:
+            return None
+
+    def remove(self, claim: ClaimUID) -> None:
+        path = self._path(claim)
+        try:
+            path.unlink()
+        except (FileNotFoundError, NotADirectoryError):
+            return
+        except OSError as error:
+            raise StorageError(f"cannot remove {path}: {error.strerror}") from error
+
+    def _path(self, claim: ClaimUID) -> Path:
+        return self._folder / cdi.file_name(self._driver, claim)
+
+    def last_error(self) -> str:
+        """Returns why the container runtime cannot see new CDI files, or an empty string."""
+        try:
+            if self._folder.stat().st_nlink == 0:
+                return f"CDI folder {self._folder} was removed on the host"
+        except FileNotFoundError:
+            return ""  # write() creates the folder again
+        except OSError as error:
+            return f"CDI folder {self._folder} cannot be used: {error.strerror}"
+        return ""

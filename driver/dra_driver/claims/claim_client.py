@@ -1,0 +1,86 @@
+"""Reads ResourceClaims, and writes the conditions in their ``status.devices``."""
+
+from __future__ import annotations
+
+import hashlib
+from collections.abc import Collection, Sequence
+from typing import Final
+from urllib.parse import quote
+
+from dra_core import wire
+from dra_core.errors import ApiNotFound, ApiUnavailable, ClaimGone
+from dra_core.model.claims import Claim, ClaimReference, DeviceStatus
+from dra_core.model.devices import DeviceId
+from dra_core.names import ClaimUID, DriverName
+from dra_core.wire import reduced
+from dra_service.kube.client import APPLY, JSON, ApiClient
+
+_GROUP: Final = f"/apis/{wire.API_VERSION}"
+
+
+class ClaimClient:
+    """All methods may raise :class:`~dra_core.errors.ApiError`."""
+
+    def __init__(self, api: ApiClient) -> None:
+        self._api = api
+
+    def read(self, reference: ClaimReference) -> Claim:
+        """Raises ClaimGone if no claim with this name and UID exists."""
+        try:
+            claim = self._get(reference)
+        except ApiNotFound as error:
+            if f'"{reference.name}" not found' not in str(error):  # from a proxy, or an old server
+                advice = f"the API server must serve {wire.API_VERSION} (Kubernetes 1.34 or newer)"
+                raise ApiNotFound(f"{error}; {advice}") from error
+            raise ClaimGone(f"claim {reference} does not exist") from error
+        if not claim.reference.uid:
+            raise ApiUnavailable(f"the answer for claim {reference} is not a ResourceClaim")
+        if claim.reference.uid != reference.uid:
+            raise ClaimGone(
+                f"claim {reference} was deleted; a new claim with the same name has UID "
+                f"{claim.reference.uid}"
+            )
+        return claim
+
+    def _get(self, reference: ClaimReference) -> Claim:
+        return wire.claim_from_json(self._api.request("GET", _path(reference)))
+
+    def allocated_devices(self, driver: DriverName) -> frozenset[DeviceId]:
+        """Lists all claims of the cluster, because the API server cannot select them by driver."""
+        found: set[DeviceId] = set()
+        for page in self._api.pages(f"{_GROUP}/resourceclaims"):
+            for item in page.get("items") or []:
+                found |= reduced.allocated_devices(item, driver)
+        return frozenset(found)
+
+    def find(self, uids: Collection[ClaimUID]) -> list[ClaimReference]:
+        """Lists all claims of the cluster; a claim that is not in the result does not exist."""
+        found = []
+        for page in self._api.pages(f"{_GROUP}/resourceclaims"):
+            if "items" not in page:
+                raise ApiUnavailable("the answer to a list of ResourceClaims is not a list")
+            metadata = [item.get("metadata") or {} for item in page["items"] or []]
+            found += [_reference(m) for m in metadata if m.get("uid") in uids]
+        return found
+
+    def apply(self, claim: Claim, owner: Sequence[str], entries: Sequence[DeviceStatus]) -> None:
+        """Write conditions into the claim's status; raises ApiConflict if the claim has changed.
+
+        Each ``owner`` (a device and the type of a condition) has its own field manager. With a
+        common field manager, applying one condition would remove the others.
+        """
+        reference, version = claim.reference, claim.metadata.resource_version
+        body = wire.device_conditions_patch(reference, version, entries, "v1")
+        digest = hashlib.sha256("/".join(owner).encode()).hexdigest()[:16]
+        query = {"fieldManager": f"dragoman-driver-{digest}", "force": "false"}
+        path = f"{_path(reference)}/status"
+        self._api.request("PATCH", path, query, body, content=APPLY)
+
+
+def _reference(metadata: JSON) -> ClaimReference:
+    return ClaimReference(metadata["namespace"], metadata["name"], ClaimUID(metadata["uid"]))
+
+
+def _path(claim: ClaimReference) -> str:
+    namespace, name = quote(claim.namespace, safe=""), quote(claim.name, safe="")
+    return f"{_GROUP}/namespaces/{namespace}/resourceclaims/{name}"

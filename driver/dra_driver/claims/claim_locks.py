@@ -1,0 +1,59 @@
+"""Locks claims between the instances of a driver on one node, which run during a rolling update."""
+
+from __future__ import annotations
+
+import contextlib
+import fcntl
+import hashlib
+import os
+import time
+from collections.abc import Callable, Iterator
+from pathlib import Path
+from typing import Final
+
+from dra_core.errors import StorageError
+from dra_core.names import ClaimUID
+
+#: Seconds between attempts to lock a claim that another instance has locked.
+_PAUSE: Final = 0.05
+
+
+class ClaimLocks:
+    """One byte of a file for each claim, so that there is no file to clean up after a crash.
+
+    Linux releases the locks when the process ends. They do not work between threads. The file must
+    be opened only once: closing a second descriptor would release all locks of the process.
+    """
+
+    def __init__(self, path: Path) -> None:
+        self._path = path
+        self._descriptor = -1
+
+    def open(self) -> None:
+        """Raises StorageError."""
+        try:
+            self._descriptor = os.open(self._path, os.O_RDWR | os.O_CREAT | os.O_CLOEXEC, 0o600)
+        except OSError as error:
+            raise StorageError(f"cannot open {self._path}: {error.strerror}") from error
+
+    @contextlib.contextmanager
+    def hold(self, claim: ClaimUID, check: Callable[[], None]) -> Iterator[None]:
+        """Wait for the lock; ``check`` can raise DraError before each retry, to stop waiting."""
+        digest = hashlib.sha256(claim.encode()).digest()
+        offset = int.from_bytes(digest[:7], "big")
+        while not self._lock(offset):
+            time.sleep(_PAUSE)
+            check()
+        try:
+            yield
+        finally:
+            fcntl.lockf(self._descriptor, fcntl.LOCK_UN, 1, offset)
+
+    def _lock(self, offset: int) -> bool:
+        try:
+            fcntl.lockf(self._descriptor, fcntl.LOCK_EX | fcntl.LOCK_NB, 1, offset)
+        except (BlockingIOError, PermissionError):
+            return False
+        except OSError as error:
+            raise StorageError(f"cannot lock {self._path}: {error.strerror}") from error
+        return True

@@ -1,0 +1,118 @@
+"""Creates the parts that prepare claims, and connects them."""
+
+from __future__ import annotations
+
+import threading
+from collections.abc import Callable, Mapping, Sequence
+from pathlib import Path
+
+from dra_core.model.devices import DeviceId
+from dra_core.model.slices import Pool
+from dra_core.names import DriverName
+from dra_core.quantity import Quantity
+from dra_driver.api import Driver
+from dra_driver.claims.cdi_folder import CdiFolder
+from dra_driver.claims.claim_client import ClaimClient
+from dra_driver.claims.claim_locks import ClaimLocks
+from dra_driver.claims.device_holds import DeviceHolds
+from dra_driver.claims.orphans import OrphanPolicy, Orphans
+from dra_driver.claims.prepared_claims import PreparedClaims
+from dra_driver.claims.preparer import Preparer
+from dra_driver.claims.record_folder import RecordFolder
+from dra_driver.claims.recovery import Recovery
+from dra_driver.linux import files
+
+
+class ClaimController:
+    """All that the driver needs to prepare claims.
+
+    ``folder`` is the driver's folder on the node. ``timeout`` is that of :class:`Preparer`.
+
+    ``others_run`` tells whether another instance of the driver runs on the node. ``report`` gets
+    the reason and the text of an Event. The driver sets ``edits_changed`` if it would prepare
+    claims in another way than it did.
+    """
+
+    def __init__(
+        self,
+        name: DriverName,
+        driver: Driver,
+        claims: ClaimClient,
+        folder: Path,
+        *,
+        cdi_folder: Path,
+        timeout: float,
+        orphans: OrphanPolicy,
+        edits_changed: threading.Event,
+        others_run: Callable[[], bool],
+        report: Callable[[str, str], None],
+    ) -> None:
+        self.pools = KnownPools(name, driver)
+        self._cdi_folder = CdiFolder(cdi_folder, name)
+        self._records = RecordFolder(folder / "claims")
+        self._locks = ClaimLocks(folder / "claims" / "locks")
+        self.prepared = PreparedClaims(
+            name,
+            self._records,
+            self._cdi_folder,
+            DeviceHolds(self.pools.capacity),
+            others_run=others_run,
+            report=report,
+        )
+        self.preparer = Preparer(
+            name,
+            driver,
+            claims,
+            prepared=self.prepared,
+            locks=self._locks,
+            boot_id=files.boot_id(),
+            timeout=timeout,
+        )
+        self._recovery = Recovery(self.preparer, self.prepared, claims, edits_changed)
+        self.orphans = Orphans(self.preparer, self.prepared, orphans, report)
+
+    def open(self) -> None:
+        """Read which claims are prepared; raises StorageError if a folder cannot be used."""
+        self._cdi_folder.open()
+        self._records.open()
+        self._locks.open()
+        self.prepared.load()
+
+    def start(self, thread: Callable[[str, Callable[[], None]], threading.Thread]) -> None:
+        """``thread(name, function)`` must start a thread that calls ``function``."""
+        thread("claim-recovery", self._recovery.run)
+        thread("claim-orphans", self.orphans.run)
+
+    def last_error(self) -> str:
+        """Returns why the container runtime cannot see new CDI files, or an empty string."""
+        return self._cdi_folder.last_error()
+
+    def stop(self, grace: float) -> bool:
+        """Accept no more claims; returns whether all work has ended after ``grace`` seconds."""
+        self._recovery.stop()
+        self.orphans.stop()
+        return self.preparer.close(grace)
+
+
+class KnownPools:
+    """Wraps the driver's ``pools()``, and records the capacity of devices that can be shared."""
+
+    def __init__(self, name: DriverName, driver: Driver) -> None:
+        self._name = name
+        self._driver = driver
+        self._capacity: Mapping[DeviceId, Mapping[str, Quantity]] = {}
+
+    def pools(self) -> Sequence[Pool]:
+        pools = self._driver.pools()
+        self._capacity = {
+            DeviceId(self._name, pool.name, device.name): {
+                name: capacity.value for name, capacity in device.capacity.items()
+            }
+            for pool in pools
+            for device in pool.devices
+            if device.allow_multiple_allocations
+        }
+        return pools
+
+    def capacity(self, device: DeviceId) -> Mapping[str, Quantity]:
+        return self._capacity.get(device, {})

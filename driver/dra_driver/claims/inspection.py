@@ -1,0 +1,136 @@
+"""What the files on a node say about prepared claims, without the driver and the API server.
+
+For administrators. The driver repairs the same when it starts, and more: it can ask the API server
+about lost records, and call the vendor's functions.
+"""
+
+from __future__ import annotations
+
+from collections import defaultdict
+from dataclasses import dataclass, replace
+from enum import Enum
+from pathlib import Path
+from typing import Final
+
+from dra_core.claims import exclusivity
+from dra_core.claims.records import ClaimRecord
+from dra_core.errors import InvalidObject, StorageError
+from dra_core.model.claims import AllocationResult
+from dra_core.model.devices import DeviceId
+from dra_core.names import ClaimUID, DriverName
+from dra_driver.claims.cdi_folder import CdiFolder
+from dra_driver.claims.claim_locks import ClaimLocks
+from dra_driver.claims.record_folder import RecordFolder
+from dra_driver.linux import files
+
+
+class State(Enum):
+    PREPARED = "prepared"
+    NO_CDI_FILE = "no CDI file"
+    DAMAGED = "damaged"
+    NO_RECORD = "no record"
+    UNFINISHED = "unfinished"
+    REBOOTED = "before reboot"
+    IN_CONFLICT = "in conflict"
+
+
+#: What :meth:`Inspection.repair` does. Other states need the driver.
+REPAIRS: Final = {
+    State.NO_CDI_FILE: "write the CDI file from the record",
+    State.DAMAGED: "rename the record, so that the driver reads the claim from the API server",
+}
+
+_NO_CDI_FILE: Final = "its CDI file is missing or damaged; dra state repair writes it again"
+_NO_RECORD: Final = "its record is lost; the driver reads the claim from the API server"
+_REBOOTED: Final = "it was prepared before a reboot; the driver prepares it again"
+_UNFINISHED: Final = "it was not prepared or unprepared completely; the driver unprepares it"
+
+
+@dataclass(frozen=True, slots=True)
+class ClaimFiles:
+    """``name`` is namespace and name of the claim, if they are known.
+
+    ``problem`` says what is wrong and who repairs it. It is empty for a claim that is prepared.
+    """
+
+    uid: ClaimUID
+    state: State
+    problem: str = ""
+    name: str = ""
+    results: tuple[AllocationResult, ...] = ()
+
+
+class Inspection:
+    """Reads the ``folder`` of a driver. Methods may raise StorageError."""
+
+    def __init__(self, driver: DriverName, folder: Path, cdi_folder: Path) -> None:
+        self._driver = driver
+        self._records = RecordFolder(folder / "claims")
+        self._cdi_folder = CdiFolder(cdi_folder, driver)
+        self._locks = ClaimLocks(folder / "claims" / "locks")
+
+    def claims(self) -> list[ClaimFiles]:
+        uids = self._records.claims() | self._cdi_folder.claims()
+        return _with_conflicts([self._inspect(uid) for uid in sorted(uids)])
+
+    def _inspect(self, uid: ClaimUID) -> ClaimFiles:
+        try:
+            record = self._records.read(uid)
+        except InvalidObject as error:
+            return ClaimFiles(uid, State.DAMAGED, f"{error}; dra state repair renames it")
+        if record is None:
+            return ClaimFiles(uid, State.NO_RECORD, _NO_RECORD)
+        reference, results = record.claim.reference, record.claim.results_of(self._driver)
+        name = f"{reference.namespace}/{reference.name}"
+        return ClaimFiles(uid, *self._state(uid, record), name, results)
+
+    def _state(self, uid: ClaimUID, record: ClaimRecord) -> tuple[State, str]:
+        if not record.cdi:
+            return State.UNFINISHED, _UNFINISHED
+        if self._cdi_folder.has_document(uid, record.cdi):
+            return State.PREPARED, ""
+        if record.boot_id != files.boot_id():  # devices may have other numbers now
+            return State.REBOOTED, _REBOOTED
+        return State.NO_CDI_FILE, _NO_CDI_FILE
+
+    def repair(self, uid: ClaimUID) -> None:
+        """Does what ``REPAIRS`` says. The driver may run meanwhile."""
+        self._locks.open()
+        with self._locks.hold(uid, lambda: _busy(uid)):
+            state = self._inspect(uid).state
+            if state is State.DAMAGED:
+                self._records.set_aside(uid)
+            record = self._records.read(uid) if state is State.NO_CDI_FILE else None
+            if record is not None:
+                self._cdi_folder.write(uid, record.cdi)
+
+    def forget(self, uid: ClaimUID) -> None:
+        """Deletes all files of a claim, so that other claims can have its devices."""
+        self._locks.open()
+        with self._locks.hold(uid, lambda: _busy(uid)):
+            self._cdi_folder.remove(uid)
+            self._records.remove(uid)
+
+
+def _busy(uid: ClaimUID) -> None:
+    raise StorageError(f"the driver works on claim {uid} now; try again later")
+
+
+def _with_conflicts(claims: list[ClaimFiles]) -> list[ClaimFiles]:
+    users: defaultdict[DeviceId, list[tuple[ClaimFiles, AllocationResult]]] = defaultdict(list)
+    for claim in claims:
+        for result in claim.results:
+            users[result.device_id].append((claim, result))
+
+    def checked(claim: ClaimFiles) -> ClaimFiles:
+        for result in claim.results:
+            for other, held in users[result.device_id]:
+                if other.uid != claim.uid and exclusivity.conflicts(result, held):
+                    problem = (
+                        f"claim {other.name} has device {result.pool}/{result.device}, too; delete "
+                        "the pods of one of them"
+                    )
+                    return replace(claim, state=State.IN_CONFLICT, problem=problem)
+        return claim
+
+    return [checked(claim) if claim.state is State.PREPARED else claim for claim in claims]

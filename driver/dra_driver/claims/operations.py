@@ -1,0 +1,254 @@
+"""Runs the operations on claims: one at a time for each claim, in the order of the calls.
+
+A call of the kubelet can contain several claims; each claim succeeds or fails on its own. If the
+kubelet repeats a call after a timeout, the new call waits for the operation that is still running.
+
+An operation cannot be interrupted. If it takes longer than the limit, its calls get an error, so
+that a driver that hangs keeps no call waiting. The claim stays locked until the operation ends.
+
+An operation whose calls have all ended does not start: the kubelet may have called another instance
+of the driver meanwhile, and does not expect a late effect.
+"""
+
+from __future__ import annotations
+
+import threading
+import time
+from collections.abc import Callable, Mapping, Sequence
+from concurrent.futures import CancelledError, Future, ThreadPoolExecutor, wait
+from concurrent.futures import TimeoutError as FutureTimeout
+from dataclasses import dataclass
+from typing import Any, Final, Generic, TypeVar
+
+import structlog
+
+from dra_core.errors import DraError, InvalidObject
+from dra_core.model.claims import ClaimReference
+from dra_core.names import ClaimUID
+
+_log = structlog.get_logger(__name__)
+
+T = TypeVar("T")
+
+#: Claims that can be prepared or unprepared at the same time; further claims wait in a queue.
+_WORKERS = 256
+
+#: Seconds after which a waiting call looks whether its operation has started.
+_LOOK: Final = 0.5
+
+#: Tells whether the kubelet still waits for the result of a call.
+IsActive = Callable[[], bool]
+#: Raises CallEnded if the kubelet waits for the result of the operation no more.
+Check = Callable[[], None]
+Work = Callable[[ClaimReference, Check], T]
+
+
+class CallEnded(DraError):
+    """The kubelet waits for the result no more."""
+
+    retryable = True
+
+
+@dataclass(frozen=True, slots=True)
+class ClaimResult(Generic[T]):
+    """The value for one claim of a call, or an error message."""
+
+    value: T | None = None
+    error: str = ""
+
+
+class ClaimOperations:
+    """Runs operations in threads of their own. Thread-safe.
+
+    ``limit`` is the time in seconds that an operation may take before its calls get an error.
+    """
+
+    def __init__(self, limit: float) -> None:
+        self._limit = limit
+        self._queue = _Queue()
+        self._running: set[Future[Any]] = set()
+        # Starts a thread only when all others are busy.
+        self._workers = ThreadPoolExecutor(_WORKERS, thread_name_prefix="claim")
+
+    def run(
+        self,
+        name: str,
+        work: Work[T],
+        claims: Sequence[ClaimReference],
+        timeout: float,
+        is_active: IsActive,
+    ) -> Mapping[ClaimUID, ClaimResult[T]]:
+        """Returns a result for every claim after at most ``timeout`` seconds."""
+        deadline = time.monotonic() + timeout
+        started = {c.uid: (c, self._join(name, work, c, is_active)) for c in claims}
+        return {
+            uid: self._result(claim, operation, deadline)
+            for uid, (claim, operation) in started.items()
+        }
+
+    def start(
+        self, name: str, work: Work[T], claim: ClaimReference, is_active: IsActive = lambda: True
+    ) -> None:
+        """Start an operation, unless the same one is already running."""
+        self._join(name, work, claim, is_active)
+
+    def _join(
+        self, name: str, work: Work[T], claim: ClaimReference, is_active: IsActive
+    ) -> _Operation[T]:
+        return self._queue.join(claim.uid, name, is_active, self._starter(name, work, claim))
+
+    def is_busy(self, claim: ClaimUID) -> bool:
+        """Returns whether an operation for the claim runs or waits."""
+        return self._queue.has(claim)
+
+    def close(self, grace: float) -> bool:
+        """Accept no more claims; returns whether all work has ended after ``grace`` seconds."""
+        self._workers.shutdown(wait=False, cancel_futures=True)
+        return not wait(list(self._running), grace).not_done
+
+    def _starter(
+        self, name: str, work: Work[T], claim: ClaimReference
+    ) -> Callable[[_Operation[T]], None]:
+        def run(operation: _Operation[T]) -> None:
+            future = operation.future
+            if not future.set_running_or_notify_cancel():
+                return
+            self._running.add(future)
+            operation.began = time.monotonic()
+            try:
+                result = _logged(name, work, claim, lambda: self._queue.check(operation))
+            except BaseException as error:  # noqa: BLE001 - a vendor's SystemExit too
+                future.set_exception(error)
+            else:
+                future.set_result(result)
+            finally:
+                self._running.discard(future)
+
+        def start(operation: _Operation[T]) -> None:
+            try:
+                self._workers.submit(run, operation)
+            except RuntimeError as error:
+                # submit() may have queued the work although it found no thread for it. Cancel the
+                # work, so that it does not run later.
+                if operation.future.cancel():
+                    _log.warning(
+                        "claim rejected", claim=str(claim), operation=name, error=str(error)
+                    )
+
+        return start
+
+    def _result(
+        self, claim: ClaimReference, operation: _Operation[T], deadline: float
+    ) -> ClaimResult[T]:
+        try:
+            return ClaimResult(value=operation.result(deadline, self._limit))
+        except FutureTimeout:
+            reason = _timeout_reason(operation, len(self._running))
+            _log.warning("claim delayed", claim=str(claim), operation=operation.name, error=reason)
+        except CancelledError:
+            reason = (
+                "rejected, because the driver is stopping or the process limit (pids.max) of its "
+                "pod or node is reached; the kubelet will retry"
+            )
+        except InvalidObject as error:
+            return ClaimResult(error=str(error))
+        except DraError as error:
+            reason = str(error)
+        except BaseException as error:  # noqa: BLE001 - other claims of the call may have succeeded
+            reason = f"the driver failed unexpectedly ({type(error).__name__}), see its log"
+        return ClaimResult(error=f"{operation.name} {claim}: {reason}")
+
+
+def _logged(name: str, work: Work[T], claim: ClaimReference, check: Check) -> T:
+    with structlog.contextvars.bound_contextvars(
+        claim=f"{claim.namespace}/{claim.name}", uid=claim.uid, operation=name
+    ):
+        started = time.monotonic()
+        try:
+            check()
+            value = work(claim, check)
+        except DraError as error:
+            cause = repr(error.__cause__) if error.__cause__ else None
+            _log.warning("claim failed", error=str(error), retryable=error.retryable, cause=cause)
+            raise
+        except BaseException:
+            _log.exception("claim failed")
+            raise
+        _log.info("claim done", seconds=round(time.monotonic() - started, 3))
+        return value
+
+
+def _timeout_reason(operation: _Operation[Any], running: int) -> str:
+    if operation.future.done():
+        return "timed out in the driver"
+    if operation.began is not None:
+        seconds = round(time.monotonic() - operation.began)
+        return f"has not ended after {seconds} s, still running; the kubelet will retry"
+    return (
+        "not started yet, because an earlier call for this claim has not ended or the driver works "
+        f"on {running} other claims; the kubelet will retry"
+    )
+
+
+class _Operation(Generic[T]):
+    def __init__(self, name: str, is_active: IsActive) -> None:
+        self.name = name
+        self.future: Future[T] = Future()
+        #: When it started, or None while it waits for an earlier operation or for a thread.
+        self.began: float | None = None
+        self.calls = [is_active]
+        self.abandoned = False
+
+    def result(self, deadline: float, limit: float) -> T:
+        """Returns the result; raises TimeoutError at the deadline, or ``limit`` after the start."""
+        while True:
+            began, now = self.began, time.monotonic()
+            end = deadline if began is None else min(deadline, began + limit)
+            look = end if began is not None else min(end, now + _LOOK)
+            wait([self.future], max(0.0, look - now))
+            if self.future.done() or time.monotonic() >= end:
+                return self.future.result(0)
+
+
+class _Queue:
+    """Starts an operation for a claim when the previous one has ended."""
+
+    def __init__(self) -> None:
+        self._lock = threading.Lock()
+        self._newest: dict[ClaimUID, _Operation[Any]] = {}
+
+    def join(
+        self,
+        uid: ClaimUID,
+        name: str,
+        is_active: IsActive,
+        start: Callable[[_Operation[T]], None],
+    ) -> _Operation[T]:
+        with self._lock:
+            newest = self._newest.get(uid)
+            if newest and newest.name == name and not (newest.abandoned or newest.future.done()):
+                newest.calls.append(is_active)
+                return newest
+            operation: _Operation[T] = _Operation(name, is_active)
+            self._newest[uid] = operation
+        operation.future.add_done_callback(lambda _: self._remove(uid, operation))
+        if newest is None:
+            start(operation)
+        else:
+            newest.future.add_done_callback(lambda _: start(operation))
+        return operation
+
+    def has(self, uid: ClaimUID) -> bool:
+        with self._lock:
+            return uid in self._newest
+
+    def check(self, operation: _Operation[Any]) -> None:
+        with self._lock:
+            if not any(is_active() for is_active in operation.calls):
+                operation.abandoned = True
+                raise CallEnded("the kubelet waits for the result no more; nothing was done")
+
+    def _remove(self, uid: ClaimUID, operation: _Operation[Any]) -> None:
+        with self._lock:
+            if self._newest.get(uid) is operation:
+                del self._newest[uid]

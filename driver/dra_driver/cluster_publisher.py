@@ -1,0 +1,111 @@
+"""``dra-driver --no-node``: publishes devices that belong to no node, once for the cluster.
+
+Several instances can run; only the instance that holds the Lease publishes. When this instance
+stops, it releases the Lease, so that another instance takes over immediately. The slices stay.
+"""
+
+from __future__ import annotations
+
+import os
+import socket
+import time
+from collections.abc import Mapping, Sequence
+from contextlib import ExitStack
+
+import structlog
+
+from dra_driver.api import Context
+from dra_driver.process import metrics
+from dra_driver.process.config import ClusterSettings, Profiles, Settings
+from dra_driver.process.lifetime import Lifetime
+from dra_driver.publishing.controller import SliceController
+from dra_driver.publishing.events import EventSender
+from dra_driver.publishing.publisher_lock import LeaseLock, PublisherLock
+from dra_service.kube.client import ApiClient
+from dra_service.kube.leader_election import LeaderElection, LeaseClient
+from dra_service.process.probes import CheckResult
+
+_log = structlog.get_logger(__name__)
+
+
+class ClusterPublisher:
+    def __init__(
+        self,
+        settings: Settings,
+        instance: ClusterSettings,
+        profiles: Profiles,
+        arguments: Sequence[str],
+    ) -> None:
+        self._settings = settings
+        self._instance = instance
+        self._lifetime = Lifetime(settings, profiles, arguments)
+        self._identity = instance.identity or f"{socket.gethostname()}_{os.urandom(4).hex()}"
+        self._metrics = metrics.registry()
+
+    def run(self) -> int:
+        s, lifetime = self._settings, self._lifetime
+        api = ApiClient.connect(s.kubeconfig, "dragoman-driver")
+        context = Context(s.driver_name, None, None, lifetime.options, lifetime.refresh)
+        lock = self._lock(api)
+        controller = SliceController(
+            s,
+            None,
+            lifetime.create_driver(context),
+            api,
+            lock=lock,
+            thread=lifetime.thread,
+            sender=EventSender(api, s.driver_name, self._identity, self._pod()),
+            metrics=self._metrics,
+            identity=self._instance.lease or socket.gethostname(),
+        )
+        with ExitStack() as stack:
+            stack.callback(controller.stop)
+            lifetime.refresh_pools = controller.refresh
+            if isinstance(lock, LeaseLock):
+                lock.start(lifetime.thread)
+            controller.start()
+            lifetime.serve_probes(
+                stack,
+                self._metrics,
+                alive=lambda: [CheckResult("Running", True, "the process responds")],
+                ready=lambda: [*controller.checks(), *_lease_check(lock)],
+            )
+            _log.info(
+                "cluster publisher started",
+                driver=s.driver_name,
+                profile=s.profile,
+                identity=self._identity,
+                lease=self._instance.lease_name,
+            )
+            lifetime.wait()
+            if s.on_stop == "withdraw" and not lifetime.failed:
+                controller.withdraw()
+        return lifetime.end()
+
+    def _lock(self, api: ApiClient) -> PublisherLock:
+        instance = self._instance
+        if instance.lease_name is None or instance.namespace is None:
+            return PublisherLock()
+        lease = LeaseClient(api, instance.namespace, instance.lease_name)
+        return LeaseLock(
+            LeaderElection(lease, self._identity, self._metrics, time.monotonic, lambda: None)
+        )
+
+    def _pod(self) -> Mapping[str, str] | None:
+        namespace, uid = self._instance.namespace, self._settings.pod_uid
+        if namespace is None or uid is None:
+            return None
+        name = self._identity
+        return {"apiVersion": "v1", "kind": "Pod", "namespace": namespace, "name": name, "uid": uid}
+
+
+def _lease_check(lock: PublisherLock) -> list[CheckResult]:
+    if not isinstance(lock, LeaseLock):
+        return []
+    if holder := lock.election.holder:
+        return [CheckResult("Lease", True, f"held by {holder}")]
+    error = (
+        "not held by any instance, see the log; RBAC must allow the service account to get, create "
+        "and update Leases"
+    )
+    return [CheckResult("Lease", False, error)]

@@ -1,0 +1,153 @@
+"""The gRPC services that the kubelet calls: ``Registration`` and ``DRAPlugin`` (v1 and v1beta1)."""
+
+from __future__ import annotations
+
+import threading
+from collections.abc import Sequence
+from pathlib import Path
+from types import ModuleType
+from typing import Any, Final
+
+import grpc
+import structlog
+
+from dra_core.model.claims import ClaimReference
+from dra_core.names import ClaimUID, DriverName
+from dra_driver.claims.preparer import PreparedDevice, Preparer
+from dra_driver.kubelet.unix_server import Register, target
+from dra_protos import (
+    dra_v1_pb2,
+    dra_v1_pb2_grpc,
+    dra_v1beta1_pb2,
+    dra_v1beta1_pb2_grpc,
+    pluginregistration_v1_pb2,
+    pluginregistration_v1_pb2_grpc,
+)
+
+_log = structlog.get_logger(__name__)
+
+#: Versions of DRAPlugin; the kubelet uses the first one that it supports.
+VERSIONS: Final = ("v1.DRAPlugin", "v1beta1.DRAPlugin")
+#: Seconds that a call may take if the kubelet sets no deadline, and seconds before a deadline that
+#: are reserved for sending the answer.
+_DEADLINE, _MARGIN = 45.0, 1.0
+
+
+class Registration(pluginregistration_v1_pb2_grpc.RegistrationServicer):
+    """The kubelet first calls ``GetInfo``, and later reports whether the driver is registered."""
+
+    def __init__(self, driver: DriverName, endpoint: Path, versions: Sequence[str]) -> None:
+        self._info = pluginregistration_v1_pb2.PluginInfo(
+            type="DRAPlugin",
+            name=driver,
+            endpoint=str(endpoint),
+            supported_versions=list(versions),
+        )
+        self.registered = threading.Event()
+
+    def register(self, server: grpc.Server) -> None:
+        pluginregistration_v1_pb2_grpc.add_RegistrationServicer_to_server(self, server)
+
+    def GetInfo(
+        self, request: pluginregistration_v1_pb2.InfoRequest, context: grpc.ServicerContext
+    ) -> pluginregistration_v1_pb2.PluginInfo:
+        """The kubelet waits only one second for the answer."""
+        return self._info
+
+    def NotifyRegistrationStatus(
+        self, request: pluginregistration_v1_pb2.RegistrationStatus, context: grpc.ServicerContext
+    ) -> pluginregistration_v1_pb2.RegistrationStatusResponse:
+        """Must not raise an error, because the kubelet would then deregister the driver."""
+        if request.plugin_registered:
+            _log.info("registered with the kubelet", driver=self._info.name)
+            self.registered.set()
+        else:
+            _log.error(
+                "registration rejected by the kubelet, which will retry",
+                driver=self._info.name,
+                error=request.error,
+            )
+            self.registered.clear()
+        return pluginregistration_v1_pb2.RegistrationStatusResponse()
+
+
+class DraPlugin:
+    """Serves one version of ``DRAPlugin``. Only v1 has the field ``share_id``."""
+
+    def __init__(self, preparer: Preparer, messages: ModuleType, *, has_share_id: bool) -> None:
+        self._preparer = preparer
+        self._messages: Any = messages
+        self._has_share_id = has_share_id
+
+    def NodePrepareResources(self, request: Any, context: grpc.ServicerContext) -> Any:
+        """Always succeeds. The response contains an error message for each failed claim."""
+        claims, timeout = _references(request), _time_left(context)
+        results = self._preparer.prepare(claims, timeout, context.is_active)
+        response = self._messages.NodePrepareResourcesResponse()
+        for uid, result in results.items():
+            answer = response.claims[uid]
+            answer.error = _to_utf8(result.error)
+            answer.devices.extend(self._device(device) for device in result.value or ())
+        return response
+
+    def NodeUnprepareResources(self, request: Any, context: grpc.ServicerContext) -> Any:
+        claims, timeout = _references(request), _time_left(context)
+        results = self._preparer.unprepare(claims, timeout, context.is_active)
+        response = self._messages.NodeUnprepareResourcesResponse()
+        for uid, result in results.items():
+            response.claims[uid].error = _to_utf8(result.error)
+        return response
+
+    def _device(self, prepared: PreparedDevice) -> Any:
+        result = prepared.result
+        device = self._messages.Device(
+            request_names=[result.main_request],
+            pool_name=result.pool,
+            device_name=result.device,
+            cdi_device_ids=list(prepared.cdi_devices),
+        )
+        if self._has_share_id and result.share_id is not None:
+            device.share_id = result.share_id
+        return device
+
+
+class _V1(DraPlugin, dra_v1_pb2_grpc.DRAPluginServicer):
+    pass
+
+
+class _V1beta1(DraPlugin, dra_v1beta1_pb2_grpc.DRAPluginServicer):
+    pass
+
+
+def dra_services(preparer: Preparer) -> list[Register]:
+    v1 = _V1(preparer, dra_v1_pb2, has_share_id=True)
+    v1beta1 = _V1beta1(preparer, dra_v1beta1_pb2, has_share_id=False)
+    return [
+        lambda server: dra_v1_pb2_grpc.add_DRAPluginServicer_to_server(v1, server),
+        lambda server: dra_v1beta1_pb2_grpc.add_DRAPluginServicer_to_server(v1beta1, server),
+    ]
+
+
+def _to_utf8(text: str) -> str:
+    """gRPC can send only UTF-8, but file names in error messages can contain other bytes."""
+    return text.encode(errors="backslashreplace").decode()
+
+
+def check_service(path: Path, timeout: float = 2.0) -> str:
+    """Returns why ``DRAPlugin`` does not answer on the socket ``path``, or an empty string."""
+    with grpc.insecure_channel(target(path)) as channel:
+        stub = dra_v1_pb2_grpc.DRAPluginStub(channel)
+        try:
+            stub.NodeUnprepareResources(dra_v1_pb2.NodeUnprepareResourcesRequest(), timeout=timeout)
+        except grpc.RpcError as error:
+            return f"no answer on {path} within {timeout:g} s: {error.code().name}"
+    return ""
+
+
+def _references(request: Any) -> list[ClaimReference]:
+    return [ClaimReference(c.namespace, c.name, ClaimUID(c.uid)) for c in request.claims]
+
+
+def _time_left(context: grpc.ServicerContext) -> float:
+    left: float | None = context.time_remaining()  # None if the kubelet sets no deadline
+    return max(0.1, (left or _DEADLINE) - _MARGIN)

@@ -1,0 +1,157 @@
+"""Paths and locks of the unix sockets that the kubelet connects to.
+
+When gRPC creates a socket it deletes any file at that path, even the socket of another instance. So
+an instance of the driver first locks a file beside its service socket; the kernel releases the lock
+when the process ends. An existing socket is removed only if it refuses connections.
+"""
+
+from __future__ import annotations
+
+import contextlib
+import os
+import socket
+import stat
+import uuid
+from dataclasses import dataclass
+from pathlib import Path
+
+from dra_core import names
+from dra_core.errors import DraError, StorageError
+from dra_core.names import DriverName, PodUID
+from dra_driver.linux import files
+
+
+class SocketInUse(DraError):
+    pass
+
+
+@dataclass(frozen=True, slots=True)
+class SocketPaths:
+    service: Path
+    registration: Path
+
+    @property
+    def lock(self) -> Path:
+        return self.service.with_suffix(".lock")
+
+
+def paths(
+    plugin_dir: Path, registry_dir: Path, driver: DriverName, pod_uid: PodUID | None
+) -> SocketPaths:
+    """Raises InvalidName if a path is too long for a unix socket."""
+    service = plugin_dir / names.service_socket_name(pod_uid, _name_length(plugin_dir))
+    names.check_socket_path("service socket", str(service))
+    registration = registry_dir / names.registration_socket_name(
+        driver, pod_uid, _name_length(registry_dir)
+    )
+    names.check_socket_path("registration socket", str(registration))
+    return SocketPaths(service, registration)
+
+
+def _name_length(folder: Path) -> int:
+    return names.SOCKET_PATH_MAX - len(os.fsencode(folder)) - 1
+
+
+def make_folders(sockets: SocketPaths) -> None:
+    for path in (sockets.service, sockets.registration):
+        make_folder(path.parent)
+        check_folder(path.parent)
+
+
+def make_folder(folder: Path) -> None:
+    try:
+        folder.mkdir(mode=0o750, parents=True, exist_ok=True)
+    except OSError as error:
+        raise _unusable(folder, error) from error
+
+
+def check_folder(folder: Path) -> None:
+    """Raises StorageError if no files can be created in ``folder``."""
+    probe = folder / f".probe-{uuid.uuid4().hex}"
+    try:
+        probe.touch()
+        probe.unlink()
+    except OSError as error:
+        raise _unusable(folder, error) from error
+
+
+def _unusable(folder: Path, error: OSError) -> StorageError:
+    fix = "run as root, or choose another folder"
+    if isinstance(error, FileNotFoundError):
+        fix = (
+            "start the kubelet, which creates its folders, and restart the driver's container if "
+            "it has the removed folder mounted"
+        )
+    return StorageError(f"cannot create a socket in folder {folder}: {error.strerror}; {fix}")
+
+
+class SocketLock:
+    def __init__(self, sockets: SocketPaths) -> None:
+        self.sockets = sockets
+        self._lock = files.FileLock(sockets.lock)
+
+    def acquire(self) -> None:
+        """Raises SocketInUse if another instance of the driver holds the lock."""
+        make_folder(self.sockets.lock.parent)
+        if not self._lock.acquire():
+            raise SocketInUse(
+                f"another instance of this driver holds {self.sockets.lock}; stop it, or give each "
+                "instance its own --pod-uid"
+            )
+
+    def release(self) -> None:
+        self._lock.release()
+
+
+def others_run(own: SocketPaths) -> bool:
+    """Returns whether another instance of the driver may run on this node."""
+    return any(lock != own.lock for lock in _locks(own))
+
+
+def _locks(own: SocketPaths) -> list[Path]:
+    return list(own.service.parent.glob("dra*.lock"))
+
+
+def remove_stale(path: Path) -> bool:
+    """Remove a socket that no process serves; returns whether it existed.
+
+    Raises SocketInUse if a process serves the socket, and StorageError if ``path`` is not a socket.
+    """
+    try:
+        if not stat.S_ISSOCK(path.lstat().st_mode):
+            raise StorageError(f"{path} exists and is not a socket; move it away")
+        if _is_served(path):
+            raise SocketInUse(f"{path} is served by another process; stop it first")
+        path.unlink(missing_ok=True)
+    except FileNotFoundError:
+        return False
+    except OSError as error:
+        raise StorageError(f"cannot check whether {path} is in use: {error.strerror}") from error
+    return True
+
+
+def _is_served(path: Path) -> bool:
+    with socket.socket(socket.AF_UNIX, socket.SOCK_STREAM) as probe:
+        probe.settimeout(1.0)
+        try:
+            probe.connect(str(path))
+        except ConnectionRefusedError:
+            return False
+    return True
+
+
+def remove_stale_of_others(own: SocketPaths, driver: DriverName) -> list[Path]:
+    for lock in _locks(own):
+        if lock != own.lock:
+            with contextlib.suppress(OSError):
+                files.remove_abandoned(lock)
+    candidates = [
+        p for p in own.registration.parent.iterdir() if names.is_registration_socket(driver, p.name)
+    ] + [p for p in own.service.parent.glob("dra*.sock") if p.is_socket()]
+    removed = []
+    for path in candidates:
+        if path not in (own.service, own.registration):
+            with contextlib.suppress(SocketInUse, StorageError):
+                if remove_stale(path):
+                    removed.append(path)
+    return removed

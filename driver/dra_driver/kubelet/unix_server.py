@@ -1,0 +1,144 @@
+"""A gRPC server on a unix socket, which creates its socket again if somebody removes it.
+
+Sockets are removed when a kubelet is reinstalled or its folders are cleaned up. If the folder was
+removed, too, a container still has the old folder mounted and cannot create the socket before it
+restarts. So :attr:`UnixServer.last_error` stays set, and the liveness probe fails.
+"""
+
+from __future__ import annotations
+
+import contextlib
+import os
+import threading
+from collections.abc import Callable, Sequence
+from pathlib import Path
+from typing import Final
+from urllib.parse import quote
+
+import grpc
+import structlog
+
+from dra_core.errors import DraError, StorageError
+from dra_driver.kubelet import sockets
+from dra_service.process import threads
+
+_log = structlog.get_logger(__name__)
+
+#: Seconds that a server has to end after its grace period.
+_MARGIN: Final = 5.0
+
+Register = Callable[[grpc.Server], None]
+
+
+class UnixServer:
+    """``prepare`` is called each time before the socket is created, and may raise DraError.
+
+    When the server stops, running calls have ``grace`` seconds to end.
+    """
+
+    def __init__(
+        self,
+        path: Path,
+        services: Sequence[Register],
+        *,
+        workers: int,
+        grace: float,
+        prepare: Callable[[], None] = lambda: None,
+    ) -> None:
+        self.path = path
+        self._services = services
+        self._workers = threads.pool(workers, path.name)
+        self._grace = grace
+        self._prepare = prepare
+        self._server: grpc.Server | None = None
+        self._replaced = threading.Event()  # set once the calls of a replaced server have ended
+        self._replaced.set()
+        self._socket: os.stat_result | None = None
+        self._error = ""
+
+    def start(self) -> None:
+        """Raises DraError if the socket cannot be created."""
+        server = self._serve()
+        replaced, self._server = self._server, server
+        if replaced is not None:
+            with contextlib.suppress(RuntimeError):  # gRPC cannot start a thread to end the calls
+                self._replaced = replaced.stop(self._grace)
+        self._error = ""
+        _log.debug("socket created", socket=str(self.path))
+
+    def repair(self) -> None:
+        """Create the socket again if somebody has removed it. Must be called periodically."""
+        if self.is_intact():
+            return
+        if not self._error:
+            _log.warning("socket removed, creating it again", socket=str(self.path))
+        try:
+            self.start()
+        except DraError as error:
+            if str(error) != self._error:
+                _log.error(
+                    "failed to create socket, will retry", socket=str(self.path), error=str(error)
+                )
+            self._error = str(error)
+        else:
+            _log.info("socket created again", socket=str(self.path))
+
+    def stop(self) -> None:
+        """Blocks until running calls have ended or the grace period is over."""
+        intact = self.is_intact()
+        if self._server is not None:
+            self._end(self._server)
+        self._replaced.wait(self._grace)
+        if intact:
+            self.path.unlink(missing_ok=True)
+
+    def is_intact(self) -> bool:
+        try:
+            found = self.path.stat()
+        except OSError:
+            return False
+        return self._socket is not None and os.path.samestat(found, self._socket)
+
+    @property
+    def last_error(self) -> str:
+        if self.is_intact():
+            return ""
+        return self._error or f"{self.path} was removed or replaced"
+
+    def _serve(self) -> grpc.Server:
+        """Start a gRPC server on a temporary path, and then rename its socket.
+
+        gRPC deletes the file at its path when a server ends. Without the temporary path, an old
+        server that ends late would delete the socket of the new server.
+        """
+        self._prepare()
+        sockets.check_folder(self.path.parent)
+        sockets.remove_stale(self.path)
+        # gRPC leaks the resources of a server that fails to start. So the folder and the path are
+        # checked before, and now whether a thread can be started.
+        threads.start("probe", lambda: None).join()
+        server = grpc.server(self._workers, options=[("grpc.so_reuseport", 0)])
+        for register in self._services:
+            register(server)
+        # The name is no longer than "dra.sock", because the length of socket paths is limited.
+        temporary = self.path.with_name(f".{os.urandom(3).hex()}")
+        try:
+            server.add_insecure_port(target(temporary))
+            temporary.chmod(0o600)
+            server.start()
+            self._socket = temporary.stat()
+            temporary.rename(self.path)
+        except (RuntimeError, OSError) as error:
+            raise StorageError(f"cannot listen on {self.path}: {error}") from error
+        return server
+
+    def _end(self, server: grpc.Server) -> None:
+        try:
+            server.stop(self._grace).wait(self._grace + _MARGIN)
+        except RuntimeError:  # gRPC cannot start a thread to end the calls: wait for them here
+            if server.wait_for_termination(self._grace):
+                server.stop(None)
+
+
+def target(path: Path) -> str:
+    return f"unix:{quote(str(path))}"

@@ -1,0 +1,108 @@
+"""Runs external programs safely from a process that serves gRPC.
+
+Such a process must not fork in Python (``os.fork``, ``multiprocessing`` with fork, ``preexec_fn``):
+the child may hang before it starts the program. ``subprocess`` without ``preexec_fn`` is safe,
+because it forks in C. gRPC's own fork handlers can make the child hang, too, so they are switched
+off (``GRPC_ENABLE_FORK_SUPPORT=0``).
+"""
+
+from __future__ import annotations
+
+import contextlib
+import os
+import select
+import selectors
+import signal
+import subprocess
+import time
+from collections.abc import Sequence
+
+from dra_core.errors import PreparationFailed
+
+#: An error message quotes at most this many characters of what the program wrote to standard error.
+_ERROR_LENGTH = 200
+#: MiB that a program may write. More could exceed the memory limit of the driver's pod.
+_OUTPUT_MAX = 16
+
+
+def run(argv: Sequence[str], *, timeout: float, stdin: bytes = b"") -> bytes:
+    """Run a program and return its standard output; ``timeout`` is in seconds.
+
+    Raises :class:`PreparationFailed` if the program cannot be started, fails, takes too long, or
+    writes more than 16 MiB. In the last two cases it is killed with its child processes. The error
+    message does not contain the arguments, because they may be secret.
+    """
+    program = argv[0]
+    try:
+        process = subprocess.Popen(
+            list(argv),
+            stdin=subprocess.PIPE,
+            stdout=subprocess.PIPE,
+            stderr=subprocess.PIPE,
+            start_new_session=True,
+        )
+    except OSError as error:
+        raise PreparationFailed(f"cannot run {program!r}: {error.strerror}") from error
+    with process:
+        try:
+            output, errors = _communicate(process, program, stdin, timeout)
+        except subprocess.TimeoutExpired as error:
+            _kill_group(process)
+            raise PreparationFailed(
+                f"{program!r} did not end within {timeout:g} s and was killed"
+            ) from error
+        except BaseException:
+            _kill_group(process)
+            raise
+    if process.returncode:
+        last = errors.decode(errors="replace").strip().splitlines()[-1:] or [""]
+        raise PreparationFailed(
+            f"{program!r} failed with status {process.returncode}: {last[0][:_ERROR_LENGTH]}"
+        )
+    return output
+
+
+def _communicate(
+    process: subprocess.Popen[bytes], program: str, stdin: bytes, timeout: float
+) -> tuple[bytes, bytes]:
+    """Like ``Popen.communicate``, with a limit on the output."""
+    assert process.stdin and process.stdout and process.stderr  # noqa: S101, PT018 - for mypy
+    end, unsent = time.monotonic() + timeout, memoryview(stdin)
+    output, errors = bytearray(), bytearray()
+    with selectors.PollSelector() as pipes:
+        pipes.register(process.stdin, selectors.EVENT_WRITE)
+        pipes.register(process.stdout, selectors.EVENT_READ, output)
+        pipes.register(process.stderr, selectors.EVENT_READ, errors)
+        while pipes.get_map():
+            if time.monotonic() >= end:
+                raise subprocess.TimeoutExpired(program, timeout)
+            for pipe, _ in pipes.select(end - time.monotonic()):
+                if pipe.data is None:
+                    unsent = _send(pipe.fd, unsent)
+                    if not unsent:
+                        pipes.unregister(pipe.fd)
+                        process.stdin.close()
+                elif part := os.read(pipe.fd, 2**16):
+                    pipe.data.extend(part)
+                else:
+                    pipes.unregister(pipe.fd)
+            if len(output) + len(errors) > _OUTPUT_MAX * 2**20:
+                raise PreparationFailed(
+                    f"{program!r} wrote more than {_OUTPUT_MAX} MiB and was killed"
+                )
+    process.wait(end - time.monotonic())
+    return bytes(output), bytes(errors)
+
+
+def _send(descriptor: int, data: memoryview) -> memoryview:
+    """Returns what is still to be sent."""
+    try:
+        return data[os.write(descriptor, data[: select.PIPE_BUF]) :]
+    except BrokenPipeError:
+        return data[:0]
+
+
+def _kill_group(process: subprocess.Popen[bytes]) -> None:
+    with contextlib.suppress(ProcessLookupError):
+        os.killpg(process.pid, signal.SIGKILL)
+    process.wait()

@@ -1,0 +1,155 @@
+"""Files that survive a crash, and locks between processes."""
+
+from __future__ import annotations
+
+import contextlib
+import fcntl
+import hashlib
+import os
+import uuid
+from pathlib import Path
+
+from dra_core.errors import StorageError
+
+#: Container runtimes ignore CDI files with this suffix.
+TEMPORARY_SUFFIX = ".tmp"
+
+
+def write_atomically(
+    path: Path, content: bytes, mode: int = 0o644, *, durable: bool = True
+) -> None:
+    """Replace a file in a single step; raises StorageError.
+
+    After a crash, the file has either the old or the new content; after a power failure only if it
+    is ``durable``. The temporary file is locked, so that :func:`remove_abandoned` does not remove
+    it.
+    """
+    temporary = path.with_name(f".{path.name}.{uuid.uuid4().hex}{TEMPORARY_SUFFIX}")
+    try:
+        with os.fdopen(_create_locked(temporary, mode), "wb") as file:
+            file.write(content)
+            file.flush()
+            if durable:
+                os.fsync(file.fileno())
+            temporary.replace(path)
+        if durable:
+            sync_folder(path.parent)
+    except OSError as error:
+        with contextlib.suppress(OSError):
+            temporary.unlink()
+        raise StorageError(f"cannot write {path}: {error.strerror}") from error
+
+
+def _create_locked(path: Path, mode: int) -> int:
+    while True:
+        descriptor = os.open(path, os.O_WRONLY | os.O_CREAT | os.O_EXCL | os.O_CLOEXEC, mode)
+        fcntl.flock(descriptor, fcntl.LOCK_EX)
+        if os.fstat(descriptor).st_nlink:
+            return descriptor
+        os.close(descriptor)
+
+
+def remove_abandoned(path: Path) -> bool:
+    """Remove a file unless a process has locked it. Returns False if the file is locked."""
+    try:
+        descriptor = os.open(path, os.O_RDONLY | os.O_NOFOLLOW | os.O_CLOEXEC)
+    except FileNotFoundError:
+        return True
+    try:
+        fcntl.flock(descriptor, fcntl.LOCK_EX | fcntl.LOCK_NB)
+        path.unlink(missing_ok=True)
+    except BlockingIOError:
+        return False
+    finally:
+        os.close(descriptor)
+    return True
+
+
+def sync_folder(folder: Path) -> None:
+    """After this call, a power failure cannot undo earlier renames and deletions in ``folder``."""
+    descriptor = os.open(folder, os.O_RDONLY | os.O_DIRECTORY | os.O_CLOEXEC)
+    try:
+        os.fsync(descriptor)
+    finally:
+        os.close(descriptor)
+
+
+def boot_id() -> str:
+    """Returns an ID that changes with each boot of the machine, or "" if it cannot be read."""
+    try:
+        return Path("/proc/sys/kernel/random/boot_id").read_text().strip()
+    except OSError:
+        return ""
+
+
+def machine_identity(folder: Path) -> str:
+    """Returns a text that is equal for two processes only if they see the same ``folder``.
+
+    It also changes with each boot of the machine.
+    """
+    found = folder.stat()
+    text = f"{found.st_dev} {found.st_ino} {boot_id()}"
+    return hashlib.sha256(text.encode()).hexdigest()[:12]
+
+
+class FileLock:
+    """A lock that only one process can hold, until it calls :meth:`release` or ends.
+
+    If somebody deletes the lock file, another process can get the lock. :meth:`acquire` notices
+    this, so call it before each use.
+    """
+
+    def __init__(self, path: Path) -> None:
+        self._path = path
+        self._descriptor: int | None = None
+
+    def acquire(self) -> bool:
+        """Returns whether this process holds the lock now. Does not wait for other processes."""
+        held = self._descriptor
+        if held is not None and self._is_current(held):
+            return True
+        try:
+            self._descriptor = _lock(self._path)
+        except StorageError:
+            if held is None:
+                raise
+            return True  # without the folder no other process can acquire the lock either
+        if held is not None:
+            os.close(held)
+        return self._descriptor is not None
+
+    def release(self) -> None:
+        held, self._descriptor = self._descriptor, None
+        if held is None:
+            return
+        if self._is_current(held):
+            with contextlib.suppress(OSError):
+                self._path.unlink()
+        os.close(held)
+
+    def _is_current(self, descriptor: int) -> bool:
+        try:
+            return os.path.samestat(os.fstat(descriptor), self._path.stat())
+        except OSError:
+            return False
+
+
+def _lock(path: Path) -> int | None:
+    while True:
+        try:
+            descriptor = os.open(path, os.O_RDWR | os.O_CREAT | os.O_CLOEXEC, 0o600)
+        except OSError as error:
+            raise StorageError(f"cannot open the lock file {path}: {error.strerror}") from error
+        try:
+            fcntl.flock(descriptor, fcntl.LOCK_EX | fcntl.LOCK_NB)
+            if os.path.samestat(os.fstat(descriptor), path.stat()):
+                return descriptor
+        except BlockingIOError:
+            os.close(descriptor)
+            return None
+        except FileNotFoundError:
+            pass  # the previous owner removed the file before it was locked here: try again
+        except OSError as error:
+            os.close(descriptor)
+            raise StorageError(f"cannot lock {path}: {error.strerror}") from error
+        os.close(descriptor)

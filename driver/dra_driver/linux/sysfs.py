@@ -1,0 +1,153 @@
+"""Reads standard device attributes and the NUMA topology from sysfs.
+
+Standard attributes let a claim require that devices of different drivers are close to each other:
+``resource.kubernetes.io/pcieRoot``, ``…/pciBusID`` and ``…/numaNode``. Names and values are as in
+the Go package k8s.io/dynamic-resource-allocation/deviceattribute.
+"""
+
+from __future__ import annotations
+
+import os
+import re
+from collections.abc import Sequence
+from dataclasses import dataclass
+from pathlib import Path
+from typing import Final
+
+from dra_core.errors import InvalidValue, PreparationFailed
+from dra_core.model.devices import AttributeValue
+
+STANDARD: Final = "resource.kubernetes.io/"
+PCIE_ROOT: Final = f"{STANDARD}pcieRoot"
+PCI_BUS_ID: Final = f"{STANDARD}pciBusID"
+NUMA_NODE: Final = f"{STANDARD}numaNode"
+#: Linux has at most this many NUMA nodes on any architecture (CONFIG_NODES_SHIFT is 10 at most).
+_NODES_MAX: Final = 1024
+_BUS_ID: Final = re.compile(r"[0-9a-f]{4}:[0-9a-f]{2}:[0-9a-f]{2}\.[0-9a-f]")
+_RANGE: Final = re.compile(r"(\d+)(?:-(\d+))?")
+
+
+@dataclass(frozen=True, slots=True)
+class NumaNode:
+    """A NUMA node with CPUs. ``socket`` is the number of the CPU socket, None if it is unknown."""
+
+    number: int
+    cpus: tuple[int, ...]
+    socket: int | None = None
+
+
+class Sysfs:
+    """Reads sysfs. ``root`` is the folder where sysfs is mounted."""
+
+    def __init__(self, root: Path = Path("/sys")) -> None:
+        self._root = root
+
+    def pci_attributes(self, bus_id: str, *, lists: bool = False) -> dict[str, AttributeValue]:
+        """Returns the standard attributes of a PCI device. Bus IDs look like ``0000:04:1f.0``.
+
+        The attribute ``numaNode`` is missing if the device has no NUMA affinity. For ``lists`` see
+        :meth:`numa_attribute`.
+        """
+        if not _BUS_ID.fullmatch(bus_id):
+            raise InvalidValue(
+                f"PCI bus ID {bus_id!r} is not valid; use lower case and the form 0000:04:1f.0"
+            )
+        found: dict[str, AttributeValue] = {
+            PCI_BUS_ID: bus_id,
+            PCIE_ROOT: self._pcie_root(bus_id),
+        }
+        node = self._number(f"bus/pci/devices/{bus_id}/numa_node")
+        if node is not None and node >= 0:
+            found |= self.numa_attribute(node, lists=lists)
+        return found
+
+    def _pcie_root(self, bus_id: str) -> str:
+        link = self._root / "bus" / "pci" / "devices" / bus_id
+        try:
+            target = os.path.normpath(link.parent / link.readlink())
+        except OSError as error:
+            raise PreparationFailed(
+                f"PCI device {bus_id} does not exist in {self._root}: {error.strerror}"
+            ) from error
+        below = os.path.relpath(target, self._root / "devices")
+        root = next(iter(Path(below).parts), "")
+        if not root.startswith("pci") or Path(target).name != bus_id:
+            raise PreparationFailed(
+                f"{link} links to {target}, which is not a device below a PCIe root"
+            )
+        return root
+
+    def numa_attribute(self, node: int, *, lists: bool = False) -> dict[str, AttributeValue]:
+        """Returns the attribute ``numaNode``. Its value is a list if ``lists`` is true.
+
+        The list contains ``node`` and the nearest NUMA nodes of the same CPU socket. Lists need the
+        feature gate DRAListTypeAttributes.
+        """
+        if not 0 <= node < _NODES_MAX:
+            raise InvalidValue(f"NUMA node {node} is out of range; use 0 to {_NODES_MAX - 1}")
+        if not lists:
+            return {NUMA_NODE: node}
+        return {NUMA_NODE: (node, *self._nearest(node))}
+
+    def _nearest(self, node: int) -> list[int]:
+        distances = self._text(f"devices/system/node/node{node}/distance").split()
+        if node >= len(distances) or not all(d.isdecimal() for d in distances):
+            return []
+        others = {n: int(d) for n, d in enumerate(distances) if n != node}
+        socket = self._socket_of_node(node)
+        found = []
+        for other, distance in others.items():
+            theirs = self._socket_of_node(other)
+            # A NUMA node that has only memory belongs to no socket: it counts as one of any socket.
+            other_socket = None not in (socket, theirs) and socket != theirs
+            if distance == min(others.values()) and not other_socket:
+                found.append(other)
+        return found
+
+    def numa_nodes(self) -> list[NumaNode]:
+        """Returns the NUMA nodes that have CPUs. A machine without NUMA counts as one node."""
+        found = []
+        for number in parse_ranges(self._text("devices/system/node/online")):
+            cpus = self._cpus_of_node(number)
+            if cpus:
+                found.append(NumaNode(number, cpus, self._socket(cpus[0])))
+        if found:
+            return found
+        cpus = tuple(parse_ranges(self._text("devices/system/cpu/online")))
+        return [NumaNode(0, cpus, self._socket(cpus[0]))] if cpus else []
+
+    def _cpus_of_node(self, node: int) -> tuple[int, ...]:
+        return tuple(parse_ranges(self._text(f"devices/system/node/node{node}/cpulist")))
+
+    def _socket_of_node(self, node: int) -> int | None:
+        cpus = self._cpus_of_node(node)
+        return self._socket(cpus[0]) if cpus else None
+
+    def _socket(self, cpu: int) -> int | None:
+        found = self._number(f"devices/system/cpu/cpu{cpu}/topology/physical_package_id")
+        return found if found is not None and found >= 0 else None
+
+    def _number(self, path: str) -> int | None:
+        text = self._text(path)
+        try:
+            return int(text)
+        except ValueError:
+            return None
+
+    def _text(self, path: str) -> str:
+        try:
+            return (self._root / path).read_text().strip()
+        except (OSError, UnicodeError):
+            return ""
+
+
+def parse_ranges(text: str) -> Sequence[int]:
+    """Returns the numbers in a list such as ``0-3,8``, or nothing if the list is invalid."""
+    found: list[int] = []
+    for part in text.split(",") if text else []:
+        match = _RANGE.fullmatch(part.strip())
+        if not match:
+            return []
+        first, last = int(match[1]), int(match[2] or match[1])
+        found += range(first, last + 1)
+    return found

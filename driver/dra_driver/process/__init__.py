@@ -1,0 +1,1 @@
+"""Settings, signals, probes and metrics of the program."""

@@ -1,0 +1,344 @@
+"""Settings from flags, environment variables and a YAML file, in this order of precedence.
+
+Each flag ``--some-name`` is also the variable ``DRA_DRIVER_SOME_NAME`` and the key ``some-name`` in
+the file of ``--config``. An invalid setting is reported on one line, with exit status 2.
+"""
+
+from __future__ import annotations
+
+import importlib.metadata
+import os
+from collections.abc import Mapping, Sequence
+from dataclasses import dataclass, fields
+from pathlib import Path
+from typing import Any, Final, cast
+
+import click
+from click.core import ParameterSource
+
+from dra_core import names
+from dra_core.errors import DraError, InvalidValue
+from dra_core.names import DriverName, NodeName, PodUID
+from dra_driver.api import Profile
+from dra_driver.process import flags
+from dra_service.process import settings
+
+PROGRAM: Final = "dra-driver"
+ENTRY_POINTS: Final = "dragoman.profiles"
+#: What each profile must have, with examples.
+_CONSTANTS: Final = {"DRIVER_NAME": "my.example.com", "SUMMARY": "my devices", "OPTIONS": ()}
+_OPTION_VARIABLE: Final = "DRA_DRIVER_OPTION"
+#: Settings that are not allowed with ``--no-node``, and settings that are allowed only with it.
+_ON_NODE: Final = (
+    "node_name",
+    "kubelet_root",
+    "cdi_dir",
+    "claim_timeout",
+    "on_orphan",
+    "orphan_interval",
+)
+_WITHOUT_NODE: Final = ("leader_election", "lease_namespace", "lease_name", "identity")
+#: Error messages say where an invalid setting comes from, unless it is a flag.
+_SOURCES: Final = {
+    ParameterSource.ENVIRONMENT: " (from the environment)",
+    ParameterSource.DEFAULT_MAP: " (from the settings file)",
+}
+
+
+@dataclass(frozen=True, slots=True)
+class NodeSettings:
+    """Settings of a driver that runs on a node.
+
+    ``plugin_dir`` is the driver's own folder. The kubelet finds drivers in ``registry_dir``.
+    """
+
+    name: NodeName
+    cdi_dir: Path
+    plugin_dir: Path
+    registry_dir: Path
+    claim_timeout: float
+    on_orphan: str
+    orphan_interval: float
+
+
+@dataclass(frozen=True, slots=True)
+class ClusterSettings:
+    """Settings for ``--no-node``. If ``lease_name`` is None, there is no leader election."""
+
+    identity: str | None
+    namespace: str | None
+    lease_name: str | None
+
+    @property
+    def lease(self) -> str:
+        return f"{self.namespace}/{self.lease_name}" if self.lease_name else ""
+
+
+@dataclass(frozen=True, slots=True)
+class Settings:
+    """Validated settings. ``options`` has a value for every option of the profile."""
+
+    profile: str
+    driver_name: DriverName
+    instance: NodeSettings | ClusterSettings
+    kubeconfig: Path | None
+    pod_uid: PodUID | None
+    rescan_interval: float
+    http_address: tuple[str, int] | None
+    generations: str
+    on_stop: str
+    options: Mapping[str, str]
+    log_level: str
+    log_format: str
+    config: Path | None
+
+    def fixed_part(self) -> dict[str, object]:
+        """Returns the settings that only a restart can change."""
+        return {f.name: getattr(self, f.name) for f in fields(self) if f.name != "options"}
+
+
+class _Help(click.Command):
+    def __init__(self, profiles: Profiles, **kwargs: Any) -> None:
+        super().__init__(**kwargs)
+        self._profiles = profiles
+
+    def format_epilog(self, ctx: click.Context, formatter: click.HelpFormatter) -> None:  # noqa: ARG002
+        for name in self._profiles.names():
+            try:
+                profile = self._profiles.get(name)
+            except InvalidValue as error:
+                formatter.write_paragraph()
+                formatter.write_text(str(error))
+                continue
+            with formatter.section(f"Profile {name} ({profile.SUMMARY}), --option NAME=VALUE"):
+                options = [(f"{o.name}={o.default}", o.help) for o in profile.OPTIONS]
+                if options:
+                    formatter.write_dl(options, col_max=34)
+                else:
+                    formatter.write_text("no options")
+        formatter.write_paragraph()
+        formatter.write_text(
+            "Each flag can also be set in the environment (--node-name: DRA_DRIVER_NODE_NAME) and "
+            "in the YAML file of --config (node-name: worker-1; options: {count: 8}). Flags take "
+            "precedence over the environment, and the environment over the file; options are "
+            "merged by name (DRA_DRIVER_OPTION='count=4 model=X'). SIGHUP reloads the options of "
+            "the profile. SIGTERM stops the driver; its ResourceSlices stay."
+        )
+
+
+class Profiles:
+    """The drivers that ``--profile`` can select, from ``main()`` and from installed packages."""
+
+    def __init__(self, given: Mapping[str, Profile] | None = None) -> None:
+        self._given = dict(given or {})
+
+    @property
+    def default(self) -> str | None:
+        """``gpu``, or the vendor's profile. If ``main()`` got several, the user must choose."""
+        return next(iter(self._given), "gpu") if len(self._given) <= 1 else None
+
+    def names(self) -> list[str]:
+        installed = {e.name for e in importlib.metadata.entry_points(group=ENTRY_POINTS)}
+        return sorted(installed | set(self._given))
+
+    def get(self, name: str) -> Profile:
+        """Raises InvalidValue if the profile is unknown, incomplete or cannot be loaded."""
+        profile = self._load(name)
+        for constant, example in _CONSTANTS.items():
+            if not hasattr(profile, constant):
+                raise InvalidValue(
+                    f"profile {name!r} has no {constant}; add {constant} = {example!r} to its class"
+                )
+        return profile
+
+    def _load(self, name: str) -> Profile:
+        if name in self._given:
+            return self._given[name]
+        for entry in importlib.metadata.entry_points(group=ENTRY_POINTS, name=name):
+            try:
+                return cast("Profile", entry.load())
+            except Exception as error:  # a vendor's package may raise anything
+                raise InvalidValue(
+                    f"cannot load profile {name!r} from {entry.value.partition(':')[0]!r}: "
+                    f"{type(error).__name__}: {error}"
+                ) from error
+        raise InvalidValue(f"unknown profile {name!r}; use one of: {', '.join(self.names())}")
+
+
+def parse(arguments: Sequence[str], profiles: Profiles) -> Settings | int:
+    """Returns an exit status after ``--help`` or ``--version``; raises InvalidValue."""
+    result = settings.parsed(_command(profiles), arguments, PROGRAM)
+    return result if isinstance(result, Settings) else int(result or 0)
+
+
+def _command(profiles: Profiles) -> click.Command:
+    def build(**values: Any) -> Settings:
+        return _settings(profiles, **values)
+
+    command = _Help(
+        profiles,
+        name=PROGRAM,
+        params=flags.parameters(profiles.default, _read_file),
+        callback=build,
+        help="Kubelet plugin for Dynamic Resource Allocation: publishes the devices of a node as "
+        "ResourceSlices and prepares ResourceClaims. With --no-node it only publishes devices, for "
+        "the whole cluster.",
+        context_settings=settings.context_settings("DRA_DRIVER"),
+    )
+    return settings.with_version(command, PROGRAM)
+
+
+def _read_file(
+    ctx: click.Context,
+    parameter: click.Parameter,  # noqa: ARG001 - click's signature
+    path: Path | None,
+) -> Path | None:
+    if path is None:
+        return None
+    data = settings.read_file(path)
+    if not isinstance(data, dict) or not isinstance(data.get("options") or {}, dict):
+        raise InvalidValue(
+            f"settings file {path}: the file and its 'options' must be YAML mappings"
+        )
+    known = {p.name.replace("_", "-") for p in ctx.command.params if p.name}
+    settings.check_known(path, data, known - {"config", "option", "version"} | {"options"})
+    given = {k: v for k, v in data.items() if k != "options" and v is not None}
+    for key, value in given.items():
+        if not isinstance(value, str | int | float):
+            raise InvalidValue(f"settings file {path}: {key} must be a single value, not {value!r}")
+    ctx.default_map = {k.replace("-", "_"): str(v) for k, v in given.items()}
+    ctx.obj = {str(k): str(v) for k, v in (data.get("options") or {}).items()}
+    return path
+
+
+def _settings(
+    profiles: Profiles,
+    *,
+    profile: str | None,
+    driver_name: str | None,
+    pod_uid: str | None,
+    option: Sequence[str],
+    no_node: bool,
+    **others: Any,
+) -> Settings:
+    if profile is None:
+        raise InvalidValue(f"--profile is missing; use one of: {', '.join(profiles.names())}")
+    chosen = profiles.get(profile)
+    driver = names.check_driver_name(driver_name or chosen.DRIVER_NAME)
+    on_node = {name: others.pop(name) for name in _ON_NODE}
+    without_node = {name: others.pop(name) for name in _WITHOUT_NODE}
+    _check_combination(no_node=no_node)
+    instance = _cluster(driver, **without_node) if no_node else _node(driver, **on_node)
+    from_file: dict[str, str] = click.get_current_context().obj or {}
+    from_environment = _pairs(os.environ.get(_OPTION_VARIABLE, "").split())
+    options = _options(profile, chosen, from_file | from_environment | _pairs(option))
+    uid = PodUID(names.check_uid("pod UID", pod_uid)) if pod_uid else None
+    return Settings(
+        profile=profile,
+        driver_name=driver,
+        instance=instance,
+        pod_uid=uid,
+        options=options,
+        **others,
+    )
+
+
+def _check_combination(*, no_node: bool) -> None:
+    context = click.get_current_context()
+    for name in _ON_NODE if no_node else _WITHOUT_NODE:
+        source = context.get_parameter_source(name)
+        if source in (None, ParameterSource.DEFAULT):
+            continue
+        flag = f"--{name.replace('_', '-')}{_SOURCES.get(source, '')}"
+        if no_node:
+            raise InvalidValue(f"{flag} cannot be used with --no-node; remove one of the two")
+        raise InvalidValue(
+            f"{flag} can only be used with --no-node; add --no-node, or remove the setting"
+        )
+
+
+def _node(
+    driver: DriverName,
+    *,
+    node_name: str | None,
+    kubelet_root: Path,
+    cdi_dir: Path,
+    **others: Any,
+) -> NodeSettings:
+    if not node_name:
+        raise InvalidValue(
+            "--node-name is missing (in a DaemonSet, set DRA_DRIVER_NODE_NAME from spec.nodeName); "
+            "to publish devices that belong to no node, use --no-node"
+        )
+    root, cdi = (
+        _absolute(flag, path)
+        for flag, path in (("kubelet-root", kubelet_root), ("cdi-dir", cdi_dir))
+    )
+    return NodeSettings(
+        names.check_node_name(node_name),
+        cdi,
+        root / "plugins" / driver,
+        root / "plugins_registry",
+        **others,
+    )
+
+
+def _absolute(flag: str, path: Path) -> Path:
+    full = path.absolute()
+    try:
+        str(full).encode()
+    except UnicodeEncodeError as error:
+        raise InvalidValue(
+            f"--{flag} {str(full)!r} is not valid UTF-8; use another path"
+        ) from error
+    return full
+
+
+def _cluster(
+    driver: DriverName,
+    *,
+    leader_election: bool,
+    lease_namespace: str | None,
+    lease_name: str | None,
+    identity: str | None,
+) -> ClusterSettings:
+    if leader_election and not lease_namespace:
+        raise InvalidValue(
+            "--lease-namespace is missing (in a Deployment, set DRA_DRIVER_LEASE_NAMESPACE from "
+            "metadata.namespace); if only one instance runs, use --no-leader-election"
+        )
+    if lease_namespace:
+        names.check_dns_label("--lease-namespace", lease_namespace)
+    lease = names.check_dns_subdomain("--lease-name", lease_name or f"{driver}-publisher")
+    return ClusterSettings(
+        identity or None, lease_namespace or None, lease if leader_election else None
+    )
+
+
+def _pairs(items: Sequence[str]) -> dict[str, str]:
+    pairs = {}
+    for item in items:
+        name, equals, value = item.partition("=")
+        if not equals or not name:
+            raise InvalidValue(f"--option {item!r} is not valid; use NAME=VALUE, e.g. count=4")
+        pairs[name] = value
+    return pairs
+
+
+def _options(name: str, profile: Profile, given: Mapping[str, str]) -> Mapping[str, str]:
+    known = {option.name: option for option in profile.OPTIONS}
+    for key in given:
+        if key not in known:
+            raise InvalidValue(
+                f"profile {name!r} has no option {key!r}; its options: {', '.join(known) or 'none'}"
+            )
+    values = {}
+    for key, option in known.items():
+        values[key] = given.get(key, option.default)
+        try:
+            option.check(values[key])
+        except (ValueError, DraError) as error:
+            raise InvalidValue(
+                f"option {key}={values[key]!r} of profile {name!r} is not valid: {error}"
+            ) from error
+    return values

@@ -1,0 +1,159 @@
+"""Devices in CDI specs of the node, such as those that ``nvidia-ctk cdi generate`` writes.
+
+A spec can have a device several times: a GPU by its index, by its UUID, and as part of ``all``.
+"""
+
+from __future__ import annotations
+
+import contextlib
+import fnmatch
+import json
+from collections import defaultdict
+from collections.abc import Callable, Iterator, Mapping, Sequence
+from dataclasses import dataclass, field
+from pathlib import Path
+from typing import Any, Final
+
+import yaml
+
+#: Kubelet plugins, among them this driver, write specs of such kinds for the devices that they
+#: allocate themselves.
+OF_PLUGINS: Final = "k8s."
+#: The name of all devices together, which specs have by convention.
+_ALL: Final = "all"
+_PARSERS: Final[Mapping[str, Callable[[bytes], Any]]] = {
+    ".json": json.loads,
+    ".yaml": yaml.safe_load,
+}
+
+
+@dataclass(frozen=True, slots=True)
+class CdiDevice:
+    """A device with all its names, the most specific one first, and paths of its device nodes."""
+
+    kind: str
+    names: tuple[str, ...]
+    paths: tuple[str, ...]
+
+
+@dataclass(frozen=True, slots=True)
+class _Spec:
+    """``devices`` are the paths of device nodes by the device's name. ``state`` is of the file."""
+
+    state: tuple[int, int, int]
+    kind: str = ""
+    devices: Mapping[str, tuple[str, ...]] = field(default_factory=dict)
+    problem: str = ""
+
+
+class CdiSpecs:
+    """The specs in ``folders``; later folders take precedence, as for container runtimes."""
+
+    def __init__(self, folders: Sequence[Path] = ()) -> None:
+        self._folders = folders
+        self._known: dict[Path, _Spec] = {}
+
+    def files(self) -> list[Path]:
+        return [path for folder in self._folders for path in _files(folder)]
+
+    def find(self, wanted: str) -> list[CdiDevice]:
+        """Returns the devices with a full name like ``wanted``, whose last part can have wildcards.
+
+        All devices together are one device only if ``wanted`` names it.
+        """
+        kind, _, pattern = wanted.partition("=")
+        specs = self._specs()
+        named: dict[str, tuple[str, ...]] = {}
+        for spec in specs.values():
+            named |= spec.devices if spec.kind == kind else {}
+        for refused, name in _repeated(specs):
+            if refused == kind:
+                named.pop(name, None)
+        together = named.pop(_ALL, None)
+        if pattern == _ALL:
+            return [] if together is None else [CdiDevice(kind, (_ALL,), together)]
+        return [d for d in _devices(kind, named) if fnmatch.filter(d.names, pattern)]
+
+    def problems(self) -> dict[str, str]:
+        """Returns by subject why container runtimes cannot use a spec."""
+        specs = self._specs()
+        repeated = {
+            f"CDI spec {path}": f"has the same devices as {other}, so that container runtimes "
+            "refuse them; remove one of the two files"
+            for other, path in _repeated(specs).values()
+        }
+        return repeated | {
+            f"CDI spec {path}": f"{spec.problem}; generate the file again, or remove it"
+            for path, spec in specs.items()
+            if spec.problem
+        }
+
+    def _specs(self) -> dict[Path, _Spec]:
+        """Reads a file only after it has changed, because YAML takes long."""
+        found = {}
+        for path in self.files():
+            with contextlib.suppress(FileNotFoundError):
+                status = path.stat()
+                state = status.st_ino, status.st_size, status.st_mtime_ns
+                known = self._known.get(path)
+                found[path] = known if known and known.state == state else _read(path, state)
+        self._known = found
+        return found
+
+
+def _files(folder: Path) -> list[Path]:
+    try:
+        paths = sorted(folder.iterdir())
+    except OSError:
+        return []
+    return [p for p in paths if p.suffix in _PARSERS and not p.name.startswith(OF_PLUGINS)]
+
+
+def _repeated(specs: Mapping[Path, _Spec]) -> dict[tuple[str, str], tuple[Path, Path]]:
+    """Returns kind and name of devices that two specs of the same folder have."""
+    found: dict[tuple[str, str], tuple[Path, Path]] = {}
+    seen: dict[tuple[Path, str, str], Path] = {}
+    for path, spec in specs.items():
+        for name in spec.devices:
+            first = seen.setdefault((path.parent, spec.kind, name), path)
+            if first != path:
+                found[spec.kind, name] = first, path
+    return found
+
+
+def _read(path: Path, state: tuple[int, int, int]) -> _Spec:
+    try:
+        content = _PARSERS[path.suffix](path.read_bytes())
+        devices = {_text(device["name"]): _paths(device) for device in content["devices"]}
+        return _Spec(state, _text(content["kind"]), devices)
+    except FileNotFoundError:
+        raise
+    except OSError as error:
+        return _Spec(state, problem=f"cannot be read: {error.strerror}")
+    except (yaml.YAMLError, ValueError, RecursionError) as error:
+        return _Spec(state, problem=f"not valid: {' '.join(str(error).split())}")
+    except (LookupError, TypeError, AttributeError):
+        return _Spec(state, problem="not valid: it needs 'kind', and 'devices' with names as text")
+
+
+def _text(value: object) -> str:
+    if not isinstance(value, str):
+        raise TypeError
+    return value
+
+
+def _paths(device: Mapping[str, Any]) -> tuple[str, ...]:
+    edits = device.get("containerEdits") or {}
+    return tuple(_text(node["path"]) for node in edits.get("deviceNodes") or [])
+
+
+def _devices(kind: str, named: Mapping[str, tuple[str, ...]]) -> Iterator[CdiDevice]:
+    """Names with the same device nodes are one device."""
+    names_of: defaultdict[frozenset[str], list[str]] = defaultdict(list)
+    for name, paths in named.items():
+        names_of[frozenset(paths or (name,))].append(name)
+    for nodes, names in names_of.items():
+        if sum(other < nodes for other in names_of) > 1:
+            continue  # several devices together
+        names.sort(key=len, reverse=True)  # a UUID rather than an index
+        yield CdiDevice(kind, tuple(names), named[names[0]])

@@ -1,0 +1,153 @@
+"""From device sets and the machine to devices with stable names.
+
+The name of a device does not depend on the order in which the kernel found it: it consists of the
+name of the set and the USB serial number, the USB port, the UUID of a GPU or the PCI address.
+Devices on no such bus have the name that the kernel gives them; it depends on the machine alone.
+"""
+
+from __future__ import annotations
+
+import hashlib
+import re
+from collections import Counter
+from collections.abc import Iterable, Iterator, Sequence
+from dataclasses import dataclass, replace
+from glob import escape
+from typing import Final
+
+from dra_driver.profiles.host.cdi_specs import CdiDevice, CdiSpecs
+from dra_driver.profiles.host.machine import Hardware, Machine, Node, subsystem
+from dra_driver.profiles.host.sets import DeviceSet
+
+#: Leaves room for the suffix of a copy (see driver) in the 63 characters of a device name.
+_NAME_MAX: Final = 52
+_UUID: Final = re.compile(r"[0-9a-f]{8}(-[0-9a-f]{4}){3}-[0-9a-f]{12}$", re.IGNORECASE)
+#: Serial numbers that manufacturers leave at a default have fewer different characters than this.
+_CHARACTERS_MIN: Final = 3
+
+
+@dataclass(frozen=True, slots=True)
+class HostDevice:
+    """A device of the host that the driver offers.
+
+    ``names`` are additional paths in the container for the first device node.
+
+    ``cdi`` is the full name of a CDI device, whose spec gives the nodes to the container.
+    """
+
+    name: str
+    origin: DeviceSet
+    hardware: Hardware
+    nodes: tuple[Node, ...]
+    names: tuple[str, ...] = ()
+    cdi: str = ""
+
+
+@dataclass(frozen=True, slots=True)
+class _Found:
+    identity: str
+    hardware: Hardware
+    nodes: tuple[Node, ...]
+    names: tuple[str, ...] = ()
+    cdi: str = ""
+
+
+def find(machine: Machine, sets: Iterable[DeviceSet], specs: CdiSpecs) -> list[HostDevice]:
+    found: list[HostDevice] = []
+    usb = machine.usb_devices()
+    repeated = frozenset(s for s, n in Counter(h.serial for h, _ in usb).items() if n > 1)
+    for origin in sets:
+        matches = [
+            *_by_path(machine, origin, repeated),
+            *_by_usb(usb, origin, repeated),
+            *_by_cdi(machine, specs.find(origin.cdi)),
+        ]
+        more = tuple(n for p in origin.optional for _, nodes in machine.matches(p) for n in nodes)
+        alias = (origin.alias,) if origin.alias else ()
+        for match in matches:
+            name = _name(origin.name, match.identity)
+            nodes = tuple(dict.fromkeys((*match.nodes, *more)))
+            names = tuple(dict.fromkeys((*match.names, *alias)))
+            found.append(HostDevice(name, origin, match.hardware, nodes, names, match.cdi))
+    return _numbered(found)
+
+
+def offered(found: Sequence[HostDevice]) -> list[HostDevice]:
+    """Leaves out the render node and the like of a GPU that is offered as a CDI device."""
+    taken = {device.hardware.pci for device in found if device.cdi} - {""}
+    return [device for device in found if device.cdi or device.hardware.pci not in taken]
+
+
+def _by_path(machine: Machine, origin: DeviceSet, repeated: frozenset[str]) -> Iterator[_Found]:
+    """Each match is a device. Two links to one device node are one device."""
+    seen: dict[tuple[Node, ...], list[str]] = {}
+    fixed = set()
+    for pattern in origin.nodes:
+        for path, nodes in machine.matches(pattern):
+            seen.setdefault(nodes, []).extend([path] if path != nodes[0].path else [])
+            if path == pattern:
+                fixed.add(nodes)
+    for nodes, paths in seen.items():
+        hardware = machine.hardware(nodes[0])
+        identity = _identity(hardware, repeated)
+        if not identity and not (len(seen) == 1 and nodes in fixed):
+            identity = nodes[0].path.rpartition("/")[2]
+        links = [path for path in paths if not nodes[0].path.startswith(f"{path}/")]
+        yield _Found(identity, hardware, nodes, tuple(links))
+
+
+def _by_usb(
+    usb: Iterable[tuple[Hardware, tuple[Node, ...]]], origin: DeviceSet, repeated: frozenset[str]
+) -> Iterator[_Found]:
+    for hardware, nodes in usb:
+        ids = hardware.vendor, hardware.product, hardware.serial, hardware.port
+        pattern = next((p for p in origin.usb if p.matches(*ids)), None)
+        given = tuple(n for n in nodes if not origin.give or subsystem(n) in origin.give)
+        if pattern is None or not given:
+            continue
+        by_port = pattern.port != "*"
+        yield _Found(hardware.port if by_port else _identity(hardware, repeated), hardware, given)
+
+
+def _by_cdi(machine: Machine, devices: Iterable[CdiDevice]) -> Iterator[_Found]:
+    for device in devices:
+        paths = [escape(path) for path in device.paths if path.startswith("/dev/")]
+        nodes = tuple(n for path in paths for _, found in machine.matches(path) for n in found)
+        # Not every node tells its hardware: /dev/nvidia0 does not, /dev/dri/card0 does.
+        hardware = next((h for n in nodes if (h := machine.hardware(n)).pci), Hardware())
+        name, full_name = device.names[0], f"{device.kind}={device.names[0]}"
+        if uuid := _UUID.search(name):
+            hardware = replace(hardware, serial=name)
+        identity = uuid[0] if uuid else hardware.pci or name
+        yield _Found(identity, hardware, nodes, cdi=full_name)
+
+
+def _identity(hardware: Hardware, repeated: frozenset[str]) -> str:
+    """Returns what distinguishes a device from others of its set, also after a reboot.
+
+    ``repeated`` are serial numbers that several USB devices have.
+    """
+    serial = hardware.serial
+    if serial and serial not in repeated and len(set(serial)) >= _CHARACTERS_MIN:
+        return serial
+    return hardware.port or hardware.pci
+
+
+def _numbered(found: Sequence[HostDevice]) -> list[HostDevice]:
+    """Devices of one piece of hardware, such as the nodes of a camera, get a number in addition."""
+    count, seen = Counter(device.name for device in found), Counter[str]()
+    numbered = []
+    for device in found:
+        seen[device.name] += 1
+        number = f"-{seen[device.name]}" if count[device.name] > 1 else ""
+        numbered.append(replace(device, name=device.name + number))
+    return numbered
+
+
+def _name(prefix: str, identity: str) -> str:
+    text = re.sub(r"[^a-z0-9]+", "-", identity.lower()).strip("-")
+    name = f"{prefix}-{text}" if text else prefix
+    if len(name) <= _NAME_MAX:
+        return name
+    digest = hashlib.sha256(identity.encode()).hexdigest()[:8]
+    return f"{name[: _NAME_MAX - 9].rstrip('-')}-{digest}"

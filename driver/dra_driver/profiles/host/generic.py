@@ -1,0 +1,54 @@
+"""Reads the configuration of generic-device-plugin, so that its users can keep theirs.
+
+Each group of a device is a set of its own. The first path decides which devices there are; the
+other paths of the group are given with each of them, if they exist.
+"""
+
+from __future__ import annotations
+
+from typing import Any, Final
+
+#: What our device sets call the keys of a group and of a USB device.
+_USB_KEYS: Final = ("vendor", "product", "serial")
+
+
+def sets(devices: object) -> list[tuple[str, object]]:
+    """Returns names and values of device sets, as :mod:`.sets` reads them.
+
+    A value is a ValueError if the device cannot be converted.
+    """
+    if not isinstance(devices, list):
+        raise ValueError(f"devices: {devices!r} must be a list")  # noqa: TRY004
+    found: list[tuple[str, object]] = []
+    for number, device in enumerate(devices):
+        given = device.get("name") if isinstance(device, dict) else None
+        name = str(given or f"devices[{number}]")
+        try:
+            found += [(name, _group(group)) for group in device["groups"]]
+        except (TypeError, KeyError):
+            error = ValueError("groups is missing; add a list of groups, each with paths or usb")
+            found.append((name, error))
+        except ValueError as error:
+            found.append((name, error))
+    return found
+
+
+def _group(group: dict[str, Any]) -> dict[str, Any]:
+    value: dict[str, Any] = {"shares": group.get("count", 1)}
+    if usb := group.get("usb"):
+        # The plugin gives the container the raw USB node alone.
+        return value | {"give": ["usb"], "usb": [_usb(item) for item in usb]}
+    paths = group["paths"]
+    if any(path.get("type", "Device") != "Device" for path in paths):
+        raise ValueError("type Mount is for files, not devices; use a hostPath volume instead")
+    first, *others = paths
+    value |= {"nodes": [first["path"]], "optional": [path["path"] for path in others]}
+    return value | ({"alias": first["mountPath"]} if first.get("mountPath") else {})
+
+
+def _usb(item: dict[str, Any]) -> dict[str, str]:
+    texts = {key: str(item[key]) for key in _USB_KEYS if item.get(key) not in (None, "")}
+    for key in ("vendor", "product"):
+        if key in texts:
+            texts[key] = texts[key].lower().removeprefix("0x").zfill(4)
+    return texts

@@ -1,0 +1,197 @@
+"""Reads which device nodes the host has, from /dev, and what is behind them, from sysfs."""
+
+from __future__ import annotations
+
+import glob
+import os
+import re
+import stat
+from collections.abc import Callable, Iterator
+from dataclasses import dataclass, replace
+from pathlib import Path
+from typing import Final
+
+_PCI_ADDRESS: Final = re.compile(r"[0-9a-f]{4,}:[0-9a-f]{2}:[0-9a-f]{2}\.[0-7]")
+_USB_HUB: Final = "09"
+_LINKS_MAX: Final = 8
+
+
+@dataclass(frozen=True, slots=True)
+class Node:
+    """A device node. ``path`` is its path on the host, ``sysfs`` is None if the kernel has none."""
+
+    path: str
+    kind: str
+    major: int
+    minor: int
+    sysfs: Path | None = None
+
+
+@dataclass(frozen=True, slots=True)
+class Hardware:
+    """What is behind a device node; unknown values are empty.
+
+    ``port`` is the USB port as in sysfs, e.g. ``1-1.2``, and ``pci`` the PCI address.
+    """
+
+    vendor: str = ""
+    product: str = ""
+    serial: str = ""
+    port: str = ""
+    model: str = ""
+    driver: str = ""
+    pci: str = ""
+
+
+class Machine:
+    """Finds device nodes and the hardware behind them.
+
+    ``dev`` and ``sys`` are the folders where /dev and /sys of the host are mounted.
+    """
+
+    def __init__(
+        self, dev: Path, sys: Path, status: Callable[[Path], os.stat_result] = os.lstat
+    ) -> None:
+        self._dev = Path(os.path.realpath(dev))
+        self._sys = Path(os.path.realpath(sys))
+        self._status = status
+
+    def matches(self, pattern: str) -> list[tuple[str, tuple[Node, ...]]]:
+        """Returns matching paths on the host, each with its device nodes.
+
+        Symbolic links are resolved. A folder stands for all device nodes in it.
+        """
+        # Not Path.glob: it leaves out absolute links, which lead nowhere where /dev is mounted.
+        names = glob.glob(pattern.removeprefix("/dev/"), root_dir=self._dev)  # noqa: PTH207
+        paths = sorted((self._dev / name for name in names), key=_natural_order)
+        matches = ((self._on_host(path), tuple(self._nodes(path))) for path in paths)
+        return [(path, nodes) for path, nodes in matches if nodes]
+
+    def _nodes(self, path: Path) -> Iterator[Node]:
+        real = self._resolved(path)
+        if real is None:
+            return
+        if real.is_dir():
+            for child in sorted(real.iterdir(), key=_natural_order):
+                if not child.is_symlink():
+                    yield from self._nodes(child)
+            return
+        try:
+            status = self._status(real)
+        except FileNotFoundError:
+            return  # unplugged in the meantime
+        kinds = {stat.S_IFCHR: "c", stat.S_IFBLK: "b"}
+        if kind := kinds.get(stat.S_IFMT(status.st_mode)):
+            major, minor = os.major(status.st_rdev), os.minor(status.st_rdev)
+            folder = self._sys / "dev" / ("char" if kind == "c" else "block") / f"{major}:{minor}"
+            sysfs = Path(os.path.realpath(folder)) if folder.exists() else None
+            yield Node(self._on_host(real), kind, major, minor, sysfs)
+
+    def _resolved(self, path: Path) -> Path | None:
+        """An absolute link leads to /dev of the host, which may be mounted elsewhere."""
+        for _ in range(_LINKS_MAX):
+            real = Path(os.path.realpath(path))
+            if real.is_relative_to(self._dev):
+                return real if real.exists() else None
+            if not real.is_relative_to("/dev"):
+                return None
+            path = self._dev / real.relative_to("/dev")
+        return None
+
+    def _on_host(self, path: Path) -> str:
+        return f"/dev/{path.relative_to(self._dev)}"
+
+    def usb_devices(self) -> list[tuple[Hardware, tuple[Node, ...]]]:
+        """Returns all USB devices except hubs, each with its device nodes."""
+        found = []
+        for link in sorted((self._sys / "bus/usb/devices").glob("*"), key=_natural_order):
+            if (link / "idVendor").exists() and _text(link / "bDeviceClass") != _USB_HUB:
+                folder = Path(os.path.realpath(link))
+                nodes = tuple(sorted(_nodes_below(folder), key=_serial_ports_first))
+                driver = next((d for n in nodes if (d := _driver(n.sysfs)) != "usb"), "")
+                found.append((replace(_usb(folder), driver=driver), nodes))
+        return found
+
+    def hardware(self, node: Node) -> Hardware:
+        if node.sysfs is None:
+            return Hardware()
+        driver = _driver(node.sysfs)
+        for folder in (node.sysfs, *node.sysfs.parents):
+            if folder == self._sys:
+                break
+            if (folder / "idVendor").exists():
+                return replace(_usb(folder), driver=driver)
+            if _PCI_ADDRESS.fullmatch(folder.name):
+                vendor, product = _text(folder / "vendor"), _text(folder / "device")
+                return Hardware(
+                    vendor=vendor.removeprefix("0x"),
+                    product=product.removeprefix("0x"),
+                    driver=driver,
+                    pci=folder.name,
+                )
+        return Hardware(driver=driver)
+
+
+def subsystem(node: Node) -> str:
+    return _link_name(node.sysfs / "subsystem") if node.sysfs else ""
+
+
+def _usb(folder: Path) -> Hardware:
+    return Hardware(
+        vendor=_text(folder / "idVendor"),
+        product=_text(folder / "idProduct"),
+        serial=_text(folder / "serial"),
+        port=folder.name,
+        model=_text(folder / "product"),
+    )
+
+
+def _nodes_below(folder: Path) -> Iterator[Node]:
+    """Yields the device nodes of a USB device.
+
+    Those of devices that are plugged into it are left out: it is a hub then.
+    """
+    for path, folders, files in os.walk(folder):
+        here = Path(path)
+        folders[:] = [name for name in folders if not (here / name / "idVendor").exists()]
+        if "dev" not in files:
+            continue
+        values = dict(
+            line.split("=", 1) for line in _text(here / "uevent").splitlines() if "=" in line
+        )
+        if name := values.get("DEVNAME"):
+            kind = "b" if _link_name(here / "subsystem") == "block" else "c"
+            numbers = int(values["MAJOR"]), int(values["MINOR"])
+            yield Node(f"/dev/{name}", kind, *numbers, here)
+
+
+def _driver(folder: Path | None) -> str:
+    """Returns the driver of the nearest device in sysfs that has one."""
+    for above in (folder, *folder.parents) if folder else ():
+        if name := _link_name(above / "driver"):
+            return name
+    return ""
+
+
+def _link_name(path: Path) -> str:
+    try:
+        return path.readlink().name
+    except OSError:
+        return ""
+
+
+def _text(path: Path) -> str:
+    try:
+        return path.read_text(errors="replace").strip()
+    except OSError:
+        return ""
+
+
+def _serial_ports_first(node: Node) -> tuple[bool, list[str | int]]:
+    """The first node gets the alias: not the raw USB node, if there is another."""
+    return subsystem(node) == "usb", _natural_order(Path(node.path))
+
+
+def _natural_order(path: Path) -> list[str | int]:
+    parts = re.split(r"(\d+)", str(path))
+    return [int(part) if index % 2 else part for index, part in enumerate(parts)]

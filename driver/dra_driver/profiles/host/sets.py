@@ -1,0 +1,157 @@
+"""Device sets: which devices of the host to offer, from a YAML file.
+
+Each set is read on its own, so that a mistake in one does not affect the others.
+"""
+
+from __future__ import annotations
+
+import re
+from collections.abc import Mapping
+from dataclasses import dataclass, field
+from pathlib import Path
+from typing import Any, Final
+
+import yaml
+
+from dra_driver import api
+from dra_driver.profiles.host import generic
+from dra_driver.profiles.host.fields import UNTIL_EVICTION, UsbPattern, device_set_fields
+
+#: Offered without a configuration: none of them gives access to data of the host.
+DEFAULTS: Final = """\
+sets:
+  fuse: {nodes: [/dev/fuse], shares: unlimited}
+  tun: {nodes: [/dev/net/tun], shares: unlimited}
+  kvm: {nodes: [/dev/kvm], optional: [/dev/vhost-net], shares: 100}
+  render: {nodes: ["/dev/dri/renderD*"], shares: 8}
+"""
+#: The domain of generic-device-plugin, whose users need not change their pods.
+DOMAIN: Final = "devic.es"
+#: Device names consist of the set's name and an identity, and have at most 63 characters.
+_NAME_MAX: Final = 24
+_NOT_WITH_CDI: Final = {"nodes", "optional", "usb", "give", "alias"}
+#: Keys of generic-device-plugin; only the first two concern devices.
+_OF_THE_PLUGIN: Final = ("devices", "device", "listen", "log-level", "plugin-directory")
+
+
+@dataclass(frozen=True, slots=True)
+class DeviceSet:
+    """Devices of one kind that the driver offers.
+
+    ``shares`` is None if any number of claims can use a device at the same time.
+    """
+
+    name: str
+    nodes: tuple[str, ...] = ()
+    optional: tuple[str, ...] = ()
+    usb: tuple[UsbPattern, ...] = ()
+    cdi: str = ""
+    give: tuple[str, ...] = ()
+    alias: str = ""
+    env: Mapping[str, str] = field(default_factory=dict)
+    shares: int | None = 1
+    evict_after: float = UNTIL_EVICTION
+
+    @property
+    def exclusive(self) -> bool:
+        return self.shares == 1
+
+
+@dataclass(frozen=True, slots=True)
+class Sets:
+    """The device sets of a configuration.
+
+    ``problems`` says by subject what is wrong in the configuration, and how to correct it.
+
+    ``domain`` is that of the extended resources by which pods can request the devices.
+    """
+
+    sets: tuple[DeviceSet, ...]
+    problems: Mapping[str, str] = field(default_factory=dict)
+    domain: str = DOMAIN
+
+    @property
+    def use_cdi(self) -> bool:
+        return any(found.cdi for found in self.sets)
+
+
+def read(path: Path | None) -> Sets:
+    """Returns the default sets, changed by those in the file. Raises InvalidValue."""
+    if path is None:
+        return parse("")
+    try:
+        return parse(path.read_text())
+    except FileNotFoundError:
+        return parse("")
+    except (OSError, UnicodeError) as error:
+        raise api.InvalidValue(f"cannot read {path}: {error}") from error
+
+
+def parse(text: str) -> Sets:
+    """A default set whose value in ``text`` is empty is left out."""
+    content = _content(text)
+    given = _given(content)
+    replaced = {name for name, _ in given}
+    found = [
+        _device_set(name, value)
+        for name, value in _given(_content(DEFAULTS))
+        if name not in replaced
+    ]
+    problems = {}
+    for name, value in given:
+        try:
+            if isinstance(value, ValueError):
+                raise value
+            if value is not None:
+                found.append(_device_set(name, value))
+        except ValueError as error:
+            problems[f"set {name}"] = str(error)
+    return Sets(tuple(found), problems, str(content.get("domain") or DOMAIN))
+
+
+def _content(text: str) -> dict[str, Any]:
+    try:
+        content = yaml.safe_load(text) or {}
+    except yaml.YAMLError as error:
+        place = " ".join(str(error).split())
+        raise api.InvalidValue(f"the file is not valid YAML: {place}") from error
+    if not isinstance(content, dict):
+        raise api.InvalidValue("the file must be a YAML mapping with the key 'sets'")
+    if unknown := set(content) - {"sets", "domain", *_OF_THE_PLUGIN}:
+        raise api.InvalidValue(
+            f"key {min(map(str, unknown))!r} is not known; use 'sets' and 'domain'"
+        )
+    return content
+
+
+def _given(content: Mapping[str, Any]) -> list[tuple[str, object]]:
+    """Returns names and values. In generic-device-plugin's configuration a name can repeat."""
+    sets = content.get("sets") or {}
+    if not isinstance(sets, dict):
+        raise api.InvalidValue(f"sets: {sets!r} must be a mapping from names to sets")
+    found: list[tuple[str, object]] = [(str(name), value) for name, value in sets.items()]
+    for key in ("devices", "device"):
+        if key in content:
+            try:
+                found += generic.sets(content[key])
+            except ValueError as error:
+                raise api.InvalidValue(str(error)) from error
+    return found
+
+
+def _device_set(name: str, value: object) -> DeviceSet:
+    """Reads a device set. Raises ValueError, with the key, the value and what is expected."""
+    if len(name) > _NAME_MAX or not re.fullmatch(r"[a-z0-9]([-a-z0-9]*[a-z0-9])?", name):
+        raise ValueError(
+            f"name {name!r} is not valid; use at most {_NAME_MAX} lower-case letters, digits and "
+            "hyphens, with a letter or digit at both ends"
+        )
+    values = device_set_fields(value)
+    if not any(values.get(key) for key in ("nodes", "usb", "cdi")):
+        raise ValueError("nodes, usb and cdi are missing; add one, e.g. nodes: [/dev/fuse]")
+    if "cdi" in values and (others := _NOT_WITH_CDI & values.keys()):
+        raise ValueError(
+            f"cdi cannot be used with {min(others)}, because the CDI spec says what a container "
+            "gets; remove one of the two"
+        )
+    return DeviceSet(name, **values)

@@ -1,0 +1,56 @@
+"""Notices at once that a device was plugged in or unplugged, or that a file has changed."""
+
+from __future__ import annotations
+
+import contextlib
+import socket
+import threading
+from collections.abc import Callable, Iterable
+from pathlib import Path
+from typing import Final
+
+#: ``linux/netlink.h``; the kernel sends its messages to this multicast group.
+_NETLINK_KOBJECT_UEVENT, _KERNEL_GROUP = 15, 1
+_MESSAGE_MAX: Final = 8192
+#: Seconds from the last event to a second report: udev creates its symbolic links later. Also the
+#: interval at which files are checked.
+_QUIET: Final = 1.0
+
+
+def watch(changed: Callable[[], None], files: Callable[[], list[Path]]) -> None:
+    """Start a thread that calls ``changed`` after changes of device nodes or of ``files``."""
+    threading.Thread(target=_run, args=(changed, files), name="uevents", daemon=True).start()
+
+
+def _run(changed: Callable[[], None], files: Callable[[], list[Path]]) -> None:
+    """Where the kernel sends no events, as in another user namespace, rescans find the changes."""
+    with socket.socket(socket.AF_NETLINK, socket.SOCK_DGRAM, _NETLINK_KOBJECT_UEVENT) as events:
+        events.bind((0, _KERNEL_GROUP))
+        events.settimeout(_QUIET)
+        known, recent = _states(files()), False
+        while True:
+            happened = _concerns_nodes(events)
+            before, known = known, _states(files())
+            if happened or recent or before != known:
+                changed()
+            recent = happened
+
+
+def _concerns_nodes(events: socket.socket) -> bool:
+    """Waits for a message; returns whether it is about a device node."""
+    try:
+        return b"\0DEVNAME=" in events.recv(_MESSAGE_MAX)
+    except TimeoutError:
+        return False
+    except OSError:  # ENOBUFS: messages were lost
+        return True
+
+
+def _states(files: Iterable[Path]) -> dict[Path, tuple[int, int]]:
+    """In a ConfigMap volume the file is a link, whose target is replaced."""
+    found = {}
+    for file in files:
+        with contextlib.suppress(OSError):
+            status = file.stat()
+            found[file] = status.st_ino, status.st_mtime_ns
+    return found

@@ -1,0 +1,248 @@
+"""Conflicts with other publishers of the same driver: over pool names, and over slices.
+
+For the scheduler, all slices of a driver with the same pool name are one pool. If two publishers
+use the same pool name, the scheduler sees an incomplete pool, or the devices of only one publisher.
+So :class:`PoolNames` decides which publisher may use a name, and the others do not publish the
+pool:
+
+* A publisher without a node must not use the name of any node's pool.
+* If several nodes publish a pool of the same name, only one of them may use the name: the node that
+  the pool is named after (``NODE`` or ``NODE/…``), otherwise the node that published it first.
+
+Two machines with the same ``--node-name``, or two publishers without a node that do not share a
+Lease, would overwrite each other's slices. To prevent this, :class:`PublisherConflicts` puts a mark
+on each slice: start time, identity and host of the publisher. When a publisher finds the marks of
+an older publisher, it replaces the mark of one slice and writes nothing else. If the older
+publisher is still running, it restores its mark, and the younger publisher does not publish.
+Otherwise the younger publisher takes over: the machine may have been replaced.
+"""
+
+from __future__ import annotations
+
+from collections.abc import Callable, Collection, Iterable, Mapping, Sequence
+from dataclasses import dataclass
+from datetime import UTC, datetime
+from typing import Any, Final
+
+from dra_core.errors import ApiError
+from dra_core.model.slices import Pool
+from dra_core.names import NodeName, PoolName
+from dra_driver.publishing.events import EventRecorder
+
+#: Seconds until a publisher reads the pool names of other nodes again. The longer interval is for
+#: nodes without a conflict, because reading the names means listing the slices of all nodes. When
+#: the driver reports a new pool, the names are read immediately.
+NAMES_INTERVAL, NAMES_INTERVAL_ON_NODE = 10.0, 600.0
+#: The annotation that contains the mark of a slice.
+MARK: Final = "dragoman/publisher"
+#: Seconds that an older publisher has to restore its mark. If it does, seconds until the younger
+#: publisher replaces the mark again.
+ANSWER_TIMEOUT, RETRY_INTERVAL = 10.0, 300.0
+
+
+@dataclass(frozen=True, slots=True, order=True)
+class NodePool:
+    """The node and the pool of a ResourceSlice. Older slices sort first."""
+
+    created: str
+    node: str
+    slice: str
+    pool: str
+
+    def __str__(self) -> str:
+        return f"slice {self.slice!r} of node {self.node!r}"
+
+
+def names_in_use(slices: Iterable[NodePool], node: NodeName | None) -> dict[str, str]:
+    """Returns the pool names that ``node`` must not use, each with the slice that uses it."""
+    owners: dict[str, NodePool] = {}
+    for item in sorted(slices, key=lambda s: (not _named_after(s.node, s.pool), s)):
+        owners.setdefault(item.pool, item)
+    return {pool: str(owner) for pool, owner in owners.items() if owner.node != node}
+
+
+def _named_after(node: str, pool: str) -> bool:
+    return pool.partition("/")[0] == node
+
+
+class PoolNames:
+    """Finds pools whose names other nodes already use. Not thread-safe.
+
+    ``in_use`` maps these names to the slices that use them, and may raise ApiError.
+    """
+
+    def __init__(
+        self,
+        in_use: Callable[[], Mapping[str, str]],
+        events: EventRecorder,
+        clock: Callable[[], float],
+        node: NodeName | None = None,
+    ) -> None:
+        self._read_in_use = in_use
+        self._events = events
+        self._clock = clock
+        self._node = node
+        self._in_use: Mapping[str, str] = {}
+        self._names: frozenset[PoolName] = frozenset()  # of own pools that can be in conflict
+        self._conflicts: frozenset[PoolName] = frozenset()
+        self._has_new = False
+        self._expires = float("-inf")
+        #: Which pools are not published because their names are in use; empty if there are none.
+        self.last_error = ""
+
+    def without_conflicts(self, pools: Sequence[Pool]) -> list[Pool]:
+        names = frozenset(p.name for p in pools if not _named_after(self._node or "", p.name))
+        new = not names <= self._names
+        self._has_new = self._has_new or new
+        self._names = names
+        if names and (new or self._clock() >= self._expires):
+            self._refresh()
+        errors = {n: self._error(n) for n in sorted(names & self._in_use.keys())}
+        for name, error in (dict.fromkeys(self._conflicts, "") | errors).items():
+            self._events.log_once("pool name conflict", f"pool {name}", error)
+            self._events.record("PoolNameConflict", name, error)
+        self._conflicts = frozenset(errors)
+        self.last_error = "; ".join(errors.values())
+        return [pool for pool in pools if pool.name not in errors]
+
+    def confirm(self) -> bool:
+        """Check again whether other nodes use names of our pools.
+
+        Must be called after publishing. Returns False if the conflicts have changed.
+
+        Another node may have published a pool of the same name at the same time. The pools must
+        then be published again.
+        """
+        if self._node and self._has_new:
+            self._refresh()
+            # Of two pools that were created in the same second, the later one may own the name.
+            self._expires = min(self._expires, self._clock() + NAMES_INTERVAL)
+        self._has_new = False
+        return self._conflicts == self._names & self._in_use.keys()
+
+    def _refresh(self) -> None:
+        """Read the pool names of other nodes. On a node, an error does not prevent publishing."""
+        try:
+            self._in_use, error = self._read_in_use(), ""
+        except ApiError as failure:
+            if self._node is None:
+                raise
+            error = str(failure)
+        self._events.log_once("failed to list pools of other nodes", "pool names", error)
+        rare = self._node and not error and not self._names & self._in_use.keys()
+        self._expires = self._clock() + (NAMES_INTERVAL_ON_NODE if rare else NAMES_INTERVAL)
+
+    def _error(self, pool: PoolName) -> str:
+        fix = f"rename it to {f'{self._node}/{pool}'!r}" if self._node else "rename one of the two"
+        return (
+            f"pool {pool!r} is not published: {self._in_use[pool]} already uses this name, and "
+            f"pool names must be unique among all nodes of a driver; {fix}"
+        )
+
+
+def publisher_mark(item: Mapping[str, Any]) -> str:
+    """Returns the annotation that identifies the publisher of a slice, or an empty string."""
+    return str((item["metadata"].get("annotations") or {}).get(MARK, ""))
+
+
+def _key(mark: str) -> tuple[str, ...]:
+    # Without the host name: a restarted pod has a new one.
+    return tuple(mark.split(" ")[:2])
+
+
+class PublisherConflicts:
+    """Prevents two publishers from overwriting each other's slices. Not thread-safe.
+
+    ``identity`` is the same for all instances that share a lock. Error messages contain the host
+    name and ``fix``, an instruction for the administrator.
+    """
+
+    def __init__(
+        self,
+        identity: str,
+        host: str,
+        fix: str,
+        *,
+        events: EventRecorder,
+        clock: Callable[[], float],
+        now: Callable[[], datetime] = lambda: datetime.now(UTC),
+    ) -> None:
+        self._identity = identity
+        self._host = host
+        self._fix = fix
+        self._events = events
+        self._clock = clock
+        self._now = now
+        self._challenged, self._deadline = "", 0.0  # the slice whose mark was replaced
+        self._next_challenge = 0.0
+        self._stopped: set[str] = set()  # marks of publishers that did not restore them
+        self.mark = ""
+        #: Why this publisher must not write; empty if it may.
+        self.last_error = ""
+
+    def delay(
+        self, slices: Iterable[Mapping[str, Any]], write_mark: Callable[[str], None]
+    ) -> float:
+        """Returns 0 if this publisher may write now, otherwise the seconds until the next call.
+
+        ``write_mark(name)`` must mark the slice ``name`` as written by this publisher.
+        """
+        marks = {s["metadata"]["name"]: mark for s in slices if (mark := publisher_mark(s))}
+        self.mark = self.mark or self._first_mark(marks.values())
+        self._stopped &= set(marks.values())
+        others = {n: m for n, m in marks.items() if _key(m) != _key(self.mark)}
+        older = {n: m for n, m in others.items() if m < self.mark and m not in self._stopped}
+        now = self._clock()
+        if self._challenged:
+            older = self._check_answer(older, now)
+        elif older and now >= self._next_challenge:
+            write_mark(min(older))
+            self._challenged, self._deadline = min(older), now + ANSWER_TIMEOUT
+            self.last_error = self.last_error or "checking whether an older publisher still runs"
+        if self._challenged:
+            return max(self._deadline - now, 0.01)
+        if older:
+            self._report(self.last_error)
+            return max(self._next_challenge - now, 0.01)
+        self.last_error = ""
+        younger = next((m for m in others.values() if m > self.mark), "")
+        self._report(
+            f"another publisher, {_shown(younger)}, tried to write the same slices and was "
+            f"stopped; {self._fix}"
+            if younger
+            else ""
+        )
+        return 0.0
+
+    def _check_answer(self, older: dict[str, str], now: float) -> dict[str, str]:
+        if self._challenged in older:
+            self._next_challenge = now + RETRY_INTERVAL
+            self.last_error = (
+                f"another publisher, {_shown(older[self._challenged])}, writes the same slices, so "
+                f"this one publishes nothing; {self._fix}"
+            )
+        elif now >= self._deadline:
+            self._stopped |= set(older.values())
+            older = {}
+        else:
+            return older
+        self._challenged = ""
+        return older
+
+    def is_foreign(self, item: Mapping[str, Any]) -> bool:
+        mark = publisher_mark(item)
+        return bool(mark and self.mark) and _key(mark) != _key(self.mark)
+
+    def _first_mark(self, marks: Collection[str]) -> str:
+        # After a restart, continue to use the mark that is on the slices.
+        mine = [m for m in marks if _key(m)[1:] == (self._identity,)]
+        return min(mine, default=f"{self._now():%Y-%m-%dT%H:%M:%SZ} {self._identity} {self._host}")
+
+    def _report(self, error: str) -> None:
+        self._events.log_once("publisher conflict", "publisher", error)
+        self._events.record("PublisherConflict", "", error)
+
+
+def _shown(mark: str) -> str:
+    since, _, rest = mark.partition(" ")
+    return f"running since {since} on host {rest.partition(' ')[2] or 'unknown'}"

@@ -1,0 +1,171 @@
+"""Creates the parts of publishing, and runs each of them in its own thread.
+
+:class:`.Discovery` calls ``pools()`` of the driver. :class:`.SliceWatch` reports the slices in the
+cluster. :class:`.Publisher` compares the two and writes the difference.
+"""
+
+from __future__ import annotations
+
+import socket
+import threading
+import time
+from collections.abc import Callable, Collection
+from functools import partial
+from typing import Final
+
+import structlog
+
+from dra_core.model.devices import DeviceId
+from dra_core.names import NodeName
+from dra_core.publishing import features, node_allocatable
+from dra_driver.api import PoolSource
+from dra_driver.claims.claim_client import ClaimClient
+from dra_driver.process.config import Settings
+from dra_driver.publishing.conflicts import PublisherConflicts
+from dra_driver.publishing.desired_pools import DesiredPools
+from dra_driver.publishing.discovery import Discovery
+from dra_driver.publishing.events import EventRecorder, EventSender
+from dra_driver.publishing.publisher import Publisher
+from dra_driver.publishing.publisher_lock import PublisherLock
+from dra_driver.publishing.retention import DeviceUsage, PublishedRecord, Retention
+from dra_driver.publishing.slice_client import SliceClient, SliceWatch
+from dra_driver.publishing.slice_store import Scope
+from dra_service.kube.client import ApiClient
+from dra_service.process.metrics import Registry
+from dra_service.process.probes import CheckResult
+
+_log = structlog.get_logger(__name__)
+
+#: Seconds to wait for the end of the publishing thread, and for the deletion of all slices.
+_GRACE, _WITHDRAW = 5.0, 10.0
+#: What an error message suggests if two publishers write the same slices.
+_FIX_ON_NODE: Final = "give each machine its own --node-name"
+_FIX_WITHOUT_NODE: Final = (
+    "let both use one Lease (--lease-namespace, --lease-name), or stop one of them"
+)
+
+
+class SliceController:
+    """Publishes the driver's pools while ``lock`` is held.
+
+    ``identity`` is the same for all instances that share the lock. ``prepared`` returns the devices
+    of all claims that are prepared on the node.
+    """
+
+    def __init__(
+        self,
+        settings: Settings,
+        node: NodeName | None,
+        source: PoolSource,
+        api: ApiClient,
+        *,
+        lock: PublisherLock,
+        thread: Callable[[str, Callable[[], None]], threading.Thread],
+        sender: EventSender,
+        metrics: Registry,
+        identity: str,
+        prepared: Callable[[], Collection[DeviceId]] = frozenset,
+        record: PublishedRecord | None = None,
+    ) -> None:
+        driver = settings.driver_name
+        self._thread = thread
+        self._sender = sender
+        self._lock = lock
+        slices = SliceClient(api, driver, node)
+        events = EventRecorder(sender.send, slices.owner)
+        allocated = partial(ClaimClient(api).allocated_devices, driver)
+        usage = DeviceUsage(prepared, allocated, time.monotonic)
+        self._desired = DesiredPools(
+            driver,
+            node,
+            retention=Retention(driver, node, usage, record),
+            metrics=metrics,
+            events=events,
+        )
+        self._publisher = Publisher(
+            driver,
+            node,
+            slices,
+            self._desired,
+            PublisherConflicts(
+                identity,
+                socket.gethostname(),
+                _FIX_ON_NODE if node else _FIX_WITHOUT_NODE,
+                events=events,
+                clock=time.monotonic,
+            ),
+            events=events,
+            metrics=metrics,
+            strict=settings.generations == "strict",
+            holds_lock=lock.is_held,
+            watch_shared=self._watch_shared,
+        )
+        enqueue = self._publisher.enqueue
+        self._discovery = Discovery(source.pools, enqueue, rescan=settings.rescan_interval)
+        scopes = Scope if node else (Scope.SHARED,)
+        self._watches = {scope: SliceWatch(slices, scope, enqueue) for scope in scopes}
+        if node is None:
+            self._watch_shared()
+        self._publishing: threading.Thread | None = None
+        #: Makes :class:`.Discovery` call ``pools()`` soon. Any thread may call this.
+        self.refresh = self._discovery.refresh
+
+    def start(self) -> None:
+        """Does not wait for the API server."""
+        self._sender.start()
+        self._publishing = self._thread("publisher", self._publish)
+        for scope, watch in self._watches.items():
+            self._thread(f"slice-watch-{scope.value}", watch.run)
+        self._thread("discovery", self._discovery.run)
+
+    def _publish(self) -> None:
+        self._lock.wait_until_known()
+        self._publisher.run()
+
+    def _watch_shared(self) -> None:
+        self._watches[Scope.SHARED].enable()
+
+    def checks(self) -> list[CheckResult]:
+        """Returns the checks for ``/readyz``. Only the check ``Published`` can fail."""
+        publisher, minor = self._publisher, self._desired.server_minor
+        error = "" if publisher.standby else self._discovery.last_error or publisher.last_error
+        published = (
+            "another instance is the publisher" if publisher.standby else "all pools are published"
+        )
+        unavailable = publisher.features.reasons()
+        reasons = "; ".join(f"{gate}: {reason}" for gate, reason in sorted(unavailable.items()))
+        version, accounting = "not known yet", "not known yet"
+        if minor is not None:
+            version = f"Kubernetes 1.{minor}"
+            accounting = node_allocatable.accounting(
+                minor, unavailable.get(features.NODE_ALLOCATABLE, "")
+            )
+        return [
+            CheckResult("Published", not error, error or published),
+            CheckResult("ServerVersion", True, version),
+            CheckResult(
+                "Features", True, reasons or "all features that the pools use are available"
+            ),
+            CheckResult("NodeAllocatableResources", True, accounting),
+        ]
+
+    def withdraw(self) -> bool:
+        """Delete all slices of this driver. Returns False if another instance publishes them."""
+        if self._publisher.standby:
+            return False
+        _log.info("withdrawing slices")
+        self._publisher.withdraw()
+        if not self._publisher.withdrawn.wait(_WITHDRAW):
+            _log.error("failed to withdraw slices", timeout_seconds=_WITHDRAW)
+        return True
+
+    def stop(self) -> None:
+        """Stop publishing. The slices stay in the cluster."""
+        self._discovery.stop()
+        for watch in self._watches.values():
+            watch.stop()
+        self._publisher.stop()
+        self._lock.stop()
+        if self._publishing is not None:
+            self._publishing.join(_GRACE)
+        self._lock.release()

@@ -1,0 +1,142 @@
+"""Reports problems with the published pools, as Events and log messages that do not repeat.
+
+The Events are about the Node, or with ``--no-node`` about the pod of the driver.
+"""
+
+from __future__ import annotations
+
+import queue
+import time
+from collections.abc import Callable, Mapping
+from typing import Any, Final
+
+import structlog
+
+from dra_core.errors import ApiError, DraError
+from dra_core.names import DriverName
+from dra_driver.publishing.rate_limits import backoff
+from dra_service.kube.client import JSON, ApiClient
+from dra_service.kube.events import EventSource, post_event
+from dra_service.process import threads
+
+_log = structlog.get_logger(__name__)
+
+#: Events that can be sent without a pause, and then seconds until one more can be sent.
+BURST, INTERVAL = 20.0, 60.0
+#: Events that can wait to be sent; attempts to send an Event, which take about a minute.
+_QUEUE, _ATTEMPTS = 32, 8
+#: Fields of an ObjectReference.
+_REFERENCE: Final = ("apiVersion", "kind", "namespace", "name", "uid")
+
+Object = Mapping[str, Any]
+
+
+class EventRecorder:
+    """Reports each problem once, and again when its text has changed. Not thread-safe.
+
+    ``owner`` returns the object that the Events are about, and may raise ApiError.
+    """
+
+    def __init__(
+        self,
+        send: Callable[[Object | None, str, str], None],
+        owner: Callable[[], Object | None],
+        clock: Callable[[], float] = time.monotonic,
+    ) -> None:
+        self._send = send
+        self._owner = owner
+        self._clock = clock
+        self._tokens, self._refilled = BURST, clock()
+        self._recorded: dict[tuple[str, str], str] = {}
+        self._waiting: dict[tuple[str, str], str] = {}
+        self._logged: dict[tuple[str, str], str] = {}
+
+    def log_once(self, event: str, subject: str, error: str) -> None:
+        """Log a new error. An empty ``error`` means that the problem is solved."""
+        if not error:
+            self._logged.pop((event, subject), None)
+        elif self._logged.get((event, subject)) != error:
+            self._logged[event, subject] = error
+            _log.error(event, subject=subject, error=error)
+
+    def record(self, reason: str, subject: str, note: str) -> None:
+        """Record a Warning Event. An empty ``note`` means that the problem is solved."""
+        key = reason, subject
+        if note == self._recorded.get(key, ""):
+            return
+        if note:
+            self._recorded[key] = self._waiting[key] = note
+        else:
+            del self._recorded[key]
+            self._waiting.pop(key, None)
+
+    def flush(self) -> None:
+        now = self._clock()
+        self._tokens = min(BURST, self._tokens + (now - self._refilled) / INTERVAL)
+        self._refilled = now
+        due = list(self._waiting.items())[: int(self._tokens)]
+        if not due:
+            return
+        try:
+            owner = self._owner()
+        except DraError:
+            return  # publishing fails for the same reason and logs it
+        for key, note in due:
+            self._send(owner, key[0], note)
+            del self._waiting[key]
+        self._tokens -= len(due)
+
+
+class EventSender:
+    """Sends Events in its own thread, so that a slow API server does not delay publishing.
+
+    With ``--no-node`` the Events are about ``pod``. If ``pod`` is None, these Events are dropped.
+    """
+
+    def __init__(
+        self,
+        api: ApiClient,
+        driver: DriverName,
+        instance: str,
+        pod: Mapping[str, str] | None = None,
+        *,
+        sleep: Callable[[float], None] = time.sleep,
+    ) -> None:
+        self._api = api
+        self._source = EventSource(driver, instance, "Publish")
+        self._pod = pod
+        self._sleep = sleep
+        self._queue: queue.Queue[JSON] = queue.Queue(_QUEUE)
+
+    def start(self) -> None:
+        threads.start("events", self._run)
+
+    def send(self, owner: Object | None, reason: str, note: str) -> None:
+        """Queue a Warning Event about ``owner``. If the queue is full, the Event is dropped."""
+        regarding = self._pod if owner is None else owner
+        if regarding is None:
+            return
+        try:
+            reference = {k: v for k, v in regarding.items() if k in _REFERENCE}
+            name = self._source.controller
+            self._queue.put_nowait(
+                self._source.new_event(reference, "Warning", reason, note, name=name)
+            )
+        except queue.Full:
+            _log.debug("event dropped, queue is full", reason=reason)
+
+    def _run(self) -> None:
+        while True:
+            self._post(self._queue.get())
+
+    def _post(self, event: JSON) -> None:
+        for failures in range(1, _ATTEMPTS + 1):
+            try:
+                post_event(self._api, event)
+            except ApiError as error:
+                _log.debug("failed to send event", reason=event["reason"], error=str(error))
+                if not error.retryable:
+                    return
+                self._sleep(backoff(failures))
+            else:
+                return

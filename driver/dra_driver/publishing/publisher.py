@@ -1,0 +1,307 @@
+"""Keeps the ResourceSlices of this driver equal to the pools that the driver reports.
+
+Only one thread, the publishing thread, writes slices. It receives the driver's pools and the watch
+events, compares the slices in the cluster with :class:`.DesiredPools`, and calls
+:class:`.PoolWriter` to write the difference, one request after the other. If there are several
+instances, only the instance that holds the lock writes. The others also receive the watch events,
+so that they can take over at any time.
+"""
+
+from __future__ import annotations
+
+import math
+import queue
+import threading
+import time
+from collections.abc import Callable, Mapping
+
+import structlog
+
+from dra_core.errors import DraError
+from dra_core.model.slices import Nodes, Pool
+from dra_core.names import DriverName, NodeName
+from dra_driver.publishing.conflicts import PoolNames, PublisherConflicts
+from dra_driver.publishing.desired_pools import DesiredPools
+from dra_driver.publishing.discovery import DiscoveryResult
+from dra_driver.publishing.events import EventRecorder
+from dra_driver.publishing.pool_writer import PoolWriter
+from dra_driver.publishing.rate_limits import (
+    CORRECTION_DELAY,
+    ConflictBackoff,
+    NotPublishing,
+    PoolPacing,
+    RetrySchedule,
+    WriteDelayed,
+    WriteLimit,
+)
+from dra_driver.publishing.server_features import ServerFeatures
+from dra_driver.publishing.slice_client import Relisted, SliceClient
+from dra_driver.publishing.slice_store import Scope, SliceStore
+from dra_driver.publishing.slice_writer import SliceWriter
+from dra_service.kube.watch import WatchEvent
+from dra_service.process.metrics import Registry
+
+_log = structlog.get_logger(__name__)
+
+#: Seconds between checks of the lock while another instance holds it; longest wait for a message.
+_LOCK_INTERVAL, _WAIT_MAX = 0.5, 3600.0
+#: Names of the tasks that do not publish a pool; no pool can have such a name.
+_WITHDRAW, _DELETE_OTHERS = "<withdraw>", "<delete others>"
+
+
+class _Stop:
+    pass
+
+
+Message = Relisted | WatchEvent | DiscoveryResult | _Stop
+
+
+class Publisher:
+    """Writes the ResourceSlices of one driver.
+
+    ``holds_lock`` returns whether this instance may write now. ``watch_shared`` is called when the
+    driver has a pool that other nodes can use, too.
+    """
+
+    def __init__(
+        self,
+        driver: DriverName,
+        node: NodeName | None,
+        api: SliceClient,
+        desired: DesiredPools,
+        conflicts: PublisherConflicts,
+        *,
+        events: EventRecorder,
+        metrics: Registry,
+        strict: bool = False,
+        holds_lock: Callable[[], bool] = lambda: True,
+        watch_shared: Callable[[], None] = lambda: None,
+        clock: Callable[[], float] = time.monotonic,
+    ) -> None:
+        self._api = api
+        self._desired = desired
+        self._conflicts = conflicts
+        self._events = events
+        self._metrics = metrics
+        self._holds_lock = holds_lock
+        self._watch_shared = watch_shared
+        self._clock = clock
+        self._inbox: queue.SimpleQueue[Message] = queue.SimpleQueue()
+        self._stopping = threading.Event()
+        scopes = tuple(Scope) if node else (Scope.SHARED,)
+        self._store = SliceStore(scopes)
+        self._names = PoolNames(api.node_pool_names, events, clock, node)
+        self._retries = RetrySchedule(clock)
+        self._conflict_backoff = ConflictBackoff(clock)
+        limit = WriteLimit(clock, self._stopping)
+        self._pacing = PoolPacing(limit, clock)
+        self.features = ServerFeatures(clock, events)
+        self._writer = SliceWriter(
+            driver,
+            node,
+            api,
+            self._store,
+            scopes=scopes,
+            holds_lock=holds_lock,
+            limit=limit,
+            metrics=metrics,
+            events=events,
+            conflicts=conflicts,
+        )
+        self._pools = PoolWriter(
+            self._store,
+            self._writer,
+            desired,
+            self.features,
+            pacing=self._pacing,
+            conflict_backoff=self._conflict_backoff,
+            metrics=metrics,
+            events=events,
+            strict=strict,
+        )
+        self._withdrawing = False
+        self._last_error = "not published yet"
+        #: Set after :meth:`withdraw`, once this publisher has no slices in the cluster.
+        self.withdrawn = threading.Event()
+        #: Whether another instance is the publisher.
+        self.standby = False
+
+    # -- any thread ------------------------------------------------------------------------------
+
+    def enqueue(self, message: Relisted | WatchEvent | DiscoveryResult) -> None:
+        self._inbox.put(message)
+
+    @property
+    def last_error(self) -> str:
+        parts = self._desired.last_error, self._names.last_error, self._last_error
+        return "; ".join(filter(None, parts))
+
+    def stop(self) -> None:
+        self._stopping.set()
+        self._inbox.put(_Stop())
+
+    def withdraw(self) -> None:
+        """Delete all slices and publish nothing from now on. Does not wait for the deletion."""
+        self._withdrawing = True
+        self._inbox.put(DiscoveryResult())
+
+    # -- the publishing thread -------------------------------------------------------------------
+
+    def run(self) -> None:
+        while not self._stopping.is_set():
+            self._handle_messages(self.reconcile())
+
+    def _handle_messages(self, wait: float | None) -> None:
+        until = math.inf if wait is None else self._clock() + wait
+        while not self._stopping.is_set():
+            left = until - self._clock()
+            if left <= 0 and self._inbox.empty():
+                return
+            try:
+                message = self._inbox.get(timeout=min(max(0.0, left), _WAIT_MAX))
+            except queue.Empty:
+                continue
+            try:
+                delay = self.handle(message)
+            except Exception:  # noqa: BLE001 - an invalid object must not end publishing
+                _log.exception("failed to handle message", kind=type(message).__name__)
+                delay = CORRECTION_DELAY
+            if delay is not None:
+                until = min(until, self._clock() + delay)
+
+    def handle(self, message: Message) -> float | None:
+        """Returns the seconds until :meth:`reconcile` should run; None if nothing has changed."""
+        if isinstance(message, DiscoveryResult):
+            if not self._withdrawing:
+                self._desired.update(message)
+            return 0.0
+        if isinstance(message, _Stop):
+            return 0.0
+        if isinstance(message, Relisted):
+            self._desired.forget_server_version()
+            changed = self._store.replace(message.scope, message.items)
+            return CORRECTION_DELAY if changed else None
+        return self._conflict_backoff.delay if self._store.apply(message) else None
+
+    def reconcile(self) -> float | None:
+        """Write the difference between the driver's pools and the slices in the cluster.
+
+        Returns the seconds until the next call, or None to wait for a message.
+        """
+        try:
+            wait = self._reconcile()
+        except NotPublishing:
+            wait = 0.0
+        except DraError as error:
+            wait = self._report_failure({"": error})
+        except Exception as error:  # noqa: BLE001 - the driver must still serve claims
+            _log.exception("unexpected error while publishing")
+            wait = self._report_failure({"": error})
+        if not self.standby:
+            self._events.flush()
+        return wait
+
+    def _reconcile(self) -> float | None:
+        if not self._check_lock():
+            return _LOCK_INTERVAL
+        if not self._store.synced:
+            self._last_error = "the ResourceSlices in the cluster are not listed yet, see the log"
+            return None
+        if self._retries.server_delay > 0.0 and not self._withdrawing:
+            return self._retries.server_delay
+        self._writer.relist_if_uncertain()
+        if delay := self._conflicts.delay(self._store.items(), self._writer.write_mark):
+            self._last_error = self._conflicts.last_error
+            if self._withdrawing:
+                self.withdrawn.set()  # the slices belong to another publisher
+            return delay
+        if self._withdrawing:
+            return self._run({_WITHDRAW: self._delete_all})
+        return self._publish()
+
+    def _check_lock(self) -> bool:
+        before, self.standby = self.standby, not self._holds_lock()
+        if self.standby:
+            self._last_error = ""
+            if not before:
+                _log.info("another instance is the publisher, standing by")
+        elif before:
+            _log.info("became the publisher")
+        return not self.standby
+
+    def _publish(self) -> float | None:
+        if not self._desired.discovered:
+            self._last_error = "the driver has not reported its devices yet"
+            return None
+        self._writer.forget_owner()
+        self.features.expire()
+        self._desired.detect_server_version(self._api.minor_version)
+        pools = self._names.without_conflicts(self._desired.pools(self._pools.published()))
+        if any(pool.nodes is not Nodes.THIS for pool in pools):
+            self._watch_shared()
+        pools.sort(key=lambda pool: pool.name != self._pacing.first)
+        tasks = {str(pool.name): self._publish_task(pool) for pool in pools}
+        names = {pool.name for pool in pools} | self._desired.never_valid
+        wait = self._run(tasks | {_DELETE_OTHERS: lambda: self._pools.delete_others(names)})
+        if wait is not None:
+            return wait
+        return self._desired.next_check if self._names.confirm() else 0.0
+
+    def _publish_task(self, pool: Pool) -> Callable[[], None]:
+        return lambda: self._pools.publish(pool)
+
+    def _delete_all(self) -> None:
+        self._pools.delete_others()
+        if not self.withdrawn.is_set():
+            _log.info("slices withdrawn")
+        self.withdrawn.set()
+
+    def _run(self, tasks: Mapping[str, Callable[[], None]]) -> float | None:
+        errors: dict[str, Exception] = {}
+        delay = math.inf
+        for name, task in tasks.items():
+            if self._stopping.is_set():
+                return None
+            made = self._writer.writes_made
+            try:
+                error = self._error_of(task)
+            except WriteDelayed as delayed:
+                delay = min(delay, delayed.seconds)
+                if delayed.others:
+                    break
+                continue
+            if error is None or self._writer.writes_made > made:
+                self._retries.reset(name)  # a half-written pool must not wait for long
+            if error is not None:
+                errors[name] = error
+        self._retries.retain(tasks)
+        self._metrics.set("features_unavailable", len(self.features.reasons()))
+        if errors:
+            return self._report_failure(errors, delay)
+        if delay < math.inf:
+            return delay
+        self._last_error = ""
+        return None
+
+    def _error_of(self, task: Callable[[], None]) -> Exception | None:
+        try:
+            task()
+        except (WriteDelayed, NotPublishing):
+            raise
+        except DraError as error:
+            return error
+        except Exception as error:  # noqa: BLE001 - the driver must still serve claims
+            _log.exception("unexpected error while publishing")
+            return error
+        return None
+
+    def _report_failure(self, errors: Mapping[str, Exception], delay: float = math.inf) -> float:
+        texts = [
+            str(e) if isinstance(e, DraError) else f"{type(e).__name__}, see the log"
+            for e in errors.values()
+        ]
+        self._last_error = f"failed to publish: {'; '.join(texts)}"
+        self._metrics.add("failures_total")
+        wait = self._retries.record_failures(errors, delay)
+        _log.warning("failed to publish", errors=texts, retry_seconds=round(wait, 2))
+        return wait

@@ -1,0 +1,166 @@
+"""How often the publisher writes, and how long it waits after failures and conflicts."""
+
+from __future__ import annotations
+
+import math
+import random
+import threading
+from collections.abc import Callable, Collection, Mapping
+from typing import Final
+
+from dra_core.errors import ApiUnavailable
+
+#: Seconds until the first retry after a failure, and the longest pause between retries.
+RETRY_MIN, RETRY_MAX = 0.5, 30.0
+#: Longest ``Retry-After`` that is respected, in seconds: a proxy may send any number.
+RETRY_AFTER_MAX: Final = 120.0
+#: Writes that can be made without a pause, and then writes per second. A pool of 10,000 devices has
+#: 79 slices: all of them can be written without a pause, and again after three seconds or more.
+BURST, RATE = 100.0, 30.0
+#: The longest pause after a change of a pool, in seconds. The pause is as long as the change took.
+PAUSE_MAX: Final = 5.0
+#: If another client changes a slice, the publisher corrects the slice after this many seconds, so
+#: that several changes need only one correction. While the client continues, the delay grows up to
+#: the second number.
+CORRECTION_DELAY, CORRECTION_DELAY_MAX = 0.25, 4.0
+_DOUBLINGS: Final = 10
+
+
+def backoff(failures: int) -> float:
+    """The seconds are partly random, so that nodes do not retry all at the same time."""
+    doubled = RETRY_MIN * 2 ** min(max(failures - 1, 0), _DOUBLINGS)
+    return float(min(RETRY_MAX, doubled) * random.uniform(0.5, 1.0))  # noqa: S311 - no secret
+
+
+class RetrySchedule:
+    """Decides when failed tasks run again. Respects ``Retry-After`` of the API server."""
+
+    def __init__(self, clock: Callable[[], float]) -> None:
+        self._clock = clock
+        self._failures: dict[str, int] = {}
+        self._server_ready_at = -math.inf
+
+    @property
+    def server_delay(self) -> float:
+        """Returns how many seconds the API server asks clients to wait (``Retry-After``)."""
+        return max(0.0, self._server_ready_at - self._clock())
+
+    def reset(self, task: str) -> None:
+        self._failures.pop(task, None)
+
+    def retain(self, tasks: Collection[str]) -> None:
+        self._failures = {task: n for task, n in self._failures.items() if task in tasks}
+
+    def record_failures(self, errors: Mapping[str, Exception], other_delay: float) -> float:
+        """Returns the seconds until the next attempt."""
+        for task in errors:
+            self._failures[task] = self._failures.get(task, 0) + 1
+        retry_after = max(
+            (e.retry_after for e in errors.values() if isinstance(e, ApiUnavailable)), default=0.0
+        )
+        retry_after = min(retry_after, RETRY_AFTER_MAX)
+        if retry_after:
+            self._server_ready_at = self._clock() + retry_after
+        return max(retry_after, min(other_delay, *(backoff(self._failures[t]) for t in errors)))
+
+
+class WriteDelayed(Exception):
+    """The pool must not change for ``seconds``; if ``others`` is set, no pool may change."""
+
+    def __init__(self, seconds: float, *, others: bool) -> None:
+        super().__init__(f"write delayed by {seconds:g} s")
+        self.seconds = seconds
+        self.others = others
+
+
+class NotPublishing(Exception):
+    """Another instance has become the publisher, so this instance must not write."""
+
+
+class ConflictBackoff:
+    """Corrects slices less and less often while another client keeps changing them."""
+
+    def __init__(self, clock: Callable[[], float]) -> None:
+        self._clock = clock
+        self._written_at = -math.inf
+        self._seconds = CORRECTION_DELAY
+
+    @property
+    def delay(self) -> float:
+        return self._seconds if self._is_recent() else CORRECTION_DELAY
+
+    def record_write(self) -> None:
+        self._seconds = (
+            min(self._seconds * 2, CORRECTION_DELAY_MAX) if self._is_recent() else CORRECTION_DELAY
+        )
+        self._written_at = self._clock()
+
+    def _is_recent(self) -> bool:
+        return self._clock() - self._written_at < 2 * CORRECTION_DELAY_MAX
+
+
+class WriteLimit:
+    """A token bucket for the writes of all pools."""
+
+    def __init__(self, clock: Callable[[], float], stopping: threading.Event) -> None:
+        self._clock = clock
+        self._stopping = stopping
+        self._tokens = BURST
+        self._refilled = clock()
+
+    def delay(self, writes: int) -> float:
+        """Returns the seconds until ``writes`` requests can be sent without a pause."""
+        self._refill()
+        return max(0.0, (min(float(writes), BURST) - self._tokens) / RATE)
+
+    def wait(self) -> None:
+        """Wait until another write is allowed.
+
+        Must be called before each write. Returns early if the driver stops.
+        """
+        self._refill()
+        self._tokens -= 1.0
+        if self._tokens < 0.0:
+            self._stopping.wait(-self._tokens / RATE)
+
+    def _refill(self) -> None:
+        now = self._clock()
+        self._tokens = min(BURST, self._tokens + (now - self._refilled) * RATE)
+        self._refilled = now
+
+
+class PoolPacing:
+    """Makes sure that the scheduler sees incomplete pools only for a short time.
+
+    A pool is incomplete while its slices are rewritten. A change starts only when the rate limit
+    allows all its writes at once. Afterwards the pool stays unchanged for as long as the change
+    took.
+    """
+
+    def __init__(self, limit: WriteLimit, clock: Callable[[], float]) -> None:
+        self._limit = limit
+        self._clock = clock
+        self._paused_until: dict[str, float] = {}
+        self._began = 0.0
+        #: The pool that waits for the write limit and has to be published first.
+        self.first = ""
+
+    def begin(self, pool: str, writes: int) -> None:
+        """Start to change a pool with a number of ``writes``.
+
+        Raises WriteDelayed if it is too early to change the pool.
+        """
+        if self.first == pool:
+            self.first = ""
+        if not writes:
+            return
+        self._began = self._clock()
+        if (pause := self._paused_until.get(pool, 0.0) - self._began) > 0.0:
+            raise WriteDelayed(pause, others=False)
+        if delay := self._limit.delay(writes):
+            self.first = pool
+            raise WriteDelayed(delay, others=True)
+
+    def end(self, pool: str) -> None:
+        now = self._clock()
+        self._paused_until[pool] = now + min(now - self._began, PAUSE_MAX)

@@ -1,0 +1,295 @@
+"""Keeps a removed device published, with a taint, while a claim uses it.
+
+A device counts as removed if the driver no longer reports it, reports it in an invalid form, or
+gives it a feature that the cluster lacks. The device stays published in its last valid form. A file
+on the node records what was published, because slices can be deleted while the driver is stopped:
+the kubelet deletes them 30 seconds after a driver has disappeared.
+"""
+
+from __future__ import annotations
+
+import json
+import math
+from collections.abc import Callable, Collection, Iterable, Mapping, Sequence
+from dataclasses import replace
+from pathlib import Path
+from typing import Any, Final
+
+import structlog
+
+from dra_core import wire
+from dra_core.errors import ApiError, DraError, InvalidValue, StorageError
+from dra_core.model.devices import DeviceId
+from dra_core.model.slices import Fallback, Pool, PublishedSlice
+from dra_core.names import DeviceName, DriverName, NodeName, PoolName
+from dra_core.publishing import features, node_allocatable, retention
+from dra_core.publishing.pool_validator import PoolValidator, ValidatedPool
+from dra_driver.linux import files
+
+_log = structlog.get_logger(__name__)
+
+#: Seconds between checks whether claims use removed devices. An unused device is no longer
+#: published, but it is forgotten only after a list of claims that was made at least this many
+#: seconds after its removal: the scheduler may have allocated the device in the meantime.
+CHECK_INTERVAL: Final = 5.0
+#: After listing the claims, the pause until the next list is a multiple of the time that the list
+#: took: one factor while it is unknown whether a removed device is in use, one while it is known.
+_PAUSE_UNKNOWN, _PAUSE_IN_USE = 4.0, 50.0
+#: Removed devices in use are published without the fields that the cluster lacks.
+_FALLBACKS: Final = dict.fromkeys(features.FEATURES, Fallback.PUBLISH_WITHOUT)
+_RECORD_VERSION: Final = 1
+
+
+class DeviceUsage:
+    """Finds out whether claims use removed devices. Not thread-safe.
+
+    ``prepared`` returns the devices of the claims that are prepared on this node. ``allocated``
+    lists all claims of the cluster, so it is called only while there are removed devices.
+    """
+
+    def __init__(
+        self,
+        prepared: Callable[[], Collection[DeviceId]],
+        allocated: Callable[[], Collection[DeviceId]],
+        clock: Callable[[], float],
+    ) -> None:
+        self._prepared = prepared
+        self._list_allocated = allocated
+        self._clock = clock
+        self._removed: dict[DeviceId, float] = {}  # with the time of their removal
+        self._checked: set[DeviceId] = set()  # since the last start_round()
+        self._allocated: Collection[DeviceId] = ()
+        self._listed = self._next_if_unknown = self._next_if_in_use = -math.inf
+        #: Why claims cannot be listed; empty if they can.
+        self.last_error = ""
+
+    @property
+    def next_check(self) -> float | None:
+        """Seconds until the claims should be checked again; None if no device was removed."""
+        return CHECK_INTERVAL if self._removed else None
+
+    def start_round(self) -> None:
+        self._removed = {d: t for d, t in self._removed.items() if d in self._checked}
+        self._checked = set()
+        if not self._removed:
+            self.last_error = ""
+
+    def in_use(self, devices: Collection[DeviceId]) -> frozenset[DeviceId]:
+        """Returns the devices that claims use. If this is unknown, a device counts as used."""
+        if not devices:
+            return frozenset()
+        now = self._clock()
+        for device in devices:
+            self._removed.setdefault(device, now)
+        self._checked.update(devices)
+        prepared = self._prepared()
+        unprepared = [
+            d
+            for d in devices
+            if d not in prepared and d._replace(pool=PoolName("")) not in prepared
+        ]
+        if unprepared:
+            unknown = any(self._is_unknown(device, now) for device in unprepared)
+            if now >= (self._next_if_unknown if unknown else self._next_if_in_use):
+                self._list_claims()
+        unused = {
+            d for d in unprepared if d not in self._allocated and self._removed[d] <= self._listed
+        }
+        return frozenset(devices) - unused
+
+    def seconds_removed(self, device: DeviceId) -> float:
+        """Since the driver stopped reporting the device, or since this process started."""
+        return self._clock() - self._removed[device]
+
+    def forget_unused(self, device: DeviceId) -> bool:
+        """Forget a removed device. Returns False if the scheduler may still be allocating it."""
+        unused = self._listed - self._removed[device] >= CHECK_INTERVAL
+        if unused:
+            del self._removed[device]
+        return unused
+
+    def _is_unknown(self, device: DeviceId, now: float) -> bool:
+        since = self._removed[device]
+        if self._listed < since:
+            return True
+        return device not in self._allocated and self._listed < since + CHECK_INTERVAL <= now
+
+    def _list_claims(self) -> None:
+        began = self._clock()
+        try:
+            self._allocated = self._list_allocated()
+            self._listed = began
+            self.last_error = ""
+        except ApiError as error:
+            self.last_error = str(error)
+        ended = self._clock()
+        duration = ended - began
+        self._next_if_unknown = ended + (
+            CHECK_INTERVAL if self.last_error else _PAUSE_UNKNOWN * duration
+        )
+        self._next_if_in_use = ended + max(CHECK_INTERVAL, _PAUSE_IN_USE * duration)
+
+
+class PublishedRecord:
+    """The last published pools, in a file on the node. Errors are logged, not raised."""
+
+    def __init__(self, path: Path, driver: DriverName, node: NodeName) -> None:
+        self._path = path
+        self._driver = driver
+        self._node = node
+
+    def exists(self) -> bool:
+        return self._path.exists()
+
+    def read(self) -> list[Pool]:
+        for abandoned in self._path.parent.glob(f".{self._path.name}.*"):
+            files.remove_abandoned(abandoned)
+        try:
+            content = json.loads(self._path.read_bytes())
+            if content["version"] != _RECORD_VERSION:
+                raise ValueError(f"unknown version {content['version']!r}")  # noqa: TRY301
+            slices = [wire.published_slice(item) for item in content["slices"]]
+        except FileNotFoundError:
+            return []
+        except (OSError, DraError, ValueError, LookupError, TypeError) as error:
+            _log.error("failed to read published pools", path=str(self._path), error=str(error))
+            return []
+        return [retention.merge_published(None, [item]) for item in slices]
+
+    def write(self, pools: Sequence[Pool]) -> None:
+        slices = [
+            wire.slice_to_json(
+                PublishedSlice(
+                    name=pool.name,
+                    pool=pool.name,
+                    generation=1,
+                    slice_count=1,
+                    devices=pool.devices,
+                    shared_counters=pool.shared_counters,
+                    nodes=pool.nodes,
+                    skip_node_operations=pool.skip_node_operations,
+                ),
+                self._driver,
+                self._node,
+                None,
+            )
+            for pool in pools
+        ]
+        content = json.dumps({"version": _RECORD_VERSION, "slices": slices}).encode()
+        try:
+            files.write_atomically(self._path, content, 0o600)
+        except StorageError as error:
+            _log.error("failed to record published pools", error=str(error))
+
+
+class Retention:
+    """Finds devices that claims use although the driver no longer reports them. Not thread-safe."""
+
+    def __init__(
+        self,
+        driver: DriverName,
+        node: NodeName | None,
+        usage: DeviceUsage,
+        record: PublishedRecord | None = None,
+    ) -> None:
+        self._driver = driver
+        self._node = node
+        self._record = record
+        self._validator = PoolValidator(driver, node)
+        self._published: dict[str, PublishedSlice] = {}
+        self._last: dict[PoolName, Pool] = {}
+        self._recorded: Mapping[PoolName, Any] | None = None
+        self.usage = usage
+
+    def update(self, published: Sequence[PublishedSlice]) -> None:
+        """Remember the published devices, to keep those that are removed while in use.
+
+        Must be called before publishing, with all slices that are in the cluster now.
+        """
+        self.usage.start_round()
+        if self._recorded is None:  # not earlier: another instance may have published until now
+            self._last = {pool.name: pool for pool in self._record.read()} if self._record else {}
+            self._recorded = _consumption(self._last)
+        changed: dict[PoolName, list[PublishedSlice]] = {}
+        for item in published:
+            if self._published.get(item.name) is not item:
+                changed.setdefault(item.pool, []).append(item)
+        self._published = {item.name: item for item in published}
+        for name, slices in changed.items():
+            self._last[name] = retention.merge_published(self._last.get(name), slices)
+        file_removed = self._record is not None and not self._record.exists()
+        if file_removed:
+            self._recorded = {}
+        if changed or file_removed:
+            self._save()
+
+    def removed_pools(
+        self, pools: Mapping[PoolName, Pool], invalid: Collection[PoolName]
+    ) -> list[Pool]:
+        """Returns pools that claims use although the driver no longer reports them.
+
+        The result contains no devices; see :meth:`removed_devices`. Pools in ``invalid`` are
+        ignored, because they stay published unchanged.
+        """
+        removed = {
+            device
+            for name in self._last.keys() - invalid
+            for device in self._removed(name, pools.get(name))
+        }
+        in_use = self.usage.in_use(removed)
+        self._forget(device for device in removed - in_use if self.usage.forget_unused(device))
+        names = sorted({device.pool for device in in_use} - pools.keys())
+        return [replace(self._last[name], devices=(), shared_counters=()) for name in names]
+
+    def removed_devices(
+        self, pool: Pool, missing_gates: Collection[str], minor: int
+    ) -> ValidatedPool | None:
+        """Returns the devices that claims use although ``pool`` no longer has them, or None.
+
+        The devices have only fields that the API server accepts. The result contains the shared
+        counters of ``pool`` and of the removed devices.
+        """
+        used = self.usage.in_use(self._removed(pool.name, pool))
+        names = {device.device: self.usage.seconds_removed(device) for device in used}
+        if not names:
+            return None
+        last = self._last[pool.name]
+        kept = retention.retained_devices(pool, last, names, self._driver, self._node)
+        converted = node_allocatable.convert(replace(kept, fallbacks=_FALLBACKS), minor).pool
+        try:
+            return self._validator.validate(features.adapt(converted, missing_gates).pool or kept)
+        except InvalidValue as error:
+            return ValidatedPool(replace(pool, devices=()), dict.fromkeys(names, str(error)))
+
+    def _removed(self, name: PoolName, pool: Pool | None) -> set[DeviceId]:
+        last = self._last.get(name)
+        names = {d.name for d in last.devices} if last else set()
+        names -= {d.name for d in pool.devices} if pool else set()
+        return {DeviceId(self._driver, name, device) for device in names}
+
+    def _forget(self, devices: Iterable[DeviceId]) -> None:
+        published = {(s.pool, d.name) for s in self._published.values() for d in s.devices}
+        names: dict[PoolName, set[DeviceName]] = {}
+        for device in devices:
+            if (device.pool, device.device) not in published:
+                names.setdefault(device.pool, set()).add(device.device)
+        for pool, forgotten in names.items():
+            self._last[pool] = retention.without_devices(self._last[pool], forgotten)
+            if not self._last[pool].devices:
+                del self._last[pool]
+        if names:
+            self._save()
+
+    def _save(self) -> None:
+        """Does not write the file if only attributes have changed, because they change often."""
+        consumption = _consumption(self._last)
+        if self._record and consumption != self._recorded:
+            self._record.write(list(self._last.values()))
+        self._recorded = consumption
+
+
+def _consumption(pools: Mapping[PoolName, Pool]) -> Mapping[PoolName, Any]:
+    return {
+        name: (pool.nodes, {device.name: device.consumes_counters for device in pool.devices})
+        for name, pool in pools.items()
+    }

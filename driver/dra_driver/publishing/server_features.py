@@ -1,0 +1,130 @@
+"""Detects features that the API server lacks, from its answers.
+
+If a feature gate is off, the API server silently drops the fields of the feature. So before a slice
+uses a feature for the first time, the slice is sent as a dry run. If the answer lacks fields of the
+feature, the feature is unavailable. The pool is then published without it, in the way that the
+pool's ``fallbacks`` or :mod:`dra_core.publishing.features` define. So no device is ever published
+with a different meaning. Answers to real writes are checked in the same way. An unavailable feature
+is reported once, and tried again from time to time.
+
+With two features the server rejects the slice instead of dropping fields. An attribute whose list
+was dropped has no value, which is invalid. And node-allocatable resources are forbidden for Nodes
+that do not declare the feature (1.37, admission plugin NodeDeclaredFeatureValidator). If the server
+rejects a slice that uses these features, further dry runs without them show which one is the cause.
+"""
+
+from __future__ import annotations
+
+from collections.abc import Callable, Iterable
+from dataclasses import dataclass, replace
+from typing import Final
+
+import structlog
+
+from dra_core.errors import ApiForbidden, ApiInvalid
+from dra_core.model.slices import PublishedSlice
+from dra_core.publishing import features
+from dra_driver.publishing.events import EventRecorder
+
+_log = structlog.get_logger(__name__)
+
+#: Seconds until an unavailable feature is tried again: if the server dropped its fields, and if the
+#: server rejected the slice.
+RETRY_DROPPED, RETRY_REJECTED = 600.0, 60.0
+#: Features that may make a server reject a slice. Each dry run leaves out those of one line.
+_MAY_BE_REJECTED: Final = (
+    (features.LISTS,),
+    (features.NODE_ALLOCATABLE,),
+    (features.LISTS, features.NODE_ALLOCATABLE),
+)
+
+DryRun = Callable[[PublishedSlice], PublishedSlice]
+
+
+@dataclass(frozen=True, slots=True)
+class Unavailable:
+    reason: str
+    retry_at: float
+
+
+class ServerFeatures:
+    """Finds out which features the API server lacks. Only :meth:`reasons` is thread-safe."""
+
+    def __init__(self, clock: Callable[[], float], events: EventRecorder) -> None:
+        self._clock = clock
+        self._events = events
+        self._available: set[str] = set()
+        self._reported: dict[str, str] = {}
+        #: Unavailable features by feature gate, without those that have to be tried again now.
+        self.unavailable: dict[str, Unavailable] = {}
+
+    def reasons(self) -> dict[str, str]:
+        """Returns why features are unavailable, by feature gate."""
+        return dict(self._reported)
+
+    def expire(self) -> None:
+        """Forget which features were unavailable some time ago, so that they are tried again."""
+        now = self._clock()
+        self.unavailable = {g: u for g, u in self.unavailable.items() if u.retry_at > now}
+
+    def probe(self, wanted: PublishedSlice, dry_run: DryRun) -> bool:
+        """Returns whether the API server lacks a feature that the slice uses. May send dry runs."""
+        unknown = features.used_gates(wanted) - self._available - set(self.unavailable)
+        if not unknown:
+            return False
+        try:
+            stored = dry_run(wanted)
+        except (ApiInvalid, ApiForbidden) as error:
+            return self._find_rejected(wanted, unknown, dry_run, str(error))
+        return self.compare(wanted, stored)
+
+    def _find_rejected(
+        self, wanted: PublishedSlice, unknown: Iterable[str], dry_run: DryRun, reason: str
+    ) -> bool:
+        for gates in _MAY_BE_REJECTED:
+            if not set(gates) <= set(unknown):
+                continue
+            stripped = _without(wanted, gates)
+            try:
+                stored = dry_run(stripped)
+            except (ApiInvalid, ApiForbidden):
+                continue
+            for gate in gates:
+                self._set_unavailable(gate, f"rejected: {reason}", RETRY_REJECTED)
+            self.compare(stripped, stored)
+            return True
+        return False  # rejected for another reason, which the real write will report
+
+    def compare(self, sent: PublishedSlice, stored: PublishedSlice) -> bool:
+        """Returns whether the API server has dropped fields of a feature from the slice."""
+        used = features.used_gates(sent)
+        dropped = frozenset() if stored is sent else features.dropped_gates(sent, stored)
+        self._available = (self._available | used) - dropped
+        for gate in sorted(dropped):
+            fields = features.fields_of(gate)
+            self._set_unavailable(gate, f"the API server dropped {fields}", RETRY_DROPPED)
+        for gate in used & set(self._reported):
+            if gate in self._available:
+                del self._reported[gate]
+                _log.info("feature available", feature=gate)
+                self._events.record("FeatureUnavailable", gate, "")
+        return bool(dropped)
+
+    def _set_unavailable(self, gate: str, reason: str, seconds: float) -> None:
+        self._available.discard(gate)
+        self.unavailable = self.unavailable | {gate: Unavailable(reason, self._clock() + seconds)}
+        reported, self._reported[gate] = gate in self._reported, reason
+        if reported:  # reasons may differ each time
+            return
+        fields = features.fields_of(gate)
+        _log.warning("feature unavailable", feature=gate, fields=fields, reason=reason)
+        note = f"feature gate {gate} is off in this cluster or for this node: {reason}"
+        self._events.record("FeatureUnavailable", gate, note)
+
+
+def _without(published: PublishedSlice, gates: Iterable[str]) -> PublishedSlice:
+    devices = published.devices
+    for gate in gates:
+        feature = features.FEATURES[gate]
+        devices = tuple(feature.strip(d) if feature.is_used(d) else d for d in devices)
+    return replace(published, devices=devices)

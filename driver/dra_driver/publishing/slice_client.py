@@ -1,0 +1,210 @@
+"""Reads, watches and writes the ResourceSlices of one publisher at the API server."""
+
+from __future__ import annotations
+
+import math
+import threading
+import time
+import uuid
+from collections.abc import Callable, Iterator, Mapping
+from dataclasses import dataclass
+from typing import Any, Final
+from urllib.parse import quote
+
+import structlog
+
+from dra_core import wire
+from dra_core.errors import ApiError, ApiExpired, ApiNotFound, ApiUnavailable
+from dra_core.names import DriverName, NodeName
+from dra_driver.publishing.conflicts import NodePool, names_in_use
+from dra_driver.publishing.rate_limits import backoff
+from dra_driver.publishing.slice_store import Scope, owners
+from dra_service.kube.client import JSON, ApiClient
+from dra_service.kube.watch import ListResult, WatchEvent, list_all, watch
+
+_log = structlog.get_logger(__name__)
+
+_PATH: Final = f"/apis/{wire.API_VERSION}/resourceslices"
+#: Content type of a table with the names, nodes and pools of slices. Whole slices would take much
+#: more memory, because they contain all devices.
+_TABLE: Final = "application/json;as=Table;g=meta.k8s.io;v=v1"
+#: A watch has failed if it ends within the first number of seconds without an event. A watch has
+#: worked if it lasts for the second number of seconds.
+_SHORT, _WORKING = 1.0, 10.0
+
+
+class SliceClient:
+    """All methods may raise :class:`~dra_core.errors.ApiError`."""
+
+    def __init__(self, api: ApiClient, driver: DriverName, node: NodeName | None) -> None:
+        self._api = api
+        self._node = node
+        self._driver = driver
+        # An empty value selects slices without nodeName.
+        self._queries = {Scope.SHARED: {"fieldSelector": f"spec.driver={driver},spec.nodeName="}}
+        if node:
+            mine = f"spec.driver={driver},spec.nodeName={node}"
+            self._queries[Scope.NODE] = {"fieldSelector": mine}
+
+    def owner(self) -> JSON | None:
+        """Returns an owner reference to the Node, so that the slices are deleted with the Node."""
+        if self._node is None:
+            return None
+        try:
+            found = self._api.request("GET", f"/api/v1/nodes/{quote(self._node, safe='')}")
+        except ApiNotFound as error:
+            raise ApiNotFound(f"Node {self._node!r} does not exist; check --node-name") from error
+        metadata = found.get("metadata") or {}
+        if not metadata.get("uid") or not metadata.get("name"):
+            raise ApiUnavailable(f"the answer for Node {self._node!r} is not a Node")
+        return {
+            "apiVersion": "v1",
+            "kind": "Node",
+            "name": metadata["name"],
+            "uid": metadata["uid"],
+            "controller": True,
+        }
+
+    def minor_version(self) -> int:
+        """Returns 34 for Kubernetes 1.34."""
+        return self._api.minor_version()
+
+    def list(self, scope: Scope) -> ListResult:
+        found = list_all(self._api, _PATH, self._queries[scope])
+        items = tuple(item for item in found.items if self._is_own(scope, item))
+        return ListResult(items, found.resource_version)
+
+    def watch(self, scope: Scope, resource_version: str) -> Iterator[WatchEvent]:
+        """Returns the events after ``resource_version``, until the API server ends the watch."""
+        for event in watch(self._api, _PATH, self._queries[scope], resource_version):
+            if event.kind == "BOOKMARK" or self._is_own(scope, event.object):
+                yield event
+            else:  # the slice may have belonged to this publisher before this change
+                yield WatchEvent("DELETED", event.object)
+
+    def node_pool_names(self) -> Mapping[str, str]:
+        """Returns the pool names that are already taken, each with the slice that uses it."""
+        found: list[NodePool] = []
+        query = {"fieldSelector": f"spec.driver={self._driver}"}
+        for page in self._api.pages(_PATH, query, accept=_TABLE):
+            columns = [column.get("name") for column in page.get("columnDefinitions") or []]
+            if "Node" not in columns or "Pool" not in columns:
+                raise ApiUnavailable(
+                    f"the API server's Table for {_PATH} lacks the columns Node and Pool"
+                )
+            for row in page.get("rows") or []:
+                cells = dict(zip(columns, row["cells"], strict=True))
+                metadata, nodes = row["object"]["metadata"], owners(row["object"])
+                if node := cells["Node"] or next(iter(nodes), ""):
+                    created = str(metadata.get("creationTimestamp"))
+                    found.append(NodePool(created, node, metadata["name"], cells["Pool"]))
+        return names_in_use(found, self._node)
+
+    def _is_own(self, scope: Scope, item: Mapping[str, Any]) -> bool:
+        if scope is Scope.NODE:
+            return True
+        nodes = owners(item)
+        return self._node in nodes if self._node else not nodes
+
+    def create(self, body: JSON) -> JSON:
+        return self._api.request("POST", _PATH, None, body)
+
+    def dry_run(self, body: JSON) -> JSON:
+        metadata = {k: v for k, v in body["metadata"].items() if k == "ownerReferences"}
+        named = body | {"metadata": metadata | {"name": f"dry-run-{uuid.uuid4().hex}"}}
+        return self._api.request("POST", _PATH, {"dryRun": "All"}, named)
+
+    def update(self, body: JSON) -> JSON:
+        """Raises ApiConflict if another client has changed the slice."""
+        return self._api.request("PUT", f"{_PATH}/{body['metadata']['name']}", None, body)
+
+    def delete(self, name: str, uid: str) -> None:
+        """Raises ApiConflict if the name now belongs to a slice with another UID."""
+        try:
+            options = {"kind": "DeleteOptions", "apiVersion": "v1", "preconditions": {"uid": uid}}
+            self._api.request("DELETE", f"{_PATH}/{name}", None, options)
+        except ApiNotFound:
+            _log.debug("slice already deleted", slice=name)
+
+
+@dataclass(frozen=True, slots=True)
+class Relisted:
+    scope: Scope
+    items: tuple[dict[str, object], ...]
+
+
+class SliceWatch:
+    """Lists and watches slices, and passes the results to ``handle``.
+
+    On a node, slices without ``nodeName`` are watched only if the driver publishes such slices.
+    This watch also reports the slices of other nodes.
+    """
+
+    def __init__(
+        self,
+        api: SliceClient,
+        scope: Scope,
+        handle: Callable[[Relisted | WatchEvent], None],
+        *,
+        clock: Callable[[], float] = time.monotonic,
+    ) -> None:
+        self._api = api
+        self._scope = scope
+        self._handle = handle
+        self._clock = clock
+        self._stopping = threading.Event()
+        self._enabled = threading.Event()
+        self._began, self._events = math.inf, 0  # of the current stream
+        if scope is Scope.NODE:
+            self._enabled.set()
+
+    def enable(self) -> None:
+        self._enabled.set()
+
+    def stop(self) -> None:
+        self._stopping.set()
+        self._enabled.set()
+
+    def run(self) -> None:
+        failures = 0
+        while not self._stopping.is_set():
+            self._began, self._events = math.inf, 0
+            try:
+                listed = self._api.list(self._scope)
+                self._handle(Relisted(self._scope, listed.items))
+                if listed.items:
+                    self._enabled.set()
+                self._enabled.wait()
+                self._watch(listed.resource_version)
+                failures = 0
+            except ApiExpired:
+                failures = self._count(failures)
+            except ApiError as error:
+                failures = self._count(failures)
+                scope = self._scope.value
+                _log.warning(
+                    "failed to watch slices", scope=scope, error=str(error), failures=failures
+                )
+            except Exception:  # noqa: BLE001 - the driver must still serve claims
+                failures = self._count(failures)
+                _log.exception("unexpected error while watching slices")
+            if failures:
+                self._stopping.wait(backoff(failures))
+
+    def _count(self, failures: int) -> int:
+        worked = self._events > 0 or self._clock() - self._began >= _WORKING
+        return 1 if worked else failures + 1
+
+    def _watch(self, version: str) -> None:
+        """Raises ApiError if the slices have to be listed again."""
+        while not self._stopping.is_set():
+            self._began, self._events = self._clock(), 0
+            for event in self._api.watch(self._scope, version):
+                self._events += 1
+                version = event.object.get("metadata", {}).get("resourceVersion", version)
+                if event.kind != "BOOKMARK":
+                    self._handle(event)
+                if self._stopping.is_set():
+                    return
+            if not self._events and self._clock() - self._began < _SHORT:
+                raise ApiUnavailable("the server ended the watch immediately")

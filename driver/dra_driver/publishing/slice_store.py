@@ -1,0 +1,120 @@
+"""A copy of this publisher's ResourceSlices, updated by lists, watch events and its own writes."""
+
+from __future__ import annotations
+
+import enum
+from collections.abc import Collection, Mapping
+from typing import Any
+
+from dra_driver.publishing.conflicts import publisher_mark
+from dra_service.kube.watch import WatchEvent
+
+Item = dict[str, Any]
+
+
+class Scope(enum.Enum):
+    #: Slices with the ``nodeName`` of this node.
+    NODE = "node"
+    #: Slices without ``nodeName``. On a node: only slices whose owner is this Node. With
+    #: ``--no-node``: only slices whose owner is no Node.
+    SHARED = "shared"
+
+
+class SliceStore:
+    """Keeps the slices in memory. Not thread-safe."""
+
+    def __init__(self, scopes: Collection[Scope] = tuple(Scope)) -> None:
+        self._scopes = frozenset(scopes)
+        self._items: dict[str, Item] = {}
+        self._listed: set[Scope] = set()
+        # UIDs of slices that this publisher deleted and the watch has not yet reported as deleted.
+        self._deleted: set[str] = set()
+
+    @property
+    def synced(self) -> bool:
+        return self._listed == self._scopes
+
+    def items(self) -> list[Item]:
+        return list(self._items.values())
+
+    def get(self, name: str) -> Item | None:
+        return self._items.get(name)
+
+    def replace(self, scope: Scope, items: tuple[Item, ...]) -> bool:
+        for item in items:
+            _check(item)
+        known = {n: i for n, i in self._items.items() if _scope(i) is scope}
+        fresh = {item["metadata"]["name"]: _unless_changed(item, known) for item in items}
+        changed = scope not in self._listed or _versions(fresh) != _versions(known)
+        others = {n: i for n, i in self._items.items() if _scope(i) is not scope}
+        self._items = others | fresh
+        self._listed.add(scope)
+        self._deleted.clear()
+        return changed
+
+    def apply(self, event: WatchEvent) -> bool:
+        """Store a watch event; returns whether another client has changed the slice."""
+        metadata = event.object["metadata"]
+        name, uid = metadata["name"], metadata["uid"]
+        _check(event.object)
+        known = self._items.get(name)
+        if event.kind == "DELETED":
+            self._deleted.discard(uid)
+            if known is None or known["metadata"]["uid"] != uid:
+                return False
+            del self._items[name]
+            return True
+        # The event may be older than the server's answer to a write of this publisher.
+        if uid in self._deleted or (known is not None and not _newer(event.object, known)):
+            return False
+        self._items[name] = event.object
+        if known is None or known["spec"] != event.object["spec"]:
+            return True
+        return owners(known) != owners(event.object) or publisher_mark(known) != publisher_mark(
+            event.object
+        )
+
+    def update(self, item: Item) -> None:
+        _check(item)
+        self._items[item["metadata"]["name"]] = item
+
+    def delete(self, name: str) -> None:
+        """Remove a slice from memory.
+
+        Must be called after this publisher has deleted the slice in the cluster.
+        """
+        self._deleted.add(self._items.pop(name)["metadata"]["uid"])
+
+
+def owners(item: Mapping[str, Any]) -> list[str]:
+    found = item.get("metadata", {}).get("ownerReferences") or []
+    return [str(o.get("name")) for o in found if o.get("kind") == "Node"]
+
+
+def _check(item: Mapping[str, Any]) -> None:
+    """Raises KeyError or TypeError if the object is not a ResourceSlice."""
+    _ = _identity(item), item["metadata"]["name"], item["spec"]["pool"]["name"]
+
+
+def _scope(item: Mapping[str, Any]) -> Scope:
+    return Scope.NODE if item["spec"].get("nodeName") else Scope.SHARED
+
+
+def _unless_changed(item: Item, known: Mapping[str, Item]) -> Item:
+    """Returns the known object if it is the same version, so that it is not parsed again."""
+    before = known.get(item["metadata"]["name"])
+    return item if before is None or _identity(before) != _identity(item) else before
+
+
+def _identity(item: Mapping[str, Any]) -> tuple[str, str]:
+    return item["metadata"]["uid"], item["metadata"]["resourceVersion"]
+
+
+def _versions(items: Mapping[str, Mapping[str, Any]]) -> dict[str, str]:
+    return {name: item["metadata"]["resourceVersion"] for name, item in items.items()}
+
+
+def _newer(a: Mapping[str, Any], b: Mapping[str, Any]) -> bool:
+    """Compares ``resourceVersion`` as a number, which KEP-5504 allows."""
+    first, second = a["metadata"]["resourceVersion"], b["metadata"]["resourceVersion"]
+    return int(first) > int(second) if first.isdigit() and second.isdigit() else first != second

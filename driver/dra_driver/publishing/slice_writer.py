@@ -1,0 +1,272 @@
+"""Writes ResourceSlices, and compares what the API server stored with what was sent.
+
+The server may drop fields, so that the stored slice differs from the sent one. :class:`SliceWriter`
+remembers both. Otherwise it would take the difference for a change by another client, and correct
+the slice again and again.
+"""
+
+from __future__ import annotations
+
+from collections.abc import Callable, Collection, Iterator, Mapping
+from contextlib import contextmanager
+from dataclasses import dataclass, replace
+from typing import Any, Final
+
+from dra_core import names, wire
+from dra_core.errors import (
+    ApiBusy,
+    ApiConflict,
+    ApiError,
+    ApiNotFound,
+    ApiUnavailable,
+    InvalidObject,
+)
+from dra_core.model.slices import PublishedSlice
+from dra_core.names import DriverName, NodeName, PoolName
+from dra_core.publishing import planner, taint_times
+from dra_core.wire import dropped_fields
+from dra_driver.publishing.conflicts import MARK, PublisherConflicts
+from dra_driver.publishing.events import EventRecorder
+from dra_driver.publishing.rate_limits import NotPublishing, WriteLimit
+from dra_driver.publishing.slice_client import SliceClient
+from dra_driver.publishing.slice_store import Scope, SliceStore, owners
+from dra_service.process.metrics import Registry
+
+#: Metadata that others may set and an update must keep.
+_KEPT_METADATA: Final = ("labels", "annotations", "finalizers")
+
+
+@dataclass(frozen=True, slots=True)
+class _Write:
+    """A write in which the API server dropped some fields of the slice."""
+
+    sent: PublishedSlice
+    stored: Mapping[str, Any]
+
+
+class SliceWriter:
+    """Writes ResourceSlices and keeps ``store`` up to date. Not thread-safe.
+
+    Writes raise ApiError, or NotPublishing if ``holds_lock`` returns False.
+    """
+
+    def __init__(
+        self,
+        driver: DriverName,
+        node: NodeName | None,
+        api: SliceClient,
+        store: SliceStore,
+        *,
+        scopes: Collection[Scope],
+        holds_lock: Callable[[], bool],
+        limit: WriteLimit,
+        metrics: Registry,
+        events: EventRecorder,
+        conflicts: PublisherConflicts,
+    ) -> None:
+        self._driver = driver
+        self._node = node
+        self._api = api
+        self._store = store
+        self._scopes = scopes
+        self._holds_lock = holds_lock
+        self._limit = limit
+        self._metrics = metrics
+        self._events = events
+        self._conflicts = conflicts
+        self._writes: dict[str, _Write] = {}
+        self._parsed: dict[str, tuple[object, PublishedSlice]] = {}  # by name, with its spec
+        self._name_conflicts: dict[tuple[PoolName, int], int] = {}
+        self._owner: Mapping[str, Any] | None = None
+        self._owner_known = False
+        self._dropped: set[str] = set()
+        self._owner_dropped: set[str] = set()  # slices that were stored without an owner
+        self._uncertain = False  # whether a write may have been made although it failed
+        self.writes_made = 0
+
+    def forget_owner(self) -> None:
+        """Read the Node again before the next write.
+
+        Must be called when the Node may have been deleted and created again.
+        """
+        self._owner_known = False
+
+    def _read_owner(self) -> Mapping[str, Any] | None:
+        if not self._owner_known:
+            self._owner = self._api.owner()
+            self._owner_known = True
+        return self._owner
+
+    def _begin_write(self, verb: str) -> None:
+        self._limit.wait()
+        if not self._holds_lock():
+            raise NotPublishing
+        self._metrics.add("writes_total", verb=verb)
+
+    def relist_if_uncertain(self) -> None:
+        """If the last write got no answer, list the slices to find out whether it succeeded.
+
+        The watch may be broken, too. With outdated slices, the publisher could use a pool
+        generation twice, for different devices.
+        """
+        if self._uncertain:
+            self._relist()
+            self._uncertain = False
+
+    @contextmanager
+    def _writing(self) -> Iterator[None]:
+        try:
+            yield
+            self.writes_made += 1
+        except ApiError as error:
+            no_answer = isinstance(error, ApiUnavailable) and not isinstance(error, ApiBusy)
+            self._uncertain = self._uncertain or no_answer
+            raise
+        except Exception:
+            self._uncertain = True  # the answer could not be parsed
+            raise
+
+    def name(self, pool: PoolName, index: int) -> str:
+        """Returns a slice name that no other client uses. ``index`` counts the slices of a pool."""
+        attempt = self._name_conflicts.get((pool, index), 0)
+        return names.slice_name(index, self._node or "", self._driver, pool, attempt)
+
+    def has_valid_metadata(self, name: str) -> bool:
+        """Whether the slice has the mark of this publisher and, on a node, an owner.
+
+        If the API server has dropped the owner, the slice still counts as valid: writing it again
+        would change nothing.
+        """
+        item = self._store.get(name)
+        if item is not None and self._conflicts.is_foreign(item):
+            return False
+        if self._node is None or item is None or name in self._owner_dropped:
+            return True
+        return bool(owners(item))
+
+    def parse(self, item: Mapping[str, Any]) -> PublishedSlice:
+        """If the slice in the cluster is invalid, the result has no devices."""
+        name = item["metadata"]["name"]
+        known = self._parsed.get(name)
+        if known is not None and known[0] is item["spec"]:
+            return known[1]
+        try:
+            found = wire.published_slice(item)
+        except InvalidObject as error:
+            self._events.log_once("invalid slice, replacing it", f"slice {name}", str(error))
+            pool = item["spec"]["pool"]
+            found = PublishedSlice(
+                name, pool["name"], pool["generation"], pool["resourceSliceCount"]
+            )
+        self._parsed[name] = (item["spec"], found)
+        return found
+
+    def as_sent(self, item: Mapping[str, Any]) -> PublishedSlice:
+        """Adds the fields that the API server dropped, unless another client changed the slice."""
+        published = self.parse(item)
+        write, spec = self._writes.get(published.name), item["spec"]
+        if write is None or (write.stored is not spec and write.stored != spec):
+            return published
+        known = taint_times.times(published.devices)
+        return replace(write.sent, devices=taint_times.with_known_times(write.sent.devices, known))
+
+    def _body(self, wanted: PublishedSlice) -> dict[str, Any]:
+        body = wire.slice_to_json(wanted, self._driver, self._node, self._read_owner())
+        body["metadata"]["annotations"] = {MARK: self._conflicts.mark}
+        return body
+
+    def dry_run(self, wanted: PublishedSlice) -> PublishedSlice:
+        self._begin_write("dry-run")
+        return wire.published_slice(self._api.dry_run(self._body(wanted)))
+
+    def write_mark(self, name: str) -> None:
+        """Mark a slice as written by this publisher, and change nothing else."""
+        item = self._store.get(name)
+        if item is None:
+            return
+        self._begin_write("update")
+        metadata = item["metadata"]
+        annotations = {**(metadata.get("annotations") or {}), MARK: self._conflicts.mark}
+        kind = {"apiVersion": wire.API_VERSION, "kind": "ResourceSlice"}
+        body = {**item, **kind, "metadata": {**metadata, "annotations": annotations}}
+        with self._writing():
+            self._store.update(self._update(name, body))
+
+    def delete(self, name: str) -> None:
+        item = self._store.get(name)
+        if item is None:
+            return
+        self._begin_write("delete")
+        with self._writing():
+            try:
+                self._api.delete(name, item["metadata"]["uid"])
+            except ApiConflict:
+                self._relist()  # the name may belong to another object by now
+                raise
+        self._store.delete(name)
+        self._parsed.pop(name, None)
+        self._writes.pop(name, None)
+        self._owner_dropped.discard(name)
+
+    def write(self, write: planner.Create | planner.Update) -> PublishedSlice:
+        """Returns the slice as the API server has stored it."""
+        self._begin_write(type(write).__name__.lower())
+        wanted = write.slice
+        body = self._body(wanted)
+        with self._writing():
+            if isinstance(write, planner.Create):
+                stored = self._create(wanted, body)
+            else:
+                stored = self._update(wanted.name, body)
+            self._store.update(stored)
+        if owners(stored):
+            self._owner_dropped.discard(wanted.name)
+        else:
+            self._owner_dropped.add(wanted.name)
+        if stored["spec"] == body["spec"]:
+            self._writes.pop(wanted.name, None)
+            self._parsed[wanted.name] = (stored["spec"], wanted)
+        else:
+            self._writes[wanted.name] = _Write(wanted, stored["spec"])
+        return self.parse(stored)
+
+    def new_dropped_fields(self, name: str, sent: PublishedSlice) -> list[str]:
+        """Returns the fields that the API server has dropped for the first time."""
+        if name not in self._writes:
+            return []
+        item = self._store.get(name)
+        found = set(dropped_fields(self._body(sent)["spec"], (item or {}).get("spec")))
+        new = found - self._dropped
+        self._dropped |= new
+        return sorted(new)
+
+    def _create(self, wanted: PublishedSlice, body: dict[str, Any]) -> dict[str, Any]:
+        try:
+            return self._api.create(body)
+        except ApiConflict:
+            # Either an earlier create succeeded without an answer, or the slice belongs to another
+            # publisher. Then the next attempt uses another name.
+            self._relist()
+            if self._store.get(wanted.name) is None:
+                key = (wanted.pool, names.slice_index(wanted.name) or 0)
+                self._name_conflicts[key] = self._name_conflicts.get(key, 0) + 1
+            raise
+
+    def _update(self, name: str, body: dict[str, Any]) -> dict[str, Any]:
+        known = self._store.get(name)
+        try:
+            if known is None:
+                raise ApiNotFound(name)  # noqa: TRY301 - deleted while the plan was carried out
+            old = known["metadata"]
+            marks = body["metadata"]["annotations"]
+            body["metadata"] |= {key: old[key] for key in _KEPT_METADATA if key in old}
+            body["metadata"]["annotations"] = {**(old.get("annotations") or {}), **marks}
+            body["metadata"] |= {"resourceVersion": old["resourceVersion"], "uid": old["uid"]}
+            return self._api.update(body)
+        except (ApiNotFound, ApiConflict):
+            self._relist()  # changed a moment ago: do not wait for the watch
+            raise ApiConflict(f"ResourceSlice {name!r} was changed by another client") from None
+
+    def _relist(self) -> None:
+        for scope in self._scopes:
+            self._store.replace(scope, self._api.list(scope).items)
