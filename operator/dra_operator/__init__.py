@@ -1,1 +1,1 @@
-"""The operator: evicts pods from tainted devices, gently and in order."""
+"""The operator: evicts pods from tainted devices, and attaches devices to nodes."""

@@ -1,4 +1,4 @@
-"""``dra-operator`` and ``python -m dra_operator``."""
+"""Entry point of ``dra-operator`` and ``python -m dra_operator``."""
 
 from __future__ import annotations
 
@@ -6,13 +6,12 @@ import sys
 
 
 def main() -> int:
-    """Start the program, or say which extra is missing."""
     try:
-        from dra_operator.app import main as run  # noqa: PLC0415 - its imports are the question
+        from dra_operator.app import main as run  # noqa: PLC0415 - its imports can fail
     except ModuleNotFoundError as error:
         sys.stderr.write(
             f"dra-operator: the package {error.name!r} is missing; "
-            "install the extra: pip install 'dragoman[operator]'\n"
+            "install it with: pip install 'dragoman[operator]'\n"
         )
         return 2
     return run()

@@ -1,25 +1,32 @@
-"""What a vendor imports to write an attacher.
+"""The public API for vendors who write an attacher.
 
-An attacher speaks to whatever attaches devices to nodes: a fabric manager, a storage system. The
-operator decides when, says in the claim what came of it, and tries again. An attacher is found by
-an entry point in the group ``dragoman.attachers`` and chosen by ``--attacher DRIVER=NAME``::
+An attacher connects devices to nodes through a fabric manager, a storage system or the like. The
+operator decides when to attach, repeats failed calls, and writes the result into the ResourceClaim.
+The vendor declares the attacher as an entry point in the group ``dragoman.attachers``, and
+``--attacher DRIVER=NAME`` makes the operator use it for a driver::
 
     class MyAttacher:
-        OTHERS = ()
+        EXTERNAL_CONDITIONS = ()
         def __init__(self, context: Context) -> None: ...
-        def attach(self, wish: Wish, timeout: float) -> Progress: ...
-        def verify(self, wish: Wish, timeout: float) -> None: ...
-        def detach(self, device: DeviceId, tag: Tag, timeout: float) -> Progress: ...
-        def attachments(self, timeout: float) -> Sequence[Attachment]: ...
+        def attach(self, request: AttachRequest, timeout: float) -> AttachProgress: ...
+        def verify(self, request: AttachRequest, timeout: float) -> None: ...
+        def detach(self, device: DeviceId, owner: AttachmentOwner, timeout: float): ...
+        def list_attachments(self, timeout: float) -> Sequence[Attachment]: ...
 
-The fabric is the record of what is attached: the operator keeps none of its own. So an attacher
-stores the :class:`Tag` with each attachment and gives it back in ``attachments``.
+The operator keeps no record of attachments. The attacher must store the :class:`AttachmentOwner`
+with each attachment in the fabric, and return both from ``list_attachments``.
 
-Every call may come again after a restart, an error or a change of leader, from any thread, though
-never twice at a time for one claim and device by one operator. It has to return within ``timeout``
-seconds. An exception that is not :class:`AttachFailed` means "not now", and the call comes again:
-raise a :class:`~dra_core.errors.DraError` with a sentence for the claim's owner; the text of any
-other exception goes to the log only.
+Each method of the attacher must
+
+* be idempotent: the operator repeats calls after a restart, an error or a change of leader;
+* be thread-safe: the operator makes calls for different devices or claims at the same time;
+* return or raise within ``timeout`` seconds.
+
+For one device and claim an operator makes one call at a time. While the leader changes, the old and
+the new leader may each make one.
+
+The operator repeats a call after any exception except :class:`AttachFailed`. Users find the text of
+a :class:`~dra_core.errors.DraError` in the claim's status. The operator only logs other exceptions.
 """
 
 from __future__ import annotations
@@ -30,30 +37,35 @@ from typing import Protocol
 
 from dra_core.errors import DraError, InvalidValue
 from dra_core.model.claims import AllocationResult, ClaimReference
-from dra_core.taints import DeviceId
+from dra_core.model.devices import DeviceId
+from dra_core.names import DeviceName, DriverName, PoolName
 
 __all__ = [
     "AllocationResult",
     "AttachFailed",
+    "AttachProgress",
+    "AttachRequest",
     "Attacher",
+    "AttacherFactory",
     "Attachment",
+    "AttachmentOwner",
     "ClaimReference",
     "Context",
     "DeviceId",
+    "DeviceName",
     "DraError",
-    "Factory",
+    "DriverName",
     "InvalidValue",
-    "NotNow",
-    "Progress",
-    "Tag",
-    "Wish",
+    "PoolName",
+    "RetryLater",
 ]
 
 
 class AttachFailed(DraError):
-    """This device cannot be attached for this claim; another device should be taken.
+    """An attacher raises this if the device can never be attached for this claim.
 
-    ``reason`` is one word in CamelCase (``metav1.Condition.reason``), ``message`` a sentence.
+    The scheduler then allocates another device. The claim's condition contains ``reason``, a word
+    in CamelCase, and ``message``, a sentence.
     """
 
     def __init__(self, reason: str, message: str) -> None:
@@ -61,15 +73,19 @@ class AttachFailed(DraError):
         self.reason = reason
 
 
-class NotNow(DraError):
-    """The fabric could not be asked, or is busy; the same call comes again."""
+class RetryLater(DraError):
+    """An attacher raises this if the fabric is busy or does not respond."""
 
     retryable = True
 
 
 @dataclass(frozen=True, slots=True)
-class Tag:
-    """For whom something is attached. ``cluster`` tells clusters that share a fabric apart."""
+class AttachmentOwner:
+    """The ResourceClaim for which a device is attached.
+
+    ``cluster`` is the UID of the namespace kube-system, because several clusters can share a
+    fabric.
+    """
 
     cluster: str
     namespace: str
@@ -78,31 +94,32 @@ class Tag:
 
 
 @dataclass(frozen=True, slots=True)
-class Wish:
-    """What is to be attached where, for whom.
+class AttachRequest:
+    """A device to attach to a node.
 
-    ``node`` is empty where the allocation does not name a single node. ``results`` are the claim's
-    allocation results for the device: one, or several shares.
+    ``node`` is empty if the allocation does not select a single Node.
+
+    ``results`` has several items if the claim uses several shares of the device.
     """
 
     device: DeviceId
     node: str
-    tag: Tag
+    owner: AttachmentOwner
     results: tuple[AllocationResult, ...] = ()
 
 
 @dataclass(frozen=True, slots=True)
 class Attachment:
-    """Something that is attached, or on its way there, or on its way out."""
+    """A device that the fabric has attached to a node, is attaching, or is detaching."""
 
     device: DeviceId
     node: str
-    tag: Tag
+    owner: AttachmentOwner
 
 
 @dataclass(frozen=True, slots=True)
-class Progress:
-    """``done``, or how far it is in a few words."""
+class AttachProgress:
+    """While ``done`` is false, the operator repeats the call. ``message`` explains the delay."""
 
     done: bool
     message: str = ""
@@ -110,38 +127,54 @@ class Progress:
 
 @dataclass(frozen=True, slots=True)
 class Context:
-    """What an attacher gets to know: its driver, and the ``--attacher-option`` values for it."""
+    """What an attacher gets from the operator.
+
+    ``driver`` is the name of the DRA driver. ``options`` come from ``--attacher-option``.
+    """
 
     driver: str
     options: Mapping[str, str]
 
 
 class Attacher(Protocol):
-    """Attaches the devices of one driver. See the module."""
+    """The interface that a vendor implements. Each DRA driver has its own attacher."""
 
     @property
-    def OTHERS(self) -> Sequence[str]:  # noqa: N802 - a constant of the class
-        """Binding and binding failure conditions that somebody else sets: a node agent, say."""
+    def EXTERNAL_CONDITIONS(self) -> Sequence[str]:  # noqa: N802 - a constant of the class
+        """Binding conditions and binding failure conditions that the operator must not set.
 
-    def attach(self, wish: Wish, timeout: float) -> Progress:
-        """Begin, go on, or find it done: attached exactly once, to that node, for that tag.
-
-        What stands in the way and has the same tag (another node, a second attachment) is to be
-        taken away; what has another tag is ``NotNow``, since it may be on its way out.
+        Another program sets them, such as the driver on the node.
         """
 
-    def verify(self, wish: Wish, timeout: float) -> None:
-        """Return if it works from end to end; called after ``attach`` is done."""
+    def attach(self, request: AttachRequest, timeout: float) -> AttachProgress:
+        """Attach the device to the requested node, exactly once, for the requested owner.
 
-    def detach(self, device: DeviceId, tag: Tag, timeout: float) -> Progress:
-        """Take away all that is there for device and tag; done when nothing is left."""
+        Remove other attachments of the device for the same owner. If the device is attached for
+        another owner, change nothing and raise RetryLater: the operator may detach the device soon.
+        """
 
-    def attachments(self, timeout: float) -> Sequence[Attachment]:
-        """All there are, of all clusters, complete: what is not listed counts as not there."""
+    def verify(self, request: AttachRequest, timeout: float) -> None:
+        """Raise RetryLater or AttachFailed if the attached device does not work.
+
+        The operator calls this after ``attach`` has returned ``done=True``.
+        """
+
+    def detach(self, device: DeviceId, owner: AttachmentOwner, timeout: float) -> AttachProgress:
+        """Detach the device from all nodes to which it is attached for ``owner``.
+
+        Return ``done=True`` only when the device is detached from all of them.
+        """
+
+    def list_attachments(self, timeout: float) -> Sequence[Attachment]:
+        """Return all attachments of the driver's devices, including those of other clusters.
+
+        Raise RetryLater if the list may be incomplete. Otherwise the operator would attach the
+        missing devices again.
+        """
 
 
-class Factory(Protocol):
-    """Makes an attacher; usually its class."""
+class AttacherFactory(Protocol):
+    """The object that the entry point names. Usually this is the class of the attacher."""
 
     def __call__(self, context: Context) -> Attacher:
-        """Raises InvalidValue with a sentence if an option is wrong. Does not connect."""
+        """Raise InvalidValue if an option is invalid. Do not connect to the fabric yet."""

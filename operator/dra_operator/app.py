@@ -1,10 +1,12 @@
-"""Composition root of the operator.
+"""Connects the parts of the operator and runs them in threads.
 
-Threads: watches (kopf), leadership, mode, rule conditions, comparison, attempts (a pool and one for
-each attacher), probes, and the main one, which runs what is due. Start: settings, credentials, then
-all of them; nothing is evicted or attached before all objects have been read once and this instance
-leads, and nothing is evicted before the mode is decided. Stop (SIGTERM, SIGINT): no new attempts,
-the running ones end, the Lease is released, so that another instance takes over at once.
+The main thread starts the evictions and attachments that are due. They run in thread pools: one for
+evictions, and one for each driver with an attacher. Everything else has a thread of its own.
+
+The operator evicts and attaches nothing before the caches are synced and this instance is the
+leader. Evictions also wait until the mode (``evict`` or ``observe``) is known. After SIGTERM or
+SIGINT the operator finishes running attempts and releases the Lease, so that another instance can
+take over immediately.
 """
 
 from __future__ import annotations
@@ -17,6 +19,7 @@ import time
 from collections.abc import Callable, Sequence
 from concurrent.futures import ThreadPoolExecutor
 from contextlib import ExitStack
+from functools import partial
 from types import FrameType
 from typing import Final, cast
 
@@ -24,300 +27,344 @@ import structlog
 
 from dra_core.errors import DraError, InvalidValue, StorageError
 from dra_core.names import DriverName
-from dra_core.taints import Reading
-from dra_operator import attachers, binding, config, modes
-from dra_operator.adapters import (
-    comparison,
-    inventory,
-    kube,
-    kube_claims,
-    kube_events,
-    kube_objects,
-    kube_rules,
-    metrics,
-    watches,
-)
-from dra_operator.cluster import CLAIMS, PODS, RULES, Cluster
-from dra_operator.config import Settings
-from dra_operator.evictions import Evictions, Limits, World
-from dra_operator.handlers import Intake, Several
-from dra_operator.modes import Choice, Detection
-from dra_operator.ports import Mode
-from dra_operator.rule_reports import RuleReports
-from dra_service import leases, logs, probes
-from dra_service.leadership import Leadership
+from dra_core.pools.taints import TolerationSemantics
+from dra_operator.attaching import attacher_loader, claim_client
+from dra_operator.attaching import interfaces as attaching
+from dra_operator.attaching.controller import AttachmentController
+from dra_operator.cache.cluster import ClusterCache
+from dra_operator.cache.device_counts import DeviceCounts
+from dra_operator.cache.handlers import EventRouter
+from dra_operator.cache.watches import Watches
+from dra_operator.eviction.controller import EvictionController, Limits
+from dra_operator.eviction.mode import InTreeEvictorProbe, ModeSelector, find_obstacle
+from dra_operator.eviction.pod_client import PodClient
+from dra_operator.eviction.rule_client import ProbeRuleClient, RuleStatusClient
+from dra_operator.eviction.rule_status import RuleStatusWriter
+from dra_operator.eviction.taint_client import TaintClient
+from dra_operator.explaining.pending_pods import PendingPods
+from dra_operator.maintenance import drain, handlers
+from dra_operator.maintenance.client import MaintenanceClient
+from dra_operator.maintenance.controller import MaintenanceController
+from dra_operator.process import config, metrics
+from dra_operator.process.config import Settings
+from dra_operator.process.error_boundary import ErrorBoundary
+from dra_operator.process.events import KubeEventRecorder
+from dra_operator.process.interfaces import Dependencies, Mode
+from dra_operator.process.resources import CLAIMS, PODS, RULES
+from dra_service.kube.client import ApiClient
+from dra_service.kube.leader_election import LeaderElection, LeaseClient
+from dra_service.process import logs, threads
+from dra_service.process.probes import Check, CheckResult, ProbeServer
 
 _log = structlog.get_logger(__name__)
 
 _USAGE: Final = 2
-#: Attempts that run side by side.
-_ATTEMPTS: Final = 16
-#: Seconds: the longest pause of the main loop, after which a look is due whatever happened; without
-#: a turn of it the program counts as dead; and between comparisons that were asked for.
-_TURN, _DEAD, _COMPARE = 2.0, 30.0, 5.0
-#: Seconds between looks at what is looked at all the time.
+#: Number of threads in each thread pool.
+_THREADS: Final = 16
+#: Seconds: the longest pause of the main loop, how long ago its last iteration may be before
+#: ``/healthz`` fails, and the shortest time between two resyncs.
+_PAUSE, _STALLED, _RESYNC = 2.0, 30.0, 5.0
+#: Seconds between iterations of the loops in other threads.
 _SECOND: Final = 1.0
 
 
 def main(arguments: Sequence[str] | None = None) -> int:
-    """Run the operator; the exit status.
+    """Run the operator until SIGTERM or SIGINT; returns the exit status.
 
-    0 after a stop that was asked for, 1 if it had to give up, 2 if settings or surroundings do not
-    allow it to start.
+    0: stopped by a signal. 1: unrecoverable error. 2: invalid settings.
     """
     try:
         settings = config.parse(list(sys.argv[1:] if arguments is None else arguments))
         if not isinstance(settings, Settings):
             return settings
         logs.configure(settings.log_level, cast("logs.LogFormat", settings.log_format))
-        logs.bridge("kopf", "asyncio", "aiohttp", "urllib3", "kubernetes")
-        return _Instance(settings).run()
+        logs.forward_library_logs("kopf", "asyncio", "aiohttp", "urllib3", "kubernetes")
+        return _Operator(settings).run()
     except (InvalidValue, StorageError) as error:
-        sentence = " ".join(str(error).split())
-        print(f"{config.PROGRAM}: {sentence}", file=sys.stderr)  # noqa: T201 - to who starts it
+        message = " ".join(str(error).split())
+        print(f"{config.PROGRAM}: {message}", file=sys.stderr)  # noqa: T201 - for the user
         return _USAGE
     except DraError as error:
-        _log.error("giving up", error=str(error))
+        _log.error("operator failed", error=str(error))
         return 1
 
 
 class _Clock:
-    """See :class:`dra_operator.ports.Clock`."""
-
     def now(self) -> dt.datetime:
-        """In UTC."""
         return dt.datetime.now(dt.UTC)
 
     def monotonic(self) -> float:
-        """Seconds."""
         return time.monotonic()
 
 
-class _Instance:
-    """One run of the operator."""
-
+class _Operator:
     def __init__(self, settings: Settings) -> None:
         s = self._settings = settings
         self._stop = threading.Event()
         self._wake = threading.Event()
-        self._doubt = threading.Event()
-        self._failed = self._asked = False
-        self._turned_at = time.monotonic()
-        self._measures = metrics.registry()
-        self._pool = ThreadPoolExecutor(_ATTEMPTS, "attempt")
-        self._pools: dict[DriverName, ThreadPoolExecutor] = {}
-        api = kube.KubeApi.connect(s.kubeconfig)
-        lease = leases.KubeLease(api, s.lease_namespace, s.lease_name)
-        self._leadership = Leadership(
-            lease, s.identity, self._measures, time.monotonic, self._wake.set
+        self._resync_requested = threading.Event()
+        self._stop_requested = False
+        self._last_iteration = time.monotonic()
+        self._metrics = metrics.registry()
+        self._pool = threads.pool(_THREADS, "attempt")
+        self._attacher_pools: dict[DriverName, ThreadPoolExecutor] = {}
+        api = self._api = ApiClient.connect(s.kubeconfig, "dragoman-operator")
+        self._leader_election = LeaderElection(
+            LeaseClient(api, s.lease_namespace, s.lease_name),
+            s.identity,
+            self._metrics,
+            time.monotonic,
+            self._wake.set,
         )
-        self._inventory = inventory.Inventory(api, s.namespaces)
-        self._choice = Choice(
+        self._mode = ModeSelector(
             s.mode,
-            Detection(kube_rules.KubeProbes(api, self._path), time.monotonic, self._measures),
+            InTreeEvictorProbe(ProbeRuleClient(api, self._path), time.monotonic, self._metrics),
             self._term,
             self._wake.set,
         )
-        self._evictions = Evictions(
-            Cluster(_Clock().now, Reading(s.empty_effect == "matches-all")),
-            World(
-                pods=kube_objects.KubePods(api),
-                taints=kube_objects.KubeTaints(api, self._path),
-                notices=kube_events.KubeNotices(api, self._path, s.identity, "Evict"),
-                measures=self._measures,
+        events = KubeEventRecorder(api, self._path, s.identity, "Evict")
+        self._evictions = EvictionController(
+            ClusterCache(_Clock().now, TolerationSemantics(s.empty_effect == "matches-all")),
+            Dependencies(
+                pods=PodClient(api),
+                taints=TaintClient(api, self._path),
+                events=events,
+                metrics=self._metrics,
                 clock=_Clock(),
-                start=self._start,
-                mode=lambda: self._choice.mode,
-                allowed=self._allowed,
+                submit=self._submit,
+                mode=lambda: self._mode.mode,
+                may_write=self._may_write,
                 wake=self._wake.set,
-                doubt=self._doubt.set,
+                request_resync=self._resync_requested.set,
             ),
             Limits(
-                s.pods_per_second, s.pool_share, s.hold_share, s.delete_after, s.report_unstarted
+                pods_per_second=s.pods_per_second,
+                pool_share=s.pool_share,
+                hold_share=s.hold_share,
+                delete_after=s.delete_after,
+                report_pending_after=s.report_pending_after,
             ),
         )
-        self._reports = RuleReports(
+        self._rule_status = RuleStatusWriter(
             self._evictions,
-            kube_rules.KubeRuleStatus(api, self._path),
+            RuleStatusClient(api, self._path),
             _Clock(),
-            self._measures,
-            self._choice,
+            self._metrics,
+            self._mode,
+            events=events,
         )
-        self._bindings = self._binding(api)
-        self._view = Several(self._evictions, self._bindings)
-        self._intake = Intake(self._view)
-        self._watches = watches.Watches(
-            api, self._inventory, self._intake, self._measures, s.namespaces
+        self._attachments = self._create_attachment_controller()
+        #: In some namespaces alone, devices that others use would look free.
+        self._devices = None if s.namespaces else DeviceCounts(self._metrics)
+        self._router = EventRouter(self._evictions, self._attachments, devices=self._devices)
+        self._maintenances = self._create_maintenance_controller(events)
+        self._watches = Watches(
+            api,
+            self._router,
+            self._metrics,
+            namespaces=s.namespaces,
+            on_synced=self._wake.set,
+            register=partial(handlers.register, self._maintenances),
         )
 
-    def _binding(self, api: kube.KubeApi) -> binding.Bindings:
-        """Each driver has threads of its own, so that one that hangs delays no other."""
-        s = self._settings
-        chosen = attachers.load(s.attachers, s.attacher_options)
-        self._pools = {d: ThreadPoolExecutor(_ATTEMPTS, f"attach {d}") for d in chosen}
-        return binding.Bindings(
-            chosen,
-            binding.World(
-                claims=kube_claims.KubeClaimStatus(api, self._path),
-                holds=kube_claims.KubeHolds(api, self._path),
-                notices=kube_events.KubeNotices(api, self._path, s.identity, "Attach"),
-                measures=self._measures,
+    def _create_maintenance_controller(self, events: KubeEventRecorder) -> MaintenanceController:
+        return MaintenanceController(
+            drain.Dependencies(
+                client=MaintenanceClient(self._api, self._path),
+                pods=PodClient(self._api),
+                cache=self._evictions.locked_cache,
+                unwatched=self._unwatched,
+                events=events,
+                metrics=self._metrics,
                 clock=_Clock(),
-                start=self._start_for,
-                allowed=self._allowed,
+                may_write=lambda: self._watches.status.synced and self._may_write(),
+            )
+        )
+
+    def _create_attachment_controller(self) -> AttachmentController:
+        """Each driver has its own thread pool, so that a slow attacher does not delay others."""
+        s, api = self._settings, self._api
+        attachers = attacher_loader.load(s.attachers, s.attacher_options)
+        self._attacher_pools = {d: threads.pool(_THREADS, f"attach {d}") for d in attachers}
+        return AttachmentController(
+            attachers,
+            attaching.Dependencies(
+                claims=claim_client.ClaimStatusClient(api, self._path),
+                rules=claim_client.TaintRuleClient(api, self._path),
+                events=KubeEventRecorder(api, self._path, s.identity, "Attach"),
+                metrics=self._metrics,
+                clock=_Clock(),
+                submit_for=self._submit_for,
+                submit=self._submit,
+                may_write=self._may_write,
                 wake=self._wake.set,
             ),
-            binding.Limits(deadline=s.attach_deadline),
-            kube_claims.cluster_id(api) if chosen else "",
+            attaching.Limits(deadline=s.attach_deadline),
+            claim_client.cluster_id(api) if attachers else "",
             s.namespaces,
         )
 
     def run(self) -> int:
-        """Until a signal says stop."""
         s = self._settings
         for number in (signal.SIGTERM, signal.SIGINT):
-            signal.signal(number, self._stopped)
+            signal.signal(number, self._handle_signal)
         with ExitStack() as stack:
             if s.http_address is not None:
-                checks: dict[str, probes.Check] = {"/healthz": self._alive, "/readyz": self._ready}
-                endpoint = probes.Endpoint(
-                    s.http_address, checks, {"/metrics": self._measures.text}
-                )
-                endpoint.start()
-                stack.callback(endpoint.stop)
+                checks: dict[str, Check] = {"/healthz": self._health, "/readyz": self._readiness}
+                server = ProbeServer(s.http_address, checks, {"/metrics": self._metrics.text})
+                server.start()
+                stack.callback(server.stop)
             _log.info("starting", mode=s.mode.value, identity=s.identity, namespaces=s.namespaces)
-            watching = self._thread("watches", lambda: self._watches.run(self._wake.set))
+            watching = self._start_loop("watches", self._watches.run)
             if s.leader_election:
-                self._thread("leadership", self._lead)
-            self._thread("mode", self._choose)
-            self._thread("rule conditions", self._report)
-            self._thread("comparison", self._compare)
-            self._turn()
+                self._start_loop("leader election", self._lead)
+            self._start_loop("mode", self._update_mode)
+            self._start_loop("rule conditions", self._write_rule_conditions)
+            self._start_loop("resync", self._resync)
+            self._start_loop("maintenance", self._maintenances.run_due)
+            if devices := self._devices:
+                self._start_loop("device metrics", lambda: self._count_devices(devices))
+            if s.explain_pending_after:
+                self._start_loop("pending pods", self._explain_pending_pods)
+            self._run_main_loop()
             self._watches.stop()
-            for pool in (self._pool, *self._pools.values()):
+            for pool in (self._pool, *self._attacher_pools.values()):
                 pool.shutdown(wait=True, cancel_futures=True)
-            self._leadership.release()
+            self._leader_election.release()
             watching.join(20.0)
         _log.info("stopped")
-        return 1 if self._failed else 0
+        return 0
 
-    def _turn(self) -> None:
-        """What is due, until told to stop."""
-        while not (self._asked or self._stop.is_set()):
+    def _run_main_loop(self) -> None:
+        while not (self._stop_requested or self._stop.is_set()):
             self._wake.clear()
-            self._turned_at = time.monotonic()
-            pause = _TURN
-            if self._watches.status.complete:
-                pause = min(self._evictions.run_due(), self._bindings.run_due())
-            self._wake.wait(min(pause, _TURN))
+            self._last_iteration = time.monotonic()
+            pause = _PAUSE
+            if self._watches.status.synced:
+                pause = min(
+                    self._run_due("evictions", self._evictions),
+                    self._run_due("attachments", self._attachments),
+                )
+            self._wake.wait(min(pause, _PAUSE))
         self._stop.set()
+
+    def _run_due(self, name: str, controller: EvictionController | AttachmentController) -> float:
+        with ErrorBoundary(self._metrics, name):
+            return controller.run_due()
+        self._stop.wait(_SECOND)
+        return _PAUSE
 
     def _path(self, plural: str) -> str | None:
         return self._watches.status.path(plural)
 
+    def _unwatched(self) -> dict[str, str]:
+        served = self._watches.status.served
+        return dict(served.unwatched) if served else {}
+
     def _term(self) -> int | None:
-        return self._leadership.term if self._settings.leader_election else 0
+        return self._leader_election.term if self._settings.leader_election else 0
 
-    def _allowed(self) -> bool:
-        if self._asked or self._stop.is_set():
+    def _may_write(self) -> bool:
+        if self._stop_requested or self._stop.is_set():
             return False
-        return not self._settings.leader_election or self._leadership.leading
+        return not self._settings.leader_election or self._leader_election.is_leader
 
-    def _start(self, work: Callable[[], None]) -> None:
+    def _submit(self, work: Callable[[], None]) -> None:
         if not self._stop.is_set():
-            self._pool.submit(self._guarded, "attempt", work)
+            self._pool.submit(self._run_safely, "attempt", work)
 
-    def _start_for(self, driver: DriverName, work: Callable[[], None]) -> None:
+    def _submit_for(self, driver: DriverName, work: Callable[[], None]) -> None:
         if not self._stop.is_set():
-            self._pools[driver].submit(self._guarded, "attach", work)
+            self._attacher_pools[driver].submit(self._run_safely, "attach", work)
+
+    def _run_safely(self, name: str, work: Callable[[], None]) -> None:
+        with ErrorBoundary(self._metrics, name):
+            work()
+
+    def _handle_signal(self, number: int, frame: FrameType | None) -> None:  # noqa: ARG002
+        # Do not use a threading.Event: the interrupted main thread may hold its lock.
+        self._stop_requested = True
+
+    # -- loops of other threads
+
+    def _start_loop(self, name: str, loop: Callable[[], None]) -> threading.Thread:
+        def run() -> None:
+            while not self._stop.is_set():
+                self._run_safely(name, loop)
+                self._stop.wait(_SECOND)
+
+        return threads.start(name, run)
 
     def _lead(self) -> None:
         while not self._stop.is_set():
-            self._stop.wait(self._leadership.tick())
+            self._stop.wait(self._leader_election.renew())
 
-    def _choose(self) -> None:
-        """In mode auto: as soon as it is known which rules are served, and whenever that is due."""
-        while not self._pausing(_SECOND):
-            survey = self._watches.status.survey
-            if survey is not None:
-                why = modes.unasked(survey.minor, survey.missing.get(RULES, ""))
-                self._choice.tick(why, lambda seconds: not self._pausing(seconds))
+    def _update_mode(self) -> None:
+        while not self._stop.wait(_SECOND):
+            served = self._watches.status.served
+            if served is not None:
+                obstacle = find_obstacle(served.minor, served.unwatched.get(RULES, ""))
+                self._mode.update(obstacle, lambda seconds: not self._stop.wait(seconds))
 
-    def _report(self) -> None:
-        while not self._pausing(_SECOND):
-            complete = self._watches.status.complete
-            writing = complete and self._choice.mode is Mode.EVICT and self._allowed()
-            self._reports.tick(writing)
+    def _write_rule_conditions(self) -> None:
+        while not self._stop.wait(_SECOND):
+            evicting = self._watches.status.synced and self._mode.mode is Mode.EVICT
+            self._rule_status.write_due(evicting and self._may_write())
 
-    def _pausing(self, seconds: float) -> bool:
-        """Whether it is to stop, after so many seconds at most."""
-        return self._stop.wait(seconds)
+    def _explain_pending_pods(self) -> None:
+        s = self._settings
+        events = KubeEventRecorder(self._api, self._path, s.identity, "Explain")
+        seconds = s.explain_pending_after
+        pods = PendingPods(self._api, events, _Clock(), s.namespaces, seconds)
+        while not self._stop.wait(seconds):
+            if self._may_write():
+                pods.report()
 
-    def _compare(self) -> None:
-        """From time to time, and soon after something seemed to be out of date."""
-        until = time.monotonic() + self._settings.compare_interval
+    def _count_devices(self, devices: DeviceCounts) -> None:
+        """Uses a twentieth of a core at most, however many devices there are."""
+        begun = time.thread_time()
+        devices.report(export=self._watches.status.synced and self._may_write())
+        self._stop.wait(19 * (time.thread_time() - begun))
+
+    def _resync(self) -> None:
+        next_at = time.monotonic() + self._settings.resync_interval
         while not self._stop.is_set():
-            self._stop.wait(_COMPARE)
-            again = self._intake.listed_again
-            if not (self._doubt.is_set() or again or time.monotonic() >= until):
-                continue
-            self._doubt.clear()
-            again.clear()
-            comparison.Comparison(
-                self._inventory, self._view, self._watches.status, self._measures
-            ).run()
-            until = time.monotonic() + self._settings.compare_interval
-
-    def _stopped(self, number: int, frame: FrameType | None) -> None:  # noqa: ARG002 - signal's
-        # A plain attribute: the main thread may be holding the lock of an Event right now.
-        self._asked = True
-
-    def _thread(self, name: str, work: Callable[[], None]) -> threading.Thread:
-        thread = threading.Thread(target=self._guarded, args=(name, work), name=name, daemon=True)
-        thread.start()
-        return thread
-
-    def _guarded(self, name: str, work: Callable[[], None]) -> None:
-        try:
-            work()
-        except Exception:  # noqa: BLE001 - a bug: stop in order, the pod is restarted
-            _log.exception("a thread ended unexpectedly", thread=name)
-            self._failed = True
-            self._stop.set()
-            self._wake.set()
+            self._stop.wait(_RESYNC)
+            relisted = self._router.relisted
+            if self._resync_requested.is_set() or relisted or time.monotonic() >= next_at:
+                self._resync_requested.clear()
+                relisted.clear()
+                self._watches.resync()
+                next_at = time.monotonic() + self._settings.resync_interval
 
     # -- probes
 
-    def _alive(self) -> list[probes.Condition]:
-        silent = time.monotonic() - self._turned_at
-        trouble = self._watches.alive()
+    def _health(self) -> list[CheckResult]:
+        seconds = time.monotonic() - self._last_iteration
+        fault = self._watches.find_fault()
         return [
-            probes.Condition(
-                "Running",
-                silent < _DEAD,
-                f"the main loop turned {silent:.1f} s ago",
+            CheckResult(
+                "MainLoopRunning", seconds < _STALLED, f"last iteration {seconds:.1f} s ago"
             ),
-            probes.Condition("Watching", not trouble, trouble or "all watches work"),
+            CheckResult("WatchesHealthy", not fault, fault or "all watches are healthy"),
         ]
 
-    def _ready(self) -> list[probes.Condition]:
+    def _readiness(self) -> list[CheckResult]:
         status = self._watches.status
-        survey = status.survey
-        missing = dict(survey.missing) if survey else {}
-        needed = [missing[plural] for plural in (PODS, CLAIMS) if plural in missing]
-        leading = self._leadership.leading if self._settings.leader_election else True
-        holder = self._leadership.holder or "nobody"
+        unwatched = self._unwatched()
+        required = "; ".join(unwatched[plural] for plural in (PODS, CLAIMS) if plural in unwatched)
         return [
-            probes.Condition(
-                "Readable", not needed, "; ".join(needed) or "pods and claims may be read"
+            CheckResult(
+                "CanListAndWatch", not required, required or "pods and claims can be watched"
             ),
-            probes.Condition(
-                "Complete", status.complete, status.trouble or "everything has been read"
-            ),
-            # What follows is for people: it never makes the operator unready.
-            probes.Condition("LeftOut", True, "; ".join(missing.values()) or "nothing"),
-            probes.Condition("Mode", True, str(self._choice)),
-            probes.Condition(
-                "Leading", True, "this instance" if leading else f"another one: {holder}"
-            ),
+            CheckResult("CacheSynced", status.synced, status.last_error or "caches synced"),
+            # The following checks are for information: they never fail.
+            CheckResult("UnwatchedResources", True, "; ".join(unwatched.values()) or "none"),
+            CheckResult("Mode", True, str(self._mode)),
+            CheckResult("Leader", True, self._describe_leader()),
         ]
+
+    def _describe_leader(self) -> str:
+        if not self._settings.leader_election or self._leader_election.is_leader:
+            return "this instance"
+        return f"another instance: {self._leader_election.holder or 'none'}"

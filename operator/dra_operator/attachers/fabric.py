@@ -1,4 +1,4 @@
-"""Attacher ``fabric``: the simulated fabric manager of :mod:`dra_fabric`."""
+"""The attacher ``fabric``, for the simulated fabric manager of :mod:`dra_sandbox.fabric`."""
 
 from __future__ import annotations
 
@@ -6,30 +6,32 @@ from collections.abc import Sequence
 from dataclasses import asdict
 from typing import ClassVar, Final
 
-from dra_core.names import DeviceName, DriverName, PoolName
-from dra_fabric import client
-from dra_fabric.client import Client, Refused, Unreachable
 from dra_operator.api import (
     AttachFailed,
     Attachment,
+    AttachmentOwner,
+    AttachProgress,
+    AttachRequest,
     Context,
     DeviceId,
+    DeviceName,
+    DriverName,
     InvalidValue,
-    NotNow,
-    Progress,
-    Tag,
-    Wish,
+    PoolName,
+    RetryLater,
 )
+from dra_sandbox.fabric import client
+from dra_sandbox.fabric.client import Client, RequestError, Unreachable
 
-#: Answers that another try may change: busy, no slot free on the node, the manager's own trouble.
-_NOT_NOW: Final = (409, 507)
+#: HTTP statuses after which a retry can succeed: device busy, no free slot on the node.
+_RETRYABLE: Final = (409, 507)
 
 
 class FabricAttacher:
-    """One fabric is one pool. Options: ``url`` of the manager, ``pool``."""
+    """Options: ``url`` of the fabric manager, and ``pool``, the name of the pool of devices."""
 
-    #: Set by the node agent of the profile ``fabric``.
-    OTHERS: ClassVar[Sequence[str]] = (
+    #: The driver on the node sets these conditions (``dra-driver --profile=fabric``).
+    EXTERNAL_CONDITIONS: ClassVar[Sequence[str]] = (
         "fabric.example.com/NodeReady",
         "fabric.example.com/NodeFailed",
     )
@@ -39,79 +41,79 @@ class FabricAttacher:
         url, pool = options.pop("url", "http://127.0.0.1:8600"), options.pop("pool", "fabric")
         if options:
             raise InvalidValue(
-                f"attacher fabric has no option {next(iter(options))!r}; there are: url, pool"
+                f"attacher fabric: unknown option {next(iter(options))!r}; use url or pool"
             )
         try:
             self._client = Client(url)
         except ValueError as error:
-            raise InvalidValue(f"attacher fabric, option url: {error}") from error
+            raise InvalidValue(f"attacher fabric: invalid option url: {error}") from error
         self._driver, self._pool = DriverName(context.driver), PoolName(pool)
 
-    def attach(self, wish: Wish, timeout: float) -> Progress:
-        """Take away what is wrong, then ask for what is missing."""
-        if wish.device.pool != self._pool:
-            raise AttachFailed("UnknownPool", f"the fabric is pool {self._pool!r}")
-        if not wish.node:
-            raise AttachFailed("NoNode", "the allocation names no single node; set bindsToNode")
-        mine = self._mine(wish.device, wish.tag, timeout)
-        good = [item for item in mine if item.node == wish.node and item.state != "detaching"]
-        surplus = [item for item in mine if item not in good[:1] and item.state != "detaching"]
+    def attach(self, request: AttachRequest, timeout: float) -> AttachProgress:
+        device, node = request.device, request.node
+        if device.pool != self._pool:
+            raise AttachFailed("UnknownPool", f"the fabric has only the pool {self._pool!r}")
+        if not node:
+            raise AttachFailed(
+                "NoNode",
+                "the allocation does not select a single node; set bindsToNode on the device",
+            )
+        existing = self._find(device, request.owner, timeout)
+        usable = [item for item in existing if item.node == node and item.state != "detaching"]
         try:
-            for item in surplus:
-                self._client.detach(item.id, timeout)
-            if not good and not mine:
-                tag = asdict(wish.tag)
-                good = [self._client.attach(wish.device.device, wish.node, tag, timeout)]
+            for item in existing:
+                if item not in usable[:1] and item.state != "detaching":
+                    self._client.detach(item.id, timeout)
+            if not existing:
+                owner = asdict(request.owner)
+                usable = [self._client.attach(device.device, node, owner, timeout)]
         except Unreachable as error:
-            raise NotNow(str(error)) from error
-        except Refused as error:
-            if error.status in _NOT_NOW or error.status >= 500:
-                raise NotNow(str(error)) from error
+            raise RetryLater(str(error)) from error
+        except RequestError as error:
+            if error.status in _RETRYABLE or error.status >= 500:
+                raise RetryLater(str(error)) from error
             raise AttachFailed(error.reason, str(error)) from error
-        if not good or len(mine) > 1:
-            return Progress(False, "waiting until an earlier attachment is gone")
-        return Progress(good[0].state == "attached", f"the fabric is {good[0].state} it")
+        if not usable or len(existing) > 1:
+            return AttachProgress(False, "waiting for an earlier attachment to be removed")
+        state = usable[0].state
+        return AttachProgress(state == "attached", f"state in the fabric: {state}")
 
-    def verify(self, wish: Wish, timeout: float) -> None:
-        """The manager's own word that the link is up."""
-        for item in self._mine(wish.device, wish.tag, timeout):
-            if item.node == wish.node and item.state == "attached" and item.link == "up":
+    def verify(self, request: AttachRequest, timeout: float) -> None:
+        for item in self._find(request.device, request.owner, timeout):
+            if item.node == request.node and item.state == "attached" and item.link == "up":
                 return
-        raise NotNow(f"the link of {wish.device.device} on node {wish.node} is not up")
+        raise RetryLater(f"the link of {request.device.device} on node {request.node} is not up")
 
-    def detach(self, device: DeviceId, tag: Tag, timeout: float) -> Progress:
-        """All attachments of the device with the tag."""
-        mine = self._mine(device, tag, timeout)
+    def detach(self, device: DeviceId, owner: AttachmentOwner, timeout: float) -> AttachProgress:
+        existing = self._find(device, owner, timeout)
         try:
-            for item in mine:
+            for item in existing:
                 if item.state != "detaching":
                     self._client.detach(item.id, timeout)
-        except (Unreachable, Refused) as error:
-            raise NotNow(str(error)) from error
-        return Progress(not mine, "the fabric is detaching it")
+        except (Unreachable, RequestError) as error:
+            raise RetryLater(str(error)) from error
+        return AttachProgress(not existing, "state in the fabric: detaching")
 
-    def attachments(self, timeout: float) -> Sequence[Attachment]:
-        """What the manager lists; what has a tag of somebody else's making is not ours."""
+    def list_attachments(self, timeout: float) -> Sequence[Attachment]:
         found = []
-        for item in self._listed(timeout):
+        for item in self._list(timeout):
             try:
-                tag = Tag(**item.tag)
+                owner = AttachmentOwner(**item.tag)
             except TypeError:
-                continue
+                continue  # attached by a client that is not an operator
             device = DeviceId(self._driver, self._pool, DeviceName(item.device))
-            found.append(Attachment(device, item.node, tag))
+            found.append(Attachment(device, item.node, owner))
         return found
 
-    def _mine(self, device: DeviceId, tag: Tag, timeout: float) -> list[client.Attachment]:
-        wanted = asdict(tag)
-        return [
-            item
-            for item in self._listed(timeout)
-            if item.device == device.device and item.tag == wanted
-        ]
+    def _find(
+        self, device: DeviceId, owner: AttachmentOwner, timeout: float
+    ) -> list[client.Attachment]:
+        tag = asdict(owner)
+        attachments = self._list(timeout)
+        return [item for item in attachments if (item.device, item.tag) == (device.device, tag)]
 
-    def _listed(self, timeout: float) -> list[client.Attachment]:
+    def _list(self, timeout: float) -> list[client.Attachment]:
         try:
             return self._client.attachments(timeout)
-        except (Unreachable, Refused) as error:
-            raise NotNow(str(error)) from error
+        except (Unreachable, RequestError) as error:
+            raise RetryLater(str(error)) from error

@@ -1,0 +1,1 @@
+"""Attaches devices to the nodes of pods that wait for them."""

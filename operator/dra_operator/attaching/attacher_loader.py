@@ -1,0 +1,45 @@
+"""Loads attachers from the entry points in the group ``dragoman.attachers``."""
+
+from __future__ import annotations
+
+from collections.abc import Mapping
+from importlib.metadata import entry_points
+from typing import Final, cast
+
+from dra_core.errors import InvalidValue
+from dra_core.names import DriverName
+from dra_operator.api import Attacher, AttacherFactory, Context
+
+GROUP: Final = "dragoman.attachers"
+
+
+def load(
+    selected: Mapping[str, str], options: Mapping[str, Mapping[str, str]]
+) -> dict[DriverName, Attacher]:
+    """Creates the attachers of all drivers.
+
+    ``selected`` maps each driver to the name of an entry point. Raises InvalidValue.
+    """
+    for driver in options:
+        if driver not in selected:
+            raise InvalidValue(
+                f"--attacher-option for driver {driver!r} also needs --attacher {driver}=NAME"
+            )
+    return {
+        DriverName(driver): _create(driver, name, options.get(driver, {}))
+        for driver, name in selected.items()
+    }
+
+
+def _create(driver: str, name: str, options: Mapping[str, str]) -> Attacher:
+    found = {entry.name: entry for entry in entry_points(group=GROUP)}
+    if name not in found:
+        known = ", ".join(sorted(found)) or "none"
+        raise InvalidValue(f"--attacher {driver}={name}: unknown attacher; installed: {known}")
+    try:
+        factory = cast("AttacherFactory", found[name].load())
+    except Exception as error:  # importing a vendor's package can raise anything
+        raise InvalidValue(
+            f"--attacher {driver}={name}: cannot load {found[name].value}: {error}"
+        ) from error
+    return factory(Context(driver, dict(options)))

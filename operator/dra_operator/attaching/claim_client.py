@@ -1,0 +1,116 @@
+"""Writes conditions of claims, and creates and deletes DeviceTaintRules."""
+
+from __future__ import annotations
+
+import hashlib
+from collections.abc import Sequence
+from urllib.parse import quote
+
+import structlog
+
+from dra_core import wire
+from dra_core.claims.temporary_taints import TemporaryTaint, taint_rule
+from dra_core.errors import ApiConflict, ApiError, ApiForbidden, ApiInvalid, ApiNotFound
+from dra_core.model.claims import ClaimReference, DeviceStatus
+from dra_core.model.devices import DeviceId
+from dra_core.wire import reduced
+from dra_operator.attaching.interfaces import ConditionConflict, CurrentClaim
+from dra_operator.process.resources import CLAIMS, RULES, PathResolver, api_version
+from dra_service.kube.client import APPLY, JSON, ApiClient
+
+_log = structlog.get_logger(__name__)
+
+
+def field_manager(device: DeviceId) -> str:
+    """Returns the device's own field manager.
+
+    With a common field manager, applying the conditions of one device would remove the others.
+    """
+    return f"dragoman-binding-{hashlib.sha256('/'.join(device).encode()).hexdigest()[:16]}"
+
+
+class ClaimStatusClient:
+    def __init__(self, api: ApiClient, path: PathResolver) -> None:
+        self._api = api
+        self._path = path
+
+    def read(self, claim: ClaimReference) -> CurrentClaim:
+        path, version = self._locate(claim)
+        current = _parse(self._api.request("GET", path), version)
+        if current.claim.uid != claim.uid:
+            raise ApiNotFound(
+                f"claim {claim} was deleted, and a new claim with the same name exists"
+            )
+        return current
+
+    def apply_conditions(
+        self, device: DeviceId, current: CurrentClaim, entries: Sequence[DeviceStatus]
+    ) -> CurrentClaim:
+        claim = ClaimReference(current.claim.namespace, current.claim.name, current.claim.uid)
+        path, version = self._locate(claim)
+        body = wire.device_conditions_patch(claim, current.version, entries, version)
+        query = {"fieldManager": field_manager(device), "force": "false"}
+        try:
+            answer = self._api.request("PATCH", f"{path}/status", query, body, content=APPLY)
+        except ApiConflict as error:
+            # Any other conflict means that the resourceVersion has changed.
+            if "Apply failed" in str(error):
+                raise ConditionConflict(str(error)) from error
+            raise
+        except ApiInvalid as error:
+            # The API server answers 422, not 403, if RBAC forbids writing a driver's conditions.
+            if "is forbidden" in str(error).lower() or "forbidden:" in str(error).lower():
+                raise ApiForbidden(str(error)) from error
+            raise
+        return _parse(answer, version)
+
+    def _locate(self, claim: ClaimReference) -> tuple[str, str]:
+        collection = self._path(CLAIMS)
+        if collection is None:
+            raise ApiError(
+                "the API server does not serve ResourceClaims, or the operator is not allowed to "
+                "watch them"
+            )
+        root, _, plural = collection.rpartition("/")
+        namespace, name = quote(claim.namespace, safe=""), quote(claim.name, safe="")
+        return f"{root}/namespaces/{namespace}/{plural}/{name}", root.rpartition("/")[2]
+
+
+def _parse(data: JSON, version: str) -> CurrentClaim:
+    kind = {"apiVersion": f"{wire.GROUP}/{version}", "kind": "ResourceClaim"}
+    return CurrentClaim(reduced.claim({**data, **kind}), str(data["metadata"]["resourceVersion"]))
+
+
+class TaintRuleClient:
+    def __init__(self, api: ApiClient, path: PathResolver) -> None:
+        self._api = api
+        self._path = path
+
+    def create(self, taint: TemporaryTaint) -> bool:
+        path = self._path(RULES)
+        if path is None:
+            return False
+        version = api_version(path).rpartition("/")[2]
+        body = wire.from_v1(wire.write(taint_rule(taint)), version)
+        try:
+            self._api.request("POST", path, None, body)
+        except ApiConflict:
+            _log.debug("DeviceTaintRule already exists", rule=taint.name)
+        except ApiNotFound:
+            return False
+        return True
+
+    def delete(self, name: str, uid: str) -> None:
+        path = self._path(RULES)
+        if path is None:
+            return
+        options = {"apiVersion": "v1", "kind": "DeleteOptions", "preconditions": {"uid": uid}}
+        try:
+            self._api.request("DELETE", f"{path}/{quote(name, safe='')}", None, options)
+        except (ApiNotFound, ApiConflict):
+            _log.debug("taint already deleted", rule=name)
+
+
+def cluster_id(api: ApiClient) -> str:
+    """Returns the UID of the namespace kube-system as the cluster's ID. Raises ApiError."""
+    return str(api.request("GET", "/api/v1/namespaces/kube-system")["metadata"]["uid"])

@@ -1,0 +1,93 @@
+"""Writes the binding conditions of devices to claims.
+
+The claim is read before each write, and its resourceVersion is a precondition. So a new allocation
+of the device cannot get the conditions of the previous allocation.
+"""
+
+from __future__ import annotations
+
+from collections.abc import Callable
+from datetime import datetime
+from typing import Final
+
+from dra_core.claims import binding
+from dra_core.claims.binding import AttachTarget, ConditionState, ExternalConditions, StatusReport
+from dra_core.errors import ApiConflict, ApiNotFound
+from dra_core.model.claims import ClaimReference
+from dra_core.model.devices import DeviceId
+from dra_core.model.usage import ClaimInUse
+from dra_operator.attaching.interfaces import ClaimApi
+from dra_operator.process.interfaces import Metrics
+
+#: Maximum attempts for one write, if other clients keep changing the claim.
+_ATTEMPTS: Final = 4
+
+
+class ClaimChanged(Exception):
+    """The cached claim is outdated. ``claim`` is the current claim, None if it was deleted."""
+
+    def __init__(self, claim: ClaimInUse | None) -> None:
+        super().__init__("the claim has changed")
+        self.claim = claim
+
+
+class ConditionWriter:
+    """Thread-safe. All methods may raise ApiError."""
+
+    def __init__(
+        self,
+        api: ClaimApi,
+        external: ExternalConditions,
+        metrics: Metrics,
+        now: Callable[[], datetime],
+    ) -> None:
+        self._api = api
+        self._external = external
+        self._metrics = metrics
+        self._now = now
+
+    def write(
+        self, target: AttachTarget, report: StatusReport, deadline: datetime | None = None
+    ) -> ClaimInUse:
+        """Returns the changed claim. Raises ClaimChanged if the write is no longer useful.
+
+        This is the case if the device was deallocated, if the deadline has passed, or if the
+        conditions already say that the device is ready or has failed.
+        """
+        attempt = 1
+        while True:
+            try:
+                current = self._api.read(target.claim)
+            except ApiNotFound as error:
+                raise ClaimChanged(None) from error
+            claim = current.claim
+            allocated = binding.attach_targets(claim, self._external).get(target.device)
+            if allocated is None or not allocated.same_allocation(target):
+                raise ClaimChanged(claim)
+            state = binding.condition_state(allocated, claim.devices)
+            late = deadline is not None and self._now() >= deadline
+            if state is not ConditionState.PENDING or late:
+                raise ClaimChanged(claim)
+            entries = binding.status_entries(allocated, report, claim.devices, self._now())
+            try:
+                written = self._api.apply_conditions(target.device, current, entries)
+            except ApiConflict:
+                self._count(report, "conflict")
+                if attempt == _ATTEMPTS:
+                    raise
+                attempt += 1
+            else:
+                self._count(report, "written")
+                return written.claim
+
+    def find_claim(self, claim: ClaimReference, device: DeviceId) -> ClaimInUse | None:
+        """Reads the claim from the API server; None if the device is no longer allocated to it."""
+        try:
+            current = self._api.read(claim).claim
+        except ApiNotFound:
+            return None
+        return current if any(r.device_id == device for r in current.results) else None
+
+    def _count(self, report: StatusReport, result: str) -> None:
+        state: str = report.state.value
+        self._metrics.add("claim_condition_writes_total", state=state, result=result)

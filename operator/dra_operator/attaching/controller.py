@@ -1,0 +1,198 @@
+"""Attaches devices to the nodes of pods that wait for them, and detaches the devices after use.
+
+If the allocation of a device has binding conditions, the operator attaches and verifies the device,
+and then sets the conditions to True. If attaching fails or takes longer than ``--attach-deadline``,
+the operator first taints the device, then sets the failure condition, then detaches the device: in
+this order the scheduler cannot allocate the same device again. When the claim is deallocated or
+deleted, the operator detaches the device.
+
+The operator keeps no record of attachments but regularly lists those in the fabric. So it also
+detaches devices whose claim was deleted while no operator ran.
+
+Watches call :meth:`AttachmentController.update` from their threads, and the main loop calls
+:meth:`AttachmentController.run_due`. Attachers are called in the threads of ``submit_for``, one
+call at a time for each device of a claim. One lock guards all data; it is never held during a call
+to an attacher or the API server.
+"""
+
+from __future__ import annotations
+
+import threading
+from collections import Counter
+from collections.abc import Collection, Iterable, Mapping
+from functools import partial
+from typing import Final
+
+import structlog
+
+from dra_core.claims.binding import AttachTarget, ConditionState, ExternalConditions
+from dra_core.model.taints import DeviceTaintRule
+from dra_core.model.usage import ClaimInUse
+from dra_core.names import DriverName
+from dra_operator.api import Attacher
+from dra_operator.attaching.condition_writer import ConditionWriter
+from dra_operator.attaching.device_taints import DeviceTaints
+from dra_operator.attaching.interfaces import Dependencies, Limits
+from dra_operator.attaching.reconciler import Reconciler, describe
+from dra_operator.attaching.records import NEVER, NOW, AttachmentRecord, AttachmentRecords
+from dra_operator.cache.cluster import CachedObject
+from dra_operator.process.resources import CLAIMS, RULES
+
+_log = structlog.get_logger(__name__)
+
+#: Seconds between updates of metrics.
+_REPORT_PERIOD: Final = 1.0
+#: Values of the label ``state`` of the metric ``attachments``.
+STATES: Final = ("pending", "ready", "failed", "detaching")
+
+
+def _state(record: AttachmentRecord) -> str:
+    if record.target is None:
+        return "detaching"
+    if record.condition_state is ConditionState.PENDING:
+        return "pending" if record.failure is None else "failed"
+    return "ready" if record.condition_state is ConditionState.READY else "failed"
+
+
+class AttachmentController:
+    """Attaches and detaches the devices of the drivers in ``attachers``.
+
+    ``cluster`` is the UID of the namespace kube-system. Empty ``namespaces`` mean all namespaces.
+    """
+
+    def __init__(
+        self,
+        attachers: Mapping[DriverName, Attacher],
+        dependencies: Dependencies,
+        limits: Limits,
+        cluster: str,
+        namespaces: Iterable[str] = (),
+    ) -> None:
+        self._lock = threading.RLock()
+        self._attachers = attachers
+        self._dependencies = dependencies
+        self._limits = limits
+        external: ExternalConditions = {
+            driver: frozenset(a.EXTERNAL_CONDITIONS) for driver, a in attachers.items()
+        }
+        now, metrics = dependencies.clock.now, dependencies.metrics
+        self._records = AttachmentRecords(external, cluster, namespaces)
+        self._taints = DeviceTaints(dependencies.rules, metrics, now, limits)
+        self._reconciler = Reconciler(
+            attachers=attachers,
+            records=self._records,
+            conditions=ConditionWriter(dependencies.claims, external, metrics, now),
+            taints=self._taints,
+            dependencies=dependencies,
+            limits=limits,
+            lock=self._lock,
+        )
+        self._list_at = dict.fromkeys(attachers, NOW)
+        self._reported_at = NOW
+
+    # -- watched objects
+
+    def update(self, item: CachedObject) -> None:
+        with self._lock:
+            if isinstance(item, ClaimInUse):
+                if self._records.update(item, self._dependencies.clock.now()):
+                    self._dependencies.wake()
+            elif isinstance(item, DeviceTaintRule):
+                self._taints.update(item)
+
+    def remove(self, plural: str, uids: Collection[str]) -> None:
+        with self._lock:
+            for uid in uids:
+                if plural == CLAIMS:
+                    self._records.remove(uid)
+                elif plural == RULES:
+                    self._taints.remove(uid)
+        self._dependencies.wake()
+
+    def uids(self, plural: str) -> frozenset[str]:
+        with self._lock:
+            by_plural = {CLAIMS: self._records.claim_uids, RULES: self._taints.uids}
+            return by_plural[plural]() if plural in by_plural else frozenset()
+
+    # -- work
+
+    def run_due(self) -> float:
+        """Start the work that is due; returns the seconds until the next call."""
+        with self._lock:
+            now = self._dependencies.clock.monotonic()
+            self._report(now)
+            if not self._dependencies.may_write():
+                self._records.remove_released()
+                return NEVER
+            for record in list(self._records.records.values()):
+                if not record.busy and record.due <= now:
+                    record.busy, record.due = True, NEVER
+                    work = partial(self._reconcile, record)
+                    self._dependencies.submit_for(record.device.driver, work)
+            for driver, at in self._list_at.items():
+                if at <= now:
+                    self._list_at[driver] = NEVER
+                    self._dependencies.submit_for(driver, partial(self._list, driver))
+            for name, uid in self._taints.expired_rules():
+                self._dependencies.submit(partial(self._delete_rule, name, uid))
+            due = [r.due for r in self._records.records.values() if not r.busy]
+            return max(0.0, min(due + list(self._list_at.values()), default=NEVER) - now)
+
+    def _delete_rule(self, name: str, uid: str) -> None:
+        if self._dependencies.may_write():
+            self._taints.delete_rule(name, uid)
+
+    def _list(self, driver: DriverName) -> None:
+        clock, result = self._dependencies.clock, "listed"
+        listed_at = clock.monotonic()
+        try:
+            attachments = list(self._attachers[driver].list_attachments(self._limits.call))
+            with self._lock:
+                self._records.compare(driver, attachments, listed_at, clock.now())
+        except Exception as error:  # noqa: BLE001 - an attacher can raise and return anything
+            result = "failed"
+            _log.warning("failed to list attachments", driver=driver, error=describe(error))
+        self._dependencies.metrics.add("attachment_lists_total", driver=driver, result=result)
+        with self._lock:
+            self._list_at[driver] = clock.monotonic() + self._limits.list_interval
+        self._dependencies.wake()
+
+    def _reconcile(self, record: AttachmentRecord) -> None:
+        with self._lock:
+            target = record.target
+        pause = self._limits.backoff.maximum
+        try:
+            if self._dependencies.may_write():
+                pause = self._reconciler.reconcile(record, target)
+        finally:
+            self._finish(record, target, pause)
+
+    def _finish(self, record: AttachmentRecord, target: AttachTarget | None, pause: float) -> None:
+        with self._lock:
+            now = self._dependencies.clock.monotonic()
+            record.busy, record.reconciled_at = False, now
+            if record.target is target or (record.target is not None and target is not None):
+                # If the claim has changed in the meantime, ``due`` may already be earlier.
+                record.due = min(record.due, now + pause)
+            else:
+                record.due = NOW
+        self._dependencies.wake()
+
+    def _report(self, now: float) -> None:
+        if now < self._reported_at + _REPORT_PERIOD:
+            return
+        self._reported_at = now
+        count: Counter[tuple[str, str]] = Counter()
+        oldest = dict.fromkeys(self._attachers, 0.0)
+        for record in self._records.records.values():
+            driver, state = record.device.driver, _state(record)
+            count[driver, state] += 1
+            if state == "pending" and record.target is not None:
+                since = record.target.allocated_at or record.seen
+                age = (self._dependencies.clock.now() - since).total_seconds()
+                oldest[driver] = max(oldest[driver], age)
+        metrics = self._dependencies.metrics
+        for driver, seconds in oldest.items():
+            metrics.set("oldest_pending_seconds", seconds, driver=driver)
+            for state in STATES:
+                metrics.set("attachments", count[driver, state], driver=driver, state=state)

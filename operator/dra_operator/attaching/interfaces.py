@@ -1,0 +1,90 @@
+"""What the attachment controller needs: limits, API clients and threads.
+
+Methods that send a request to the API server raise :class:`~dra_core.errors.ApiError`.
+"""
+
+from __future__ import annotations
+
+from collections.abc import Callable, Sequence
+from dataclasses import dataclass, field
+from typing import Protocol
+
+from dra_core.claims.temporary_taints import TemporaryTaint
+from dra_core.errors import ApiError
+from dra_core.model.claims import ClaimReference, DeviceStatus
+from dra_core.model.devices import DeviceId
+from dra_core.model.usage import ClaimInUse
+from dra_core.names import DriverName
+from dra_operator.process.backoff import Backoff
+from dra_operator.process.interfaces import Clock, EventRecorder, Metrics, Submit
+
+
+class ConditionConflict(ApiError):
+    """Another field manager owns a condition that the operator has to change."""
+
+
+@dataclass(frozen=True, slots=True)
+class CurrentClaim:
+    """A claim as the API server returned it. ``version`` is its resourceVersion."""
+
+    claim: ClaimInUse
+    version: str
+
+
+class ClaimApi(Protocol):
+    def read(self, claim: ClaimReference) -> CurrentClaim:
+        """Raises ApiNotFound if no claim has this name and this UID."""
+
+    def apply_conditions(
+        self, device: DeviceId, current: CurrentClaim, entries: Sequence[DeviceStatus]
+    ) -> CurrentClaim:
+        """Returns the changed claim.
+
+        Raises ApiConflict if the claim has changed since it was read, and ConditionConflict if
+        another field manager owns a condition.
+        """
+
+
+class TaintRuleApi(Protocol):
+    def create(self, taint: TemporaryTaint) -> bool:
+        """Returns False if the API server does not serve DeviceTaintRules."""
+
+    def delete(self, name: str, uid: str) -> None:
+        """Does nothing if the rule does not exist."""
+
+
+#: Runs a function in the thread pool of a driver; tests run it immediately.
+SubmitFor = Callable[[DriverName, Callable[[], None]], None]
+
+
+@dataclass(frozen=True, slots=True)
+class Limits:
+    """All values are in seconds."""
+
+    #: From the allocation of a device until it must be attached.
+    deadline: float = 540.0
+    #: Timeout of each call to an attacher.
+    call: float = 20.0
+    #: Pause between calls while the fabric attaches or detaches a device.
+    poll: float = 1.0
+    #: Time between lists of all attachments.
+    list_interval: float = 15.0
+    #: How long a device is tainted after failures.
+    taint: Backoff = field(default_factory=lambda: Backoff(60.0, 900.0))
+    #: Longest delay of the next attempt, if the scheduler allocates a tainted device nevertheless.
+    max_delay: float = 120.0
+    #: Pauses after failed calls.
+    backoff: Backoff = field(default_factory=lambda: Backoff(1.0, 15.0))
+
+
+@dataclass(frozen=True, slots=True)
+class Dependencies:
+    claims: ClaimApi
+    rules: TaintRuleApi
+    events: EventRecorder
+    metrics: Metrics
+    clock: Clock
+    submit_for: SubmitFor
+    submit: Submit
+    may_write: Callable[[], bool] = lambda: True
+    wake: Callable[[], None] = lambda: None

@@ -1,0 +1,305 @@
+"""Attaches or detaches one device of one claim, step by step.
+
+Each step returns the seconds until the next step. Steps of one record never run at the same time.
+The lock is held only while records change, never during a call to an attacher or the API server.
+"""
+
+from __future__ import annotations
+
+import threading
+from collections.abc import Mapping
+from datetime import datetime
+from typing import Final
+
+import structlog
+
+from dra_core.claims import binding
+from dra_core.claims.binding import Action, AttachTarget, ReportedState, StatusReport
+from dra_core.errors import ApiError, ApiForbidden, DraError
+from dra_core.names import DriverName
+from dra_operator.api import Attacher, AttachFailed
+from dra_operator.attaching.condition_writer import ClaimChanged, ConditionWriter
+from dra_operator.attaching.device_taints import DeviceTaints
+from dra_operator.attaching.interfaces import ConditionConflict, Dependencies, Limits
+from dra_operator.attaching.records import NEVER, NOW, AttachmentRecord, AttachmentRecords
+
+_log = structlog.get_logger(__name__)
+
+#: Reason of an Event.
+LOST: Final = "DeviceAttachmentLost"
+#: Shortest time in seconds between two writes of progress to a claim.
+_PROGRESS_PERIOD: Final = 10.0
+#: Failed calls after which a failure is reported even if the device could not be tainted.
+_TAINT_ATTEMPTS: Final = 3
+
+
+class Reconciler:
+    def __init__(
+        self,
+        *,
+        attachers: Mapping[DriverName, Attacher],
+        records: AttachmentRecords,
+        conditions: ConditionWriter,
+        taints: DeviceTaints,
+        dependencies: Dependencies,
+        limits: Limits,
+        lock: threading.RLock,
+    ) -> None:
+        self._attachers = attachers
+        self._records = records
+        self._conditions = conditions
+        self._taints = taints
+        self._metrics = dependencies.metrics
+        self._events = dependencies.events
+        self._clock = dependencies.clock
+        self._limits = limits
+        self._lock = lock
+        #: Drivers for which a missing RBAC permission was logged.
+        self._forbidden: set[str] = set()
+
+    def reconcile(self, record: AttachmentRecord, target: AttachTarget | None) -> float:
+        """Returns the seconds until the next call, or NEVER."""
+        try:
+            return self._run_step(record, target)
+        except ClaimChanged as changed:
+            with self._lock:
+                if changed.claim is None:
+                    self._records.remove(record.owner.uid)
+                else:
+                    self._records.update(changed.claim, self._clock.now())
+            return NOW
+        except ConditionConflict as error:
+            note = f"another field manager has set a condition: {error}"
+            self._warn_once(record, "DeviceConditionConflict", note)
+        except ApiError as error:
+            self._log_api_error(record, error)
+        except Exception as error:  # noqa: BLE001 - an attacher can raise anything
+            _log.warning("attacher call failed", **_fields(record), error=describe(error))
+        return self._retry_delay(record, target)
+
+    def _run_step(self, record: AttachmentRecord, target: AttachTarget | None) -> float:
+        if target is None:
+            return self._release(record)
+        late = self._clock.now() >= self._deadline(record, target)
+        failed = record.failure is not None
+        action = binding.next_action(target, record.condition_state, failed, late)
+        if action is Action.ATTACH:
+            return self._attach(record, target)
+        if action is Action.KEEP:
+            return self._reattach_if_lost(record, target)
+        if action is Action.FAIL:
+            return self._fail(record, target)
+        if action is Action.WAIT:
+            self._taint(record, target)
+            return NEVER
+        return self._detach(record)
+
+    def _deadline(self, record: AttachmentRecord, target: AttachTarget) -> datetime:
+        return binding.deadline(target, record.seen, self._limits.deadline)
+
+    def _attach(self, record: AttachmentRecord, target: AttachTarget) -> float:
+        now = self._clock.now()
+        start = self._taints.delayed_until(record.device)
+        if start is not None and now < start:
+            message = f"the previous attempt failed, the next one starts at {start:%T}Z"
+            self._report_progress(record, target, "AttachDelayed", message)
+            return (min(start, self._deadline(record, target)) - now).total_seconds()
+        if record.started_at is None:
+            record.started_at = self._clock.monotonic()
+            _log.info("attachment started", **_fields(record), node=target.node)
+            note = f"attaching {record.device} to node {target.node}"
+            self._record_event(record, "Normal", "DeviceAttaching", note)
+        attacher, request = self._attachers[record.device.driver], record.request(target)
+        reason = "AttachDelayed"
+        try:
+            progress = attacher.attach(request, self._limits.call)
+            if not progress.done:
+                record.failures = 0
+                self._report_progress(record, target, "Attaching", progress.message)
+                return self._limit_to_deadline(record, target, self._limits.poll)
+            reason = "NotVerified"
+            attacher.verify(request, self._limits.call)
+        except AttachFailed as error:
+            report = StatusReport(ReportedState.FAILED, error.reason, str(error))
+            self._set_failure(record, target, report)
+            return NOW
+        except (ClaimChanged, ApiError):
+            raise
+        except Exception as error:  # noqa: BLE001 - an attacher can raise anything
+            message = describe(error)
+            _log.info("device not attached yet", **_fields(record), reason=reason, error=message)
+            self._report_progress(record, target, reason, message)
+            return self._retry_delay(record, target)
+        ready = StatusReport(ReportedState.READY, "Attached", f"on node {target.node}")
+        self._report(record, target, ready)
+        self._record_success(record, target)
+        return NEVER
+
+    def _set_failure(
+        self, record: AttachmentRecord, target: AttachTarget, report: StatusReport
+    ) -> None:
+        with self._lock:
+            if record.target is not None and record.target.same_allocation(target):
+                record.failure = report
+
+    def _retry_delay(self, record: AttachmentRecord, target: AttachTarget | None) -> float:
+        record.failures += 1
+        pause = self._limits.backoff.delay(record.failures)
+        return pause if target is None else self._limit_to_deadline(record, target, pause)
+
+    def _limit_to_deadline(
+        self, record: AttachmentRecord, target: AttachTarget, pause: float
+    ) -> float:
+        left = (self._deadline(record, target) - self._clock.now()).total_seconds()
+        return min(pause, left) if left > 0 else pause
+
+    def _record_success(self, record: AttachmentRecord, target: AttachTarget) -> None:
+        started_at = record.started_at
+        seconds = 0.0 if started_at is None else self._clock.monotonic() - started_at
+        self._taints.reset(record.device)
+        driver = record.device.driver
+        self._metrics.add("attachments_finished_total", driver=driver, result="attached")
+        self._metrics.add("attach_seconds_total", seconds, driver=driver)
+        _log.info("device attached", **_fields(record), node=target.node, seconds=round(seconds, 3))
+        note = f"{record.device} attached to node {target.node} after {seconds:.1f} s"
+        self._record_event(record, "Normal", "DeviceAttached", note)
+
+    def _reattach_if_lost(self, record: AttachmentRecord, target: AttachTarget) -> float:
+        if not record.misplaced:
+            return NEVER
+        if record.lost:
+            note = (
+                f"{record.device} is no longer attached to node {target.node}; attaching it again"
+            )
+            self._warn_once(record, LOST, note)
+        attacher = self._attachers[record.device.driver]
+        if not attacher.attach(record.request(target), self._limits.call).done:
+            return self._limits.poll
+        record.misplaced = record.lost = False
+        record.reported_reasons.discard(LOST)
+        return NEVER
+
+    def _fail(self, record: AttachmentRecord, target: AttachTarget) -> float:
+        """Taint the device, then report the failure: the scheduler must not allocate it again."""
+        if record.failure is None:
+            message = f"not attached within {self._limits.deadline:g} s of the allocation"
+            report = StatusReport(ReportedState.FAILED, "AttachTimedOut", message)
+            self._set_failure(record, target, report)
+        failure, api_error = record.failure, None
+        if failure is None:
+            return NOW
+        self._taint(record, target)
+        if record.reported != failure:
+            try:
+                self._report(record, target, failure)
+                self._record_failure(record, failure)
+            except ApiError as error:
+                api_error = error
+        pause = self._detach(record)
+        if api_error is not None:
+            raise api_error
+        return pause
+
+    def _record_failure(self, record: AttachmentRecord, failure: StatusReport) -> None:
+        driver, reason = record.device.driver, failure.reason
+        self._metrics.add("attachments_finished_total", driver=driver, result=reason)
+        _log.warning(
+            "failed to attach device", **_fields(record), reason=reason, error=failure.message
+        )
+        note = f"failed to attach {record.device}: {reason}: {failure.message}"
+        self._record_event(record, "Warning", "DeviceAttachFailed", note)
+
+    def _taint(self, record: AttachmentRecord, target: AttachTarget) -> None:
+        if record.tainted:
+            return
+        note = self._taints.taint(record.device, retry=record.failures < _TAINT_ATTEMPTS)
+        with self._lock:
+            record.tainted = record.target is not None and record.target.same_allocation(target)
+        self._record_event(record, "Normal", "DeviceTainted", note)
+
+    def _detach(self, record: AttachmentRecord) -> float:
+        attacher = self._attachers[record.device.driver]
+        progress = attacher.detach(record.device, record.owner, self._limits.call)
+        record.failures = 0
+        return NEVER if progress.done else self._limits.poll
+
+    def _release(self, record: AttachmentRecord) -> float:
+        """Detach the device unless the claim, read again from the API server, still needs it."""
+        claim = self._conditions.find_claim(record.claim, record.device)
+        if claim is not None:
+            with self._lock:
+                self._records.update(claim, self._clock.now())
+                return NEVER if record.target is None else NOW
+        if (pause := self._detach(record)) != NEVER:
+            return pause
+        with self._lock:
+            if record.target is not None:
+                return NOW
+            del self._records.records[record.key]
+        if record.listed or record.started_at is not None:
+            self._metrics.add("detached_total", driver=record.device.driver)
+            _log.info("device detached", **_fields(record))
+            self._record_event(record, "Normal", "DeviceDetached", f"{record.device} detached")
+        return NEVER
+
+    # -- conditions, logs and Events
+
+    def _report(self, record: AttachmentRecord, target: AttachTarget, report: StatusReport) -> None:
+        failed = report.state is ReportedState.FAILED
+        deadline = None if failed else self._deadline(record, target)
+        claim = self._conditions.write(target, report, deadline)
+        with self._lock:
+            if record.target is not None and record.target.same_allocation(target):
+                record.reported, record.failures = report, 0
+                record.reported_at = self._clock.monotonic()
+            self._records.update(claim, self._clock.now())
+
+    def _report_progress(
+        self, record: AttachmentRecord, target: AttachTarget, reason: str, message: str
+    ) -> None:
+        """Logs most errors instead of raising them, because they must not delay the attachment."""
+        report = StatusReport(ReportedState.WAITING, reason, message)
+        recent = self._clock.monotonic() < record.reported_at + _PROGRESS_PERIOD
+        if record.reported == report or recent:
+            return
+        try:
+            self._report(record, target, report)
+        except (ApiForbidden, ConditionConflict):
+            raise
+        except ApiError as error:
+            _log.info("failed to report progress", **_fields(record), error=str(error))
+
+    def _log_api_error(self, record: AttachmentRecord, error: ApiError) -> None:
+        driver = record.device.driver
+        if not isinstance(error, ApiForbidden):
+            _log.info("API request failed, will retry", **_fields(record), error=str(error))
+        elif driver not in self._forbidden:
+            self._forbidden.add(driver)
+            _log.error(
+                "missing RBAC permission",
+                driver=driver,
+                permission="verb patch on resourceclaims/status; verb arbitrary-node:patch on "
+                f"resourceclaims/driver (resourceNames: {driver})",
+                error=str(error),
+            )
+
+    def _warn_once(self, record: AttachmentRecord, reason: str, note: str) -> None:
+        if reason not in record.reported_reasons:
+            record.reported_reasons.add(reason)
+            _log.warning("unexpected state", **_fields(record), reason=reason, note=note)
+            self._record_event(record, "Warning", reason, note)
+
+    def _record_event(self, record: AttachmentRecord, kind: str, reason: str, note: str) -> None:
+        self._events.record(record.claim, kind, reason, note)
+
+
+def _fields(record: AttachmentRecord) -> dict[str, str]:
+    return {"claim": f"{record.owner.namespace}/{record.owner.name}", "device": str(record.device)}
+
+
+def describe(error: Exception) -> str:
+    """Returns the text for the claim's condition. Logs unexpected errors with a traceback."""
+    if isinstance(error, DraError):
+        return str(error)
+    _log.error("unexpected attacher error", exc_info=error)
+    return f"the attacher failed with {type(error).__name__}; see the log of the operator"

@@ -1,0 +1,183 @@
+"""Records of the devices to attach and to detach: one for each device of a claim.
+
+An attachment that exists in the fabric but that no claim needs has a record, too.
+Not thread-safe: :class:`~dra_operator.attaching.controller.AttachmentController` holds the lock.
+"""
+
+from __future__ import annotations
+
+from collections.abc import Iterable
+from dataclasses import dataclass, field
+from datetime import datetime
+from typing import Final
+
+from dra_core.claims import binding
+from dra_core.claims.binding import AttachTarget, ConditionState, StatusReport
+from dra_core.model.claims import ClaimReference, DeviceStatus
+from dra_core.model.devices import DeviceId
+from dra_core.model.usage import ClaimInUse
+from dra_core.names import ClaimUID
+from dra_operator.api import Attachment, AttachmentOwner, AttachRequest
+
+#: The UID of a claim, and one of its devices.
+Key = tuple[str, DeviceId]
+#: Values of ``AttachmentRecord.due``. NEVER: not before the claim or the fabric changes.
+NEVER: Final = float("inf")
+NOW: Final = float("-inf")
+
+
+@dataclass(slots=True)
+class AttachmentRecord:
+    """A device of a claim to attach or detach. Times are in monotonic seconds, except ``seen``."""
+
+    device: DeviceId
+    owner: AttachmentOwner
+    #: When the operator first saw the allocation.
+    seen: datetime
+    #: None if the claim no longer needs the device.
+    target: AttachTarget | None = None
+    #: ``status.devices`` of the claim.
+    statuses: tuple[DeviceStatus, ...] = ()
+    #: When to run the next step.
+    due: float = NOW
+    #: Whether a step is running.
+    busy: bool = False
+    #: When the last step ended.
+    reconciled_at: float = NOW
+    #: When the first attempt to attach the device began.
+    started_at: float | None = None
+    #: Number of failed calls in a row.
+    failures: int = 0
+    #: Why the device can never be attached for this allocation.
+    failure: StatusReport | None = None
+    #: The last report that was written to the claim.
+    reported: StatusReport | None = None
+    reported_at: float = NOW
+    tainted: bool = False
+    #: Whether the fabric has an attachment of the device for this claim.
+    listed: bool = False
+    #: The claim says that the device is ready, but it is on another node, several nodes, or none.
+    misplaced: bool = False
+    #: The claim says that the device is ready, but it is not on the right node.
+    lost: bool = False
+    #: Reasons of Events that were written and must not be repeated.
+    reported_reasons: set[str] = field(default_factory=set)
+
+    @property
+    def key(self) -> Key:
+        return self.owner.uid, self.device
+
+    @property
+    def claim(self) -> ClaimReference:
+        return ClaimReference(self.owner.namespace, self.owner.name, ClaimUID(self.owner.uid))
+
+    @property
+    def condition_state(self) -> ConditionState:
+        if self.target is None:
+            return ConditionState.PENDING
+        return binding.condition_state(self.target, self.statuses)
+
+    def request(self, target: AttachTarget) -> AttachRequest:
+        return AttachRequest(self.device, target.node, self.owner, target.results)
+
+    def reset(self, target: AttachTarget, now: datetime) -> None:
+        """Begin anew with the device. Must be called when the device was allocated again."""
+        self.target, self.seen, self.started_at = target, now, None
+        self.failure = self.reported = None
+        self.failures, self.reported_at, self.due = 0, NOW, NOW
+        self.tainted = self.misplaced = self.lost = False
+        self.reported_reasons.clear()
+
+
+class AttachmentRecords:
+    """All devices to attach or detach.
+
+    ``external`` maps each driver to the conditions that the operator must not set.
+    """
+
+    def __init__(
+        self, external: binding.ExternalConditions, cluster: str, namespaces: Iterable[str]
+    ) -> None:
+        self._external = external
+        self._cluster = cluster
+        self._namespaces = frozenset(namespaces)
+        self._devices_by_claim: dict[str, frozenset[DeviceId]] = {}
+        self.records: dict[Key, AttachmentRecord] = {}
+
+    def claim_uids(self) -> frozenset[str]:
+        return frozenset(self._devices_by_claim)
+
+    def update(self, claim: ClaimInUse, now: datetime) -> bool:
+        """Returns whether the claim has devices to attach, or had some before the update."""
+        targets = binding.attach_targets(claim, self._external)
+        before = self._devices_by_claim.pop(claim.uid, frozenset())
+        for device in before - targets.keys():
+            self._release(claim.uid, device)
+        for device, target in targets.items():
+            self._update_target(claim, device, target, now)
+        if targets:
+            self._devices_by_claim[claim.uid] = frozenset(targets)
+        return bool(targets or before)
+
+    def _update_target(
+        self, claim: ClaimInUse, device: DeviceId, target: AttachTarget, now: datetime
+    ) -> None:
+        record = self.records.get((claim.uid, device))
+        if record is None:
+            owner = AttachmentOwner(self._cluster, claim.namespace, claim.name, claim.uid)
+            record = self.records[claim.uid, device] = AttachmentRecord(device, owner, now)
+        before, state = record.target, record.condition_state
+        record.statuses = claim.devices
+        if before is None or not before.same_allocation(target):
+            record.reset(target, now)
+            return
+        record.target = target
+        if record.condition_state is not state:
+            record.due = NOW
+
+    def remove(self, uid: str) -> None:
+        """Plan to detach all devices of a deleted claim."""
+        for device in self._devices_by_claim.pop(uid, frozenset()):
+            self._release(uid, device)
+
+    def _release(self, uid: str, device: DeviceId) -> None:
+        record = self.records[uid, device]
+        record.target, record.due = None, NOW
+
+    def remove_released(self) -> None:
+        """Forget the devices to detach, because another instance is the leader."""
+        for record in [r for r in self.records.values() if r.target is None and not r.busy]:
+            del self.records[record.key]
+
+    def compare(
+        self, driver: str, attachments: Iterable[Attachment], listed_at: float, now: datetime
+    ) -> None:
+        """Compare the records with all attachments of a driver; missing devices are detached."""
+        listed: dict[Key, list[Attachment]] = {}
+        for item in attachments:
+            if item.device.driver == driver and self._is_ours(item.owner):
+                listed.setdefault((item.owner.uid, item.device), []).append(item)
+        for key, (item, *_) in listed.items():
+            if key not in self.records:
+                self.records[key] = AttachmentRecord(item.device, item.owner, now)
+        for record in self.records.values():
+            outdated = record.busy or record.reconciled_at >= listed_at
+            if record.device.driver == driver and not outdated:
+                self._compare_record(record, listed.get(record.key, []))
+
+    def _compare_record(self, record: AttachmentRecord, attachments: list[Attachment]) -> None:
+        record.listed = bool(attachments)
+        target = record.target
+        if target is None:
+            record.due = NOW
+        elif record.condition_state is ConditionState.READY:
+            nodes = [item.node for item in attachments]
+            record.misplaced, record.lost = nodes != [target.node], target.node not in nodes
+            record.due = NOW if record.misplaced else record.due
+        elif record.listed and record.due == NEVER:
+            record.due = NOW
+
+    def _is_ours(self, owner: AttachmentOwner) -> bool:
+        return owner.cluster == self._cluster and (
+            not self._namespaces or owner.namespace in self._namespaces
+        )

@@ -1,0 +1,1 @@
+"""The objects that the operator watches, in memory."""

@@ -1,0 +1,125 @@
+"""Counts devices for ``/metrics``, with the functions and so with the answers of ``dra devices``.
+
+Watches only queue what has changed. One thread calls :meth:`DeviceCounts.report` and does the rest.
+"""
+
+from __future__ import annotations
+
+import contextlib
+from collections import Counter, deque
+from collections.abc import Collection, Iterator, Mapping
+from typing import Any, Final
+
+import structlog
+
+from dra_core.claims import inventory
+from dra_core.claims.inventory import State
+from dra_core.claims.snapshot import Snapshot
+from dra_core.wire import JSON, reduced
+from dra_service.process.metrics import Registry
+
+_log = structlog.get_logger(__name__)
+
+#: Time series by namespace and class that a metric has at most. The smallest are added up in one,
+#: whose labels no namespace and no class can have as names.
+SERIES_MAX: Final = 500
+OTHERS: Final = ("(others)", "(others)")
+_USE: Final = ("namespace", "class")
+#: Kind, namespace and name.
+_Name = tuple[str, str, str]
+
+
+class DeviceCounts:
+    def __init__(self, metrics: Registry) -> None:
+        self._metrics = metrics
+        #: UIDs with the new object, or None if it was deleted.
+        self._changes: deque[tuple[str, JSON | None]] = deque()
+        self._cluster = Snapshot(whole=True)
+        self._names: dict[str, _Name] = {}
+        #: An object can be deleted after another one with its name was created.
+        self._uids: dict[_Name, str] = {}
+        #: By UID of a pod without a node: its claims.
+        self._waiting: dict[str, list[tuple[str, str]]] = {}
+        self._exported = False
+
+    def change(self, uid: str, data: Mapping[str, Any]) -> None:
+        with _ignoring_invalid(uid):
+            read = _waiting_pod if data["kind"] == "Pod" else reduced.listed
+            self._changes.append((uid, read(data)))
+
+    def remove(self, uids: Collection[str]) -> None:
+        self._changes.extend((uid, None) for uid in uids)
+
+    def report(self, *, export: bool) -> None:
+        """Without ``export`` there are no metrics: another instance has them."""
+        changed = bool(self._changes)
+        while self._changes:
+            uid, item = self._changes.popleft()
+            with _ignoring_invalid(uid):
+                self._apply(uid, item)
+        if export and (changed or not self._exported):
+            self._export(inventory.count_devices(self._cluster), self._pending())
+        elif self._exported and not export:
+            self._export(inventory.Counts(Counter(), Counter()), Counter())
+        self._exported = export
+
+    def _apply(self, uid: str, item: JSON | None) -> None:
+        self._waiting.pop(uid, None)
+        if item is None:
+            self._remove(uid)
+        elif item["kind"] == "Pod":
+            self._waiting[uid] = item["claims"]
+        else:
+            metadata = item["metadata"]
+            name = item["kind"], metadata.get("namespace", ""), metadata["name"]
+            self._names[uid], self._uids[name] = name, uid
+            self._cluster.add([item])
+
+    def _remove(self, uid: str) -> None:
+        name = self._names.pop(uid, None)
+        if name and self._uids[name] == uid:
+            del self._uids[name]
+            kind, namespace, called = name
+            metadata = {"namespace": namespace, "name": called}
+            self._cluster.change("DELETED", {"kind": kind, "metadata": metadata})
+
+    def _pending(self) -> Counter[tuple[str, str]]:
+        """Claims without devices, by namespace and class; each counts once for each class."""
+        found: Counter[tuple[str, str]] = Counter()
+        for namespace, name in {claim for claims in self._waiting.values() for claim in claims}:
+            claim = self._cluster.find("ResourceClaim", namespace, name)
+            if claim and not claim["status"].get("allocation"):
+                classes = set(inventory.requested_classes(claim).values())
+                found.update((namespace, name) for name in classes)
+        return found
+
+    def _export(self, counts: inventory.Counts, pending: Counter[tuple[str, str]]) -> None:
+        drivers = {driver for driver, _ in counts.states}
+        states = {(d, state.value): counts.states[d, state] for d in drivers for state in State}
+        self._metrics.replace("devices", ("driver", "state"), states)
+        self._metrics.replace("devices_in_use", _USE, _largest(counts.in_use))
+        self._metrics.replace("claims_pending", _USE, _largest(pending))
+
+
+def _waiting_pod(data: Mapping[str, Any]) -> JSON | None:
+    """Returns the claims of a pod that the scheduler tries to schedule."""
+    pod = reduced.pod(data)
+    if pod.node or pod.deleting or pod.finished or data["spec"].get("schedulingGates"):
+        return None
+    return {"kind": "Pod", "claims": [(pod.namespace, claim.name) for claim in pod.claims]}
+
+
+def _largest(found: Counter[tuple[str, str]]) -> Mapping[tuple[str, str], int]:
+    if len(found) <= SERIES_MAX:
+        return found
+    ordered = sorted(found.items(), key=lambda item: (-item[1], item[0]))
+    kept = dict(ordered[: SERIES_MAX - 1])
+    return kept | {OTHERS: found.total() - sum(kept.values())}
+
+
+@contextlib.contextmanager
+def _ignoring_invalid(uid: str) -> Iterator[None]:
+    try:
+        yield
+    except Exception as error:  # noqa: BLE001 - objects can contain anything
+        _log.warning("invalid object not counted", uid=uid, error=str(error))

@@ -1,0 +1,150 @@
+"""Discovers which resources the API server serves and which of them the operator may watch."""
+
+from __future__ import annotations
+
+from collections.abc import Iterator, Mapping
+from dataclasses import dataclass, field
+from typing import Any, Final
+
+from dra_core.claims import maintenance
+from dra_core.errors import ApiNotFound
+from dra_core.wire.versions import GROUP, VERSIONS
+from dra_operator.process.resources import CLAIMS, MAINTENANCES, PODS, RULES, SLICES
+from dra_service.kube.client import JSON, METADATA_ONLY, ApiClient
+
+_KINDS: Final[Mapping[str, str]] = {
+    CLAIMS: "ResourceClaim",
+    SLICES: "ResourceSlice",
+    RULES: "DeviceTaintRule",
+}
+_NAMESPACED: Final = frozenset({PODS, CLAIMS})
+_REVIEWS: Final = "/apis/authorization.k8s.io/v1/selfsubjectaccessreviews"
+#: Maximum digits of a resourceVersion, a uint64.
+_DIGITS: Final = 20
+
+
+@dataclass(frozen=True, slots=True)
+class Resource:
+    """A resource of the Kubernetes API. ``group`` is empty for the core group."""
+
+    group: str
+    version: str
+    plural: str
+
+    def path(self, namespace: str = "") -> str:
+        root = f"/apis/{self.group}/{self.version}" if self.group else f"/api/{self.version}"
+        scope = f"/namespaces/{namespace}" if namespace else ""
+        return f"{root}{scope}/{self.plural}"
+
+
+@dataclass(frozen=True, slots=True)
+class ServedResources:
+    """The resources that the API server has.
+
+    ``unwatched`` contains the reason for each resource that the operator does not watch.
+    """
+
+    minor: int = 0
+    watched: Mapping[str, Resource] = field(default_factory=dict)
+    unwatched: Mapping[str, str] = field(default_factory=dict)
+
+
+class ResourceDiscovery:
+    """All methods may raise ApiError. Empty ``namespaces`` mean all namespaces."""
+
+    def __init__(self, api: ApiClient, namespaces: tuple[str, ...]) -> None:
+        self._api = api
+        self._namespaces = namespaces
+
+    def discover(self) -> ServedResources:
+        """Find the newest version of each resource, and whether RBAC allows watching it."""
+        watched: dict[str, Resource] = {}
+        unwatched: dict[str, str] = {}
+        served = {PODS: Resource("", "v1", PODS), **self._served()}
+        # Optional. In some namespaces alone, devices that others use would look drained.
+        own = Resource(maintenance.GROUP, maintenance.VERSION, MAINTENANCES)
+        if not self._namespaces and MAINTENANCES in self._plurals(own.group, own.version):
+            served[MAINTENANCES] = own
+        for plural in dict.fromkeys((PODS, *_KINDS, *served)):
+            resource = served.get(plural)
+            if resource is None:
+                unwatched[plural] = f"the API server does not serve {plural} of {GROUP}"
+            elif denied := self._denied(resource):
+                unwatched[plural] = f"the operator's service account is not allowed to {denied}"
+            else:
+                watched[plural] = resource
+        return ServedResources(self._api.minor_version(), watched, unwatched)
+
+    def _served(self) -> dict[str, Resource]:
+        try:
+            group = self._api.request("GET", f"/apis/{GROUP}")
+        except ApiNotFound:
+            return {}
+        versions = {str(item.get("version")) for item in group.get("versions") or []}
+        plurals = {version: self._plurals(GROUP, version) for version in versions}
+        found = {}
+        for plural, kind in _KINDS.items():
+            for version in VERSIONS[kind]:
+                if plural in plurals.get(version, ()):
+                    found[plural] = Resource(GROUP, version, plural)
+                    break
+        return found
+
+    def _plurals(self, group: str, version: str) -> set[str]:
+        try:
+            listed = self._api.request("GET", f"/apis/{group}/{version}")
+        except ApiNotFound:
+            return set()
+        return {str(item.get("name")) for item in listed.get("resources") or []}
+
+    def _denied(self, resource: Resource) -> str:
+        for namespace in self._scopes(resource):
+            for verb in ("list", "watch"):
+                if not self._is_allowed(resource, verb, namespace):
+                    where = f" in namespace {namespace}" if namespace else ""
+                    return f"{verb} {resource.plural}{where}"
+        return ""
+
+    def _is_allowed(self, resource: Resource, verb: str, namespace: str) -> bool:
+        attributes = {
+            "group": resource.group,
+            "resource": resource.plural,
+            "verb": verb,
+            "namespace": namespace,
+        }
+        review = {
+            "apiVersion": "authorization.k8s.io/v1",
+            "kind": "SelfSubjectAccessReview",
+            "spec": {"resourceAttributes": attributes},
+        }
+        answer = self._api.request("POST", _REVIEWS, None, review)
+        return bool((answer.get("status") or {}).get("allowed"))
+
+    def _scopes(self, resource: Resource) -> tuple[str, ...]:
+        return (self._namespaces or ("",)) if resource.plural in _NAMESPACED else ("",)
+
+    def count(self, resource: Resource) -> int:
+        total = 0
+        for namespace in self._scopes(resource):
+            page = self._api.request("GET", resource.path(namespace), {"limit": "1"})
+            remaining = (page.get("metadata") or {}).get("remainingItemCount") or 0
+            total += len(page.get("items") or []) + int(remaining)
+        return total
+
+    def list_uids(self, resource: Resource) -> tuple[set[str], int]:
+        uids, newest = set(), 0
+        for item in self._list_metadata(resource):
+            uids.add(str(item["metadata"]["uid"]))
+            newest = max(newest, resource_version(item["metadata"]))
+        return uids, newest
+
+    def _list_metadata(self, resource: Resource) -> Iterator[JSON]:
+        for namespace in self._scopes(resource):
+            for page in self._api.pages(resource.path(namespace), accept=METADATA_ONLY):
+                yield from page.get("items") or []
+
+
+def resource_version(metadata: Mapping[str, Any]) -> int:
+    """Returns resourceVersion as a number, which can be compared (KEP-5504), or 0."""
+    text = str(metadata.get("resourceVersion"))
+    return int(text) if text.isdecimal() and len(text) <= _DIGITS else 0

@@ -1,0 +1,327 @@
+"""Runs kopf, whose watches fill the caches, and restarts kopf when needed.
+
+kopf has an event loop of its own, because it cancels all newer tasks of the loop when it stops. It
+is restarted when a watch ends for any reason, such as expired credentials, and when the served
+resources or the operator's RBAC permissions change. A restart keeps caches and scheduled evictions.
+
+A resync compares the caches with the API server. It finds deletions that a watch has missed because
+it had to list its objects again, and watches that have lost their connection without an error.
+"""
+
+from __future__ import annotations
+
+import asyncio
+import threading
+import time
+import weakref
+from collections.abc import Callable, Sequence
+from dataclasses import dataclass, field
+from typing import Any, Final
+
+import aiohttp
+import kopf
+import structlog
+
+from dra_core.errors import ApiError, ApiUnauthorized
+from dra_operator.cache import handlers
+from dra_operator.cache.discovery import ResourceDiscovery, ServedResources
+from dra_operator.cache.handlers import EventRouter
+from dra_operator.process.interfaces import Metrics
+from dra_operator.process.resources import MAINTENANCES, RULES
+from dra_service.kube.client import ApiClient
+
+_log = structlog.get_logger(__name__)
+
+#: Seconds between checks of kopf's tasks, between discoveries of served resources, between starts
+#: or logins of kopf, and until kopf is cancelled if it does not stop.
+_CHECK, _DISCOVERY, _RESTART, _STOP = 1.0, 20.0, 2.0, 15.0
+#: Seconds without a working watch after which ``/healthz`` fails, and seconds after which kopf is
+#: restarted if a watch has not started. Then kopf has had time for requests of 12 seconds each.
+LIMIT, START_LIMIT = 60.0, 45.0
+#: What follows if a resource is not watched.
+_EFFECTS: Final = {
+    RULES: "only taints in ResourceSlices evict pods",
+    MAINTENANCES: "devices are not drained",
+}
+
+
+@dataclass(slots=True)
+class WatchStatus:
+    """When each watch last worked, and what it still has to receive.
+
+    Keys are plural names of resources, such as ``pods``. Times are in monotonic seconds.
+    """
+
+    served: ServedResources | None = None
+    #: When the watch last worked.
+    last_seen: dict[str, float] = field(default_factory=dict)
+    #: A resourceVersion that the watch has not reached yet, and since when it is known to exist.
+    expected: dict[str, tuple[int, float]] = field(default_factory=dict)
+    synced: bool = False
+    last_error: str = "the watches have not started yet"
+
+    def path(self, plural: str) -> str | None:
+        found = None if self.served is None else self.served.watched.get(plural)
+        return None if found is None else found.path()
+
+
+class Watches:
+    """Runs the watches. ``on_synced`` is called when all caches are synced for the first time.
+
+    ``register`` adds handlers before each start of kopf.
+    """
+
+    def __init__(
+        self,
+        api: ApiClient,
+        router: EventRouter,
+        metrics: Metrics,
+        *,
+        namespaces: tuple[str, ...],
+        on_synced: Callable[[], None],
+        register: Callable[[kopf.OperatorRegistry, ServedResources], None] = lambda *_: None,
+    ) -> None:
+        self._api = api
+        self._discovery = ResourceDiscovery(api, namespaces)
+        self._router = router
+        self._metrics = metrics
+        self._namespaces = namespaces
+        self._on_synced = on_synced
+        self._register = register
+        self._stop = threading.Event()
+        self._logged_in_at = float("-inf")
+        self._reported: dict[str, str] = {}
+        #: Since when no resource could be discovered.
+        self._failing_since: float | None = None
+        self._unauthorized_since: float | None = None
+        self._transports: weakref.WeakSet[asyncio.Transport] = weakref.WeakSet()
+        self.status = WatchStatus()
+
+    def resync(self) -> None:
+        """Compare the caches with the API server, because a watch may have missed deletions."""
+        if self.status.served is None:
+            return
+        complete = True
+        for plural, resource in self.status.served.watched.items():
+            # Read the cache before the list: objects created in between must not count as deleted.
+            cached = self._router.uids(plural)
+            try:
+                existing, newest = self._discovery.list_uids(resource)
+            except ApiError as error:
+                _log.info("failed to list objects for resync", resource=plural, error=str(error))
+                complete = False
+                continue
+            # Do not wait for a version that no object has any more.
+            version, since = self.status.expected.get(plural, (newest, time.monotonic()))
+            self.status.expected[plural] = min(version, newest), since
+            deleted = cached - existing
+            self._metrics.set("cached_objects", float(len(cached)), resource=plural)
+            if deleted:
+                _log.info("deleted objects removed from cache", resource=plural, count=len(deleted))
+                self._metrics.add("missed_deletions_total", float(len(deleted)), resource=plural)
+                self._router.remove(plural, deleted)
+        self._metrics.add("resyncs_total", result="complete" if complete else "incomplete")
+
+    def stop(self) -> None:
+        self._stop.set()
+
+    def run(self) -> None:
+        while not self._stop.is_set():
+            try:
+                served = self._discovery.discover()
+                self._failing_since = None
+                self._report_resources(served)
+                asyncio.run(self._watch(served))
+            except ApiError as error:
+                self._failing_since = self._failing_since or time.monotonic()
+                self.status.last_error = str(error)
+                _log.warning("failed to discover API resources", error=str(error))
+            self._stop.wait(_RESTART)
+
+    def find_fault(self) -> str:
+        """Returns what has not worked for more than a minute, or an empty string."""
+        now = time.monotonic()
+        served = self.status.served
+        if served is None:
+            late = self._failing_since is not None and now - self._failing_since > LIMIT
+            return f"no resource can be watched: {self.status.last_error}" if late else ""
+        since = self._unauthorized_since
+        if since is not None and now - since > LIMIT:
+            return f"the API server has rejected the credentials for more than {LIMIT:g} s"
+        lost = [plural for plural in served.watched if now - self.status.last_seen[plural] > LIMIT]
+        if lost:
+            return f"not watched for more than {LIMIT:g} s: {', '.join(lost)}"
+        stalled = [plural for plural in served.watched if self._is_stalled(plural, now)]
+        return f"no events for more than {LIMIT:g} s: {', '.join(stalled)}" if stalled else ""
+
+    def _is_stalled(self, plural: str, now: float) -> bool:
+        version, since = self.status.expected.get(plural, (0, now))
+        if self._router.newest_version(plural) >= version:
+            self.status.expected.pop(plural, None)
+            return False
+        return now - since > LIMIT
+
+    def _report_resources(self, served: ServedResources) -> None:
+        for plural, reason in served.unwatched.items():
+            if self._reported.get(plural) != reason:
+                effect = _EFFECTS.get(plural, "some or all pods are not evicted")
+                _log.warning("resource not watched", resource=plural, reason=reason, effect=effect)
+            self._metrics.set("unwatched", 1.0, resource=plural)
+        for plural in served.watched:
+            if plural in self._reported:
+                _log.info("resource available", resource=plural)
+            self._metrics.set("unwatched", 0.0, resource=plural)
+        self._reported = dict(served.unwatched)
+
+    async def _watch(self, served: ServedResources) -> None:
+        stop = asyncio.Event()
+        for plural in served.watched:
+            self.status.last_seen.setdefault(plural, time.monotonic())
+        self.status.served = served
+        self._metrics.add("watch_starts_total")
+        resources = [(r.group, r.version, r.plural) for r in served.watched.values()]
+        scope: dict[str, Any] = (
+            {"namespaces": list(self._namespaces)} if self._namespaces else {"clusterwide": True}
+        )
+        # kopf does not need the identity here. But without one it would look up the user's name,
+        # which fails in many containers.
+        scope["identity"] = self._api.user_agent
+        registry = handlers.registry(self._router, resources, self._create_session)
+        self._register(registry, served)
+        operator = asyncio.create_task(
+            kopf.operator(
+                registry=registry,
+                settings=handlers.settings(),
+                stop_flag=stop,
+                **scope,
+            )
+        )
+        try:
+            await self._supervise(operator, served)
+        finally:
+            stop.set()
+            await asyncio.wait({operator}, timeout=_STOP)
+            operator.cancel()
+            result = (await asyncio.gather(operator, return_exceptions=True))[0]
+            if isinstance(result, Exception):
+                self.status.last_error = f"the watches have stopped: {result}"
+                _log.warning("watches stopped", error=f"{type(result).__name__}: {result}")
+            # kopf stops without waiting until its connections are closed.
+            for transport in list(self._transports):
+                transport.abort()
+            await asyncio.sleep(0)  # abort() takes effect in the next iteration of the event loop
+
+    async def _supervise(self, operator: asyncio.Task[None], served: ServedResources) -> None:
+        started_at = time.monotonic()
+        changes = asyncio.create_task(self._wait_for_changes(served))
+        try:
+            while not self._stop.is_set():
+                await asyncio.wait(
+                    {operator, changes}, timeout=_CHECK, return_when=asyncio.FIRST_COMPLETED
+                )
+                unwatched = self._find_unwatched(served)
+                if operator.done():
+                    return
+                if changes.done():
+                    changes.result()
+                    return
+                if self.must_restart(unwatched, started_at):
+                    _log.warning("watches lost", resources=unwatched)
+                    return
+        finally:
+            changes.cancel()
+
+    async def _wait_for_changes(self, served: ServedResources) -> None:
+        """Return when the served resources or the operator's permissions have changed.
+
+        With a slow API server, one check can take minutes.
+        """
+        loop = asyncio.get_running_loop()
+        discovered_at = time.monotonic()
+        while True:
+            await asyncio.sleep(_CHECK)
+            try:
+                if not self.status.synced:
+                    await loop.run_in_executor(None, self._check_synced, served)
+                if time.monotonic() - discovered_at > _DISCOVERY:
+                    discovered_at = time.monotonic()
+                    if await loop.run_in_executor(None, self._discovery.discover) != served:
+                        _log.info("API resources or the operator's permissions changed")
+                        return
+                    self._unauthorized_since = None
+            except ApiError as error:
+                self._handle_error(error)
+
+    def _handle_error(self, error: ApiError) -> None:
+        """Record rejected credentials: open watches still work, but new requests fail."""
+        if not isinstance(error, ApiUnauthorized):
+            _log.debug("failed to discover API resources", error=str(error))
+        elif self._unauthorized_since is None:
+            self._unauthorized_since = time.monotonic()
+            _log.warning("credentials rejected by the API server", error=str(error))
+
+    def _find_unwatched(self, served: ServedResources) -> list[str]:
+        names = [task.get_name() for task in asyncio.all_tasks() if not task.done()]
+        now, unwatched = time.monotonic(), []
+        for plural in served.watched:
+            up = any(name.startswith(f"watcher for {plural}.") for name in names)
+            self._metrics.set("watch_up", float(up), resource=plural)
+            if up:
+                self.status.last_seen[plural] = now
+            else:
+                unwatched.append(plural)
+        return unwatched
+
+    def must_restart(self, unwatched: Sequence[str], started_at: float) -> bool:
+        ended = any(self.status.last_seen.get(p, started_at) > started_at for p in unwatched)
+        return ended or (bool(unwatched) and time.monotonic() - started_at > START_LIMIT)
+
+    def _check_synced(self, served: ServedResources) -> None:
+        for plural, resource in served.watched.items():
+            count = self._discovery.count(resource)
+            if not self._router.is_synced(plural, count):
+                self.status.last_error = f"not all of the {count} {plural} have been read yet"
+                return
+        self.status.synced, self.status.last_error = True, ""
+        _log.info("caches synced", resources=sorted(served.watched))
+        self._on_synced()
+
+    async def _create_session(self) -> kopf.AiohttpSession:
+        """The session reads the token for each request, because the token may have been renewed."""
+        since = time.monotonic() - self._logged_in_at
+        await asyncio.sleep(max(0.0, _RESTART - since))
+        self._logged_in_at = time.monotonic()
+
+        async def authorize(
+            request: aiohttp.ClientRequest, handler: aiohttp.ClientHandlerType
+        ) -> aiohttp.ClientResponse:
+            try:
+                token = self._api.authorization()
+            except ApiError as error:
+                raise aiohttp.ClientConnectionError(str(error)) from error
+            if token:
+                request.headers["Authorization"] = token
+            return await handler(request)
+
+        session = aiohttp.ClientSession(
+            connector=_Connector(self._transports, limit=0, ssl=self._api.tls()),
+            headers={"User-Agent": self._api.user_agent},
+            middlewares=(authorize,),
+        )
+        return kopf.AiohttpSession(server=self._api.url, aiohttp_session=session)
+
+
+class _Connector(aiohttp.TCPConnector):
+    """Records all connections in ``transports``, because kopf leaves some of them open."""
+
+    def __init__(self, transports: weakref.WeakSet[asyncio.Transport], **options: Any) -> None:
+        super().__init__(**options)
+        self._opened = transports
+
+    async def connect(
+        self, req: aiohttp.ClientRequest, traces: list[Any], timeout: aiohttp.ClientTimeout
+    ) -> aiohttp.connector.Connection:
+        connection = await super().connect(req, traces, timeout)
+        if connection.transport is not None:
+            self._opened.add(connection.transport)
+        return connection

@@ -1,0 +1,136 @@
+"""Single attempts to evict a pod, with their log messages and Events.
+
+Each attempt first asks the API server whether the taint still exists. If all attempts fail for the
+time ``--delete-after``, the pod is deleted instead.
+"""
+
+from __future__ import annotations
+
+from dataclasses import dataclass
+from datetime import timedelta
+from typing import Final
+
+import structlog
+
+from dra_core.errors import (
+    ApiConflict,
+    ApiError,
+    ApiNotFound,
+    ApiUnavailable,
+    ApiUnreachable,
+    DraError,
+)
+from dra_operator.eviction.eviction_queue import PlannedEviction
+from dra_operator.process.interfaces import Dependencies, EvictionRefused
+
+_log = structlog.get_logger(__name__)
+
+#: Seconds until the next attempt if the taint was not found, and if the pod was not found. In the
+#: meantime a resync updates the cache.
+_NO_TAINT, _NO_POD = 5.0, 30.0
+#: Failures with the same type of error until an Event reports the error, and until the Event is
+#: repeated. That takes less than an hour, after which API servers delete Events.
+_REPORT, _REPEAT = 4, 60
+#: The values of ``AttemptResult.result`` that the controller treats differently.
+EVICTED, BLOCKED = "evicted", "blocked"
+#: Reasons of Events.
+EVICTION: Final = "DeviceTaintEviction"
+EVICTION_BLOCKED: Final = "DeviceTaintEvictionBlocked"
+
+
+@dataclass(frozen=True, slots=True)
+class AttemptResult:
+    """What an attempt to evict a pod has achieved.
+
+    ``pause`` is the minimum number of seconds until the next attempt.
+    """
+
+    result: str
+    pause: float = 0.0
+
+
+class EvictionAttempts:
+    """Thread-safe. Deletes a pod if evictions have failed for ``delete_after`` seconds."""
+
+    def __init__(self, dependencies: Dependencies, delete_after: float | None) -> None:
+        self._dependencies = dependencies
+        self._delete_after = delete_after
+
+    def run(self, plan: PlannedEviction) -> AttemptResult:
+        """Try once to evict the pod. Errors are logged, not raised."""
+        try:
+            return self._try(plan)
+        except (ApiNotFound, ApiConflict) as error:
+            # Usually the pod no longer exists, and the resync removes it from the cache. But a
+            # webhook can also refuse evictions with status 404 or 409.
+            _log.info("pod not found", pod=str(plan.pod), uid=plan.uid, error=str(error))
+            self._dependencies.request_resync()
+            self._report_error(plan, error, _REPORT)
+            return AttemptResult("not found", _NO_POD)
+        except DraError as error:
+            return self._handle_error(plan, error)
+        except Exception:  # noqa: BLE001 - must not end the thread
+            _log.exception("failed to evict pod", pod=str(plan.pod), uid=plan.uid)
+            return AttemptResult("failed")
+
+    def _try(self, plan: PlannedEviction) -> AttemptResult:
+        dependencies = self._dependencies
+        if not dependencies.may_write():
+            return AttemptResult("not leading", _NO_TAINT)
+        if not dependencies.taints.has_taint(plan.cause):
+            _log.info("taint no longer exists", pod=str(plan.pod), reason=str(plan.cause))
+            dependencies.request_resync()
+            return AttemptResult("no taint", _NO_TAINT)
+        self._evict(plan)
+        delay = (dependencies.clock.now() - plan.due).total_seconds()
+        _log.info(
+            "pod evicted",
+            pod=str(plan.pod),
+            uid=plan.uid,
+            reason=str(plan.cause),
+            delay_seconds=round(delay, 3),
+        )
+        dependencies.events.record(plan.pod, "Normal", EVICTION, f"evicted because {plan.cause}")
+        return AttemptResult(EVICTED)
+
+    def _evict(self, plan: PlannedEviction) -> None:
+        pods = self._dependencies.pods
+        try:
+            pods.evict(plan.pod)
+        except (ApiNotFound, ApiConflict):
+            raise
+        except ApiError as error:
+            if not self._must_delete(plan):
+                raise
+            _log.warning(
+                "eviction timed out, deleting pod",
+                pod=str(plan.pod),
+                uid=plan.uid,
+                error=str(error),
+            )
+            pods.set_disruption_target(plan.pod, f"deleted because {plan.cause}")
+            pods.delete(plan.pod)
+
+    def _must_delete(self, plan: PlannedEviction) -> bool:
+        seconds = self._delete_after
+        if seconds is None:
+            return False
+        return self._dependencies.clock.now() >= plan.due + timedelta(seconds=seconds)
+
+    def _handle_error(self, plan: PlannedEviction, error: DraError) -> AttemptResult:
+        refused = isinstance(error, EvictionRefused)
+        # One denied request is not logged as an error: an API server that has just started denies
+        # all requests until it has read its RBAC roles.
+        lasting = plan.errors[type(error)] >= _REPORT and not error.retryable
+        log = _log.info if refused else _log.error if lasting else _log.warning
+        log("failed to evict pod", pod=str(plan.pod), uid=plan.uid, error=str(error))
+        if not isinstance(error, ApiUnreachable):
+            self._report_error(plan, error, 1 if refused else _REPORT)
+        pause = error.retry_after if isinstance(error, ApiUnavailable) else 0.0
+        return AttemptResult(BLOCKED if refused else "failed", pause)
+
+    def _report_error(self, plan: PlannedEviction, error: DraError, failures: int) -> None:
+        plan.errors[type(error)] += 1
+        if plan.errors[type(error)] % _REPEAT == failures:
+            note = f"{plan.cause}, but the eviction failed: {error}"
+            self._dependencies.events.record(plan.pod, "Warning", EVICTION_BLOCKED, note)

@@ -1,0 +1,303 @@
+"""Schedules evictions, and starts them within the configured limits.
+
+An eviction is due when the pod no longer tolerates the taint. It starts as soon as
+``--pods-per-second`` and ``--pool-share`` allow it. Failed attempts (:mod:`.attempts`) are repeated
+after growing pauses.
+
+Watches call :meth:`EvictionController.update` from their threads, the main loop calls
+:meth:`EvictionController.run_due`, and attempts run in the threads of ``submit``. One lock guards
+all data; it is never held during a request to the API server.
+"""
+
+from __future__ import annotations
+
+import threading
+from collections import Counter
+from collections.abc import Iterable, Iterator
+from contextlib import contextmanager
+from dataclasses import dataclass, field
+from datetime import timedelta
+from typing import Final
+
+import structlog
+
+from dra_core.claims.eviction import EvictionDecision
+from dra_core.model.taints import DeviceTaintRule
+from dra_operator.cache.cluster import CachedObject, ClusterCache, RulePreview
+from dra_operator.eviction import attempts
+from dra_operator.eviction.attempts import AttemptResult, EvictionAttempts
+from dra_operator.eviction.eviction_queue import EvictionQueue, EvictionState, PlannedEviction
+from dra_operator.eviction.held_rules import HeldRules
+from dra_operator.eviction.pool_shares import PoolShares
+from dra_operator.eviction.rule_conditions import EvictionProgress
+from dra_operator.eviction.stuck_objects import StuckObjects
+from dra_operator.process.backoff import Backoff, RateLimiter
+from dra_operator.process.error_boundary import ErrorBoundary
+from dra_operator.process.interfaces import Dependencies, Mode
+from dra_operator.process.resources import RULES
+
+_log = structlog.get_logger(__name__)
+
+#: Seconds until the next check if no pool allows another eviction, and between updates of metrics.
+_NO_ROOM, _REPORT_PERIOD = 1.0, 1.0
+#: Longest pause in seconds after a failed attempt, unless a PodDisruptionBudget was the reason.
+_MAX_PAUSE: Final = 10.0
+#: Reason of an Event.
+CANCELLED: Final = "DeviceTaintEvictionCancelled"
+
+
+@dataclass(frozen=True, slots=True)
+class Limits:
+    """Limits for evictions.
+
+    If ``delete_after`` is None, pods are only evicted and never deleted.
+    """
+
+    pods_per_second: float = 20.0
+    pool_share: float = 0.25
+    hold_share: float = 0.5
+    delete_after: float | None = None
+    report_pending_after: float = 120.0
+    backoff: Backoff = field(default_factory=Backoff)
+
+
+class EvictionController:
+    def __init__(self, cluster: ClusterCache, dependencies: Dependencies, limits: Limits) -> None:
+        self._lock = threading.RLock()
+        self._cluster = cluster
+        self._dependencies = dependencies
+        self._limits = limits
+        self._rate = RateLimiter(limits.pods_per_second)
+        self._shares = PoolShares(cluster, limits.pool_share)
+        self._queue = EvictionQueue()
+        self._held_rules = HeldRules(cluster, self._queue, dependencies, limits.hold_share)
+        self._attempts = EvictionAttempts(dependencies, limits.delete_after)
+        self._stuck = StuckObjects(cluster, dependencies, limits.report_pending_after)
+        self._mode: Mode | None = None
+        #: By UID of a rule: the number of its evicted pods that have terminated.
+        self._terminated: Counter[str] = Counter()
+        #: By UID of a pod with a tainted device: the last logged reason why it is not evicted.
+        self._not_evicted: dict[str, str] = {}
+        self._reported_at = float("-inf")
+
+    # -- watched objects
+
+    def update(self, item: CachedObject) -> None:
+        with self._lock:
+            self._schedule_all(self._cluster.update(item))
+
+    def remove(self, plural: str, uids: Iterable[str]) -> None:
+        with self._lock:
+            for uid in uids:
+                self._schedule_all(self._cluster.remove(plural, uid))
+                if plural == RULES:
+                    self._terminated.pop(uid, None)
+                    self._held_rules.remove(uid)
+
+    def uids(self, plural: str) -> frozenset[str]:
+        with self._lock:
+            return self._cluster.uids(plural)
+
+    @contextmanager
+    def locked_cache(self) -> Iterator[ClusterCache]:
+        """For other controllers, which must not change the cache."""
+        with self._lock:
+            yield self._cluster
+
+    def _schedule_all(self, pods: Iterable[str]) -> None:
+        for uid in pods:
+            with ErrorBoundary(self._dependencies.metrics, "evictions", pod_uid=uid):
+                self._schedule(uid)
+
+    def _schedule(self, uid: str) -> None:
+        decision = self._cluster.decide(uid)
+        plan = self._queue.plans.get(uid)
+        if plan is not None and plan.state in (EvictionState.ATTEMPTING, EvictionState.TERMINATING):
+            if decision is None or decision.pod.finished:
+                self._complete(plan)
+        elif decision is not None and decision.evict_at is not None:
+            self._plan(decision, plan)
+        elif plan is not None:
+            self._cancel(plan, decision)
+        else:
+            self._log_not_evicted(uid, decision)
+            return
+        self._not_evicted.pop(uid, None)
+        self._dependencies.wake()
+
+    def _log_not_evicted(self, uid: str, decision: EvictionDecision | None) -> None:
+        if (
+            decision is None
+            or not decision.tainted
+            or decision.pod.deleting
+            or decision.pod.finished
+        ):
+            self._not_evicted.pop(uid, None)
+        elif self._not_evicted.get(uid) != decision.reason:
+            self._not_evicted[uid] = decision.reason
+            self._dependencies.metrics.add("pods_not_evicted_total")
+            _log.info("pod not evicted", pod=str(decision.pod), uid=uid, reason=decision.reason)
+
+    def _complete(self, plan: PlannedEviction) -> None:
+        self._drop(plan)
+        self._terminated.update(plan.rules)
+        self._dependencies.metrics.add("pods_terminated_total")
+        _log.info("pod terminated", pod=str(plan.pod), uid=plan.uid)
+        self._stuck.expect_deallocation(plan.pod)
+
+    def _cancel(self, plan: PlannedEviction, decision: EvictionDecision | None) -> None:
+        self._drop(plan)
+        if decision is None or decision.pod.deleting or plan.state is EvictionState.OBSERVED:
+            return
+        _log.info("eviction cancelled", pod=str(plan.pod), uid=plan.uid, reason=decision.reason)
+        self._dependencies.metrics.add("evictions_cancelled_total")
+        if self._mode is Mode.EVICT and self._dependencies.may_write():
+            note = f"eviction cancelled: {decision.reason}"
+            self._dependencies.submit(
+                lambda: self._dependencies.events.record(plan.pod, "Normal", CANCELLED, note)
+            )
+
+    def _plan(self, decision: EvictionDecision, plan: PlannedEviction | None) -> None:
+        """If several taints evict the pod, a held rule does not delay the others."""
+        causes = [
+            (cause.evict_at, cause) for cause in decision.causes if cause.evict_at is not None
+        ]
+        rules = frozenset(
+            cause.taint.source.uid
+            for _, cause in causes
+            if cause.taint.source.kind == "DeviceTaintRule"
+        )
+        allowed = (
+            item for item in causes if not self._held_rules.is_held(item[1].taint.source.uid)
+        )
+        due, cause = next(allowed, causes[0])
+        same = plan is not None and plan.due == due and plan.cause == cause
+        if plan is not None and same and plan.rules == rules:
+            plan.pod = decision.pod
+            return
+        pod = decision.pod
+        if not same:
+            _log.info(
+                "eviction scheduled", pod=str(pod), uid=pod.uid, due=str(due), reason=str(cause)
+            )
+        self._queue.add(PlannedEviction(pod, due, cause, rules))
+
+    def _drop(self, plan: PlannedEviction) -> None:
+        self._queue.remove(plan)
+        self._shares.remove_pod(plan.group, plan.uid)
+
+    # -- for the conditions of rules
+
+    def rules(self) -> list[DeviceTaintRule]:
+        with self._lock:
+            return self._cluster.rules()
+
+    def preview(self, rule: DeviceTaintRule) -> RulePreview:
+        with self._lock:
+            return self._cluster.preview(rule)
+
+    def progress(self, rule: str) -> EvictionProgress:
+        """Counts the pods that the DeviceTaintRule with the UID ``rule`` evicts."""
+        with self._lock:
+            plans = self._queue.for_rule(rule)
+            terminating = sum(1 for plan in plans if plan.state is EvictionState.TERMINATING)
+            return EvictionProgress(
+                pending=len(plans) - terminating,
+                terminating=terminating,
+                namespaces=len({plan.pod.namespace for plan in plans}),
+                terminated=self._terminated[rule],
+                held=self._held_rules.is_held(rule),
+            )
+
+    # -- evictions
+
+    def run_due(self) -> float:
+        """Start the evictions that are due; returns the seconds until the next call."""
+        with self._lock:
+            clock = self._dependencies.clock
+            now, monotonic = clock.now(), clock.monotonic()
+            before, self._mode = self._mode, self._dependencies.mode()
+            if self._mode is not Mode.OBSERVE and before is Mode.OBSERVE:
+                self._queue.retry_observed(monotonic)
+            self._queue.promote_due(now, monotonic)
+            wait = float("inf")
+            if self._mode is Mode.OBSERVE:
+                self._observe()
+            elif self._mode is Mode.EVICT and self._dependencies.may_write():
+                wait = self._start_due(monotonic)
+            self._report(monotonic)
+            return min(wait, self._queue.seconds_until_next(now, monotonic))
+
+    def _observe(self) -> None:
+        while plans := list(self._queue.next_due()):
+            for plan in plans:
+                plan.state = EvictionState.OBSERVED
+                self._dependencies.metrics.add("evictions_observed_total")
+                _log.info(
+                    "eviction skipped in mode observe",
+                    pod=str(plan.pod),
+                    uid=plan.uid,
+                    reason=str(plan.cause),
+                )
+
+    def _start_due(self, now: float) -> float:
+        while True:
+            due = list(self._queue.next_due())
+            if not due:
+                return float("inf")
+            wait = self._rate.next_start(now) - now
+            if wait > 0:
+                return wait
+            if held := self._held_rules.hold_wide_rules(due, now):
+                # Another taint may still evict a pod of a held rule.
+                self._schedule_all([plan.uid for uid in held for plan in self._queue.for_rule(uid)])
+                continue
+            allowed = [
+                plan
+                for plan in due
+                if not self._held_rules.is_held(plan.source.uid)
+                and self._shares.has_room(plan.group, now)
+            ]
+            if not allowed:
+                return _NO_ROOM
+            plan = min(allowed, key=lambda plan: plan.order)
+            self._rate.record_start(now)
+            self._shares.add(plan.group, plan.uid)
+            plan.state = EvictionState.ATTEMPTING
+            self._dependencies.submit(lambda plan=plan: self._attempt(plan))  # type: ignore[misc]
+
+    def _attempt(self, plan: PlannedEviction) -> None:
+        result = self._attempts.run(plan)
+        self._dependencies.metrics.add("eviction_attempts_total", result=result.result)
+        with self._lock:
+            if result.result == attempts.EVICTED:
+                plan.state = EvictionState.TERMINATING
+            elif self._queue.plans.get(plan.uid) is plan:
+                self._retry(plan, result)
+        self._dependencies.wake()
+
+    def _retry(self, plan: PlannedEviction, result: AttemptResult) -> None:
+        clock = self._dependencies.clock
+        self._shares.remove(plan.group, plan.uid)
+        plan.failures += 1
+        pause = self._limits.backoff.delay(plan.failures, result.pause)
+        if result.result != attempts.BLOCKED:
+            # Try again soon: an API server can recover at any moment. Only a PodDisruptionBudget
+            # takes longer.
+            pause = max(result.pause, min(pause, _MAX_PAUSE))
+        if self._limits.delete_after is not None:
+            delete_at = plan.due + timedelta(seconds=self._limits.delete_after)
+            left = (delete_at - clock.now()).total_seconds()
+            pause = min(pause, left) if left > 0 else pause
+        self._queue.retry(plan, clock.monotonic() + pause)
+        # Changes of the pod, its claims or taints were ignored during the attempt.
+        self._schedule_all([plan.uid])
+
+    def _report(self, now: float) -> None:
+        if now < self._reported_at + _REPORT_PERIOD:
+            return
+        self._reported_at = now
+        self._stuck.check(evicting=self._mode is Mode.EVICT and self._dependencies.may_write())
+        count = Counter(plan.state for plan in self._queue.plans.values())
+        for state in EvictionState:
+            self._dependencies.metrics.set("evictions", count[state], state=state.value)

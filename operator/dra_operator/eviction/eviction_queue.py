@@ -1,0 +1,157 @@
+"""Planned evictions: when they are due and in which order they start."""
+
+from __future__ import annotations
+
+import enum
+import heapq
+from collections import Counter
+from collections.abc import Iterator
+from dataclasses import dataclass, field
+from datetime import datetime
+from typing import Final
+
+from dra_core.claims.eviction import Cause
+from dra_core.errors import DraError
+from dra_core.model.usage import Pod
+from dra_core.pools.taints import TaintSource
+from dra_operator.cache.cluster import EvictionGroup
+
+Order = tuple[int, float, str]
+
+#: Maximum seconds between checks of the queue.
+IDLE: Final = 60.0
+
+
+class EvictionState(enum.Enum):
+    """TERMINATING: the pod was evicted. OBSERVED: the mode ``observe`` does not evict the pod."""
+
+    SCHEDULED = "scheduled"
+    DUE = "due"
+    ATTEMPTING = "attempting"
+    TERMINATING = "terminating"
+    OBSERVED = "observed"
+
+
+@dataclass(slots=True)
+class PlannedEviction:
+    """A pod to evict, and when.
+
+    ``rules`` are the UIDs of all rules that evict the pod, now or later.
+
+    ``entry`` is the number of the plan's newest item in the queue. Older items are ignored.
+    """
+
+    pod: Pod
+    due: datetime
+    cause: Cause
+    rules: frozenset[str] = frozenset()
+    state: EvictionState = EvictionState.SCHEDULED
+    failures: int = 0
+    errors: Counter[type[DraError]] = field(default_factory=Counter)
+    entry: int = 0
+
+    @property
+    def uid(self) -> str:
+        return self.pod.uid
+
+    @property
+    def source(self) -> TaintSource:
+        return self.cause.taint.source
+
+    @property
+    def group(self) -> EvictionGroup:
+        device = self.cause.device
+        return self.source.uid, (device.driver, device.pool)
+
+    @property
+    def order(self) -> Order:
+        """Low priority comes first, then young pods, because they lose the least work."""
+        created = self.pod.created
+        return self.pod.priority, -created.timestamp() if created else 0.0, self.pod.uid
+
+
+class EvictionQueue:
+    """The pods to evict, sorted by time.
+
+    ``plans`` maps the UID of each pod to its planned eviction.
+    """
+
+    def __init__(self) -> None:
+        self.plans: dict[str, PlannedEviction] = {}
+        self._pods_by_rule: dict[str, set[str]] = {}
+        self._entries = 0
+        self._scheduled: list[tuple[datetime, int, str]] = []
+        self._retries: list[tuple[float, int, str]] = []
+        self._due: dict[EvictionGroup, list[tuple[Order, int, str]]] = {}
+
+    def for_rule(self, uid: str) -> list[PlannedEviction]:
+        return [self.plans[pod] for pod in self._pods_by_rule.get(uid, ())]
+
+    def count(self, rule: str) -> int:
+        return len(self._pods_by_rule.get(rule, ()))
+
+    def add(self, plan: PlannedEviction) -> None:
+        self.remove(plan)
+        for uid in plan.rules:
+            self._pods_by_rule.setdefault(uid, set()).add(plan.uid)
+        self._enter(plan)
+        heapq.heappush(self._scheduled, (plan.due, plan.entry, plan.uid))
+
+    def retry(self, plan: PlannedEviction, at: float) -> None:
+        """Repeat a failed eviction at the monotonic time ``at``."""
+        self._enter(plan)
+        heapq.heappush(self._retries, (at, plan.entry, plan.uid))
+
+    def retry_observed(self, at: float) -> None:
+        for plan in list(self.plans.values()):
+            if plan.state is EvictionState.OBSERVED:
+                self.retry(plan, at)
+
+    def remove(self, plan: PlannedEviction) -> None:
+        before = self.plans.pop(plan.uid, None)
+        for uid in before.rules if before else ():
+            pods = self._pods_by_rule[uid]
+            pods.discard(plan.uid)
+            if not pods:
+                del self._pods_by_rule[uid]
+
+    def promote_due(self, now: datetime, monotonic: float) -> None:
+        while self._scheduled and self._scheduled[0][0] <= now:
+            _, entry, uid = heapq.heappop(self._scheduled)
+            self._promote(uid, entry)
+        while self._retries and self._retries[0][0] <= monotonic:
+            _, entry, uid = heapq.heappop(self._retries)
+            self._promote(uid, entry)
+
+    def next_due(self) -> Iterator[PlannedEviction]:
+        """Returns at most one eviction for each pair of a rule (or slice) and a pool."""
+        for group, queue in list(self._due.items()):
+            while queue and not self._is_current(queue[0][2], queue[0][1], EvictionState.DUE):
+                heapq.heappop(queue)
+            if queue:
+                yield self.plans[queue[0][2]]
+            else:
+                del self._due[group]
+
+    def seconds_until_next(self, now: datetime, monotonic: float) -> float:
+        pauses = [IDLE]
+        if self._scheduled:
+            pauses.append(max(0.0, (self._scheduled[0][0] - now).total_seconds()))
+        if self._retries:
+            pauses.append(max(0.0, self._retries[0][0] - monotonic))
+        return min(pauses)
+
+    def _enter(self, plan: PlannedEviction) -> None:
+        self._entries += 1
+        plan.state, plan.entry = EvictionState.SCHEDULED, self._entries
+        self.plans[plan.uid] = plan
+
+    def _promote(self, uid: str, entry: int) -> None:
+        if self._is_current(uid, entry, EvictionState.SCHEDULED):
+            plan = self.plans[uid]
+            plan.state = EvictionState.DUE
+            heapq.heappush(self._due.setdefault(plan.group, []), (plan.order, entry, uid))
+
+    def _is_current(self, uid: str, entry: int, state: EvictionState) -> bool:
+        plan = self.plans.get(uid)
+        return plan is not None and plan.entry == entry and plan.state is state

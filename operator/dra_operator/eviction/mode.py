@@ -1,0 +1,243 @@
+"""Selects the mode, in mode ``auto`` by detecting whether kube-controller-manager evicts pods.
+
+From Kubernetes 1.36 on, the device taint eviction controller of kube-controller-manager evicts pods
+from tainted devices, unless it is disabled. If the operator evicted pods too, both together would
+exceed all limits.
+
+The API does not say whether this controller runs. But it sets a condition on every DeviceTaintRule,
+even on a rule with effect None that selects no device. The operator therefore creates such a test
+rule and waits for the condition. If two test rules get no condition, the controller is not running.
+In Kubernetes 1.36 this proves nothing, since the controller can be configured to ignore rules.
+"""
+
+from __future__ import annotations
+
+from collections.abc import Callable
+from dataclasses import dataclass
+from typing import Final
+
+import structlog
+
+from dra_core.errors import ApiError, ApiForbidden, ApiNotFound
+from dra_operator.process.interfaces import Metrics, Mode, ProbeApi
+
+_log = structlog.get_logger(__name__)
+
+#: If this many test rules get no condition, the device taint eviction controller is not running.
+PROBES: Final = 2
+#: Seconds to wait for the condition, between checks of it, and after an error.
+_TIMEOUT, _INTERVAL, _AFTER_ERROR = 30.0, 1.0, 10.0
+#: The first minor version in which the device taint eviction controller never ignores rules.
+DETECTABLE: Final = 37
+_HINT: Final = (
+    "set --mode=observe, or disable the device taint eviction controller (kube-controller-manager "
+    "--controllers=*,-device-taint-eviction-controller) and set --mode=evict"
+)
+
+
+@dataclass(frozen=True, slots=True)
+class Decision:
+    """Whether the operator evicts pods in mode auto, and why.
+
+    ``probed`` is false if the operator could not create a DeviceTaintRule as a test.
+    """
+
+    mode: Mode
+    reason: str
+    probed: bool = True
+
+
+#: Waits for the given seconds. Returns False if the operator stops or is no longer the leader.
+Pause = Callable[[float], bool]
+
+
+class InTreeEvictorProbe:
+    """Detects whether kube-controller-manager evicts pods from tainted devices."""
+
+    def __init__(self, probes: ProbeApi, monotonic: Callable[[], float], metrics: Metrics) -> None:
+        self._probes = probes
+        self.monotonic = monotonic
+        self.metrics = metrics
+
+    def decide(self, obstacle: str, pause: Pause) -> Decision | None:
+        """Blocks for up to a minute. Returns None after an error, or if ``pause`` returns False.
+
+        ``obstacle`` says why the detection is impossible, or is empty.
+        """
+        if obstacle:
+            reason = (
+                "the device taint eviction controller of kube-controller-manager cannot be "
+                f"detected: {obstacle}"
+            )
+            return Decision(Mode.OBSERVE, reason, probed=False)
+        try:
+            return self._probe_all(pause)
+        except ApiForbidden as error:
+            reason = f"the operator is not allowed to create a DeviceTaintRule as a test: {error}"
+            return Decision(Mode.OBSERVE, reason, probed=False)
+        except ApiError as error:
+            _log.warning(
+                "failed to detect the device taint eviction controller of kube-controller-manager",
+                error=str(error),
+            )
+            return None
+
+    def _probe_all(self, pause: Pause) -> Decision | None:
+        for name in self._probes.list_names():
+            self._delete(name)  # left by an instance that was killed
+        for number in range(1, PROBES + 1):
+            running = self._probe(pause)
+            self.metrics.add("probes_total", result=_RESULTS[running])
+            if running is None:
+                return None
+            if running:
+                reason = (
+                    "the device taint eviction controller of kube-controller-manager is running: "
+                    "it set a condition on a DeviceTaintRule that was created as a test"
+                )
+                return Decision(Mode.OBSERVE, reason)
+            _log.info(
+                "device taint eviction controller of kube-controller-manager not detected",
+                attempt=number,
+            )
+        reason = (
+            "the device taint eviction controller of kube-controller-manager is not running: "
+            f"within {PROBES * _TIMEOUT:g} s it set no condition on {PROBES} DeviceTaintRules that "
+            "were created as a test"
+        )
+        return Decision(Mode.EVICT, reason)
+
+    def _probe(self, pause: Pause) -> bool | None:
+        name = self._probes.create()
+        try:
+            deadline = self.monotonic() + _TIMEOUT
+            while True:
+                if self._probes.has_condition(name):
+                    return True
+                left = deadline - self.monotonic()
+                if left <= 0:
+                    return False
+                if not pause(min(_INTERVAL, left)):
+                    return None
+        finally:
+            self._delete(name)
+
+    def _delete(self, name: str) -> None:
+        try:
+            self._probes.delete(name)
+        except ApiNotFound:
+            pass
+        except ApiError as error:
+            # The rule has no effect, and the next detection deletes it.
+            _log.warning(
+                "failed to delete the DeviceTaintRule created as a test",
+                rule=name,
+                error=str(error),
+            )
+
+
+_RESULTS: Final = {True: "running", False: "not running", None: "interrupted"}
+
+
+def find_obstacle(minor: int, unwatched: str) -> str:
+    """Returns why the device taint eviction controller cannot be detected, or an empty string.
+
+    ``minor`` is the minor version of Kubernetes. ``unwatched`` is the reason why DeviceTaintRules
+    are not watched; empty if they are.
+    """
+    if unwatched or minor >= DETECTABLE:
+        return unwatched
+    return f"before Kubernetes 1.{DETECTABLE} it can evict pods without handling rules"
+
+
+class ModeSelector:
+    """With ``--mode=auto``, decides whether the operator evicts pods or only observes.
+
+    Thread-safe, except :meth:`update`. ``term`` returns how often this instance has become the
+    leader, or None while another instance is the leader.
+    """
+
+    #: Seconds until the next detection, if a test rule was created and if not. Until then somebody
+    #: may enable the device taint eviction controller, or permit the operator to create rules.
+    PROBED_FOR: Final = 3600.0
+    UNPROBED_FOR: Final = 60.0
+
+    def __init__(
+        self,
+        configured: Mode,
+        probe: InTreeEvictorProbe,
+        term: Callable[[], int | None],
+        on_change: Callable[[], None],
+    ) -> None:
+        self._configured = configured
+        self._probe = probe
+        self._term = term
+        self._on_change = on_change
+        #: The last decision, preceded by the term and the obstacle at that time.
+        self._decided: tuple[int, str, Decision] | None = None
+        self._valid_until = float("-inf")
+        self._invalidated = False
+        self._logged: Decision | None = None
+        self._reported: Mode | None = None
+
+    @property
+    def mode(self) -> Mode | None:
+        """EVICT or OBSERVE; None while undecided."""
+        if self._configured is not Mode.AUTO:
+            return self._configured
+        decided = self._decided
+        if decided is None or decided[0] != self._term() or self._invalidated:
+            return None
+        return decided[2].mode
+
+    @property
+    def in_tree_evictor_is_off(self) -> bool:
+        """Whether a test has shown that kube-controller-manager evicts no pods."""
+        return self._configured is Mode.AUTO and self.mode is Mode.EVICT
+
+    def __str__(self) -> str:
+        decided, mode = self._decided, self.mode
+        if self._configured is not Mode.AUTO:
+            return str(self._configured.value)
+        if decided is None or mode is None:
+            return "auto: undecided" + ("" if self._term() is not None else ", not leading")
+        return f"auto: {mode.value}, because {decided[2].reason}"
+
+    def invalidate(self) -> None:
+        """Stop all evictions. Call this if kube-controller-manager seems to evict pods, too."""
+        self._invalidated = True
+
+    def update(self, obstacle: str, pause: Pause) -> None:
+        """Must be called about every second. Arguments: see :meth:`InTreeEvictorProbe.decide`."""
+        term = self._term()
+        if self._configured is Mode.AUTO and term is not None and self._is_due(term, obstacle):
+            self._detect(term, obstacle, pause)
+        mode = self.mode
+        if mode is not self._reported:
+            self._reported = mode
+            for each in (Mode.EVICT, Mode.OBSERVE):
+                self._probe.metrics.set("mode", float(mode is each), mode=each.value)
+            self._on_change()
+
+    def _is_due(self, term: int, obstacle: str) -> bool:
+        if self._decided is None or self._decided[:2] != (term, obstacle):
+            return True
+        return self._invalidated or self._probe.monotonic() >= self._valid_until
+
+    def _detect(self, term: int, obstacle: str, pause: Pause) -> None:
+        def pause_while_leading(seconds: float) -> bool:
+            return pause(seconds) and self._term() == term
+
+        decision = self._probe.decide(obstacle, pause_while_leading)
+        if decision is None:
+            pause_while_leading(_AFTER_ERROR)
+            return
+        self._decided, self._invalidated = (term, obstacle, decision), False
+        self._valid_until = self._probe.monotonic() + (
+            self.PROBED_FOR if decision.probed else self.UNPROBED_FOR
+        )
+        if decision != self._logged:
+            self._logged = decision
+            log = _log.info if decision.probed else _log.warning
+            hint = {} if decision.probed else {"hint": _HINT}
+            log("mode selected", mode=decision.mode.value, reason=decision.reason, **hint)

@@ -1,0 +1,69 @@
+"""Evicts and deletes pods through the API server."""
+
+from __future__ import annotations
+
+import datetime as dt
+from typing import Final
+from urllib.parse import quote
+
+from dra_core.errors import ApiBusy, ApiConflict, ApiForbidden, ApiUnavailable
+from dra_core.model.usage import Pod
+from dra_operator.process.interfaces import EvictionRefused
+from dra_service.kube.client import JSON, STRATEGIC, ApiClient
+from dra_service.kube.events import truncate
+
+#: Part of the API server's error if the namespace is being deleted: no object can be created in it,
+#: not even an Eviction.
+_TERMINATING: Final = "because it is being terminated"
+#: Part of a conflict error if the pod has another UID. Other conflicts mean that it was changed.
+_OTHER_UID: Final = "UID in the precondition"
+
+
+class PodClient:
+    def __init__(self, api: ApiClient) -> None:
+        self._api = api
+
+    def evict(self, pod: Pod, *, dry_run: bool = False) -> None:
+        query = {"dryRun": "All"} if dry_run else None
+        body = {
+            "apiVersion": "policy/v1",
+            "kind": "Eviction",
+            "metadata": {"namespace": pod.namespace, "name": pod.name},
+            "deleteOptions": _delete_options(pod),
+        }
+        try:
+            self._api.request("POST", f"{_path(pod)}/eviction", query, body)
+        except ApiBusy as error:
+            raise EvictionRefused(str(error), error.retry_after) from error
+        except ApiConflict as error:
+            if _OTHER_UID not in str(error):
+                # The pod still exists: it was changed during the request.
+                raise ApiUnavailable(str(error)) from error
+            raise
+        except ApiForbidden as error:
+            if _TERMINATING in str(error):
+                # The pod will be deleted with its namespace.
+                raise ApiConflict(str(error)) from error
+            raise
+
+    def set_disruption_target(self, pod: Pod, message: str) -> None:
+        condition = {
+            "type": "DisruptionTarget",
+            "status": "True",
+            "reason": "DeletionByDragomanOperator",
+            "message": truncate(message),
+            "lastTransitionTime": dt.datetime.now(dt.UTC).strftime("%Y-%m-%dT%H:%M:%SZ"),
+        }
+        body = {"metadata": {"uid": pod.uid}, "status": {"conditions": [condition]}}
+        self._api.request("PATCH", f"{_path(pod)}/status", None, body, content=STRATEGIC)
+
+    def delete(self, pod: Pod) -> None:
+        self._api.request("DELETE", _path(pod), None, _delete_options(pod))
+
+
+def _delete_options(pod: Pod) -> JSON:
+    return {"apiVersion": "v1", "kind": "DeleteOptions", "preconditions": {"uid": pod.uid}}
+
+
+def _path(pod: Pod) -> str:
+    return f"/api/v1/namespaces/{quote(pod.namespace, safe='')}/pods/{quote(pod.name, safe='')}"

@@ -1,0 +1,79 @@
+"""Limits how many pods of a pool terminate at a time because of one rule or slice."""
+
+from __future__ import annotations
+
+import math
+from collections.abc import Mapping
+from dataclasses import dataclass
+from typing import Final
+
+from dra_core.names import PodUID
+from dra_operator.cache.cluster import NO_PODS, ClusterCache, EvictionGroup, Pool
+
+#: Seconds for which the count of a pool is cached: counting takes long with thousands of pods.
+_COUNT_AGE: Final = 1.0
+
+
+@dataclass(slots=True)
+class _PoolCount:
+    #: The monotonic time of the count.
+    at: float
+    #: Number of pods that use the pool.
+    pods: int
+    #: UIDs of terminating pods, by UID of the rule or slice that evicted them; also pods that
+    #: another instance evicted.
+    terminating: Mapping[str, set[PodUID]]
+    #: UIDs of pods that no longer count: they have terminated since, or should have terminated.
+    ignored: set[str]
+
+
+class PoolShares:
+    """Allows a rule to evict ``share`` of a pool's pods at a time, but at least one pod.
+
+    A pod counts until it has terminated, or should have terminated. Not thread-safe.
+    """
+
+    def __init__(self, cluster: ClusterCache, share: float) -> None:
+        self._cluster = cluster
+        self._share = share
+        self._attempted: dict[EvictionGroup, set[str]] = {}
+        self._counts: dict[Pool, _PoolCount] = {}
+
+    def has_room(self, group: EvictionGroup, now: float) -> bool:
+        source, pool = group
+        count = self._counts.get(pool)
+        if count is None or now >= count.at + _COUNT_AGE:
+            count = self._counts[pool] = self._count(pool, now)
+        busy = self._attempted.get(group, NO_PODS) | count.terminating.get(source, NO_PODS)
+        return len(busy - count.ignored) < max(1, math.floor(self._share * count.pods))
+
+    def _count(self, pool: Pool, now: float) -> _PoolCount:
+        pods = self._cluster.pods_using(pool)
+        terminating: dict[str, set[PodUID]] = {}
+        for pod in pods:
+            for source, of_pool in self._cluster.eviction_groups(pod):
+                if of_pool == pool:
+                    terminating.setdefault(source, set()).add(pod.uid)
+        overdue: set[str] = {pod.uid for pod in self._cluster.overdue_terminations()}
+        return _PoolCount(now, len(pods), terminating, overdue)
+
+    def add(self, group: EvictionGroup, uid: str) -> None:
+        """Count a pod as being evicted. Must be called before each attempt to evict a pod."""
+        self._attempted.setdefault(group, set()).add(uid)
+
+    def remove(self, group: EvictionGroup, uid: str) -> None:
+        """Count a pod as not being evicted.
+
+        Must be called after each failed attempt to evict a pod.
+        """
+        attempted = self._attempted.get(group, set())
+        attempted.discard(uid)
+        if not attempted:
+            self._attempted.pop(group, None)
+
+    def remove_pod(self, group: EvictionGroup, uid: str) -> None:
+        """Must be called when a pod no longer uses the pool."""
+        self.remove(group, uid)
+        if count := self._counts.get(group[1]):
+            count.pods -= 1
+            count.ignored.add(uid)

@@ -1,0 +1,106 @@
+"""Creates test rules (see :mod:`.mode`), and writes the conditions of DeviceTaintRules."""
+
+from __future__ import annotations
+
+import os
+from collections.abc import Mapping
+from typing import Any, ClassVar, Final
+from urllib.parse import quote
+
+from dra_core.errors import ApiNotFound
+from dra_core.model.objects import Condition
+from dra_core.wire import tables
+from dra_operator.eviction.rule_conditions import TYPE
+from dra_operator.process.interfaces import RuleCondition
+from dra_operator.process.resources import RULES, PathResolver, api_version
+from dra_service.kube.client import APPLY, JSON, ApiClient
+
+#: Name prefix of test rules.
+PROBE_PREFIX: Final = "dragoman-probe-"
+#: Test rules select the devices of this driver, which cannot exist (RFC 2606). Without a selector
+#: the scheduler of Kubernetes 1.36 would apply them to all devices.
+_NO_DRIVER: Final = "dragoman-probe.invalid"
+
+
+class _RuleClient:
+    def __init__(self, api: ApiClient, path: PathResolver) -> None:
+        self._api = api
+        self._resolve = path
+
+    def _collection(self) -> str:
+        path = self._resolve(RULES)
+        if path is None:
+            raise ApiNotFound(
+                "the API server does not serve DeviceTaintRules, or the operator is not allowed to "
+                "watch them"
+            )
+        return path
+
+    def _path(self, name: str) -> str:
+        return f"{self._collection()}/{quote(name, safe='')}"
+
+    def _kind(self) -> JSON:
+        return {"apiVersion": api_version(self._collection()), "kind": "DeviceTaintRule"}
+
+
+class ProbeRuleClient(_RuleClient):
+    def create(self) -> str:
+        name = f"{PROBE_PREFIX}{os.urandom(6).hex()}"
+        spec = {
+            "deviceSelector": {"driver": _NO_DRIVER},
+            "taint": {"key": "dragoman/probe", "effect": "None"},
+        }
+        body = {**self._kind(), "metadata": {"name": name}, "spec": spec}
+        self._api.request("POST", self._collection(), None, body)
+        return name
+
+    def has_condition(self, name: str) -> bool:
+        return _condition(self._api.request("GET", self._path(name))) is not None
+
+    def delete(self, name: str) -> None:
+        self._api.request("DELETE", self._path(name))
+
+    def list_names(self) -> list[str]:
+        names = (
+            str(item["metadata"]["name"])
+            for page in self._api.pages(self._collection())
+            for item in page.get("items") or []
+        )
+        return [name for name in names if name.startswith(PROBE_PREFIX)]
+
+
+class RuleStatusClient(_RuleClient):
+    FIELD_MANAGER: ClassVar[str] = "dragoman-operator"
+
+    def read(self, name: str) -> RuleCondition:
+        data = self._api.request("GET", self._path(name))
+        metadata, found = data["metadata"], _condition(data)
+        return RuleCondition(
+            uid=str(metadata["uid"]),
+            generation=int(metadata.get("generation") or 0),
+            condition=None if found is None else tables.CONDITION.read(found, TYPE),
+            manager="" if found is None else _field_manager(metadata),
+        )
+
+    def apply(self, name: str, uid: str, condition: Condition, *, force: bool) -> None:
+        body = {
+            **self._kind(),
+            "metadata": {"name": name, "uid": uid},
+            "status": {"conditions": [tables.CONDITION.write(condition)]},
+        }
+        query = {"fieldManager": self.FIELD_MANAGER, "force": "true" if force else "false"}
+        self._api.request("PATCH", f"{self._path(name)}/status", query, body, content=APPLY)
+
+
+def _condition(data: Mapping[str, Any]) -> JSON | None:
+    conditions = (data.get("status") or {}).get("conditions") or []
+    return next((item for item in conditions if item.get("type") == TYPE), None)
+
+
+def _field_manager(metadata: Mapping[str, Any]) -> str:
+    key = f'k:{{"type":"{TYPE}"}}'
+    for entry in metadata.get("managedFields") or []:
+        fields = (entry.get("fieldsV1") or {}).get("f:status") or {}
+        if "f:status" in ((fields.get("f:conditions") or {}).get(key) or {}):
+            return str(entry.get("manager", ""))
+    return ""

@@ -1,0 +1,115 @@
+"""Builds the condition EvictionInProgress of a DeviceTaintRule.
+
+Type, statuses and reasons are those of the device taint eviction controller of
+kube-controller-manager (API constant DeviceTaintConditionEvictionInProgress), plus the reason
+``Held``.
+``kubectl wait --for=condition=EvictionInProgress=false`` returns once all evicted pods have
+terminated. A held rule keeps the reason ``Held`` even if there is no pod to evict: after a restart
+the operator knows only from this reason that the rule is held.
+"""
+
+from __future__ import annotations
+
+from collections.abc import Sequence
+from dataclasses import dataclass
+from datetime import datetime
+from typing import Final
+
+from dra_core.model.objects import Condition
+from dra_core.model.taints import Effect
+from dra_core.wire.reduced import CONFIRMED, HELD
+from dra_operator.cache.cluster import RulePreview
+
+TYPE: Final = "EvictionInProgress"
+COMPLETED: Final = "Completed"
+
+
+@dataclass(frozen=True, slots=True)
+class EvictionProgress:
+    """Numbers of pods that a rule evicts. ``terminated`` counts from the start of the operator."""
+
+    pending: int = 0
+    terminating: int = 0
+    namespaces: int = 0
+    terminated: int = 0
+    held: bool = False
+
+
+def in_progress(progress: EvictionProgress, generation: int, before: Condition | None) -> Condition:
+    left = progress.pending + progress.terminating
+    if left or progress.held:
+        where = f" in {_count(progress.namespaces, 'namespace')}" if left else ""
+        parts = [f"{_count(left, 'pod')}{where} pending eviction"]
+        if progress.terminating:
+            parts.append(f"terminating: {progress.terminating}")
+        if progress.held:
+            parts.append(
+                f'the rule evicts no pod until it has the annotation {CONFIRMED}: "true" '
+                "or its spec is changed"
+            )
+        if progress.terminated:
+            parts.append(f"terminated: {progress.terminated}")
+        reason = HELD if progress.held else "PodsPendingEviction"
+        return _condition("True" if left else "False", reason, "; ".join(parts), generation)
+    if progress.terminated:
+        text = f"{_count(progress.terminated, 'pod')} evicted, none pending"
+        return _condition("False", COMPLETED, text, generation)
+    if before is not None and before.observed_generation == generation:
+        if before.reason == COMPLETED:
+            return before
+        if before.status == "True":
+            return _condition("False", COMPLETED, "No pods pending eviction", generation)
+    return _condition("False", "NotStarted", "No pods to evict", generation)
+
+
+def no_effect(preview: RulePreview, generation: int) -> Condition:
+    """Returns the condition of a rule with effect None: a preview of what NoExecute would do."""
+    text = (
+        f"{_count(preview.published, 'published device')} and "
+        f"{_count(preview.allocated, 'allocated device')} selected; effect NoExecute would evict "
+        f"{_count(preview.pods, 'pod')} in {_count(preview.namespaces, 'namespace')}"
+    )
+    return _condition("False", "NoEffect", text, generation)
+
+
+def unsupported(fields: Sequence[str], generation: int) -> Condition:
+    return _condition("False", "NotSupported", explain_unsupported(fields), generation)
+
+
+def explain_unsupported(fields: Sequence[str]) -> str:
+    return (
+        f"the rule selects no device and evicts no pod, because this operator does not support "
+        f"{', '.join(fields)}: select devices by driver, pool and device"
+    )
+
+
+def other_effect(generation: int) -> Condition:
+    """Returns the condition for effect NoSchedule and for unknown effects."""
+    text = f"Only effect {Effect.NO_EXECUTE.value} evicts pods"
+    return _condition("False", "OtherEffect", text, generation)
+
+
+def is_same(one: Condition | None, other: Condition) -> bool:
+    return one is not None and _content(one) == _content(other)
+
+
+def transition_time(before: Condition | None, after: Condition, now: datetime) -> datetime:
+    """Returns ``lastTransitionTime`` of a new condition.
+
+    It changes only when ``status`` changes (API conventions).
+    """
+    if before is None or before.status != after.status or before.last_transition_time is None:
+        return now
+    return before.last_transition_time
+
+
+def _content(it: Condition) -> tuple[str, str, str, int | None]:
+    return it.status, it.reason, it.message, it.observed_generation
+
+
+def _condition(status: str, reason: str, message: str, generation: int) -> Condition:
+    return Condition(TYPE, status, reason, f"{message}.", observed_generation=generation)
+
+
+def _count(number: int, noun: str) -> str:
+    return f"{number} {noun}" if number == 1 else f"{number} {noun}s"

@@ -1,0 +1,215 @@
+"""Keeps the condition EvictionInProgress of every rule up to date.
+
+Only the leader writes, and only in mode ``evict``. It writes when a rule is new or has changed,
+then at most every 10 s and only if the condition differs. For effect None the condition says what
+NoExecute would do. This preview is updated once a minute, since it takes all claims into account.
+
+A condition that another field manager has set is not overwritten. The only exception is a condition
+of the device taint eviction controller of kube-controller-manager, after the operator has detected
+that this controller is not running.
+
+A rule with unsupported fields selects no device. Every instance logs such a rule. The leader also
+records an Event, because rules have no conditions before Kubernetes 1.35.
+"""
+
+from __future__ import annotations
+
+from collections.abc import Iterable
+from dataclasses import dataclass, replace
+from typing import Final, Protocol
+
+import structlog
+
+from dra_core.errors import ApiConflict, ApiForbidden, ApiNotFound, DraError
+from dra_core.model.objects import Condition
+from dra_core.model.taints import DeviceTaintRule, Effect
+from dra_core.pools.taints import TaintSource, unsupported_fields
+from dra_operator.cache.cluster import RulePreview
+from dra_operator.eviction import rule_conditions
+from dra_operator.eviction.rule_conditions import EvictionProgress
+from dra_operator.process.interfaces import (
+    Clock,
+    EventRecorder,
+    Metrics,
+    RuleCondition,
+    RuleStatusApi,
+)
+
+_log = structlog.get_logger(__name__)
+
+#: Seconds between writes of a condition, and between updates of a preview.
+PERIOD: Final = 10.0
+PREVIEW: Final = 60.0
+#: Field manager of kube-controller-manager's device taint eviction controller.
+IN_TREE: Final = "device-taint-eviction-controller"
+#: Name prefix of all rules that the operator creates; they get no condition.
+OWN_PREFIX: Final = "dragoman-"
+#: Reason of the Event.
+UNSUPPORTED: Final = "DeviceTaintRuleNotSupported"
+
+
+class Evictions(Protocol):
+    def rules(self) -> list[DeviceTaintRule]: ...
+
+    def progress(self, rule: str) -> EvictionProgress: ...
+
+    def preview(self, rule: DeviceTaintRule) -> RulePreview: ...
+
+
+class InTreeEvictor(Protocol):
+    @property
+    def in_tree_evictor_is_off(self) -> bool: ...
+
+    def invalidate(self) -> None: ...
+
+
+@dataclass(slots=True)
+class _LastWrite:
+    """The condition that the operator has last written to a rule.
+
+    ``next_at`` is the monotonic time of the next check.
+    """
+
+    rule: DeviceTaintRule
+    progress: EvictionProgress | None
+    next_at: float
+
+
+class RuleStatusWriter:
+    """Keeps the condition EvictionInProgress of all rules up to date.
+
+    Not thread-safe. :meth:`write_due` must be called about every second.
+    """
+
+    def __init__(
+        self,
+        evictions: Evictions,
+        status: RuleStatusApi,
+        clock: Clock,
+        metrics: Metrics,
+        in_tree: InTreeEvictor,
+        *,
+        events: EventRecorder,
+    ) -> None:
+        self._evictions = evictions
+        self._status = status
+        self._events = events
+        self._clock = clock
+        self._metrics = metrics
+        self._in_tree = in_tree
+        self._writing_since = clock.now()
+        self._last: dict[str, _LastWrite] = {}
+        self._skipped: set[str] = set()
+        #: By UID of a rule: its unsupported fields that were logged, and whether an Event has them.
+        self._unsupported: dict[str, tuple[list[str], bool]] = {}
+
+    def write_due(self, may_write: bool) -> None:
+        rules = [r for r in self._evictions.rules() if not r.metadata.name.startswith(OWN_PREFIX)]
+        self._report_unsupported(rules, may_write)
+        if not may_write:
+            self._last.clear()
+            self._writing_since = self._clock.now()
+            return
+        for uid in self._last.keys() - {rule.metadata.uid for rule in rules}:
+            del self._last[uid]
+            self._skipped.discard(uid)
+        for rule in rules:
+            self._write_if_due(rule)
+
+    def _report_unsupported(self, rules: Iterable[DeviceTaintRule], may_write: bool) -> None:
+        before, self._unsupported = self._unsupported, {}
+        for rule in rules:
+            metadata, fields = rule.metadata, unsupported_fields(rule.spec)
+            if not fields:
+                continue
+            known, recorded = before.get(metadata.uid, ([], False))
+            recorded = recorded and known == fields
+            self._unsupported[metadata.uid] = fields, recorded or may_write
+            if known == fields and (recorded or not may_write):
+                continue
+            note = rule_conditions.explain_unsupported(fields)
+            _log.warning("rule not supported", rule=metadata.name, reason=note)
+            if may_write:
+                source = TaintSource("DeviceTaintRule", metadata.name, metadata.uid)
+                self._events.record(source, "Warning", UNSUPPORTED, note)
+
+    def _write_if_due(self, rule: DeviceTaintRule) -> None:
+        uid, now = rule.metadata.uid, self._clock.monotonic()
+        last = self._last.get(uid)
+        changed = last is None or last.rule != rule
+        if last is not None and not changed and now < last.next_at:
+            return
+        evicting = rule.spec.taint.known_effect is Effect.NO_EXECUTE
+        progress = self._evictions.progress(uid) if evicting else None
+        if last is not None and not changed and evicting and last.progress == progress:
+            return
+        try:
+            self._write(rule, progress)
+        except ApiNotFound:
+            pass
+        except (ApiConflict, ApiForbidden) as error:
+            self._skip(rule, str(error))
+        except DraError as error:
+            _log.warning("failed to write condition", rule=rule.metadata.name, error=str(error))
+            progress = None
+        except Exception:  # noqa: BLE001 - rules can contain anything
+            _log.exception("failed to write condition", rule=rule.metadata.name)
+            progress = None
+        self._last[uid] = _LastWrite(rule, progress, now + (PERIOD if evicting else PREVIEW))
+
+    def _write(self, rule: DeviceTaintRule, progress: EvictionProgress | None) -> None:
+        name, uid = rule.metadata.name, rule.metadata.uid
+        found = self._status.read(name)
+        if (found.uid, found.generation) != (uid, rule.metadata.generation or 0):
+            return  # the cache will be updated soon
+        foreign = found.condition is not None and found.manager != self._status.FIELD_MANAGER
+        if foreign and not self._may_overwrite(rule, found):
+            return
+        self._skipped.discard(uid)
+        wanted = self._condition(rule, found, progress)
+        if rule_conditions.is_same(found.condition, wanted):
+            return
+        at = rule_conditions.transition_time(found.condition, wanted, self._clock.now())
+        wanted = replace(wanted, last_transition_time=at)
+        self._status.apply(name, uid, wanted, force=foreign)
+        self._metrics.add("rule_condition_writes_total")
+
+    def _condition(
+        self, rule: DeviceTaintRule, found: RuleCondition, progress: EvictionProgress | None
+    ) -> Condition:
+        if fields := unsupported_fields(rule.spec):
+            return rule_conditions.unsupported(fields, found.generation)
+        if progress is not None:
+            return rule_conditions.in_progress(progress, found.generation, found.condition)
+        if rule.spec.taint.effect == Effect.NONE.value:
+            return rule_conditions.no_effect(self._evictions.preview(rule), found.generation)
+        return rule_conditions.other_effect(found.generation)
+
+    def _may_overwrite(self, rule: DeviceTaintRule, found: RuleCondition) -> bool:
+        if found.manager != IN_TREE:
+            owner = found.manager or "an unknown field manager"
+            self._skip(rule, f"the condition belongs to {owner}")
+            return False
+        at = found.condition.last_transition_time if found.condition else None
+        if at is not None and at > self._writing_since:
+            self._skip(
+                rule,
+                "the device taint eviction controller of kube-controller-manager is running: it "
+                "has just written the condition",
+            )
+            self._in_tree.invalidate()
+            return False
+        if not self._in_tree.in_tree_evictor_is_off:
+            self._skip(
+                rule,
+                "the condition belongs to the device taint eviction controller of "
+                "kube-controller-manager; the operator overwrites it only in mode auto, after "
+                "detecting that this controller is not running",
+            )
+            return False
+        return True
+
+    def _skip(self, rule: DeviceTaintRule, reason: str) -> None:
+        if rule.metadata.uid not in self._skipped:
+            self._skipped.add(rule.metadata.uid)
+            _log.warning("condition not written", rule=rule.metadata.name, reason=reason)

@@ -1,0 +1,1 @@
+"""Explains in Events why pods are pending."""

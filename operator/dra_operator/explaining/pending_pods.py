@@ -1,0 +1,109 @@
+"""Writes an Event on pods that are pending because of their devices, with the reason.
+
+The reason is that of ``dra explain``. The scheduler only writes that it cannot allocate all claims.
+"""
+
+from __future__ import annotations
+
+from collections.abc import Iterator, Sequence
+from datetime import timedelta
+from typing import Final
+
+import structlog
+
+from dra_core import times
+from dra_core.allocation.reasons import Code, Finding
+from dra_core.claims.progress import explain_pod
+from dra_core.claims.snapshot import Snapshot
+from dra_core.errors import ApiError, DraError
+from dra_core.wire import JSON, reduced
+from dra_operator.process.interfaces import Clock, EventRecorder
+from dra_service.kube import snapshots
+from dra_service.kube.client import ApiClient
+
+_log = structlog.get_logger(__name__)
+
+#: Reason of the Event.
+DEVICES_UNAVAILABLE: Final = "DevicesUnavailable"
+#: How many pods one call explains at most, and after how many seconds a pod is explained again.
+_PODS_MAX, _REPEAT = 20, 3600.0
+_PENDING: Final = {"fieldSelector": "status.phase=Pending,spec.nodeName="}
+#: Not a matter of devices, or with an Event of kube-controller-manager.
+_OTHER_REASONS: Final = frozenset(
+    {Code.FITS, Code.SCHEDULER, Code.NO_CLAIMS, Code.NO_NODE, Code.CLAIM_NOT_CREATED}
+)
+
+
+class PendingPods:
+    """``seconds`` is how long a pod may be pending. Empty ``namespaces`` mean all namespaces."""
+
+    def __init__(
+        self,
+        api: ApiClient,
+        events: EventRecorder,
+        clock: Clock,
+        namespaces: Sequence[str],
+        seconds: float,
+    ) -> None:
+        self._api = api
+        self._events = events
+        self._clock = clock
+        self._namespaces = namespaces or ("",)
+        self._limit = timedelta(seconds=seconds)
+        #: By UID: the monotonic time at which the pod was explained.
+        self._explained: dict[str, float] = {}
+
+    def report(self) -> None:
+        """Reads ResourceSlices and claims only if there are pods to explain."""
+        try:
+            due = self._find_due()
+            if not due:
+                return
+            cluster = Snapshot(whole=True)
+            cluster.unlisted.add("ResourceClaimTemplate")
+            snapshots.read(self._api, cluster, "", _warn)
+        except ApiError as error:
+            _log.warning("failed to explain pending pods", error=str(error))
+            return
+        for pod in due:
+            self._explained[pod["metadata"]["uid"]] = self._clock.monotonic()
+            self._explain(pod, cluster)
+
+    def _find_due(self) -> list[JSON]:
+        pods = {pod["metadata"]["uid"]: pod for pod in self._overdue()}
+        self._explained = {uid: at for uid, at in self._explained.items() if uid in pods}
+        before = self._clock.monotonic() - _REPEAT
+        due = [pod for uid, pod in pods.items() if self._explained.get(uid, before) <= before]
+        return due[:_PODS_MAX]
+
+    def _overdue(self) -> Iterator[JSON]:
+        created_before = self._clock.now() - self._limit
+        for namespace in self._namespaces:
+            scope = f"/namespaces/{namespace}" if namespace else ""
+            for page in self._api.pages(f"{snapshots.CORE}{scope}/pods", _PENDING):
+                for pod in page.get("items") or []:
+                    created = times.parse(pod["metadata"]["creationTimestamp"])
+                    if created <= created_before and reduced.has_claims(pod):
+                        yield pod
+
+    def _explain(self, pod: JSON, cluster: Snapshot) -> None:
+        subject = reduced.pod(pod)
+        try:
+            found = explain_pod(pod, cluster)
+        except DraError as error:
+            _log.warning("failed to explain pod", pod=str(subject), error=str(error))
+            return
+        reasons = [item for item in found.details if item.code not in _OTHER_REASONS]
+        if reasons:
+            note = "; ".join(text for reason in reasons for text in _texts(reason))
+            self._events.record(subject, "Warning", DEVICES_UNAVAILABLE, note)
+
+
+def _warn(missing: str) -> None:
+    _log.warning("explanations of pending pods are incomplete", reason=missing)
+
+
+def _texts(finding: Finding) -> Iterator[str]:
+    yield finding.text
+    for detail in finding.details:
+        yield from _texts(detail)

@@ -1,0 +1,1 @@
+"""Drains the devices of each DeviceMaintenance."""

@@ -1,0 +1,95 @@
+"""The requests of a drain to the API server. All methods may raise ApiError."""
+
+from __future__ import annotations
+
+import contextlib
+from collections.abc import Iterator, Sequence
+
+from dra_core.claims.maintenance import PATH, Maintenance, Selector
+from dra_core.errors import ApiConflict, ApiNotFound
+from dra_core.model.usage import Pod
+from dra_operator.process.resources import RULES, SLICES, PathResolver, api_version
+from dra_service.kube.client import JSON, MERGE, ApiClient
+
+
+class MaintenanceClient:
+    def __init__(self, api: ApiClient, path: PathResolver) -> None:
+        self._api = api
+        self._path = path
+
+    def read(self, name: str, uid: str) -> Maintenance | None:
+        """Returns None if the maintenance is deleted, or being deleted."""
+        try:
+            data = self._api.request("GET", f"{PATH}/{name}")
+        except ApiNotFound:
+            return None
+        gone = data["metadata"]["uid"] != uid or "deletionTimestamp" in data["metadata"]
+        return None if gone else Maintenance.read(data)
+
+    def write_status(self, maintenance: Maintenance, status: JSON) -> Maintenance:
+        """Raises ApiConflict if the maintenance has changed since it was read."""
+        body = {"metadata": {"resourceVersion": maintenance.resource_version}, "status": status}
+        path = f"{PATH}/{maintenance.name}/status"
+        return Maintenance.read(self._api.request("PATCH", path, None, body, content=MERGE))
+
+    def slices(self, selectors: Sequence[Selector]) -> Iterator[JSON]:
+        drivers = {selector.driver for selector in selectors}
+        driver = drivers.pop() if len(drivers) == 1 else ""
+        query = {"fieldSelector": f"spec.driver={driver}"} if driver else {}
+        for page in self._api.pages(self._collection(SLICES), query):
+            for item in page.get("items") or []:
+                yield {**item, "apiVersion": page["apiVersion"], "kind": "ResourceSlice"}
+
+    def create_rule(self, rule: JSON) -> None:
+        path = self._collection(RULES)
+        with contextlib.suppress(ApiConflict):
+            self._api.request("POST", path, None, {"apiVersion": api_version(path), **rule})
+
+    def delete_rule(self, name: str) -> None:
+        with contextlib.suppress(ApiNotFound):
+            self._api.request("DELETE", f"{self._collection(RULES)}/{name}")
+
+    def exceeded_budget(self, pods: Sequence[Pod]) -> str:
+        """Returns which PodDisruptionBudget does not allow evicting all of the pods, or "".
+
+        The Eviction API answers for one pod at a time. The pods must be in one namespace.
+        """
+        namespace, uids = pods[0].namespace, {pod.uid for pod in pods}
+        for budget in self._list(f"/apis/policy/v1/namespaces/{namespace}/poddisruptionbudgets"):
+            allowed = (budget.get("status") or {}).get("disruptionsAllowed", 0)
+            selector = budget["spec"].get("selector")
+            if selector is None or allowed >= len(pods):
+                continue
+            path, labels = f"/api/v1/namespaces/{namespace}/pods", _label_selector(selector)
+            covered = self._list(path, labelSelector=labels)
+            needed = sum(pod["metadata"]["uid"] in uids and _is_ready(pod) for pod in covered)
+            if needed > allowed:
+                return (
+                    f"they are evicted together, but PodDisruptionBudget "
+                    f"{budget['metadata']['name']} allows {allowed} of {needed} evictions"
+                )
+        return ""
+
+    def _list(self, path: str, **query: str) -> list[JSON]:
+        return [item for page in self._api.pages(path, query) for item in page.get("items") or []]
+
+    def _collection(self, plural: str) -> str:
+        path = self._path(plural)
+        if path is None:
+            raise ApiNotFound(f"the operator cannot watch {plural}")
+        return path
+
+
+def _label_selector(selector: JSON) -> str:
+    forms = {"In": "{} in ({})", "NotIn": "{} notin ({})", "Exists": "{}", "DoesNotExist": "!{}"}
+    terms = [f"{key}={value}" for key, value in (selector.get("matchLabels") or {}).items()]
+    terms += [
+        forms[term["operator"]].format(term["key"], ",".join(term.get("values") or ()))
+        for term in selector.get("matchExpressions") or []
+    ]
+    return ",".join(terms)
+
+
+def _is_ready(pod: JSON) -> bool:
+    conditions = pod["status"].get("conditions") or []
+    return any((item["type"], item["status"]) == ("Ready", "True") for item in conditions)

@@ -1,0 +1,306 @@
+"""Drains the devices of one DeviceMaintenance: taints them, then evicts their pods.
+
+A pod is written to ``status.evicting`` before it is evicted. Another instance can therefore take
+over at any moment without exceeding ``maxTerminating`` or leaving half of a group behind.
+"""
+
+from __future__ import annotations
+
+from collections.abc import Callable, Iterator, Mapping
+from contextlib import AbstractContextManager
+from dataclasses import dataclass, replace
+from itertools import islice
+from typing import Final
+
+import structlog
+
+from dra_core.claims.maintenance import (
+    MAX_SELECTED,
+    SCHEDULER_DELAY,
+    Group,
+    Maintenance,
+    Phase,
+    Taint,
+    groups,
+    obstacle,
+)
+from dra_core.errors import ApiError, InvalidValue
+from dra_core.model.devices import DeviceId
+from dra_core.model.taints import DeviceTaintRule, Effect
+from dra_core.model.usage import Pod
+from dra_core.pools.taints import single_device
+from dra_operator.cache.cluster import ClusterCache
+from dra_operator.maintenance.client import MaintenanceClient
+from dra_operator.maintenance.selection import Selection, devices_of
+from dra_operator.maintenance.status import MAX_DETAILS, Report, counted, status
+from dra_operator.process.interfaces import Clock, EventRecorder, EvictionRefused, Metrics, PodApi
+from dra_operator.process.resources import RULES
+
+_log = structlog.get_logger(__name__)
+
+#: Reason of the Event.
+EVICTION: Final = "DeviceMaintenanceEviction"
+#: How many rules one step writes, and for how many groups it asks whether they may be evicted.
+_RULES_MAX, _CHECKS_MAX = 100, 20
+#: Seconds until a refused eviction is tried again, at least and at most.
+_RETRY, _RETRY_MAX = 2.0, 30.0
+#: Seconds between steps while nothing changes.
+_IDLE: Final = 60.0
+_ENABLE_RULES: Final = (
+    "without a taint, new pods would get the same devices. Kubernetes 1.36 needs "
+    "--runtime-config=resource.k8s.io/v1beta2=true on kube-apiserver, and "
+    "--feature-gates=DRADeviceTaintRules=true on all components of the control plane"
+)
+
+
+@dataclass(frozen=True, slots=True)
+class Dependencies:
+    client: MaintenanceClient
+    pods: PodApi
+    #: Locks the cache.
+    cache: Callable[[], AbstractContextManager[ClusterCache]]
+    #: Returns the reason for each resource that the operator cannot watch.
+    unwatched: Callable[[], Mapping[str, str]]
+    events: EventRecorder
+    metrics: Metrics
+    clock: Clock
+    #: Returns whether this instance leads and its caches are synced.
+    may_write: Callable[[], bool]
+
+
+@dataclass(frozen=True, slots=True)
+class _Observed:
+    """The devices of a maintenance, with their pods, their rules, and the taints they must have."""
+
+    devices: frozenset[DeviceId]
+    groups: list[Group]
+    rules: Mapping[Taint, DeviceTaintRule]
+    taints: frozenset[Taint]
+    unwatched: Mapping[str, str]
+    selection_error: str
+
+    @property
+    def pods(self) -> list[Pod]:
+        return [pod for group in self.groups for pod in group.pods]
+
+
+class Drain:
+    """Replace it if the spec of the maintenance changes."""
+
+    _maintenance: Maintenance
+
+    def __init__(self, name: str, uid: str, dependencies: Dependencies) -> None:
+        self._name, self._uid = name, uid
+        self._dependencies = dependencies
+        self.selection: Selection | None = None
+        #: Monotonic time since which all devices are tainted.
+        self._tainted_since: float | None = None
+        #: By group: when its eviction was refused, and why.
+        self._refused: dict[str, tuple[float, str]] = {}
+        self._evicted_at = dependencies.clock.monotonic()
+        #: Until when no request is needed, as long as this is observed.
+        self._idle: tuple[float, _Observed] | None = None
+
+    def step(self) -> bool:
+        """Returns whether the maintenance still exists. Raises ApiError."""
+        now = self._dependencies.clock.monotonic()
+        if self._idle and now < self._idle[0] and self._observe() == self._idle[1]:
+            return True
+        self._idle = None
+        found = self._dependencies.client.read(self._name, self._uid)
+        if found is None:
+            return False
+        self._maintenance = found
+        problem = self._select()
+        seen = self._observe()
+        report = Report(Phase.REFUSED, problem) if problem else self._reconcile(seen)
+        if report is not None:
+            self._write(report, seen)
+            if report.phase not in (Phase.PENDING, Phase.DRAINING) or not seen.devices:
+                self._idle = now + _IDLE, seen
+        return True
+
+    def _select(self) -> str:
+        """Returns why the maintenance cannot work, or ""."""
+        for plural, reason in self._dependencies.unwatched().items():
+            return f"no pod is evicted: {reason}" + f"; {_ENABLE_RULES}" * (plural == RULES)
+        if self.selection is None:
+            try:
+                selection = Selection(self._maintenance.selectors)
+            except InvalidValue as error:
+                return str(error)
+            for item in self._dependencies.client.slices(self._maintenance.selectors):
+                selection.update(item["metadata"]["uid"], devices_of(item))
+            self.selection = selection
+        return ""
+
+    def _observe(self) -> _Observed:
+        """A device with a rule stays selected: its driver may not publish it during a repair."""
+        maintenance, prefix = self._maintenance, self._maintenance.rule_prefix
+        selection = self.selection or Selection(())
+        with self._dependencies.cache() as cache:
+            rules = {
+                (device, effect): rule
+                for rule in cache.rules()
+                if rule.metadata.name.startswith(prefix) and (device := single_device(rule.spec))
+                for effect in [rule.spec.taint.known_effect]
+            }
+            allocated = (
+                device
+                for selector in selection.by_name
+                for device in cache.allocated_devices(selector.driver, selector.pool)
+                if selector.has_names_of(device)
+            )
+            tainted = (t[0] for t in rules if rules[t].metadata.name == maintenance.rule_name(*t))
+            devices = selection.devices.union(allocated, tainted)
+            found = groups(cache.uses(devices))
+        taints = maintenance.taints(devices, found, self._dependencies.clock.now())
+        unwatched = self._dependencies.unwatched()
+        return _Observed(devices, found, rules, taints, unwatched, selection.error)
+
+    def _reconcile(self, seen: _Observed) -> Report | None:
+        """Returns None if the status stays as it is."""
+        if len(seen.devices) > MAX_SELECTED:
+            text = f"{len(seen.devices)} devices are selected, the limit is {MAX_SELECTED}"
+            return Report(Phase.REFUSED, f"{text}; drain them in several parts")
+        if self._maintenance.dry_run:
+            return self._preview(seen)
+        if not seen.devices:
+            return Report(Phase.PENDING, "no device matches spec.devices")
+        errors = self._taint(seen)
+        if errors or any((device, Effect.NO_SCHEDULE) not in seen.rules for device in seen.devices):
+            self._tainted_since = None
+            return Report(Phase.PENDING, f"tainting {counted(len(seen.devices), 'device')}", errors)
+        now = self._dependencies.clock.monotonic()
+        if self._tainted_since is None:
+            self._tainted_since = now
+        return self._drain(seen) if now >= self._tainted_since + SCHEDULER_DELAY else None
+
+    def _preview(self, seen: _Observed) -> Report:
+        details = [
+            f"{group}: {self._obstacle(group, seen) or self._check(group) or 'would be evicted'}"
+            for group in seen.groups[:MAX_DETAILS]
+        ]
+        devices, pods = counted(len(seen.devices), "device"), counted(len(seen.pods), "pod")
+        return Report(Phase.DRY_RUN, f"would drain {devices} with {pods}", details)
+
+    def _taint(self, seen: _Observed) -> list[str]:
+        """Delete outdated rules and create missing ones. Returns errors."""
+        client = self._dependencies.client
+        try:
+            for taint in islice(seen.rules.keys() - seen.taints, _RULES_MAX):
+                client.delete_rule(seen.rules[taint].metadata.name)
+            for taint in islice(seen.taints - seen.rules.keys(), _RULES_MAX):
+                client.create_rule(self._maintenance.rule(*taint))
+        except ApiError as error:
+            return [f"failed to write a DeviceTaintRule: {error}"]
+        return []
+
+    def _drain(self, seen: _Observed) -> Report:
+        names = {str(group) for group in seen.groups}
+        self._refused = {name: entry for name, entry in self._refused.items() if name in names}
+        begun = self._maintenance.status.get("evicting", ())
+        evicting: set[str] = {pod.uid for pod in seen.pods if pod.uid in begun}
+        for group in filter(self._is_due, seen.groups):
+            self._evict(group, evicting)
+        for group in self._evictable(seen, evicting):
+            evicting.update(pod.uid for pod in group.running)
+            self._write(self._progress(seen, evicting), seen)
+            self._evict(group, evicting)
+        return self._progress(seen, evicting)
+
+    def _evictable(self, seen: _Observed, evicting: set[str]) -> Iterator[Group]:
+        """Groups that were refused last come last, so that they hold up no others."""
+        now, checks = self._dependencies.clock.monotonic(), 0
+        deleting = {pod.uid for pod in seen.pods if pod.deleting}
+        for group in sorted(seen.groups, key=self._refused_at):
+            if checks == _CHECKS_MAX or not self._is_due(group):
+                return
+            new = {pod.uid for pod in group.running} - evicting
+            fits = len(evicting | deleting | new) <= self._maintenance.max_terminating
+            if new and fits and not self._obstacle(group, seen):
+                checks += 1
+                if reason := self._check(group):
+                    self._refused[str(group)] = now, reason
+                else:
+                    self._refused.pop(str(group), None)
+                    yield group
+
+    def _is_due(self, group: Group) -> bool:
+        """The longer no pod could be evicted, the longer the pause after a refusal."""
+        now = self._dependencies.clock.monotonic()
+        pause = min(_RETRY + (now - self._evicted_at) // 10, _RETRY_MAX)
+        return now >= self._refused_at(group) + pause
+
+    def _refused_at(self, group: Group) -> float:
+        return self._refused.get(str(group), (float("-inf"), ""))[0]
+
+    def _obstacle(self, group: Group, seen: _Observed) -> str:
+        return obstacle(group, self._maintenance, seen.devices, seen.rules)
+
+    def _check(self, group: Group) -> str:
+        """Returns why the API server would not evict all pods of the group now, or ""."""
+        pods = group.running
+        try:
+            if len(pods) > 1 and (reason := self._dependencies.client.exceeded_budget(pods)):
+                return reason
+            for pod in pods:
+                self._dependencies.pods.evict(pod, dry_run=True)
+        except ApiError as error:
+            return _reason(error)
+        return ""
+
+    def _evict(self, group: Group, evicting: set[str]) -> None:
+        """Evict the pods of the group that are in ``evicting``; a second eviction does no harm.
+
+        If all are refused, they make room for others. After other errors a pod may be evicted.
+        """
+        dependencies, refused = self._dependencies, 0
+        for pod in group.running:
+            if pod.uid not in evicting or not dependencies.may_write():
+                continue
+            try:
+                dependencies.pods.evict(pod)
+            except ApiError as error:
+                self._refused[str(group)] = dependencies.clock.monotonic(), _reason(error)
+                refused += isinstance(error, EvictionRefused)
+                continue
+            self._evicted_at = dependencies.clock.monotonic()
+            reason = f"DeviceMaintenance {self._name} drains a device of claim {group.claims[0]}"
+            _log.info("pod evicted", pod=str(pod), uid=pod.uid, reason=reason)
+            dependencies.events.record(pod, "Normal", EVICTION, f"evicted because {reason}")
+        if refused == len(group.pods):
+            evicting.difference_update(pod.uid for pod in group.pods)
+
+    def _progress(self, seen: _Observed, evicting: set[str]) -> Report:
+        devices = counted(len(seen.devices), "device")
+        if not seen.groups and seen.selection_error:
+            return Report(Phase.PENDING, f"{devices} drained, others may be missing", evicting=())
+        if not seen.groups:
+            return Report(Phase.DONE, f"{devices} drained", evicting=())
+        details = [
+            f"{group}: {reason}"
+            for group in seen.groups
+            if (reason := self._obstacle(group, seen) or self._refused.get(str(group), (0, ""))[1])
+        ]
+        overdue = self._maintenance.is_overdue(self._dependencies.clock.now())
+        text = f"{counted(len(seen.pods), 'pod')} left on {devices}"
+        return Report(Phase.DRAINING, text + ", after the deadline" * overdue, details, evicting)
+
+    def _write(self, report: Report, seen: _Observed) -> None:
+        if self.selection:
+            notes = filter(None, [self.selection.error, self.selection.warning])
+            report = replace(report, details=[*notes, *report.details])
+        old, now = self._maintenance, self._dependencies.clock.now()
+        new = status(old, report, len(seen.devices), len(seen.pods), now)
+        if new == old.status:
+            return
+        self._maintenance = self._dependencies.client.write_status(old, new)
+        if new["phase"] != old.status.get("phase"):
+            fields = {"phase": new["phase"], "reason": report.message}
+            _log.info("maintenance changed phase", maintenance=old.name, **fields)
+
+
+def _reason(error: ApiError) -> str:
+    """Method and path say nothing new about an eviction that a budget forbids."""
+    return str(error).rpartition(": 429: ")[2]

@@ -1,0 +1,90 @@
+"""The published devices that a DeviceMaintenance selects.
+
+The operator's cache has no attributes, so each slice is evaluated when it arrives.
+"""
+
+from __future__ import annotations
+
+from collections.abc import Mapping, Sequence
+from typing import Any
+
+from dra_core.allocation.devices import Devices, PublishedDevice
+from dra_core.cel import CelError, compile_selector
+from dra_core.claims.maintenance import Selector
+from dra_core.errors import InvalidObject, InvalidValue
+from dra_core.model.devices import DeviceId
+
+
+def devices_of(data: Mapping[str, Any]) -> Sequence[PublishedDevice]:
+    """Returns the devices of a ResourceSlice; none if it is invalid."""
+    devices = Devices()
+    try:
+        devices.slice_changed("ADDED", dict(data))
+    except InvalidObject:
+        return ()
+    return devices.pools()[0].devices
+
+
+class Selection:
+    """Raises InvalidValue if an expression does not compile."""
+
+    def __init__(self, selectors: Sequence[Selector]) -> None:
+        for number, selector in enumerate(selectors):
+            try:
+                if selector.expression:
+                    compile_selector(selector.expression)
+            except CelError as error:
+                raise InvalidValue(f"spec.devices[{number}].expression: {error}") from error
+        self._selectors = selectors
+        #: Selectors for devices that are allocated, but not published any more. A node stands for
+        #: the pools that it publishes, and for those that are named after it.
+        self.by_name = {
+            Selector(item.driver, item.node or item.pool, item.device)
+            for item in selectors
+            if not item.expression and (not item.node or item.pool in ("", item.node))
+        }
+        #: All by UID of a slice.
+        self._devices: dict[str, set[DeviceId]] = {}
+        self._errors: dict[str, str] = {}
+        self._warnings: dict[str, str] = {}
+
+    @property
+    def devices(self) -> frozenset[DeviceId]:
+        return frozenset().union(*self._devices.values())
+
+    @property
+    def error(self) -> str:
+        """Names one device for which an expression fails, if there is any."""
+        return min(self._errors.values(), default="")
+
+    @property
+    def warning(self) -> str:
+        """Names one device that is not selected, although it has the hardware of one that is."""
+        return min(self._warnings.values(), default="")
+
+    def update(self, uid: str, devices: Sequence[PublishedDevice]) -> None:
+        """Replace the devices of the slice with this UID."""
+        for known in (self._devices, self._errors, self._warnings):
+            known.pop(uid, None)
+        selected = {device for device in devices if self._selects(uid, device)}
+        if selected:
+            self._devices[uid] = {device.id for device in selected}
+        counters = {counter for device in selected for counter in device.counters}
+        for other in devices:
+            if other not in selected and not counters.isdisjoint(other.counters):
+                text = f"other partitions of the same hardware stay in service, such as {other.id}"
+                self._warnings.setdefault(uid, text)
+
+    def _selects(self, uid: str, device: PublishedDevice) -> bool:
+        error = ""
+        for selector in self._selectors:
+            try:
+                if selector.selects(device):
+                    if selector.node == device.slice.node_name and not selector.expression:
+                        self.by_name.add(Selector(*device.id[:2], selector.device))
+                    return True
+            except CelError as failure:
+                error = f"the expression fails for {device.id}: {failure}; add a driver or has()"
+        if error:
+            self._errors.setdefault(uid, error)
+        return False

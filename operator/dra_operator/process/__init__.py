@@ -1,0 +1,1 @@
+"""Settings and tools that all parts of the operator share."""

@@ -1,0 +1,27 @@
+"""Keeps an unexpected error in one object or task from affecting the others."""
+
+from __future__ import annotations
+
+import structlog
+
+from dra_operator.process.interfaces import Metrics
+
+_log = structlog.get_logger(__name__)
+
+
+class ErrorBoundary:
+    """A context manager that logs and counts unexpected errors instead of raising them."""
+
+    def __init__(self, metrics: Metrics, task: str, **fields: str) -> None:
+        self._metrics = metrics
+        self._task = task
+        self._fields = fields
+
+    def __enter__(self) -> None: ...
+
+    def __exit__(self, kind: object, error: BaseException | None, trace: object) -> bool:
+        if not isinstance(error, Exception):
+            return False  # no error, or a request to exit
+        _log.error("unexpected error", task=self._task, **self._fields, exc_info=error)
+        self._metrics.add("unexpected_errors_total", task=self._task)
+        return True

@@ -1,0 +1,136 @@
+"""Interfaces between the controllers and the API server, the clock and the threads.
+
+Methods that send a request to the API server raise :class:`~dra_core.errors.ApiError`.
+"""
+
+from __future__ import annotations
+
+import enum
+from collections.abc import Callable
+from dataclasses import dataclass
+from datetime import datetime
+from typing import ClassVar, Protocol
+
+from dra_core.claims.eviction import Cause
+from dra_core.errors import ApiUnavailable
+from dra_core.model.claims import ClaimReference
+from dra_core.model.objects import Condition
+from dra_core.model.usage import ClaimInUse, Pod
+from dra_core.pools.taints import TaintSource
+
+
+class Mode(enum.Enum):
+    """In mode AUTO the operator selects EVICT or OBSERVE at run time."""
+
+    EVICT = "evict"
+    OBSERVE = "observe"
+    AUTO = "auto"
+
+
+class Clock(Protocol):
+    """The current time, which tests can replace.
+
+    ``now`` is for comparison with times in API objects. ``monotonic`` measures durations.
+    """
+
+    def now(self) -> datetime: ...
+
+    def monotonic(self) -> float: ...
+
+
+class EvictionRefused(ApiUnavailable):
+    """The Eviction API returned 429: a PodDisruptionBudget does not allow the eviction now."""
+
+
+class PodApi(Protocol):
+    """Each method raises ApiNotFound or ApiConflict if no pod has this name and this UID."""
+
+    def evict(self, pod: Pod, *, dry_run: bool = False) -> None:
+        """Raises EvictionRefused if a PodDisruptionBudget does not allow the eviction now."""
+
+    def set_disruption_target(self, pod: Pod, message: str) -> None:
+        """Set the condition DisruptionTarget before :meth:`delete`; an eviction sets it itself."""
+
+    def delete(self, pod: Pod) -> None:
+        """Ignores PodDisruptionBudgets."""
+
+
+class TaintApi(Protocol):
+    """Reads taints from the API server, since the cache can be outdated."""
+
+    def has_taint(self, cause: Cause) -> bool:
+        """Whether the rule or slice in ``cause`` still taints the device."""
+
+
+#: What an Event is about. A TaintSource stands for a DeviceTaintRule here, never for a slice.
+Subject = Pod | ClaimInUse | ClaimReference | TaintSource
+
+
+class EventRecorder(Protocol):
+    """Writes Events. Errors are logged, not raised."""
+
+    def record(self, subject: Subject, kind: str, reason: str, note: str) -> None:
+        """Create an Event about an object. ``kind`` is ``Normal`` or ``Warning``."""
+
+
+class ProbeApi(Protocol):
+    """Manages DeviceTaintRules that only test whether kube-controller-manager handles rules."""
+
+    def create(self) -> str:
+        """Create a DeviceTaintRule that taints nothing; returns its name."""
+
+    def has_condition(self, name: str) -> bool: ...
+
+    def delete(self, name: str) -> None: ...
+
+    def list_names(self) -> list[str]: ...
+
+
+@dataclass(frozen=True, slots=True)
+class RuleCondition:
+    """A condition in the status of a DeviceTaintRule.
+
+    ``manager`` is the field manager that owns the condition EvictionInProgress.
+    """
+
+    uid: str
+    generation: int
+    condition: Condition | None = None
+    manager: str = ""
+
+
+class RuleStatusApi(Protocol):
+    FIELD_MANAGER: ClassVar[str]
+
+    def read(self, name: str) -> RuleCondition: ...
+
+    def apply(self, name: str, uid: str, condition: Condition, *, force: bool) -> None:
+        """Raises ApiConflict if another field manager owns the condition and ``force`` is false."""
+
+
+class Metrics(Protocol):
+    def add(self, name: str, amount: float = 1.0, **labels: str) -> None: ...
+
+    def set(self, name: str, value: float, **labels: str) -> None: ...
+
+
+#: Runs a function in another thread; tests run it immediately.
+Submit = Callable[[Callable[[], None]], None]
+
+
+@dataclass(frozen=True, slots=True)
+class Dependencies:
+    pods: PodApi
+    taints: TaintApi
+    events: EventRecorder
+    metrics: Metrics
+    clock: Clock
+    submit: Submit
+    #: Returns EVICT or OBSERVE, or None while the mode is undecided.
+    mode: Callable[[], Mode | None] = lambda: Mode.EVICT
+    #: Returns whether this instance is the leader and is not stopping.
+    may_write: Callable[[], bool] = lambda: True
+    #: Makes the main loop call ``run_due`` soon.
+    wake: Callable[[], None] = lambda: None
+    #: Requests a comparison of the cache with the API server.
+    request_resync: Callable[[], None] = lambda: None

@@ -1,0 +1,22 @@
+"""The resources that the operator watches, by their plural names."""
+
+from __future__ import annotations
+
+from collections.abc import Callable
+from typing import Final
+
+from dra_core.claims import maintenance
+
+PODS: Final = "pods"
+CLAIMS: Final = "resourceclaims"
+SLICES: Final = "resourceslices"
+RULES: Final = "devicetaintrules"
+MAINTENANCES: Final = maintenance.PLURAL
+
+#: Returns the URL path of a resource, given its plural name, or None if it is not watched.
+PathResolver = Callable[[str], str | None]
+
+
+def api_version(path: str) -> str:
+    """Returns ``resource.k8s.io/v1`` for ``/apis/resource.k8s.io/v1/devicetaintrules``."""
+    return path.removeprefix("/apis/").rpartition("/")[0]
