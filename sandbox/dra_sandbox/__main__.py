@@ -1,0 +1,135 @@
+"""The process of a sandbox: ``python -m dra_sandbox``, started by :mod:`dra_sandbox.sandbox`."""
+
+from __future__ import annotations
+
+import argparse
+import asyncio
+import contextlib
+import json
+import os
+import signal
+import sys
+from collections.abc import Sequence
+from importlib import resources
+from pathlib import Path
+
+import yaml
+
+from dra_core.errors import ApiConflict
+from dra_sandbox import controllers, scheduler
+from dra_sandbox.apiserver import ApiServer
+from dra_sandbox.client import AsyncApiClient
+from dra_sandbox.kubelet.kubelet import Kubelet
+from dra_sandbox.kubelet.server import log_server
+from dra_sandbox.sandbox import COMPONENTS, NodeFolders, remove, stop_programs
+from dra_service.process import logs
+
+
+def main(arguments: Sequence[str] | None = None) -> int:
+    parser = argparse.ArgumentParser(prog="python -m dra_sandbox")
+    parser.add_argument("folder", type=Path)
+    parser.add_argument("--version", choices=("1.36", "1.37"), default="1.37")
+    parser.add_argument("--port", type=int, default=0, help="API server's port; 0: any free port")
+    parser.add_argument("--node", action="append", default=[], metavar="NAME")
+    parser.add_argument("--without", action="append", default=[], choices=COMPONENTS)
+    parser.add_argument(
+        "--kubeconfig", type=Path, help="use an existing API server instead of starting one"
+    )
+    parser.add_argument(
+        "--kubelet-certificate", type=Path, help="PEM file with certificate and key"
+    )
+    parser.add_argument("--until-end-of-input", action="store_true", help="stop when stdin closes")
+    options = parser.parse_args(arguments)
+    logs.configure("info", "text")
+    try:
+        asyncio.run(_serve(options))
+    finally:
+        if options.until_end_of_input:
+            remove(options.folder)
+    return 0
+
+
+async def _serve(options: argparse.Namespace) -> None:
+    stop = asyncio.Event()
+    loop = asyncio.get_running_loop()
+    for number in (signal.SIGTERM, signal.SIGINT):
+        loop.add_signal_handler(number, stop.set)
+    if options.until_end_of_input:
+        loop.add_reader(sys.stdin.fileno(), lambda: None if os.read(0, 1) else stop.set())
+    async with contextlib.AsyncExitStack() as stack:
+        if options.kubeconfig is None:
+            server = ApiServer(minor=int(options.version.partition(".")[2]))
+            url = await server.start(port=options.port)
+            stack.push_async_callback(server.close)
+            api = await stack.enter_async_context(AsyncApiClient(url))
+            _write(options.folder / "kubeconfig", _kubeconfig(url))
+        else:
+            api = await stack.enter_async_context(
+                AsyncApiClient.from_kubeconfig(options.kubeconfig)
+            )
+            _write(options.folder / "kubeconfig", options.kubeconfig.read_text())
+        await _define_maintenances(api)
+        components = await _start_components(options, api, stack)
+        ready = {"url": api.url, "version": options.version, "nodes": options.node}
+        _write(options.folder / "ready.json", json.dumps(ready))
+        stopped = asyncio.create_task(stop.wait())
+        done, _ = await asyncio.wait({stopped, *components}, return_when=asyncio.FIRST_COMPLETED)
+        # Drivers and operators stop first: they may still need the API server.
+        await asyncio.to_thread(stop_programs, options.folder)
+        for task in (stopped, *components):
+            task.cancel()
+        await asyncio.gather(stopped, *components, return_exceptions=True)
+        for task in done - {stopped}:
+            task.result()
+
+
+async def _define_maintenances(api: AsyncApiClient) -> None:
+    """For ``dra drain``. In a real cluster the manifests of the operator do this."""
+    text = resources.files("dra_sandbox").joinpath("devicemaintenance.yaml").read_text()
+    path = "/apis/apiextensions.k8s.io/v1/customresourcedefinitions"
+    with contextlib.suppress(ApiConflict):
+        await api.request("POST", path, yaml.safe_load(text))
+
+
+async def _start_components(
+    options: argparse.Namespace, api: AsyncApiClient, stack: contextlib.AsyncExitStack
+) -> list[asyncio.Task[None]]:
+    running = []
+    if "controllers" not in options.without:
+        running.append(asyncio.create_task(controllers.run(api)))
+    if "scheduler" not in options.without:
+        running.append(asyncio.create_task(scheduler.run(api)))
+    if "kubelet" not in options.without:
+        kubelets = []
+        for name in options.node:
+            folders = NodeFolders.create(options.folder / name)
+            kubelets.append(Kubelet(api, name, folders.registry, folders.cdi))
+        all_logs = [kubelet.logs for kubelet in kubelets]
+        port = await stack.enter_async_context(log_server(all_logs, options.kubelet_certificate))
+        running += [asyncio.create_task(kubelet.run(port)) for kubelet in kubelets]
+    return running
+
+
+def _kubeconfig(url: str) -> str:
+    context = {"cluster": "sandbox", "user": "sandbox", "namespace": "default"}
+    content = {
+        "apiVersion": "v1",
+        "kind": "Config",
+        "clusters": [{"name": "sandbox", "cluster": {"server": url}}],
+        "users": [{"name": "sandbox", "user": {}}],
+        "contexts": [{"name": "sandbox", "context": context}],
+        "current-context": "sandbox",
+    }
+    return json.dumps(content, indent=2) + "\n"
+
+
+def _write(path: Path, text: str) -> None:
+    """Write atomically: other processes read the file as soon as it exists."""
+    temporary = path.with_suffix(".tmp")
+    temporary.write_text(text)
+    temporary.chmod(0o600)
+    temporary.replace(path)
+
+
+if __name__ == "__main__":
+    sys.exit(main())

@@ -1,0 +1,5 @@
+"""The API server of the sandbox: :class:`ApiServer`."""
+
+from dra_sandbox.apiserver.server import ApiServer
+
+__all__ = ["ApiServer"]

@@ -1,0 +1,30 @@
+"""``python -m dra_sandbox.apiserver --port 8001``: the API server without the other components."""
+
+from __future__ import annotations
+
+import asyncio
+
+import click
+
+from dra_sandbox.apiserver import ApiServer
+
+
+@click.command()
+@click.option("--port", default=0, show_default="any free port", help="Port on 127.0.0.1.")
+@click.option("--minor", type=click.Choice(["37", "36"]), default="37", help="Kubernetes 1.MINOR.")
+def main(port: int, minor: str) -> None:
+    """An embedded Kubernetes API server."""
+    asyncio.run(_serve(port, int(minor)))
+
+
+async def _serve(port: int, minor: int) -> None:
+    server = ApiServer(minor)
+    try:
+        click.echo(await server.start(port=port))
+        await asyncio.Event().wait()
+    finally:
+        await server.close()
+
+
+if __name__ == "__main__":
+    main()

@@ -1,0 +1,234 @@
+"""The API server over HTTP on loopback."""
+
+from __future__ import annotations
+
+import asyncio
+import contextlib
+from collections.abc import AsyncIterator, Iterator, Mapping
+from typing import Any, Final
+
+import structlog
+from aiohttp import web
+
+from dra_core.validation.servers import GATES, Server
+from dra_sandbox.apiserver import discovery, lists, logs, requests, statuses, subresources
+from dra_sandbox.apiserver.custom_resources import DEFINITIONS
+from dra_sandbox.apiserver.discovery import Catalog
+from dra_sandbox.apiserver.endpoints import Endpoints, Response
+from dra_sandbox.apiserver.openapi import Types
+from dra_sandbox.apiserver.registry import Registry, Target, WriteOptions
+from dra_sandbox.apiserver.requests import Request
+from dra_sandbox.apiserver.selection import selectable
+from dra_sandbox.apiserver.store import Store
+
+_log = structlog.get_logger(__name__)
+
+#: Bytes of a request body, the limit of kube-apiserver.
+_BODY_MAX: Final = 3 * 2**20
+_PROBES: Final = ("/healthz", "/livez", "/readyz")
+_HOSTS: Final = ("127.0.0.1", "localhost", "[::1]")
+_NAMESPACES: Final = ("default", "kube-node-lease", "kube-public", "kube-system")
+_PRIORITIES: Final = {
+    "system-cluster-critical": 2_000_000_000,
+    "system-node-critical": 2_000_001_000,
+}
+
+
+class ApiServer:
+    """An embedded Kubernetes API server. Clients need no credentials.
+
+    ::
+
+        server = ApiServer()
+        url = await server.start()
+        …
+        await server.close()
+
+    ``minor`` is 37 for Kubernetes 1.37. ``gates`` are feature gates of resource.k8s.io that differ
+    from their defaults.
+    """
+
+    def __init__(self, minor: int = 37, gates: Mapping[str, bool] | None = None) -> None:
+        self._catalog = Catalog(minor)
+        self._types = Types(minor)
+        self._server = Server(minor, dict(gates or {}))
+        self._registry = Registry(Store(selectable), self._server, self._types)
+        self._endpoints = Endpoints(self._catalog, self._types, self._registry)
+        self._runner: web.ServerRunner | None = None
+        self._logs = logs.Logs(self._registry)
+        self._hosts: frozenset[str] = frozenset()
+        self._defined: set[discovery.GroupResource] = set()
+        for namespace in _NAMESPACES:
+            self._create("", "namespaces", namespace)
+            self._create("", "serviceaccounts", "default", namespace)
+        for name, value in _PRIORITIES.items():
+            self._create("scheduling.k8s.io", "priorityclasses", name, value=value)
+
+    def _create(
+        self, group: str, plural: str, name: str, namespace: str = "", **fields: Any
+    ) -> None:
+        resource = self._catalog.find(group, "v1", plural)
+        obj = {"kind": resource.kind, "apiVersion": resource.api_version, **fields}
+        obj["metadata"] = {"name": name}
+        options = WriteOptions(manager="kube-apiserver")
+        self._registry.create(Target(resource, namespace), obj, options)
+
+    async def start(self, host: str = "127.0.0.1", port: int = 0) -> str:
+        """Listen on ``port``, or on any free port if ``port`` is 0. Returns the URL."""
+        self._runner = web.ServerRunner(
+            web.Server(self._handle, access_log=None, handler_cancellation=True),
+            shutdown_timeout=0.1,
+        )
+        await self._runner.setup()
+        await web.TCPSite(self._runner, host, port).start()
+        port = self._runner.addresses[0][1]
+        self._hosts = frozenset(f"{name}:{port}" for name in _HOSTS)
+        return f"http://{host}:{port}"
+
+    async def close(self) -> None:
+        if self._runner is not None:
+            await self._runner.cleanup()
+        await self._logs.close()
+
+    async def _handle(self, http: web.BaseRequest) -> web.StreamResponse:
+        try:
+            return await self._route(http)
+        except statuses.StatusError as error:
+            seconds = error.details.get("retryAfterSeconds")
+            headers = {"Retry-After": str(seconds)} if seconds else {}
+            return _http_response(Response.of(error.status(), error.code), headers)
+        except (ConnectionError, asyncio.CancelledError):
+            raise
+        except Exception:  # noqa: BLE001 (one bad request must not end the connection)
+            _log.exception("request failed", method=http.method, path=http.path)
+            text = f"Internal error occurred: {http.method} {http.path}, see the log"
+            status = statuses.StatusError(500, "InternalError", text).status()
+            return _http_response(Response.of(status, 500))
+
+    async def _route(self, http: web.BaseRequest) -> web.StreamResponse:
+        if http.headers.get("Host", "").lower() not in self._hosts:
+            # Protects against DNS rebinding: web pages must not reach the server.
+            known = ", ".join(sorted(self._hosts))
+            detail = f"unknown Host header, use one of: {known}"
+            raise statuses.StatusError(403, "Forbidden", detail)
+        path = http.path.rstrip("/") or "/"
+        if path in _PROBES:
+            return web.Response(text="ok")
+        if path == "/metrics":
+            return web.Response(text="".join(_gate_metrics(self._server)))
+        if document := self._document(path, http.headers.get("Accept", "")):
+            return document
+        target = requests.parse_path(self._catalog, path)
+        request = Request(http.method, path, http.query, http.headers, await _read_body(http))
+        _check_verb(target, request)
+        if target.subresource == "log":
+            return await self._logs.forward(target, http)
+        if http.method == "GET" and request.is_watch:
+            view = self._endpoints.view(target, request)
+            return await _stream(http, lists.watch(self._registry, target, request.query, view))
+        response = self._respond(target, request)
+        if target.resource.group_resource == DEFINITIONS and http.method != "GET":
+            self._serve_definitions()
+        return _http_response(response, _warnings(request))
+
+    def _serve_definitions(self) -> None:
+        """The objects of a deleted definition are removed at once, also those with finalizers."""
+        store = self._registry.store
+        found = [record.decode() for record in store.collection(DEFINITIONS).records.values()]
+        defined = {(item["spec"]["group"], item["spec"]["names"]["plural"]) for item in found}
+        for resource in self._defined - defined:
+            for record in list(store.collection(resource).records.values()):
+                store.delete(resource, record.decode())
+        self._defined = defined
+        self._catalog.define(found)
+        self._types.define(found)
+
+    def _document(self, path: str, accept: str) -> web.Response | None:
+        if path in {"/api", "/apis"} and discovery.wants_aggregated(accept):
+            found = self._catalog.core if path == "/api" else self._catalog.groups
+            return _http_response(Response.of(found), {"Content-Type": discovery.AGGREGATED})
+        if path == "/version":
+            return _http_response(Response.of(self._catalog.version))
+        if path == "/openapi/v3":
+            return _http_response(Response.of(self._catalog.openapi_paths()))
+        if path.startswith("/openapi/v3/"):
+            text = self._types.document(path.removeprefix("/openapi/v3/"))
+            if text is None:
+                raise statuses.unknown_path()
+            return _http_response(Response(200, text), discovery.CACHEABLE)
+        if discovery.is_document(path):
+            return _http_response(Response.of(self._catalog.document(path)))
+        return None
+
+    def _respond(self, target: Target, request: Request) -> Response:
+        dry_run = request.is_dry_run
+        match target.subresource:
+            case "binding" | "eviction":
+                act = subresources.bind if target.subresource == "binding" else subresources.evict
+                act(self._registry, target, request.decode(self._types), dry_run=dry_run)
+                return Response.of(statuses.success(201), 201)
+            case "token":
+                self._registry.get(target)
+                token = subresources.issue_token(target, request.decode(self._types))
+                return Response.of(token, 201)
+        if subresources.is_review(target.resource.kind):
+            kind = {"kind": target.resource.kind, "apiVersion": target.resource.api_version}
+            review = subresources.review({**request.decode(self._types), **kind})
+            return Response.of(review, 201)
+        return self._endpoints.handle(target, request)
+
+
+def _gate_metrics(server: Server) -> Iterator[str]:
+    """The only metrics of a real API server that the sandbox has."""
+    for gate in GATES[server.minor]:
+        yield f'kubernetes_feature_enabled{{name="{gate}",stage=""}} {int(server.has(gate))}\n'
+
+
+def _check_verb(target: Target, request: Request) -> None:
+    verb = {"POST": "create", "PUT": "update", "PATCH": "patch", "DELETE": "delete"}.get(
+        request.method, "get"
+    )
+    if target.subresource:
+        found = target.resource.subresources.get(target.subresource)
+        if found is None:
+            raise statuses.unknown_path()
+        verbs = found.verbs
+    else:
+        # Paths of collections allow creating, paths of objects allow updating.
+        verbs = target.resource.verbs - ({"create"} if target.name else {"patch", "update"})
+        if not target.name:
+            verb = {"get": "list", "delete": "deletecollection"}.get(verb, verb)
+    if verb not in verbs:
+        raise statuses.not_allowed(request.method)
+
+
+async def _read_body(http: web.BaseRequest) -> bytes:
+    body = bytearray()
+    async for part in http.content.iter_any():
+        body += part
+        if len(body) > _BODY_MAX:
+            detail = f"Request entity too large: limit is {_BODY_MAX}"
+            raise statuses.StatusError(413, "RequestEntityTooLarge", detail)
+    return bytes(body)
+
+
+async def _stream(http: web.BaseRequest, lines: AsyncIterator[bytes]) -> web.StreamResponse:
+    response = web.StreamResponse(headers={"Content-Type": "application/json"})
+    with contextlib.suppress(ConnectionError):  # the client may disconnect at any time
+        await response.prepare(http)
+        async for text in lines:
+            if text:
+                await response.write(text)
+        await response.write_eof()
+    return response
+
+
+def _http_response(response: Response, headers: Mapping[str, str] | None = None) -> web.Response:
+    headers = {"Content-Type": "application/json", **(headers or {})}
+    return web.Response(status=response.code, body=response.body, headers=headers)
+
+
+def _warnings(request: Request) -> Mapping[str, str]:
+    """kubectl prints the texts in the response header ``Warning``."""
+    quoted = [text.replace("\\", "\\\\").replace('"', '\\"') for text in request.warnings]
+    return {"Warning": ", ".join(f'299 - "{text}"' for text in quoted)} if quoted else {}

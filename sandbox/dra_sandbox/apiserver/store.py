@@ -1,0 +1,174 @@
+"""Objects in memory, and their latest changes for watches.
+
+Objects are stored as JSON text: this needs a tenth of the memory of Python values, protects them
+against accidental changes, and lists and watches can send it without encoding.
+"""
+
+from __future__ import annotations
+
+import asyncio
+import bisect
+import json
+import time
+from collections import defaultdict
+from collections.abc import Callable, Mapping
+from dataclasses import dataclass
+from typing import Final
+
+from dra_sandbox.apiserver import statuses
+from dra_sandbox.apiserver.discovery import GroupResource
+from dra_sandbox.apiserver.schema import JSON
+
+#: Namespace (empty for cluster-scoped objects) and name.
+Key = tuple[str, str]
+
+ADDED: Final = "ADDED"
+MODIFIED: Final = "MODIFIED"
+DELETED: Final = "DELETED"
+
+#: Minimum number of changes that are kept per resource, for watches and pages of lists.
+_HISTORY: Final = 4096
+
+
+@dataclass(frozen=True, slots=True)
+class Record:
+    """An object at one resourceVersion.
+
+    ``body`` is the JSON of the object without ``kind`` and ``apiVersion``. ``fields`` contains the
+    values for field selectors.
+    """
+
+    key: Key
+    version: int
+    labels: Mapping[str, str]
+    fields: Mapping[str, str]
+    body: bytes
+
+    def decode(self) -> JSON:
+        """Returns a new copy of the object, which the caller may modify."""
+        found: JSON = json.loads(self.body)
+        return found
+
+
+@dataclass(frozen=True, slots=True)
+class Change:
+    """After a deletion, ``record`` is the last state of the deleted object."""
+
+    type: str
+    record: Record
+    previous: Record | None
+
+
+class Collection:
+    def __init__(self, started: int) -> None:
+        self.records: dict[Key, Record] = {}
+        self._changes: list[Change] = []
+        #: All changes after this version are available.
+        self._complete_after = started
+        self._watchers: set[asyncio.Event] = set()
+
+    def changes_after(self, version: int) -> list[Change]:
+        """Raises StatusError (410) if the changes after ``version`` are no longer in memory."""
+        if version < self._complete_after:
+            raise statuses.expired(f"too old resource version: {version} ({self._complete_after})")
+        first = bisect.bisect_right(self._changes, version, key=lambda c: c.record.version)
+        return self._changes[first:]
+
+    def at(self, version: int) -> Mapping[Key, Record]:
+        """Returns the objects as they were at resourceVersion ``version``.
+
+        Raises StatusError (410) if the version is too old.
+        """
+        later = self.changes_after(version)
+        if not later:
+            return self.records
+        found = dict(self.records)
+        for change in reversed(later):
+            if change.previous is None:
+                found.pop(change.record.key, None)
+            else:
+                found[change.record.key] = change.previous
+        return found
+
+    def apply(self, change: Change) -> None:
+        if change.type == DELETED:
+            del self.records[change.record.key]
+        else:
+            self.records[change.record.key] = change.record
+        self._changes.append(change)
+        if len(self._changes) >= 2 * _HISTORY:
+            self._complete_after = self._changes[_HISTORY - 1].record.version
+            del self._changes[:_HISTORY]
+        for watcher in self._watchers:
+            watcher.set()
+
+    def watch(self) -> asyncio.Event:
+        """Returns an event that is set after each change.
+
+        Call :meth:`unwatch` when the event is no longer needed.
+        """
+        changed = asyncio.Event()
+        self._watchers.add(changed)
+        return changed
+
+    def unwatch(self, changed: asyncio.Event) -> None:
+        self._watchers.discard(changed)
+
+
+class Store:
+    """Keeps all objects in memory.
+
+    ``selectable`` returns the values of an object for field selectors.
+    """
+
+    def __init__(self, selectable: Callable[[GroupResource, JSON], Mapping[str, str]]) -> None:
+        self._selectable = selectable
+        #: The latest resourceVersion. It starts with the time, to exceed those of earlier servers.
+        self.version = time.time_ns() // 1_000_000
+        started = self.version
+        self._collections: defaultdict[GroupResource, Collection] = defaultdict(
+            lambda: Collection(started)
+        )
+
+    def collection(self, resource: GroupResource) -> Collection:
+        return self._collections[resource]
+
+    def get(self, resource: GroupResource, key: Key) -> Record | None:
+        return self._collections[resource].records.get(key)
+
+    def write(self, resource: GroupResource, obj: JSON) -> Record:
+        """Store an object with a new resourceVersion, which is also set in ``obj``."""
+        before = self.get(resource, _key(obj))
+        return self._change(resource, ADDED if before is None else MODIFIED, obj, before)
+
+    def delete(self, resource: GroupResource, obj: JSON) -> Record:
+        """Remove an object. Watches get ``obj`` as its last state."""
+        return self._change(resource, DELETED, obj, self.get(resource, _key(obj)))
+
+    def preview(self, resource: GroupResource, obj: JSON) -> Record:
+        """For a dry run: returns the record of an object, but stores nothing."""
+        return Record(
+            key=_key(obj),
+            version=self.version,
+            labels=obj["metadata"].get("labels") or {},
+            fields=self._selectable(resource, obj),
+            body=encode(obj),
+        )
+
+    def _change(
+        self, resource: GroupResource, kind: str, obj: JSON, before: Record | None
+    ) -> Record:
+        self.version += 1
+        obj["metadata"]["resourceVersion"] = str(self.version)
+        record = self.preview(resource, obj)
+        self._collections[resource].apply(Change(kind, record, before))
+        return record
+
+
+def encode(obj: JSON) -> bytes:
+    fields = {name: value for name, value in obj.items() if name not in {"kind", "apiVersion"}}
+    return json.dumps(fields, separators=(",", ":"), ensure_ascii=False).encode()
+
+
+def _key(obj: JSON) -> Key:
+    return obj["metadata"].get("namespace") or "", obj["metadata"]["name"]

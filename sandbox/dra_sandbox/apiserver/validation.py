@@ -1,0 +1,106 @@
+"""Validates objects and drops disabled fields.
+
+``dra_core`` validates objects of resource.k8s.io. Of most other objects only the metadata is
+validated.
+"""
+
+from __future__ import annotations
+
+from collections.abc import Callable, Mapping
+from typing import Final
+
+from dra_core.validation import (
+    api_fields,
+    claim_status,
+    claims,
+    gates,
+    metadata,
+    objects,
+    taint_rules,
+)
+from dra_core.validation.problems import ErrorType, Path, Problem
+from dra_core.validation.servers import Server
+from dra_sandbox.apiserver import custom_resources, kinds, pods, statuses
+from dra_sandbox.apiserver.discovery import Resource
+from dra_sandbox.apiserver.schema import JSON
+
+_DEVICES: Final = "resource.k8s.io"
+#: Validators of kinds that may have ``adminAccess``, depending on a label of their namespace.
+_ADMIN_ACCESS: Final[Mapping[str, Callable[..., list[Problem]]]] = {
+    "ResourceClaim": claims.validate_create,
+    "ResourceClaimTemplate": claims.validate_template_create,
+}
+
+
+def validated(
+    resource: Resource,
+    new: JSON,
+    old: JSON | None,
+    *,
+    server: Server,
+    subresource: str = "",
+    admin_namespace: bool = False,
+    now: str,
+) -> JSON:
+    """Returns the object without fields whose feature gate is disabled.
+
+    Raises StatusError if the object is invalid.
+    """
+    if resource.group != _DEVICES or resource.kind not in api_fields.KINDS:
+        problems = [] if kinds.has_path_name(resource) else _metadata_problems(new, old, server)
+        if kinds.takes_any_finalizer(resource):
+            problems = [p for p in problems if not p.field.startswith("metadata.finalizers[")]
+        if resource.kind == "Pod":
+            problems += pods.problems(new, old)
+        if resource.group_resource == custom_resources.DEFINITIONS:
+            problems += custom_resources.definition_problems(new)
+        if resource.custom:
+            schema = resource.custom["schema"]["openAPIV3Schema"]
+            problems += custom_resources.object_problems(schema, new, Path())
+        _check(resource, new, problems)
+        return new
+    problems = _problems(new, old, server, subresource, admin_namespace=admin_namespace)
+    if any(problem.type is ErrorType.TYPE_INVALID for problem in problems):
+        what = f'{resource.kind} in version "{resource.version}"'
+        raise statuses.bad_request(f"{what} cannot be handled as a {resource.kind}: {problems[0]}")
+    _check(resource, new, problems)
+    new = gates.drop_disabled(resource.kind, new, old, server, subresource=subresource)
+    for taint in _taints(new):
+        taint.setdefault("timeAdded", now)  # removed above if a rule's effect changed
+    return new
+
+
+def _taints(obj: JSON) -> list[JSON]:
+    if obj["kind"] == "DeviceTaintRule":
+        return [obj["spec"]["taint"]]
+    devices = obj["spec"].get("devices", []) if obj["kind"] == "ResourceSlice" else []
+    return [taint for device in devices for taint in device.get("taints", [])]
+
+
+def _problems(
+    new: JSON, old: JSON | None, server: Server, subresource: str, *, admin_namespace: bool
+) -> list[Problem]:
+    kind = new["kind"]
+    if subresource == "status" and old is not None:
+        if kind == "ResourceClaim":
+            return claim_status.validate_status_update(
+                new, old, server, admin_namespace=admin_namespace
+            )
+        return taint_rules.validate_status_update(new, old, server)
+    if old is not None:
+        return objects.validate_update(new, old, server)
+    if kind in _ADMIN_ACCESS:
+        return _ADMIN_ACCESS[kind](new, server, admin_namespace=admin_namespace)
+    return objects.validate_create(new, server)
+
+
+def _metadata_problems(new: JSON, old: JSON | None, server: Server) -> list[Problem]:
+    if old is None:
+        return list(metadata.created_metadata(new["metadata"], server))
+    return list(metadata.updated_metadata(new["metadata"], old["metadata"], server))
+
+
+def _check(resource: Resource, obj: JSON, problems: list[Problem]) -> None:
+    if problems:
+        name = obj["metadata"].get("name", "")
+        raise statuses.invalid(resource.group, resource.kind, name, problems)

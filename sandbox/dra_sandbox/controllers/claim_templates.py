@@ -1,0 +1,163 @@
+"""Creates ResourceClaims from ResourceClaimTemplates."""
+
+from __future__ import annotations
+
+from typing import Final
+
+from dra_core.errors import ApiError
+from dra_sandbox.client import (
+    JSON,
+    STRATEGIC_PATCH,
+    AsyncApiClient,
+    Informers,
+    Key,
+    key,
+    object_path,
+)
+from dra_sandbox.controllers.objects import (
+    PODS,
+    ControlledObjects,
+    claim_names,
+    controller_of,
+    generated_claims,
+    is_deleting,
+    is_finished,
+)
+from dra_sandbox.events import record_event
+from dra_sandbox.reconciling import Reconciler
+
+CLAIMS: Final = "/apis/resource.k8s.io/v1/resourceclaims"
+_TEMPLATES: Final = "/apis/resource.k8s.io/v1/resourceclaimtemplates"
+_ANNOTATION: Final = "resource.kubernetes.io/pod-claim-name"
+#: Maximum characters of ``generateName``. A name has up to 63; 6 are left for the random suffix.
+_BASE_MAX: Final = 57
+
+
+class ClaimTemplates:
+    def __init__(self, api: AsyncApiClient, informers: Informers) -> None:
+        self._api = api
+        self._reconciler = Reconciler("claims from templates", self._reconcile)
+        self.run = self._reconciler.run
+        self._pods = informers.get(PODS, self._pod_changed)
+        self._claims = informers.get(CLAIMS, self._claim_changed)
+        self._templates = informers.get(_TEMPLATES, self._template_changed)
+        self._made = ControlledObjects(self._claims)
+        self._reported: dict[str, str] = {}
+
+    def _pod_changed(self, kind: str, pod: JSON) -> None:
+        if kind == "DELETED":
+            self._reported.pop(pod["metadata"]["uid"], None)
+        elif pod["spec"].get("resourceClaims"):
+            self._reconciler.request(key(pod))
+
+    def _claim_changed(self, kind: str, claim: JSON) -> None:
+        owner = controller_of(claim)
+        if kind == "DELETED" and owner.get("kind") == "Pod":
+            self._reconciler.request((claim["metadata"]["namespace"], owner["name"]))
+
+    def _template_changed(self, _kind: str, template: JSON) -> None:
+        namespace, name = key(template)
+        for pod in self._pods.objects.values():
+            claims = pod["spec"].get("resourceClaims") or []
+            if pod["metadata"]["namespace"] == namespace and any(
+                claim.get("resourceClaimTemplateName") == name for claim in claims
+            ):
+                self._reconciler.request(key(pod))
+
+    async def _reconcile(self, name: Key) -> None:
+        pod = self._pods.objects.get(name)
+        if pod is None or is_deleting(pod) or is_finished(pod):
+            return
+        known = {
+            claim["metadata"].get("annotations", {}).get(_ANNOTATION): claim
+            for claim in self._made.of(pod)
+        }
+        made = {}
+        for entry in pod["spec"].get("resourceClaims") or []:
+            if "resourceClaimTemplateName" in entry:
+                claim = known.get(entry["name"]) or await self._create(pod, entry)
+                if claim is None:
+                    return
+                made[entry["name"]] = claim["metadata"]["name"]
+        if not made.items() <= generated_claims(pod).items():
+            statuses = [
+                {"name": entry, "resourceClaimName": claim} for entry, claim in made.items()
+            ]
+            patch = {
+                "metadata": {"uid": pod["metadata"]["uid"]},
+                "status": {"resourceClaimStatuses": statuses},
+            }
+            path = object_path(PODS, pod) + "/status"
+            pod = await self._api.request("PATCH", path, patch, content=STRATEGIC_PATCH)
+            self._pods.store(pod)
+        if pod["spec"].get("nodeName"):
+            await self._reserve(pod)
+
+    async def _create(self, pod: JSON, entry: JSON) -> JSON | None:
+        namespace = pod["metadata"]["namespace"]
+        template_name = entry["resourceClaimTemplateName"]
+        template = self._templates.objects.get((namespace, template_name))
+        if template is None:
+            await self._record_failure(
+                pod, entry, f"ResourceClaimTemplate {template_name!r} not found"
+            )
+            return None
+        try:
+            path = f"/apis/resource.k8s.io/v1/namespaces/{namespace}/resourceclaims"
+            claim = await self._api.request("POST", path, claim_of(pod, entry["name"], template))
+        except ApiError as error:
+            if not error.retryable:
+                await self._record_failure(pod, entry, str(error))
+            raise
+        self._claims.store(claim)
+        return claim
+
+    async def _record_failure(self, pod: JSON, entry: JSON, problem: str) -> None:
+        message = f"PodResourceClaim {entry['name']}: {problem}"
+        if self._reported.get(pod["metadata"]["uid"]) != message:
+            self._reported[pod["metadata"]["uid"]] = message
+            reason, component = "FailedResourceClaimCreation", "resource_claim"
+            await record_event(self._api, pod, "Warning", reason, message, component=component)
+
+    async def _reserve(self, pod: JSON) -> None:
+        """Reserve claims for a pod that was created with ``spec.nodeName``.
+
+        The scheduler ignores this pod.
+        """
+        name, uid = pod["metadata"]["name"], pod["metadata"]["uid"]
+        for claim_name in claim_names(pod):
+            claim = self._claims.objects.get((pod["metadata"]["namespace"], claim_name))
+            status = (claim or {}).get("status") or {}
+            users = status.get("reservedFor") or []
+            if claim and status.get("allocation") and all(user["uid"] != uid for user in users):
+                users = [*users, {"resource": "pods", "name": name, "uid": uid}]
+                changed = claim | {"status": status | {"reservedFor": users}}
+                path = object_path(CLAIMS, claim) + "/status"
+                self._claims.store(await self._api.request("PUT", path, changed))
+
+
+def claim_of(pod: JSON, entry: str, template: JSON) -> JSON:
+    metadata = template["spec"].get("metadata") or {}
+    name = pod["metadata"]["name"]
+    base = f"{name}-{entry}-"
+    if len(base) > _BASE_MAX:  # shorten both parts, not only the end
+        size = len(base)
+        base = f"{name[: len(name) * _BASE_MAX // size]}-{entry[: len(entry) * _BASE_MAX // size]}"
+    owner = {
+        "apiVersion": "v1",
+        "kind": "Pod",
+        "name": name,
+        "uid": pod["metadata"]["uid"],
+        "controller": True,
+    }
+    return {
+        "apiVersion": "resource.k8s.io/v1",
+        "kind": "ResourceClaim",
+        "metadata": {
+            "generateName": base,
+            "annotations": {**(metadata.get("annotations") or {}), _ANNOTATION: entry},
+            "labels": metadata.get("labels") or {},
+            "ownerReferences": [owner],
+        },
+        "spec": template["spec"]["spec"],
+    }

@@ -1,0 +1,165 @@
+"""Creates one ReplicaSet for each version of a Deployment's pod template."""
+
+from __future__ import annotations
+
+import hashlib
+import json
+import math
+from collections.abc import Iterable
+from typing import Final
+
+from dra_sandbox.client import (
+    JSON,
+    MERGE_PATCH,
+    AsyncApiClient,
+    Informers,
+    Key,
+    key,
+    now,
+    object_path,
+)
+from dra_sandbox.controllers.objects import (
+    ControlledObjects,
+    controller_of,
+    controller_reference,
+    is_deleting,
+    scaled_value,
+)
+from dra_sandbox.controllers.replicasets import REPLICA_SETS
+from dra_sandbox.reconciling import Reconciler
+
+_DEPLOYMENTS: Final = "/apis/apps/v1/deployments"
+_HASH: Final = "pod-template-hash"
+_REVISION: Final = "deployment.kubernetes.io/revision"
+
+
+class Deployments:
+    """Replaces the pods of a Deployment after a change of its template.
+
+    All new pods are created at once. ``maxUnavailable`` limits how many old pods are deleted at a
+    time. ``maxSurge``, ``paused`` and rollbacks are not supported.
+    """
+
+    def __init__(self, api: AsyncApiClient, informers: Informers) -> None:
+        self._api = api
+        self._reconciler = Reconciler("deployments", self._reconcile)
+        self.run = self._reconciler.run
+        self._deployments = informers.get(_DEPLOYMENTS, self._deployment_changed)
+        self._sets = informers.get(REPLICA_SETS)
+        self._controlled = ControlledObjects(self._sets)
+        self._sets.subscribe(self._set_changed)
+
+    def _deployment_changed(self, _kind: str, deployment: JSON) -> None:
+        self._reconciler.request(key(deployment))
+
+    def _set_changed(self, _kind: str, replica_set: JSON) -> None:
+        owner = controller_of(replica_set)
+        if owner.get("kind") == "Deployment":
+            self._reconciler.request((replica_set["metadata"]["namespace"], owner["name"]))
+
+    async def _reconcile(self, name: Key) -> None:
+        deployment = self._deployments.objects.get(name)
+        if deployment is None or is_deleting(deployment):
+            return
+        known = {
+            (item["metadata"].get("labels") or {}).get(_HASH): item
+            for item in self._controlled.of(deployment)
+        }
+        version = template_hash(deployment)
+        current = known.pop(version, None)
+        if current is None:
+            made = _replica_set(deployment, version, len(known) + 1)
+            path = f"/apis/apps/v1/namespaces/{name[0]}/replicasets"
+            current = await self._api.request("POST", path, made)
+            self._sets.store(current)
+        wanted = deployment["spec"].get("replicas", 1)
+        strategy = deployment["spec"]["strategy"]
+        if strategy["type"] == "Recreate":
+            kept = 0
+            size = 0 if any(_count(item, "replicas") for item in known.values()) else wanted
+        else:
+            missing = scaled_value(strategy["rollingUpdate"]["maxUnavailable"], wanted, math.floor)
+            kept = max(0, wanted - missing - _count(current, "availableReplicas"))
+            size = wanted
+        for item in known.values():
+            left = min(kept, item["spec"]["replicas"])
+            kept -= left
+            await self._scale(item, left)
+        current = await self._scale(current, size)
+        await self._update_status(deployment, current, known.values())
+
+    async def _scale(self, replica_set: JSON, replicas: int) -> JSON:
+        if replica_set["spec"]["replicas"] != replicas:
+            path = object_path(REPLICA_SETS, replica_set)
+            patch = {"spec": {"replicas": replicas}}
+            replica_set = await self._api.request("PATCH", path, patch, content=MERGE_PATCH)
+            self._sets.store(replica_set)
+        return replica_set
+
+    async def _update_status(self, deployment: JSON, current: JSON, old: Iterable[JSON]) -> None:
+        every = [current, *old]
+        wanted = deployment["spec"].get("replicas", 1)
+        available = sum(_count(item, "availableReplicas") for item in every)
+        status = {
+            "observedGeneration": deployment["metadata"]["generation"],
+            "replicas": sum(_count(item, "replicas") for item in every),
+            "updatedReplicas": _count(current, "replicas"),
+            "readyReplicas": sum(_count(item, "readyReplicas") for item in every),
+            "availableReplicas": available,
+            "unavailableReplicas": max(0, wanted - available),
+        }
+        before = deployment.get("status") or {}
+        is_available = "True" if available >= wanted else "False"
+        conditions = before.get("conditions") or []
+        same = any(c["type"] == "Available" and c["status"] == is_available for c in conditions)
+        if same and all(before.get(field, 0) == value for field, value in status.items()):
+            return
+        if not same:
+            conditions = [_available(is_available)]
+        path = object_path(_DEPLOYMENTS, deployment) + "/status"
+        patch = {"status": status | {"conditions": conditions}}
+        answer = await self._api.request("PATCH", path, patch, content=MERGE_PATCH)
+        self._deployments.store(answer)
+
+
+def template_hash(deployment: JSON) -> str:
+    text = json.dumps(deployment["spec"]["template"], sort_keys=True)
+    return hashlib.sha256(text.encode()).hexdigest()[:10]
+
+
+def _replica_set(deployment: JSON, version: str, revision: int) -> JSON:
+    spec = deployment["spec"]
+    template = spec["template"]
+    labels = {**(template["metadata"].get("labels") or {}), _HASH: version}
+    wanted = {**(spec["selector"].get("matchLabels") or {}), _HASH: version}
+    return {
+        "apiVersion": "apps/v1",
+        "kind": "ReplicaSet",
+        "metadata": {
+            "name": f"{deployment['metadata']['name']}-{version}",
+            "labels": labels,
+            "annotations": {_REVISION: str(revision)},
+            "ownerReferences": [controller_reference(deployment)],
+        },
+        "spec": {
+            "replicas": 0,
+            "selector": spec["selector"] | {"matchLabels": wanted},
+            "template": template | {"metadata": template["metadata"] | {"labels": labels}},
+        },
+    }
+
+
+def _count(replica_set: JSON, field: str) -> int:
+    return int((replica_set.get("status") or {}).get(field, 0))
+
+
+def _available(status: str) -> JSON:
+    time, available = now(), status == "True"
+    return {
+        "type": "Available",
+        "status": status,
+        "reason": "MinimumReplicasAvailable" if available else "MinimumReplicasUnavailable",
+        "message": f"Deployment {'has' if available else 'does not have'} minimum availability.",
+        "lastUpdateTime": time,
+        "lastTransitionTime": time,
+    }

@@ -1,0 +1,63 @@
+"""Taints nodes that are not ready or cordoned, and deletes the pods of deleted nodes."""
+
+from __future__ import annotations
+
+import contextlib
+from typing import Final
+
+from dra_core.errors import ApiNotFound
+from dra_sandbox.client import JSON, MERGE_PATCH, AsyncApiClient, Informers, object_path
+from dra_sandbox.controllers.objects import PODS, is_ready
+from dra_sandbox.reconciling import Reconciler
+
+_NODES: Final = "/api/v1/nodes"
+_NOT_READY: Final = "node.kubernetes.io/not-ready"
+_CORDONED: Final = "node.kubernetes.io/unschedulable"
+#: Seconds until pods whose node does not exist are deleted, as in kube-controller-manager.
+_QUARANTINE: Final = 40.0
+
+
+class Nodes:
+    def __init__(self, api: AsyncApiClient, informers: Informers) -> None:
+        self._api = api
+        self._reconciler = Reconciler("nodes", self._reconcile)
+        self.run = self._reconciler.run
+        self._nodes = informers.get(_NODES, self._node_changed)
+        self._pods = informers.get(PODS, self._pod_changed)
+
+    def _node_changed(self, _kind: str, node: JSON) -> None:
+        self._reconciler.request(node["metadata"]["name"])
+
+    def _pod_changed(self, kind: str, pod: JSON) -> None:
+        node = pod["spec"].get("nodeName")
+        if kind == "ADDED" and node and ("", node) not in self._nodes.objects:
+            self._reconciler.request(node, after=_QUARANTINE)
+
+    async def _reconcile(self, name: str) -> None:
+        node = self._nodes.objects.get(("", name))
+        if node is None:
+            await self._delete_pods_of(name)
+            return
+        before = node["spec"].get("taints") or []
+        taints = [taint for taint in before if taint["key"] not in (_NOT_READY, _CORDONED)]
+        if not is_ready(node):
+            taints.append({"key": _NOT_READY, "effect": "NoSchedule"})
+        if node["spec"].get("unschedulable"):
+            taints.append({"key": _CORDONED, "effect": "NoSchedule"})
+        if {taint["key"] for taint in taints} != {taint["key"] for taint in before}:
+            version = node["metadata"]["resourceVersion"]
+            patch = {"metadata": {"resourceVersion": version}, "spec": {"taints": taints}}
+            path = object_path(_NODES, node)
+            node = await self._api.request("PATCH", path, patch, content=MERGE_PATCH)
+            self._nodes.store(node)
+
+    async def _delete_pods_of(self, node: str) -> None:
+        with contextlib.suppress(ApiNotFound):
+            await self._api.request("GET", f"{_NODES}/{node}")
+            return  # the node exists, but is not cached yet
+        for pod in list(self._pods.objects.values()):
+            if pod["spec"].get("nodeName") == node:
+                uid = {"uid": pod["metadata"]["uid"]}
+                options = {"gracePeriodSeconds": 0, "preconditions": uid}
+                with contextlib.suppress(ApiNotFound):
+                    await self._api.request("DELETE", object_path(PODS, pod), options)

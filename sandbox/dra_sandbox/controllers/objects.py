@@ -1,0 +1,95 @@
+"""Properties of pods and owner references that several controllers use."""
+
+from __future__ import annotations
+
+import math
+from collections.abc import Callable, Iterator
+from typing import Final
+
+from dra_core.wire import reduced
+from dra_sandbox.client import JSON, Informer, Key, key
+
+PODS: Final = "/api/v1/pods"
+
+
+def is_deleting(item: JSON) -> bool:
+    return "deletionTimestamp" in item["metadata"]
+
+
+def is_finished(pod: JSON) -> bool:
+    return (pod.get("status") or {}).get("phase") in ("Succeeded", "Failed")
+
+
+def is_done(pod: JSON) -> bool:
+    """Whether no container of the pod is running or will run."""
+    return is_finished(pod) or (is_deleting(pod) and not pod["spec"].get("nodeName"))
+
+
+def is_ready(item: JSON) -> bool:
+    conditions = (item.get("status") or {}).get("conditions") or []
+    return any(found["type"] == "Ready" and found["status"] == "True" for found in conditions)
+
+
+def generated_claims(pod: JSON) -> dict[str, str]:
+    """Returns the names of the ResourceClaims created from templates.
+
+    The keys are the names in ``spec.resourceClaims``.
+    """
+    statuses = (pod.get("status") or {}).get("resourceClaimStatuses") or []
+    return {item["name"]: item["resourceClaimName"] for item in statuses if len(item) > 1}
+
+
+def claim_names(pod: JSON) -> list[str]:
+    return [claim.name for claim in reduced.pod(pod).claims]
+
+
+def scaled_value(value: int | str, total: int, rounded: Callable[[float], int] = math.ceil) -> int:
+    """Returns an amount such as ``maxUnavailable`` as a number.
+
+    ``value`` is a number, or a percentage of ``total`` such as ``25%``.
+    """
+    if isinstance(value, int):
+        return value
+    return rounded(int(value.removesuffix("%")) * total / 100)
+
+
+def controller_of(item: JSON) -> JSON:
+    """Returns the owner reference with ``controller: true``, or an empty object."""
+    references: list[JSON] = item["metadata"].get("ownerReferences") or []
+    return next((reference for reference in references if reference.get("controller")), {})
+
+
+def controller_reference(owner: JSON) -> JSON:
+    metadata = owner["metadata"]
+    return {
+        "apiVersion": owner["apiVersion"],
+        "kind": owner["kind"],
+        "name": metadata["name"],
+        "uid": metadata["uid"],
+        "controller": True,
+        "blockOwnerDeletion": True,
+    }
+
+
+class ControlledObjects:
+    """Finds the objects that an owner controls, for example the pods of a ReplicaSet."""
+
+    def __init__(self, informer: Informer) -> None:
+        self._informer = informer
+        self._keys: dict[str, set[Key]] = {}
+        informer.subscribe(self._changed)
+
+    def of(self, owner: JSON) -> Iterator[JSON]:
+        for name in sorted(self._keys.get(owner["metadata"]["uid"], ())):
+            yield self._informer.objects[name]
+
+    def _changed(self, kind: str, item: JSON) -> None:
+        uid = controller_of(item).get("uid")
+        if uid is None:
+            return
+        if kind != "DELETED":
+            self._keys.setdefault(uid, set()).add(key(item))
+        elif uid in self._keys:
+            self._keys[uid].discard(key(item))
+            if not self._keys[uid]:
+                del self._keys[uid]

@@ -1,0 +1,75 @@
+"""Prints the numbered steps of a demo."""
+
+from __future__ import annotations
+
+import sys
+import time
+from collections.abc import Callable, Iterator, Sequence
+from contextlib import contextmanager
+from typing import Final, TypeVar
+
+from dra_core.errors import DraError
+
+#: Seconds between checks of what a step waits for, and between messages about the wait.
+_POLL: Final = 0.1
+_REPORT_INTERVAL: Final = 5.0
+
+T = TypeVar("T")
+
+
+class StepFailed(DraError):
+    pass
+
+
+class StepPrinter:
+    """Prints numbered steps and the time since the start.
+
+    Errors whose type is in ``expected`` become StepFailed.
+    """
+
+    def __init__(self, total: int, expected: tuple[type[Exception], ...] = (DraError,)) -> None:
+        self._total = total
+        self._expected = expected
+        self._number = 0
+        self._start = time.monotonic()
+
+    @contextmanager
+    def step(self, title: str) -> Iterator[None]:
+        """Print a heading. Errors in the ``with`` block get the number and title of the step."""
+        self._number += 1
+        self.write(f"\n== {self._number}/{self._total} {title}  [{self.elapsed:.0f} s]")
+        try:
+            yield
+        except self._expected as error:
+            raise StepFailed(f"step {self._number} ({title}): {error}") from error
+
+    @property
+    def elapsed(self) -> float:
+        return time.monotonic() - self._start
+
+    def write(self, text: str) -> None:
+        sys.stdout.write(text + "\n")
+        sys.stdout.flush()
+
+    def write_table(self, header: Sequence[str], rows: Sequence[Sequence[str]]) -> None:
+        lines = [list(header), *map(list, rows)]
+        widths = [max(len(line[i]) for line in lines) for i in range(len(header))]
+        for line in lines:
+            cells = [cell.ljust(width) for cell, width in zip(line, widths, strict=True)]
+            self.write("   ".join(cells).rstrip())
+
+    def wait(self, what: str, probe: Callable[[], T | None], seconds: float) -> T:
+        """Call ``probe`` until its result is true, and return this result.
+
+        Raises StepFailed after ``seconds``.
+        """
+        start = reported = time.monotonic()
+        while not (found := probe()):
+            now = time.monotonic()
+            if now - start > seconds:
+                raise StepFailed(f"timed out after {seconds:.0f} s waiting for {what}")
+            if now - reported > _REPORT_INTERVAL:
+                self.write(f"   waiting for {what} ({now - start:.0f} s)")
+                reported = now
+            time.sleep(_POLL)
+        return found

@@ -1,0 +1,1 @@
+../../manifests/components/operator/devicemaintenance.yaml

@@ -1,0 +1,5 @@
+"""The kubelets of the sandbox: real drivers, simulated containers.
+
+Drivers register, prepare claims and write CDI files as on a real node. Containers do not run; the
+log of a container lists the changes that its CDI devices would make.
+"""

@@ -1,0 +1,130 @@
+"""Prepares each claim once for all pods of a node, and unprepares it after its last pod."""
+
+from __future__ import annotations
+
+import asyncio
+from collections.abc import Iterator
+from dataclasses import dataclass, field
+
+from dra_core.errors import PreparationFailed
+from dra_sandbox.client import JSON, AsyncApiClient
+from dra_sandbox.kubelet.plugins import Plugins, PreparedDevice
+
+CLAIMS = "/apis/resource.k8s.io/v1/namespaces/{}/resourceclaims/{}"
+
+
+@dataclass(slots=True)
+class _Prepared:
+    claim: JSON
+    pods: set[str] = field(default_factory=set)
+    devices: dict[str, tuple[PreparedDevice, ...]] = field(default_factory=dict)
+    lock: asyncio.Lock = field(default_factory=asyncio.Lock)
+
+
+class Claims:
+    """Prepares each claim once for all pods of a node.
+
+    A driver never gets two calls for one claim at the same time.
+    """
+
+    def __init__(self, api: AsyncApiClient, plugins: Plugins) -> None:
+        self._api = api
+        self._plugins = plugins
+        self._prepared: dict[str, _Prepared] = {}
+
+    async def prepare(self, pod: JSON) -> dict[str, tuple[PreparedDevice, ...]]:
+        """Prepare the pod's claims.
+
+        Returns the devices of each claim, by the claim's name in ``spec.resourceClaims``. Raises
+        PreparationFailed and ApiError.
+        """
+        uid, namespace = pod["metadata"]["uid"], pod["metadata"]["namespace"]
+        devices = {}
+        for name, claim_name in claim_names(pod):
+            claim = await self._api.request("GET", CLAIMS.format(namespace, claim_name))
+            _check_reserved(claim, uid)
+            known = self._prepared.setdefault(claim["metadata"]["uid"], _Prepared(claim))
+            async with known.lock:
+                known.pods.add(uid)
+                for driver in _drivers(claim):
+                    if driver not in known.devices:
+                        known.devices[driver] = await self._plugins.prepare(driver, claim)
+            devices[name] = tuple(d for prepared in known.devices.values() for d in prepared)
+        return devices
+
+    async def unprepare(self, pod_uid: str) -> None:
+        """Unprepare the claims that only this pod uses.
+
+        Raises PreparationFailed if a driver fails. The caller must then try again.
+        """
+        for claim_uid, known in list(self._prepared.items()):
+            if pod_uid not in known.pods:
+                continue
+            async with known.lock:
+                if known.pods == {pod_uid}:
+                    for driver in _drivers(known.claim):
+                        await self._plugins.unprepare(driver, known.claim)
+                        known.devices.pop(driver, None)
+                    self._prepared.pop(claim_uid, None)
+                known.pods.discard(pod_uid)
+
+
+def claim_names(pod: JSON) -> Iterator[tuple[str, str]]:
+    """Yields each name in ``spec.resourceClaims`` with the name of the ResourceClaim.
+
+    For extended resources, the name in ``spec.resourceClaims`` is empty. Raises PreparationFailed
+    if a claim has not been created from its template yet.
+    """
+    status = pod.get("status") or {}
+    made = {
+        item["name"]: item.get("resourceClaimName")
+        for item in status.get("resourceClaimStatuses") or []
+    }
+    for claim in pod["spec"].get("resourceClaims") or []:
+        name = claim.get("resourceClaimName")
+        if name is None:
+            if claim["name"] not in made:
+                raise PreparationFailed(f"no ResourceClaim for {claim['name']!r} yet")
+            name = made[claim["name"]]
+        if name is not None:  # null: no claim is needed
+            yield claim["name"], name
+    extended = status.get("extendedResourceClaimStatus")
+    if extended:
+        yield "", extended["resourceClaimName"]
+
+
+def cdi_ids(
+    pod: JSON, container: JSON, devices: dict[str, tuple[PreparedDevice, ...]]
+) -> Iterator[str]:
+    wanted = {
+        (claim["name"], claim.get("request"))
+        for claim in (container.get("resources") or {}).get("claims") or []
+    }
+    extended = (pod.get("status") or {}).get("extendedResourceClaimStatus") or {}
+    wanted |= {
+        ("", mapping["requestName"])
+        for mapping in extended.get("requestMappings") or []
+        if mapping["containerName"] == container["name"]
+    }
+    ids = (
+        cdi_id
+        for name, request in sorted(wanted, key=str)
+        for device in devices.get(name, ())
+        if request is None or request in device.requests
+        for cdi_id in device.cdi_ids
+    )
+    yield from dict.fromkeys(ids)
+
+
+def _check_reserved(claim: JSON, pod_uid: str) -> None:
+    reserved = (claim.get("status") or {}).get("reservedFor") or []
+    if not any(user.get("uid") == pod_uid for user in reserved):
+        raise PreparationFailed(
+            f"ResourceClaim {claim['metadata']['name']} is not reserved for the pod"
+        )
+
+
+def _drivers(claim: JSON) -> list[str]:
+    allocation = (claim.get("status") or {}).get("allocation") or {}
+    results = (allocation.get("devices") or {}).get("results") or []
+    return sorted({result["driver"] for result in results})

@@ -1,0 +1,161 @@
+"""One kubelet: it sends heartbeats for its Node, registers drivers and runs pods."""
+
+from __future__ import annotations
+
+import asyncio
+import os
+import platform
+from datetime import UTC, datetime
+from pathlib import Path
+from typing import Final
+
+import structlog
+
+from dra_core.errors import ApiConflict, ApiError, ApiNotFound
+from dra_sandbox.client import JSON, MERGE_PATCH, STRATEGIC_PATCH, AsyncApiClient, now
+from dra_sandbox.kubelet.claims import Claims
+from dra_sandbox.kubelet.plugins import Plugins
+from dra_sandbox.kubelet.pods import Pods
+
+_log = structlog.get_logger(__name__)
+
+#: Seconds between heartbeats. After 50 s without any, Kubernetes marks the node as not ready.
+_HEARTBEAT: Final = 10.0
+#: Seconds until the ResourceSlices of an unregistered driver are deleted, as by a real kubelet.
+_SLICE_DELETION_DELAY: Final = 30.0
+#: CDI specs of this machine, e.g. for its GPU.
+_CDI_FOLDERS: Final = (Path("/etc/cdi"), Path("/var/run/cdi"))
+_SLICES: Final = "/apis/resource.k8s.io/v1/resourceslices"
+_LEASES: Final = "/apis/coordination.k8s.io/v1/namespaces/kube-node-lease/leases"
+_ARCHITECTURES: Final = {"x86_64": "amd64", "aarch64": "arm64"}
+
+
+class Kubelet:
+    """Runs the pods of one node.
+
+    Drivers register in the folder ``registry`` and write CDI files to ``cdi``.
+    """
+
+    def __init__(self, api: AsyncApiClient, name: str, registry: Path, cdi: Path) -> None:
+        self._api = api
+        self._name = name
+        self._plugins = Plugins(registry, self._registration_changed)
+        self._pods = Pods(api, name, Claims(api, self._plugins), (*_CDI_FOLDERS, cdi))
+        self._deletions: dict[str, asyncio.Task[None]] = {}
+        self.logs = self._pods.logs
+
+    async def run(self, port: int) -> None:
+        """Run until cancelled. The API server reads container logs from ``port``."""
+        async with asyncio.TaskGroup() as group:
+            group.create_task(self._send_heartbeats(port))
+            group.create_task(self._plugins.run())
+            group.create_task(self._pods.run())
+
+    def _registration_changed(self, driver: str, registered: bool) -> None:
+        deletion = self._deletions.pop(driver, None)
+        if deletion is not None:
+            deletion.cancel()
+        if not registered:
+            self._deletions[driver] = asyncio.create_task(self._delete_slices(driver))
+
+    async def _delete_slices(self, driver: str) -> None:
+        await asyncio.sleep(_SLICE_DELETION_DELAY)
+        selector = f"spec.driver={driver},spec.nodeName={self._name}"
+        try:
+            await self._api.request("DELETE", _SLICES, query={"fieldSelector": selector})
+        except ApiError as error:
+            _log.warning(
+                "failed to delete slices", node=self._name, driver=driver, error=str(error)
+            )
+        else:
+            _log.info("slices of unregistered driver deleted", node=self._name, driver=driver)
+
+    async def _send_heartbeats(self, port: int) -> None:
+        path = f"/api/v1/nodes/{self._name}/status"
+        while True:
+            try:
+                await self._create_node()
+                status = _node_status(self._name, port)
+                await self._api.request("PATCH", path, status, content=STRATEGIC_PATCH)
+                await self._renew_lease()
+            except ApiError as error:
+                _log.warning("failed to update node, will retry", node=self._name, error=str(error))
+                await asyncio.sleep(1.0)
+                continue
+            await asyncio.sleep(_HEARTBEAT)
+
+    async def _create_node(self) -> None:
+        labels = {
+            "kubernetes.io/hostname": self._name,
+            "kubernetes.io/os": "linux",
+            "kubernetes.io/arch": _architecture(),
+        }
+        metadata = {"name": self._name, "labels": labels}
+        try:
+            await self._api.request("GET", f"/api/v1/nodes/{self._name}")
+        except ApiNotFound:
+            node = {"apiVersion": "v1", "kind": "Node", "metadata": metadata}
+            await self._api.request("POST", "/api/v1/nodes", node)
+
+    async def _renew_lease(self) -> None:
+        spec = {
+            "holderIdentity": self._name,
+            "leaseDurationSeconds": 40,
+            "renewTime": datetime.now(UTC).strftime("%Y-%m-%dT%H:%M:%S.%fZ"),
+        }
+        path = f"{_LEASES}/{self._name}"
+        try:
+            await self._api.request("PATCH", path, {"spec": spec}, content=MERGE_PATCH)
+        except ApiNotFound:
+            lease = {
+                "apiVersion": "coordination.k8s.io/v1",
+                "kind": "Lease",
+                "metadata": {"name": self._name, "namespace": "kube-node-lease"},
+                "spec": spec,
+            }
+            try:
+                await self._api.request("POST", _LEASES, lease)
+            except ApiConflict:
+                _log.debug("lease already exists", node=self._name)
+
+
+def _architecture() -> str:
+    return _ARCHITECTURES.get(platform.machine(), platform.machine())
+
+
+def _node_status(name: str, port: int) -> JSON:
+    time = now()
+    capacity = {"cpu": str(os.cpu_count() or 1), "memory": "8Gi", "pods": "1000"}
+    return {
+        "status": {
+            "capacity": capacity,
+            "allocatable": capacity,
+            "addresses": [
+                {"type": "InternalIP", "address": "127.0.0.1"},
+                {"type": "Hostname", "address": name},
+            ],
+            "daemonEndpoints": {"kubeletEndpoint": {"Port": port}},
+            "nodeInfo": {
+                "architecture": _architecture(),
+                "bootID": "",
+                "containerRuntimeVersion": "sandbox://1",
+                "kernelVersion": platform.release(),
+                "kubeProxyVersion": "",
+                "kubeletVersion": "v1.37.2",
+                "machineID": "",
+                "operatingSystem": "linux",
+                "osImage": "dragoman sandbox",
+                "systemUUID": "",
+            },
+            "conditions": [
+                {
+                    "type": "Ready",
+                    "status": "True",
+                    "reason": "KubeletReady",
+                    "message": "kubelet is posting ready status",
+                    "lastHeartbeatTime": time,
+                    "lastTransitionTime": time,
+                }
+            ],
+        }
+    }

@@ -1,0 +1,165 @@
+"""Registers the drivers of one node and calls them."""
+
+from __future__ import annotations
+
+import asyncio
+import contextlib
+from collections.abc import Callable, Mapping
+from dataclasses import dataclass
+from pathlib import Path
+from typing import Any, Final
+
+import grpc.aio
+import structlog
+
+from dra_core.errors import PreparationFailed
+from dra_protos import (
+    dra_v1_pb2,
+    dra_v1_pb2_grpc,
+    dra_v1beta1_pb2,
+    dra_v1beta1_pb2_grpc,
+    pluginregistration_v1_pb2,
+    pluginregistration_v1_pb2_grpc,
+)
+from dra_sandbox.client import JSON
+
+_log = structlog.get_logger(__name__)
+
+#: Seconds between scans of ``registry``; timeouts of calls for a registration and for a claim.
+_SCAN_INTERVAL, _REGISTRATION_TIMEOUT, _CLAIM_TIMEOUT = 0.1, 5.0, 45.0
+#: Supported services of drivers, newest first. Their messages have the same fields.
+_SERVICES: Final[Mapping[str, tuple[Any, Any]]] = {
+    "v1.DRAPlugin": (dra_v1_pb2, dra_v1_pb2_grpc.DRAPluginStub),
+    "v1beta1.DRAPlugin": (dra_v1beta1_pb2, dra_v1beta1_pb2_grpc.DRAPluginStub),
+}
+
+
+@dataclass(frozen=True, slots=True)
+class PreparedDevice:
+    requests: frozenset[str]
+    cdi_ids: tuple[str, ...]
+
+
+@dataclass(slots=True)
+class _Plugin:
+    name: str
+    messages: Any
+    stub: Any
+    channel: grpc.aio.Channel
+    #: Inode and ctime of the registration socket.
+    identity: tuple[int, int]
+
+
+class Plugins:
+    """Registers a driver as long as its socket is in the folder ``registry``.
+
+    ``changed`` is called with the name of a driver and whether the driver is now registered.
+    """
+
+    def __init__(self, registry: Path, changed: Callable[[str, bool], None]) -> None:
+        self._registry = registry
+        self._changed = changed
+        self._plugins: dict[Path, _Plugin] = {}
+        self._unsupported: dict[Path, tuple[int, int]] = {}
+
+    async def run(self) -> None:
+        try:
+            while True:
+                await self._scan()
+                await asyncio.sleep(_SCAN_INTERVAL)
+        finally:
+            for plugin in self._plugins.values():
+                await plugin.channel.close()
+
+    async def _scan(self) -> None:
+        found = _sockets(self._registry)
+        for path, plugin in list(self._plugins.items()):
+            if found.get(path) != plugin.identity:
+                del self._plugins[path]
+                _log.info("driver unregistered", driver=plugin.name, socket=str(path))
+                if self._find(plugin.name) is None:
+                    self._changed(plugin.name, False)
+                await plugin.channel.close()
+        for path, identity in found.items():
+            if path not in self._plugins and self._unsupported.get(path) != identity:
+                await self._register(path, identity)
+
+    async def _register(self, path: Path, identity: tuple[int, int]) -> None:
+        messages = pluginregistration_v1_pb2
+        async with grpc.aio.insecure_channel(f"unix:{path}") as channel:
+            stub: Any = pluginregistration_v1_pb2_grpc.RegistrationStub(channel)
+            try:
+                info = await stub.GetInfo(messages.InfoRequest(), timeout=_REGISTRATION_TIMEOUT)
+                version = next((v for v in _SERVICES if v in info.supported_versions), None)
+                problem = ""
+                if info.type != "DRAPlugin":
+                    problem = f"plugins of type {info.type!r} are not supported, only DRAPlugin"
+                elif version is None:
+                    problem = f"none of its versions is supported: {list(info.supported_versions)}"
+                status = messages.RegistrationStatus(plugin_registered=not problem, error=problem)
+                await stub.NotifyRegistrationStatus(status, timeout=_REGISTRATION_TIMEOUT)
+            except grpc.aio.AioRpcError as error:
+                _log.debug(
+                    "failed to call driver, will retry", socket=str(path), error=error.details()
+                )
+                return
+        if version is None or problem:
+            self._unsupported[path] = identity
+            _log.warning("driver not supported", socket=str(path), error=problem)
+            return
+        generated, stub_type = _SERVICES[version]
+        service = grpc.aio.insecure_channel(f"unix:{info.endpoint}")
+        self._plugins[path] = _Plugin(info.name, generated, stub_type(service), service, identity)
+        _log.info("driver registered", driver=info.name, service=version)
+        self._changed(info.name, True)
+
+    def _find(self, driver: str) -> _Plugin | None:
+        """Returns the newest instance of the driver. During a rolling update two are registered."""
+        found = [plugin for plugin in self._plugins.values() if plugin.name == driver]
+        return found[-1] if found else None
+
+    async def prepare(self, driver: str, claim: JSON) -> tuple[PreparedDevice, ...]:
+        """Raises PreparationFailed with the driver's error."""
+        prepared = await self._call(driver, "NodePrepareResources", claim)
+        return tuple(
+            PreparedDevice(frozenset(device.request_names), tuple(device.cdi_device_ids))
+            for device in prepared.devices
+        )
+
+    async def unprepare(self, driver: str, claim: JSON) -> None:
+        """Raises PreparationFailed with the driver's error."""
+        await self._call(driver, "NodeUnprepareResources", claim)
+
+    async def _call(self, driver: str, method: str, claim: JSON) -> Any:
+        metadata = claim["metadata"]
+        plugin = self._find(driver)
+        if plugin is None:
+            raise PreparationFailed(f"DRA driver {driver} is not registered")
+        uid = metadata["uid"]
+        reference = plugin.messages.Claim(
+            namespace=metadata["namespace"], name=metadata["name"], uid=uid
+        )
+        request = getattr(plugin.messages, f"{method}Request")(claims=[reference])
+        try:
+            responses = (await getattr(plugin.stub, method)(request, timeout=_CLAIM_TIMEOUT)).claims
+        except grpc.aio.AioRpcError as error:
+            raise PreparationFailed(f"{driver}: {method}: {error.details()}") from error
+        if uid not in responses:
+            raise PreparationFailed(f"{driver}: {method}: no response for claim {uid}")
+        if responses[uid].error:
+            raise PreparationFailed(f"{driver}: {responses[uid].error}")
+        return responses[uid]
+
+
+def _sockets(folder: Path) -> dict[Path, tuple[int, int]]:
+    """Returns inode and ctime of each socket.
+
+    They change when a driver creates its socket again.
+    """
+    found = {}
+    for path in folder.glob("*"):  # empty if the folder is missing
+        with contextlib.suppress(FileNotFoundError):
+            status = path.lstat()
+            if path.is_socket():
+                found[path] = (status.st_ino, status.st_ctime_ns)
+    return found

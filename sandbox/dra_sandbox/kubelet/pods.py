@@ -1,0 +1,150 @@
+"""Starts and stops the pods of one node."""
+
+from __future__ import annotations
+
+import asyncio
+import contextlib
+from collections.abc import Sequence
+from pathlib import Path
+from typing import Final
+
+import structlog
+
+from dra_core.errors import ApiConflict, ApiError, ApiNotFound, DraError
+from dra_sandbox.client import JSON, STRATEGIC_PATCH, AsyncApiClient, Informer, now
+from dra_sandbox.events import record_event
+from dra_sandbox.kubelet import cdi
+from dra_sandbox.kubelet.claims import Claims, cdi_ids
+
+_log = structlog.get_logger(__name__)
+
+#: Seconds between attempts to start or stop a pod.
+_RETRY: Final = 0.5
+_FAILED: Final = "FailedPrepareDynamicResources"
+
+#: The text of container logs by namespace, pod and container.
+Logs = dict[tuple[str, str, str], str]
+
+
+class Pods:
+    def __init__(
+        self, api: AsyncApiClient, node: str, claims: Claims, cdi_folders: Sequence[Path]
+    ) -> None:
+        self._api = api
+        self._node = node
+        self._claims = claims
+        self._cdi = cdi_folders
+        self._tasks: dict[str, asyncio.Task[None]] = {}
+        self._group = asyncio.TaskGroup()
+        self._informer = Informer(
+            api, "/api/v1/pods", self._changed, {"fieldSelector": f"spec.nodeName={node}"}
+        )
+        self.logs: Logs = {}
+
+    async def run(self) -> None:
+        async with self._group:
+            await self._informer.run()
+
+    def _changed(self, kind: str, pod: JSON) -> None:
+        uid = pod["metadata"]["uid"]
+        ending = kind == "DELETED" or "deletionTimestamp" in pod["metadata"]
+        task = self._tasks.get(uid)
+        if ending and (task is None or task.get_name() != "end"):
+            if task is not None:
+                task.cancel()
+            self._tasks[uid] = self._group.create_task(self._end(pod, task), name="end")
+        elif task is None and (pod.get("status") or {}).get("phase") not in ("Succeeded", "Failed"):
+            self._tasks[uid] = self._group.create_task(self._start(pod), name="start")
+        if kind == "DELETED":
+            self._tasks.pop(uid, None)
+
+    async def _start(self, pod: JSON) -> None:
+        reported = ""
+        while True:
+            key = (pod["metadata"]["namespace"], pod["metadata"]["name"])
+            pod = self._informer.objects.get(key, pod)
+            try:
+                devices = await self._claims.prepare(pod)
+                for container in pod["spec"]["containers"]:
+                    lines = cdi.edits(self._cdi, cdi_ids(pod, container, devices))
+                    self.logs[*key, container["name"]] = _log_text(lines)
+                await self._set_status(pod, _running(pod, self._node))
+            except ApiNotFound as error:
+                problem = str(error)
+            except DraError as error:
+                problem = f"Failed to prepare dynamic resources: {error}"
+            else:
+                return
+            if problem != reported:
+                reported = problem
+                await record_event(self._api, pod, "Warning", _FAILED, problem, component="kubelet")
+            await asyncio.sleep(_RETRY)
+
+    async def _end(self, pod: JSON, starting: asyncio.Task[None] | None) -> None:
+        """Unprepare the pod's claims and delete the pod, after the task ``starting`` has ended."""
+        if starting is not None:
+            await asyncio.wait({starting})
+        metadata = pod["metadata"]
+        while True:
+            try:
+                await self._claims.unprepare(metadata["uid"])
+                break
+            except DraError as error:
+                _log.warning("failed to unprepare claims", pod=metadata["name"], error=str(error))
+                await asyncio.sleep(_RETRY)
+        for container in pod["spec"]["containers"]:
+            self.logs.pop((metadata["namespace"], metadata["name"], container["name"]), None)
+        await self._delete(pod)
+
+    async def _delete(self, pod: JSON) -> None:
+        options = {"gracePeriodSeconds": 0, "preconditions": {"uid": pod["metadata"]["uid"]}}
+        while True:
+            try:
+                with contextlib.suppress(ApiNotFound, ApiConflict):  # deleted or replaced
+                    await self._api.request("DELETE", _path(pod), options)
+            except ApiError as error:
+                _log.warning("failed to delete pod", pod=pod["metadata"]["name"], error=str(error))
+                await asyncio.sleep(_RETRY)
+            else:
+                return
+
+    async def _set_status(self, pod: JSON, status: JSON) -> None:
+        body = {"metadata": {"uid": pod["metadata"]["uid"]}, "status": status}
+        await self._api.request("PATCH", _path(pod) + "/status", body, content=STRATEGIC_PATCH)
+
+
+def _path(pod: JSON) -> str:
+    return f"/api/v1/namespaces/{pod['metadata']['namespace']}/pods/{pod['metadata']['name']}"
+
+
+def _log_text(lines: list[str]) -> str:
+    text = "\n".join(lines) or "(none)"
+    return f"Simulated container: its command does not run. CDI devices would add:\n{text}\n"
+
+
+def _running(pod: JSON, node: str) -> JSON:
+    time = now()
+    true = ("PodReadyToStartContainers", "Initialized", "ContainersReady", "Ready")
+    return {
+        "phase": "Running",
+        "startTime": time,
+        "hostIP": "127.0.0.1",
+        "podIP": "127.0.0.1",
+        "podIPs": [{"ip": "127.0.0.1"}],
+        "conditions": [
+            {"type": kind, "status": "True", "lastTransitionTime": time} for kind in true
+        ],
+        "containerStatuses": [
+            {
+                "name": container["name"],
+                "image": container.get("image", ""),
+                "imageID": "",
+                "containerID": f"sandbox://{node}/{pod['metadata']['uid']}/{container['name']}",
+                "ready": True,
+                "started": True,
+                "restartCount": 0,
+                "state": {"running": {"startedAt": time}},
+            }
+            for container in pod["spec"]["containers"]
+        ],
+    }

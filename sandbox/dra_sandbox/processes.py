@@ -1,0 +1,111 @@
+"""Background processes, each with a PID file that is locked while the process runs.
+
+The process inherits the open file, so that the lock ends with the process, even if it is killed. A
+later process with the same PID is never mistaken for it.
+"""
+
+from __future__ import annotations
+
+import contextlib
+import fcntl
+import os
+import signal
+import subprocess
+import time
+from collections.abc import Mapping, Sequence
+from pathlib import Path
+from typing import IO, Final
+
+from dra_core.errors import InvalidValue
+
+#: Seconds for a process to end after SIGTERM, and between checks.
+_STOP_TIMEOUT: Final = 10.0
+_POLL: Final = 0.02
+#: Seconds to wait for a lock that :func:`running` may hold for a moment.
+_LOCK_TIMEOUT: Final = 0.2
+#: Bytes from the end of a log that error messages contain.
+_TAIL: Final = 2000
+
+
+def launch(
+    folder: Path,
+    name: str,
+    command: Sequence[str],
+    *,
+    environment: Mapping[str, str] | None = None,
+    stdin: int | IO[bytes] = subprocess.DEVNULL,
+) -> subprocess.Popen[bytes]:
+    """Start ``command`` and write its output to ``NAME.log``.
+
+    Raises InvalidValue if a process with this name is running.
+    """
+    with (folder / f"{name}.pid").open("a") as pid_file:
+        _lock(pid_file, name)
+        with log(folder, name).open("wb") as output:
+            process = subprocess.Popen(
+                command,
+                stdin=stdin,
+                stdout=output,
+                stderr=subprocess.STDOUT,
+                start_new_session=True,
+                pass_fds=[pid_file.fileno()],
+                env={**os.environ, **(environment or {})},
+            )
+        pid_file.truncate(0)
+        pid_file.write(str(process.pid))
+    return process
+
+
+def log(folder: Path, name: str) -> Path:
+    return folder / f"{name}.log"
+
+
+def last_lines(folder: Path, name: str) -> str:
+    with contextlib.suppress(FileNotFoundError):
+        return log(folder, name).read_bytes()[-_TAIL:].decode(errors="replace").strip()
+    return ""
+
+
+def running(folder: Path) -> dict[str, int]:
+    found, files = {}, []
+    with contextlib.suppress(FileNotFoundError):  # the sandbox may have removed its folder
+        files = [path for path in folder.iterdir() if path.suffix == ".pid"]
+    for path in sorted(files):
+        with contextlib.suppress(FileNotFoundError), path.open() as file:
+            if _is_locked(file):
+                found[path.stem] = int(file.read() or 0)
+    return {name: pid for name, pid in found.items() if pid}
+
+
+def stop(folder: Path, names: Sequence[str]) -> None:
+    """Send SIGTERM, then SIGKILL to processes that do not end in time."""
+    for number in (signal.SIGTERM, signal.SIGKILL):
+        for name, pid in running(folder).items():
+            if name in names:
+                with contextlib.suppress(ProcessLookupError):
+                    os.kill(pid, number)
+        until = time.monotonic() + _STOP_TIMEOUT
+        while time.monotonic() < until:
+            if not set(names) & set(running(folder)):
+                return
+            time.sleep(_POLL)
+
+
+def _lock(file: IO[str], name: str) -> None:
+    until = time.monotonic() + _LOCK_TIMEOUT
+    while True:
+        try:
+            return fcntl.flock(file, fcntl.LOCK_EX | fcntl.LOCK_NB)
+        except BlockingIOError as error:
+            if time.monotonic() > until:
+                where = Path(file.name).parent
+                raise InvalidValue(f"{name} is already running in {where}") from error
+        time.sleep(_POLL)
+
+
+def _is_locked(file: IO[str]) -> bool:
+    try:
+        fcntl.flock(file, fcntl.LOCK_SH | fcntl.LOCK_NB)
+    except BlockingIOError:
+        return True
+    return False

@@ -1,0 +1,185 @@
+"""Binds a pod to its node, with the same steps as kube-scheduler.
+
+First each claim gets a finalizer, its allocation, and a reservation for the pod. When all devices
+are attached, the Binding is created.
+"""
+
+from __future__ import annotations
+
+import asyncio
+from datetime import UTC, datetime, timedelta
+from typing import Final
+
+from dra_core.claims.binding import binding_state
+from dra_core.errors import ApiConflict, ApiUnavailable, DraError
+from dra_core.model.claims import AllocationResult, Claim
+from dra_core.wire import claim_from_json
+from dra_sandbox.client import JSON, AsyncApiClient, Informer, key, object_path, version_of
+from dra_sandbox.events import record_event
+
+#: The default ``schedulerName`` of pods.
+SCHEDULER_NAME: Final = "default-scheduler"
+CLAIMS: Final = "/apis/resource.k8s.io/v1/resourceclaims"
+PODS: Final = "/api/v1/pods"
+FINALIZER: Final = "resource.kubernetes.io/delete-protection"
+#: Seconds between checks of binding conditions, and until a failed request is repeated.
+_POLL, _RETRY = 0.05, 0.5
+
+
+class NotBound(DraError):
+    """The pod cannot use the chosen devices and must be scheduled again."""
+
+    retryable = True
+
+
+class Binder:
+    """Reserves claims and binds pods.
+
+    Each changed claim is immediately stored in the cache ``claims``, since the next pod may use it.
+    """
+
+    def __init__(
+        self, api: AsyncApiClient, pods: Informer, claims: Informer, binding_timeout: float
+    ) -> None:
+        self._api = api
+        self._pods = pods
+        self._claims = claims
+        self._timeout = timedelta(seconds=binding_timeout)
+
+    async def reserve(self, claim: JSON, allocation: JSON | None, pod: JSON) -> None:
+        """Reserve a claim for the pod. ``allocation`` is None if the claim is already allocated."""
+        uid = claim["metadata"]["uid"]
+        while True:
+            try:
+                await self._reserve(claim, allocation, pod)
+            except (ApiConflict, ApiUnavailable) as error:
+                if isinstance(error, ApiUnavailable):
+                    await asyncio.sleep(_RETRY)
+                claim = await self._read(claim)
+                if claim["metadata"]["uid"] != uid:
+                    raise NotBound(
+                        f"claim {claim['metadata']['name']} was deleted and created again"
+                    ) from error
+            else:
+                return
+
+    async def _reserve(self, claim: JSON, allocation: JSON | None, pod: JSON) -> None:
+        metadata, status = claim["metadata"], claim.get("status") or {}
+        if is_reserved_for(claim, pod):
+            return
+        if "deletionTimestamp" in metadata:
+            raise NotBound(f"claim {metadata['name']} is being deleted")
+        if (allocation is None) != ("allocation" in status):
+            raise NotBound(f"claim {metadata['name']} was allocated or deallocated meanwhile")
+        finalizers = metadata.get("finalizers") or []
+        path = object_path(CLAIMS, claim)
+        if allocation is not None and FINALIZER not in finalizers:
+            protected = metadata | {"finalizers": [*finalizers, FINALIZER]}
+            claim = await self._api.request("PUT", path, claim | {"metadata": protected})
+        user = {"resource": "pods", "name": pod["metadata"]["name"], "uid": pod["metadata"]["uid"]}
+        status = {
+            **status,
+            "allocation": status.get("allocation") or allocation,
+            "reservedFor": [*(status.get("reservedFor") or []), user],
+        }
+        self._claims.store(
+            await self._api.request("PUT", f"{path}/status", claim | {"status": status})
+        )
+
+    async def _read(self, claim: JSON) -> JSON:
+        while True:
+            try:
+                return await self._api.request("GET", object_path(CLAIMS, claim))
+            except ApiUnavailable:
+                await asyncio.sleep(_RETRY)
+
+    async def wait_until_ready(self, claim: JSON, pod: JSON) -> None:
+        """Wait until all devices of the claim are attached.
+
+        Raises NotBound after a failure or timeout.
+        """
+        version, read, reported = version_of(claim), claim_from_json(claim), False
+        while True:
+            current = self._claims.objects.get(key(claim))
+            if current is None or key(pod) not in self._pods.objects:
+                raise NotBound("claim or pod deleted while devices were being attached")
+            if version != version_of(current):
+                version, read = version_of(current), claim_from_json(current)
+            if is_ready(read, self._timeout, datetime.now(UTC)):
+                return
+            if not reported:
+                reported = True
+                reason = "BindingConditionsPending"
+                message = f"waiting for the devices of claim {claim['metadata']['name']}"
+                await record_event(
+                    self._api, pod, "Normal", reason, message, component=SCHEDULER_NAME
+                )
+            await asyncio.sleep(_POLL)
+
+    async def bind(self, pod: JSON, node: str) -> None:
+        """Raises NotBound if the pod is bound to another node, and ApiNotFound if it is gone."""
+        metadata = {name: pod["metadata"][name] for name in ("name", "namespace", "uid")}
+        body = {
+            "apiVersion": "v1",
+            "kind": "Binding",
+            "metadata": metadata,
+            "target": {"apiVersion": "v1", "kind": "Node", "name": node},
+        }
+        path = object_path(PODS, pod)
+        while True:
+            try:
+                await self._api.request("POST", f"{path}/binding", body)
+            except ApiUnavailable:  # the server may have processed the request
+                await asyncio.sleep(_RETRY)
+            except ApiConflict as error:
+                found = await self._api.request("GET", path)
+                if found["spec"].get("nodeName") != node:
+                    raise NotBound(f"pod not bound to node {node}: {error}") from error
+                return
+            else:
+                return
+
+    async def release(self, claim: JSON, pod: JSON) -> None:
+        """Remove the pod from ``reservedFor``. If no pod is left, deallocate the claim."""
+        claim = await self._read(claim)
+        status = claim.get("status") or {}
+        users = status.get("reservedFor") or []
+        others = [user for user in users if user["uid"] != pod["metadata"]["uid"]]
+        if "allocation" in status and (not others or others != users):
+            status = {**status, "reservedFor": others}
+            if not others:
+                status = {}
+            path = object_path(CLAIMS, claim) + "/status"
+            self._claims.store(await self._api.request("PUT", path, claim | {"status": status}))
+
+
+def is_reserved_for(claim: JSON, pod: JSON) -> bool:
+    users = (claim.get("status") or {}).get("reservedFor") or []
+    return any(user["uid"] == pod["metadata"]["uid"] for user in users)
+
+
+def is_ready(claim: Claim, timeout: timedelta, now: datetime) -> bool:
+    """Whether all devices of the claim are attached. Raises NotBound after a failure or timeout."""
+    waiting = [
+        result
+        for result in claim.results or ()
+        if result.binding_conditions and not _is_attached(claim, result)
+    ]
+    allocation = claim.status.allocation if claim.status else None
+    since = allocation.allocation_timestamp if allocation else None
+    if waiting and since and since + timeout < now:
+        raise NotBound(
+            f"device {waiting[0].device} of claim {claim.metadata.name} not ready within "
+            f"{timeout.total_seconds():g} s: {', '.join(waiting[0].binding_conditions)}"
+        )
+    return not waiting
+
+
+def _is_attached(claim: Claim, result: AllocationResult) -> bool:
+    missing, failed = binding_state(claim, result)
+    if failed:
+        raise NotBound(
+            f"device {result.device} of claim {claim.metadata.name} failed: {failed.type}: "
+            f"{failed.reason}: {failed.message}"
+        )
+    return not missing

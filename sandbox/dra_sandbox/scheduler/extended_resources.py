@@ -1,0 +1,72 @@
+"""Extended resources, such as ``example.com/gpu``, that are backed by a DeviceClass."""
+
+from __future__ import annotations
+
+from collections.abc import Iterable, Mapping
+from typing import Final
+
+from dra_core.allocation.extended_resources import request_mappings
+from dra_core.allocation.reasons import Unschedulable
+from dra_core.model.requests import DeviceClass
+from dra_sandbox.client import JSON, STRATEGIC_PATCH, AsyncApiClient, Informer, object_path
+from dra_sandbox.scheduler.binding import CLAIMS, PODS
+
+_ANNOTATION: Final = "resource.kubernetes.io/extended-resource-claim"
+
+
+async def with_claim(
+    api: AsyncApiClient, pod: JSON, claims: Informer, classes: Mapping[str, DeviceClass]
+) -> JSON:
+    """Create a ResourceClaim for the pod's extended resources, and return the updated pod.
+
+    kube-scheduler lets containers reuse the devices of init containers. Here each container gets
+    its own devices. Raises Unschedulable and ApiError.
+    """
+    mappings = request_mappings(pod, classes)
+    if not mappings or (pod.get("status") or {}).get("extendedResourceClaimStatus"):
+        return pod
+    uid = pod["metadata"]["uid"]
+    made = (item for item in claims.objects.values() if _is_for(item, uid))
+    claim = next(made, None) or await _create(api, pod, mappings)
+    claims.store(claim)
+    status = {
+        "resourceClaimName": claim["metadata"]["name"],
+        "requestMappings": [mapping for _, mapping in mappings],
+    }
+    patch = {"metadata": {"uid": uid}, "status": {"extendedResourceClaimStatus": status}}
+    path = object_path(PODS, pod) + "/status"
+    pod = await api.request("PATCH", path, patch, content=STRATEGIC_PATCH)
+    if "extendedResourceClaimStatus" not in pod["status"]:
+        raise Unschedulable(
+            "the API server does not support extended resources backed by a DeviceClass"
+        )
+    return pod
+
+
+def _is_for(claim: JSON, pod_uid: str) -> bool:
+    metadata = claim["metadata"]
+    owners = metadata.get("ownerReferences") or []
+    return _ANNOTATION in (metadata.get("annotations") or {}) and owners[0]["uid"] == pod_uid
+
+
+async def _create(api: AsyncApiClient, pod: JSON, mappings: Iterable[tuple[JSON, JSON]]) -> JSON:
+    metadata = pod["metadata"]
+    owner = {
+        "apiVersion": "v1",
+        "kind": "Pod",
+        "name": metadata["name"],
+        "uid": metadata["uid"],
+        "controller": True,
+    }
+    claim = {
+        "apiVersion": "resource.k8s.io/v1",
+        "kind": "ResourceClaim",
+        "metadata": {
+            "generateName": f"{metadata['name']}-extended-resources-",
+            "annotations": {_ANNOTATION: "true"},
+            "ownerReferences": [owner],
+        },
+        "spec": {"devices": {"requests": [request for request, _ in mappings]}},
+    }
+    root, _, plural = CLAIMS.rpartition("/")
+    return await api.request("POST", f"{root}/namespaces/{metadata['namespace']}/{plural}", claim)

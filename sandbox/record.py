@@ -1,0 +1,181 @@
+"""Records the types of the Kubernetes API: ``python sandbox/record.py``. Needs Go.
+
+Writes two files for each Kubernetes version into ``dra_sandbox/apiserver/data``:
+
+* ``openapi-MINOR.tar.xz``: the OpenAPI v3 documents of the API server;
+* ``types-MINOR.json.xz``: a table of all types, which ``schema.py`` describes. It combines these
+  documents (structure, merge keys, defaults) with the tags of the Go types (pointers,
+  ``omitempty``, protobuf numbers).
+"""
+
+from __future__ import annotations
+
+import io
+import json
+import lzma
+import re
+import subprocess
+import tarfile
+import tempfile
+from collections.abc import Iterator
+from pathlib import Path
+from typing import Any
+
+VERSIONS = {37: "37.2", 36: "36.3"}
+DATA = Path(__file__).parent / "dra_sandbox/apiserver/data"
+#: Documents at the start of the archive, since nearly every kubectl command requests them.
+FIRST = ("api/v1", "apis/resource.k8s.io/v1", "apis/apps/v1")
+#: Folders of Go packages with API types, by module, and the OpenAPI name of the module.
+PACKAGES = {
+    "api": ("*/*", "io.k8s.api"),
+    "apimachinery": ("pkg/apis/meta/v1", "io.k8s.apimachinery"),
+    "apiextensions-apiserver": ("pkg/apis/apiextensions/v1", "io.k8s.apiextensions-apiserver"),
+    "kube-aggregator": ("pkg/apis/apiregistration/v1", "io.k8s.kube-aggregator"),
+}
+#: Types with their own encoding in JSON and protobuf.
+SCALARS = {
+    "io.k8s.apimachinery.pkg.api.resource.Quantity": "quantity",
+    "io.k8s.apimachinery.pkg.apis.meta.v1.FieldsV1": "any",
+    "io.k8s.apimachinery.pkg.apis.meta.v1.MicroTime": "microtime",
+    "io.k8s.apimachinery.pkg.apis.meta.v1.Time": "time",
+    "io.k8s.apimachinery.pkg.runtime.RawExtension": "any",
+    "io.k8s.apimachinery.pkg.util.intstr.IntOrString": "int-or-string",
+}
+
+_STRUCT = re.compile(r"^type (\w+) struct \{\n(.*?)^\}", re.MULTILINE | re.DOTALL)
+_ALIAS = re.compile(r"^type (\w+) = v1\.(\w+)$", re.MULTILINE)
+_FIELD = re.compile(r"^\t(?:(\w+)[ \t]+)?(\*?[\w.\[\]*]+)[ \t]+`(.*)`", re.MULTILINE)
+_TAG = re.compile(r'(\w+):"([^"]*)"')
+
+Table = dict[str, Any]
+#: The fields of Go structs: name, type, tags.
+Structs = dict[str, list[tuple[str, str, dict[str, str]]]]
+
+
+def module(name: str, version: str) -> Path:
+    with tempfile.TemporaryDirectory() as folder:
+        output = subprocess.run(
+            ["go", "mod", "download", "-json", f"k8s.io/{name}@v{version}"],
+            cwd=folder, check=True, stdout=subprocess.PIPE,
+        ).stdout  # fmt: skip
+    return Path(json.loads(output)["Dir"])
+
+
+def documents(kubernetes: Path) -> dict[str, bytes]:
+    found = {
+        file.name.removesuffix("_openapi.json").replace("__", "/"): json.dumps(
+            json.loads(file.read_bytes()), separators=(",", ":"), ensure_ascii=False
+        ).encode()
+        for file in sorted((kubernetes / "api/openapi-spec/v3").glob("*.json"))
+    }
+    return {path: found[path] for path in (*FIRST, *(p for p in found if p not in FIRST))}
+
+
+def archive(found: dict[str, bytes]) -> bytes:
+    """Returns a tar.xz archive. The same documents always result in the same bytes."""
+    packed = io.BytesIO()
+    with tarfile.open(fileobj=packed, mode="w") as tar:
+        for path, content in found.items():
+            entry = tarfile.TarInfo(path)
+            entry.size = len(content)
+            tar.addfile(entry, io.BytesIO(content))
+    return _compressed(packed.getvalue())
+
+
+def go_structs(version: str) -> Structs:
+    structs: Structs = {}
+    aliases = {}
+    for name, (folders, prefix) in PACKAGES.items():
+        root = module(name, f"0.{version}")
+        for file in root.glob(f"{folders}/*.go"):
+            package = ".".join([prefix, *file.parent.relative_to(root).parts])
+            for struct, body in _STRUCT.findall(file.read_text()):
+                fields = [(field, kind, dict(_TAG.findall(tag)))
+                          for field, kind, tag in _FIELD.findall(body)]  # fmt: skip
+                structs[f"{package}.{struct}"] = fields
+            for alias, struct in _ALIAS.findall(file.read_text()):
+                aliases[f"{package}.{alias}"] = f"{package.rpartition('.')[0]}.v1.{struct}"
+    return structs | {alias: structs[name] for alias, name in aliases.items() if name in structs}
+
+
+def go_fields(structs: Structs, name: str) -> Iterator[tuple[str, Table]]:
+    for field, kind, tags in structs.get(name, ()):
+        key, *options = tags.get("json", "").split(",")
+        number = int(tags["protobuf"].split(",")[1]) if "protobuf" in tags else 0
+        if key == "-":
+            continue
+        if not key and not field:  # an embedded struct: only protobuf nests it
+            if kind == "metav1.TypeMeta":
+                yield from {"apiVersion": {"omit": "empty"}, "kind": {"omit": "empty"}}.items()
+                continue
+            for inner, known in go_fields(structs, f"{name.rpartition('.')[0]}.{kind}"):
+                yield inner, known | {"proto": [number, *known["proto"]]}
+            continue
+        facts: Table = {"proto": [number]}
+        facts |= {"pointer": True} if kind.startswith("*") else {}
+        facts |= {"omit": "zero" if "omitzero" in options else "empty"} if options else {}
+        yield key, facts
+
+
+def value(schema: Table, schemas: Table) -> Table:
+    reference = schema.get("$ref") or schema.get("allOf", [{}])[0].get("$ref")
+    target = schemas[reference.rpartition("/")[2]] if reference else {}
+    if reference:
+        name = reference.rpartition("/")[2]
+        untyped = "type" not in target  # the type encodes itself, to any JSON value
+        entry = {"type": SCALARS.get(name, "any")} if name in SCALARS or untyped else {"ref": name}
+    elif "items" in schema:
+        entry = {"type": "list", "items": value(schema["items"], schemas)}
+    elif isinstance(schema.get("additionalProperties"), dict):
+        entry = {"type": "map", "items": value(schema["additionalProperties"], schemas)}
+    elif "type" not in schema or schema["type"] == "object":
+        entry = {"type": "any"}
+    else:
+        entry = {"type": "bytes" if schema.get("format") == "byte" else schema["type"]}
+    strategies = schema.get("x-kubernetes-patch-strategy", "").split(",")
+    key = schema.get("x-kubernetes-patch-merge-key")
+    merged = ("map" if key else "set") if "merge" in strategies else None
+    found = {
+        "list": schema.get("x-kubernetes-list-type", merged),
+        "keys": schema.get("x-kubernetes-list-map-keys", [key] if key else None),
+        "map": schema.get("x-kubernetes-map-type", target.get("x-kubernetes-map-type")),
+        "default": schema.get("default"),
+        "patch": next((s for s in strategies if s in {"merge", "replace"}), None),
+        "merge_key": key,
+    }
+    return entry | {name: fact for name, fact in found.items() if fact is not None}
+
+
+def types(found: dict[str, bytes], version: str) -> Table:
+    schemas: Table = {}
+    for document in found.values():
+        schemas |= json.loads(document).get("components", {}).get("schemas", {})
+    structs = go_structs(version)
+    table, kinds = {}, {}
+    for name, schema in sorted(schemas.items()):
+        for kind in schema.get("x-kubernetes-group-version-kind", ()):
+            kinds["/".join([kind["group"], kind["version"], kind["kind"]])] = name
+        if name not in SCALARS and "type" in schema:
+            facts = dict(go_fields(structs, name))
+            table[name] = {
+                key: value(field, schemas) | facts.get(key, {})
+                for key, field in schema.get("properties", {}).items()
+            }
+    return {"kinds": kinds, "types": table}
+
+
+def _compressed(content: bytes) -> bytes:
+    filters = [{"id": lzma.FILTER_LZMA2, "preset": 9 | lzma.PRESET_EXTREME, "dict_size": 1 << 24}]
+    return lzma.compress(content, filters=filters)
+
+
+def main() -> None:
+    for minor, version in VERSIONS.items():
+        found = documents(module("kubernetes", f"1.{version}"))
+        table = json.dumps(types(found, version), separators=(",", ":"), sort_keys=True)
+        (DATA / f"openapi-{minor}.tar.xz").write_bytes(archive(found))
+        (DATA / f"types-{minor}.json.xz").write_bytes(_compressed(table.encode()))
+
+
+if __name__ == "__main__":
+    main()
