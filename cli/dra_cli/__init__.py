@@ -1,1 +1,1 @@
-"""``dra``: DRA objects from the command line."""
+"""The command-line tool ``dra``."""

@@ -1,4 +1,4 @@
-"""``dra`` and ``python -m dra_cli``; as ``kubectl-dra`` on the PATH also ``kubectl dra``."""
+"""The program ``dra``. kubectl finds it as ``kubectl-dra`` and runs it as ``kubectl dra``."""
 
 from __future__ import annotations
 
@@ -6,16 +6,17 @@ import sys
 
 
 def main() -> int:
-    """Start the program, or say which extra is missing."""
+    """Run ``dra``; if a Python package is missing, print the command that installs it."""
     try:
-        from dra_cli.app import main as run  # noqa: PLC0415 - its imports are the question
+        from dra_cli.app import main as run  # noqa: PLC0415 - its imports may fail
+
+        return run()
     except ModuleNotFoundError as error:
         sys.stderr.write(
-            f"dra: the package {error.name!r} is missing; "
-            "install the extra: pip install 'dragoman[cli]'\n"
+            f"dra: the package {error.name!r} is missing; install it with: "
+            "pip install 'dragoman[cli]'\n"
         )
         return 2
-    return run()
 
 
 if __name__ == "__main__":

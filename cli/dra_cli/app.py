@@ -1,26 +1,41 @@
-"""The command line: ``dra cel``, ``dra lint``.
+"""The command line ``dra``, also ``kubectl dra``.
 
-Exit status: 0 if all is well, 1 if something is wrong with what was looked at, 2 if the call or an
-input cannot be understood.
+Exit status: 0 after success, 1 if the checked objects have errors, 2 for invalid options or inputs.
 """
 
 from __future__ import annotations
 
+import contextlib
+import errno
+import importlib
 import sys
 from collections.abc import Sequence
 
 import click
 
-from dra_cli import cel, lint
+from dra_core import __version__
 from dra_core.errors import DraError
 
 PROGRAM = "dra"
 _USAGE = 2
 _INTERRUPTED = 130
+#: The module in ``commands`` that has each command.
+_MODULES = {
+    "cel": "cel",
+    "demo": "sandbox",
+    "devices": "devices",
+    "doctor": "doctor",
+    "drain": "drain",
+    "explain": "explain",
+    "host": "host",
+    "lint": "lint",
+    "sandbox": "sandbox",
+    "state": "state",
+    "undrain": "drain",
+}
 
 
 def main(arguments: Sequence[str] | None = None) -> int:
-    """Run the program; the exit status."""
     try:
         result = cli.main(
             list(sys.argv[1:] if arguments is None else arguments),
@@ -28,29 +43,54 @@ def main(arguments: Sequence[str] | None = None) -> int:
             standalone_mode=False,
         )
     except click.UsageError as error:
-        return _refuse(f"{error.format_message().rstrip('.')} (see {PROGRAM} --help)")
+        return _print_error(f"{error.format_message().rstrip('.')} (see {PROGRAM} --help)")
     except click.ClickException as error:
-        return _refuse(error.format_message())
+        return _print_error(error.format_message())
     except DraError as error:
-        return _refuse(str(error))
+        return _print_error(str(error))
+    except OSError as error:
+        if error.errno != errno.ENOSPC:
+            raise
+        with contextlib.suppress(OSError):
+            sys.stdout.close()  # or Python would try again when it exits
+        return _print_error(f"cannot write {error.filename or 'the output'}: {error.strerror}")
     except click.Abort:
         return _INTERRUPTED
     return int(result or 0)
 
 
-def _refuse(sentence: str) -> int:
-    click.echo(f"{PROGRAM}: {' '.join(sentence.split())}", err=True)
+def _print_error(text: str) -> int:
+    click.echo(f"{PROGRAM}: {' '.join(text.split())}", err=True)
     return _USAGE
 
 
-@click.group(context_settings={"help_option_names": ["-h", "--help"], "max_content_width": 100})
+class _Commands(click.Group):
+    """Imports only the command that runs, so that it starts sooner."""
+
+    def list_commands(self, ctx: click.Context) -> list[str]:
+        return sorted({*super().list_commands(ctx), *_MODULES})
+
+    def get_command(self, ctx: click.Context, cmd_name: str) -> click.Command | None:
+        # For an unknown name click needs all commands, to suggest one.
+        for name in [cmd_name] if cmd_name in _MODULES else _MODULES:
+            module = importlib.import_module(f"dra_cli.commands.{_MODULES[name]}")
+            self.add_command(getattr(module, name))
+        return super().get_command(ctx, cmd_name)
+
+
+@click.group(
+    cls=_Commands,
+    context_settings={"help_option_names": ["-h", "--help"], "max_content_width": 100},
+)
 @click.version_option(package_name="dragoman", prog_name=PROGRAM)
 def cli() -> None:
-    """Dynamic Resource Allocation for Kubernetes, offline.
+    """Check and try Dynamic Resource Allocation (DRA) for Kubernetes.
 
-    Completion: eval "$(_DRA_COMPLETE=bash_source dra)", or zsh_source, fish_source.
+    Shell completion: eval "$(_DRA_COMPLETE=bash_source dra)", or zsh_source, fish_source.
     """
 
 
-cli.add_command(cel.cel)
-cli.add_command(lint.lint)
+@cli.command()
+def version() -> None:
+    """Show the version."""
+    click.echo(f"{PROGRAM}, version {__version__}")

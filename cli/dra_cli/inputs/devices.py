@@ -1,4 +1,4 @@
-"""Devices for ``dra cel``: from slices, from a file with one device, from a line of a batch."""
+"""Devices for ``dra cel``: from ResourceSlices, from a file with one device, or from JSON."""
 
 from __future__ import annotations
 
@@ -7,76 +7,81 @@ from collections.abc import Iterator, Mapping, Sequence
 from dataclasses import dataclass
 from typing import Any, Final
 
-from dra_cli.documents import load
+from dra_cli.inputs.documents import ErrorHandler, load
 from dra_core import wire
-from dra_core.cel.devices import DeviceInput, device_input
+from dra_core.cel import DeviceInput, device_input
 from dra_core.errors import DraError, InvalidObject, InvalidValue
 from dra_core.model.devices import AttributeValue, Device, Version
 from dra_core.model.slices import ResourceSlice
 
-#: What a device of a file or a batch has beside the fields of the API.
-_PLACE: Final = ("driver", "pool")
+#: Fields that input devices have in addition to those in ``spec.devices`` of a ResourceSlice.
+_IDENTITY: Final = ("driver", "pool")
 _FIELDS: Final = "driver, attributes, capacity, allowMultipleAllocations"
 _INT64: Final = 2**63
 
 
 @dataclass(frozen=True, slots=True)
-class Subject:
-    """A device that an expression is asked about, and what to call it."""
-
+class InputDevice:
     driver: str
     pool: str
     device: Device
     input: DeviceInput
 
 
-def from_slices(files: Sequence[str]) -> Iterator[Subject]:
-    """The devices of all ResourceSlices in files; other objects are passed over."""
+def from_slices(files: Sequence[str], report: ErrorHandler) -> Iterator[InputDevice]:
+    """Yields the devices of all ResourceSlices.
+
+    Invalid files and slices are skipped. ``report`` is called with the error for each.
+    """
     for name in files:
-        for document in load(name):
+        for document in load(name, report):
             if document.data.get("kind") != "ResourceSlice":
                 continue
-            value = wire.read(document.data)
-            assert isinstance(value, ResourceSlice)  # noqa: S101 - decided by the kind
+            try:
+                value = wire.read(document.data)
+            except InvalidObject as error:
+                report(InvalidObject(f"{document.source}: {error}"))
+                continue
+            assert isinstance(value, ResourceSlice)  # noqa: S101 - for the type checker
             spec = value.spec
             for device in spec.devices:
                 yield _subject(spec.driver, spec.pool.name, device)
 
 
-def from_file(name: str) -> Subject:
-    """The device that a file describes: as an entry of ``spec.devices`` with its ``driver``.
-
-    A field that no device has is refused here: misspelt, it would make selectors fail.
-    """
+def from_file(name: str) -> InputDevice:
+    """Read a file with one device. Raises InvalidValue, for example for an unknown field."""
     documents = list(load(name))
     where = "standard input" if name == "-" else name
     if len(documents) != 1:
-        raise InvalidValue(f"{where}: holds {len(documents)} documents, one device is expected")
+        raise InvalidValue(f"{where}: contains {len(documents)} documents, expected one device")
     data = documents[0].data
     if "kind" in data:
         kind = data["kind"]
-        raise InvalidValue(f"{where}: holds a {kind}, a device is expected; slices go to -f")
+        raise InvalidValue(
+            f"{where}: contains a {kind}, expected a device; use -f for ResourceSlices"
+        )
     try:
         subject = from_data(data)
     except DraError as error:
         raise InvalidValue(f"{where}: {error}") from error
     if subject.device.unknown:
         unknown = ", ".join(sorted(subject.device.unknown))
-        raise InvalidValue(f"{where}: a device has no field {unknown}; {_FIELDS} are looked at")
+        raise InvalidValue(f"{where}: unknown field {unknown}; a device can have {_FIELDS}")
     return subject
 
 
-def from_data(data: object) -> Subject:
-    """A device as data, as in ``spec.devices`` of a slice and with its ``driver``.
+def from_data(data: object) -> InputDevice:
+    """Read a device with the fields that it has in a ResourceSlice.
 
-    A capacity may be a quantity rather than an object with ``value``.
+    It can also have the fields ``driver`` and ``pool``. A capacity can be ``"1Gi"`` instead of
+    ``{"value": "1Gi"}``. Raises InvalidObject.
     """
     if not isinstance(data, Mapping):
-        raise InvalidObject(f"a device is an object, not {_kind_of_json(data)}")
-    known = {key: value for key, value in data.items() if key not in _PLACE}
-    driver, pool = (data.get(key, "") for key in _PLACE)
+        raise InvalidObject(f"a device must be an object, not {_kind_of_json(data)}")
+    known = {key: value for key, value in data.items() if key not in _IDENTITY}
+    driver, pool = (data.get(key, "") for key in _IDENTITY)
     if not isinstance(driver, str) or not isinstance(pool, str):
-        raise InvalidObject("driver and pool of a device are text")
+        raise InvalidObject("driver and pool of a device must be strings")
     capacity = known.get("capacity")
     if isinstance(capacity, Mapping):
         known["capacity"] = {name: _amount(value) for name, value in capacity.items()}
@@ -86,14 +91,12 @@ def from_data(data: object) -> Subject:
 
 
 def _amount(value: object) -> Mapping[str, Any]:
-    """A capacity in the form of the API; a number may have a fraction there."""
     found = value if isinstance(value, Mapping) else {"value": value}
     amount = found.get("value")
     return {**found, "value": repr(amount)} if isinstance(amount, float) else found
 
 
 def _check_numbers(device: Device) -> None:
-    """The API has whole numbers of 64 bits."""
     for name, value in device.attributes.items():
         for number in value if isinstance(value, tuple) else (value,):
             if type(number) is int and not -_INT64 <= number < _INT64:
@@ -106,12 +109,11 @@ def _kind_of_json(data: object) -> str:
     return f"{data!r:.60}" if isinstance(data, str) else json.dumps(data)
 
 
-def _subject(driver: str, pool: str, device: Device) -> Subject:
-    return Subject(driver, pool, device, device_input(driver, device))
+def _subject(driver: str, pool: str, device: Device) -> InputDevice:
+    return InputDevice(driver, pool, device, device_input(driver, device))
 
 
-def short(value: AttributeValue) -> dict[str, Any]:
-    """An attribute's value as the API writes it: ``{"string": "a"}``, ``{"ints": [1]}``."""
+def attribute_to_json(value: AttributeValue) -> dict[str, Any]:
     if isinstance(value, tuple):
         key = f"{_kind(value[0])}s" if value else "strings"
         return {key: [_plain(item) for item in value]}

@@ -1,0 +1,223 @@
+"""``dra cel``: evaluates the CEL expression of a selector or of a derived attribute."""
+
+from __future__ import annotations
+
+import json
+from collections.abc import Iterable, Iterator, Mapping, Sequence
+from typing import Any, Final
+
+import click
+
+from dra_cli.commands import cel_batch
+from dra_cli.inputs.devices import InputDevice, from_file, from_slices
+from dra_cli.inputs.servers import server_options, target_server
+from dra_cli.outputs.cel_results import (
+    JSON,
+    compile_error,
+    compile_expression,
+    evaluate,
+    expression_info,
+)
+from dra_core.cel import MAX_COST, CompileError, Environment, ExpressionKind
+from dra_core.errors import InvalidValue
+
+#: Width of the column COST: an evaluation stops when its cost exceeds the limit.
+_COST_WIDTH: Final = len(str(MAX_COST))
+
+
+@click.command()
+@click.argument("expression", required=False)
+@click.option("--derived", is_flag=True, help="Evaluate a derived attribute, not a selector.")
+@click.option(
+    "--device",
+    "device_file",
+    metavar="FILE|-",
+    help="One device, YAML or JSON: driver, attributes, capacity, allowMultipleAllocations.",
+)
+@click.option(
+    "-f",
+    "--filename",
+    "files",
+    multiple=True,
+    metavar="FILE|DIR|-",
+    help="Evaluate the expression for all devices of these ResourceSlices. Can be repeated.",
+)
+@click.option("--batch", metavar="FILE|-", help="Evaluate requests, one JSON object a line.")
+@click.option(
+    "--new",
+    is_flag=True,
+    help="Apply the rules for new objects. In stored objects more functions are allowed.",
+)
+@server_options
+@click.option(
+    "--timeout",
+    default=10.0,
+    show_default=True,
+    metavar="SECONDS",
+    help="Maximum time for one evaluation.",
+)
+@click.option(
+    "-o", "--output", type=click.Choice(["text", "json"]), default="text", show_default=True
+)
+def cel(
+    *,
+    expression: str | None,
+    derived: bool,
+    device_file: str | None,
+    files: Sequence[str],
+    batch: str | None,
+    new: bool,
+    kubernetes_version: str,
+    feature_gates: str,
+    timeout: float,
+    output: str,
+) -> int:
+    """Evaluate a CEL EXPRESSION as the scheduler does.
+
+    For each device this prints the value and the cost. Without devices it prints the type and the
+    maximum cost of the expression.
+
+    If the evaluation fails for one device, the scheduler allocates no devices for the claim.
+
+    --batch reads one JSON object per line: {id, kind: selector|derived, expression, device:
+    {driver, attributes, capacity, allowMultipleAllocations}}. It prints one line per expression:
+    {id, match}, {id, attribute}, {id, compileError} or {id, evalError}, with cost, outputType and
+    maxCost. For an invalid line it prints {error}.
+
+    Exit status: 0 if all evaluations succeed, 1 after a compile or evaluation error, 2 if an option
+    or input is invalid. Invalid files and slices are skipped.
+    """
+    if not timeout > 0:
+        raise click.UsageError("--timeout must be a positive number of seconds")
+    environment = _environment(kubernetes_version, feature_gates, new=new)
+    if batch is not None:
+        if expression is not None or device_file or files or derived:
+            raise click.UsageError(
+                "--batch cannot be combined with an expression, --derived, --device or --filename"
+            )
+        return cel_batch.run(batch, environment, timeout)
+    if expression is None:
+        raise click.UsageError("specify an expression or --batch")
+    if device_file and files:
+        raise click.UsageError("specify --device or --filename, not both")
+    _check_encoding(expression)
+    kind = ExpressionKind.DERIVED if derived else ExpressionKind.SELECTOR
+    errors: list[InvalidValue] = []
+    devices = [from_file(device_file)] if device_file else _devices(files, errors)
+    report, results = _report(kind, expression, environment, devices, timeout)
+    if output == "json":
+        status = _print_json(report, results)
+    else:
+        status = _print(report, results, kind, devices)
+    return 2 if errors else status
+
+
+def _devices(files: Sequence[str], errors: list[InvalidValue]) -> list[InputDevice]:
+    devices = list(from_slices(files, errors.append))
+    if files and not devices:
+        where = ", ".join("standard input" if name == "-" else name for name in files)
+        missing = InvalidValue(f"{where}: no ResourceSlice with devices found")
+        raise next(iter(errors), missing)
+    for error in errors:
+        click.echo(f"dra: {error}", err=True)
+    return devices
+
+
+def _environment(version: str, gates: str, *, new: bool) -> Environment:
+    known = target_server(version, gates)
+    return Environment(
+        (1, known.minor),
+        stored=not new,
+        consumable_capacity=known.has("DRAConsumableCapacity"),
+        list_attributes=known.has("DRAListTypeAttributes"),
+    )
+
+
+def _check_encoding(expression: str) -> None:
+    try:
+        expression.encode()
+    except UnicodeEncodeError as error:
+        detail = f"the expression is not valid UTF-8 (character {error.start})"
+        raise InvalidValue(detail) from error
+
+
+def _report(
+    kind: ExpressionKind,
+    expression: str,
+    environment: Environment,
+    devices: Sequence[InputDevice],
+    timeout: float,
+) -> tuple[JSON, Iterable[JSON]]:
+    report: JSON = {"kind": kind.value, "expression": expression}
+    try:
+        program = compile_expression(kind, expression, environment)
+    except CompileError as error:
+        return report | compile_error(error), ()
+    results = (_identity(device) | evaluate(program, device, timeout) for device in devices)
+    return report | expression_info(program), results
+
+
+def _identity(device: InputDevice) -> JSON:
+    names = {"driver": device.driver, "pool": device.pool, "device": device.device.name}
+    return {key: value for key, value in names.items() if value}
+
+
+def _print_json(report: JSON, results: Iterable[JSON]) -> int:
+    found = list(results)
+    errors = sum("evalError" in result for result in found)
+    if found:
+        report |= {"devices": found, "errors": errors}
+    click.echo(json.dumps(report, indent=2))
+    return 1 if errors or "compileError" in report else 0
+
+
+def _print(
+    report: JSON, results: Iterable[JSON], kind: ExpressionKind, devices: Sequence[InputDevice]
+) -> int:
+    if "compileError" in report:
+        click.echo(f"does not compile\n{report['compileError']}")
+        return 1
+    click.echo(f"type {report['outputType']}, costs at most {report['maxCost']} units")
+    if report["aboveLimit"]:
+        click.echo(f"API servers reject the expression: the limit is {MAX_COST} units")
+    if not devices:
+        return 0
+    width = max(len(_name(_identity(device))) for device in devices)
+    click.echo(f"{'DEVICE':{width}}  {'COST':>{_COST_WIDTH}}  VALUE")
+    matching, failed = 0, dict[tuple[str, int | None], list[str]]()
+    for result in results:
+        click.echo(f"{_name(result):{width}}  {result['cost']:>{_COST_WIDTH}}  {_value(result)}")
+        matching += bool(result.get("match"))
+        if "evalError" in result:
+            error = result["evalError"], result.get("offset")
+            failed.setdefault(error, []).append(_name(result))
+    for line in _errors(report["expression"], failed):
+        click.echo(line)
+    if len(devices) > 1 and kind is ExpressionKind.SELECTOR:
+        errors = sum(map(len, failed.values()))
+        click.echo(f"{matching} of {len(devices)} devices match, {errors} errors")
+    return 1 if failed else 0
+
+
+def _name(result: Mapping[str, Any]) -> str:
+    return "/".join(result[key] for key in ("driver", "pool", "device") if key in result)
+
+
+def _value(result: Mapping[str, Any]) -> str:
+    if "evalError" in result:
+        return "error"
+    if "match" in result:
+        return "match" if result["match"] else "no match"
+    return json.dumps(result["attribute"], ensure_ascii=False)
+
+
+def _errors(
+    expression: str, failed: Mapping[tuple[str, int | None], Sequence[str]]
+) -> Iterator[str]:
+    for (text, offset), names in failed.items():
+        more = f" and {len(names) - 1} more" if len(names) > 1 else ""
+        yield f"{names[0]}{more}: {text}"
+        if offset is not None:
+            start = expression.rfind("\n", 0, offset) + 1
+            line = expression[start:].partition("\n")[0]
+            yield f" | {line}\n | {'.' * (offset - start)}^"

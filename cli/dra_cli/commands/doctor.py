@@ -1,0 +1,149 @@
+"""``dra doctor``: what is wrong with the devices of a cluster or a node, and how to repair it."""
+
+from __future__ import annotations
+
+import gc
+import time
+from collections.abc import Sequence
+from datetime import UTC, datetime, timedelta
+from pathlib import Path
+from typing import Final
+
+import click
+
+from dra_cli.inputs import api_facts, cluster, node_folders
+from dra_cli.outputs import health
+from dra_core.claims.snapshot import Snapshot
+from dra_core.errors import InvalidValue
+from dra_core.health import cluster as checks
+from dra_core.health import node as node_checks
+from dra_core.health.findings import Finding, Severity
+from dra_core.health.view import ApiFacts, View
+from dra_service.kube import snapshots
+
+#: Seconds after which the cluster is read again, to drop what was under way.
+_PAUSE: Final = 3.0
+_FOLDER: Final = click.Path(path_type=Path)
+
+
+@click.command()
+@click.option("--node", is_flag=True, help="Check this machine, a node, instead of the cluster.")
+@click.option(
+    "--kubelet-root",
+    type=_FOLDER,
+    default="/var/lib/kubelet",
+    show_default=True,
+    help="Folder of the kubelet, for --node.",
+)
+@click.option(
+    "--cdi-dir",
+    "cdi",
+    type=_FOLDER,
+    multiple=True,
+    default=node_folders.CDI_FOLDERS,
+    show_default=True,
+    help="Folder with CDI files, for --node. Can be repeated.",
+)
+@click.option(
+    "--containerd-config",
+    "containerd",
+    type=click.Path(exists=True, dir_okay=False, path_type=Path),
+    help="Also check the CDI settings in this output of 'containerd config dump', for --node.",
+)
+@click.option(
+    "--min-age",
+    type=click.IntRange(min=0),
+    default=300,
+    show_default=True,
+    metavar="SECONDS",
+    help="For how long states are ignored that may be temporary, such as an incomplete pool.",
+)
+@click.option(
+    "-o", "--output", type=click.Choice(["text", "json"]), default="text", show_default=True
+)
+@cluster.source_options
+def doctor(
+    *,
+    node: bool,
+    kubelet_root: Path,
+    cdi: Sequence[Path],
+    containerd: Path | None,
+    min_age: int,
+    output: str,
+    files: Sequence[str],
+    kubeconfig: Path | None,
+    context: str | None,
+) -> int:
+    """Find out what is wrong with the devices of a cluster, and how to repair it.
+
+    Works with all DRA drivers and Kubernetes 1.34 or newer, and changes nothing. --node checks the
+    folders of kubelet, drivers and container runtime on the node where it runs, as root. The files
+    of -f can be the output of:
+
+    \b
+    kubectl get -A -o json deviceclasses,resourceslices,resourceclaims,devicetaintrules,\\
+      nodes,pods,events
+
+    Exit status: 0 without errors (there may be warnings), 1 with errors, 2 if the objects cannot be
+    read, or for invalid options.
+    """
+    notices: list[str] = []
+    server: ApiFacts | None = None
+    gc.disable()  # it takes a third of the time in a large cluster, and finds nothing to free
+    if node:
+        found = _node(kubelet_root, cdi, containerd)
+    elif files:
+        snapshot = Snapshot(whole=False)
+        cluster.read_files(files, snapshot)
+        found = _examined(snapshot, min_age, notices)
+    else:
+        server, found = _server(kubeconfig, context, min_age, notices)
+    if output == "json":
+        click.echo(health.to_json(found, server, notices))
+    else:
+        for notice in notices:
+            click.echo(f"dra: {notice}", err=True)
+        for line in health.lines(found, server):
+            click.echo(line)
+    return int(any(finding.severity is Severity.ERROR for finding in found))
+
+
+def _node(kubelet_root: Path, cdi: Sequence[Path], containerd: Path | None) -> list[Finding]:
+    try:
+        found = list(node_checks.examine(node_folders.read(kubelet_root, cdi)))
+        if containerd:
+            found += node_checks.examine_containerd(node_folders.read_containerd(containerd, cdi))
+    except OSError as error:
+        text = f"cannot read {error.filename}: {error.strerror}; run dra doctor --node as root"
+        raise InvalidValue(text) from error
+    return found
+
+
+def _examined(snapshot: Snapshot, min_age: int, notices: list[str]) -> list[Finding]:
+    view = View(snapshot, datetime.now(UTC) - timedelta(seconds=min_age))
+    notices += checks.left_out(view)
+    with cluster.valid("the cluster"):
+        return list(checks.examine(view))
+
+
+def _server(
+    kubeconfig: Path | None, context: str | None, min_age: int, notices: list[str]
+) -> tuple[ApiFacts, list[Finding]]:
+    client, namespace = cluster.connect(kubeconfig, context)
+    server = api_facts.read(client, notices.append)
+    found = list(checks.examine_api(server))
+    if "v1" not in server.versions:
+        return server, found
+
+    def read(notices: list[str]) -> list[Finding]:
+        snapshot = Snapshot(whole=True)
+        snapshots.read_all(client, snapshot, namespace, notices.append)
+        return _examined(snapshot, min_age, notices)
+
+    examined = read(notices)
+    if any(finding.severity is not Severity.INFO for finding in examined):
+        # Some objects may have changed while the others were read.
+        time.sleep(_PAUSE)
+        first = {(finding.code, finding.subject) for finding in examined}
+        examined = [item for item in read([]) if (item.code, item.subject) in first]
+    return server, found + examined

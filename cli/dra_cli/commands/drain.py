@@ -1,0 +1,303 @@
+"""``dra drain`` creates a DeviceMaintenance and follows it; ``dra undrain`` deletes it."""
+
+from __future__ import annotations
+
+import contextlib
+import hashlib
+import re
+import time
+from collections.abc import Callable, Iterator, Sequence
+from dataclasses import asdict
+from datetime import UTC, datetime
+from pathlib import Path
+from typing import TYPE_CHECKING, Final
+
+import click
+
+from dra_cli.inputs import cluster
+from dra_core import times
+from dra_core.claims.maintenance import KIND, PATH, TAINT_KEY, Maintenance, Phase, Selector
+from dra_core.claims.snapshot import Snapshot
+from dra_core.errors import ApiConflict, ApiError, ApiNotFound, ApiUnavailable, InvalidValue
+from dra_core.model.devices import DeviceId
+from dra_core.pools.taints import single_device
+from dra_core.wire import JSON
+from dra_service.kube import snapshots
+
+if TYPE_CHECKING:
+    from dra_service.kube.client import ApiClient
+
+#: Seconds between requests, and for which the operator or the garbage collector may do nothing.
+_POLL, _NO_PROGRESS = 0.5, 90.0
+_UNITS: Final = {"h": 3600, "m": 60, "s": 1}
+
+
+def _seconds(_context: click.Context, _option: click.Parameter, text: str | None) -> int | None:
+    if text is None:
+        return None
+    if not re.fullmatch(r"([0-9]{1,9}[hms])+", text):
+        raise click.BadParameter(f"{text!r} is not a duration such as 90s, 30m or 1h30m")
+    return sum(int(number) * _UNITS[unit] for number, unit in re.findall(r"(\d+)(.)", text))
+
+
+def _device_options(command: Callable[..., int]) -> Callable[..., int]:
+    devices = click.argument("devices", nargs=-1, metavar="[DEVICE]...")
+    node = click.option("--node", default="", help="Only devices of this node.")
+    driver = click.option("--driver", default="", help="Only devices of this driver.")
+    name = click.option("--name", help="Name of the DeviceMaintenance.")
+    return devices(node(driver(name(cluster.server_options(command)))))
+
+
+@click.command()
+@_device_options
+@click.option(
+    "--deadline",
+    callback=_seconds,
+    metavar="DURATION",
+    help="After this time, such as 30m, taint with NoExecute: Kubernetes then deletes the "
+    "remaining pods, ignoring PodDisruptionBudgets.",
+)
+@click.option(
+    "--max-terminating",
+    type=click.IntRange(1, 1000),
+    metavar="N",
+    help="How many pods may be terminating at a time. Default: 5.",
+)
+@click.option("--dry-run", is_flag=True, help="Only show what would happen.")
+@click.option(
+    "--timeout", callback=_seconds, metavar="DURATION", help="How long to wait. Default: no limit."
+)
+def drain(
+    *,
+    devices: Sequence[str],
+    node: str,
+    driver: str,
+    name: str | None,
+    kubeconfig: Path | None,
+    context: str | None,
+    deadline: int | None,
+    max_terminating: int | None,
+    dry_run: bool,
+    timeout: int | None,
+) -> int:
+    """Take devices out of service, and evict their pods within PodDisruptionBudgets.
+
+    DEVICE is NAME, POOL/NAME or DRIVER/POOL/NAME, as dra devices lists them. Without DEVICE, all
+    devices of --node or --driver are drained. Works with all DRA drivers, and needs dra-operator.
+
+    If you stop the command, the drain continues. Run the command again to follow the drain or to
+    change its options, or end it with dra undrain.
+
+    Exit status: 0 when the devices are empty, 1 if they are not, 2 for invalid options.
+    """
+    if not (devices or node or driver):
+        raise click.UsageError("name a DEVICE, --node or --driver")
+    client, _ = cluster.connect(kubeconfig, context)
+    with _api_errors():
+        _maintenances(client)  # fails if the operator is not installed
+        known = _known(_read_devices(client))
+        selectors = _selectors(devices, node, driver, known)
+        if not _within(known, node, driver):
+            raise InvalidValue("no device matches --node and --driver; see dra devices")
+        spec: JSON = {
+            "devices": [{k: v for k, v in asdict(item).items() if v} for item in selectors],
+            "dryRun": dry_run,
+        }
+        if max_terminating:
+            spec["maxTerminating"] = max_terminating
+        if deadline is not None:
+            moment = times.add_seconds(datetime.now(UTC), deadline)
+            spec["deadline"] = moment.strftime("%Y-%m-%dT%H:%M:%SZ")
+        if dry_run:
+            return _preview(client, spec, timeout)
+        name = name or _default_name(selectors)
+        click.echo(f"devicemaintenance/{name} {_apply(client, name, spec)}")
+        if deadline is not None:
+            _warn(f"from {spec['deadline']} on, pods may be deleted despite PodDisruptionBudgets")
+        return _follow(client, name, timeout)
+
+
+@click.command()
+@_device_options
+def undrain(
+    *,
+    devices: Sequence[str],
+    node: str,
+    driver: str,
+    name: str | None,
+    kubeconfig: Path | None,
+    context: str | None,
+) -> int:
+    """Put drained devices back into service.
+
+    Name the devices as for dra drain, or the DeviceMaintenance with --name.
+
+    Exit status: 0, 1 if one of the devices is still under maintenance, 2 for invalid options.
+    """
+    if bool(devices or node or driver) == bool(name):
+        raise click.UsageError("name either devices (DEVICE, --node, --driver) or use --name")
+    client, _ = cluster.connect(kubeconfig, context)
+    with _api_errors():
+        existing, snapshot = _maintenances(client), _read_devices(client)
+        tainted, known = _tainted(snapshot), _known(snapshot)
+        selectors = set() if name else set(_selectors(devices, node, driver, known))
+        ended = {m.name for m in existing if m.name == name or set(m.selectors) <= selectors}
+        wanted = {device for device, owner in tainted if owner in ended}
+        wanted |= {d for d in _within(known, node, driver) for s in selectors if s.has_names_of(d)}
+        others = sorted({owner for device, owner in tainted if device in wanted} - ended)
+        if not ended and not others:
+            names = ", ".join(item.name for item in existing) or "none"
+            raise InvalidValue(f"no DeviceMaintenance matches; there are: {names}")
+        for one in sorted(ended):
+            client.request("DELETE", f"{PATH}/{one}")
+            click.echo(f"devicemaintenance/{one} deleted")
+        for one in others:
+            _warn(f"still under maintenance {one}; to end all of it: dra undrain --name {one}")
+        return int(not _wait_untainted(client, ended) or bool(others))
+
+
+@contextlib.contextmanager
+def _api_errors() -> Iterator[None]:
+    try:
+        yield
+    except ApiError as error:
+        _warn(str(error))
+        raise click.exceptions.Exit(1) from error
+
+
+def _warn(text: str) -> None:
+    click.echo(f"dra: {text}", err=True)
+
+
+def _maintenances(client: ApiClient) -> list[Maintenance]:
+    try:
+        return [Maintenance.read(item) for page in client.pages(PATH) for item in page["items"]]
+    except ApiNotFound as error:
+        raise ApiNotFound(
+            "the cluster has no resource DeviceMaintenance; install the operator with: "
+            "kubectl apply -k manifests/overlays/operator"
+        ) from error
+
+
+def _read_devices(client: ApiClient) -> Snapshot:
+    snapshot = Snapshot(whole=True)
+    snapshots.read_devices(client, snapshot, "", _warn)
+    return snapshot
+
+
+def _known(snapshot: Snapshot) -> dict[DeviceId, str]:
+    """Returns the node of each device, or "".
+
+    A device that has failed may not be published. Most pools are named after their node.
+    """
+    others = [*snapshot.devices.allocated(), *(device for device, _ in _tainted(snapshot))]
+    published = (item for pool in snapshot.devices.pools() for item in pool.devices)
+    nodes = {item.id: item.node_selection[0] or "" for item in published}
+    return {device: str(device.pool) for device in others} | nodes
+
+
+def _tainted(snapshot: Snapshot) -> list[tuple[DeviceId, str]]:
+    """Returns the devices under maintenance, each with the name of the maintenance."""
+    return [
+        (device, rule.spec.taint.value)
+        for rule in snapshot.devices.taint_rules
+        if rule.spec.taint.key == TAINT_KEY and (device := single_device(rule.spec))
+    ]
+
+
+def _within(known: dict[DeviceId, str], node: str, driver: str) -> list[DeviceId]:
+    return [d for d, on in known.items() if node in ("", on) and driver in ("", d.driver)]
+
+
+def _selectors(
+    names: Sequence[str], node: str, driver: str, known: dict[DeviceId, str]
+) -> list[Selector]:
+    """Each name must stand for one device: most nodes have a ``gpu-0``. Raises InvalidValue."""
+    found: set[DeviceId] = set()
+    for name in names:
+        matches = [d for d in _within(known, node, driver) if f"/{d}".endswith(f"/{name}")]
+        if not matches:
+            where = f" on node {node}" * bool(node) + f" of driver {driver}" * bool(driver)
+            raise InvalidValue(f"there is no device {name!r}{where}; see dra devices")
+        if len(matches) > 1:
+            raise InvalidValue(
+                f"{len(matches)} devices are named {name!r}; add --node, or use a full name such "
+                f"as {matches[0]}"
+            )
+        found.update(matches)
+    return [Selector(*device) for device in sorted(found)] or [Selector(driver, node=node)]
+
+
+def _default_name(selectors: Sequence[Selector]) -> str:
+    """The same devices get the same name, so that the command can be repeated."""
+    first = selectors[0]
+    words = f"{first.node or first.pool or first.driver}-{first.device}".lower()
+    digest = hashlib.sha256(repr(selectors).encode()).hexdigest()[:6]
+    return f"{re.sub('[^a-z0-9]+', '-', words)[:56].strip('-')}-{digest}"
+
+
+def _apply(client: ApiClient, name: str, spec: JSON) -> str:
+    """Options of an earlier command stay unless they are given again."""
+    try:
+        client.request("POST", PATH, None, {**KIND, "metadata": {"name": name}, "spec": spec})
+    except ApiConflict:
+        merge = "application/merge-patch+json"
+        client.request("PATCH", f"{PATH}/{name}", None, {"spec": spec}, content=merge)
+        return "configured"
+    return "created"
+
+
+def _preview(client: ApiClient, spec: JSON, timeout: int | None) -> int:
+    body = {**KIND, "metadata": {"generateName": "dry-run-"}, "spec": spec}
+    name = client.request("POST", PATH, None, body)["metadata"]["name"]
+    try:
+        return _follow(client, name, timeout, dry_run=True)
+    finally:
+        client.request("DELETE", f"{PATH}/{name}")
+
+
+def _follow(client: ApiClient, name: str, timeout: int | None, *, dry_run: bool = False) -> int:
+    started = time.monotonic()
+    printed: list[str] = []
+    while not timeout or time.monotonic() < started + timeout:
+        status = _current_status(client, name)
+        if status:
+            lines = [f"{status['phase']}: {status['message']}"]
+            lines += [f"  {text}" for text in status["details"]]
+            for line in lines:
+                if line not in printed:
+                    click.echo(line)
+            printed = lines
+            if (phase := Phase(status["phase"])) not in (Phase.PENDING, Phase.DRAINING):
+                return int(phase is Phase.REFUSED)
+        elif not printed and time.monotonic() > started + _NO_PROGRESS:
+            break
+        time.sleep(_POLL)
+    if not printed:
+        _warn(f"{name} has no status; is dra-operator running, and for all namespaces?")
+    if not dry_run:
+        _warn(f"timed out; the drain stays in effect until you run: dra undrain --name {name}")
+    return 1
+
+
+def _current_status(client: ApiClient, name: str) -> JSON:
+    """Returns no status if it is about an older spec, or if the API server is unavailable."""
+    try:
+        found = Maintenance.read(client.request("GET", f"{PATH}/{name}"))
+    except ApiNotFound as error:
+        raise ApiNotFound(f"DeviceMaintenance {name} was deleted") from error
+    except ApiUnavailable:
+        return {}
+    return dict(found.status) if found.status.get("observedGeneration") == found.generation else {}
+
+
+def _wait_untainted(client: ApiClient, names: set[str]) -> bool:
+    end = time.monotonic() + _NO_PROGRESS
+    while time.monotonic() < end:
+        rules = Snapshot(whole=True)
+        rules.add(snapshots.taint_rules(client, _warn))
+        if not any(owner in names for _, owner in _tainted(rules)):
+            return True
+        time.sleep(_POLL)
+    _warn("the DeviceTaintRules still exist; is kube-controller-manager running?")
+    return False

@@ -1,0 +1,104 @@
+"""``dra host``: what profile ``host`` of the driver would offer, before anything is installed."""
+
+from __future__ import annotations
+
+from collections.abc import Mapping, Sequence
+from pathlib import Path
+from typing import Any, Final
+
+import click
+import yaml
+
+from dra_driver.profiles.host import HostProfile, devices, sets
+from dra_driver.profiles.host.cdi_specs import CdiSpecs
+from dra_driver.profiles.host.machine import Machine
+
+_FOLDER: Final = click.Path(exists=True, file_okay=False, path_type=Path)
+_file = click.option(
+    "-f",
+    "--filename",
+    "file",
+    type=click.Path(exists=True, dir_okay=False, path_type=Path),
+    help="Device sets, or the configuration of generic-device-plugin. Default: the default sets.",
+)
+
+
+@click.group()
+def host() -> None:
+    """Devices of the host for pods: /dev/fuse, render nodes, USB sticks."""
+
+
+@host.command("list")
+@_file
+@click.option("--dev", type=_FOLDER, default="/dev", show_default=True, help="Folder to read.")
+@click.option("--sysfs", type=_FOLDER, default="/sys", show_default=True, help="Folder to read.")
+@click.option(
+    "--cdi",
+    "folders",
+    type=click.Path(path_type=Path),
+    multiple=True,
+    default=("/etc/cdi", "/var/run/cdi"),
+    show_default=True,
+    help="Folder with CDI specs to read. Can be repeated.",
+)
+def list_devices(*, file: Path | None, dev: Path, sysfs: Path, folders: Sequence[Path]) -> int:
+    """List the devices of this machine that the driver would publish.
+
+    Exit status: 1 if a set in the file, or a CDI spec, is not valid; the others are listed.
+    """
+    found, specs = sets.read(file), CdiSpecs(folders)
+    rows = [("DEVICE", "SHARES", "NODES", "MODEL")]
+    for device in devices.offered(devices.find(Machine(dev, sysfs), found.sets, specs)):
+        paths = [node.path for node in device.nodes] + list(device.names)
+        shares = device.origin.shares
+        model = device.hardware.model or device.hardware.driver
+        rows.append((device.name, str(shares or "unlimited"), device.cdi or " ".join(paths), model))
+    widths = [max(map(len, column)) for column in zip(*rows, strict=True)]
+    for row in rows:
+        line = "  ".join(text.ljust(width) for text, width in zip(row, widths, strict=True))
+        click.echo(line.rstrip())
+    return _print_problems({**found.problems, **(specs.problems() if found.use_cdi else {})})
+
+
+@host.command()
+@_file
+@click.option(
+    "--domain",
+    "domains",
+    multiple=True,
+    help="Domain of the extended resources, e.g. squat.ai for pods that used generic-device-plugin "
+    f"before 0.2.0. Can be repeated.  [default: that of the file, or {sets.DOMAIN}]",
+)
+def classes(*, file: Path | None, domains: Sequence[str]) -> int:
+    """Print a DeviceClass for each device set, for kubectl apply -f -.
+
+    A pod can use the class in a ResourceClaim, or request the extended resource DOMAIN/SET in the
+    limits of a container (Kubernetes 1.36 and newer).
+    """
+    found = sets.read(file)
+    names = dict.fromkeys(item.name for item in found.sets)
+    first, *others = domains or [found.domain]
+    printed = [_device_class(name, f"host-{name}", first) for name in names]
+    printed += [_device_class(n, f"host-{n}.{domain}", domain) for domain in others for n in names]
+    click.echo(yaml.safe_dump_all(printed, sort_keys=False, width=1000), nl=False)
+    return _print_problems(found.problems)
+
+
+def _device_class(name: str, class_name: str, domain: str) -> dict[str, Any]:
+    driver = HostProfile.DRIVER_NAME
+    selector = f"device.driver == '{driver}' && device.attributes['{driver}'].set == '{name}'"
+    return {
+        "apiVersion": "resource.k8s.io/v1",
+        "kind": "DeviceClass",
+        "metadata": {"name": class_name},
+        "spec": {
+            "extendedResourceName": f"{domain}/{name}",
+            "selectors": [{"cel": {"expression": selector}}],
+        },
+    }
+
+
+def _print_problems(problems: Mapping[str, str]) -> int:
+    for subject, text in problems.items():
+        click.echo(f"dra: {subject}: {text}", err=True)
+    return 1 if problems else 0

@@ -1,0 +1,90 @@
+"""``dra lint``: validates objects like an API server, without a cluster."""
+
+from __future__ import annotations
+
+from collections.abc import Sequence
+
+import click
+
+from dra_cli.inputs.documents import load
+from dra_cli.inputs.servers import server_options, target_server
+from dra_cli.outputs.findings import find, is_dra_object
+from dra_cli.outputs.lint_reports import FORMATS, Report
+from dra_core.errors import InvalidValue
+
+
+@click.command()
+@click.argument("paths", nargs=-1, metavar="[FILE|DIR|-]...")
+@click.option(
+    "-f",
+    "--filename",
+    "files",
+    multiple=True,
+    metavar="FILE|DIR|-",
+    help="The same as an argument, as for kubectl. Can be repeated.",
+)
+@click.option(
+    "--exclude",
+    multiple=True,
+    metavar="PATTERN",
+    help="Ignore files and folders in a DIR: 'templates', 'charts/*/ci'. Can be repeated.",
+)
+@server_options
+@click.option(
+    "-o",
+    "--output",
+    type=click.Choice(list(FORMATS)),
+    default="text",
+    show_default=True,
+    help="github: annotations for GitHub Actions; sarif: for code scanning.",
+)
+@click.option("--strict", is_flag=True, help="Exit with status 1 also for warnings.")
+def lint(
+    *,
+    paths: Sequence[str],
+    files: Sequence[str],
+    exclude: Sequence[str],
+    kubernetes_version: str,
+    feature_gates: str,
+    output: str,
+    strict: bool,
+) -> int:
+    """Validate resource.k8s.io objects without a cluster.
+
+    Reads YAML and JSON files, folders (recursively), or standard input (-).
+
+    Errors have the same field paths and types as those of the API server. Unknown fields are
+    errors, as for kubectl apply.
+
+    Warnings concern valid objects that probably do not work as intended: incomplete or inconsistent
+    pools, ambiguous names, useless tolerations, fields whose feature gate is disabled, taint
+    rules that evict all pods, pods that request the same resource twice.
+
+    In pods and workloads, only the fields for claims are checked. Other objects are skipped.
+
+    If a claim uses adminAccess, include its Namespace in the files. The Namespace must have the
+    label resource.kubernetes.io/admin-access=true.
+
+    Exit status: 0 without errors, 1 with errors, 2 if a file or document cannot be read. The
+    other documents are still checked.
+    """
+    names = [*paths, *files]
+    if not names:
+        raise click.UsageError("name a file or folder, or - for standard input")
+    server = target_server(kubernetes_version, feature_gates)
+    unreadable: list[str] = []
+
+    def note(error: InvalidValue) -> None:
+        unreadable.append(str(error))
+        click.echo(f"dra: {error}", err=True)
+
+    documents = [document for name in names for document in load(name, note, exclude)]
+    findings = find(documents, server)
+    checked = sum(is_dra_object(document.data) for document in documents)
+    report = Report(server, findings, checked, len(documents) - checked, unreadable)
+    for line in FORMATS[output](report):
+        click.echo(line)
+    if documents or not unreadable:
+        click.echo(report.summary, err=True)
+    failing = {"error", "warning"} if strict else {"error"}
+    return 2 if unreadable else int(any(finding.level in failing for finding in findings))

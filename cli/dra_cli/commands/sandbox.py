@@ -1,0 +1,140 @@
+"""``dra sandbox`` manages an embedded Kubernetes; ``dra demo`` shows DRA in it."""
+
+from __future__ import annotations
+
+from pathlib import Path
+from typing import TYPE_CHECKING
+
+import click
+
+from dra_core.errors import InvalidValue
+
+if TYPE_CHECKING:
+    from dra_sandbox.sandbox import Sandbox
+
+_NAME = click.option("--name", default="main", show_default=True, help="Name of the sandbox.")
+
+
+@click.group()
+def sandbox() -> None:
+    """Try DRA drivers on an embedded Kubernetes, without root privileges or containers.
+
+    API server, scheduler, controllers and kubelets run in one process. Drivers and operators are
+    real programs. Containers are simulated: kubectl logs prints the devices of a container.
+    """
+
+
+@sandbox.command()
+@_NAME
+@click.option(
+    "--node",
+    "nodes",
+    multiple=True,
+    metavar="NAME",
+    help="Name of a node. Can be repeated.  [default: node-1, node-2]",
+)
+@click.option(
+    "--kubernetes-version",
+    "version",
+    type=click.Choice(["1.36", "1.37"]),
+    default="1.37",
+    show_default=True,
+    help="Version of the Kubernetes API.",
+)
+@click.option("--port", default=0, help="Port of the API server.  [default: a free port]")
+def up(name: str, nodes: tuple[str, ...], version: str, port: int) -> None:
+    """Start a sandbox.
+
+    This prints environment variables for kubectl and dra-driver. To set them in the current shell:
+    eval "$(dra sandbox up)"
+    """
+    from dra_sandbox.sandbox import Sandbox  # noqa: PLC0415 - its imports are slow
+
+    nodes = nodes or ("node-1", "node-2")
+    started = Sandbox.start(name, nodes=nodes, version=version, port=port, keep=True)
+    _print_settings(started)
+
+
+@sandbox.command()
+@_NAME
+def down(name: str) -> None:
+    """Stop a sandbox and its programs."""
+    from dra_sandbox.sandbox import Sandbox  # noqa: PLC0415
+
+    found = Sandbox.find(name)
+    if found is None:
+        click.echo(f"sandbox {name!r} is not running")
+        return
+    found.stop()
+    click.echo(f"sandbox {name!r} stopped")
+
+
+@sandbox.command()
+@_NAME
+def status(name: str) -> int:
+    """Show a sandbox and its programs. Exit status 1 if it is not running."""
+    from dra_sandbox.sandbox import Sandbox  # noqa: PLC0415
+
+    found = Sandbox.find(name)
+    if found is None:
+        click.echo(f"sandbox {name!r} is not running; start it with: dra sandbox up")
+        return 1
+    _print_settings(found)
+    for program, pid in found.programs().items():
+        click.echo(f"# {program}: process {pid}")
+    return 0
+
+
+def _print_settings(found: Sandbox) -> None:
+    node = found.nodes[0]
+    folders = found.node(node)
+    click.echo(f"# Kubernetes {found.version} API at {found.url}, nodes {', '.join(found.nodes)}")
+    click.echo(f"export KUBECONFIG={found.kubeconfig}")
+    click.echo(f"export DRA_DRIVER_NODE_NAME={node}")
+    click.echo(f"export DRA_DRIVER_KUBELET_ROOT={folders.kubelet_root}")
+    click.echo(f"export DRA_DRIVER_CDI_DIR={folders.cdi}")
+
+
+@click.command()
+@click.option("--keep", is_flag=True, help="Keep the cluster running and print how to use it.")
+@click.option(
+    "--without",
+    multiple=True,
+    metavar="COMPONENT",
+    help="Do not start a component, to see which step needs it. Can be repeated.",
+)
+@click.option(
+    "--kubeconfig",
+    type=click.Path(path_type=Path),
+    help="Use the API server of another test cluster.",
+)
+@click.option(
+    "--kubelet-certificate",
+    type=click.Path(path_type=Path),
+    help="With --kubeconfig: PEM file with certificate and key, to serve container logs.",
+)
+def demo(
+    keep: bool, without: tuple[str, ...], kubeconfig: Path | None, kubelet_certificate: Path | None
+) -> int:
+    """Show DRA with simulated devices.
+
+    In half a minute pods get devices, a device fails and its pod is replaced, a device is
+    drained, and a device is attached over a fabric.
+    """
+    from dra_sandbox import demo as shown  # noqa: PLC0415
+
+    unknown = sorted(set(without) - set(shown.COMPONENTS))
+    if unknown:
+        known = ", ".join(shown.COMPONENTS)
+        raise InvalidValue(f"--without {unknown[0]!r}: unknown component; choose from {known}")
+    try:
+        shown.run(
+            keep=keep,
+            without=without,
+            kubeconfig=kubeconfig,
+            kubelet_certificate=kubelet_certificate,
+        )
+    except shown.StepFailed as error:
+        click.echo(f"\nDemo failed in {error}", err=True)
+        return 1
+    return 0

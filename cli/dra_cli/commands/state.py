@@ -1,0 +1,120 @@
+"""``dra state``: what a driver has stored on a node about prepared claims."""
+
+from __future__ import annotations
+
+from collections.abc import Callable, Sequence
+from pathlib import Path
+from typing import Any
+
+import click
+
+from dra_core import names
+from dra_core.errors import InvalidValue
+from dra_core.names import ClaimUID
+from dra_driver.claims.inspection import REPAIRS, ClaimFiles, Inspection, State
+
+_Command = Callable[..., Any]
+
+
+@click.group()
+def state() -> None:
+    """Prepared claims in the files of a driver, on the node or in a copy.
+
+    FOLDER is that of the driver, e.g. /var/lib/kubelet/plugins/host.dragoman.internal. The driver
+    and the API server are not needed. The driver repairs its files itself when it starts.
+    """
+
+
+def _folder_options(command: _Command) -> _Command:
+    folder = click.Path(exists=True, file_okay=False, path_type=Path)
+    options = (
+        click.argument("folder", type=folder),
+        click.option(
+            "--cdi-dir",
+            type=click.Path(path_type=Path),
+            default="/var/run/cdi",
+            show_default=True,
+            help="CDI folder of the container runtime.",
+        ),
+        click.option("--driver-name", help="Name of the driver.  [default: that of FOLDER]"),
+    )
+    for option in reversed(options):
+        command = option(command)
+    return command
+
+
+@state.command()
+@_folder_options
+def inspect(*, folder: Path, cdi_dir: Path, driver_name: str | None) -> None:
+    """List the claims with their devices."""
+    rows = [("CLAIM", "UID", "STATE", "DEVICES")]
+    for claim in _open(folder, cdi_dir, driver_name).claims():
+        devices = ", ".join(f"{result.pool}/{result.device}" for result in claim.results)
+        rows.append((claim.name or "(unknown)", claim.uid, claim.state.value, devices))
+    widths = [max(map(len, column)) for column in zip(*rows, strict=True)]
+    for row in rows:
+        click.echo("  ".join(map(str.ljust, row, widths)).rstrip())
+
+
+@state.command()
+@_folder_options
+def verify(*, folder: Path, cdi_dir: Path, driver_name: str | None) -> int:
+    """Report damaged and missing files, and devices that two claims have.
+
+    Exit status: 1 if there is a problem.
+    """
+    claims = _open(folder, cdi_dir, driver_name).claims()
+    problems = [claim for claim in claims if claim.state is not State.PREPARED]
+    for claim in problems:
+        click.echo(f"{_title(claim)}: {claim.problem}")
+    click.echo(f"{len(claims)} claims, {len(problems)} with a problem")
+    return 1 if problems else 0
+
+
+@state.command()
+@_folder_options
+@click.option(
+    "--forget",
+    "forgotten",
+    multiple=True,
+    metavar="UID",
+    help="Delete all files of this claim, so that others can have its devices. Make sure that no "
+    "container uses them. Can be repeated.",
+)
+@click.option("--yes", is_flag=True, help="Change files. Without it, only say what would change.")
+def repair(
+    *, folder: Path, cdi_dir: Path, driver_name: str | None, forgotten: Sequence[str], yes: bool
+) -> None:
+    """Write missing CDI files, and rename damaged records.
+
+    Changes nothing without --yes. A running driver may continue.
+    """
+    inspection = _open(folder, cdi_dir, driver_name)
+    known = {claim.uid: claim for claim in inspection.claims()}
+    for uid in forgotten:
+        if uid not in known:
+            raise InvalidValue(f"--forget {uid}: no such claim; see dra state inspect {folder}")
+    actions = {uid: REPAIRS[claim.state] for uid, claim in known.items() if claim.state in REPAIRS}
+    actions |= {ClaimUID(uid): "delete all files" for uid in forgotten}
+    for uid, action in actions.items():
+        click.echo(f"{_title(known[uid])}: {action}")
+        if yes:
+            (inspection.forget if uid in forgotten else inspection.repair)(uid)
+    if actions:
+        click.echo("done" if yes else "nothing was changed; to do this, add --yes")
+    else:
+        click.echo("nothing to repair")
+
+
+def _open(folder: Path, cdi_dir: Path, driver_name: str | None) -> Inspection:
+    name = names.check_driver_name(driver_name or folder.resolve().name)
+    if not (folder / "claims").is_dir():
+        raise InvalidValue(
+            f"{folder} has no folder 'claims'; use the folder of a driver, such as "
+            "/var/lib/kubelet/plugins/host.dragoman.internal"
+        )
+    return Inspection(name, folder, cdi_dir)
+
+
+def _title(claim: ClaimFiles) -> str:
+    return f"claim {claim.name} (UID {claim.uid})" if claim.name else f"claim with UID {claim.uid}"

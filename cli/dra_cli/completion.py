@@ -1,0 +1,26 @@
+"""The program ``kubectl_complete-dra``, which completes words after ``kubectl dra``."""
+
+from __future__ import annotations
+
+import sys
+from typing import Final
+
+from click.shell_completion import ShellComplete
+
+from dra_cli.app import cli
+
+#: What kubectl reads on the last line: whether the shell completes names of files, too.
+_WITH_FILES, _WITHOUT_FILES = ":0", ":4"
+_PLAIN: Final = "plain"
+
+
+def main() -> int:
+    """Print a line for each word that is possible in place of the last argument."""
+    *words, incomplete = sys.argv[1:] or [""]
+    found = ShellComplete(cli, {}, "dra", "").get_completions(words, incomplete)
+    for item in found:
+        if item.type == _PLAIN:
+            sys.stdout.write(f"{item.value}\t{item.help or ''}\n")
+    only_words = all(item.type == _PLAIN for item in found)
+    sys.stdout.write(f"{_WITHOUT_FILES if only_words else _WITH_FILES}\n")
+    return 0

@@ -1,0 +1,56 @@
+"""Reads the API versions and feature gates of an API server, and the clocks of its nodes."""
+
+from __future__ import annotations
+
+import re
+from typing import TYPE_CHECKING, Final
+
+from dra_core import times
+from dra_core.errors import ApiError, ApiNotFound
+from dra_core.health.view import ApiFacts
+from dra_core.wire.versions import GROUP
+from dra_service.kube.snapshots import Notice
+
+if TYPE_CHECKING:
+    from dra_service.kube.client import ApiClient
+
+#: Kubernetes 1.26 and newer publish all feature gates as metrics.
+_GATE: Final = re.compile(rb'kubernetes_feature_enabled\{name="(DRA\w+)",[^}]*\} ([01])')
+_LEASES: Final = "/apis/coordination.k8s.io/v1/namespaces/kube-node-lease/leases"
+
+
+def read(client: ApiClient, notice: Notice) -> ApiFacts:
+    """Raises ApiError."""
+    try:
+        group = client.request("GET", f"/apis/{GROUP}")
+    except ApiNotFound:
+        group = {}
+    versions = tuple(str(item["version"]) for item in group.get("versions") or ())
+    return ApiFacts(
+        client.minor_version(), versions, _gates(client, notice), _clocks(client, notice)
+    )
+
+
+def _clocks(client: ApiClient, notice: Notice) -> dict[str, float]:
+    """A kubelet writes its time into its Lease, and the API server notes when it did."""
+    try:
+        leases = [item for page in client.pages(_LEASES) for item in page.get("items") or []]
+    except ApiError as error:
+        notice(f"clocks of the nodes are not checked: {error}")
+        return {}
+    return {
+        lease["metadata"]["name"]: (times.parse(renewed) - times.parse(at)).total_seconds()
+        for lease in leases
+        if (renewed := lease["spec"].get("renewTime"))
+        for entry in lease["metadata"].get("managedFields") or ()
+        if (at := entry.get("time")) and "f:renewTime" in entry["fieldsV1"].get("f:spec", ())
+    }
+
+
+def _gates(client: ApiClient, notice: Notice) -> dict[str, bool] | None:
+    try:
+        found = dict(_GATE.findall(client.text("/metrics")))
+    except ApiError as error:
+        notice(f"feature gates of the API server are not known: {error}")
+        return None
+    return {name.decode(): on == b"1" for name, on in found.items()} or None

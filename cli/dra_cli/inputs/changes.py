@@ -1,0 +1,66 @@
+"""Follows the devices of a cluster, and the claims that use them."""
+
+from __future__ import annotations
+
+import threading
+import time
+from collections.abc import Iterator, Sequence
+from queue import SimpleQueue
+from typing import TYPE_CHECKING, Final
+
+from dra_core.claims.snapshot import Snapshot
+from dra_core.errors import ApiError, ApiForbidden, ApiNotFound
+from dra_core.wire.versions import GROUP, VERSIONS
+from dra_service.kube.snapshots import RESOURCES
+
+if TYPE_CHECKING:
+    from dra_service.kube.client import ApiClient
+    from dra_service.kube.watch import WatchEvent
+
+#: Seconds in which changes are collected, since many belong together.
+_PAUSE: Final = 0.5
+
+
+def follow(client: ApiClient, cluster: Snapshot, namespace: str) -> Iterator[None]:
+    """Yields after each update of ``cluster``, for ever. Raises ApiError.
+
+    Only claims in ``namespace`` are followed if the user may not watch all of them.
+    """
+    rules = [f"/apis/{GROUP}/{version}/devicetaintrules" for version in VERSIONS["DeviceTaintRule"]]
+    claims = [f"{RESOURCES}/resourceclaims", f"{RESOURCES}/namespaces/{namespace}/resourceclaims"]
+    events: SimpleQueue[WatchEvent | ApiError] = SimpleQueue()
+    for kind, paths in (
+        ("ResourceSlice", [f"{RESOURCES}/resourceslices"]),
+        ("DeviceTaintRule", rules),
+        ("ResourceClaim", claims),
+    ):
+        arguments = client, kind, paths, events
+        threading.Thread(target=_follow, args=arguments, name=kind, daemon=True).start()
+    while True:
+        found = [events.get()]
+        time.sleep(_PAUSE)
+        while not events.empty():
+            found.append(events.get())
+        for event in found:
+            if isinstance(event, ApiError):
+                raise event
+            cluster.change(event.kind, event.object)
+        yield
+
+
+def _follow(
+    client: ApiClient, kind: str, paths: Sequence[str], events: SimpleQueue[WatchEvent | ApiError]
+) -> None:
+    """Follow the first of the paths that exists and is allowed."""
+    from dra_service.kube import watch  # noqa: PLC0415 (it imports the package kubernetes)
+
+    for path in paths:
+        listed = False
+        try:
+            for event in watch.follow(client, path, kind):
+                listed = True
+                events.put(event)
+        except ApiError as error:
+            if listed or not isinstance(error, ApiForbidden | ApiNotFound):
+                events.put(error)
+                return

@@ -1,0 +1,138 @@
+"""Reads devices, claims and pods from an API server or from files."""
+
+from __future__ import annotations
+
+import contextlib
+from collections.abc import Callable, Iterator, Sequence
+from dataclasses import dataclass
+from pathlib import Path
+from typing import TYPE_CHECKING, Final
+
+import click
+from click.shell_completion import CompletionItem
+
+from dra_cli.inputs.documents import CLUSTER, load
+from dra_core.claims.snapshot import Snapshot
+from dra_core.errors import ApiNotFound, InvalidObject, InvalidValue
+from dra_service.kube import snapshots
+from dra_service.kube.snapshots import CORE, JSON, RESOURCES, Notice
+
+if TYPE_CHECKING:
+    from dra_service.kube.client import ApiClient
+
+#: What to read besides the objects that decide about devices: URL path, kind, and what the
+#: explanation lacks if the user may not read it. ``{}`` is the namespace.
+_OPTIONAL: Final = (
+    (
+        f"{RESOURCES}/namespaces/{{}}/resourceclaimtemplates",
+        "ResourceClaimTemplate",
+        "a missing template is not recognized",
+    ),
+    (f"{CORE}/namespaces/{{}}/pods", "Pod", "pods that wait for a claim are not shown"),
+    (f"{CORE}/namespaces/{{}}/events", "Event", "errors of the node are not shown"),
+)
+
+
+@dataclass(frozen=True, slots=True)
+class Subject:
+    """The pod or claim to explain. ``kind`` is Pod or ResourceClaim."""
+
+    kind: str
+    namespace: str
+    name: str
+
+    def __str__(self) -> str:
+        return f"{self.kind} {self.namespace}/{self.name}"
+
+
+def source_options(command: Callable[..., int]) -> Callable[..., int]:
+    """Adds the options that say from where to read objects."""
+    files = click.option(
+        "-f",
+        "--filename",
+        "files",
+        multiple=True,
+        metavar="FILE|DIR|-",
+        shell_complete=lambda _context, _, incomplete: [CompletionItem(incomplete, type="file")],
+        help="Read all objects from files instead of a cluster. Can be repeated.",
+    )
+    return files(server_options(command))
+
+
+def server_options(command: Callable[..., int]) -> Callable[..., int]:
+    path = click.Path(path_type=Path)
+    kubeconfig = click.option("--kubeconfig", type=path, help="Default: $KUBECONFIG.")
+    context = click.option("--context", help="Context of the kubeconfig. Default: the current one.")
+    return kubeconfig(context(command))
+
+
+def connect(kubeconfig: Path | None, context: str | None) -> tuple[ApiClient, str]:
+    """Returns a client, and the namespace of the context. Raises InvalidValue."""
+    # Imported here because it takes half a second, and other commands need no cluster.
+    from dra_service.kube import credentials  # noqa: PLC0415
+    from dra_service.kube.client import ApiClient  # noqa: PLC0415
+    from dra_service.process import logs  # noqa: PLC0415
+
+    logs.configure("error", "text")
+    client = ApiClient.connect(kubeconfig, "dra", context)
+    return client, credentials.namespace(kubeconfig, context)
+
+
+def from_server(client: ApiClient, subject: Subject, cluster: Snapshot, notice: Notice) -> JSON:
+    """Read the pod or claim, and the objects that its allocation depends on. Raises ApiError."""
+    try:
+        found = client.request("GET", f"{_path(subject.kind, subject.namespace)}/{subject.name}")
+    except ApiNotFound as error:
+        raise ApiNotFound(f"{subject} does not exist") from error
+    snapshots.read(client, cluster, subject.namespace, notice)
+    for template, kind, missing in _OPTIONAL:
+        if kind == "Pod" and subject.kind == "Pod":
+            continue
+        query = {"fieldSelector": f"involvedObject.name={subject.name}"} if kind == "Event" else {}
+        path = template.format(subject.namespace)
+        snapshots.read_if_allowed(client, cluster, path, kind, notice, missing=missing, query=query)
+    return found
+
+
+def names(client: ApiClient, kind: str, namespace: str) -> list[str]:
+    """Returns the names of all pods or claims. Raises ApiError."""
+    pages = client.pages(_path(kind, namespace), {})
+    return [item["metadata"]["name"] for page in pages for item in page["items"]]
+
+
+def _path(kind: str, namespace: str) -> str:
+    root, plural = (CORE, "pods") if kind == "Pod" else (RESOURCES, "resourceclaims")
+    return f"{root}/namespaces/{namespace}/{plural}"
+
+
+@contextlib.contextmanager
+def valid(source: str) -> Iterator[None]:
+    """Report a missing or mistyped field as InvalidObject: no API server has checked the files."""
+    try:
+        yield
+    except InvalidObject as error:
+        raise InvalidObject(f"{source}: {error}") from error
+    except (AttributeError, LookupError, TypeError) as error:
+        raise InvalidObject(
+            f"{source}: a field is missing or has the wrong type ({error}); try dra lint"
+        ) from error
+
+
+def read_files(files: Sequence[str], cluster: Snapshot) -> None:
+    """Read all objects in files. Raises InvalidValue."""
+    for name in files:
+        for document in load(name, limits=CLUSTER):
+            with valid(document.source):
+                cluster.add([dict(document.data)])
+
+
+def from_files(files: Sequence[str], subject: Subject, cluster: Snapshot, notice: Notice) -> JSON:
+    """Read all objects in files. Raises InvalidValue if the pod or claim is not among them."""
+    read_files(files, cluster)
+    found = cluster.find(subject.kind, subject.namespace, subject.name)
+    if found is None:
+        known = ", ".join("/".join(key) for key in cluster.objects.get(subject.kind, {})) or "none"
+        raise InvalidValue(f"{subject} is not in the files; they contain: {known}")
+    if not cluster.knows_nodes:
+        notice("the files contain no Nodes: taints, labels and size of nodes are not checked")
+    return found

@@ -1,0 +1,213 @@
+"""Reads Kubernetes objects from files, folders and standard input, with limits on their size.
+
+An error in one file or document does not prevent reading the others.
+"""
+
+from __future__ import annotations
+
+import codecs
+import os
+import sys
+from collections.abc import Callable, Iterator, Mapping, Sequence
+from dataclasses import dataclass
+from itertools import chain
+from pathlib import Path
+from typing import Any, BinaryIO, Final, NoReturn
+
+from dra_cli.inputs import yaml_values
+from dra_cli.inputs.lines import Place
+from dra_core.errors import InvalidValue
+from dra_core.wire.versions import GROUP
+
+#: Levels of nesting.
+MAX_DEPTH: Final = 100
+_NESTED: Final = (dict, list)
+_SUFFIXES: Final = (".yaml", ".yml", ".json")
+#: Encodings by byte order mark, as in kubectl. Files without such a mark are UTF-8.
+_ENCODINGS: Final = {
+    codecs.BOM_UTF8: "utf-8",
+    codecs.BOM_UTF16_LE: "utf-16-le",
+    codecs.BOM_UTF16_BE: "utf-16-be",
+}
+
+
+@dataclass(frozen=True, slots=True)
+class Limits:
+    """Bytes of a file, and values of a document with expanded aliases."""
+
+    size: int
+    values: int
+
+
+MANIFESTS: Final = Limits(16 * 2**20, 1_000_000)
+#: For the output of ``kubectl get -o json``.
+CLUSTER: Final = Limits(512 * 2**20, 50_000_000)
+
+#: Called with an error that names the file or document.
+ErrorHandler = Callable[[InvalidValue], None]
+
+
+@dataclass(frozen=True, slots=True)
+class Document:
+    """A Kubernetes object in a file.
+
+    ``source`` names the file and, if the file contains several, the document.
+    """
+
+    source: str
+    data: Mapping[str, Any]
+    place: Place
+
+
+def _raise(error: InvalidValue) -> NoReturn:
+    raise error
+
+
+def load(
+    where: str,
+    report: ErrorHandler = _raise,
+    exclude: Sequence[str] = (),
+    limits: Limits = MANIFESTS,
+) -> Iterator[Document]:
+    """Yields the Kubernetes objects in a file, a folder, or standard input (``-``).
+
+    The items of a ``List`` are yielded one by one. In a folder, YAML documents that are not objects
+    are ignored. ``exclude`` contains patterns of paths to ignore, such as ``charts/*/ci``.
+    """
+    if where == "-":
+        yield from _parsed("standard input", standard_input().read(limits.size + 1), report, limits)
+    elif Path(where).is_dir():
+        files = sorted(_files(where, report, exclude))
+        if not files:
+            report(InvalidValue(f"{where}: contains no files with suffix {', '.join(_SUFFIXES)}"))
+        for file in files:
+            yield from _file(file, report, limits, mixed=True)
+    else:
+        yield from _file(Path(where), report, limits)
+
+
+def standard_input() -> BinaryIO:
+    """Raises InvalidValue if the program was started without one."""
+    stream: BinaryIO | None = getattr(sys.stdin, "buffer", None)
+    if stream is None:
+        raise InvalidValue("standard input is closed; name a file instead of -")
+    return stream
+
+
+def _files(top: str, report: ErrorHandler, exclude: Sequence[str]) -> Iterator[Path]:
+    def unreadable(error: OSError) -> None:
+        report(InvalidValue(f"{error.filename}: {error.strerror}"))
+
+    for folder, folders, names in os.walk(top, onerror=unreadable):
+        folders[:] = [name for name in folders if not _excluded(Path(folder, name), exclude)]
+        for path in (Path(folder, name) for name in names):
+            wanted = path.suffix in _SUFFIXES and not _excluded(path, exclude)
+            if wanted and (path.is_file() or not path.exists()):
+                yield path
+
+
+def _excluded(path: Path, patterns: Sequence[str]) -> bool:
+    return any(path.match(p.removeprefix("**/").removesuffix("/**")) for p in patterns)
+
+
+def _file(
+    path: Path, report: ErrorHandler, limits: Limits, *, mixed: bool = False
+) -> Iterator[Document]:
+    try:
+        with path.open("rb") as file:
+            content = file.read(limits.size + 1)
+    except OSError as error:
+        report(InvalidValue(f"{path}: {error.strerror}"))
+    else:
+        yield from _parsed(str(path), content, report, limits, mixed=mixed)
+
+
+def _parsed(
+    source: str, content: bytes, report: ErrorHandler, limits: Limits, *, mixed: bool = False
+) -> Iterator[Document]:
+    try:
+        found = list(yaml_values.values(_text(content, limits)))
+    except InvalidValue as error:
+        report(InvalidValue(f"{source}: {error}"))
+        return
+    for number, (value, text, line) in enumerate(found, start=1):
+        name = source if len(found) == 1 else f"{source}, document {number}"
+        if reason := str(value) if isinstance(value, InvalidValue) else _excess(value, limits):
+            report(InvalidValue(f"{name}: {reason}"))
+        elif isinstance(value, Mapping) or not mixed:
+            yield from _objects(name, value, Place(source, text, line), report)
+
+
+def _text(content: bytes, limits: Limits) -> str:
+    if len(content) > limits.size:
+        raise InvalidValue(f"larger than {limits.size // 2**20} MiB; split it")
+    mark = next((mark for mark in _ENCODINGS if content.startswith(mark)), b"")
+    try:
+        return content[len(mark) :].decode(_ENCODINGS.get(mark, "utf-8"))
+    except UnicodeDecodeError as error:
+        encoding = error.encoding.upper()
+        raise InvalidValue(f"is not valid {encoding} (byte {error.start})") from error
+
+
+def _is_within(data: object, limits: Limits) -> bool:
+    """Counts level by level, which is fast, but cannot tell what is wrong."""
+    level: list[Any] = [data]
+    count = 1
+    for _ in range(MAX_DEPTH + 1):
+        level = [value for value in level if isinstance(value, _NESTED)]
+        count += sum(map(len, level))
+        if not level or count > limits.values:
+            return count <= limits.values
+        level = list(chain.from_iterable(v.values() if isinstance(v, dict) else v for v in level))
+    return False
+
+
+def _excess(data: object, limits: Limits) -> str:
+    """Returns why a document is too large, or an empty string."""
+    if _is_within(data, limits):
+        return ""
+    sizes: dict[int, int] = {}
+
+    def size(value: object, depth: int) -> int:
+        if not isinstance(value, _NESTED):
+            return 1
+        if depth > MAX_DEPTH:
+            raise InvalidValue(f"is nested deeper than {MAX_DEPTH} levels")
+        known = sizes.get(id(value))
+        if known is None:
+            sizes[id(value)] = 0
+            parts = value.values() if isinstance(value, dict) else value
+            known = sizes[id(value)] = 1 + sum(size(part, depth + 1) for part in parts)
+        if not known:
+            raise InvalidValue("contains itself through an alias")
+        return known
+
+    try:
+        size(data, 1)
+    except InvalidValue as error:
+        return str(error)
+    return f"has more than {limits.values} values with expanded aliases"
+
+
+def _objects(source: str, data: object, place: Place, report: ErrorHandler) -> Iterator[Document]:
+    if not isinstance(data, Mapping) or not all(isinstance(key, str) for key in data):
+        report(InvalidValue(f"{source}: is not a Kubernetes object"))
+        return
+    kind, items = str(data.get("kind")), data.get("items")
+    is_dra = str(data.get("apiVersion")).startswith(f"{GROUP}/")
+    if kind.endswith("List") and isinstance(items, list):
+        for number, item in enumerate(items):
+            name = f"{source}, item {number}"
+            yield from _objects(name, _typed(item, data), place.item(number), report)
+    elif kind == "List" or (is_dra and kind.endswith("List")):
+        report(InvalidValue(f"{source}: a {kind} must have a list of items"))
+    else:
+        yield Document(source, data, place)
+
+
+def _typed(item: object, of: Mapping[str, Any]) -> object:
+    """Add ``kind`` and ``apiVersion``, which the items of a ResourceSliceList lack."""
+    kind = of.get("kind")
+    if not isinstance(item, Mapping) or not isinstance(kind, str) or kind == "List":
+        return item
+    return {"kind": kind.removesuffix("List"), "apiVersion": of.get("apiVersion"), **item}

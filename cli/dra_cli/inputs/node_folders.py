@@ -1,0 +1,95 @@
+"""Reads the folders of kubelet, drivers and container runtime on this node. Changes nothing."""
+
+from __future__ import annotations
+
+import contextlib
+import json
+import os
+import socket
+import tomllib
+from collections.abc import Callable, Iterable, Sequence
+from pathlib import Path, PurePath
+from typing import Any, Final, TypeVar
+
+import yaml
+
+from dra_core.errors import InvalidObject, InvalidValue
+from dra_core.health.node import KUBELET_SOCKET, Containerd, Folder, NodeFolders
+
+T = TypeVar("T")
+
+_TIMEOUT: Final = 1.0
+CDI_FOLDERS: Final = ("/etc/cdi", "/var/run/cdi")
+#: The plugins with the settings for CDI, in containerd 1.7 and 2.
+_CRI: Final = ("io.containerd.grpc.v1.cri", "io.containerd.cri.v1.runtime")
+
+
+def read(kubelet_root: Path, cdi: Sequence[Path]) -> NodeFolders:
+    """Raises OSError, for example if only root may read the folders."""
+    registry, plugins = kubelet_root / "plugins_registry", kubelet_root / "plugins"
+    sockets = [*registry.glob("*.sock"), *plugins.glob("*/dra*.sock")]
+    sockets += kubelet_root.glob(f"*/{KUBELET_SOCKET}")
+    specs = [path for folder in cdi for path in sorted(folder.glob("*")) if path.is_file()]
+    records = _each(plugins.glob("*/claims/*.*"), Path.read_bytes)
+    state = _each([kubelet_root / "dra_manager_state"], Path.read_bytes)
+    return NodeFolders(
+        registry=_folder(registry),
+        cdi=tuple(map(_folder, cdi)),
+        sockets=_each(filter(Path.is_socket, sockets), _is_served),
+        cdi_files=_each((p for p in specs if p.suffix in (".json", ".yaml")), _decoded),
+        # A claim that was unprepared before the kubelet's file was read has no record any more.
+        records={
+            path: content
+            for path, content in records.items()
+            if path.suffix in (".json", ".undo", ".damaged") and Path(path).exists()
+        },
+        kubelet_state=next(iter(state.values()), None),
+    )
+
+
+def read_containerd(path: Path, cdi: Sequence[Path]) -> Containerd:
+    """Missing settings have the defaults of containerd 2. Raises OSError and InvalidValue."""
+    try:
+        plugins = tomllib.loads(path.read_text()).get("plugins", {})
+    except ValueError as error:
+        raise InvalidValue(f"{path} is not valid TOML: {error}") from error
+    settings = {key: value for name in _CRI for key, value in plugins.get(name, {}).items()}
+    folders = {Path(name).resolve() for name in settings.get("cdi_spec_dirs", CDI_FOLDERS)}
+    unread = tuple(one for one in cdi if any(one.glob("*")) and one.resolve() not in folders)
+    return Containerd(path, settings.get("enable_cdi", True), unread)
+
+
+def _each(paths: Iterable[Path], read_one: Callable[[Path], T]) -> dict[PurePath, T]:
+    """Leaves out files that are deleted meanwhile."""
+    found: dict[PurePath, T] = {}
+    for path in paths:
+        with contextlib.suppress(FileNotFoundError):
+            found[path] = read_one(path)
+    return found
+
+
+def _folder(path: Path) -> Folder:
+    if not path.is_dir():
+        return Folder(path, exists=path.exists(), error="is not a folder, or does not exist")
+    return Folder(path, exists=True, error="" if os.access(path, os.W_OK) else "is not writable")
+
+
+def _is_served(path: Path) -> bool:
+    with socket.socket(socket.AF_UNIX, socket.SOCK_STREAM) as probe:
+        probe.settimeout(_TIMEOUT)
+        try:
+            probe.connect(str(path))
+        except ConnectionRefusedError:
+            return False
+        except TimeoutError:
+            return True  # a process listens, and is busy
+    return True
+
+
+def _decoded(path: Path) -> Any:
+    """Returns the content of a CDI file, or an InvalidObject."""
+    content = path.read_bytes()
+    try:
+        return json.loads(content) if path.suffix == ".json" else yaml.safe_load(content)
+    except (ValueError, yaml.YAMLError) as error:
+        return InvalidObject(" ".join(str(error).split()))

@@ -1,0 +1,49 @@
+"""The Kubernetes version and feature gates that the commands assume."""
+
+from __future__ import annotations
+
+from collections.abc import Callable
+from typing import Any, Final
+
+import click
+
+from dra_core.allocation.gates import DEFAULT_OFF
+from dra_core.errors import InvalidValue
+from dra_core.validation.servers import GATES, Server, server
+
+_VERSIONS: Final = tuple(f"1.{minor}" for minor in sorted(GATES))
+
+
+def server_options(command: Callable[..., int]) -> Callable[..., int]:
+    version: Any = click.option(
+        "--kubernetes-version",
+        default=_VERSIONS[-1],
+        show_default=True,
+        metavar="VERSION",
+        help=f"Version of the API server: {', '.join(_VERSIONS)}.",
+    )
+    gates: Any = click.option(
+        "--feature-gates",
+        default="",
+        metavar="NAME=true,…",
+        help="Feature gates of the API server that differ from their defaults.",
+    )
+    found: Callable[..., int] = version(gates(command))
+    return found
+
+
+def gates_off(gates: str) -> frozenset[str]:
+    """The gates that are off in kube-scheduler. Raises InvalidValue for an unknown feature gate."""
+    known = target_server(_VERSIONS[-1], gates).gates
+    return DEFAULT_OFF - known.keys() | {gate for gate, on in known.items() if not on}
+
+
+def target_server(version: str, gates: str) -> Server:
+    """Raises InvalidValue for an unknown Kubernetes version or feature gate."""
+    known = {}
+    for part in filter(None, (p.strip() for p in gates.split(","))):
+        name, _, value = part.partition("=")
+        if value.lower() not in ("true", "false"):
+            raise InvalidValue(f"--feature-gates {part!r} is not NAME=true or NAME=false")
+        known[name] = value.lower() == "true"
+    return server(version, known)

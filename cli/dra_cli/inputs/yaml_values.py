@@ -1,0 +1,196 @@
+"""Parses YAML and JSON like kubectl.
+
+PyYAML reads some unquoted values differently from kubectl, for which ``0000:01:00.0`` is a string,
+``12e45`` a number and ``y`` a boolean. Timestamps stay strings, as in JSON.
+"""
+
+from __future__ import annotations
+
+import json
+import math
+import re
+from collections.abc import Iterator
+from typing import Any, Final, NamedTuple
+
+import yaml
+
+from dra_core.errors import InvalidValue
+
+_Loader: Any = getattr(yaml, "CSafeLoader", yaml.SafeLoader)
+_TAG: Final = "tag:yaml.org,2002:"
+_SEPARATOR: Final = re.compile(r"^---(?=\s|\Z)", re.MULTILINE)
+_BEHIND: Final = re.compile(r"---[ \t]+[^\s#]")
+_INT64: Final = 2**63
+_SURROGATE: Final = re.compile(r"[\ud800-\udfff]")
+_TRUE: Final = ("y", "yes", "true", "on")
+_FALSE: Final = ("n", "no", "false", "off")
+_FLOAT: Final = (
+    r"[-+]?(?:\.[0-9][0-9_]*|[0-9][0-9_]*(?:\.[0-9_]*)?)(?:[eE][-+]?[0-9]+)?"
+    r"|[-+]?\.(?:inf|Inf|INF)|\.(?:nan|NaN|NAN)"
+)
+#: For each YAML tag: the pattern of unquoted values with this type, and their first characters.
+_PLAIN: Final = {
+    "bool": (
+        "|".join(f"{word}|{word.title()}|{word.upper()}" for word in (*_TRUE, *_FALSE)),
+        "yYnNtTfFoO",
+    ),
+    "int": (r"[-+]?(?:0b[01_]+|0o?[0-7_]+|0x[0-9a-fA-F_]+|0|[1-9][0-9_]*)", "-+0123456789"),
+    "float": (_FLOAT, "-+.0123456789"),
+    "null": (r"~|null|Null|NULL|", ("~", "n", "N", "")),
+    "merge": ("<<", "<"),
+}
+
+
+class _Strict(_Loader):  # type: ignore[misc]
+    """Rejects duplicate keys in YAML, as the API server does, and converts all keys to strings."""
+
+    yaml_implicit_resolvers: Final[dict[str, Any]] = {}
+    yaml_constructors: Final = dict(_Loader.yaml_constructors)
+    bool_values: Final = dict.fromkeys(_TRUE, True) | dict.fromkeys(_FALSE, False)
+
+    def construct_mapping(self, node: Any, deep: bool = False) -> dict[str, Any]:
+        self.flatten_mapping(node)
+        return {
+            _key(self.construct_object(key, deep=True)): self.construct_object(value, deep=deep)
+            for key, value in node.value
+        }
+
+    def flatten_mapping(self, node: Any) -> None:
+        if getattr(node, "flat", False):
+            return
+        node.flat = True
+        seen: set[str] = set()
+        for key, _ in node.value:
+            if not isinstance(key, yaml.ScalarNode) or key.tag == f"{_TAG}null":
+                raise _NodeError(key, "the keys of a mapping must be strings")
+            if key.value in seen and key.tag != f"{_TAG}merge":
+                raise _NodeError(key, f"duplicate key {key.value!r} in a mapping")
+            seen.add(key.value)
+        if any(key.tag == f"{_TAG}merge" for key, _ in node.value):
+            super().flatten_mapping(node)
+            node.value = list({key.value: (key, value) for key, value in node.value}.values())
+
+    def construct_yaml_float(self, node: Any) -> float | str:
+        """Returns ``1e3`` as an integer, and numbers too large for a float as strings."""
+        value: float = super().construct_yaml_float(node)
+        if math.isinf(value) and "." not in node.value:
+            return str(node.value)
+        return int(value) if value.is_integer() and abs(value) < _INT64 else value
+
+    def construct_tagged(self, _: str, node: Any) -> Any:
+        """Custom YAML tags are ignored: ``!Ref x`` is read as ``x``."""
+        if isinstance(node, yaml.ScalarNode):
+            return self.construct_scalar(node)
+        if isinstance(node, yaml.SequenceNode):
+            return self.construct_sequence(node, deep=True)
+        return self.construct_mapping(node, deep=True)
+
+
+for _tag, (_pattern, _first) in _PLAIN.items():
+    _Strict.add_implicit_resolver(f"{_TAG}{_tag}", re.compile(f"(?:{_pattern})$"), list(_first))
+for _tag in ("binary", "omap", "pairs", "set", "timestamp"):  # types that JSON lacks
+    del _Strict.yaml_constructors[f"{_TAG}{_tag}"]
+_Strict.add_constructor(f"{_TAG}float", _Strict.construct_yaml_float)
+_Strict.add_multi_constructor("!", _Strict.construct_tagged)
+
+
+class _NodeError(Exception):
+    def __init__(self, node: Any, text: str) -> None:
+        super().__init__(text)
+        self.line: int = node.start_mark.line
+
+
+def _key(key: object) -> str:
+    if isinstance(key, bool):
+        return "true" if key else "false"
+    return f"{key:g}" if isinstance(key, float) else str(key)
+
+
+class Value(NamedTuple):
+    """A value in a YAML document, with its place in the text.
+
+    ``text`` is the document that contains the value, and ``line`` the first line of it.
+    """
+
+    data: object
+    text: str
+    line: int
+
+
+def values(text: str) -> Iterator[Value]:
+    """Yields the value of each YAML document, or an InvalidValue if the document has an error."""
+    for line, part in _documents(text):
+        try:
+            yield from (Value(data, part, line + 1) for data in _read(part) if data is not None)
+        except _NodeError as error:
+            reason = f"line {line + error.line + 1}: {error}{_template(part)}"
+            yield Value(InvalidValue(reason), part, line + 1)
+        except (yaml.YAMLError, RecursionError, ValueError, TypeError) as error:
+            reason = f"is not valid YAML: {_reason(error, line)}{_template(part)}"
+            yield Value(InvalidValue(reason), part, line + 1)
+
+
+def _documents(text: str) -> Iterator[tuple[int, str]]:
+    begin = line = 0
+    for separator in _SEPARATOR.finditer(text):
+        end = separator.start()
+        if end > begin:
+            yield line, text[begin:end]
+            line += text.count("\n", begin, end)
+            begin = end
+    yield line, text[begin:]
+
+
+def _read(text: str) -> list[object]:
+    if _BEHIND.match(text):
+        raise ValueError("only a comment may follow '---' on the same line")
+    body = text.removeprefix("---").lstrip()
+    if body.startswith("{"):
+        try:
+            return list(_json(body))
+        except (ValueError, RecursionError):
+            pass  # it may be a YAML mapping in braces
+    return list(yaml.load_all(text, Loader=_Strict)) if body else []
+
+
+def _json(text: str) -> Iterator[object]:
+    decoder = json.JSONDecoder(object_pairs_hook=_object, parse_constant=reject_constant)
+    while text:
+        value, end = decoder.raw_decode(text)
+        yield replace_surrogates(value) if "\\u" in text[:end] else value
+        text = text[end:].lstrip()
+
+
+def _object(pairs: list[tuple[str, object]]) -> dict[str, object]:
+    found = dict(pairs)
+    if len(found) < len(pairs):
+        raise ValueError("duplicate key")  # the YAML parser then reports the key
+    return found
+
+
+def reject_constant(name: str) -> object:
+    """Raises ValueError for NaN and Infinity.
+
+    Pass this function to :func:`json.loads` as ``parse_constant``.
+    """
+    raise ValueError(f"{name} is not a JSON number")
+
+
+def replace_surrogates(value: Any) -> Any:
+    """Replace unpaired UTF-16 surrogates by U+FFFD, as Go's JSON parser does."""
+    if isinstance(value, str):
+        return _SURROGATE.sub("\ufffd", value)
+    if isinstance(value, dict):
+        return {replace_surrogates(key): replace_surrogates(item) for key, item in value.items()}
+    return [replace_surrogates(item) for item in value] if isinstance(value, list) else value
+
+
+def _reason(error: Exception, line: int) -> str:
+    mark = getattr(error, "problem_mark", None)
+    if mark is None:
+        return " ".join(str(error).split())[:200]
+    return f"line {line + mark.line + 1}: {getattr(error, 'problem', error)}"
+
+
+def _template(text: str) -> str:
+    return "; it looks like a template: render it first" if "{{" in text else ""

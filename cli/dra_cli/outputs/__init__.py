@@ -1,0 +1,1 @@
+"""Converts the results of commands to text and JSON."""

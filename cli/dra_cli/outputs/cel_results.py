@@ -1,0 +1,61 @@
+"""Results of CEL expressions in the JSON of ``dra cel``."""
+
+from __future__ import annotations
+
+import time
+from typing import Any, Final
+
+from dra_cli.inputs.devices import InputDevice, attribute_to_json
+from dra_core.cel import (
+    MAX_COST,
+    CompileError,
+    Deadline,
+    Environment,
+    ExpressionKind,
+    Program,
+    compile_derived,
+    compile_selector,
+)
+
+JSON = dict[str, Any]
+
+#: Larger numbers are written as strings, since some JSON parsers would round them.
+_EXACT: Final = 2**53
+
+
+def compile_expression(kind: ExpressionKind, expression: str, environment: Environment) -> Program:
+    """Raises CompileError for an invalid expression."""
+    make = compile_selector if kind is ExpressionKind.SELECTOR else compile_derived
+    return make(expression, environment)
+
+
+def expression_info(program: Program) -> JSON:
+    """Returns type and cost of an expression, for the output of ``dra cel``.
+
+    ``aboveLimit`` is true if API servers reject the expression as too expensive.
+    """
+    cost = program.max_cost
+    return {
+        "outputType": program.output_type.display_name,
+        "maxCost": cost if cost <= _EXACT else str(cost),
+        "aboveLimit": cost > MAX_COST,
+    }
+
+
+def compile_error(error: CompileError) -> JSON:
+    """Each ``offset`` counts Unicode code points from the start of the expression."""
+    issues = [{"offset": issue.offset, "message": issue.text} for issue in error.issues]
+    return {"compileError": str(error), "issues": issues}
+
+
+def evaluate(program: Program, device: InputDevice, timeout: float) -> JSON:
+    """Evaluate an expression for one device, for at most ``timeout`` seconds."""
+    deadline = Deadline(time.monotonic, time.monotonic() + timeout)
+    outcome = program.evaluate(device.input, deadline=deadline)
+    if outcome.error is not None:
+        offset = program.offset_of(outcome.error)
+        place = {} if offset is None else {"offset": offset}
+        return {"evalError": outcome.error.text, **place, "cost": outcome.cost}
+    if program.kind is ExpressionKind.SELECTOR:
+        return {"match": outcome.value, "cost": outcome.cost}
+    return {"attribute": attribute_to_json(outcome.value), "cost": outcome.cost}

@@ -1,0 +1,66 @@
+"""Prints devices again when they change, like ``kubectl get --watch``."""
+
+from __future__ import annotations
+
+import json
+from collections.abc import Callable, Iterable, Iterator, Sequence
+
+from dra_cli.outputs import device_lists
+from dra_core.claims.inventory import ListedDevice
+from dra_core.model.devices import DeviceId
+
+#: Instead of the state of a device that is not published any more.
+_REMOVED = "removed"
+
+
+class DeviceChanges:
+    """``output`` is text, wide, csv or json: then each line is a device."""
+
+    def __init__(self, attributes: Sequence[str], output: str) -> None:
+        self._attributes = attributes
+        self._output = output
+        self._known: dict[DeviceId, list[str]] = {}
+        self._widths: list[int] = []
+
+    def lines(
+        self, found: Iterable[ListedDevice], listed: Callable[[ListedDevice], bool]
+    ) -> Iterator[str]:
+        """Yields the devices that have changed since the last call, at first all.
+
+        A device that ``listed`` does not choose any more is printed once more.
+        """
+        before, self._known = self._known, {}
+        rows = []
+        for device in found:
+            identity, chosen = device.published.id, listed(device)
+            if not chosen and identity not in before:
+                continue
+            row = self._row(device)
+            if row != before.pop(identity, None):
+                rows.append(row)
+            if chosen:
+                self._known[identity] = row
+        rows += [self._removed(identity) for identity in before]
+        yield from self._text(rows)
+
+    def _row(self, device: ListedDevice) -> list[str]:
+        if self._output == "json":
+            return [json.dumps(device_lists.device_to_json(device))]
+        return device_lists.row(device, self._attributes, wide=self._output != "text")
+
+    def _removed(self, identity: DeviceId) -> list[str]:
+        if self._output == "json":
+            return [json.dumps({**identity._asdict(), "state": _REMOVED})]
+        return [*identity, _REMOVED]
+
+    def _text(self, rows: list[list[str]]) -> Iterator[str]:
+        if self._output == "json":
+            yield from (row[0] for row in rows)
+            return
+        if not self._widths:
+            rows.insert(0, device_lists.header(self._attributes, self._output))
+            self._widths = device_lists.widths(rows)
+        if self._output == "csv":
+            yield from device_lists.csv_lines(rows)
+        else:
+            yield from (device_lists.aligned(row, self._widths) for row in rows)

@@ -1,0 +1,25 @@
+"""The devices of a cluster as a web page that needs nothing else: a map of nodes, with a search."""
+
+from __future__ import annotations
+
+import base64
+import hashlib
+import json
+from collections.abc import Sequence
+from datetime import datetime
+from importlib import resources
+from string import Template
+
+from dra_cli.outputs.device_lists import to_json
+from dra_core.claims.inventory import ListedDevice
+
+
+def page(found: Sequence[ListedDevice], now: datetime) -> str:
+    """The page has the data of ``-o json``, which a script shows as text. No other script runs."""
+    template = resources.files(__package__).joinpath("device_map.html").read_text("utf-8")
+    script = template.rpartition("<script>")[2].partition("</script>")[0]
+    digest = base64.b64encode(hashlib.sha256(script.encode()).digest()).decode()
+    # Without "<" the data can neither end its element nor begin a comment.
+    data = json.dumps(to_json(found), separators=(",", ":")).replace("<", "\\u003c")
+    values = {"HASH": f"sha256-{digest}", "TIME": f"{now:%Y-%m-%d %H:%M} UTC", "DATA": data}
+    return Template(template).safe_substitute(values)

@@ -1,0 +1,157 @@
+"""The errors and warnings of ``dra lint``."""
+
+from __future__ import annotations
+
+import difflib
+import time
+from collections.abc import Iterable, Iterator, Mapping, Sequence
+from dataclasses import dataclass
+from typing import Any, Final
+
+from dra_cli.inputs.documents import Document
+from dra_core import wire
+from dra_core.cel import Deadline
+from dra_core.errors import InvalidObject
+from dra_core.lint import device_selectors
+from dra_core.lint import objects as rules
+from dra_core.lint import pods as pod_lint
+from dra_core.validation import gates, objects, pods
+from dra_core.validation.claims import ADMIN_LABEL
+from dra_core.validation.servers import Server
+from dra_core.validation.unknown_fields import without_unknown
+from dra_core.wire import JSON, dropped_fields
+from dra_core.wire.versions import GROUP, VERSIONS
+
+#: Maximum seconds for evaluating all selectors on all devices.
+_SELECTOR_SECONDS: Final = 10.0
+
+
+_NOT_VALIDATED: Final = "ResourcePoolStatusRequest"
+
+
+@dataclass(frozen=True, slots=True)
+class Finding:
+    """An error or warning of ``dra lint``.
+
+    The ``type`` of an error is the same as in the API server. ``file`` is empty and ``line`` is 0
+    for a warning about several objects.
+    """
+
+    level: str
+    file: str
+    line: int
+    object: str
+    field: str
+    type: str
+    message: str
+
+
+def is_dra_object(data: Mapping[str, Any]) -> bool:
+    """Whether the object belongs to resource.k8s.io.
+
+    Also True if the API group is misspelt, so that ``dra lint`` reports it.
+    """
+    api = data.get("apiVersion")
+    group, _, version = str(api).partition("/")
+    if group == GROUP:
+        return data.get("kind") != _NOT_VALIDATED
+    misspelt = not version or difflib.get_close_matches(group, [GROUP], cutoff=0.85)
+    return bool(misspelt) and str(data.get("kind")) in VERSIONS
+
+
+def find(documents: Sequence[Document], target: Server) -> list[Finding]:
+    findings: list[Finding] = []
+    values: list[wire.AnyObject] = []
+    admin = frozenset(_admin_namespaces(document.data for document in documents))
+    for document in documents:
+        found, value = _checked(document, target, admin)
+        findings += found
+        if value is not None:
+            values.append(value)
+    places = {_name(document.data): document.place for document in documents}
+    for w in _warnings([document.data for document in documents], values):
+        place = places.get(w.subject)
+        file, line = (place.file, place.line(w.field)) if place else ("", 0)
+        findings.append(Finding("warning", file, line, w.subject, w.field, w.code, w.message))
+    return findings
+
+
+def _warnings(
+    data: Iterable[Mapping[str, Any]], values: Sequence[wire.AnyObject]
+) -> Iterator[rules.LintWarning]:
+    until = time.monotonic() + _SELECTOR_SECONDS
+    pods = [d for d in data if (d.get("apiVersion"), d.get("kind")) == ("v1", "Pod")]
+    yield from rules.warnings(values)
+    yield from device_selectors.warnings(values, lambda: Deadline(time.monotonic, until))
+    yield from pod_lint.warnings(pods, values)
+
+
+def _admin_namespaces(data: Iterable[Mapping[str, Any]]) -> Iterator[str]:
+    for obj in data:
+        if (obj.get("apiVersion"), obj.get("kind")) == ("v1", "Namespace"):
+            metadata = _mapping(obj.get("metadata"))
+            if _mapping(metadata.get("labels")).get(ADMIN_LABEL) == "true":
+                yield str(metadata.get("name"))
+
+
+def _checked(
+    document: Document, target: Server, admin: frozenset[str]
+) -> tuple[list[Finding], wire.AnyObject | None]:
+    name = _name(document.data)
+
+    def finding(level: str, field: str, kind: str, message: str) -> Finding:
+        line = document.place.line(field)
+        return Finding(level, document.place.file, line, name, field, kind, message)
+
+    known, unknown = without_unknown(document.data, target)
+    found = [finding("error", p.field, "UnknownField", p.detail) for p in unknown]
+    if not is_dra_object(known):
+        wrong = pods.validate(known)
+        return found + [finding("error", p.field, p.type.value, p.detail) for p in wrong], None
+    kind, api = str(known.get("kind")), str(known.get("apiVersion"))
+    if not objects.is_served(kind, api, target):
+        detail = f"Kubernetes 1.{target.minor} has no {kind} in {api}; use an older apiVersion"
+        return [*found, finding("error", "apiVersion", "Undecodable", detail)], None
+    try:
+        data = wire.to_v1(known)
+        if wrong := gates.wrong_types(kind, data, server=target):
+            return found + [finding("error", p.field, "Undecodable", p.detail) for p in wrong], None
+        namespace = _mapping(data.get("metadata")).get("namespace") or "default"
+        problems = objects.validate_create(data, target, admin_namespace=namespace in admin)
+        kept = gates.drop_disabled(kind, data, None, target)
+    except InvalidObject as error:
+        return [*found, finding("error", "", "Undecodable", str(error))], None
+    found += [
+        finding(
+            "warning",
+            f"spec.{path}",
+            "dropped-field",
+            f"Kubernetes 1.{target.minor} drops this field, since its feature gate is disabled",
+        )
+        for path in sorted(set(dropped_fields(data.get("spec"), kept.get("spec"))))
+    ]
+    found += [finding("error", p.field, p.type.value, p.detail) for p in problems]
+    value, reason = _value(data, kept)
+    if value is None and not problems:
+        found.append(finding("error", "", "Undecodable", reason))
+    return found, value
+
+
+def _value(data: JSON, kept: JSON) -> tuple[wire.AnyObject | None, str]:
+    try:
+        return wire.read(data), ""
+    except InvalidObject as error:
+        try:
+            return wire.read(kept), ""
+        except InvalidObject:
+            return None, str(error)
+
+
+def _name(data: Mapping[str, Any]) -> str:
+    metadata = _mapping(data.get("metadata"))
+    name = metadata.get("name") or metadata.get("generateName") or "(no name)"
+    return rules.subject(str(data.get("kind")), str(metadata.get("namespace") or ""), str(name))
+
+
+def _mapping(value: object) -> Mapping[str, Any]:
+    return value if isinstance(value, Mapping) else {}

@@ -1,0 +1,69 @@
+"""The findings of ``dra doctor`` as text or JSON."""
+
+from __future__ import annotations
+
+import json
+from collections import Counter
+from collections.abc import Iterator, Sequence
+from typing import Any, Final
+
+from dra_core.health.cluster import dropped_fields
+from dra_core.health.findings import Finding, Severity
+from dra_core.health.view import ApiFacts
+
+#: Findings with the same code that are listed as text.
+_MOST: Final = 10
+_ORDER: Final = list(Severity)
+
+
+def lines(found: Sequence[Finding], server: ApiFacts | None) -> Iterator[str]:
+    if server is not None:
+        yield from _server(server)
+    by_code = Counter(finding.code for finding in found)
+    listed: Counter[str] = Counter()
+    for finding in sorted(found, key=lambda item: (_ORDER.index(item.severity), item.code)):
+        listed[finding.code] += 1
+        if listed[finding.code] <= _MOST:
+            text = " ".join(finding.text.split())
+            yield f"{finding.severity}: {finding.subject}: {text} [{finding.code}]"
+            yield f"  fix: {finding.fix}"
+        elif listed[finding.code] == by_code[finding.code]:
+            yield f"{by_code[finding.code] - _MOST} more [{finding.code}]; -o json lists them"
+    totals = Counter(finding.severity for finding in found)
+    yield ", ".join(_count(totals[item], item) for item in _ORDER if totals[item]) or "no findings"
+
+
+def _count(number: int, severity: Severity) -> str:
+    return f"{number} {severity}{'' if number == 1 or severity is Severity.INFO else 's'}"
+
+
+def _server(server: ApiFacts) -> Iterator[str]:
+    served = ", ".join(server.versions) or "no version"
+    yield f"Kubernetes 1.{server.minor} serves {served} of resource.k8s.io"
+    if dropped := dropped_fields(server):
+        yield "It drops these fields, since their feature gates are off:"
+        for gate, fields in dropped.items():
+            yield f"  {gate}: {', '.join(fields)}"
+
+
+def to_json(found: Sequence[Finding], server: ApiFacts | None, notices: Sequence[str]) -> str:
+    report: dict[str, Any] = {
+        "findings": [
+            {
+                "severity": finding.severity.value,
+                "code": finding.code.value,
+                "object": finding.subject,
+                "text": finding.text,
+                "fix": finding.fix,
+            }
+            for finding in found
+        ],
+        "notChecked": list(notices),
+    }
+    if server is not None:
+        report["server"] = {
+            "kubernetes": f"1.{server.minor}",
+            "versions": server.versions,
+            "droppedFields": dropped_fields(server) if server.gates is not None else None,
+        }
+    return json.dumps(report, indent=2)

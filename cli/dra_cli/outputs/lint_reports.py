@@ -1,0 +1,110 @@
+"""The report of ``dra lint`` as text, as JSON, and for code hosts."""
+
+from __future__ import annotations
+
+import json
+from collections.abc import Callable, Iterator, Mapping, Sequence
+from dataclasses import asdict, dataclass
+from typing import Any, Final
+from urllib.parse import quote
+
+import dra_core
+from dra_cli.outputs.findings import Finding
+from dra_core.validation.servers import Server
+
+
+@dataclass(frozen=True, slots=True)
+class Report:
+    """The result of ``dra lint``.
+
+    ``unreadable`` has an error for each file or document that could not be read.
+    """
+
+    server: Server
+    findings: Sequence[Finding]
+    checked: int
+    skipped: int
+    unreadable: Sequence[str]
+
+    @property
+    def summary(self) -> str:
+        errors = sum(finding.level == "error" for finding in self.findings)
+        skipped = f", {self.skipped} skipped" if self.skipped else ""
+        return (
+            f"{self.checked} objects checked for Kubernetes 1.{self.server.minor}{skipped}: "
+            f"{errors} errors, {len(self.findings) - errors} warnings"
+        )
+
+
+def _text(report: Report) -> Iterator[str]:
+    for f in report.findings:
+        place = f"{f.file}:{f.line}: " if f.file else ""
+        yield f"{place}{f.level}: {_message(f, f.object)}"
+
+
+def _message(finding: Finding, *about: str) -> str:
+    place = ": ".join(part for part in (*about, finding.field) if part)
+    return f"{place}: {finding.message} [{finding.type}]"
+
+
+def _json(report: Report) -> Iterator[str]:
+    server = report.server
+    data = {
+        "server": {"version": f"1.{server.minor}", "featureGates": dict(server.gates)},
+        "objects": {"checked": report.checked, "skipped": report.skipped},
+        "unreadable": report.unreadable,
+        "findings": [asdict(finding) for finding in report.findings],
+    }
+    yield json.dumps(data, indent=2)
+
+
+def _github(report: Report) -> Iterator[str]:
+    """Workflow commands, which GitHub shows beside the changed lines."""
+    for f in report.findings:
+        properties = {"file": f.file, "line": str(f.line or ""), "title": f.object}
+        given = ",".join(f"{k}={_escaped(v, ':,')}" for k, v in properties.items() if v)
+        yield f"::{f.level} {given}::{_escaped(_message(f))}"
+    for error in report.unreadable:
+        yield f"::error::{_escaped(error)}"
+
+
+def _escaped(text: str, more: str = "") -> str:
+    for character in ("%", "\r", "\n", *more):
+        text = text.replace(character, f"%{ord(character):02X}")
+    return text
+
+
+def _sarif(report: Report) -> Iterator[str]:
+    errors = [{"level": "error", "message": {"text": error}} for error in report.unreadable]
+    run = {
+        "tool": {
+            "driver": {
+                "name": "dra lint",
+                "version": dra_core.__version__,
+                "rules": [{"id": rule} for rule in sorted({f.type for f in report.findings})],
+            }
+        },
+        "invocations": [{"executionSuccessful": not errors, "toolExecutionNotifications": errors}],
+        "results": [_sarif_result(finding) for finding in report.findings],
+    }
+    schema = "https://json.schemastore.org/sarif-2.1.0.json"
+    yield json.dumps({"$schema": schema, "version": "2.1.0", "runs": [run]}, indent=2)
+
+
+def _sarif_result(finding: Finding) -> dict[str, Any]:
+    place = {
+        "artifactLocation": {"uri": quote(finding.file)},
+        "region": {"startLine": finding.line},
+    }
+    return {
+        "ruleId": finding.type,
+        "level": finding.level,
+        "message": {"text": _message(finding, finding.object)},
+        "locations": [{"physicalLocation": place}] if finding.file else [],
+    }
+
+
+#: Returns the lines of a report by format.
+FORMATS: Final[Mapping[str, Callable[[Report], Iterator[str]]]] = {
+    "text": _text, "json": _json, "github": _github, "sarif": _sarif,
+}  # fmt: skip
