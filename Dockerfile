@@ -12,7 +12,7 @@
 ARG BASE_IMAGE=docker.io/library/python:3.13-slim-bookworm
 
 FROM ${BASE_IMAGE} AS build
-COPY image/pip.txt requirements/image.txt dist/wheels/ /wheels/
+COPY requirements/pip.txt requirements/image.txt dist/wheels/ /wheels/
 # pip runs from its wheel: a file that is hashed here and that the last stage never sees.
 RUN set -eu; \
     umask 022; \
@@ -27,6 +27,11 @@ RUN set -eu; \
         /wheels/dragoman-*.whl; \
     pip check; \
     rm -f /opt/dragoman/bin/activate* /opt/dragoman/bin/Activate*; \
+    # Process 1 of a container has to reap every process that has lost its parent, and the kernel
+    # drops a signal to it that it does not handle yet. dumb-init does both right. It stands in the
+    # first line of the programs, so it runs however a manifest sets command and args.
+    sed -i '1s|^#!|#!/opt/dragoman/bin/dumb-init |' \
+        /opt/dragoman/bin/dra-driver /opt/dragoman/bin/dra-operator; \
     # Compiled now, since a container's root file system is read-only (a start takes 0.4 s instead of
     # 0.8 s), and trusted without a look at the source's time, which tools that build images may change.
     # Left out: thousands of the client's modules that nothing here imports, 60 MB; what is imported
@@ -40,6 +45,8 @@ ENV PATH=/opt/dragoman/bin:/usr/local/bin:/usr/local/sbin:/usr/bin:/usr/sbin:/bi
     # A module in the working directory never shadows one of ours or of Python's own.
     PYTHONSAFEPATH=1 \
     PYTHONUNBUFFERED=1 \
+    # SIGTERM goes to the program alone, not to the tools that it runs for a claim.
+    DUMB_INIT_SETSID=0 \
     # gRPC's handlers around fork cost time and we never fork.
     GRPC_ENABLE_FORK_SUPPORT=0
 COPY --from=build /opt/dragoman /opt/dragoman

@@ -1,4 +1,4 @@
-# What users name in their claims: any device of the gpu profile.
+# The DeviceClass for claims: any device of profile gpu.
 apiVersion: resource.k8s.io/v1
 kind: DeviceClass
 metadata:

@@ -1,5 +1,5 @@
-# RBAC lets the driver's service account write ResourceSlices, but cannot say which. This policy
-# does: those of its own driver on the node where its pod runs (the token says which that is).
+# RBAC allows the driver to write all ResourceSlices. This policy restricts it to slices of its own
+# driver on the node of its pod, which is in the token of the service account.
 apiVersion: admissionregistration.k8s.io/v1
 kind: ValidatingAdmissionPolicy
 metadata:
@@ -14,7 +14,7 @@ spec:
         resources: [resourceslices]
   matchConditions:
     - name: by-the-driver
-      # In whichever namespace it is installed: a rename must not switch the policy off.
+      # In any namespace, so that the policy also applies after a change of the namespace.
       expression: >-
         request.userInfo.username.startsWith('system:serviceaccount:') &&
         request.userInfo.username.endsWith(':dragoman-driver')
@@ -25,7 +25,7 @@ spec:
       expression: "request.operation == 'DELETE' ? oldObject : object"
   validations:
     - expression: variables.node != ''
-      message: the token does not say on which node the driver runs; use one that is bound to its pod
+      message: the token has no node name; use a token that is bound to the pod of the driver
     - expression: variables.slice.spec.?nodeName.orValue('') == variables.node
       messageExpression: "'a driver on node ' + variables.node + ' may write slices of that node only'"
     - expression: variables.slice.spec.driver == 'gpu.example.com'

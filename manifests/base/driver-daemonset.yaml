@@ -13,8 +13,8 @@ spec:
   updateStrategy:
     type: RollingUpdate
     rollingUpdate:
-      # The new instance serves beside the old one (kubelet 1.33 or newer): the sockets of each carry
-      # its pod's UID. For an older kubelet remove DRA_DRIVER_POD_UID and set maxSurge to 0.
+      # The new instance starts before the old one stops (kubelet 1.33 or newer): socket names contain
+      # the UID of the pod. For an older kubelet remove DRA_DRIVER_POD_UID and set maxSurge to 0.
       maxSurge: 1
       maxUnavailable: 0
   template:
@@ -24,7 +24,7 @@ spec:
     spec:
       serviceAccountName: dragoman-driver
       priorityClassName: system-node-critical
-      # Pods with claims stay Terminating without their driver, so it must be there to the last.
+      # Pods with claims stay Terminating without their driver, so it must be evicted last.
       tolerations:
         - operator: Exists
       nodeSelector:
@@ -34,7 +34,7 @@ spec:
         - name: driver
           image: dragoman
           imagePullPolicy: IfNotPresent
-          args: [--profile=gpu, --http-address=0.0.0.0:8080]
+          args: [--profile=gpu, --http-address=:8080]
           env:
             - name: DRA_DRIVER_NODE_NAME
               valueFrom: {fieldRef: {fieldPath: spec.nodeName}}
@@ -64,7 +64,7 @@ spec:
             requests: {cpu: 20m, memory: 100Mi}
             limits: {memory: 300Mi}
           securityContext:
-            # The sockets and the CDI folder belong to root; nothing else is needed.
+            # Root owns the sockets and the CDI folder; no capabilities are needed.
             runAsUser: 0
             allowPrivilegeEscalation: false
             readOnlyRootFilesystem: true

@@ -1,4 +1,4 @@
-# What the kubelet plugin may do, and nothing else. One file for one subject.
+# The permissions of the kubelet plugin.
 apiVersion: v1
 kind: ServiceAccount
 metadata:
@@ -10,15 +10,15 @@ kind: ClusterRole
 metadata:
   name: dragoman-driver
 rules:
-  # The Node owns the slices, so that they go when it goes.
+  # The Node owns the slices, so that they are deleted with it.
   - apiGroups: [""]
     resources: [nodes]
     verbs: [get]
-  # Which devices were allocated to a claim that the kubelet wants prepared.
+  # get: to prepare a claim. list: to find out whether claims use removed devices.
   - apiGroups: [resource.k8s.io]
     resources: [resourceclaims]
-    verbs: [get]
-  # Publishing. RBAC cannot say "of its own node": the admission policy does.
+    verbs: [get, list]
+  # The admission policy restricts this to slices of its own node.
   - apiGroups: [resource.k8s.io]
     resources: [resourceslices]
     verbs: [get, list, watch, create, update, delete]
@@ -36,7 +36,7 @@ subjects:
     name: dragoman-driver
     namespace: dragoman-system
 ---
-# Events about the Node stand in namespace default: that a feature is not there, for instance.
+# Events about the Node are created in the namespace default.
 apiVersion: rbac.authorization.k8s.io/v1
 kind: Role
 metadata:

@@ -1,6 +1,5 @@
-# RBAC lets the publisher's service account write ResourceSlices, but cannot say which. This policy
-# does: those of its own driver that belong to no node. An update has to be right before and after,
-# so that nothing is taken from a node or given to one.
+# RBAC allows the publisher to write all ResourceSlices. This policy restricts it to slices of its own
+# driver that belong to no node, before and after an update.
 apiVersion: admissionregistration.k8s.io/v1
 kind: ValidatingAdmissionPolicy
 metadata:
@@ -15,7 +14,7 @@ spec:
         resources: [resourceslices]
   matchConditions:
     - name: by-the-cluster-publisher
-      # In whichever namespace it is installed: a rename must not switch the policy off.
+      # In any namespace, so that the policy also applies after a change of the namespace.
       expression: >-
         request.userInfo.username.startsWith('system:serviceaccount:') &&
         request.userInfo.username.endsWith(':dragoman-cluster-publisher')

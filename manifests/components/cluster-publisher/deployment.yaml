@@ -1,4 +1,4 @@
-# Two replicas: one publishes, the other one knows what is there and takes over within 20 s.
+# Two replicas: one publishes, the other one takes over within 20 seconds.
 apiVersion: apps/v1
 kind: Deployment
 metadata:
@@ -37,7 +37,7 @@ spec:
         - name: publisher
           image: dragoman
           imagePullPolicy: IfNotPresent
-          args: [--no-node, --profile=ports, --http-address=0.0.0.0:8080]
+          args: [--no-node, --profile=ports, --http-address=:8080]
           env:
             - name: DRA_DRIVER_IDENTITY
               valueFrom: {fieldRef: {fieldPath: metadata.name}}

@@ -1,4 +1,4 @@
-# What users name in their claims: any device of profile ports.
+# The DeviceClass for claims: any device of profile ports.
 apiVersion: resource.k8s.io/v1
 kind: DeviceClass
 metadata:

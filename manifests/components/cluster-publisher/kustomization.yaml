@@ -1,7 +1,6 @@
-# A publisher of devices that belong to no node, in a namespace of its own. Install
-# overlays/cluster-publisher, or add this component to an overlay of yours. For another driver
-# change its name in deployment.yaml (--profile or --driver-name), in admission.yaml and in the
-# name of the Lease (rbac.yaml).
+# Publishes devices that belong to no node, from its own namespace. Install overlays/cluster-publisher,
+# or add this component to an overlay. For another driver change the name in deployment.yaml
+# (--profile or --driver-name), in admission.yaml and in the name of the Lease (rbac.yaml).
 apiVersion: kustomize.config.k8s.io/v1alpha1
 kind: Component
 resources:

@@ -1,4 +1,4 @@
-# What the publisher without a node may do, and nothing else: no nodes, no claims.
+# The permissions of the cluster publisher.
 apiVersion: v1
 kind: ServiceAccount
 metadata:
@@ -10,10 +10,14 @@ kind: ClusterRole
 metadata:
   name: dragoman-cluster-publisher
 rules:
-  # RBAC cannot say "of its own driver, of no node": the admission policy does.
+  # The admission policy restricts this to slices of its own driver without a node.
   - apiGroups: [resource.k8s.io]
     resources: [resourceslices]
     verbs: [list, watch, create, update, delete]
+  # To find out whether claims use removed devices.
+  - apiGroups: [resource.k8s.io]
+    resources: [resourceclaims]
+    verbs: [list]
 ---
 apiVersion: rbac.authorization.k8s.io/v1
 kind: ClusterRoleBinding
@@ -28,7 +32,7 @@ subjects:
     name: dragoman-cluster-publisher
     namespace: dragoman-publisher
 ---
-# Which of the replicas writes (RBAC cannot limit create to a name), and Events about its pod.
+# The Lease of the replicas (RBAC cannot restrict create to a name), and Events about the pod.
 apiVersion: rbac.authorization.k8s.io/v1
 kind: Role
 metadata:

@@ -1,6 +1,6 @@
-# What the operator needs beside components/operator to attach devices: add both to an overlay, name
-# your driver in rbac.yaml (resourceNames), and give the Deployment the arguments --attacher=DRIVER=NAME
-# and --attacher-option=DRIVER:KEY=VALUE (docs/binding.md).
+# Permissions to attach devices, in addition to components/operator. Add both components to an overlay, set
+# your driver in rbac.yaml (resourceNames), and add the arguments --attacher=DRIVER=NAME and
+# --attacher-option=DRIVER:KEY=VALUE to the Deployment (docs/binding.md).
 apiVersion: kustomize.config.k8s.io/v1alpha1
 kind: Component
 resources:

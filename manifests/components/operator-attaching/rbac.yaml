@@ -3,19 +3,18 @@ kind: ClusterRole
 metadata:
   name: dragoman-operator-attaching
 rules:
-  # get: each condition is written on top of what the claim is at that moment.
   - apiGroups: [resource.k8s.io]
     resources: [resourceclaims]
     verbs: [get]
   - apiGroups: [resource.k8s.io]
     resources: [resourceclaims/status]
     verbs: [patch]
-  # From 1.36 on: whose entries of status.devices. Name the drivers that have an attacher.
+  # Since 1.36, for the entries of status.devices. List the drivers that have an attacher.
   - apiGroups: [resource.k8s.io]
     resources: [resourceclaims/driver]
     resourceNames: [fabric.example.com]
     verbs: [arbitrary-node:patch]
-  # Its UID tells apart clusters that share a fabric.
+  # Its UID identifies the cluster to the fabric.
   - apiGroups: [""]
     resources: [namespaces]
     resourceNames: [kube-system]

@@ -1,5 +1,5 @@
-# RBAC cannot say which rules the operator may make and delete. This policy does: those whose names
-# begin with dragoman-, which evict nobody, and which keep new claims off one named device at most.
+# Limits the DeviceTaintRules that the operator may write, which RBAC cannot do: their names
+# begin with dragoman-, they taint a single device at most, and only those of a DeviceMaintenance evict pods.
 apiVersion: admissionregistration.k8s.io/v1
 kind: ValidatingAdmissionPolicy
 metadata:
@@ -14,25 +14,32 @@ spec:
         resources: [devicetaintrules]
   matchConditions:
     - name: by-the-operator
-      # In whichever namespace it is installed: a rename must not switch the policy off.
+      # In any namespace, so that the policy also applies after installing it in another one.
       expression: >-
         request.userInfo.username.startsWith('system:serviceaccount:') &&
         request.userInfo.username.endsWith(':dragoman-operator')
   variables:
     - name: rule
       expression: "request.operation == 'DELETE' ? oldObject : object"
-    - name: namesOne
+    - name: selectsOneDevice
       expression: >-
         has(variables.rule.spec.deviceSelector) && has(variables.rule.spec.deviceSelector.driver) &&
         has(variables.rule.spec.deviceSelector.pool) && has(variables.rule.spec.deviceSelector.device)
+    # The garbage collector deletes such a rule if its owner does not exist.
+    - name: ofMaintenance
+      expression: >-
+        has(variables.rule.metadata.ownerReferences) && variables.rule.metadata.ownerReferences.exists(owner,
+        owner.apiVersion.startsWith('dragoman.internal/') && owner.kind == 'DeviceMaintenance')
   validations:
     - expression: variables.rule.metadata.name.startsWith('dragoman-')
-      messageExpression: "'the operator may write rules of its own only, not ' + variables.rule.metadata.name"
-    - expression: "request.operation == 'DELETE' || variables.rule.spec.taint.effect in ['None', 'NoSchedule']"
-      messageExpression: "'the operator may not make a rule with effect ' + variables.rule.spec.taint.effect"
+      messageExpression: "'the operator may write only its own rules, not ' + variables.rule.metadata.name"
     - expression: >-
-        request.operation == 'DELETE' || variables.rule.spec.taint.effect == 'None' || variables.namesOne
-      message: a rule of the operator that keeps claims off must name one device by driver, pool and device
+        request.operation == 'DELETE' || variables.rule.spec.taint.effect in ['None', 'NoSchedule'] ||
+        variables.ofMaintenance
+      messageExpression: "'the operator may not create a rule with effect ' + variables.rule.spec.taint.effect"
+    - expression: >-
+        request.operation == 'DELETE' || variables.rule.spec.taint.effect == 'None' || variables.selectsOneDevice
+      message: a rule of the operator that taints a device must select one device by driver, pool and device
 ---
 apiVersion: admissionregistration.k8s.io/v1
 kind: ValidatingAdmissionPolicyBinding

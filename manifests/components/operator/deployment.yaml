@@ -1,4 +1,4 @@
-# Two replicas: one evicts, the other one knows everything and takes over within 20 s.
+# One replica leads; the other one has synced caches and takes over within 20 s.
 apiVersion: apps/v1
 kind: Deployment
 metadata:
@@ -38,9 +38,9 @@ spec:
           image: dragoman
           imagePullPolicy: IfNotPresent
           command: [dra-operator]
-          # auto evicts only where the in-tree evictor is off (kube-controller-manager
-          # --controllers=*,-device-taint-eviction-controller); observe says which pods would go.
-          args: [--mode=auto, --http-address=0.0.0.0:8080]
+          # auto evicts only if the device taint eviction controller of kube-controller-manager is
+          # disabled (--controllers=*,-device-taint-eviction-controller). observe only logs evictions.
+          args: [--mode=auto, --http-address=:8080]
           env:
             - name: DRA_OPERATOR_IDENTITY
               valueFrom: {fieldRef: {fieldPath: metadata.name}}

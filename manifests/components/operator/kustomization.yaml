@@ -1,9 +1,9 @@
-# The operator, in a namespace of its own. Install overlays/operator, or add this component to an
-# overlay of yours.
+# The operator in its own namespace. Install overlays/operator, or add this component to your own overlay.
 apiVersion: kustomize.config.k8s.io/v1alpha1
 kind: Component
 resources:
   - namespace.yaml
+  - devicemaintenance.yaml
   - rbac.yaml
   - admission.yaml
   - deployment.yaml

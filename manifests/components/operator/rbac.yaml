@@ -1,5 +1,4 @@
-# What the operator may do, and nothing else. In mode observe the rules marked (evict) are not used,
-# and those marked (auto) by mode auto only.
+# All permissions of the operator. Those marked (evict) are not used in mode observe.
 apiVersion: v1
 kind: ServiceAccount
 metadata:
@@ -11,35 +10,52 @@ kind: ClusterRole
 metadata:
   name: dragoman-operator
 rules:
-  # Who uses which device. delete (evict): only with --delete-after.
+  # delete (evict): only with --delete-after.
   - apiGroups: [""]
     resources: [pods]
     verbs: [list, watch, delete]
-  # (evict) The Eviction API, which honours PodDisruptionBudgets.
+  # Mode evict, and DeviceMaintenances in every mode.
   - apiGroups: [""]
     resources: [pods/eviction]
     verbs: [create]
-  # (evict) The condition DisruptionTarget before a deletion: only with --delete-after.
+  # (evict) Sets the condition DisruptionTarget before a deletion: only with --delete-after.
   - apiGroups: [""]
     resources: [pods/status]
     verbs: [patch]
   - apiGroups: [resource.k8s.io]
     resources: [resourceclaims]
     verbs: [list, watch]
-  # get: to ask once more before an eviction.
+  # get: checks the taint again before an eviction.
   - apiGroups: [resource.k8s.io]
     resources: [resourceslices, devicetaintrules]
     verbs: [get, list, watch]
-  # (auto) Rules with effect None, to see whether the in-tree evictor answers; admission.yaml limits
-  # both verbs to rules of ours.
+  # Only with --explain-pending-after.
+  - apiGroups: [""]
+    resources: [nodes]
+    verbs: [list]
+  - apiGroups: [resource.k8s.io]
+    resources: [deviceclasses]
+    verbs: [list]
+  # Test rules of mode auto, taints after failed attachments (docs/binding.md) and for maintenance.
+  # admission.yaml limits these verbs to rules of the operator.
   - apiGroups: [resource.k8s.io]
     resources: [devicetaintrules]
     verbs: [create, delete]
-  # (evict) How far the evictions of a rule are.
+  # (evict) Sets the condition EvictionInProgress.
   - apiGroups: [resource.k8s.io]
     resources: [devicetaintrules/status]
     verbs: [patch]
-  # (evict) Events stand in the namespaces of pods and claims, those about rules in default.
+  - apiGroups: [dragoman.internal]
+    resources: [devicemaintenances]
+    verbs: [get, list, watch]
+  - apiGroups: [dragoman.internal]
+    resources: [devicemaintenances/status]
+    verbs: [patch]
+  # Whether all pods that share a claim may be evicted together.
+  - apiGroups: [policy]
+    resources: [poddisruptionbudgets]
+    verbs: [list]
+  # In the namespaces of pods and claims; Events about rules are in the namespace default.
   - apiGroups: [events.k8s.io]
     resources: [events]
     verbs: [create]
@@ -57,7 +73,7 @@ subjects:
     name: dragoman-operator
     namespace: dragoman-operator
 ---
-# Which of the replicas may evict. RBAC cannot limit create to a name.
+# Leader election. RBAC cannot limit the verb create to a name.
 apiVersion: rbac.authorization.k8s.io/v1
 kind: Role
 metadata:

@@ -1,4 +1,4 @@
-# A port of the network, whichever node the pod that uses it will be on.
+# Two ports of the network, for a pod on any node.
 apiVersion: resource.k8s.io/v1
 kind: ResourceClaim
 metadata:

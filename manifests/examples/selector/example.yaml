@@ -11,7 +11,7 @@ spec:
           count: 2
           selectors:
             - cel:
-                # has() first: a missing attribute would fail the whole attempt to schedule the pod.
+                # Without has() a device without this attribute would make scheduling fail.
                 expression: >-
                   has(device.attributes['gpu.example.com'].index) &&
                   device.attributes['gpu.example.com'].index >= 6

@@ -1,6 +1,6 @@
 # kubectl apply -k manifests/overlays/cluster-publisher
-# Publishes the simulated ports of profile ports, without a node (docs/publishing.md). With or without
-# the drivers on nodes of overlays/default.
+# Publishes the simulated ports of profile ports, which belong to no node (docs/publishing.md). Works
+# with or without overlays/demo.
 apiVersion: kustomize.config.k8s.io/v1beta1
 kind: Kustomization
 components: [../../components/cluster-publisher]

@@ -1,5 +1,5 @@
-# The host's paths, said once: components/paths puts them into flags, mounts and host paths.
-# Without the leading slash. Never sent to the cluster.
+# Paths on the nodes, without the leading slash. components/paths copies them to flags, mounts and
+# host paths. kustomize does not include this ConfigMap in its output.
 apiVersion: v1
 kind: ConfigMap
 metadata:
@@ -9,5 +9,5 @@ metadata:
 data:
   # The kubelet's --root-dir.
   kubeletRoot: var/lib/kubelet
-  # A folder from which the container runtime reads CDI files.
+  # The folder from which the container runtime reads CDI files.
   cdiDir: var/run/cdi

@@ -1,4 +1,4 @@
 # For `make kind-up`, which loads localhost/dragoman:dev into the nodes.
 apiVersion: kustomize.config.k8s.io/v1beta1
 kind: Kustomization
-resources: [../default]
+resources: [../demo]

@@ -1,6 +1,5 @@
 # kubectl apply -k manifests/overlays/operator-attaching
-# The operator, which here also attaches devices of the simulated fabric: change driver, attacher and
-# options for yours.
+# The operator, attaching devices of the simulated fabric. Change the driver, the attacher and its options.
 apiVersion: kustomize.config.k8s.io/v1beta1
 kind: Kustomization
 components: [../../components/operator, ../../components/operator-attaching]

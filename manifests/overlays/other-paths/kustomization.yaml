@@ -1,4 +1,4 @@
-# For a kubelet with another --root-dir, or a runtime that reads CDI files elsewhere: copy this
+# overlays/demo for a kubelet with another --root-dir or a runtime with another CDI folder. Copy this
 # folder and change the two values in paths.yaml.
 apiVersion: kustomize.config.k8s.io/v1beta1
 kind: Kustomization

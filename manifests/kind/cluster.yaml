@@ -1,8 +1,8 @@
-# A kind cluster with everything of dynamic resource allocation switched on.
+# A kind cluster with all feature gates of dynamic resource allocation.
 #
-# The image is the default one of kind v0.33.0: Kubernetes 1.37. Another one: make kind-up
-# KIND_IMAGE=kindest/node:v1.36.1, and remove the gates below that its version does not know (a
-# component refuses to start with such a gate): those marked 1.37.
+# The image is the default of kind v0.33.0: Kubernetes 1.37. For an older image, such as
+# KIND_IMAGE=kindest/node:v1.36.1, remove the gates marked 1.37: components do not start with unknown
+# gates.
 kind: Cluster
 apiVersion: kind.x-k8s.io/v1alpha4
 name: dragoman
@@ -25,10 +25,10 @@ featureGates:
   PodLevelResources: true
   ResourceHealthStatus: true
 runtimeConfig:
-  api/all: "true"  # alpha APIs are off by default, and some of these gates bring one
+  api/all: "true"  # some of these gates need alpha APIs, which are disabled by default
 containerdConfigPatches:
-  # CDI puts the devices into the containers. containerd 2 has it on by default, 1.7 not. kind merges
-  # the patch whose version is that of the node's own configuration.
+  # containerd 1.7 disables CDI by default. kind applies the patch whose version matches the node's
+  # configuration.
   - |-
     version = 3
     [plugins."io.containerd.cri.v1.runtime"]

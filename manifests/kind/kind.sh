@@ -1,10 +1,10 @@
 #!/usr/bin/env bash
-# The driver in a kind cluster: kind.sh check | up | demo | down. See README.md beside this file.
+# The driver in a kind cluster: kind.sh check | up | demo | down. See README.md in this folder.
 #
 # Settings, from the environment: KIND_CLUSTER (dragoman), KIND_IMAGE (a node image; the one in
 # cluster.yaml), IMAGE (localhost/dragoman:dev), EXAMPLE (two-pods).
 set -euo pipefail
-cd "$(dirname "$0")/.."
+cd "$(dirname "$0")/../.."
 
 cluster=${KIND_CLUSTER:-dragoman}
 image=${IMAGE:-localhost/dragoman:dev}
@@ -18,12 +18,11 @@ need() {
     command -v "$program" >/dev/null || lacking+=("$program")
   done
   if [ ${#lacking[@]} -gt 0 ]; then
-    echo "kind.sh: needs ${lacking[*]} in PATH; without Docker use: make demo" >&2
+    echo "kind.sh: ${lacking[*]} not found in PATH; without Docker run: make demo" >&2
     exit 2
   fi
   if ! docker info >/dev/null 2>&1; then
-    echo "kind.sh: docker is there, but its engine does not answer (docker info); start it first," \
-      "or use without Docker: make demo" >&2
+    echo "kind.sh: the Docker engine is not running (docker info failed); without Docker run: make demo" >&2
     exit 2
   fi
 }
@@ -39,33 +38,37 @@ up() {
   say "image $image"
   docker build --tag "$image" .
   if exists; then
-    say "cluster $cluster is there already"
+    say "cluster $cluster already exists"
   else
     say "cluster $cluster"
-    kind create cluster --name "$cluster" --config kind/cluster.yaml --wait 120s \
+    kind create cluster --name "$cluster" --config manifests/kind/cluster.yaml --wait 120s \
       ${KIND_IMAGE:+--image "$KIND_IMAGE"}
   fi
-  say "image $image into its nodes"
+  say "load image $image"
   kind load docker-image "$image" --name "$cluster"
-  say "driver"
+  say "install driver"
+  local installed
+  installed=$(kube -n dragoman-system get daemonset/dragoman-driver --ignore-not-found -o name)
   kube apply -k manifests/overlays/kind
-  # An image of the same name may have other content than that of pods which run already.
-  kube -n dragoman-system rollout restart daemonset/dragoman-driver
+  # The pods of an earlier run may use an older image of the same name.
+  [ -z "$installed" ] || kube -n dragoman-system rollout restart daemonset/dragoman-driver
   kube -n dragoman-system rollout status daemonset/dragoman-driver --timeout=180s
 }
 
 demo() {
   need docker kind kubectl
-  exists || { echo "kind.sh: no cluster $cluster; run: make kind-up" >&2; exit 2; }
-  [ -d "$example" ] || { echo "kind.sh: no example $example" >&2; exit 2; }
-  say "devices, as published"
+  exists || { echo "kind.sh: cluster $cluster does not exist; run: make kind-up" >&2; exit 2; }
+  [ -d "$example" ] || { echo "kind.sh: $example does not exist" >&2; exit 2; }
+  say "published devices"
   kube get resourceslices
   say "example $example"
   kube apply -k "$example"
   trap 'kube delete -k "$example" --wait=true' EXIT
-  kube wait --for=condition=Ready pod --all --timeout=180s
+  local pods
+  pods=$(kube get pods -o name)
+  [ -z "$pods" ] || kube wait --for=condition=Ready pod --all --timeout=180s
   kube get pods,resourceclaims
-  for pod in $(kube get pods -o name); do
+  for pod in $pods; do
     say "$pod"
     kube logs "$pod" --all-containers --prefix
   done

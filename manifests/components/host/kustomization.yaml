@@ -1,0 +1,57 @@
+# Turns the driver into profile host: device nodes of the host instead of simulated GPUs. Install
+# overlays/default, or add this component to your own overlay, before components/paths.
+apiVersion: kustomize.config.k8s.io/v1alpha1
+kind: Component
+resources: [deviceclasses.yaml, device-sets.yaml]
+patches:
+  - patch: |-
+      $patch: delete
+      apiVersion: resource.k8s.io/v1
+      kind: DeviceClass
+      metadata: {name: gpu.example.com}
+  - target: {kind: ValidatingAdmissionPolicy, name: dragoman-driver-own-slices}
+    patch: |-
+      - op: replace
+        path: /spec/validations/2/expression
+        value: variables.slice.spec.driver == 'host.dragoman.internal'
+  - target: {kind: DaemonSet, name: dragoman-driver}
+    patch: |-
+      - {op: replace, path: /spec/template/spec/containers/0/args/0, value: --profile=host}
+      - {op: add, path: /spec/template/spec/containers/0/args/-, value: --option=dev=/host/dev}
+      - op: add
+        path: /spec/template/spec/containers/0/args/-
+        value: --option=sets=/etc/dragoman/sets.yaml
+      - {op: add, path: /spec/template/spec/containers/0/args/-, value: --option=cdi=/host/etc/cdi}
+      - op: replace
+        path: /spec/template/spec/containers/0/volumeMounts/0/mountPath
+        value: /KUBELET_ROOT/plugins/host.dragoman.internal
+      - op: replace
+        path: /spec/template/spec/volumes/0/hostPath/path
+        value: /KUBELET_ROOT/plugins/host.dragoman.internal
+  # The driver looks at device nodes, but cannot open them: the container is not privileged.
+  - target: {kind: DaemonSet, name: dragoman-driver}
+    patch: |-
+      apiVersion: apps/v1
+      kind: DaemonSet
+      metadata: {name: dragoman-driver}
+      spec:
+        template:
+          spec:
+            containers:
+              - name: driver
+                volumeMounts:
+                  - {name: dev, mountPath: /host/dev, readOnly: true}
+                  - {name: vendor-specs, mountPath: /host/etc/cdi, readOnly: true}
+                  - {name: device-sets, mountPath: /etc/dragoman, readOnly: true}
+            volumes:
+              - name: dev
+                hostPath: {path: /dev, type: Directory}
+              # CDI specs that administrators and vendors' tools write, e.g. for GPUs. The name must not
+              # contain "cdi": components/paths changes all volumes whose names do.
+              - name: vendor-specs
+                hostPath: {path: /etc/cdi, type: DirectoryOrCreate}
+              - name: device-sets
+                configMap: {name: dragoman-device-sets, optional: true}
+labels:
+  - pairs:
+      app.kubernetes.io/part-of: dragoman

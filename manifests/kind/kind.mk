@@ -1,0 +1,18 @@
+# The driver in a kind cluster; included by the Makefile. See manifests/kind/README.md.
+#
+#   KIND_CLUSTER=dragoman   KIND_IMAGE=kindest/node:v1.37.0   EXAMPLE=two-pods
+
+export KIND_CLUSTER KIND_IMAGE EXAMPLE
+
+.PHONY: kind-up kind-demo kind-down
+
+kind-up:  ## kind: create a cluster and install the driver with simulated GPUs (KIND_IMAGE=…)
+	@manifests/kind/kind.sh check
+	@$(MAKE) --no-print-directory wheels
+	@manifests/kind/kind.sh up
+
+kind-demo: kind-up  ## kind: also run an example and print the logs of its pods (EXAMPLE=two-pods)
+	@manifests/kind/kind.sh demo
+
+kind-down:  ## kind: delete the cluster
+	@manifests/kind/kind.sh down

@@ -1,0 +1,30 @@
+# Bind it for the whole cluster: claims in other namespaces use devices, too.
+apiVersion: rbac.authorization.k8s.io/v1
+kind: ClusterRole
+metadata:
+  name: dra-explain
+  labels:
+    app.kubernetes.io/part-of: dragoman
+rules:
+  - apiGroups: [""]
+    resources: [pods]
+    verbs: [get, list]
+  - apiGroups: [""]
+    resources: [nodes, events]
+    verbs: [list]
+  # watch: for `dra devices --watch`.
+  - apiGroups: [resource.k8s.io]
+    resources: [resourceclaims]
+    verbs: [get, list, watch]
+  - apiGroups: [resource.k8s.io]
+    resources: [resourceslices, devicetaintrules]
+    verbs: [list, watch]
+  - apiGroups: [resource.k8s.io]
+    resources: [resourceclaimtemplates, deviceclasses]
+    verbs: [list]
+  # For `dra doctor`: the clocks of nodes, and the feature gates of the API server.
+  - apiGroups: [coordination.k8s.io]
+    resources: [leases]
+    verbs: [list]
+  - nonResourceURLs: [/metrics]
+    verbs: [get]
