@@ -7,31 +7,42 @@ PYTHON ?= python3
 VENV ?= .venv
 PY := $(VENV)/bin/python
 export PYTHONSAFEPATH := 1
-# Tests that run side by side in `make test`.
-WORKERS ?= 2
+# Tests start our programs a thousand times, and each would compile all modules again.
+unexport PYTHONDONTWRITEBYTECODE
 
 .PHONY: help
 help:  ## List the targets
 	@grep -hE '^[a-z-]+:.*## ' $(MAKEFILE_LIST) | awk -F ':.*## ' '{printf "  make %-18s %s\n", $$1, $$2}'
 
 # -- environment -----------------------------------------------------------------------------------
+# Debian and Ubuntu package ensurepip apart from Python; without it `python3 -m venv` leaves an environment
+# without pip, which is made anew.
+# --no-deps: the file lists every package, and pip 23.2 takes one that is required with extras for unpinned.
 $(VENV)/.installed: requirements/dev.txt pyproject.toml
 	@echo "setting up $(VENV) from requirements/dev.txt"
 	@$(PYTHON) -c 'import sys; sys.exit(sys.version_info < (3, 11) and "Python 3.11 or newer is needed")'
-	@test -x $(PY) || $(PYTHON) -m venv $(VENV)
-	@$(PY) -m pip install --quiet --disable-pip-version-check --require-hashes -r requirements/dev.txt
+	@if ! $(PY) -m pip --version >/dev/null 2>&1; then \
+	  $(PYTHON) -c 'from ensurepip import version' 2>/dev/null || { echo "$(PYTHON) lacks the module ensurepip;" \
+	    "on Debian and Ubuntu install it with: apt install $(notdir $(PYTHON))-venv" >&2; exit 1; }; \
+	  $(PYTHON) -m venv $(if $(wildcard $(VENV)/pyvenv.cfg),--clear) $(VENV); fi
+	@$(PY) -m pip install --quiet --disable-pip-version-check --no-compile --no-deps --require-hashes -r requirements/dev.txt
 	@$(PY) -m pip install --quiet --disable-pip-version-check --no-build-isolation --no-deps -e .
 	@touch $@
+
+# Also once its Python has gone, as after an upgrade of the system.
+ifeq ($(realpath $(PY)),)
+.PHONY: $(VENV)/.installed
+endif
 
 .PHONY: venv
 venv: $(VENV)/.installed  ## Make the virtual environment with pinned, hashed packages
 
 .PHONY: requirements
-requirements: venv  ## Pin requirements/*.txt anew from pyproject.toml and requirements/dev.in
+requirements: venv  ## Pin requirements/*.txt anew from pyproject.toml and requirements/*.in
 	@$(PY) -m pip install --quiet --disable-pip-version-check uv
 	@for out in dev image; do \
 	  if [ $$out = dev ]; then sources="--extra all pyproject.toml requirements/dev.in"; \
-	  else sources="--extra driver --extra operator pyproject.toml -c requirements/dev.txt"; fi; \
+	  else sources="--extra driver --extra operator pyproject.toml requirements/image.in -c requirements/dev.txt"; fi; \
 	  $(VENV)/bin/uv pip compile -q --upgrade --universal --python-version 3.11 --generate-hashes \
 	    --no-emit-index-url --no-header $$sources -o requirements/$$out.txt; done
 
@@ -55,44 +66,69 @@ unit: venv  ## Unit tests: no process, no network
 .PHONY: check
 check: lint types layers unit  ## Lint, types, layers, unit tests: under 2 minutes
 
+PYTEST := $(PY) -m pytest --whole --no-loadscope-reorder
+
 .PHONY: test
-test: venv  ## Everything, with a real control plane and a real node (cold: builds Kubernetes)
-	@PYTHONPATH=tests/cluster $(PY) -m testcluster build all --background
-	@$(MAKE) --no-print-directory check
+test: lint layers  ## All that needs Python alone, control planes are sandboxes: 6 minutes
+	@$(MAKE) --no-print-directory -j 2 types test-sandbox
+
+# WORKERS: how many tests run side by side. Many of them wait for other processes.
+.PHONY: test-sandbox
+test-sandbox: venv
+	@$(PYTEST) -n $(or $(WORKERS),3) --cluster=sandbox tests
+
+.PHONY: test-kubernetes
+test-kubernetes: venv  ## Real control planes and a real node (root, Go; cold: builds Kubernetes)
 	@PYTHONPATH=tests/cluster $(PY) -m testcluster build all
-	@$(PY) -m pytest --whole -n $(WORKERS) --dist loadgroup --no-loadscope-reorder tests
+	@$(PYTEST) -n $(or $(WORKERS),2) --cluster=kubernetes tests
 
 .PHONY: soak
-soak: venv  ## Long runs: NAME=mutants|publish|verdicts|values|cel|operator|binding [PART=i/n], see docs/soak.md
+soak: venv  ## Long runs: NAME=mutants|publish|verdicts|values|cel|operator|binding|crash|claims|sandbox|host|allocation|maintenance [PART=i/n], see docs/soak.md
 	@case "$(NAME)" in \
-	  mutants) $(PY) tests/mutants/wire_fields.py; $(PY) tests/mutants/rules.py; $(PY) tests/mutants/run.py --part $(or $(PART),1/1) $(if $(ONLY),--only "$(ONLY)") ;; \
+	  mutants) rules=0; $(PY) tests/mutants/rules.py || rules=$$?; $(PY) tests/mutants/run.py --part $(or $(PART),1/1) $(if $(ONLY),--only "$(ONLY)") && exit $$rules ;; \
 	  verdicts) DRAGOMAN_SOAK=2000 $(PY) -m pytest -q tests/contract/test_slice_verdicts.py tests/contract/test_claim_verdicts.py ;; \
 	  publish) DRAGOMAN_SOAK=500 $(PY) -m pytest -q -s --timeout=3000 tests/contract/test_publisher_faults.py -k "random or killed" ;; \
-	  binding) DRAGOMAN_SOAK=2000 $(PY) -m pytest -q --timeout=3000 tests/unit/test_operator_binding_machine.py ;; \
+	  sandbox) DRAGOMAN_SOAK=2000 $(PY) -m pytest -q --timeout=3000 tests/contract/test_sandbox_answers.py ;; \
+	  binding) DRAGOMAN_SOAK=2000 $(PY) -m pytest -q --timeout=3000 tests/unit/test_operator_attaching_machine.py ;; \
+	  maintenance) DRAGOMAN_SOAK=2000 $(PY) -m pytest -q --timeout=3000 tests/unit/test_operator_maintenance_machine.py ;; \
+	  allocation) DRAGOMAN_SOAK=10000 $(PY) -m pytest -q --timeout=3000 tests/contract/test_allocation_verdicts.py ;; \
 	  values) DRAGOMAN_SOAK=20000 $(PY) -m pytest -q tests/contract/test_values.py ;; \
 	  operator) DRAGOMAN_SOAK=1 $(PY) -m pytest -q -s --timeout=900 tests/contract/test_operator_faults.py ;; \
+	  host) DRAGOMAN_SOAK=20 $(PY) -m pytest -q --cluster=kubernetes --timeout=3000 tests/e2e/test_host_devices.py -k reboots ;; \
+	  crash) DRAGOMAN_SOAK=1 $(PY) -m pytest -q -s --timeout=3000 tests/contract/test_driver_crashes.py ;; \
+	  claims) DRAGOMAN_SOAK=60 $(PY) -m pytest -q -s --show-capture=no --timeout=3000 --cluster=sandbox tests/contract/test_claims_under_load.py tests/contract/test_damaged_claim_files.py tests/unit/test_configuration.py ;; \
 	  cel) DRAGOMAN_SOAK=10000 $(PY) -m pytest -q tests/contract/test_cel.py tests/contract/test_cel_verdicts.py ;; \
-	  *) echo "make soak NAME=mutants|publish|verdicts|values|cel|operator|binding [PART=i/n]" >&2; exit 2 ;; esac
+	  *) echo "make soak NAME=mutants|publish|verdicts|values|cel|operator|binding|crash|claims|sandbox|host|allocation|maintenance [PART=i/n]" >&2; exit 2 ;; esac
 
 .PHONY: bench
-bench: venv  ## Speed beside a reference: NAME=cel|publish|evict|scale, see docs/benchmarks.md
+bench: venv  ## Speed beside a reference: NAME=cel|publish|prepare|evict|scale|sandbox|commands, see docs/benchmarks.md
 	@case "$(NAME)" in \
-	  cel|publish|evict|scale) $(PY) benchmarks/$(NAME).py ;; \
-	  *) echo "make bench NAME=cel|publish|evict|scale" >&2; exit 2 ;; esac
+	  cel|publish|prepare|evict|scale|sandbox|commands) $(PY) benchmarks/$(NAME).py ;; \
+	  *) echo "make bench NAME=cel|publish|prepare|evict|scale|sandbox|commands" >&2; exit 2 ;; esac
 
 .PHONY: demo
-demo: venv  ## DRA on a real one-node Kubernetes, from ResourceClaimTemplate to device (root)
-	@case "$(or $(CLUSTER),real)" in \
-	  real) PYTHONPATH=tests/cluster $(PY) demo/real.py ;; \
-	  *) echo "make demo CLUSTER=real: no other cluster is supported yet" >&2; exit 2 ;; esac
+demo: venv  ## A device fails, its pod moves to another (CLUSTER=real: on a real node, root, Go)
+	@case "$(or $(CLUSTER),sandbox)" in \
+	  sandbox) $(VENV)/bin/dra demo $(if $(KEEP),--keep) ;; \
+	  real) PYTHONPATH=tests/cluster $(PY) -m testcluster.demo ;; \
+	  *) echo "make demo [KEEP=1] [CLUSTER=sandbox|real]" >&2; exit 2 ;; esac
 
 .PHONY: required
-required: venv  ## List anew the tests that must have run on a full machine
-	@$(PY) -m pytest --collect-only -q tests/contract tests/e2e | sed -n 's/\[.*//; /::/p' | sort -u > tests/required.txt
+required: venv  ## Raise the numbers of tests required of each file (lower one by hand)
+	@$(PY) -m pytest --collect-only -q tests/contract tests/e2e tests/sandbox | sed -n 's/\[.*//; /::/p' | sort -u \
+	  | sed 's/::.*//' | uniq -c | awk 'NR == FNR { required[$$2] = $$1; next } { found[$$2] = $$1 } \
+	    END { for (f in required) if (found[f] + 0 < required[f] + 0) { \
+	            print f ": " found[f] + 0 " tests, " required[f] " required" > "/dev/stderr"; found[f] = required[f] } \
+	          for (f in found) print found[f], f }' tests/required.txt - | LC_ALL=C sort -k 2 > tests/required.new
+	@mv tests/required.new tests/required.txt
+
+.PHONY: fields
+fields: venv  ## Generate docs/supported-fields.md anew
+	@PYTHONPATH=tests/support $(PY) -m dra_testing.supported_fields
 
 .PHONY: format
 format: venv  ## Format and fix what can be fixed
-	@$(VENV)/bin/ruff check --quiet --fix . ; $(VENV)/bin/ruff format --quiet .
+	@$(VENV)/bin/ruff check --quiet --fix-only . && $(VENV)/bin/ruff format --quiet .
 
 .PHONY: protos
 protos: venv  ## Generate protos/dra_protos anew
@@ -103,4 +139,14 @@ clean:  ## Remove what make made in this folder (the build cache outside stays)
 	@rm -rf $(VENV) dist build .mypy_cache .ruff_cache .pytest_cache .import_linter_cache
 	@find . -name __pycache__ -prune -exec rm -rf {} +
 
--include tests/cluster/cluster.mk image.mk kind/kind.mk
+# -- container image -------------------------------------------------------------------------------
+DRIVER_IMAGE := PYTHONPATH=tests/cluster $(PY) -m testcluster.driver_image
+
+.PHONY: wheels image
+wheels: venv  ## Collect wheels in dist/wheels for `docker build` (PYTHON_VERSION=3.13, ARCH=x86_64)
+	@$(DRIVER_IMAGE) wheels $(if $(PYTHON_VERSION),--python $(PYTHON_VERSION)) $(if $(ARCH),--arch $(ARCH))
+
+image: venv  ## Build the container image without Docker (root, buildah); prints its OCI archive
+	@$(DRIVER_IMAGE) build
+
+-include tests/cluster/cluster.mk manifests/kind/kind.mk

@@ -1,9 +1,8 @@
-"""``make bench NAME=cel``: our evaluator beside cel-go as Kubernetes configures it.
+"""``make bench NAME=cel``: compares our evaluator with cel-go as Kubernetes configures it.
 
-Both answer the same selectors for the same 1,000 devices on one thread, in turn. The reference
-builds its maps for each evaluation, as the scheduler does; ours converts a device once for each
-generation of its slice, so both figures are shown. Hostile expressions each run in a process of
-their own.
+Both evaluate the same selectors for the same 1,000 devices on one thread. cel-go converts a device
+for each evaluation, as the scheduler does; ours converts it once, so the table shows both. Each
+hostile expression runs in a separate process.
 """
 
 from __future__ import annotations
@@ -25,9 +24,9 @@ from typing import Any
 ROOT = Path(__file__).resolve().parents[1]
 sys.path[:0] = [str(ROOT / "tests" / "cluster"), str(ROOT / "tests" / "support")]
 
-from dra_cli.cel_devices import from_data  # noqa: E402
-from dra_core.cel import program  # noqa: E402
-from dra_core.cel.environment import SCHEDULER_1_37  # noqa: E402
+from dra_cli.inputs.devices import from_data  # noqa: E402
+from dra_core.cel import Environment, ExpressionKind, compile_selector  # noqa: E402
+from dra_core.cel.evaluate.compiler import compile_expression  # noqa: E402
 from dra_testing import cel_oracle  # noqa: E402
 from dra_testing.cel_compare import our_answer, verdict  # noqa: E402
 from dra_testing.printed_table import table  # noqa: E402
@@ -72,7 +71,7 @@ HOSTILE = {
     "a sort at every step": f"{TEN}.all(a, {TEN}.all(b, {TEN}.all(c, {TEN}.map(d, 11 - d).sort()"
     ".all(l, l > 0))))",
 }
-#: What the issue asks for.
+#: The goals.
 LEAST_RATIO = 0.5
 MOST_TIME = 10.0
 
@@ -119,7 +118,7 @@ def compile_time(expression: str) -> float:
     times = []
     for _ in range(15):
         begin = time.perf_counter()
-        program._compiled(program.Kind.SELECTOR, expression, SCHEDULER_1_37)
+        compile_expression(ExpressionKind.SELECTOR, expression, Environment())
         times.append(time.perf_counter() - begin)
     return statistics.median(times) * 1e6
 
@@ -131,14 +130,14 @@ def selectors(oracle: Path, rounds: int) -> list[list[str]]:
     rows = []
     for name, expression in SELECTORS.items():
         theirs = reference(oracle, raw, expression, rounds)
-        compiled = program.compile_selector(expression)
+        compiled = compile_selector(expression)
         rate, matches = best_rate(lambda p=compiled: sum(map(p.matches, inputs)), rounds)  # type: ignore[misc]
         cold, _ = best_rate(
             lambda p=compiled: sum(p.matches(from_data(device).input) for device in raw),  # type: ignore[misc]
             2,
         )
         if matches != theirs["matches"] or theirs["errors"]:
-            raise SystemExit(f"{name}: {matches} matches, the reference has {theirs}")
+            raise SystemExit(f"{name}: {matches} matches, cel-go has {theirs}")
         ratio = rate / theirs["evaluationsPerSecond"]
         rows.append(
             [
@@ -158,7 +157,7 @@ def selectors(oracle: Path, rounds: int) -> list[list[str]]:
 def reference(
     oracle: Path, raw: Sequence[dict[str, Any]], expression: str, rounds: int
 ) -> dict[str, Any]:
-    """What the reference measures for one selector."""
+    """What cel-go measures for one selector."""
     with tempfile.NamedTemporaryFile("w", suffix=".json") as file:
         json.dump({"devices": raw, "expressions": [expression]}, file)
         file.flush()
@@ -177,7 +176,7 @@ def hostile(oracle: Path) -> list[list[str]]:
         theirs, their_time, their_memory = child([str(oracle)], question)
         ours, our_time, our_memory = child([sys.executable, __file__, "--one"], question)
         if verdict(theirs) != verdict(ours) or theirs.get("cost") != ours.get("cost"):
-            raise SystemExit(f"{name}: {ours}, the reference has {theirs}")
+            raise SystemExit(f"{name}: {ours}, cel-go has {theirs}")
         ratio = our_time / their_time
         rows.append(
             [

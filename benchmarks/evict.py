@@ -12,16 +12,13 @@ counts, as other load only adds to them.
 from __future__ import annotations
 
 import contextlib
-import http.client
 import json
 import os
 import platform
-import ssl
 import sys
 import tempfile
 import threading
 import time
-import urllib.parse
 from collections import Counter
 from collections.abc import Callable, Iterator, Sequence
 from dataclasses import dataclass, field
@@ -31,14 +28,15 @@ from typing import Any
 ROOT = Path(__file__).resolve().parents[1]
 sys.path[:0] = [str(ROOT / "tests" / "cluster"), str(ROOT / "tests" / "support")]
 
-from dra_testing import operator_stand, process_figures  # noqa: E402
+from dra_testing import operator_harness, process_figures  # noqa: E402
 from dra_testing.audit import Audit  # noqa: E402
-from dra_testing.crowd import DRIVER, Crowd, Requests  # noqa: E402
-from dra_testing.operator_stand import GROUP, USER  # noqa: E402
-from dra_testing.polling import until  # noqa: E402
+from dra_testing.load_harness import DRIVER, Harness, Requests  # noqa: E402
+from dra_testing.operator_harness import GROUP, USER  # noqa: E402
 from dra_testing.printed_table import table  # noqa: E402
 from testcluster import processes, start  # noqa: E402
+from testcluster.api import METADATA  # noqa: E402
 from testcluster.cluster import Cluster  # noqa: E402
+from testcluster.polling import wait_for  # noqa: E402
 from testcluster.progress import Progress  # noqa: E402
 from testcluster.record import Options  # noqa: E402
 
@@ -63,19 +61,12 @@ class Gone:
     """
 
     def __init__(self, cluster: Cluster, namespace: str, count: int) -> None:
-        pki = cluster.layout.pki
-        tls = ssl.create_default_context(cafile=str(pki / "ca.crt"))
-        tls.load_cert_chain(pki / "admin.crt", pki / "admin.key")
-        parts = urllib.parse.urlsplit(cluster.url)
         self.at: list[float] = []
         self.going: set[str] = set()
         self.most, self.over, self._count = 0, 0, count
-        self._connection = http.client.HTTPSConnection(
-            parts.hostname or "", parts.port or 443, context=tls, timeout=3600
-        )
-        accept = "application/json;as=PartialObjectMetadata;g=meta.k8s.io;v=v1"
+        self._connection = cluster.client.connect(timeout=3600)
         path = f"/api/v1/namespaces/{namespace}/pods?watch=1"
-        self._connection.request("GET", path, None, {"Accept": accept})
+        self._connection.request("GET", path, None, {"Accept": METADATA})
         self._stream = self._connection.getresponse()
         threading.Thread(target=self._follow, daemon=True).start()
 
@@ -104,7 +95,7 @@ class Measured:
     kinds: Counter[str] = field(default_factory=Counter)
 
 
-class Bench:
+class EvictorHarness:
     """One control plane and both evictors."""
 
     def __init__(self, cluster: Cluster, folder: Path, audit: Audit) -> None:
@@ -114,7 +105,7 @@ class Bench:
         self._requests = Requests(cluster)
         self._command = list(cluster.record.commands[MANAGER])
         self._numbers = 0
-        operator_stand.install(cluster)
+        operator_harness.install(cluster)
 
     def _manager(self, flags: Sequence[str], *, evictor: bool) -> None:
         """kube-controller-manager anew, with its evictor or without it."""
@@ -137,17 +128,17 @@ class Bench:
             found = self._cluster.api("GET", f"{path}/probe").get("status") or {}
             return bool(found.get("conditions"))
 
-        until("the evictor answers a rule", answered, 60)
+        wait_for("the evictor answers a rule", answered, 60)
         self._requests.send("DELETE", f"{path}/probe")
         time.sleep(2)  # its burst of queries is whole again
 
     @contextlib.contextmanager
     def _ours(self, *arguments: str) -> Iterator[int]:
         log = self._folder / f"ours-{self._numbers}"
-        with operator_stand.running(self._cluster, log, "--mode=evict", *arguments) as operator:
-            operator.ready()
-            yield operator.process.pid
-            if failed := [r for r in operator.process.records() if r.get("level") == "error"]:
+        with operator_harness.running(self._cluster, log, "--mode=evict", *arguments) as operator:
+            operator.wait_ready()
+            yield operator.pid
+            if failed := [r for r in operator.records() if r.get("level") == "error"]:
                 raise SystemExit(f"the operator has failed: {failed[0]}")
 
     @contextlib.contextmanager
@@ -174,7 +165,7 @@ class Bench:
             watch = Gone(self._cluster, namespace, count)
             audited, used = self._audit.position(), process_figures.processor(pid)
             with self._rule() as begun:
-                until("all pods are gone", lambda: len(watch.at) >= count, 600)
+                wait_for("all pods are gone", lambda: len(watch.at) >= count, 600)
                 time.sleep(1)  # events about pods may come later than their deletion
                 used = process_figures.processor(pid) - used
         asked = self._audit.asked(user, audited)
@@ -213,10 +204,10 @@ class Bench:
 
     def _pods(self, count: int, grace: int = 0) -> str:
         self._numbers += 1
-        namespace = f"crowd-{self._numbers}"
-        crowd = Crowd(self._requests, [namespace], grace=grace)
-        crowd.make_namespaces()
-        crowd.make(count)
+        namespace = f"load-{self._numbers}"
+        harness = Harness(self._requests, [namespace], grace=grace)
+        harness.make_namespaces()
+        harness.make(count)
         return namespace
 
     @contextlib.contextmanager
@@ -261,13 +252,13 @@ def _row(text: str, values: Sequence[float], bar: str = "", kept: bool = True) -
     return [text, f"{values[0]:,.2f}", f"{values[1]:,.2f}", f"{ratio:.2f}", bar, said]
 
 
-def measure(bench: Bench, count: int) -> list[list[str]]:
+def measure(harness: EvictorHarness, count: int) -> list[list[str]]:
     """All rounds with one number of pods."""
     shipped, lifted, ours = Measured(), Measured(), Measured()
     turns: list[Callable[[], None]] = [
-        lambda: bench.theirs(count, SHIPPED, shipped),
-        lambda: bench.ours(count, ours),
-        lambda: bench.theirs(count, LIFTED, lifted),
+        lambda: harness.theirs(count, SHIPPED, shipped),
+        lambda: harness.ours(count, ours),
+        lambda: harness.theirs(count, LIFTED, lifted),
     ]
     for _ in range(ROUNDS):
         for turn in turns:
@@ -295,11 +286,11 @@ def main() -> int:
         options = Options(f"evict{os.getpid()}", without=("kube-scheduler",), flags=flags)
         cluster = start.up(options, progress, owner=os.getpid())
         try:
-            bench = Bench(cluster, folder, audit)
-            guarded = bench.guarded()
+            harness = EvictorHarness(cluster, folder, audit)
+            guarded = harness.guarded()
             for count in SIZES:
-                lines += measure(bench, count)
-            bench.close()
+                lines += measure(harness, count)
+            harness.close()
         finally:
             start.down(options.name, progress)
     print(

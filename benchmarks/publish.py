@@ -13,21 +13,26 @@ from __future__ import annotations
 import json
 import os
 import platform
+import re
 import statistics
 import subprocess
 import sys
 import tempfile
-from collections.abc import Callable, Sequence
+import threading
+import time
+from collections.abc import Callable, Mapping, Sequence
 from dataclasses import dataclass, field
 from pathlib import Path
+from typing import Any
 
 ROOT = Path(__file__).resolve().parents[1]
 sys.path[:0] = [str(ROOT / "tests" / "cluster"), str(ROOT / "tests" / "support")]
 
+from dra_testing import process_figures  # noqa: E402
 from dra_testing.printed_table import table  # noqa: E402
-from dra_testing.slice_traffic import SLICES, Observer, Traffic, serials, traffic  # noqa: E402
 from dra_testing.slices import driver_kubeconfig, make_node  # noqa: E402
 from testcluster import build, start  # noqa: E402
+from testcluster.api import METADATA  # noqa: E402
 from testcluster.cluster import Cluster  # noqa: E402
 from testcluster.progress import Progress  # noqa: E402
 from testcluster.record import Options  # noqa: E402
@@ -44,8 +49,85 @@ REFERENCE = build.Target(
     folder=ROOT / "benchmarks" / "publish_reference",
 )
 VERSION = "0.37.2"
-#: What the issue asks for: times at most so many times the reference's, and no more writes.
+#: The goals: times at most so many times the reference's, and no more writes.
 MOST_TIME, MOST_WRITES = 2.0, 1.0
+
+
+SLICES = "/apis/resource.k8s.io/v1/resourceslices"
+_LABEL = re.compile(r'(\w+)="([^"]*)"')
+_WRITES = ("POST", "PUT", "PATCH", "DELETE", "APPLY")
+
+
+@dataclass(frozen=True)
+class Traffic:
+    """Requests that write slices (refused ones and dry runs too) and the bytes of their bodies."""
+
+    writes: int = 0
+    bodies: int = 0
+
+    def __sub__(self, other: Traffic) -> Traffic:
+        return Traffic(self.writes - other.writes, self.bodies - other.bodies)
+
+
+def traffic(cluster: Cluster) -> Traffic:
+    """So far, as the API server counts."""
+    text: str = cluster.api("GET", "/metrics")
+    writes = bodies = 0
+    for line in text.splitlines():
+        name, _, rest = line.partition("{")
+        labels, _, value = rest.rpartition("} ")
+        found = dict(_LABEL.findall(labels))
+        if found.get("resource") != "resourceslices":
+            continue
+        if name == "apiserver_request_total" and found["verb"] in _WRITES:
+            writes += int(float(value))
+        if name == "apiserver_request_body_size_bytes_sum":
+            bodies += int(float(value))
+    return Traffic(writes, bodies)
+
+
+@dataclass
+class Observer:
+    """Follows all slices; ``last`` is the Unix time of the last event."""
+
+    cluster: Cluster
+    last: float = 0.0
+    events: int = 0
+
+    def __post_init__(self) -> None:
+        self._connection = self.cluster.client.connect(timeout=3600)
+        self._connection.request("GET", f"{SLICES}?watch=1", None, {"Accept": METADATA})
+        self._stream = self._connection.getresponse()
+        threading.Thread(target=self._follow, daemon=True).start()
+
+    def _follow(self) -> None:
+        while self._stream.readline():
+            self.last = time.time()
+            self.events += 1
+
+    def quiet(self, since: float, seconds: float, right: Callable[[], bool]) -> float:
+        """The time of the last event after ``since``, once nothing more comes and all is right."""
+        deadline = time.time() + 120
+        while time.time() < deadline:
+            time.sleep(0.05)
+            last = self.last
+            if last > since and time.time() - last > seconds:
+                if right() and self.last == last:
+                    return last
+                time.sleep(seconds)
+        raise SystemExit("what should be published is not, two minutes later")
+
+
+def serials(cluster: Cluster) -> Mapping[str, int] | None:
+    """The attribute ``serial`` of each device; None while the pool is not complete."""
+    items: list[Any] = cluster.api("GET", f"{SLICES}?resourceVersion=0")["items"]
+    pools = [item["spec"]["pool"] for item in items]
+    if any(p["generation"] != pools[0]["generation"] for p in pools) or any(
+        p["resourceSliceCount"] != len(pools) for p in pools
+    ):
+        return None
+    devices = [device for item in items for device in item["spec"].get("devices", ())]
+    return {device["name"]: device["attributes"]["serial"]["int"] for device in devices}
 
 
 @dataclass
@@ -63,37 +145,26 @@ class Subject:
 
     def __init__(self, command: Sequence[str], log: Path) -> None:
         with log.open("ab") as file:
-            self._process = subprocess.Popen(
+            self.process = subprocess.Popen(
                 command, stdin=subprocess.PIPE, stdout=subprocess.PIPE, stderr=file, text=True
             )
 
     def tell(self, *words: object) -> tuple[float, float]:
         """The Unix times at which it began and ended to carry out a command."""
-        assert self._process.stdin is not None
-        assert self._process.stdout is not None
-        self._process.stdin.write(" ".join(map(str, words)) + "\n")
-        self._process.stdin.flush()
-        answer = json.loads(self._process.stdout.readline())
+        assert self.process.stdin is not None
+        assert self.process.stdout is not None
+        self.process.stdin.write(" ".join(map(str, words)) + "\n")
+        self.process.stdin.flush()
+        answer = json.loads(self.process.stdout.readline())
         return answer["begun"], answer["ended"]
-
-    def peak(self) -> float:
-        """MB."""
-        status = Path(f"/proc/{self._process.pid}/status").read_text()
-        line = next(line for line in status.splitlines() if line.startswith("VmHWM"))
-        return int(line.split()[1]) / 1024
-
-    def processor(self) -> float:
-        """Seconds of processor time so far."""
-        fields = Path(f"/proc/{self._process.pid}/stat").read_text().rpartition(")")[2].split()
-        return (int(fields[11]) + int(fields[12])) / os.sysconf("SC_CLK_TCK")
 
     def end(self) -> None:
         """Its process is gone afterwards."""
-        self._process.terminate()
-        self._process.wait(20)
+        self.process.terminate()
+        self.process.wait(20)
 
 
-class Bench:
+class Harness:
     """One control plane and both publishers."""
 
     def __init__(self, cluster: Cluster, folder: Path, reference: Path) -> None:
@@ -131,7 +202,7 @@ class Bench:
             expected = self._phases(subject, into)
             if storm:
                 self._storm(subject, expected, into)
-            into.memory.append(subject.peak())
+            into.memory.append(process_figures.peak(subject.process.pid))
         finally:
             subject.end()
             self._cluster.api("DELETE", SLICES)
@@ -149,9 +220,9 @@ class Bench:
     def _storm(self, subject: Subject, expected: dict[str, int], into: Measured) -> None:
         for n in range(RATE * SECONDS):
             expected[f"gpu-{n * STRIDE % DEVICES}"] = n + 1
-        before = subject.processor()
+        before = process_figures.processor(subject.process.pid)
         self._phase("storm", expected, subject, ["storm", RATE, SECONDS, STRIDE], into)
-        into.processor.append(subject.processor() - before)
+        into.processor.append(process_figures.processor(subject.process.pid) - before)
 
     def _phase(
         self,
@@ -214,11 +285,11 @@ def main() -> int:
         options = Options(name=name, without=("kube-controller-manager", "kube-scheduler"))
         cluster = start.up(options, progress, owner=os.getpid())
         try:
-            bench = Bench(cluster, Path(folder), reference)
+            harness = Harness(cluster, Path(folder), reference)
             for number in range(ROUNDS):
                 storm = number >= ROUNDS - STORMS
-                bench.run(bench.theirs, theirs, storm=storm)
-                bench.run(bench.ours, ours, storm=storm)
+                harness.run(harness.theirs, theirs, storm=storm)
+                harness.run(harness.ours, ours, storm=storm)
         finally:
             start.down(name, progress)
     print(

@@ -57,7 +57,7 @@ class Fleet:
             numbers = [int(text) for text in rest]
             if word == "publish":
                 self._devices = [device(index) for index in range(*numbers)]
-                self._context.changed()
+                self._context.pools_changed()
             elif word == "change":
                 self._change(*numbers)
             else:
@@ -67,7 +67,7 @@ class Fleet:
 
     def _change(self, index: int, serial: int) -> None:
         self._devices[index] = device(index, serial)
-        self._context.changed()
+        self._context.pools_changed()
 
     def _storm(self, rate: int, seconds: int, stride: int) -> None:
         """So many changes a second, each at its time, on devices that are ``stride`` apart."""

@@ -22,13 +22,13 @@ from pathlib import Path
 ROOT = Path(__file__).resolve().parents[1]
 sys.path[:0] = [str(ROOT / "tests" / "cluster"), str(ROOT / "tests" / "support")]
 
-from dra_testing import operator_stand, process_figures  # noqa: E402
-from dra_testing.crowd import DEVICES, Crowd, Requests  # noqa: E402
-from dra_testing.operator_stand import Operator  # noqa: E402
-from dra_testing.polling import until  # noqa: E402
+from dra_testing import operator_harness, process_figures  # noqa: E402
+from dra_testing.load_harness import DEVICES, Harness, Requests  # noqa: E402
+from dra_testing.operator_harness import Operator  # noqa: E402
 from dra_testing.printed_table import table  # noqa: E402
 from testcluster import start  # noqa: E402
 from testcluster.cluster import Cluster  # noqa: E402
+from testcluster.polling import wait_for  # noqa: E402
 from testcluster.progress import Progress  # noqa: E402
 from testcluster.record import Options  # noqa: E402
 
@@ -52,34 +52,34 @@ class Figures:
     rate: float
 
 
-def crowd_of(requests: Requests, pools: int) -> Crowd:
-    """The crowd of the benchmark."""
-    names = [f"crowd-{n}" for n in range(10)]
-    return Crowd(requests, names, pools=pools, whole=True)
+def load_of(requests: Requests, pools: int) -> Harness:
+    """The pods of the benchmark."""
+    names = [f"load-{n}" for n in range(10)]
+    return Harness(requests, names, pools=pools, whole=True)
 
 
-def populate(crowd: Crowd, progress: Progress) -> None:
+def populate(harness: Harness, progress: Progress) -> None:
     """All objects."""
-    crowd.make_namespaces()
+    harness.make_namespaces()
     with progress.step(f"{PODS:,} pods and claims, {SLICES:,} slices"):
-        crowd.make(PODS)
-        crowd.make_slices(SLICES)
+        harness.make(PODS)
+        harness.make_slices(SLICES)
 
 
-def run(cluster: Cluster, crowd: Crowd, folder: Path, number: int) -> Figures:
+def run(cluster: Cluster, harness: Harness, folder: Path, number: int) -> Figures:
     """Start the operator, and let things change."""
     begun = time.monotonic()
-    with operator_stand.running(cluster, folder / f"log-{number}", "--mode=evict") as operator:
-        pid = operator.process.pid
-        until("the operator is ready", lambda: _ready(operator), 300, 0.1)
+    with operator_harness.running(cluster, folder / f"log-{number}", "--mode=evict") as operator:
+        pid = operator.pid
+        wait_for("the operator is ready", lambda: _ready(operator), 300, interval=0.1)
         ready = time.monotonic() - begun
         started = process_figures.processor(pid)
         time.sleep(5)  # what the start leaves to do is not the cost of changes
         used, begun = process_figures.processor(pid), time.monotonic()
-        done = changes(crowd)
+        done = changes(harness)
         seconds = time.monotonic() - begun
         changed = process_figures.processor(pid) - used
-        if failed := [r for r in operator.process.records() if r.get("level") == "error"]:
+        if failed := [r for r in operator.records() if r.get("level") == "error"]:
             raise SystemExit(f"the operator has failed: {failed[0]}")
         return Figures(
             ready, started, changed, process_figures.peak(pid), changed / seconds, done / seconds
@@ -90,12 +90,12 @@ def _ready(operator: Operator) -> bool:
     return operator.get("/readyz")[0] == 200
 
 
-def changes(crowd: Crowd) -> int:
+def changes(harness: Harness) -> int:
     """Pods, claims and slices in turn, at a steady rate; how many there were."""
     kinds: Sequence[tuple[Callable[[int, int], None], int]] = (
-        (crowd.change_pod, PODS),
-        (crowd.change_claim, PODS),
-        (crowd.change_slice, SLICES),
+        (harness.change_pod, PODS),
+        (harness.change_claim, PODS),
+        (harness.change_slice, SLICES),
     )
     begun, pause = time.monotonic(), threading.Event()
     # What is written must differ from what is there, or there is no event.
@@ -106,7 +106,7 @@ def changes(crowd: Crowd) -> int:
         kind, count = kinds[number % len(kinds)]
         kind(number * STRIDE % count, first + number)
 
-    crowd.requests.each(change, range(RATE * SECONDS))
+    harness.requests.each(change, range(RATE * SECONDS))
     return RATE * SECONDS
 
 
@@ -115,11 +115,11 @@ def measure(pools: int, folder: Path, progress: Progress) -> list[Figures]:
     options = Options(f"scale{os.getpid()}", without=("kube-controller-manager", "kube-scheduler"))
     cluster = start.up(options, progress, owner=os.getpid())
     try:
-        operator_stand.install(cluster)
+        operator_harness.install(cluster)
         requests = Requests(cluster)
-        crowd = crowd_of(requests, pools)
-        populate(crowd, progress)
-        found = [run(cluster, crowd, folder, number) for number in range(STARTS)]
+        harness = load_of(requests, pools)
+        populate(harness, progress)
+        found = [run(cluster, harness, folder, number) for number in range(STARTS)]
         requests.close()
     finally:
         start.down(options.name, progress)

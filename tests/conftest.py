@@ -6,5 +6,6 @@ pytest_plugins = [
     "testcluster.fixtures",
     "dra_testing.rules",
     "dra_testing.fixtures",
-    "dra_testing.cel_fixtures",
+    "dra_testing.cel_oracle",
+    "dra_testing.embedded_api",
 ]

@@ -1,6 +1,6 @@
 """CEL: values, errors, types and costs are those of Kubernetes, expression by expression.
 
-The reference is ``k8s.io/dynamic-resource-allocation/cel`` v0.37.2 in the Go program of
+They are compared with ``k8s.io/dynamic-resource-allocation/cel`` v0.37.2 in the Go program of
 ``tests/oracle``. Expressions are new on each run; ``DRAGOMAN_SEED`` brings back those of an earlier
 one, ``DRAGOMAN_SOAK=10000`` asks for that many selectors and half as many derived attributes.
 """
@@ -15,11 +15,9 @@ from typing import Any, Final
 
 import pytest
 
-from dra_core.cel.environment import Environment
-from dra_core.cel.program import MAX_BYTES
-from dra_core.cel.tracker import LIMIT
+from dra_core.cel import MAX_COST, MAX_LENGTH, Environment
 from dra_testing import cel_costly, cel_devices, cel_expressions, cel_hostile
-from dra_testing.cel_compare import Comparison, fast_answer, other_error, our_answer, verdict
+from dra_testing.cel_compare import Comparison, other_error, our_answer, plain_answer, verdict
 from dra_testing.cel_known import KNOWN
 from dra_testing.cel_oracle import Oracle
 
@@ -31,14 +29,14 @@ Record = Callable[[str, object], None]
 COUNT: Final = int(os.environ.get("DRAGOMAN_SOAK") or 1000)
 NEAR: Final = 500 if os.environ.get("DRAGOMAN_SOAK") else 60
 SEED: Final = int(os.environ.get("DRAGOMAN_SEED") or random.SystemRandom().randrange(10**6))
-#: Questions that the reference is asked at once.
+#: Questions for one run of the program.
 BATCH: Final = 2000
 
 
 def compared(oracle: Oracle, questions: Iterable[JSON], record: Record) -> Comparison:
     """Both answers to every question.
 
-    The reference visits maps in random order: any of the answers that it gave in 30 tries will do.
+    cel-go iterates over maps in random order, so any of the answers of 30 runs counts.
     Where it panics it has no answer, which is counted.
     """
     found = Comparison()
@@ -53,18 +51,18 @@ def compared(oracle: Oracle, questions: Iterable[JSON], record: Record) -> Compa
             assert "error" not in theirs, (question, theirs)
             ours = our_answer(question)
             found.add(question, _nearest(theirs, ours), ours)
-            fast = fast_answer(question)
+            fast = plain_answer(question)
             assert verdict(fast) == verdict(ours), (question, ours, fast)
     for kind, count in sorted(found.kinds.items()):
         record(kind, count)
-    record("panics of the reference", panics)
-    sys.stdout.write(f"seed {SEED}, {panics} panics of the reference\n{found.report()}\n")
-    assert panics <= len(asked) // 200, "the reference panicked too often"
+    record("panics of cel-go", panics)
+    sys.stdout.write(f"seed {SEED}, {panics} panics of cel-go\n{found.report()}\n")
+    assert panics <= len(asked) // 200, "cel-go panicked too often"
     return found
 
 
 def _nearest(theirs: JSON, ours: JSON) -> JSON:
-    """Of the answers of the reference the one that is ours, else the first.
+    """Of the answers of cel-go the one that is ours, else the first.
 
     Where the order of a map shows in them the cost has no one value, and is left out.
     """
@@ -119,7 +117,7 @@ def test_near_the_limit_of_costs(oracle: Oracle, seed: int) -> None:
     for shape, text, estimate in near:
         ours = our_answer({"expression": text, "device": {"driver": "a.io"}})
         assert ours["maxCost"] == estimate, (shape, text)
-        over += estimate > LIMIT
+        over += estimate > MAX_COST
     assert 0.4 * len(near) <= over <= 0.6 * len(near)
 
 
@@ -134,7 +132,7 @@ def test_hostile_expressions(oracle: Oracle) -> None:
     for question, answer in zip(questions, answers, strict=True):
         ours = our_answer(question)
         theirs = answer if "panic" in answer else _nearest(answer, ours)
-        if len(question["expression"].encode()) > MAX_BYTES:  # an API server takes none of these
+        if len(question["expression"].encode()) > MAX_LENGTH:  # an API server takes none of these
             assert "compileError" in ours
         elif "panic" in theirs or "exceeded: a" in ours.get("evalError", ""):
             continue  # known, see cel_known

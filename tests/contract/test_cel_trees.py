@@ -1,4 +1,4 @@
-"""Our parser and the reference's make the same trees, and find faults in the same places.
+"""Our parser and that of cel-go make the same trees, and report errors at the same offsets.
 
 ``DRAGOMAN_SOAK`` compares ten times as many texts, ``DRAGOMAN_SEED`` those of an earlier run.
 """
@@ -69,15 +69,15 @@ def test_expressions_of_every_form(oracle: Oracle) -> None:
     compare(oracle, [cel_syntax.expression(rng, rng.randint(1, 4)) for _ in range(COUNT)])
 
 
-def test_mutilated_expressions(oracle: Oracle) -> None:
-    rng = random.Random(f"{SEED} mutilated")
+def test_damaged_expressions(oracle: Oracle) -> None:
+    rng = random.Random(f"{SEED} cut")
     whole = (cel_syntax.expression(rng, rng.randint(1, 3)) for _ in range(COUNT))
-    compare(oracle, [cel_syntax.mutilated(rng, text) for text in whole])
+    compare(oracle, [cel_syntax.damaged(rng, text) for text in whole])
 
 
-def test_heaps_of_words(oracle: Oracle) -> None:
+def test_random_tokens(oracle: Oracle) -> None:
     rng = random.Random(f"{SEED} words")
-    compare(oracle, [cel_syntax.heap(rng) for _ in range(3 * COUNT)])
+    compare(oracle, [cel_syntax.random_tokens(rng) for _ in range(3 * COUNT)])
 
 
 def test_the_environment_for_new_expressions_has_the_same_language(oracle: Oracle) -> None:

@@ -1,4 +1,4 @@
-"""CEL in classes, claims and templates: our verdicts are those of real API servers.
+"""CEL expressions in classes, claims and templates get the verdicts of real API servers.
 
 Objects with expressions of every library, good and bad, near the limit of costs and over it, with
 what is there only in some versions and with some gates. New objects go to the server as dry runs;
@@ -26,7 +26,7 @@ from dra_core.validation.problems import Problem
 from dra_core.validation.servers import Server
 from dra_testing import cel_costly, cel_devices, cel_expressions
 from dra_testing.cel_oracle import Oracle
-from dra_testing.verdicts import PANIC, Judge, Verdict, difference, path_of
+from dra_testing.verdicts import PANIC, ApiServer, Verdict, difference, path_of
 from testcluster import versions
 from testcluster.cluster import Cluster
 
@@ -39,7 +39,7 @@ LONG: Final = 500
 COUNT: Final = LONG if os.environ.get("DRAGOMAN_SOAK") else 60
 SEED: Final = int(os.environ.get("DRAGOMAN_SEED") or random.SystemRandom().randrange(10**6))
 CONTROLLERS: Final = ("kube-controller-manager", "kube-scheduler")
-#: Where versions and gates decide.
+#: Their verdicts depend on version and gates.
 SPECIAL: Final = (
     "device.allowMultipleAllocations",
     "!device.allowMultipleAllocations",
@@ -61,8 +61,8 @@ SPECIAL: Final = (
 
 
 @dataclass(frozen=True)
-class Asked:
-    """One object, what the server said of it and what it replaces."""
+class CheckedWrite:
+    """A write with the server's verdict; ``old`` is the object that it replaces."""
 
     number: int
     new: JSON
@@ -71,7 +71,7 @@ class Asked:
 
 
 class Objects:
-    """Random objects around expressions."""
+    """Random objects with expressions."""
 
     def __init__(self, oracle: Oracle, rng: random.Random, count: int) -> None:
         self._rng = rng
@@ -85,17 +85,13 @@ class Objects:
         self._derived = [sample.question["expression"] for sample in derived]
 
     def make(self, number: int) -> tuple[JSON | None, JSON]:
-        """An object, and the one that it replaces if it is an update."""
+        """The stored object, if it is an update, and the new one."""
         kind = self._rng.choice(["class", "class", "claim", "claim", "template", "update"])
         if kind == "claim":
             return None, self._claim(f"c{number}")
         if kind == "template":
             claim = self._claim(f"t{number}")
-            return None, {
-                **claim,
-                "kind": "ResourceClaimTemplate",
-                "spec": {"spec": claim["spec"]},
-            }
+            return None, {**claim, "kind": "ResourceClaimTemplate", "spec": {"spec": claim["spec"]}}
         if kind == "class":
             return None, a_class(f"d{number}", self._some())
         return self._update(f"u{number}")
@@ -108,15 +104,15 @@ class Objects:
         return old, new
 
     def _claim(self, name: str) -> JSON:
-        asked: JSON = {"deviceClassName": "a", "selectors": self._some()}
+        exactly: JSON = {"deviceClassName": "a", "selectors": self._some()}
         constraints = []
         if self._rng.random() < 0.5:
             derived = self._derived_attributes()
-            asked["derivedAttributes"] = derived
+            exactly["derivedAttributes"] = derived
             constraints = [{"matchAttribute": one["name"]} for one in derived]
-        request: JSON = {"name": "r", "exactly": asked}
+        request: JSON = {"name": "r", "exactly": exactly}
         if self._rng.random() < 0.2:
-            request = {"name": "r", "firstAvailable": [{"name": "s", **asked}]}
+            request = {"name": "r", "firstAvailable": [{"name": "s", **exactly}]}
         return {
             "apiVersion": "resource.k8s.io/v1",
             "kind": "ResourceClaim",
@@ -153,8 +149,8 @@ def a_class(name: str, selectors: list[JSON]) -> JSON:
     }
 
 
-def problems_of(asked: Asked, server: Server) -> list[Problem]:
-    new, old = asked.new, asked.old
+def problems_of(result: CheckedWrite, server: Server) -> list[Problem]:
+    new, old = result.new, result.old
     if old is not None:
         return classes.validate_update(new, old, server)
     if new["kind"] == "ResourceClaim":
@@ -164,22 +160,22 @@ def problems_of(asked: Asked, server: Server) -> list[Problem]:
     return classes.validate_create(new, server)
 
 
-def ask(judge: Judge, objects: Objects) -> Iterator[Asked]:
+def checked_writes(api: ApiServer, objects: Objects) -> Iterator[CheckedWrite]:
     for number in range(COUNT):
         old, new = objects.make(number)
         if old is None:
-            yield Asked(number, new, None, judge.create(path_of(new, collection=True), new))
+            yield CheckedWrite(number, new, None, api.create(path_of(new, collection=True), new))
             continue
-        planted = judge.plant(old)
-        new["metadata"]["uid"] = planted["metadata"]["uid"]
+        before = api.store(old)
+        new["metadata"]["uid"] = before["metadata"]["uid"]
         try:
-            yield Asked(number, new, planted, judge.update(path_of(planted), new))
+            yield CheckedWrite(number, new, before, api.update(path_of(before), new))
         finally:
-            judge.uproot(old)
+            api.delete(old)
     # By chance a short run has too few of these for its negative control.
     for number, text in enumerate(SPECIAL, start=COUNT):
         new = a_class(f"s{number}", [{"cel": {"expression": text}}])
-        yield Asked(number, new, None, judge.create(path_of(new, collection=True), new))
+        yield CheckedWrite(number, new, None, api.create(path_of(new, collection=True), new))
 
 
 def described(cluster: Cluster) -> Server:
@@ -187,52 +183,55 @@ def described(cluster: Cluster) -> Server:
     return Server(version.minor, versions.gates(version, cluster.record.options.gates))
 
 
-def check(cluster: Cluster, oracle: Oracle, record: Callable[[str, object], None]) -> list[Asked]:
+def check(
+    cluster: Cluster, oracle: Oracle, record: Callable[[str, object], None]
+) -> list[CheckedWrite]:
     objects = Objects(oracle, random.Random(SEED), COUNT)
-    with Judge(cluster) as judge:
-        rounds = list(ask(judge, objects))
+    with ApiServer(cluster) as api:
+        results = list(checked_writes(api, objects))
     mix = collections.Counter(
-        (asked.new["kind"], "update" if asked.old else "create", _said(asked)) for asked in rounds
+        (result.new["kind"], "update" if result.old else "create", _outcome(result))
+        for result in results
     )
     for key, count in sorted(mix.items()):
         record(" ".join(key), count)
     words = ", ".join(f"{' '.join(key)} {count}" for key, count in sorted(mix.items()))
     sys.stdout.write(f"seed {SEED}: {words}\n")
     server = described(cluster)
-    found = [(a, d) for a in rounds if (d := disagreement(a, server))]
+    found = [(r, d) for r in results if (d := disagreement(r, server))]
     report = "\n".join(
-        f"--- DRAGOMAN_SEED={SEED} {asked.number}\n{different}\nold: {json.dumps(asked.old)[:3000]}"
-        f"\nnew: {json.dumps(asked.new)[:3000]}"
-        for asked, different in found[:5]
+        f"--- DRAGOMAN_SEED={SEED} {r.number}\n{different}\nold: {json.dumps(r.old)[:3000]}"
+        f"\nnew: {json.dumps(r.new)[:3000]}"
+        for r, different in found[:5]
     )
-    assert not found, f"{len(found)} of {len(rounds)} differ\n{report}"
-    said = collections.Counter(map(_said, rounds))
-    # A short run has these shares only if it is lucky.
+    assert not found, f"{len(found)} of {len(results)} differ\n{report}"
+    outcomes = collections.Counter(map(_outcome, results))
+    # A short run may not reach these shares.
     for outcome, share in (("accepted", 0.15), ("does not compile", 0.15), ("too costly", 0.03)):
         least = share * COUNT if COUNT >= LONG else 1
-        assert said[outcome] >= least, said
-    return rounds
+        assert outcomes[outcome] >= least, outcomes
+    return results
 
 
-def disagreement(asked: Asked, server: Server) -> str:
-    """What differs; the server panics over some expressions, of which we only have to be wary."""
-    problems = problems_of(asked, server)
-    if asked.verdict.status == PANIC:
+def disagreement(result: CheckedWrite, server: Server) -> str:
+    """Expressions that make the server panic must have a problem, whichever it is."""
+    problems = problems_of(result, server)
+    if result.verdict.status == PANIC:
         return "" if problems else "the server panicked"
-    return difference(problems, asked.verdict)
+    return difference(problems, result.verdict)
 
 
-def _said(asked: Asked) -> str:
-    if asked.verdict.accepted:
+def _outcome(result: CheckedWrite) -> str:
+    if result.verdict.accepted:
         return "accepted"
-    reasons = {reason for _, reason in asked.verdict.causes}
+    reasons = {reason for _, reason in result.verdict.causes}
     return "does not compile" if "FieldValueInvalid" in reasons else "too costly"
 
 
 @pytest.mark.parametrize("seed", [SEED], ids=[f"seed-{SEED}"])
 @pytest.mark.parametrize("gates", ["all", "none"])
 @pytest.mark.parametrize("version", ["1.37.2", "1.36.3"])
-def test_expressions_are_judged_as_by_the_server(
+def test_expressions_get_the_verdict_of_the_server(
     make_control_plane: Factory,
     oracle: Oracle,
     record_property: Callable[[str, object], None],
@@ -243,7 +242,7 @@ def test_expressions_are_judged_as_by_the_server(
 ) -> None:
     chosen = {"all": {}, "none": {"gates": "none,DRAConsumableCapacity=false"}}[gates]
     cluster = make_control_plane(version=version, without=CONTROLLERS, **chosen)
-    rounds = check(cluster, oracle, record_property)
+    results = check(cluster, oracle, record_property)
     right = described(cluster)
     # Negative control: with the other version or the other gates the comparison would have failed.
     flipped = {
@@ -253,4 +252,4 @@ def test_expressions_are_judged_as_by_the_server(
         },
     }
     for server in (Server(73 - right.minor, right.gates), Server(right.minor, flipped)):
-        assert any(disagreement(a, server) for a in rounds), server
+        assert any(disagreement(a, server) for a in results), server

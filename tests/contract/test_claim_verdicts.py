@@ -1,4 +1,4 @@
-"""Claims, templates, classes and rules: our verdicts are those of real API servers.
+"""Claims, templates, classes and rules get the verdicts of real API servers.
 
 Random objects, each one change away from a valid one, go to the server as dry runs and through the
 offline rules: accepted or not, the set of (field, reason), and what would be stored are the same.
@@ -21,12 +21,12 @@ from typing import Any
 
 import pytest
 
-from dra_core.validation import claim_gates, claim_status, claims, classes, taint_rules
+from dra_core.validation import claim_status, claims, classes, gates, taint_rules
 from dra_core.validation.problems import ErrorType, Problem
 from dra_core.validation.servers import Server
 from dra_testing.claim_mutations import mutated
 from dra_testing.claim_objects import ADMIN_NAMESPACE, Maker
-from dra_testing.verdicts import Judge, Verdict, path_of
+from dra_testing.verdicts import ApiServer, Verdict, path_of
 from testcluster import versions
 from testcluster.cluster import Cluster
 
@@ -36,12 +36,12 @@ JSON = dict[str, Any]
 Factory = Callable[..., Cluster]
 
 CREATES = int(os.environ.get("DRAGOMAN_SOAK") or 150)
-#: They would write to the objects that are being judged (rule status, reservations).
+#: They would change the objects (rule status, reservations).
 CONTROLLERS = ("kube-controller-manager", "kube-scheduler")
 SEED = int(os.environ.get("DRAGOMAN_SEED") or random.SystemRandom().randrange(10**6))
 #: Updates cannot rename, and the server could not even read a stored object with a wrong type.
 KEPT = ("metadata.name", "metadata.generateName", "spec")
-#: All that a version lets us turn off.
+#: All gates that can be turned off.
 GATES_OFF = {
     "1.37.2": "none,DRAConsumableCapacity=false,DRADeviceBindingConditions=false,"
     "DRADeviceTaints=false,DRADeviceTaintRules=false,DRAPartitionableDevices=false",
@@ -53,8 +53,8 @@ GATES_OFF = {
 
 
 @dataclass(frozen=True)
-class Round:
-    """One question and the server's answer; ``number`` makes it again with the seed."""
+class CheckedWrite:
+    """A write with the server's verdict; seed and ``number`` reproduce it."""
 
     number: str
     change: str
@@ -64,11 +64,11 @@ class Round:
     verdict: Verdict
 
 
-def problems_of(asked: Round, server: Server) -> list[Problem]:
-    new, old = asked.new, asked.old
+def problems_of(result: CheckedWrite, server: Server) -> list[Problem]:
+    new, old = result.new, result.old
     kind = new["kind"]
     admin = {"admin_namespace": new["metadata"].get("namespace") == ADMIN_NAMESPACE}
-    if asked.subresource and old is not None:
+    if result.subresource and old is not None:
         if kind == "ResourceClaim":
             return claim_status.validate_status_update(new, old, server, **admin)
         return taint_rules.validate_status_update(new, old, server)
@@ -88,16 +88,16 @@ def problems_of(asked: Round, server: Server) -> list[Problem]:
 
 
 def bare(value: Any) -> Any:
-    """Without the difference between no list, null and an empty one."""
+    """Without nulls and empty lists, which equal missing ones."""
     if isinstance(value, dict):
         return {k: bare(v) for k, v in value.items() if v not in (None, [])}
     return [bare(item) for item in value] if isinstance(value, list) else value
 
 
-def difference(asked: Round, server: Server) -> str:
+def difference(result: CheckedWrite, server: Server) -> str:
     """What differs between the server's answer and ours; empty if nothing does."""
-    verdict = asked.verdict
-    ours = {(p.field, p.type.value): p.detail for p in problems_of(asked, server)}
+    verdict = result.verdict
+    ours = {(p.field, p.type.value): p.detail for p in problems_of(result, server)}
     if verdict.status == 400:
         wrong = ErrorType.TYPE_INVALID.value
         return "" if ours and all(t == wrong for _, t in ours) else f"400 {verdict.message} {ours}"
@@ -108,41 +108,41 @@ def difference(asked: Round, server: Server) -> str:
             f"missing {sorted(verdict.causes - ours.keys())}, "
             f"too much {sorted(ours.keys() - verdict.causes)}; {verdict.message[:1000]}"
         )
-    return stored_difference(asked, server) if verdict.stored is not None else ""
+    return stored_difference(result, server) if verdict.stored is not None else ""
 
 
-def stored_difference(asked: Round, server: Server) -> str:
-    assert asked.verdict.stored is not None
-    kept = claim_gates.drop_disabled(
-        asked.new["kind"], asked.new, asked.old, server, subresource=asked.subresource
+def stored_difference(result: CheckedWrite, server: Server) -> str:
+    assert result.verdict.stored is not None
+    kept = gates.drop_disabled(
+        result.new["kind"], result.new, result.old, server, subresource=result.subresource
     )
     ours, theirs = (
         copy.deepcopy({n: bare(obj.get(n) or {}) for n in ("spec", "status")})
-        for obj in (kept, asked.verdict.stored)
+        for obj in (kept, result.verdict.stored)
     )
     taint = ours["spec"].get("taint", {})
-    if asked.new["kind"] == "DeviceTaintRule":
+    if result.new["kind"] == "DeviceTaintRule":
         if "timeAdded" not in taint:
             theirs["spec"]["taint"].pop("timeAdded")  # the server's clock
-        if not asked.subresource:
-            theirs["status"] = ours["status"]  # a controller may have been there
+        if not result.subresource:
+            theirs["status"] = ours["status"]  # a controller may have changed it
     return "" if ours == theirs else f"we store {json.dumps(ours)}\nthe server {json.dumps(theirs)}"
 
 
-class Asker:
-    """Asks a server about random objects."""
+class RandomWrites:
+    """Sends random objects to a server."""
 
-    def __init__(self, judge: Judge) -> None:
-        self.judge = judge
+    def __init__(self, api: ApiServer) -> None:
+        self.api = api
 
-    def creates(self, count: int) -> Iterator[Round]:
+    def creates(self, count: int) -> Iterator[CheckedWrite]:
         for number in range(count):
             rng = random.Random(f"{SEED} create {number}")
             obj, change = mutated(rng, self._made(rng))
-            verdict = self.judge.create(path_of(obj, collection=True), obj)
-            yield Round(f"create {number}", change, obj, None, "", verdict)
+            verdict = self.api.create(path_of(obj, collection=True), obj)
+            yield CheckedWrite(f"create {number}", change, obj, None, "", verdict)
 
-    def updates(self, count: int) -> Iterator[Round]:
+    def updates(self, count: int) -> Iterator[CheckedWrite]:
         for number in range(count):
             rng = random.Random(f"{SEED} update {number}")
             base = self._made(rng)
@@ -157,7 +157,7 @@ class Asker:
                 new = {**new, "metadata": {**new["metadata"], "labels": {"more": "yes"}}}
             yield self._update(f"update {number}", f"{style}: {change}", old, new)
 
-    def status_updates(self, count: int) -> Iterator[Round]:
+    def status_updates(self, count: int) -> Iterator[CheckedWrite]:
         for number in range(count):
             rng = random.Random(f"{SEED} status {number}")
             maker = Maker(rng)
@@ -185,37 +185,37 @@ class Asker:
         return self._versioned(rng.choice(weighted)())
 
     def _versioned(self, obj: JSON) -> JSON:
-        if obj["kind"] == "DeviceTaintRule" and self.judge.server.minor == 36:
+        if obj["kind"] == "DeviceTaintRule" and self.api.server.minor == 36:
             return {**obj, "apiVersion": "resource.k8s.io/v1beta2"}
         return obj
 
     def _update(
         self, number: str, change: str, old: JSON, new: JSON, subresource: str = ""
-    ) -> Round:
+    ) -> CheckedWrite:
         # Not the name of the object before: the server's cache may still have that one.
         name = {"name": f"{old['metadata']['name']}-{number.replace(' ', '-')}"}
         old, new = ({**obj, "metadata": {**obj["metadata"], **name}} for obj in (old, new))
         for attempt in range(10):
-            planted = self.judge.plant(old)
+            before = self.api.store(old)
             try:
-                new, verdict = self._ask(planted, new, subresource, versioned=len(change) % 2 == 1)
+                new, verdict = self._ask(before, new, subresource, versioned=len(change) % 2 == 1)
             finally:
-                self.judge.uproot(old)
+                self.api.delete(old)
             if verdict.status != 409 or attempt == 9:
-                return Round(number, change, new, planted, subresource, verdict)
+                return CheckedWrite(number, change, new, before, subresource, verdict)
         raise AssertionError
 
     def _ask(
-        self, planted: JSON, new: JSON, subresource: str, *, versioned: bool
+        self, before: JSON, new: JSON, subresource: str, *, versioned: bool
     ) -> tuple[JSON, Verdict]:
-        """May be too late (409): the controller that evicts pods looks at rules as well."""
-        path = path_of(planted)
-        metadata = {**new["metadata"], "uid": planted["metadata"]["uid"]}
+        """May conflict (409) with the controller that evicts pods."""
+        path = path_of(before)
+        metadata = {**new["metadata"], "uid": before["metadata"]["uid"]}
         if new["kind"] == "DeviceTaintRule" and versioned:
-            found = self.judge.ask("GET", path, None).stored or {}
+            found = self.api.request("GET", path, None).stored or {}
             metadata["resourceVersion"] = found["metadata"]["resourceVersion"]
         new = {**new, "metadata": metadata}
-        return new, self.judge.update(f"{path}/{subresource}".rstrip("/"), new)
+        return new, self.api.update(f"{path}/{subresource}".rstrip("/"), new)
 
 
 def described(cluster: Cluster) -> Server:
@@ -224,39 +224,39 @@ def described(cluster: Cluster) -> Server:
     return Server(version.minor, versions.gates(version, cluster.record.options.gates))
 
 
-def ask_all(cluster: Cluster) -> list[Round]:
-    with Judge(cluster) as judge:
+def check_all(cluster: Cluster) -> list[CheckedWrite]:
+    with ApiServer(cluster) as api:
         label = {claims.ADMIN_LABEL: "true"}
         namespace = {"metadata": {"name": ADMIN_NAMESPACE, "labels": label}}
-        made = judge.create("/api/v1/namespaces", namespace, dry_run=False)
+        made = api.create("/api/v1/namespaces", namespace, dry_run=False)
         assert made.status in {201, 409}, made.message
-        asker = Asker(judge)
+        writes = RandomWrites(api)
         rest = max(CREATES // 3, 1)
-        return [*asker.creates(CREATES), *asker.updates(rest), *asker.status_updates(rest)]
+        return [*writes.creates(CREATES), *writes.updates(rest), *writes.status_updates(rest)]
 
 
-def check(cluster: Cluster, record: Callable[[str, object], None]) -> list[Round]:
-    rounds = ask_all(cluster)
+def check(cluster: Cluster, record: Callable[[str, object], None]) -> list[CheckedWrite]:
+    results = check_all(cluster)
     server = described(cluster)
     mix = collections.Counter(
         (r.number.split()[0], r.new["kind"], "valid" if r.verdict.accepted else "invalid")
-        for r in rounds
+        for r in results
     )
     for key, count in sorted(mix.items()):
         record(" ".join(key), count)
     words = ", ".join(f"{' '.join(k)} {n}" for k, n in sorted(mix.items()))
     sys.stdout.write(f"seed {SEED}: {words}\n")
-    found = [(r, d) for r in rounds if (d := difference(r, server))]
+    found = [(r, d) for r in results if (d := difference(r, server))]
     report = "\n".join(
         f"--- DRAGOMAN_SEED={SEED} {r.number}: {r.new['kind']} {r.change}\n{d}\n"
         f"old: {json.dumps(r.old)[:3000]}\nnew: {json.dumps(r.new)[:3000]}"
         for r, d in found[:5]
     )
-    assert not found, f"{len(found)} of {len(rounds)} differ\n{report}"
-    valid = sum(r.verdict.accepted for r in rounds)
-    # Fewer in a short run, which may be an unlucky one.
-    assert valid >= (0.4 if len(rounds) >= 1000 else 0.2) * len(rounds), f"{valid} are valid"
-    return rounds
+    assert not found, f"{len(found)} of {len(results)} differ\n{report}"
+    valid = sum(r.verdict.accepted for r in results)
+    # A short run may have fewer.
+    assert valid >= (0.4 if len(results) >= 1000 else 0.2) * len(results), f"{valid} are valid"
+    return results
 
 
 @pytest.mark.parametrize("seed", [SEED], ids=[f"seed-{SEED}"])
@@ -264,7 +264,7 @@ def test_verdicts_of_137_with_all_gates(
     make_control_plane: Factory, seed: int, record_property: Callable[[str, object], None]
 ) -> None:
     cluster = make_control_plane(version="1.37.2", without=CONTROLLERS)
-    rounds = check(cluster, record_property)
+    results = check(cluster, record_property)
     right = described(cluster)
     # Negative control: with the wrong version or gates the comparison above would have failed.
     wrong = [Server(36, right.gates)] + [
@@ -272,7 +272,7 @@ def test_verdicts_of_137_with_all_gates(
         for gate in ("DRADerivedAttributes", "DRAConsumableCapacity", "DRADeviceTaints")
     ]
     for server in wrong:
-        assert any(difference(r, server) for r in rounds), server
+        assert any(difference(r, server) for r in results), server
 
 
 @pytest.mark.parametrize("seed", [SEED], ids=[f"seed-{SEED}"])
@@ -280,8 +280,8 @@ def test_verdicts_of_136_with_all_gates(
     make_control_plane: Factory, seed: int, record_property: Callable[[str, object], None]
 ) -> None:
     cluster = make_control_plane(version="1.36.3", without=CONTROLLERS)
-    rounds = check(cluster, record_property)
-    assert any(difference(r, Server(37, described(cluster).gates)) for r in rounds)
+    results = check(cluster, record_property)
+    assert any(difference(r, Server(37, described(cluster).gates)) for r in results)
 
 
 @pytest.mark.parametrize("version", GATES_OFF)
@@ -292,11 +292,7 @@ def test_verdicts_without_gates(
     seed: int,
     record_property: Callable[[str, object], None],
 ) -> None:
-    cluster = make_control_plane(
-        version=version,
-        gates=GATES_OFF[version],
-        without=CONTROLLERS,
-    )
-    rounds = check(cluster, record_property)
+    cluster = make_control_plane(version=version, gates=GATES_OFF[version], without=CONTROLLERS)
+    results = check(cluster, record_property)
     on = Server(described(cluster).minor, {})
-    assert any(difference(r, on) for r in rounds)
+    assert any(difference(r, on) for r in results)

@@ -1,4 +1,4 @@
-"""Calls with several claims: each is answered for itself, whatever happens to the others."""
+"""Calls with several claims, each of which succeeds or fails on its own."""
 
 from __future__ import annotations
 
@@ -14,20 +14,19 @@ from typing import TYPE_CHECKING, Any
 
 import pytest
 
-from dra_testing.cases import case
-from dra_testing.driver_process import DriverProcess, running
-from dra_testing.hand_driver import SECRET
-from dra_testing.places import (
-    HAND,
-    HAND_PROGRAM,
+from dra_testing.driver_harness import (
+    VENDOR,
+    VENDOR_PROGRAM,
     Claims,
-    MuteServer,
-    Place,
+    DriverHarness,
     Result,
-    kubeconfig,
+    SilentServer,
     open_gate,
 )
-from dra_testing.polling import until
+from dra_testing.driver_process import DriverProcess, running
+from dra_testing.vendor_driver import SECRET
+from testcluster import kubeconfig
+from testcluster.polling import wait_for
 
 if TYPE_CHECKING:
     from testcluster.cluster import Cluster
@@ -38,32 +37,35 @@ OTHER = "other.example.com"
 
 
 @pytest.fixture(scope="module")
-def place(control_plane: Cluster) -> Iterator[Place]:
-    """A place with a driver of simulated GPUs, for all tests that ask it only."""
+def harness(control_plane: Cluster) -> Iterator[DriverHarness]:
+    """A driver of simulated GPUs that several tests share."""
     with tempfile.TemporaryDirectory(prefix="drv") as folder:
-        made = Place(Path(folder), control_plane.kubeconfig)
+        made = DriverHarness(Path(folder), control_plane.kubeconfig)
         with running(made.arguments(), made.folder / "log") as driver:
             driver.wait_for("serving")
             yield made
 
 
 @pytest.fixture
-def hand(short_path: Path, control_plane: Cluster) -> Place:
-    """A place for the vendor's program."""
-    return Place(short_path, control_plane.kubeconfig, HAND)
+def vendor(short_path: Path, control_plane: Cluster) -> DriverHarness:
+    """The harness of ``VENDOR_PROGRAM``."""
+    return DriverHarness(short_path, control_plane.kubeconfig, VENDOR)
 
 
 @pytest.fixture
 def make(control_plane: Cluster) -> Iterator[Callable[..., Claim]]:
     """``make(place, Result, …)``: a claim with this allocation."""
-    everybody: list[Claims] = []
+    made: list[tuple[DriverHarness, Claims, Claim]] = []
 
-    def make(at: Place, *results: Result) -> Claim:
-        everybody.append(Claims(control_plane, at.node))
-        return everybody[-1].make(results or None)
+    def make(at: DriverHarness, *results: Result) -> Claim:
+        claims = Claims(control_plane, at.node)
+        made.append((at, claims, claims.make(results or None)))
+        return made[-1][2]
 
     yield make
-    for claims in everybody:
+    for at, claims, claim in made:
+        if at.service().exists():  # a driver that other tests use, too
+            at.kubelet().unprepare(claim)
         claims.delete_all()
 
 
@@ -77,7 +79,7 @@ def devices(answer: Any) -> list[tuple[str, str, list[str]]]:
 
 
 def assert_plain(error: str) -> None:
-    """A sentence for the pod's owner: no trace of Python in it, and nothing secret."""
+    """The error has no details of Python and no secrets."""
     assert error
     assert "\n" not in error
     for trace in (
@@ -91,33 +93,33 @@ def assert_plain(error: str) -> None:
         assert trace not in error, error
 
 
-@case("DRV-04")
+@pytest.mark.case("DRV-04")
 @pytest.mark.parametrize("version", ["v1", "v1beta1"])
-def test_every_claim_of_a_call_is_answered_for_itself(
-    place: Place, make: Callable[..., Claim], version: str
+def test_each_claim_of_a_call_has_its_own_result(
+    harness: DriverHarness, make: Callable[..., Claim], version: str
 ) -> None:
-    good = make(place, Result("gpu-0"))
-    unknown = make(place, Result("gpu-999"))
-    mixed = make(place, Result("gpu-1"), Result("nic-0", OTHER, "nic"))
-    unallocated = make(place)
+    good = make(harness, Result("gpu-0"))
+    unknown = make(harness, Result("gpu-999"))
+    mixed = make(harness, Result("gpu-1"), Result("nic-0", OTHER, "nic"))
+    unallocated = make(harness)
     gone = ("default", "no-such-claim", str(uuid.uuid4()))
     reborn = (*good[:2], str(uuid.uuid4()))
-    foreign = make(place, Result("nic-1", OTHER))
+    foreign = make(harness, Result("nic-1", OTHER))
     asked = [good, unknown, mixed, unallocated, gone, reborn, foreign]
 
-    answers = place.kubelet().prepare(*asked, version=version)
+    answers = harness.kubelet().prepare(*asked, version=version)
 
     assert sorted(answers) == sorted(claim[2] for claim in asked)
-    assert devices(answers[good[2]]) == [(place.node, "gpu-0", ["gpu"])]
-    assert devices(answers[mixed[2]]) == [(place.node, "gpu-1", ["gpu"])]
+    assert devices(answers[good[2]]) == [(harness.node, "gpu-0", ["gpu"])]
+    assert devices(answers[mixed[2]]) == [(harness.node, "gpu-1", ["gpu"])]
     assert devices(answers[foreign[2]]) == []
     for claim in (good, mixed, foreign):
         assert answers[claim[2]].error == ""
     reasons = {
-        unknown: f"device 'gpu-999' in pool '{place.node}' is not on node '{place.node}'",
+        unknown: f"pool '{harness.node}' has no device 'gpu-999'",
         unallocated: "is not allocated",
         gone: "does not exist",
-        reborn: f"is gone; another one of that name has the UID {good[2]}",
+        reborn: f"was deleted; a new claim with the same name has UID {good[2]}",
     }
     for claim, reason in reasons.items():
         answer = answers[claim[2]]
@@ -125,101 +127,103 @@ def test_every_claim_of_a_call_is_answered_for_itself(
         assert reason in answer.error
         assert f"{claim[0]}/{claim[1]} (UID {claim[2]})" in answer.error
         assert devices(answer) == []
-    assert [c for c in asked if place.cdi_file(c[2]).exists()] == [good, mixed]
+    assert [c for c in asked if harness.cdi_file(c[2]).exists()] == [good, mixed]
 
 
-@case("DRV-04")
-def test_each_device_is_named_by_an_id_of_its_own_in_the_claims_file(
-    place: Place, make: Callable[..., Claim]
-) -> None:
-    claim = make(place, Result("gpu-0"), Result("gpu-1"), Result("gpu-1", request="two"))
+@pytest.mark.case("DRV-09")
+def test_each_device_has_its_own_cdi_id(harness: DriverHarness, make: Callable[..., Claim]) -> None:
+    claim = make(harness, Result("gpu-0"), Result("gpu-1"), Result("gpu-1", request="two"))
 
-    answer = place.kubelet().prepare(claim)[claim[2]]
+    answer = harness.kubelet().prepare(claim)[claim[2]]
 
     ids = [list(device.cdi_device_ids) for device in answer.devices]
-    document = json.loads(place.cdi_file(claim[2]).read_text())
+    document = json.loads(harness.cdi_file(claim[2]).read_text())
     assert ids == [[f"{document['kind']}={entry['name']}"] for entry in document["devices"]]
     assert len({identifier for (identifier,) in ids}) == 3
-    # The same again for the same.
-    assert place.kubelet().prepare(claim)[claim[2]] == answer
+    # A repeated call returns the same.
+    assert harness.kubelet().prepare(claim)[claim[2]] == answer
 
 
-@case("DRV-04")
-def test_a_container_asks_by_the_main_request(place: Place, make: Callable[..., Claim]) -> None:
-    claim = make(place, Result("gpu-3", request="gpu/small"), Result("gpu-4", request="more"))
+@pytest.mark.case("DRV-04")
+def test_devices_have_the_name_of_the_main_request(
+    harness: DriverHarness, make: Callable[..., Claim]
+) -> None:
+    claim = make(harness, Result("gpu-3", request="gpu/small"), Result("gpu-4", request="more"))
 
-    answer = place.kubelet().prepare(claim)[claim[2]]
+    answer = harness.kubelet().prepare(claim)[claim[2]]
 
-    assert devices(answer) == [(place.node, "gpu-3", ["gpu"]), (place.node, "gpu-4", ["more"])]
+    assert devices(answer) == [(harness.node, "gpu-3", ["gpu"]), (harness.node, "gpu-4", ["more"])]
 
 
-@case("DRV-04")
-def test_a_share_is_named_in_v1_only(place: Place, make: Callable[..., Claim]) -> None:
+@pytest.mark.case("DRV-04")
+def test_only_v1_has_share_ids(harness: DriverHarness, make: Callable[..., Claim]) -> None:
     shares = [str(uuid.uuid4()) for _ in range(2)]
-    claim = make(place, *(Result("gpu-0", share=share) for share in shares), Result("gpu-1"))
+    claim = make(harness, *(Result("gpu-0", share=share) for share in shares), Result("gpu-1"))
 
-    v1 = place.kubelet().prepare(claim, version="v1")[claim[2]]
-    v1beta1 = place.kubelet().prepare(claim, version="v1beta1")[claim[2]]
+    v1 = harness.kubelet().prepare(claim, version="v1")[claim[2]]
+    v1beta1 = harness.kubelet().prepare(claim, version="v1beta1")[claim[2]]
 
     assert [device.share_id for device in v1.devices] == [*shares, ""]
     assert [device.HasField("share_id") for device in v1.devices] == [True, True, False]
-    # Also not as a field that this version has no name for.
+    # Not even as an unknown field.
     assert not any(share.encode() in v1beta1.SerializeToString() for share in shares)
     assert devices(v1) == devices(v1beta1)
     ids = {identifier for device in v1.devices for identifier in device.cdi_device_ids}
     assert len(ids) == 3
 
 
-@case("DRV-04")
-def test_a_claim_that_is_asked_for_twice_in_a_call_is_prepared_once(
-    hand: Place, make: Callable[..., Claim], start_driver: Start
+@pytest.mark.case("DRV-04")
+def test_a_claim_that_is_twice_in_a_call_is_prepared_once(
+    vendor: DriverHarness, make: Callable[..., Claim], start_driver: Start
 ) -> None:
-    started(start_driver(*hand.hand(), **HAND_PROGRAM))
-    claim = make(hand, Result("plain-0", HAND))
+    started(start_driver(*vendor.vendor_arguments(), **VENDOR_PROGRAM))
+    claim = make(vendor, Result("plain-0", VENDOR))
 
-    answers = hand.kubelet().prepare(claim, claim, claim)
+    answers = vendor.kubelet().prepare(claim, claim, claim)
 
     assert {uid: answer.error for uid, answer in answers.items()} == {claim[2]: ""}
     assert len(answers[claim[2]].devices) == 1
-    assert hand.diary() == [f"prepare {claim[2]}"]
-    answers = hand.kubelet().unprepare(claim, claim)
+    assert vendor.calls() == [f"prepare {claim[2]}"]
+    answers = vendor.kubelet().unprepare(claim, claim)
     assert {uid: answer.error for uid, answer in answers.items()} == {claim[2]: ""}
 
 
-@case("DRV-04")
+@pytest.mark.case("DRV-04")
 @pytest.mark.parametrize("version", ["v1", "v1beta1"])
-def test_a_bug_in_a_vendors_driver_concerns_that_claim_only_and_tells_nothing(
-    hand: Place, make: Callable[..., Claim], start_driver: Start, version: str
+def test_a_bug_in_a_driver_fails_only_that_claim_without_details(
+    vendor: DriverHarness, make: Callable[..., Claim], start_driver: Start, version: str
 ) -> None:
-    driver = started(start_driver(*hand.hand(), **HAND_PROGRAM))
-    fine = [make(hand, Result(f"plain-{n}", HAND)) for n in range(2)]
-    wrong = {kind: make(hand, Result(f"{kind}-0", HAND)) for kind in ("bug", "none", "few", "odd")}
+    driver = started(start_driver(*vendor.vendor_arguments(), **VENDOR_PROGRAM))
+    fine = [make(vendor, Result(f"plain-{n}", VENDOR)) for n in range(2)]
+    wrong = {
+        kind: make(vendor, Result(f"{kind}-0", VENDOR)) for kind in ("bug", "none", "few", "odd")
+    }
 
-    answers = hand.kubelet().prepare(fine[0], *wrong.values(), fine[1], version=version)
+    answers = vendor.kubelet().prepare(fine[0], *wrong.values(), fine[1], version=version)
 
     assert len(answers) == 6
     assert [answers[claim[2]].error for claim in fine] == ["", ""]
     errors = {kind: answers[claim[2]].error for kind, claim in wrong.items()}
     for error in errors.values():
         assert_plain(error)
-    assert errors["bug"].endswith(
-        ": the driver failed unexpectedly (ValueError); its log has the details"
-    )
-    assert "answered 0 devices where 1 were asked" in errors["few"]
-    assert {path.name for path in hand.cdi.iterdir()} == {hand.cdi_file(c[2]).name for c in fine}
+    assert errors["bug"].endswith(": the driver failed unexpectedly (ValueError), see its log")
+    assert "returned 0 items for 1 allocated devices" in errors["few"]
+    assert {path.name for path in vendor.cdi.iterdir()} == {
+        vendor.cdi_file(c[2]).name for c in fine
+    }
     (record,) = [r for r in driver.events("claim failed") if r["uid"] == wrong["bug"][2]]
     assert record["level"] == "error"
     assert record["exception"]
 
 
-@case("DRV-04")
-def test_a_vendors_driver_that_wants_to_exit_does_not_take_the_call_down(
-    hand: Place, make: Callable[..., Claim], start_driver: Start
+@pytest.mark.case("DRV-04")
+def test_a_driver_that_raises_system_exit_fails_only_that_claim(
+    vendor: DriverHarness, make: Callable[..., Claim], start_driver: Start
 ) -> None:
-    driver = started(start_driver(*hand.hand(), **HAND_PROGRAM))
-    fine, wrong = make(hand, Result("plain-0", HAND)), make(hand, Result("exit-0", HAND))
+    driver = started(start_driver(*vendor.vendor_arguments(), **VENDOR_PROGRAM))
+    fine, wrong = make(vendor, Result("plain-0", VENDOR)), make(vendor, Result("exit-0", VENDOR))
 
-    answers = hand.kubelet().prepare(fine, wrong, timeout=5.0)
+    answers = vendor.kubelet().prepare(fine, wrong, timeout=5.0)
 
     assert answers[fine[2]].error == ""
     assert_plain(answers[wrong[2]].error)
@@ -227,29 +231,32 @@ def test_a_vendors_driver_that_wants_to_exit_does_not_take_the_call_down(
     assert driver.process.poll() is None
 
 
-@case("DRV-04")
-def test_text_that_protobuf_cannot_carry_does_not_take_the_call_down(
-    hand: Place, make: Callable[..., Claim], start_driver: Start
+@pytest.mark.case("DRV-04")
+def test_an_error_that_is_not_utf_8_fails_only_that_claim(
+    vendor: DriverHarness, make: Callable[..., Claim], start_driver: Start
 ) -> None:
-    """A vendor's error may name a file whose name is not UTF-8."""
-    started(start_driver(*hand.hand(), **HAND_PROGRAM))
-    fine, wrong = make(hand, Result("plain-0", HAND)), make(hand, Result("surrogate-0", HAND))
+    """An error of a vendor may contain such a file name."""
+    started(start_driver(*vendor.vendor_arguments(), **VENDOR_PROGRAM))
+    fine, wrong = (
+        make(vendor, Result("plain-0", VENDOR)),
+        make(vendor, Result("surrogate-0", VENDOR)),
+    )
 
-    answers = hand.kubelet().prepare(fine, wrong, timeout=5.0)
+    answers = vendor.kubelet().prepare(fine, wrong, timeout=5.0)
 
     assert answers[fine[2]].error == ""
     assert re.search(r"cannot read /dev/x-.+y$", answers[wrong[2]].error)
 
 
-@case("DRV-04")
-def test_the_values_of_variables_stay_out_of_the_log(
-    hand: Place, make: Callable[..., Claim], start_driver: Start
+@pytest.mark.case("DRV-04")
+def test_values_of_variables_are_not_logged(
+    vendor: DriverHarness, make: Callable[..., Claim], start_driver: Start
 ) -> None:
-    """A traceback belongs there; what local variables hold may be a credential."""
-    driver = started(start_driver(*hand.hand(), **HAND_PROGRAM))
-    claim = make(hand, Result("bug-local", HAND))
+    """A traceback is logged, but local variables may contain credentials."""
+    driver = started(start_driver(*vendor.vendor_arguments(), **VENDOR_PROGRAM))
+    claim = make(vendor, Result("bug-local", VENDOR))
 
-    hand.kubelet().prepare(claim)
+    vendor.kubelet().prepare(claim)
 
     record = driver.wait_for("claim failed")
     (exception,) = record["exception"]
@@ -258,18 +265,18 @@ def test_the_values_of_variables_stay_out_of_the_log(
     assert not any(frame.get("locals") for frame in exception["frames"])
 
 
-@case("DRV-04")
-def test_without_an_api_server_each_claim_is_refused_at_once_and_unprepare_works(
+@pytest.mark.case("DRV-04")
+def test_without_an_api_server_prepare_fails_soon_and_unprepare_succeeds(
     short_path: Path, start_driver: Start
 ) -> None:
-    place = Place(short_path)
-    started(start_driver(*place.arguments()))
+    harness = DriverHarness(short_path)
+    started(start_driver(*harness.arguments()))
     claims = [("default", f"claim-{n}", str(uuid.uuid4())) for n in range(3)]
-    place.cdi_file(claims[0][2]).write_text("{}")  # as from before the API server went away
+    harness.cdi_file(claims[0][2]).write_text("{}")  # as from before the API server went away
     before = time.monotonic()
 
-    first, second = (place.kubelet().prepare(*claims) for _ in range(2))
-    undone = place.kubelet().unprepare(*claims)
+    first, second = (harness.kubelet().prepare(*claims) for _ in range(2))
+    undone = harness.kubelet().unprepare(*claims)
 
     assert time.monotonic() - before < 5.0
     assert sorted(first) == sorted(claim[2] for claim in claims)
@@ -278,54 +285,54 @@ def test_without_an_api_server_each_claim_is_refused_at_once_and_unprepare_works
         assert "Connection refused" in answer.error
         assert second[uid].error == answer.error  # so that events about it are counted as one
     assert {answer.error for answer in undone.values()} == {""}
-    assert not place.cdi_file(claims[0][2]).exists()
+    assert not harness.cdi_file(claims[0][2]).exists()
 
 
-@case("DRV-04")
-def test_an_api_server_that_says_nothing_does_not_use_up_the_kubelets_patience(
+@pytest.mark.case("DRV-04")
+def test_prepare_ends_in_time_although_the_api_server_does_not_answer(
     short_path: Path, start_driver: Start
 ) -> None:
-    server = MuteServer()
-    place = Place(short_path, kubeconfig(short_path / "kubeconfig", server.url))
-    started(start_driver(*place.arguments()))
+    server = SilentServer()
+    harness = DriverHarness(short_path, kubeconfig.write(short_path / "kubeconfig", server.url))
+    started(start_driver(*harness.arguments()))
     claims = [("default", f"claim-{n}", str(uuid.uuid4())) for n in range(3)]
 
-    answers = place.kubelet().prepare(*claims, timeout=3.0)
-    undone = place.kubelet().unprepare(("default", "other", "some-uid"), timeout=3.0)
+    answers = harness.kubelet().prepare(*claims, timeout=3.0)
+    undone = harness.kubelet().unprepare(("default", "other", "some-uid"), timeout=3.0)
 
     assert sorted(answers) == sorted(claim[2] for claim in claims)
     for answer in answers.values():
-        assert answer.error.endswith("is still running; ask again to join it")
+        assert answer.error.endswith("still running; the kubelet will retry")
     assert undone["some-uid"].error == ""
     server.close()
 
 
-@case("DRV-04")
-def test_unprepare_of_what_was_never_prepared_succeeds(
-    place: Place, make: Callable[..., Claim]
+@pytest.mark.case("DRV-04")
+def test_unprepare_succeeds_for_unknown_claims(
+    harness: DriverHarness, make: Callable[..., Claim]
 ) -> None:
-    known = make(place, Result("gpu-0"))
+    known = make(harness, Result("gpu-0"))
     unknown = ("default", "never-seen", str(uuid.uuid4()))
-    place.kubelet().prepare(known)
+    harness.kubelet().prepare(known)
 
     for version in ("v1", "v1beta1"):
-        answers = place.kubelet().unprepare(known, unknown, version=version)
+        answers = harness.kubelet().unprepare(known, unknown, version=version)
         assert {uid: answer.error for uid, answer in answers.items()} == {
             known[2]: "",
             unknown[2]: "",
         }
-    assert not place.cdi_file(known[2]).exists()
+    assert not harness.cdi_file(known[2]).exists()
 
 
-@case("DRV-04")
-def test_a_uid_that_is_no_uid_is_refused_for_itself(
-    place: Place, make: Callable[..., Claim]
+@pytest.mark.case("DRV-04")
+def test_an_invalid_uid_fails_only_that_claim(
+    harness: DriverHarness, make: Callable[..., Claim]
 ) -> None:
-    good = make(place, Result("gpu-0"))
+    good = make(harness, Result("gpu-0"))
     bad = ["", "../../escape", "a/b", "x" * 129]
 
-    prepared = place.kubelet().prepare(good, *(("default", "claim", uid) for uid in bad))
-    undone = place.kubelet().unprepare(good, *(("default", "claim", uid) for uid in bad))
+    prepared = harness.kubelet().prepare(good, *(("default", "claim", uid) for uid in bad))
+    undone = harness.kubelet().unprepare(good, *(("default", "claim", uid) for uid in bad))
 
     for answers in (prepared, undone):
         assert sorted(answers) == sorted([good[2], *bad])
@@ -335,44 +342,72 @@ def test_a_uid_that_is_no_uid_is_refused_for_itself(
             assert "UID" in answers[uid].error
 
 
-@case("DRV-04")
-def test_a_call_for_a_claim_that_is_being_prepared_joins_it(
-    hand: Place, make: Callable[..., Claim], start_driver: Start
+@pytest.mark.case("DRV-07")
+def test_a_repeated_prepare_joins_the_running_one(
+    vendor: DriverHarness, make: Callable[..., Claim], start_driver: Start
 ) -> None:
-    started(start_driver(*hand.hand(), **HAND_PROGRAM))
-    slow, quick = make(hand, Result("slow-a", HAND)), make(hand, Result("plain-0", HAND))
-    gate = hand.gate("a")
+    started(start_driver(*vendor.vendor_arguments(), **VENDOR_PROGRAM))
+    slow, quick = make(vendor, Result("slow-a", VENDOR)), make(vendor, Result("plain-0", VENDOR))
+    gate = vendor.gate("a")
 
-    # The kubelet gives up on the first call, and asks again.
-    answers = hand.kubelet().prepare(slow, quick, timeout=2.0)
-    assert answers[slow[2]].error.endswith("is still running; ask again to join it")
+    # The first call times out, and the kubelet retries.
+    answers = vendor.kubelet().prepare(slow, quick, timeout=2.0)
+    assert answers[slow[2]].error.endswith("still running; the kubelet will retry")
     assert answers[quick[2]].error == ""
-    # Each call asks for another claim after the slow one, which shows that it has arrived.
-    others = [make(hand, Result(f"plain-{n}", HAND)) for n in range(1, 9)]
+    # Each call has another claim after the slow one, which shows that the call has arrived.
+    others = [make(vendor, Result(f"plain-{n}", VENDOR)) for n in range(1, 9)]
     with concurrent.futures.ThreadPoolExecutor(8) as pool:
-        again = [pool.submit(hand.kubelet().prepare, slow, other) for other in others]
-        until(
+        again = [pool.submit(vendor.kubelet().prepare, slow, other) for other in others]
+        wait_for(
             "all have joined",
-            lambda: {f"prepare {other[2]}" for other in others} <= {*hand.diary()},
+            lambda: {f"prepare {other[2]}" for other in others} <= {*vendor.calls()},
         )
-        assert hand.kubelet().prepare(quick, timeout=2.0)[quick[2]].error == ""
+        assert vendor.kubelet().prepare(quick, timeout=2.0)[quick[2]].error == ""
         open_gate(gate)
         joined = {call.result(10)[slow[2]].SerializeToString() for call in again}
 
     assert len(joined) == 1
-    assert hand.diary().count(f"prepare {slow[2]}") == 1
-    assert hand.cdi_file(slow[2]).exists()
+    assert vendor.calls().count(f"prepare {slow[2]}") == 1
+    assert vendor.cdi_file(slow[2]).exists()
 
 
-@case("DRV-04")
-def test_a_prepare_after_an_unprepare_does_not_join_the_one_before_it(
-    hand: Place, make: Callable[..., Claim], start_driver: Start
+@pytest.mark.case("DRV-07")
+@pytest.mark.sandbox
+def test_a_driver_that_hangs_keeps_no_call_waiting(
+    vendor: DriverHarness, make: Callable[..., Claim], start_driver: Start
 ) -> None:
-    """Prepare, unprepare, prepare: what comes last holds, also if the first is slow."""
-    started(start_driver(*hand.hand(), **HAND_PROGRAM))
-    claim = make(hand, Result("slow-a", HAND))
-    gate = hand.gate("a")
-    kubelet = hand.kubelet()
+    arguments = vendor.vendor_arguments("--claim-timeout=1")
+    started(start_driver(*arguments, **VENDOR_PROGRAM))
+    slow, quick = make(vendor, Result("slow-a", VENDOR)), make(vendor, Result("plain-0", VENDOR))
+    gate = vendor.gate("a")
+    kubelet = vendor.kubelet()
+
+    began = time.monotonic()
+    first = kubelet.prepare(slow, quick, timeout=45.0)
+    again = kubelet.prepare(slow, timeout=45.0)
+    undone = kubelet.unprepare(slow, timeout=2.0)
+    assert time.monotonic() - began < 20.0, "the limit counts, not the patience of the kubelet"
+
+    assert first[quick[2]].error == ""
+    for answers in (first, again):
+        assert answers[slow[2]].error.endswith("s, still running; the kubelet will retry")
+    assert "an earlier call for this claim has not ended" in undone[slow[2]].error
+    open_gate(gate)
+    wait_for("it is prepared", lambda: kubelet.prepare(slow, timeout=5.0)[slow[2]].error == "")
+    assert kubelet.unprepare(slow)[slow[2]].error == ""
+    calls = [call for call in vendor.calls() if slow[2] in call]
+    assert calls == [f"prepare {slow[2]}", f"unprepare {slow[2]}"]
+
+
+@pytest.mark.case("DRV-04")
+def test_an_unprepare_that_the_kubelet_gave_up_does_not_run_later(
+    vendor: DriverHarness, make: Callable[..., Claim], start_driver: Start
+) -> None:
+    """Prepare, unprepare, prepare: the claim stays prepared, even if the first one is slow."""
+    started(start_driver(*vendor.vendor_arguments(), **VENDOR_PROGRAM))
+    claim = make(vendor, Result("slow-a", VENDOR))
+    gate = vendor.gate("a")
+    kubelet = vendor.kubelet()
 
     first = kubelet.prepare(claim, timeout=1.5)[claim[2]]
     undone = kubelet.unprepare(claim, timeout=1.5)[claim[2]]
@@ -383,10 +418,9 @@ def test_a_prepare_after_an_unprepare_does_not_join_the_one_before_it(
             gate.unlink()
             gate.write_bytes(b"")  # nobody has to wait any more
         answer = last.result(25)[claim[2]]
-    until("the claim was unprepared", lambda: f"unprepare {claim[2]}" in hand.diary())
 
     for early in (first, undone, joined):
-        assert "ask again" in early.error
+        assert "the kubelet will retry" in early.error
     assert answer.error == ""
-    assert [line.split()[0] for line in hand.diary()] == ["prepare", "unprepare", "prepare"]
-    assert hand.cdi_file(claim[2]).exists()
+    assert vendor.calls() == [f"prepare {claim[2]}"]
+    assert vendor.cdi_file(claim[2]).exists()

@@ -15,7 +15,7 @@ from typing import Any, Self
 
 import pytest
 
-from dra_testing import cel_golden, cel_hostile
+from dra_testing import cel_golden, cel_hostile, process_figures
 from dra_testing.cel_compare import verdict
 
 JSON = dict[str, Any]
@@ -141,16 +141,16 @@ class TestText:
         assert table[2].endswith("  error")
         assert tail == [f"gpu.example.com/gpu-0: {error}", f" | {shown}", f" | {'.' * dots}^"]
 
-    def test_a_value_that_is_no_bool(self) -> None:
+    def test_a_selector_whose_value_is_not_bool(self) -> None:
         done = cel(f"{OWN}.model", device=DEVICE)
         assert done.returncode == 1
         assert "CEL result of type string could not be converted to bool" in done.stdout
 
-    def test_one_that_an_api_server_refuses(self) -> None:
+    def test_an_expression_above_the_cost_limit(self) -> None:
         done = cel(loops(6))
         assert done.returncode == 0, "stored ones are run up to the limit"
         assert "costs at most 4555551 units\n" in done.stdout
-        assert "an API server refuses it: the limit is 1000000 units" in done.stdout
+        assert "API servers reject the expression: the limit is 1000000 units" in done.stdout
 
 
 def loops(depth: int, body: str = "true") -> str:
@@ -195,7 +195,7 @@ class TestJson:
             "expression": "true && nope",
             "compileError": "1:9: undeclared reference to 'nope' (in container '')\n"
             " | true && nope\n | ........^",
-            "faults": [
+            "issues": [
                 {"offset": 8, "message": "undeclared reference to 'nope' (in container '')"}
             ],
         }
@@ -247,34 +247,34 @@ class TestDevice:
         done = cel(expression, "--device", str(file), "-o", "json")
         assert json.loads(done.stdout)["devices"][0]["match"] is match
 
-    def test_a_device_may_be_nearly_nothing(self) -> None:
+    def test_an_empty_device_is_valid(self) -> None:
         assert answered('device.driver == ""', "{}") == {"match": True, "cost": 2}
 
     @pytest.mark.parametrize(
         ("content", "message"),
         [
-            ("", "holds 0 documents, one device is expected"),
-            ("{}\n---\n{}", "holds 2 documents, one device is expected"),
-            ("kind: ResourceSlice", "holds a ResourceSlice, a device is expected; slices go to -f"),
-            ("driver: 5", "driver and pool of a device are text"),
-            ("atributes: {}", "a device has no field atributes"),
-            ("attributes: {a: x}", "device.attributes[a]: 'x' is not an attribute"),
+            ("", "contains 0 documents, expected one device"),
+            ("{}\n---\n{}", "contains 2 documents, expected one device"),
+            ("kind: ResourceSlice", "contains a ResourceSlice, expected a device; use -f"),
+            ("driver: 5", "driver and pool of a device must be strings"),
+            ("atributes: {}", "unknown field atributes; a device can have"),
+            ("attributes: {a: x}", "device.attributes[a]: 'x' is not an object"),
             ("attributes: {a: {int: 9223372036854775808}}", "does not fit into 64 bits"),
             ("capacity: {a: much}", "device.capacity[a].value"),
             ("capacity: {a: .nan}", "device.capacity[a].value"),
             ("capacity: {a: }", "device.capacity[a].value"),
-            ("[1]", "is not an object"),
+            ("[1]", "is not a Kubernetes object"),
             ("a: [", "is not valid YAML"),
         ],
     )
-    def test_what_is_no_device(self, content: str, message: str) -> None:
+    def test_invalid_devices(self, content: str, message: str) -> None:
         done = cel("true", device=content)
         assert (done.returncode, done.stdout) == (2, "")
         assert done.stderr.count("\n") == 1
         assert message in done.stderr
         assert "standard input" in done.stderr
 
-    def test_a_broken_version_fails_every_expression(self) -> None:
+    def test_an_invalid_version_fails_every_expression(self) -> None:
         found = answered("true", "attributes: {v: {version: x}}")
         assert found["evalError"].startswith("attribute v: parse semantic version")
 
@@ -360,9 +360,23 @@ class TestSlices:
     def test_no_device_at_all(self, content: str) -> None:
         done = dra("cel", "true", "-f", "-", stdin=content)
         assert (done.returncode, done.stdout) == (2, "")
-        assert done.stderr == "dra: standard input: no ResourceSlice with devices in it\n"
+        assert done.stderr == "dra: standard input: no ResourceSlice with devices found\n"
 
-    def test_a_file_that_is_not_there_or_broken(self, tmp_path: Path) -> None:
+    def test_a_broken_file_leaves_the_devices_of_others(self, tmp_path: Path) -> None:
+        broken = slice_("q", gpu("b", "A100"))
+        broken["spec"]["driver"] = 5
+        (tmp_path / "a.yaml").write_text("{{ .Values.gpu }}")
+        (tmp_path / "b.json").write_text(json.dumps(broken))
+        (tmp_path / "c.json").write_text(json.dumps(slice_("p", gpu("a", "A100"))))
+        done = dra("cel", f'{OWN}.model == "A100"', "-f", str(tmp_path))
+        assert done.returncode == 2
+        assert f"{DRIVER}/p/a" in done.stdout
+        assert [line.split(": ")[1] for line in done.stderr.splitlines()] == [
+            str(tmp_path / "a.yaml"),
+            str(tmp_path / "b.json"),
+        ]
+
+    def test_missing_and_invalid_files(self, tmp_path: Path) -> None:
         assert "No such file" in dra("cel", "true", "-f", str(tmp_path / "x.yaml")).stderr
         broken = slice_("p", {"name": "a", "attributes": 5})
         done = dra("cel", "true", "-f", "-", stdin=json.dumps(broken))
@@ -372,9 +386,11 @@ class TestSlices:
     def test_thousands_of_devices_come_quickly_and_as_they_are_found(self) -> None:
         slices = [slice_(f"p{n}", *(gpu(f"d{i}") for i in range(128))) for n in range(40)]
         text = "\n---\n".join(map(json.dumps, slices))
-        began = time.monotonic()
+        began = process_figures.children_processor()
         done = dra("cel", f"{OWN}.model == 'x'", "-f", "-", stdin=text)
-        assert time.monotonic() - began < 5120 / 1000 + 10  # the rest is reading YAML
+        assert (
+            process_figures.children_processor() - began < 5120 / 1000 + 10
+        )  # the rest is reading YAML
         assert done.stdout.endswith("0 of 5120 devices match, 5120 errors\n")
         assert "and 5119 more: no such key: model" in done.stdout
         assert done.stdout.count("\n") == 5120 + 6
@@ -421,22 +437,25 @@ class TestCalls:
     @pytest.mark.parametrize(
         ("arguments", "message"),
         [
-            ([], "give an expression, or --batch"),
-            (["true", "--batch", "-"], "--batch takes no expression"),
-            (["--batch", "-", "--derived"], "--batch takes no expression, --derived"),
+            ([], "specify an expression or --batch"),
+            (["true", "--batch", "-"], "--batch cannot be combined with an expression"),
+            (
+                ["--batch", "-", "--derived"],
+                "--batch cannot be combined with an expression, --derived",
+            ),
             (["--batch", "/nowhere"], "/nowhere: No such file or directory"),
             (["--batch", "/"], "/: Is a directory"),
-            (["true", "--device", "a", "-f", "b"], "give --device or --filename, not both"),
+            (["true", "--device", "a", "-f", "b"], "specify --device or --filename, not both"),
             (["true", "--device", "/nowhere"], "/nowhere: No such file or directory"),
-            (["true", "--kubernetes-version", "1.35"], "known are: 1.36, 1.37"),
+            (["true", "--kubernetes-version", "1.35"], "use one of: 1.36, 1.37"),
             (["true", "--feature-gates", "X=true"], "has no feature gate 'X'"),
             (["true", "--feature-gates", "X"], "is not NAME=true or NAME=false"),
-            (["true", "--timeout", "0"], "--timeout is a number of seconds above zero"),
-            (["true", "--timeout", "nan"], "--timeout is a number of seconds above zero"),
+            (["true", "--timeout", "0"], "--timeout must be a positive number of seconds"),
+            (["true", "--timeout", "nan"], "--timeout must be a positive number of seconds"),
             (["true", "--timeout", "x"], "Invalid value for '--timeout'"),
             (["true", "-o", "yaml"], "Invalid value for '-o'"),
             (["true", "true"], "unexpected extra argument"),
-            (["tr\udcffue"], "the expression is not text in UTF-8 (character 2)"),
+            (["tr\udcffue"], "the expression is not valid UTF-8 (character 2)"),
         ],
     )
     def test_a_wrong_call_is_one_line_and_status_2(
@@ -459,7 +478,11 @@ class TestCalls:
     @pytest.mark.parametrize(
         ("words", "found"),
         [
-            ("dra ", {"cel", "lint"}),
+            (
+                "dra ",
+                {"cel", "demo", "devices", "doctor", "explain", "host", "lint", "sandbox", "state"}
+                | {"drain", "undrain", "version"},
+            ),
             ("dra cel --d", {"--derived", "--device"}),
             ("dra cel -o ", {"text", "json"}),
             ("dra lint --kub", {"--kubernetes-version"}),
@@ -573,7 +596,7 @@ class TestBatch:
             "aboveLimit": False,
         }
         assert answers[2]["compileError"].startswith("1:1: undeclared reference to 'nope'")
-        assert sorted(answers[2]) == ["compileError", "faults", "id"]
+        assert sorted(answers[2]) == ["compileError", "id", "issues"]
         assert answers[3] == {"id": 4, "evalError": "no such key: x", "offset": len(OWN)} | {
             "cost": 5,
             **facts,
@@ -603,7 +626,7 @@ class TestBatch:
             assert verdict(answer) == verdict(case["expect"]), case
             if "compileError" not in answer:
                 assert answer["outputType"] == case["outputType"], case
-                assert answer["cost"] == case["cost"] or case["id"] in RANDOM_ORDER, case
+                assert answer["cost"] == case["cost"] or case["id"] in cel_golden.RANDOM_ORDER, case
 
     def test_a_bad_line_never_ends_it(self) -> None:
         good = {"id": "good", "expression": "true"}
@@ -657,14 +680,10 @@ class TestBatch:
             {"id": n, "expression": f'{OWN}.model == "{n % 50}"', "device": device}
             for n in range(10_000)
         ]
-        began = time.monotonic()
+        began = process_figures.children_processor()
         answers, status = batch(questions)
-        assert time.monotonic() - began < 10.0
+        assert process_figures.children_processor() - began < 10.0
         assert ([a["id"] for a in answers], status) == (list(range(10_000)), 0)
-
-
-#: They walk over a map until something is found; the reference does that in random order.
-RANDOM_ORDER = frozenset(("x-domain-macro", "x-exists-on-map-values", "x-transformlist-over-attrs"))
 
 
 def question(**more: Any) -> bytes:
@@ -673,26 +692,26 @@ def question(**more: Any) -> bytes:
 
 #: Lines, and what is in the answer.
 BAD: dict[str, tuple[bytes, str]] = {
-    "not JSON": (b"hello", "the line is not JSON"),
-    "half of it": (b'{"id": 1, "expression": "tr', "the line is not JSON"),
-    "two on a line": (question() + question(), "the line is not JSON"),
-    "binary": (bytes(n for n in range(256) if n != 10), "is not text in UTF-8"),
-    "zeros": (b"\0" * 1000, "the line is not JSON"),
-    "UTF-16": ('{"id": 1}'.encode("utf-16"), "is not text in UTF-8"),
-    "a byte order mark": (b"\xef\xbb\xbf" + question(), "the line is not JSON"),
-    "no number": (b'{"id": NaN, "expression": "true"}', "NaN is no number of JSON"),
-    "infinity": (b'{"id": -Infinity, "expression": "true"}', "-Infinity is no number"),
-    "a number of 5,000 digits": (b'{"id": ' + b"9" * 5000 + b"}", "the line is not JSON"),
-    "deep": (b"[" * 100_000, "the line is nested too deep"),
-    "deep and whole": (b"[" * 50_000 + b"]" * 50_000, "the line is nested too deep"),
-    "a deep id": (b'{"id":' + b"[" * 500 + b"]" * 500 + b"}", "id is text or a number"),
+    "not JSON": (b"hello", "the line is not valid JSON"),
+    "half of it": (b'{"id": 1, "expression": "tr', "the line is not valid JSON"),
+    "two on a line": (question() + question(), "the line is not valid JSON"),
+    "binary": (bytes(n for n in range(256) if n != 10), "is not valid UTF-8"),
+    "zeros": (b"\0" * 1000, "the line is not valid JSON"),
+    "UTF-16": ('{"id": 1}'.encode("utf-16"), "is not valid UTF-8"),
+    "a byte order mark": (b"\xef\xbb\xbf" + question(), "the line is not valid JSON"),
+    "no number": (b'{"id": NaN, "expression": "true"}', "NaN is not a JSON number"),
+    "infinity": (b'{"id": -Infinity, "expression": "true"}', "-Infinity is not a JSON number"),
+    "a number of 5,000 digits": (b'{"id": ' + b"9" * 5000 + b"}", "the line is not valid JSON"),
+    "deep": (b"[" * 100_000, "the line is too deeply nested"),
+    "deep and whole": (b"[" * 50_000 + b"]" * 50_000, "the line is too deeply nested"),
+    "a deep id": (b'{"id":' + b"[" * 500 + b"]" * 500 + b"}", "id must be a string or a number"),
     "a deep device": (
         b'{"expression":"true","device":{"x":' + b"[" * 900 + b"]" * 900 + b"}}",
         "match",
     ),
     "a deep device with an escape": (
         b'{"expression":"tru\\u0065","device":{"x":' + b"[" * 900 + b"]" * 900 + b"}}",
-        "nested too deep",
+        "too deeply nested",
     ),
     "a deep attribute": (
         b'{"expression":"true","device":{"attributes":{"a":'
@@ -704,22 +723,25 @@ BAD: dict[str, tuple[bytes, str]] = {
     ),
     "huge": (b'{"id": 1, "expression": "' + b"x" * 30_000_000 + b'"}', "longer than 4 MiB"),
     "as long as allowed": (question(x="y" * (4 * 2**20 - 60)), "match"),
-    "a list": (b"[]", "a question is an object"),
-    "a text": (b'"true"', "a question is an object"),
-    "nothing": (b"null", "a question is an object"),
-    "no expression": (b'{"id": 7}', "a question has an expression"),
-    "an expression that is a number": (question(expression=5), "a question has an expression"),
-    "a kind that is not known": (question(kind="x"), "kind is one of selector, derived, not 'x'"),
-    "a kind that is a list": (question(kind=[]), "kind is one of selector, derived, not a list"),
-    "an id that is an object": (question(id={}), "id is text or a number, not an object"),
-    "a device that is a list": (question(device=[]), "a device is an object, not a list"),
-    "a device that is a number": (question(device=0), "a device is an object, not 0"),
-    "a device that is a text": (question(device="x"), "a device is an object, not 'x'"),
+    "a list": (b"[]", "the line is not a JSON object"),
+    "a text": (b'"true"', "the line is not a JSON object"),
+    "nothing": (b"null", "the line is not a JSON object"),
+    "no expression": (b'{"id": 7}', "expression is missing or not a string"),
+    "an expression that is a number": (
+        question(expression=5),
+        "expression is missing or not a string",
+    ),
+    "a kind that is not known": (question(kind="x"), "kind must be selector or derived, not 'x'"),
+    "a kind that is a list": (question(kind=[]), "kind must be selector or derived, not a list"),
+    "an id that is an object": (question(id={}), "id must be a string or a number, not an object"),
+    "a device that is a list": (question(device=[]), "a device must be an object, not a list"),
+    "a device that is a number": (question(device=0), "a device must be an object, not 0"),
+    "a device that is a text": (question(device="x"), "a device must be an object, not 'x'"),
     "a driver that is a number": (question(device={"driver": 5}), "driver and pool"),
     "attributes that are a list": (question(device={"attributes": []}), "device.attributes"),
     "an attribute that is a text": (
         question(device={"attributes": {"a": "x"}}),
-        "not an attribute",
+        "not an object",
     ),
     "an attribute of a wrong type": (
         question(device={"attributes": {"a": {"int": "x"}}}),
@@ -757,9 +779,9 @@ BAD: dict[str, tuple[bytes, str]] = {
         question(device={"attributes": {"a": {"version": "x"}}}),
         "parse semantic version",
     ),
-    "an expression of nothing": (question(expression=""), "the expression ends where"),
+    "an expression of nothing": (question(expression=""), "unexpected end of expression"),
     "an expression of zeros": (question(expression="\0" * 100), "compileError"),
-    "a lone surrogate": (b'{"id": 7, "expression": "\\ud800"}', "does not belong"),
+    "a lone surrogate": (b'{"id": 7, "expression": "\\ud800"}', "unexpected"),
     "a key twice": (b'{"id": 7, "expression": "nope", "expression": "true"}', "match"),
 }
 
@@ -769,6 +791,7 @@ LONG = 'lists.range(100000).map(x, "aaaaaaaaaa").join("")'
 
 
 class TestHostile:
+    @pytest.mark.slow
     def test_every_hostile_expression_ends(self) -> None:
         """Nested loops, texts and lists that grow, deep nesting, long ones, patterns: each has an
         answer within seconds, all of them in one process of less than 1 GiB.
@@ -783,7 +806,7 @@ class TestHostile:
                 kind = verdict(answer)[0]
                 kinds[kind] = kinds.get(kind, 0) + 1
                 if len(text.encode()) > 10 * 1024:
-                    assert "bytes long, 10240 are allowed" in answer["compileError"], name
+                    assert "bytes long, at most 10240 are allowed" in answer["compileError"], name
         assert slowest[0] < 10.0, slowest
         after = resource.getrusage(resource.RUSAGE_CHILDREN).ru_maxrss
         assert max(before, after) * 1024 < GIB
@@ -802,9 +825,9 @@ class TestHostile:
         ],
     )
     def test_the_limit_of_costs_ends_it(self, expression: str, error: str) -> None:
-        began = time.monotonic()
+        began = process_figures.children_processor()
         found = answered(expression)
-        assert time.monotonic() - began < 10.0
+        assert process_figures.children_processor() - began < 10.0
         assert error in found["evalError"]
 
     @pytest.mark.parametrize("character", ["a", "\u00fc", "\U0001f600"])
@@ -820,14 +843,14 @@ class TestHostile:
         assert answered(text)["match"] is True
         done = cel(text, "--timeout", "0.001", device=DEVICE)
         assert done.returncode == 1
-        assert "operation interrupted: the deadline is over" in done.stdout
+        assert "operation interrupted: deadline exceeded" in done.stdout
         with Asking("--timeout", "0.001") as asked:
             assert "operation interrupted" in asked.ask({"expression": text})["evalError"]
             assert asked.ask({"expression": "true"})["match"] is True, "each has its own time"
 
 
 def expressions() -> Iterator[tuple[str, str]]:
-    """Those that the reference is asked as well, and some that it should not be asked."""
+    """Those that cel-go is asked as well, and some that it should not be asked."""
     for name, text in cel_hostile.hostile():
         if not name.startswith(("edge", "pair")):
             yield name, text

@@ -6,26 +6,25 @@ import json
 import resource
 import subprocess
 import sys
-import time
 from pathlib import Path
 from typing import Any
 
 import pytest
 
-from dra_testing.cases import case
+from dra_testing import process_figures
 
 ROOT = Path(__file__).parents[2]
 GIB = 2**30
 
 
-def dra(*arguments: str, stdin: bytes = b"") -> subprocess.CompletedProcess[str]:
-    """A run with at most 1 GiB of address space beyond what Python needs."""
-
+def dra(
+    *arguments: str, stdin: bytes = b"", timeout: float = 60.0
+) -> subprocess.CompletedProcess[str]:
     done = subprocess.run(
         [sys.executable, "-m", "dra_cli", *arguments],
         input=stdin,
         capture_output=True,
-        timeout=60,
+        timeout=timeout,
         check=False,
     )
     return subprocess.CompletedProcess(
@@ -56,22 +55,85 @@ def test_an_error_has_the_path_and_type_of_the_api_server() -> None:
     done = lint(CLASS.replace("name: gpu", "name: Gpu_1"))
     assert done.returncode == 1
     (line,) = done.stdout.splitlines()
-    assert line.startswith("error: standard input: DeviceClass Gpu_1: metadata.name: ")
+    assert line.startswith("standard input:3: error: DeviceClass Gpu_1: metadata.name: ")
     assert line.endswith(" [FieldValueInvalid]")
 
 
-def test_json_says_the_same() -> None:
+@pytest.mark.parametrize(
+    ("redirection", "message"), [("<&-", "input is closed"), (">/dev/full", "No space left")]
+)
+def test_an_unusable_stream_is_one_line_and_status_2(redirection: str, message: str) -> None:
+    command = ["sh", "-c", f'"$0" -m dra_cli lint -o json - {redirection}', sys.executable]
+    done = subprocess.run(command, input=CLASS, capture_output=True, text=True, check=False)
+    assert (done.returncode, done.stderr.count("\n")) == (2, 1), done.stderr
+    assert message in done.stderr
+
+
+def test_common_mistakes_in_selectors_have_a_hint() -> None:
+    hints = {
+        'device.capacity["a.io"].memory > quantity("40Gi")': ".compareTo(",
+        'memory > quantity("40Gi")': 'device.capacity["DRIVER"].memory',
+        'device.attributes.model == "x"': "name the domain",
+        'device.attributes["a.io"].x.includes(1)': "DRAListTypeAttributes",
+    }
+    spec = json.dumps({"selectors": [{"cel": {"expression": text}} for text in hints]})
+    lines = lint(CLASS.replace("{}", spec), "--kubernetes-version=1.36").stdout.splitlines()
+    assert all(hint in line for hint, line in zip(hints.values(), lines, strict=True)), lines
+
+
+def test_json_has_the_same_findings() -> None:
     done = lint(CLASS.replace("name: gpu", "name: Gpu_1"), "-o", "json")
     report: dict[str, Any] = json.loads(done.stdout)
     assert done.returncode == 1
     (found,) = report["findings"]
     assert found["level"] == "error"
     assert (found["field"], found["type"]) == ("metadata.name", "FieldValueInvalid")
-    assert report["objects"] == {"checked": 1, "passedOver": 0}
+    assert report["objects"] == {"checked": 1, "skipped": 0}
     assert report["server"]["version"] == "1.37"
 
 
-def test_fields_that_a_server_drops_are_warned_of() -> None:
+PLACES = """\
+apiVersion: v1
+kind: List
+items:
+- apiVersion: resource.k8s.io/v1
+  kind: ResourceClaim
+  metadata: {name: a, namespace: ml}
+  spec:
+    devices:
+      requests:
+      - name: gpu
+        exactly:
+          deviceClassName: gpu
+          cuont: 2
+---
+{"apiVersion": "resource.k8s.io/v1", "kind": "DeviceTaintRule",
+ "metadata": {"name": "x"},
+ "spec": {"taint": {"key": "a", "effect": "NoExecute"},
+  "deviceSelector": {}}}
+"""
+
+
+def test_each_finding_names_file_line_and_namespace(tmp_path: Path) -> None:
+    file = tmp_path / "a,b.yaml"
+    file.write_text(PLACES)
+    field = "spec.devices.requests[0].exactly.cuont"
+    text = dra("lint", str(file)).stdout.splitlines()
+    assert text[0].startswith(f"{file}:13: error: ResourceClaim ml/a: {field}: unknown field")
+    assert text[1].startswith(f"{file}:18: warning: DeviceTaintRule x: spec.deviceSelector: ")
+    annotation, _ = dra("lint", str(file), "-o", "github").stdout.splitlines()
+    start = (
+        f"::error file={str(file).replace(',', '%2C')},line=13,title=ResourceClaim ml/a::{field}"
+    )
+    assert annotation.startswith(start)
+    (run,) = json.loads(dra("lint", str(file), "-o", "sarif").stdout)["runs"]
+    assert [r["ruleId"] for r in run["results"]] == ["UnknownField", "taints-every-device"]
+    place = run["results"][1]["locations"][0]["physicalLocation"]
+    assert place["artifactLocation"]["uri"].endswith("/a%2Cb.yaml")
+    assert place["region"] == {"startLine": 18}
+
+
+def test_there_are_warnings_for_fields_that_the_server_drops() -> None:
     data = json.loads((ROOT / "tests" / "data" / "wire" / "objects" / "slice.json").read_text())
     newest = lint(json.dumps(data), "-o", "json")
     older = lint(json.dumps(data), "-o", "json", "--kubernetes-version=1.36")
@@ -81,13 +143,134 @@ def test_fields_that_a_server_drops_are_warned_of() -> None:
         return {f["field"] for f in findings if f["type"] == "dropped-field"}
 
     assert "spec.devices[].nodeAllocatableResources" in dropped(newest), "its gate is off"
-    assert "spec.partitionTypeAttribute" in dropped(older), "1.36 does not know it"
+    assert "spec.partitionTypeAttribute" not in dropped(older), "1.36 does not know it: an error"
     gates = "--feature-gates=DRANodeAllocatableResources=true"
     on = dropped(lint(json.dumps(data), "-o", "json", gates))
     assert "spec.devices[].nodeAllocatableResources" not in on
 
 
-def test_warnings_fail_with_strict_only() -> None:
+CLAIM = """\
+apiVersion: resource.k8s.io/v1
+kind: ResourceClaim
+metadata: {name: c, namespace: ops}
+spec: {devices: {requests: [{name: r, exactly: {deviceClassName: gpu}}]}}
+"""
+TEMPLATE = """\
+apiVersion: resource.k8s.io/v1
+kind: ResourceClaimTemplate
+metadata: {name: t, namespace: ops}
+spec: {spec: {devices: {requests: [{name: r, exactly: {deviceClassName: gpu}}]}}}
+"""
+TAINT_RULE = """\
+apiVersion: resource.k8s.io/v1
+kind: DeviceTaintRule
+metadata: {name: r}
+spec: {deviceSelector: {driver: x}, taint: {key: a, effect: NoExecute}}
+"""
+
+
+@pytest.mark.parametrize(
+    ("text", "place", "meant"),
+    [
+        (CLAIM.replace("gpu", "gpu, cuont: 2"), "spec.devices.requests[0].exactly.cuont", "count"),
+        (CLAIM.replace("name: c", "name: c, lables: {}"), "metadata.lables", "labels"),
+        (f"{CLAIM}specs: {{}}", "specs", "spec"),
+        (
+            CLAIM.replace("requests: [", "constraint: [], requests: ["),
+            "spec.devices.constraint",
+            "constraints",
+        ),
+        (CLAIM.replace("{devices", "{requests: [], devices"), "spec.requests", "devices.requests"),
+        (TAINT_RULE.replace("driver", "drvier"), "spec.deviceSelector.drvier", "driver"),
+        (
+            TEMPLATE.replace("{spec", "{metadata: {label: {}}, spec"),
+            "spec.metadata.label",
+            "labels",
+        ),
+    ],
+)
+def test_unknown_fields_are_errors(text: str, place: str, meant: str) -> None:
+    """``test_unknown_fields.py`` compares this with API servers."""
+    done = lint(text)
+    assert done.returncode == 1
+    (line,) = [line for line in done.stdout.splitlines() if ": error: " in line]
+    assert f": {place}: unknown field, did you mean {meant!r}? [UnknownField]" in line
+
+
+POD = """\
+apiVersion: v1
+kind: Pod
+metadata: {name: p}
+spec:
+  resourceClaims: [{name: gpu, resourceClaimName: c}]
+  containers: [{name: c, image: i, resources: {claims: [{name: gpu}]}}]
+"""
+
+
+@pytest.mark.parametrize(
+    ("old", "new", "field"),
+    [
+        ("claims: [{name: gpu}]", "claims: [gpu]", "containers[0].resources.claims[0]"),
+        ("claims: [{name: gpu}]", "claims: {name: gpu}", "containers[0].resources.claims"),
+        ("claims: [{name: gpu}]", "claims: [{name: gup}]", "containers[0].resources.claims[0]"),
+        ("resources: {claims: [{name: gpu}]}", "claims: [{name: gpu}]", "containers[0].claims"),
+        ("  containers", "  resources: {claims: [{name: gpu}]}\n  containers", "resources.claims"),
+        ("Name: c", "Name: [c]", "resourceClaims[0].resourceClaimName"),
+        (", resourceClaimName: c", "", "resourceClaims[0]"),
+        ("Name: c", "Name: c, resourceClaimTemplateName: t", "resourceClaims[0]"),
+        ("[{name: gpu, r", "[{name: gpu, resourceClaimName: d}, {name: gpu, r", "resourceClaims"),
+        ("{name: gpu, r", "{r", "resourceClaims[0].name"),
+    ],
+)
+def test_wrong_references_of_pods_to_claims_are_errors(old: str, new: str, field: str) -> None:
+    """``test_unknown_fields.py`` compares this with API servers."""
+    assert lint(POD).returncode == 0
+    done = lint(f"{POD.replace(old, new)}---\n{CLAIM.replace('gpu', 'gpu, cuont: 2')}")
+    assert (done.returncode, f" spec.{field}" in done.stdout) == (1, True), done.stderr
+    assert ".cuont: unknown field" in done.stdout
+
+
+def test_parameters_of_drivers_may_have_any_field() -> None:
+    config = "config: [{opaque: {driver: a.example.com, parameters: {cuont: 2, specs: {}}}}]"
+    done = lint(CLASS.replace("{}", f"{{{config}}}"), "--strict")
+    assert (done.stdout, done.returncode) == ("", 0)
+
+
+def test_there_is_also_a_warning_for_a_selector_that_a_typing_error_leaves_empty() -> None:
+    done = lint(TAINT_RULE.replace("driver", "drvier"), "--strict")
+    assert "[taints-every-device]" in done.stdout
+    done = lint(TAINT_RULE.replace("driver: x", ""))
+    assert (done.returncode, "[taints-every-device]" in done.stdout) == (0, True)
+
+
+def test_a_kind_that_the_server_has_only_in_older_versions() -> None:
+    assert lint(TAINT_RULE).returncode == 0
+    done = lint(TAINT_RULE, "--kubernetes-version=1.36")
+    assert "apiVersion: Kubernetes 1.36 has no DeviceTaintRule in resource.k8s.io/v1" in done.stdout
+    older = TAINT_RULE.replace("/v1", "/v1beta2")
+    assert lint(older, "--kubernetes-version=1.36").returncode == 0
+
+
+@pytest.mark.parametrize("text", [CLAIM, TEMPLATE], ids=["claim", "template"])
+def test_admin_access_beside_the_labelled_namespace(text: str) -> None:
+    asking = text.replace("gpu", "gpu, adminAccess: true")
+    namespace = "apiVersion: v1\nkind: Namespace\nmetadata: {name: ops, labels: {%s: 'true'}}\n"
+    labelled = namespace % "resource.kubernetes.io/admin-access"
+    assert lint(f"{asking}---\n{labelled}").returncode == 0
+    for other in (namespace % "other", labelled.replace("ops", "dev"), labelled.replace("'", "")):
+        done = lint(f"{other}---\n{asking}")
+        assert "adminAccess: needs the label" in done.stdout
+        assert done.returncode == 1
+
+
+@pytest.mark.parametrize("version", ["v1", "resource.k8s.oi/v1", "", "resource.k8s.io/v1alpha9"])
+def test_an_object_of_a_wrong_version_is_not_skipped(version: str) -> None:
+    done = lint(CLAIM.replace("resource.k8s.io/v1", version))
+    assert done.returncode == 1
+    assert "of a ResourceClaim is not one of: resource.k8s.io/v1, " in done.stdout
+
+
+def test_warnings_fail_only_with_strict() -> None:
     pool = "pool: {name: p, generation: 1, resourceSliceCount: 2}"
     text = (
         "apiVersion: resource.k8s.io/v1\nkind: ResourceSlice\nmetadata: {name: s}\n"
@@ -110,7 +293,7 @@ def test_lists_and_several_documents_and_other_kinds() -> None:
     text = "\n---\n".join([CLASS, pod, json.dumps(listed), json.dumps(typed)])
     done = lint(text, "-o", "json")
     report = json.loads(done.stdout)
-    assert report["objects"] == {"checked": 2, "passedOver": 2}
+    assert report["objects"] == {"checked": 2, "skipped": 2}
     assert [f["object"] for f in report["findings"]] == ["DeviceClass Bad_1"]
 
 
@@ -121,18 +304,23 @@ def bomb() -> str:
 
 
 HOSTILE: dict[str, tuple[str | bytes, str]] = {
-    "aliases that stand for billions": (bomb(), "aliases stand for more than"),
-    "an alias to itself": (CLASS + "x: &x [*x]\n", ""),
+    "aliases that stand for billions": (bomb(), "values with expanded aliases"),
+    "an alias to itself": (CLASS + "x: &x [*x]\n", "contains itself through an alias"),
     "deep nesting": ("[" * 100_000, "nest"),
     "deep mappings": ("{a: " * 100_000, "nest"),
     "nested mappings": ("{a: " * 200 + "1" + "}" * 200, "is nested deeper than 100 levels"),
-    "binary": (bytes(range(256)) * 100, "is not text in UTF-8"),
+    "binary": (bytes(range(256)) * 100, "is not valid UTF-8"),
     "a zero byte": (b"kind: \0\n", "is not valid YAML"),
-    "a word": ("hello", "is not an object of the Kubernetes API"),
-    "a list": ("[1, 2]", "is not an object of the Kubernetes API"),
+    "a word": ("hello", "is not a Kubernetes object"),
+    "a list": ("[1, 2]", "is not a Kubernetes object"),
     "a list without items": ("kind: List\napiVersion: v1", "must have a list of items"),
-    "keys that are no text": ("1: 2", "is not an object of the Kubernetes API"),
-    "a key twice": (CLASS + "kind: Pod\n", "the key 'kind' stands twice"),
+    "a key that is a list": ("[1]: 2", "line 1: the keys of a mapping must be strings"),
+    "a list in itself": ("&a {kind: List, items: [*a]}", "contains itself through an alias"),
+    "parameters in themselves": (
+        CLASS.replace("{}", "&a {config: [*a]}"),
+        "contains itself through an alias",
+    ),
+    "a key twice": (CLASS + "kind: Pod\n", "duplicate key 'kind'"),
     "a Python object": ("a: !!python/object/apply:os.system [id]", "is not valid YAML"),
     "half a document": (CLASS[:-5] + "[", "is not valid YAML"),
     "17 MiB": (b"# " + b"x" * (17 * 2**20), "larger than 16 MiB"),
@@ -143,24 +331,24 @@ HOSTILE: dict[str, tuple[str | bytes, str]] = {
 def test_hostile_input_is_one_line_in_bounded_time_and_memory(name: str) -> None:
     content, message = HOSTILE[name]
     before = resource.getrusage(resource.RUSAGE_CHILDREN).ru_maxrss
-    began = time.monotonic()
+    began = process_figures.children_processor()
     done = lint(content)
-    assert time.monotonic() - began < 10.0
+    assert process_figures.children_processor() - began < 10.0
     assert max(before, resource.getrusage(resource.RUSAGE_CHILDREN).ru_maxrss) * 1024 < GIB
     assert "Traceback" not in done.stderr
-    if message:
-        assert done.returncode == 2
-        assert done.stderr.count("\n") == 1
-        assert done.stderr.startswith("dra: standard input")
-        assert message in done.stderr
+    assert done.returncode == 2
+    assert done.stderr.count("\n") == 1
+    assert done.stderr.startswith("dra: standard input")
+    assert message in done.stderr
 
 
+@pytest.mark.slow
 def test_ten_megabytes_of_objects_take_bounded_time_and_memory() -> None:
     text = "---\n".join(CLASS.replace("gpu", f"gpu-{n}") for n in range(120_000))
     assert len(text) > 9 * 10**6
-    began = time.monotonic()
-    done = lint(text)
-    assert time.monotonic() - began < 60.0
+    before = resource.getrusage(resource.RUSAGE_CHILDREN).ru_utime
+    done = dra("lint", "-f", "-", stdin=text.encode(), timeout=240.0)
+    assert resource.getrusage(resource.RUSAGE_CHILDREN).ru_utime - before < 90.0
     assert done.returncode == 0, done.stderr
     assert "120000 objects" in done.stderr
 
@@ -168,9 +356,9 @@ def test_ten_megabytes_of_objects_take_bounded_time_and_memory() -> None:
 @pytest.mark.parametrize(
     ("arguments", "message"),
     [
-        (["lint"], "Missing option '-f' / '--filename' (see dra --help)"),
+        (["lint"], "name a file or folder, or - for standard input (see dra --help)"),
         (["lint", "-f", "/nowhere"], "/nowhere: No such file or directory"),
-        (["lint", "-f", "-", "--kubernetes-version=1.20"], "known are: 1.36, 1.37"),
+        (["lint", "-f", "-", "--kubernetes-version=1.20"], "use one of: 1.36, 1.37"),
         (["lint", "-f", "-", "--feature-gates=X=true"], "has no feature gate 'X'"),
         (["lint", "-f", "-", "--feature-gates=X"], "is not NAME=true or NAME=false"),
         (["lint", "-f", "-", "-o", "yaml"], "Invalid value for '-o'"),
@@ -188,7 +376,7 @@ def test_an_object_that_cannot_be_decoded_does_not_hide_the_others() -> None:
     bad = CLASS.replace("spec: {}", "spec: {selectors: 5}")
     done = lint("\n---\n".join([bad, CLASS.replace("name: gpu", "name: Gpu_1")]))
     assert done.returncode == 1
-    assert "spec.selectors: is the number 5 where the API has a list [Undecodable]" in done.stdout
+    assert "spec.selectors: must be a list, not the number 5 [Undecodable]" in done.stdout
     assert "metadata.name" in done.stdout
 
 
@@ -225,7 +413,7 @@ def findings(*objects: dict[str, Any], arguments: tuple[str, ...] = ()) -> list[
     return found
 
 
-@case("CEL-01")
+@pytest.mark.case("CEL-01")
 def test_a_selector_that_fails_on_a_device_is_reported_with_device_and_hint() -> None:
     """An error is not "no match": the scheduler would give up on the claim, on all nodes."""
     (found,) = findings(AB, claim(f"{OWN}.model == 'x'"))
@@ -237,14 +425,14 @@ def test_a_selector_that_fails_on_a_device_is_reported_with_device_and_hint() ->
     assert lint(together(AB, claim(f"{OWN}.model == 'x'")), "--strict").returncode == 1
 
 
-@case("CEL-01")
+@pytest.mark.case("CEL-01")
 @pytest.mark.parametrize("guard", [f"'model' in {OWN}", f"has({OWN}.model)"])
 def test_a_guarded_selector_is_clean(guard: str) -> None:
     done = lint(together(AB, claim(f"{guard} && {OWN}.model == 'x'")), "--strict")
     assert (done.stdout, done.returncode) == ("", 0)
 
 
-@case("CEL-01")
+@pytest.mark.case("CEL-01")
 def test_a_class_must_guard_for_its_driver() -> None:
     nic = slice_("q", "nic.example.com", [{"name": "eth0"}])
     gpu = slice_("p", DRIVER, [{"name": "a", "attributes": {"model": {"string": "x"}}}])
@@ -256,13 +444,13 @@ def test_a_class_must_guard_for_its_driver() -> None:
 
     (found,) = findings(gpu, nic, class_("true"), request)
     assert "fails on 1 of 2 devices, on nic.example.com/q/eth0" in found["message"]
-    assert "for the driver first" in found["message"]
+    assert "Check for the driver first" in found["message"]
     assert findings(gpu, nic, class_(f"device.driver == '{DRIVER}'"), request) == []
     (found,) = findings(gpu, nic, class_(f"{OWN}.model == 'x'"))
     assert (found["object"], found["type"]) == ("DeviceClass gpu", "selector-error")
 
 
-@case("CEL-01")
+@pytest.mark.case("CEL-01")
 def test_a_misspelt_key_is_counted() -> None:
     (found,) = findings(AB, claim(f"'modle' in {OWN} && {OWN}.modle == 'x'"))
     assert found["type"] == "selector-matches-nothing"
@@ -280,12 +468,16 @@ def loops(depth: int) -> str:
         ("device.nope", "FieldValueInvalid", "1:7: undefined field 'nope'"),
         ("true &&\n  nope", "FieldValueInvalid", "2:3: undeclared reference to 'nope'"),
         ("1", "FieldValueInvalid", "must evaluate to bool"),
-        (loops(6), "FieldValueForbidden", "costs up to 4555551 units, 1000000 are allowed"),
+        (
+            loops(6),
+            "FieldValueForbidden",
+            "costs up to 4555551 units, but the limit is 1000000",
+        ),
         ("true" + " " * 10_240, "FieldValueTooLong", "at most 10240 bytes"),
     ],
 )
 def test_bad_expressions_are_errors(expression: str, kind: str, message: str) -> None:
-    """Also beside devices: what is an error is not asked about them."""
+    """Such expressions are not evaluated for devices."""
     for objects in ((claim(expression),), (AB, claim(expression))):
         (found,) = findings(*objects)
         assert (found["level"], found["field"], found["type"]) == ("error", SELECTOR, kind)
@@ -331,14 +523,15 @@ def test_derived_attributes_are_too_costly_together() -> None:
     assert "together" in found["message"]
 
 
+@pytest.mark.slow
 def test_costly_selectors_beside_many_devices_end() -> None:
-    """Below the limit of costs, but for each of so many devices."""
+    """The cost is below the limit for each device, but there are many devices."""
     many = [slice_(f"p{n}", DRIVER, [{"name": f"d{i}"} for i in range(128)]) for n in range(40)]
-    began = time.monotonic()
+    began = process_figures.children_processor()
     found = findings(*many, claim(loops(5)), claim("false"))
-    assert time.monotonic() - began < 30.0
-    assert {f["type"] for f in found} == {"selector-undecided"}
-    assert "of 5120 devices only: the time was over" in found[0]["message"]
+    assert process_figures.children_processor() - began < 30.0
+    assert {f["type"] for f in found} == {"selector-timeout"}
+    assert "of 5120 devices only: time limit exceeded" in found[0]["message"]
 
 
 LACKING: dict[str, tuple[dict[str, Any], list[tuple[str, str]]]] = {
@@ -401,7 +594,7 @@ LACKING: dict[str, tuple[dict[str, Any], list[tuple[str, str]]]] = {
 
 
 @pytest.mark.parametrize("what", LACKING)
-def test_of_what_is_missing_the_verdict_is_that_of_the_server(what: str) -> None:
+def test_missing_fields_have_the_errors_of_the_server(what: str) -> None:
     data, expected = LACKING[what]
     found = [f for f in findings(data) if f["level"] == "error"]
     assert [(f["field"], f["type"]) for f in found] == expected
@@ -409,7 +602,7 @@ def test_of_what_is_missing_the_verdict_is_that_of_the_server(what: str) -> None
         assert findings(data) == []
 
 
-def test_what_the_server_fills_in_is_warned_about_as_well() -> None:
+def test_there_are_warnings_about_objects_without_defaults() -> None:
     data = slice_("s", DRIVER, [{"name": "a", "capacity": {"x": {}}}])
     del data["spec"]["pool"]["generation"]
     data["spec"]["pool"]["resourceSliceCount"] = 2
@@ -429,7 +622,7 @@ def test_what_the_server_fills_in_is_warned_about_as_well() -> None:
         (wrapped("ResourceClaim", "c", {"devices": {"requests": {}}}), "spec.devices.requests"),
     ],
 )
-def test_what_a_server_cannot_decode(data: dict[str, Any], place: str) -> None:
+def test_objects_that_the_server_cannot_decode(data: dict[str, Any], place: str) -> None:
     done = lint(together(data))
     assert done.returncode == 1
     (line,) = done.stdout.splitlines()

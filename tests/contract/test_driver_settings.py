@@ -1,6 +1,6 @@
-"""Settings: where they come from, and what the driver says to wrong ones.
+"""Settings: their sources, and messages about invalid ones.
 
-What it says is in ``tests/data/driver/refusals.json``, folders replaced by ``<tmp>``.
+The messages are in ``tests/data/driver/refusals.json``, with ``<tmp>`` for folders.
 """
 
 from __future__ import annotations
@@ -22,18 +22,11 @@ from typing import TYPE_CHECKING, Any
 import pytest
 
 from dra_driver.profiles.gpu import GpuProfile
-from dra_testing.driver_process import DriverProcess
+from dra_testing.driver_harness import VENDOR, VENDOR_PROGRAM, DriverHarness, run_to_end
+from dra_testing.driver_process import PROGRAM, DriverProcess, plain_environment
 from dra_testing.forked_drivers import ForkedDrivers
-from dra_testing.places import (
-    HAND,
-    HAND_PROGRAM,
-    PROGRAM,
-    Place,
-    kubeconfig,
-    plain_environment,
-    run_to_end,
-)
-from dra_testing.polling import until
+from testcluster import kubeconfig
+from testcluster.polling import wait_for
 
 if TYPE_CHECKING:
     from testcluster.cluster import Cluster
@@ -44,6 +37,9 @@ ROOT = Path(__file__).resolve().parents[2]
 GOLDEN = ROOT / "tests" / "data" / "driver" / "refusals.json"
 FLAGS = {
     "--cdi-dir",
+    "--claim-timeout",
+    "--on-orphan",
+    "--orphan-interval",
     "--config",
     "--driver-name",
     "--generations",
@@ -70,9 +66,9 @@ FLAGS = {
 
 @dataclass(frozen=True)
 class Wrong:
-    """A wrong setting. ``<tmp>`` in texts is a folder; ``files`` are made in it (None: a folder).
+    """An invalid setting. ``<tmp>`` is a folder; ``files`` are created in it (None: a folder).
 
-    The other settings are right, as far as ``arguments`` does not give them. ``read_only`` is a
+    The other settings are valid unless ``arguments`` sets them. ``read_only`` is a
     folder below ``<tmp>`` on a file system that cannot be written.
     """
 
@@ -198,7 +194,7 @@ WRONG: dict[str, Wrong] = {
     "settings file with a bad log level": _config("log-level: loud\n"),
 }
 
-#: Values in a settings file that are not of the setting's kind, and what the answer has to name.
+#: Values of the wrong type in a settings file, and a part of the message.
 WRONG_KINDS: dict[str, str] = {
     "rescan-interval: [1]": "rescan-interval",
     "rescan-interval: {a: 1}": "rescan-interval",
@@ -219,7 +215,7 @@ WRONG_KINDS: dict[str, str] = {
     "options: {count: [1, 2]}": "count",
 }
 
-#: Settings that are there and have no value are as if they were not there.
+#: Settings without a value in the file.
 EMPTY = ["rescan-interval", "log-level", "log-format", "profile", "driver-name", "options"]
 
 WRONG_ALONE: dict[str, Wrong] = {
@@ -235,7 +231,7 @@ ALL = WRONG | WRONG_ALONE | {f"file: {text}": _config(f"{text}\n") for text in W
 
 
 def outcome(wrong: Wrong, forked: ForkedDrivers) -> tuple[subprocess.CompletedProcess[str], str]:
-    """What the driver does, and the folder it was given."""
+    """Run the driver; returns its result, and the folder that it used."""
     with tempfile.TemporaryDirectory(prefix="drv") as name:
         folder = Path(name)
 
@@ -249,11 +245,11 @@ def outcome(wrong: Wrong, forked: ForkedDrivers) -> tuple[subprocess.CompletedPr
                 (folder / file).write_bytes(content)
         usual = {
             "--node-name": "n1",
-            "--kubeconfig": str(kubeconfig(folder / "kubeconfig")),
+            "--kubeconfig": str(kubeconfig.write(folder / "kubeconfig")),
             "--kubelet-root": f"{name}/k",
             "--cdi-dir": f"{name}/cdi",
         }
-        # What the file gives is not to be covered by a flag.
+        # Flags must not override the file.
         in_file = wrong.files.get("settings.yaml") or b""
         covered = {flag for flag in usual if in_file.startswith(f"{flag[2:]}:".encode())}
         given = [f"{k}={v}" for k, v in usual.items() if k not in {*wrong.without, *covered}]
@@ -267,7 +263,7 @@ def outcome(wrong: Wrong, forked: ForkedDrivers) -> tuple[subprocess.CompletedPr
 
 
 def read_only(folder: Path) -> list[str]:
-    """The program with a read-only file system at ``folder``, which goes when it ends."""
+    """The program with a read-only file system mounted at ``folder``."""
     more = [] if os.geteuid() == 0 else ["--map-root-user"]
     mount = f"mount -t tmpfs -o ro none {shlex.quote(str(folder))}"
     return ["unshare", "--mount", *more, "sh", "-c", f'{mount} && exec "$@"', "sh", *PROGRAM]
@@ -275,13 +271,13 @@ def read_only(folder: Path) -> list[str]:
 
 @pytest.fixture(scope="module")
 def forked() -> Iterator[ForkedDrivers]:
-    drivers = ForkedDrivers(plain_environment(HAND_PROGRAM["environment"]))
+    drivers = ForkedDrivers(plain_environment(VENDOR_PROGRAM["environment"]))
     yield drivers
     drivers.close()
 
 
 def refusal(wrong: Wrong, forked: ForkedDrivers) -> str:
-    """The one line that the driver says, folders replaced."""
+    """The message of the driver, with ``<tmp>`` for the folder."""
     done, folder = outcome(wrong, forked)
     assert "Traceback" not in done.stderr, done.stderr
     assert done.returncode == 2, done.stderr
@@ -292,45 +288,47 @@ def refusal(wrong: Wrong, forked: ForkedDrivers) -> str:
     assert len(done.stderr) < 1000
     words = done.stderr.removeprefix("dra-driver: ").split()
     text = " ".join(words).replace(folder, "<tmp>")
-    return re.sub(r"it has \d+ bytes", "it has N bytes", text)
+    return re.sub(r"has \d+ bytes", "has N bytes", text)
 
 
 @pytest.mark.parametrize("name", WRONG)
-def test_a_wrong_setting_is_one_line_and_status_2(name: str, forked: ForkedDrivers) -> None:
+def test_an_invalid_setting_is_reported_on_one_line_with_status_2(
+    name: str, forked: ForkedDrivers
+) -> None:
     assert refusal(ALL[name], forked) == json.loads(GOLDEN.read_text())[name]
 
 
-def test_every_line_of_the_golden_file_is_checked() -> None:
+def test_the_golden_file_has_no_other_lines() -> None:
     assert sorted(json.loads(GOLDEN.read_text())) == sorted(WRONG)
 
 
 @pytest.mark.parametrize("name", WRONG_ALONE)
-def test_a_setting_that_nobody_expects_is_one_line_and_status_2(
+def test_an_unusual_setting_is_reported_on_one_line_with_status_2(
     name: str, forked: ForkedDrivers
 ) -> None:
     assert refusal(ALL[name], forked)
 
 
 @pytest.mark.parametrize("text", WRONG_KINDS)
-def test_a_value_of_the_wrong_kind_in_the_file_is_named(text: str, forked: ForkedDrivers) -> None:
+def test_a_value_of_the_wrong_type_in_the_file_is_named(text: str, forked: ForkedDrivers) -> None:
     assert WRONG_KINDS[text] in refusal(ALL[f"file: {text}"], forked)
 
 
 def test_settings_without_a_value_in_the_file_have_their_defaults(
     short_path: Path, start_driver: Start
 ) -> None:
-    place = Place(short_path)
+    harness = DriverHarness(short_path)
     file = short_path / "settings.yaml"
     file.write_text("".join(f"{name}:\n" for name in EMPTY))
 
-    driver = start_driver(*place.arguments(f"--config={file}"))
+    driver = start_driver(*harness.arguments(f"--config={file}"))
 
     assert driver.wait_for("serving")["driver"] == GpuProfile.DRIVER_NAME
-    assert driver.events("a thread ended unexpectedly") == []
+    assert driver.events("thread failed") == []
     assert driver.stop() == 0
 
 
-def test_without_its_extra_the_program_says_what_to_install() -> None:
+def test_without_its_extra_the_program_names_the_package_to_install() -> None:
     path = os.pathsep.join(str(ROOT / part) for part in ("core", "driver", "protos"))
     environment = {"PYTHONPATH": path, "PATH": os.environ["PATH"]}
     done = subprocess.run(
@@ -352,7 +350,7 @@ def test_without_its_extra_the_program_says_what_to_install() -> None:
 
 @pytest.fixture
 def broken_package(tmp_path: Path) -> Mapping[str, str]:
-    """Environment in which a package with a profile is installed that cannot be imported."""
+    """An environment with a profile that cannot be imported."""
     info = tmp_path / "broken-1.0.dist-info"
     info.mkdir()
     (info / "METADATA").write_text("Metadata-Version: 2.1\nName: broken\nVersion: 1.0\n")
@@ -362,7 +360,7 @@ def broken_package(tmp_path: Path) -> Mapping[str, str]:
     }
 
 
-def test_a_profile_whose_package_is_broken_is_one_line_and_status_2(
+def test_a_profile_that_cannot_be_imported_is_reported_on_one_line_with_status_2(
     broken_package: Mapping[str, str],
 ) -> None:
     done = run_to_end(["--node-name=n1", "--profile=broken"], broken_package)
@@ -373,7 +371,7 @@ def test_a_profile_whose_package_is_broken_is_one_line_and_status_2(
     assert "no_such_module" in done.stderr
 
 
-def test_a_profile_whose_package_is_broken_does_not_spoil_the_help(
+def test_a_profile_that_cannot_be_imported_does_not_break_the_help(
     broken_package: Mapping[str, str],
 ) -> None:
     done = run_to_end(["--help"], broken_package)
@@ -395,10 +393,49 @@ def test_help_has_every_flag_and_every_option_of_every_profile(flag: str) -> Non
 
 
 def test_help_of_a_vendors_program_has_the_vendors_profiles() -> None:
-    done = run_to_end(["--help"], HAND_PROGRAM["environment"], HAND_PROGRAM["program"])
+    done = run_to_end(["--help"], VENDOR_PROGRAM["environment"], VENDOR_PROGRAM["program"])
     assert done.returncode == 0
-    for part in ("Profile hand (for tests)", "Profile plain", "colour=red", "Profile gpu"):
+    for part in ("Profile vendor (for tests)", "Profile plain", "colour=red", "Profile gpu"):
         assert part in done.stdout
+
+
+def vendor_program(statement: str) -> tuple[str, ...]:
+    """A vendor's program that runs a statement before it starts."""
+    lines = (
+        "import os, time; from dra_driver import api",
+        "from dra_driver.profiles.gpu import GpuProfile as Mine; profiles = {'mine': Mine}",
+        statement,
+        "raise SystemExit(api.main(profiles=profiles))",
+    )
+    return sys.executable, "-c", "\n".join(lines)
+
+
+@pytest.mark.parametrize(
+    ("mistake", "message"),
+    [
+        ("del Mine.OPTIONS", "add OPTIONS = () to its class"),
+        ("del Mine.unprepare", "has no method unprepare()"),
+        ("profiles['other'] = Mine", "--profile is missing"),
+    ],
+)
+def test_mistakes_of_vendors_are_named(short_path: Path, mistake: str, message: str) -> None:
+    done = run_to_end(DriverHarness(short_path).arguments(), program=vendor_program(mistake))
+    assert (done.returncode, done.stderr.count("\n")) == (2, 1), done.stderr
+    assert message in done.stderr
+
+
+def test_sigterm_ends_a_constructor_that_waits(short_path: Path, start_driver: Start) -> None:
+    program = vendor_program("Mine.__init__ = lambda *_: print('x', flush=True) or time.sleep(99)")
+    driver = start_driver(*DriverHarness(short_path).arguments(), program=program)
+    driver.wait_for("x")
+    assert driver.stop(20) == 0
+
+
+def test_with_umask_0_only_the_owner_may_write(short_path: Path, start_driver: Start) -> None:
+    harness = DriverHarness(short_path)
+    start_driver(*harness.arguments(), program=vendor_program("os.umask(0)")).wait_for("serving")
+    folders = harness.kubelet_root, harness.plugin_dir.parent, harness.plugin_dir, harness.cdi
+    assert not [path for path in folders if path.stat().st_mode & 0o022]
 
 
 def test_version_is_that_of_the_package() -> None:
@@ -409,10 +446,12 @@ def test_version_is_that_of_the_package() -> None:
 
 
 @pytest.mark.parametrize("name", ["VERSION", "HELP"])
-def test_variables_are_for_settings_only(short_path: Path, start_driver: Start, name: str) -> None:
-    """DRA_DRIVER_VERSION is what a manifest may well set for purposes of its own."""
+def test_help_and_version_have_no_variables(
+    short_path: Path, start_driver: Start, name: str
+) -> None:
+    """A manifest may use DRA_DRIVER_VERSION for something else."""
     environment = {f"DRA_DRIVER_{name}": "1"}
-    driver = start_driver(*Place(short_path).arguments(), environment=environment)
+    driver = start_driver(*DriverHarness(short_path).arguments(), environment=environment)
     driver.wait_for("serving")
 
 
@@ -420,11 +459,11 @@ def test_variables_are_for_settings_only(short_path: Path, start_driver: Start, 
 def test_flags_win_over_environment_over_file_over_defaults(
     short_path: Path, start_driver: Start, given: str
 ) -> None:
-    place = Place(short_path)
+    harness = DriverHarness(short_path)
     file = short_path / "settings.yaml"
     order = ["default", "file", "environment", "flag"]
     known = order[: order.index(given) + 1]
-    lines = [f"kubelet-root: {place.kubelet_root}"]
+    lines = [f"kubelet-root: {harness.kubelet_root}"]
     lines += ["driver-name: file.example.com"] if "file" in known else []
     file.write_text("\n".join(lines))
     environment = {
@@ -433,7 +472,7 @@ def test_flags_win_over_environment_over_file_over_defaults(
     }
     if "environment" in known:
         environment["DRA_DRIVER_DRIVER_NAME"] = "environment.example.com"
-    arguments = [f"--kubeconfig={place.credentials}", f"--cdi-dir={place.cdi}"]
+    arguments = [f"--kubeconfig={harness.credentials}", f"--cdi-dir={harness.cdi}"]
     if "flag" in known:
         arguments.append("--driver-name=flag.example.com")
 
@@ -442,121 +481,126 @@ def test_flags_win_over_environment_over_file_over_defaults(
     expected = GpuProfile.DRIVER_NAME if given == "default" else f"{given}.example.com"
     assert serving["driver"] == expected
     assert serving["node"] == "node-of-the-environment"
-    assert serving["socket"] == f"{place.kubelet_root}/plugins/{expected}/dra.sock"
+    assert serving["socket"] == f"{harness.kubelet_root}/plugins/{expected}/dra.sock"
 
 
 @pytest.fixture
-def on_node(short_path: Path, control_plane: Cluster) -> Iterator[tuple[Place, Cluster]]:
-    """A place whose node the cluster knows, and the cluster."""
-    place = Place(short_path, control_plane.kubeconfig)
-    node = {"apiVersion": "v1", "kind": "Node", "metadata": {"name": place.node}}
+def on_node(short_path: Path, control_plane: Cluster) -> Iterator[tuple[DriverHarness, Cluster]]:
+    """A harness whose Node exists, and the cluster."""
+    harness = DriverHarness(short_path, control_plane.kubeconfig)
+    node = {"apiVersion": "v1", "kind": "Node", "metadata": {"name": harness.node}}
     control_plane.api("POST", "/api/v1/nodes", node)
-    yield place, control_plane
-    control_plane.api("DELETE", f"/api/v1/nodes/{place.node}")
-    # The slices go with the node that owns them.
-    until("the slices are gone", lambda: not slices(place, control_plane))
+    yield harness, control_plane
+    control_plane.api("DELETE", f"/api/v1/nodes/{harness.node}")
+    # The garbage collector deletes the slices.
+    wait_for("the slices are deleted", lambda: not slices(harness, control_plane))
 
 
 _SLICES = "/apis/resource.k8s.io/v1/resourceslices"
 
 
-def slices(place: Place, cluster: Cluster) -> list[dict[str, Any]]:
-    listed = cluster.api("GET", f"{_SLICES}?fieldSelector=spec.nodeName={place.node}")
+def slices(harness: DriverHarness, cluster: Cluster) -> list[dict[str, Any]]:
+    listed = cluster.api("GET", f"{_SLICES}?fieldSelector=spec.nodeName={harness.node}")
     found: list[dict[str, Any]] = listed["items"]
     return found
 
 
-def published(place: Place, cluster: Cluster) -> list[tuple[str, str]]:
+def published(harness: DriverHarness, cluster: Cluster) -> list[tuple[str, str]]:
     """Model and memory of each published device."""
     return [
         (device["attributes"]["model"]["string"], device["capacity"]["memory"]["value"])
-        for item in slices(place, cluster)
+        for item in slices(harness, cluster)
         for device in item["spec"]["devices"]
     ]
 
 
-def test_options_come_from_the_file_name_by_name_where_no_flag_gives_them_and_sighup_reads_them(
-    on_node: tuple[Place, Cluster], start_driver: Start, tmp_path: Path
+def test_options_of_file_and_flags_are_merged_and_sighup_reloads_them(
+    on_node: tuple[DriverHarness, Cluster], start_driver: Start, tmp_path: Path
 ) -> None:
-    place, cluster = on_node
+    harness, cluster = on_node
     file = tmp_path / "settings.yaml"
     file.write_text("options: {count: 2, model: FROM-FILE}\n")
-    driver = start_driver(*place.arguments(f"--config={file}", "--option=count=3"))
-    until("devices", lambda: published(place, cluster) == [("FROM-FILE", "80Gi")] * 3)
+    driver = start_driver(*harness.arguments(f"--config={file}", "--option=count=3"))
+    wait_for("devices", lambda: published(harness, cluster) == [("FROM-FILE", "80Gi")] * 3)
 
     file.write_text("options: {count: 5, model: NEW, memory: 40Gi}\n")
     driver.signal(signal.SIGHUP)
 
-    driver.wait_for("settings read again")
-    until("devices anew", lambda: published(place, cluster) == [("NEW", "40Gi")] * 3, timeout=5)
-    assert driver.events("a reload takes the profile's options only; restart for the others") == []
+    driver.wait_for("settings reloaded")
+    wait_for(
+        "other devices", lambda: published(harness, cluster) == [("NEW", "40Gi")] * 3, timeout=5
+    )
+    assert (
+        driver.events("SIGHUP reloads only options; restart the driver to apply other settings")
+        == []
+    )
 
 
-def test_options_of_the_environment_stay_where_a_flag_gives_another(
-    on_node: tuple[Place, Cluster], start_driver: Start
+def test_options_of_environment_and_flags_are_merged(
+    on_node: tuple[DriverHarness, Cluster], start_driver: Start
 ) -> None:
-    place, cluster = on_node
+    harness, cluster = on_node
     environment = {"DRA_DRIVER_OPTION": "model=FROM-ENV count=5"}
-    start_driver(*place.arguments("--option=count=2"), environment=environment)
-    until("devices", lambda: published(place, cluster))
-    assert published(place, cluster) == [("FROM-ENV", "80Gi")] * 2
+    start_driver(*harness.arguments("--option=count=2"), environment=environment)
+    wait_for("devices", lambda: published(harness, cluster))
+    assert published(harness, cluster) == [("FROM-ENV", "80Gi")] * 2
 
 
 @pytest.mark.parametrize("content", ["options: {count: many}\n", "options: [\n", "nodename: x\n"])
-def test_settings_that_became_wrong_leave_the_old_ones_in_force(
+def test_invalid_settings_are_not_reloaded(
     short_path: Path, start_driver: Start, content: str
 ) -> None:
-    place = Place(short_path, driver=HAND)
+    harness = DriverHarness(short_path, driver=VENDOR)
     file = short_path / "settings.yaml"
     file.write_text(f"options: {{folder: {short_path}}}\n")
-    driver = start_driver(*place.arguments("--profile=hand", f"--config={file}"), **HAND_PROGRAM)
+    driver = start_driver(
+        *harness.arguments("--profile=vendor", f"--config={file}"), **VENDOR_PROGRAM
+    )
     driver.wait_for("serving")
 
     file.write_text(content)
     driver.signal(signal.SIGHUP)
 
-    record = driver.wait_for("settings were not read again, the old ones stay")
+    record = driver.wait_for("failed to reload settings")
     assert record["level"] == "error"
-    assert place.kubelet().unprepare(("default", "claim", "some-uid"))["some-uid"].error == ""
-    assert place.diary() == ["unprepare some-uid"]
+    assert harness.kubelet().unprepare(("default", "claim", "some-uid"))["some-uid"].error == ""
+    assert harness.calls() == ["unprepare some-uid"]
 
     file.write_text(f"options: {{folder: {short_path}, count: 2}}\n")
     driver.signal(signal.SIGHUP)
-    driver.wait_for("settings read again")
+    driver.wait_for("settings reloaded")
 
 
-def test_the_profile_is_not_changed_by_a_reload_and_neither_are_its_options(
-    short_path: Path, start_driver: Start
-) -> None:
-    place = Place(short_path, driver=HAND)
+def test_a_reload_does_not_change_the_profile(short_path: Path, start_driver: Start) -> None:
+    harness = DriverHarness(short_path, driver=VENDOR)
     file = short_path / "settings.yaml"
-    file.write_text(f"profile: hand\noptions: {{folder: {short_path}}}\n")
-    driver = start_driver(*place.arguments(f"--config={file}"), **HAND_PROGRAM)
+    file.write_text(f"profile: vendor\noptions: {{folder: {short_path}}}\n")
+    driver = start_driver(*harness.arguments(f"--config={file}"), **VENDOR_PROGRAM)
     driver.wait_for("serving")
 
     file.write_text("profile: plain\noptions: {colour: blue}\n")
     driver.signal(signal.SIGHUP)
 
-    driver.wait_for("a reload takes the profile's options only; restart for the others")
-    # The next reload shows that this one is over.
+    driver.wait_for("SIGHUP reloads only options; restart the driver to apply other settings")
+    # The next reload shows that this one has ended.
     driver.signal(signal.SIGHUP)
-    driver.wait_for("a reload takes the profile's options only; restart for the others", 2)
-    assert place.kubelet().unprepare(("default", "claim", "some-uid"))["some-uid"].error == ""
+    driver.wait_for("SIGHUP reloads only options; restart the driver to apply other settings", 2)
+    assert harness.kubelet().unprepare(("default", "claim", "some-uid"))["some-uid"].error == ""
 
 
 def test_every_line_that_a_serving_driver_writes_is_json(
     short_path: Path, start_driver: Start
 ) -> None:
-    """Also what it says about settings that it cannot read again."""
-    place = Place(short_path)
+    """Including errors about settings that cannot be reloaded."""
+    harness = DriverHarness(short_path)
     file = short_path / "settings.yaml"
     file.write_text("options: {count: 2}\n")
-    driver = start_driver(*place.arguments(f"--config={file}"))
+    driver = start_driver(*harness.arguments(f"--config={file}"))
     driver.wait_for("serving")
 
     file.write_text("options: {count: many}\n")
     driver.signal(signal.SIGHUP)
 
-    record = driver.wait_for("settings were not read again, the old ones stay")
+    record = driver.wait_for("failed to reload settings")
     assert [line for line in driver.records() if "raw" in line] == []
     assert "count='many'" in str(record)

@@ -1,4 +1,4 @@
-"""External programs that a vendor's driver runs beside the gRPC server."""
+"""External programs that a driver runs."""
 
 from __future__ import annotations
 
@@ -16,11 +16,10 @@ from typing import TYPE_CHECKING
 
 import pytest
 
-from dra_testing.cases import case
+from dra_testing.driver_harness import VENDOR, VENDOR_PROGRAM, Claims, DriverHarness, Result
 from dra_testing.driver_process import DriverProcess, running
-from dra_testing.hand_driver import SECRET
-from dra_testing.places import HAND, HAND_PROGRAM, Claims, Place, Result
-from dra_testing.polling import until
+from dra_testing.vendor_driver import SECRET
+from testcluster.polling import wait_for
 
 if TYPE_CHECKING:
     from testcluster.cluster import Cluster
@@ -35,34 +34,37 @@ WARM = 5
 
 
 @pytest.fixture(scope="module")
-def place(control_plane: Cluster) -> Iterator[Place]:
+def harness(control_plane: Cluster) -> Iterator[DriverHarness]:
     with tempfile.TemporaryDirectory(prefix="drv") as folder:
-        yield Place(Path(folder), control_plane.kubeconfig, HAND)
+        yield DriverHarness(Path(folder), control_plane.kubeconfig, VENDOR)
 
 
 @pytest.fixture(scope="module")
-def claims(place: Place, control_plane: Cluster) -> Iterator[Claims]:
-    made = Claims(control_plane, place.node)
+def claims(harness: DriverHarness, control_plane: Cluster) -> Iterator[Claims]:
+    made = Claims(control_plane, harness.node)
     yield made
     made.delete_all()
 
 
 @pytest.fixture(scope="module")
-def driver(place: Place) -> Iterator[DriverProcess]:
-    arguments = place.hand("--log-level=warning")
-    with running(arguments, place.folder / "log", **HAND_PROGRAM) as process:
-        until("it serves", place.registration().exists)
+def driver(harness: DriverHarness) -> Iterator[DriverProcess]:
+    arguments = harness.vendor_arguments("--log-level=warning")
+    with running(arguments, harness.folder / "log", **VENDOR_PROGRAM) as process:
+        wait_for("the driver serves", harness.registration().exists)
         yield process
 
 
-@case("REG-06")
-def test_many_commands_at_a_time_all_return_and_leave_nothing_behind(
-    place: Place, claims: Claims, driver: DriverProcess
+@pytest.mark.case("REG-06")
+def test_many_parallel_commands_leave_no_resources_behind(
+    harness: DriverHarness, claims: Claims, driver: DriverProcess
 ) -> None:
-    ours = [claims.make([Result(f"cat-{n}", HAND)]) for n in range(AT_A_TIME)]
+    ours = [claims.make([Result(f"cat-{n}", VENDOR)]) for n in range(AT_A_TIME)]
 
     def prepare_often(claim: Claim, times: int) -> list[tuple[str, int]]:
-        answers = [place.kubelet().prepare(claim)[claim[2]] for _ in range(times)]
+        answers = []
+        for _ in range(times):
+            answers.append(harness.kubelet().prepare(claim)[claim[2]])
+            harness.kubelet().unprepare(claim)
         return [(answer.error, len(answer.devices)) for answer in answers]
 
     def all_at_a_time(times: int) -> list[tuple[str, int]]:
@@ -75,74 +77,82 @@ def test_many_commands_at_a_time_all_return_and_leave_nothing_behind(
     answers += all_at_a_time(CALLS // AT_A_TIME - WARM)
 
     assert answers == [("", 1)] * CALLS
-    assert len(place.diary()) == CALLS
+    assert len([call for call in harness.calls() if call.startswith("prepare")]) == CALLS
     assert children(driver.pid) == []
 
     def settled() -> bool:
         after = resources(driver.pid)
-        # Pools of threads and of connections to the API server may still grow a bit.
+        # Thread pools and connection pools may still grow.
         allowed = {"files": 0, "sockets": AT_A_TIME, "threads": AT_A_TIME}
         for kind, more in allowed.items():
             assert after[kind] <= before[kind] + more, f"{kind}: {before} became {after}"
         return True
 
-    until("files and threads are as before", settled)
+    wait_for("files and threads are as before", settled)
 
 
-@case("REG-06")
+@pytest.mark.case("REG-06")
 def test_a_command_that_does_not_end_is_killed_with_its_child(
-    place: Place, claims: Claims, driver: DriverProcess
+    harness: DriverHarness, claims: Claims, driver: DriverProcess
 ) -> None:
-    claim = claims.make([Result("endless-0", HAND)])
+    claim = claims.make([Result("endless-0", VENDOR)])
     started = time.monotonic()
 
-    answer = place.kubelet().prepare(claim)[claim[2]]
+    answer = harness.kubelet().prepare(claim)[claim[2]]
 
     assert 1.0 <= time.monotonic() - started < 10.0
     assert answer.error.endswith(": 'sh' did not end within 1 s and was killed")
     assert list(answer.devices) == []
-    assert not place.cdi_file(claim[2]).exists()
-    pids = (place.folder / "pids").read_text().split()
+    assert not harness.cdi_file(claim[2]).exists()
+    pids = (harness.folder / "pids").read_text().split()
     assert len(pids) == 2
-    until("both are gone", lambda: not any(alive(int(pid)) for pid in pids))
+    wait_for("both are gone", lambda: not any(alive(int(pid)) for pid in pids))
     assert children(driver.pid) == []
-    fine = claims.make([Result("cat-0", HAND)])
-    assert place.kubelet().prepare(fine)[fine[2]].error == ""
+    fine = claims.make([Result("cat-0", VENDOR)])
+    assert harness.kubelet().prepare(fine)[fine[2]].error == ""
 
 
-@case("REG-06")
+@pytest.mark.case("REG-06")
 def test_a_program_that_does_not_exist_is_named(
-    place: Place, claims: Claims, driver: DriverProcess
+    harness: DriverHarness, claims: Claims, driver: DriverProcess
 ) -> None:
-    claim = claims.make([Result("absent-0", HAND)])
-    error = place.kubelet().prepare(claim)[claim[2]].error
+    claim = claims.make([Result("absent-0", VENDOR)])
+    error = harness.kubelet().prepare(claim)[claim[2]].error
     assert error.endswith(": cannot run 'no-such-program': No such file or directory")
     assert_untold(driver, error)
 
 
-@case("REG-06")
-def test_a_command_that_fails_is_named_with_its_last_words(
-    place: Place, claims: Claims, driver: DriverProcess
+@pytest.mark.case("REG-06")
+def test_a_failed_command_is_named_with_its_error(
+    harness: DriverHarness, claims: Claims, driver: DriverProcess
 ) -> None:
-    claim = claims.make([Result("failing-0", HAND)])
-    error = place.kubelet().prepare(claim)[claim[2]].error
-    assert error.endswith(": 'sh' ended with status 3: the disk is full")
+    claim = claims.make([Result("failing-0", VENDOR)])
+    error = harness.kubelet().prepare(claim)[claim[2]].error
+    assert error.endswith(": 'sh' failed with status 3: the disk is full")
     assert_untold(driver, error)
 
 
-@case("REG-06")
-def test_a_command_may_write_more_than_a_pipe_holds(
-    place: Place, claims: Claims, driver: DriverProcess
+@pytest.mark.case("REG-06")
+def test_a_command_can_write_more_than_a_pipe_holds(
+    harness: DriverHarness, claims: Claims, driver: DriverProcess
 ) -> None:
-    claim = claims.make([Result("noisy-0", HAND)])
-    assert place.kubelet().prepare(claim, timeout=20)[claim[2]].error == ""
+    claim = claims.make([Result("noisy-0", VENDOR)])
+    assert harness.kubelet().prepare(claim, timeout=20)[claim[2]].error == ""
 
 
-@case("REG-06")
-def test_grpc_does_not_meddle_with_forks() -> None:
-    """Its fork handlers are off before it is imported, whoever imports the driver."""
+def test_a_command_that_writes_without_end_is_killed(
+    harness: DriverHarness, claims: Claims, driver: DriverProcess
+) -> None:
+    claim = claims.make([Result("flood-0", VENDOR)])
+    error = harness.kubelet().prepare(claim, timeout=20)[claim[2]].error
+    assert "'yes' wrote more than 16 MiB" in error
+
+
+@pytest.mark.case("REG-06")
+def test_fork_handlers_of_grpc_are_off() -> None:
+    """They are switched off before gRPC is imported."""
     program = (
-        "import sys, dra_driver.commands, os\n"
+        "import sys, dra_driver.linux.commands, os\n"
         "assert 'grpc' not in sys.modules\n"
         "print(os.environ['GRPC_ENABLE_FORK_SUPPORT'])"
     )
@@ -151,14 +161,14 @@ def test_grpc_does_not_meddle_with_forks() -> None:
     assert subprocess.check_output(command, env=environment, text=True, timeout=20) == "0\n"
 
 
-@case("REG-06")
-def test_the_code_forks_in_no_other_way() -> None:
+@pytest.mark.case("REG-06")
+def test_the_code_forks_only_with_subprocess() -> None:
     sources = [p for part in ("core", "driver") for p in (ROOT / part).rglob("*.py")]
     assert len(sources) > 10
     assert [f for path in sources for f in forks(ast.parse(path.read_text()), path)] == []
 
 
-@case("REG-06")
+@pytest.mark.case("REG-06")
 @pytest.mark.parametrize(
     "code",
     [
@@ -174,7 +184,7 @@ def test_the_code_forks_in_no_other_way() -> None:
         "import os\nos.system('ls')",
     ],
 )
-def test_the_check_of_the_code_finds_what_it_looks_for(code: str) -> None:
+def test_other_ways_to_fork_are_found(code: str) -> None:
     assert forks(ast.parse(code), Path("some.py"))
 
 
@@ -184,7 +194,7 @@ _KEYWORDS = {"preexec_fn", "shell", "close_fds", "pass_fds"}
 
 
 def forks(tree: ast.AST, path: Path) -> list[str]:
-    """Places that start processes otherwise than by subprocess with its safe settings."""
+    """Places that start processes in other ways than with the safe settings of subprocess."""
     found = []
     for node in ast.walk(tree):
         names: set[str] = set()
@@ -203,7 +213,7 @@ def forks(tree: ast.AST, path: Path) -> list[str]:
 
 
 def resources(pid: int) -> dict[str, int]:
-    """Open files (pipes among them), sockets, threads."""
+    """The number of open files (including pipes), sockets and threads."""
     process = Path(f"/proc/{pid}")
     targets = []
     for entry in (process / "fd").iterdir():
@@ -215,7 +225,7 @@ def resources(pid: int) -> dict[str, int]:
 
 
 def children(pid: int) -> list[str]:
-    """Its children, zombies included."""
+    """The PIDs of its child processes, including zombies."""
     found: list[str] = []
     for task in Path(f"/proc/{pid}/task").iterdir():
         with contextlib.suppress(FileNotFoundError, ProcessLookupError):  # a thread that has ended
@@ -224,7 +234,7 @@ def children(pid: int) -> list[str]:
 
 
 def alive(pid: int) -> bool:
-    """Whether it runs; one that is dead and waits for its parent does not."""
+    """Whether the process runs; a zombie does not."""
     try:
         state = Path(f"/proc/{pid}/stat").read_text().rpartition(")")[2].split()[0]
     except (FileNotFoundError, ProcessLookupError):
@@ -233,7 +243,7 @@ def alive(pid: int) -> bool:
 
 
 def assert_untold(driver: DriverProcess, error: str) -> None:
-    """Arguments of commands are in neither the answer nor the log."""
-    until("it is logged", lambda: error.rpartition(": ")[2] in str(driver.records()))
+    """Neither the answer nor the log contain the arguments of the command."""
+    wait_for("it is logged", lambda: error.rpartition(": ")[2] in str(driver.records()))
     assert SECRET not in error
     assert SECRET not in str(driver.records())

@@ -1,9 +1,10 @@
-"""The simulated fabric as a process, the attacher and the profile that speak to it."""
+"""The attacher ``fabric`` and the driver profile ``fabric`` with a simulated fabric manager."""
 
 from __future__ import annotations
 
 from collections.abc import Iterator
 from pathlib import Path
+from typing import Any
 
 import pytest
 
@@ -12,33 +13,34 @@ from dra_core.errors import PreparationFailed
 from dra_core.names import DeviceName, DriverName, NodeName, PoolName
 from dra_driver import api as driver_api
 from dra_driver.profiles.fabric import NODE_READY, Agent, FabricProfile
-from dra_fabric.client import Attachment, Client, Refused, Unreachable
-from dra_operator import attachers
 from dra_operator.api import (
     Attacher,
     AttachFailed,
+    AttachmentOwner,
+    AttachRequest,
     Context,
     DeviceId,
     InvalidValue,
-    NotNow,
-    Tag,
-    Wish,
+    RetryLater,
 )
 from dra_operator.attachers.fabric import FabricAttacher
-from dra_testing.binding_stand import FabricProcess, fabric
-from dra_testing.polling import until
+from dra_operator.attaching import attacher_loader
+from dra_sandbox.fabric.client import Attachment, Client, RequestError, Unreachable
+from dra_testing.attaching_harness import FabricProcess, fabric
+from testcluster.polling import wait_for
 
 DRIVER = DriverName("fabric.example.com")
-TAG = Tag("cluster", "ns", "c", "uid-1")
-WAIT = 5.0
+OWNER = AttachmentOwner("cluster", "ns", "c", "uid-1")
+ANOTHER = AttachmentOwner("cluster", "ns", "d", "uid-2")
+TIMEOUT = 5.0
 
 
 def device(name: str) -> DeviceId:
     return DeviceId(DRIVER, PoolName("fabric"), DeviceName(name))
 
 
-def wish(name: str = "fab-0", node: str = "n1", tag: Tag = TAG) -> Wish:
-    return Wish(device(name), node, tag)
+def wanted(name: str = "fab-0", node: str = "n1", owner: AttachmentOwner = OWNER) -> AttachRequest:
+    return AttachRequest(device(name), node, owner)
 
 
 @pytest.fixture
@@ -49,132 +51,140 @@ def manager(tmp_path: Path) -> Iterator[FabricProcess]:
 
 @pytest.fixture
 def attacher(manager: FabricProcess) -> Attacher:
-    (made,) = attachers.load({DRIVER: "fabric"}, {DRIVER: {"url": manager.url}}).values()
+    (made,) = attacher_loader.load({DRIVER: "fabric"}, {DRIVER: {"url": manager.url}}).values()
     return made
 
 
-def attach(attacher: Attacher, what: Wish) -> None:
-    until("it is attached", lambda: attacher.attach(what, WAIT).done)
-    attacher.verify(what, WAIT)
+def attach(attacher: Attacher, name: str = "fab-0", **options: Any) -> None:
+    request = wanted(name, **options)
+    wait_for("it is attached", lambda: attacher.attach(request, TIMEOUT).done)
+    attacher.verify(request, TIMEOUT)
 
 
-def detach(attacher: Attacher, what: Wish) -> None:
-    until("it is detached", lambda: attacher.detach(what.device, what.tag, WAIT).done)
+def detach(attacher: Attacher, name: str = "fab-0", **options: Any) -> None:
+    request = wanted(name, **options)
+    wait_for("it is detached", lambda: attacher.detach(request.device, request.owner, TIMEOUT).done)
 
 
-def test_it_attaches_once_tells_whose_it_is_and_detaches(
+def test_a_device_is_attached_once_listed_with_its_owner_and_detached(
     manager: FabricProcess, attacher: Attacher
 ) -> None:
-    assert not attacher.attach(wish(), WAIT).done
-    attach(attacher, wish())
-    attach(attacher, wish())
-    (found,) = attacher.attachments(WAIT)
-    assert (found.device, found.node, found.tag) == (device("fab-0"), "n1", TAG)
-    detach(attacher, wish())
-    assert attacher.attachments(WAIT) == []
-    detach(attacher, wish())
+    assert not attacher.attach(wanted(), TIMEOUT).done
+    attach(attacher)
+    attach(attacher)
+    (found,) = attacher.list_attachments(TIMEOUT)
+    assert (found.device, found.node, found.owner) == (device("fab-0"), "n1", OWNER)
+    detach(attacher)
+    assert attacher.list_attachments(TIMEOUT) == []
+    detach(attacher)
 
 
-def test_a_lost_request_a_lost_answer_and_a_late_one_are_got_over(
+def test_the_attacher_recovers_from_lost_requests_and_late_responses(
     manager: FabricProcess, attacher: Attacher
 ) -> None:
-    manager.client.fault(operation="attach", kind="lose")
-    manager.client.fault(operation="attach", kind="lose-answer")
+    manager.client.add_fault(operation="attach", kind="lose")
+    manager.client.add_fault(operation="attach", kind="lose-answer")
     for _ in range(2):
-        with pytest.raises(NotNow):
-            attacher.attach(wish(), WAIT)
-    attach(attacher, wish())
+        with pytest.raises(RetryLater):
+            attacher.attach(wanted(), TIMEOUT)
+    attach(attacher)
     assert len(manager.attachments()) == 1
-    manager.client.fault(operation="attach", kind="late", seconds=1.0)
-    with pytest.raises(NotNow):
-        attacher.attach(wish("fab-1"), 0.3)
-    until("the fabric does it all the same", lambda: len(manager.attachments()) == 2)
-    attach(attacher, wish("fab-1"))
+    manager.client.add_fault(operation="attach", kind="late", seconds=1.0)
+    with pytest.raises(RetryLater):
+        attacher.attach(wanted("fab-1"), 0.3)
+    wait_for("the fabric attaches it anyway", lambda: len(manager.attachments()) == 2)
+    attach(attacher, "fab-1")
     assert len(manager.attachments()) == 2
 
 
-def test_what_is_attached_twice_is_there_once_before_it_is_done(
+def test_a_second_attachment_is_removed(manager: FabricProcess, attacher: Attacher) -> None:
+    manager.client.add_fault(operation="attach", kind="twice")
+    attacher.attach(wanted(), TIMEOUT)
+    assert len(manager.attachments()) == 2
+    attach(attacher)
+    assert len(manager.attachments()) == 1
+
+
+def test_a_device_can_be_attached_to_another_node(
     manager: FabricProcess, attacher: Attacher
 ) -> None:
-    manager.client.fault(operation="attach", kind="twice")
-    attacher.attach(wish(), WAIT)
-    assert len(manager.attachments()) == 2
-    attach(attacher, wish())
-    assert len(manager.attachments()) == 1
-
-
-def test_it_moves_to_another_node(manager: FabricProcess, attacher: Attacher) -> None:
-    attach(attacher, wish(node="n1"))
-    attach(attacher, wish(node="n2"))
+    attach(attacher, node="n1")
+    attach(attacher, node="n2")
     (found,) = manager.attachments()
     assert found.node == "n2"
 
 
-def test_what_is_busy_or_has_no_slot_comes_again_and_what_is_refused_does_not(
+def test_a_busy_device_and_a_full_node_are_retried_and_a_refusal_is_final(
     manager: FabricProcess, attacher: Attacher
 ) -> None:
-    attach(attacher, wish("fab-0"))
-    with pytest.raises(NotNow, match="for another tag"):
-        attacher.attach(wish("fab-0", tag=Tag("cluster", "ns", "d", "uid-2")), WAIT)
-    attach(attacher, wish("fab-1"))
-    with pytest.raises(NotNow, match="2 slots, all in use"):
-        attacher.attach(wish("fab-2"), WAIT)
-    manager.client.fault(operation="attach", kind="refuse")
+    attach(attacher, "fab-0")
+    with pytest.raises(RetryLater, match="fab-0 is already attached to n1"):
+        attacher.attach(wanted("fab-0", owner=ANOTHER), TIMEOUT)
+    attach(attacher, "fab-1")
+    with pytest.raises(RetryLater, match="2 slots, all in use"):
+        attacher.attach(wanted("fab-2"), TIMEOUT)
+    manager.client.add_fault(operation="attach", kind="refuse")
     with pytest.raises(AttachFailed) as refused:
-        attacher.attach(wish("fab-3", node="n2"), WAIT)
+        attacher.attach(wanted("fab-3", node="n2"), TIMEOUT)
     assert refused.value.reason == "PortDown"
-    with pytest.raises(AttachFailed, match="no device 'odd'"):
-        attacher.attach(wish("odd", node="n2"), WAIT)
+    with pytest.raises(AttachFailed, match="no device 'unknown'"):
+        attacher.attach(wanted("unknown", node="n2"), TIMEOUT)
     with pytest.raises(AttachFailed, match="set bindsToNode"):
-        attacher.attach(wish("fab-3", node=""), WAIT)
+        attacher.attach(wanted("fab-3", node=""), TIMEOUT)
 
 
 def test_a_link_that_is_down_is_not_verified(manager: FabricProcess, attacher: Attacher) -> None:
-    manager.client.set(linksDown=["fab-0"])
-    until("it is attached", lambda: attacher.attach(wish(), WAIT).done)
-    with pytest.raises(NotNow, match="link of fab-0 on node n1 is not up"):
-        attacher.verify(wish(), WAIT)
-    manager.client.set(linksDown=[])
-    attacher.verify(wish(), WAIT)
+    manager.client.update_settings(linksDown=["fab-0"])
+    wait_for("it is attached", lambda: attacher.attach(wanted(), TIMEOUT).done)
+    with pytest.raises(RetryLater, match="link of fab-0 on node n1 is not up"):
+        attacher.verify(wanted(), TIMEOUT)
+    manager.client.update_settings(linksDown=[])
+    attacher.verify(wanted(), TIMEOUT)
 
 
-def test_attachments_of_others_are_not_shown(manager: FabricProcess, attacher: Attacher) -> None:
-    manager.client.attach("fab-3", "n1", {"by": "hand"}, WAIT)
-    assert attacher.attachments(WAIT) == []
+def test_attachments_without_an_owner_are_not_listed(
+    manager: FabricProcess, attacher: Attacher
+) -> None:
+    manager.client.attach("fab-3", "n1", {"by": "hand"}, TIMEOUT)
+    assert attacher.list_attachments(TIMEOUT) == []
 
 
-def test_nobody_there(manager: FabricProcess, attacher: Attacher) -> None:
-    manager.process.stop()
-    with pytest.raises(NotNow, match="no answer"):
-        attacher.attachments(WAIT)
+def test_an_unreachable_manager_is_retried(manager: FabricProcess, attacher: Attacher) -> None:
+    manager.stop()
+    with pytest.raises(RetryLater, match="no answer"):
+        attacher.list_attachments(TIMEOUT)
     with pytest.raises(Unreachable):
-        Client(manager.url).devices(WAIT)
+        Client(manager.url).devices(TIMEOUT)
 
 
 @pytest.mark.parametrize(
-    ("chosen", "options", "sentence"),
+    ("chosen", "options", "message"),
     [
-        ({DRIVER: "odd"}, {}, "--attacher fabric.example.com=odd: no such attacher; known: fabric"),
-        ({}, {DRIVER: {"url": "x"}}, "which has no --attacher"),
-        ({DRIVER: "fabric"}, {DRIVER: {"url": "x"}}, "'x' is not like http://HOST:PORT"),
-        ({DRIVER: "fabric"}, {DRIVER: {"port": "1"}}, "no option 'port'; there are: url, pool"),
+        (
+            {DRIVER: "unknown"},
+            {},
+            "--attacher fabric.example.com=unknown: unknown attacher; installed: fabric",
+        ),
+        ({}, {DRIVER: {"url": "x"}}, "also needs --attacher"),
+        ({DRIVER: "fabric"}, {DRIVER: {"url": "x"}}, "'x' is not valid; use http://HOST:PORT"),
+        ({DRIVER: "fabric"}, {DRIVER: {"port": "1"}}, "unknown option 'port'; use url or pool"),
     ],
 )
-def test_what_is_wrong_with_the_choice_is_said(
-    chosen: dict[str, str], options: dict[str, dict[str, str]], sentence: str
+def test_invalid_settings_are_explained(
+    chosen: dict[str, str], options: dict[str, dict[str, str]], message: str
 ) -> None:
     with pytest.raises(InvalidValue) as error:
-        attachers.load(chosen, options)
-    assert sentence in str(error.value)
+        attacher_loader.load(chosen, options)
+    assert message in str(error.value)
 
 
-def test_requests_that_make_no_sense_are_refused(manager: FabricProcess) -> None:
-    with pytest.raises(Refused, match="kind must be one of"):
-        manager.client.fault(kind="odd")
-    assert FabricAttacher(Context(DRIVER, {"url": manager.url})).attachments(WAIT) == []
+def test_invalid_requests_are_refused(manager: FabricProcess) -> None:
+    with pytest.raises(RequestError, match="kind must be one of"):
+        manager.client.add_fault(kind="unknown")
+    assert FabricAttacher(Context(DRIVER, {"url": manager.url})).list_attachments(TIMEOUT) == []
 
 
-# -- the driver's side
+# -- driver
 
 
 def profile(manager: FabricProcess, node: str | None = "n1", **options: str) -> FabricProfile:
@@ -185,29 +195,25 @@ def profile(manager: FabricProcess, node: str | None = "n1", **options: str) -> 
     return FabricProfile(driver_api.Context(DRIVER, where, folder, lambda: known))
 
 
-def offered(*made: FabricProfile) -> dict[str, list[str]]:
+def published(*made: FabricProfile) -> dict[str, list[str]]:
     pools = [pool for instance in made for pool in instance.pools()]
     return {str(pool.name): [str(d.name) for d in pool.devices] for pool in pools}
 
 
-def test_no_device_is_offered_twice_whatever_is_attached(
-    manager: FabricProcess, attacher: Attacher
-) -> None:
+def test_no_device_is_published_twice(manager: FabricProcess, attacher: Attacher) -> None:
     made, publisher = profile(manager, local="2"), profile(manager, None)
     fabric_pool = [f"fab-{index}" for index in range(4)]
     nothing = {"n1": ["local-0", "local-1"], "fabric": fabric_pool}
-    assert offered(made, publisher) == nothing
-    attach(attacher, wish("fab-1"))
-    assert "fab-1" in made._seen(manager.attachments()), "the node sees it"
-    assert offered(made, publisher) == nothing
+    assert published(made, publisher) == nothing
+    attach(attacher, "fab-1")
+    assert "fab-1" in made._scan(manager.attachments()), "the node has found it"
+    assert published(made, publisher) == nothing
     # Out of the inventory, still on the node: for as long as it is attached it is the fabric's.
-    manager.client.set(devices=1)
-    assert offered(made, publisher) == {"n1": ["local-0", "local-1"], "fabric": ["fab-0"]}
+    manager.client.update_settings(devices=1)
+    assert published(made, publisher) == {"n1": ["local-0", "local-1"], "fabric": ["fab-0"]}
 
 
-def test_a_pool_of_the_fabric_waits_for_both_conditions_if_the_node_confirms(
-    manager: FabricProcess,
-) -> None:
+def test_the_node_condition_is_added_if_nodes_confirm_devices(manager: FabricProcess) -> None:
     made = profile(manager, None)
     data = wire.device_to_json(made.pools()[0].devices[0])
     assert data["bindsToNode"] is True
@@ -216,10 +222,10 @@ def test_a_pool_of_the_fabric_waits_for_both_conditions_if_the_node_confirms(
     made._context.options()["confirm"] = "yes"  # type: ignore[index]
     data = wire.device_to_json(made.pools()[0].devices[0])
     assert data["bindingConditions"] == ["fabric.example.com/Attached", NODE_READY]
-    assert NODE_READY in FabricAttacher.OTHERS
+    assert NODE_READY in FabricAttacher.EXTERNAL_CONDITIONS
 
 
-def test_prepare_wants_the_device_attached_here_for_this_claim(
+def test_a_claim_is_prepared_only_if_its_device_is_attached_for_it(
     manager: FabricProcess, attacher: Attacher
 ) -> None:
     made = profile(manager)
@@ -229,34 +235,34 @@ def test_prepare_wants_the_device_attached_here_for_this_claim(
     )
     with pytest.raises(PreparationFailed, match="is not attached to node 'n1'"):
         made.prepare(claim, [result])
-    attach(attacher, wish("fab-2", tag=Tag("cluster", "ns", "d", "uid-2")))
+    attach(attacher, "fab-2", owner=ANOTHER)
     with pytest.raises(PreparationFailed, match="for this claim"):
         made.prepare(claim, [result])
-    detach(attacher, wish("fab-2", tag=Tag("cluster", "ns", "d", "uid-2")))
-    attach(attacher, wish("fab-2"))
+    detach(attacher, "fab-2", owner=ANOTHER)
+    attach(attacher, "fab-2")
     (edits,) = made.prepare(claim, [result])
     assert edits.env == {"FABRIC_DEVICE_2": "fab-2"}
 
 
-def test_the_agent_confirms_what_is_attached_and_again_after_a_while() -> None:
+def test_the_agent_confirms_attached_devices_again_after_a_while() -> None:
     items = [
         Attachment(1, "fab-0", "n1", {}, "attached", "up"),
         Attachment(2, "fab-1", "n1", {}, "attaching", "up"),
     ]
-    said: list[str] = []
+    confirmed: list[str] = []
     trouble: list[driver_api.DraError] = [PreparationFailed("once more")]
     seconds = [0.0]
 
     def confirm(item: Attachment) -> None:
-        said.append(item.device)
+        confirmed.append(item.device)
         if trouble:
             raise trouble.pop()
 
     agent = Agent(lambda: items, confirm, lambda: seconds[0])
-    agent.look()
-    agent.look()
-    agent.look()
-    assert said == ["fab-0", "fab-0"]
+    agent.confirm_all()
+    agent.confirm_all()
+    agent.confirm_all()
+    assert confirmed == ["fab-0", "fab-0"]
     seconds[0] = 20.0
-    agent.look()
-    assert said == ["fab-0"] * 3
+    agent.confirm_all()
+    assert confirmed == ["fab-0"] * 3

@@ -1,7 +1,7 @@
-"""The kind path, as far as it can be shown without Docker.
+"""The kind cluster, as far as it can be tested without Docker.
 
-The configuration is decoded by kind's own types (``go/kind``); ``kind.sh`` runs against stand-ins
-for docker, kind and kubectl that write down how they were called. No cluster is made.
+The types of kind (``go/kind``) decode the configuration. ``kind.sh`` runs with replacements for
+docker, kind and kubectl, which record their calls.
 """
 
 from __future__ import annotations
@@ -19,11 +19,11 @@ import yaml
 from testcluster import versions
 
 ROOT = Path(__file__).resolve().parents[2]
-CONFIG = ROOT / "kind" / "cluster.yaml"
-SCRIPT = ROOT / "kind" / "kind.sh"
+CONFIG = ROOT / "manifests" / "kind" / "cluster.yaml"
+SCRIPT = ROOT / "manifests" / "kind" / "kind.sh"
 GO_PROGRAM = Path(__file__).resolve().parent / "go" / "kind"
 OVERLAY = ROOT / "manifests" / "overlays" / "kind"
-# What the script needs beside the three; PATH has nothing else.
+# The only other programs in PATH.
 TOOLS = ("bash", "dirname", "grep")
 
 
@@ -71,7 +71,9 @@ def test_kind_understands_every_field(decoded: dict[str, Any]) -> None:
         ("enable_cdi = true", "enable_cdi = perhaps", "containerdConfigPatches"),
     ],
 )
-def test_kind_refuses_what_it_does_not_know(program: Path, old: str, new: str, reason: str) -> None:
+def test_kind_rejects_unknown_fields_and_invalid_values(
+    program: Path, old: str, new: str, reason: str
+) -> None:
     text = CONFIG.read_text()
     assert old in text
     done = decode(program, text.replace(old, new))
@@ -94,8 +96,8 @@ def test_cdi_is_on_whichever_configuration_the_node_has(decoded: dict[str, Any])
     assert not tables
 
 
-def test_gates_are_those_with_which_the_test_cluster_starts() -> None:
-    """A component refuses to start with a gate that its version does not know."""
+def test_gates_are_those_of_the_test_cluster() -> None:
+    """Components do not start with unknown gates."""
     config = yaml.safe_load(CONFIG.read_text())
     found = re.fullmatch(r"kindest/node:v(\d+\.\d+)\.\d+@sha256:\w+", config["nodes"][0]["image"])
     assert found
@@ -106,16 +108,16 @@ def test_gates_are_those_with_which_the_test_cluster_starts() -> None:
     assert marked == newer
 
 
-class StandIns:
-    """A PATH with stand-ins that write down their arguments, and what the script did with them."""
+class FakePrograms:
+    """A PATH with programs that record their arguments."""
 
     def __init__(self, folder: Path) -> None:
         self._bin = folder / "bin"
         self._bin.mkdir()
         self._calls = folder / "calls"
         self._tree = folder / "tree"
-        (self._tree / "kind").mkdir(parents=True)
-        (self._tree / "kind" / "kind.sh").write_bytes(SCRIPT.read_bytes())
+        (self._tree / "manifests" / "kind").mkdir(parents=True)
+        (self._tree / "manifests" / "kind" / "kind.sh").write_bytes(SCRIPT.read_bytes())
         (self._tree / "manifests" / "examples" / "two-pods").mkdir(parents=True)
         self.wheels = self._tree / "dist" / "wheels"
         self.wheels.mkdir(parents=True)
@@ -124,16 +126,16 @@ class StandIns:
             found = next(p for d in ("/usr/bin", "/bin") if (p := Path(d) / tool).exists())
             (self._bin / tool).symlink_to(found)
 
-    def add(self, name: str, answers: str = "") -> None:
-        """``answers`` is shell code that runs after the call was written down."""
+    def add(self, name: str, code: str = "") -> None:
+        """``code`` is a shell script that runs after the call is recorded."""
         program = self._bin / name
-        program.write_text(f'#!/bin/bash\necho "{name} $*" >> {self._calls}\n{answers}\n')
+        program.write_text(f'#!/bin/bash\necho "{name} $*" >> {self._calls}\n{code}\n')
         program.chmod(0o755)
 
     def run(self, *words: str, **environment: str) -> subprocess.CompletedProcess[str]:
         self._calls.write_text("")
         return subprocess.run(
-            ["/bin/bash", str(self._tree / "kind" / "kind.sh"), *words],
+            ["/bin/bash", str(self._tree / "manifests" / "kind" / "kind.sh"), *words],
             env={"PATH": str(self._bin), **environment},
             capture_output=True,
             text=True,
@@ -145,89 +147,105 @@ class StandIns:
 
 
 @pytest.fixture
-def stand_ins(tmp_path: Path) -> StandIns:
-    made = StandIns(tmp_path)
+def programs(tmp_path: Path) -> FakePrograms:
+    made = FakePrograms(tmp_path)
     made.add("docker")
     made.add("kind")
     made.add("kubectl", 'case "$*" in *"get pods -o name") echo pod/pod-1;; esac')
     return made
 
 
-def test_up_builds_loads_and_installs_in_this_order(stand_ins: StandIns) -> None:
-    done = stand_ins.run("up")
+def test_up_builds_loads_and_installs_in_this_order(programs: FakePrograms) -> None:
+    done = programs.run("up")
     assert done.returncode == 0, done.stderr
     kube = "kubectl --context kind-dragoman"
     daemonset = "daemonset/dragoman-driver"
-    assert stand_ins.calls() == [
+    assert programs.calls() == [
         "docker info",
         "docker build --tag localhost/dragoman:dev .",
         "kind get clusters",
-        "kind create cluster --name dragoman --config kind/cluster.yaml --wait 120s",
+        "kind create cluster --name dragoman --config manifests/kind/cluster.yaml --wait 120s",
         "kind load docker-image localhost/dragoman:dev --name dragoman",
+        f"{kube} -n dragoman-system get {daemonset} --ignore-not-found -o name",
         f"{kube} apply -k manifests/overlays/kind",
-        f"{kube} -n dragoman-system rollout restart {daemonset}",
         f"{kube} -n dragoman-system rollout status {daemonset} --timeout=180s",
     ]
 
 
-def test_a_cluster_that_is_there_stays_and_a_node_image_can_be_chosen(stand_ins: StandIns) -> None:
-    stand_ins.run("up", KIND_CLUSTER="other", KIND_IMAGE="kindest/node:v1.36.1")
-    (made,) = [call for call in stand_ins.calls() if call.startswith("kind create")]
+def test_only_a_driver_that_was_installed_before_is_restarted(programs: FakePrograms) -> None:
+    programs.add("kubectl", 'case "$*" in *" get daemonset"*) echo daemonset.apps/x;; esac')
+    assert programs.run("up").returncode == 0
+    apply, restart = programs.calls()[-3:-1]
+    assert apply.endswith("apply -k manifests/overlays/kind")
+    assert restart.endswith("-n dragoman-system rollout restart daemonset/dragoman-driver")
+
+
+def test_an_existing_cluster_is_kept_and_the_node_image_can_be_set(programs: FakePrograms) -> None:
+    programs.run("up", KIND_CLUSTER="other", KIND_IMAGE="kindest/node:v1.36.1")
+    (made,) = [call for call in programs.calls() if call.startswith("kind create")]
     assert "--name other" in made
     assert made.endswith("--image kindest/node:v1.36.1")
-    stand_ins.add("kind", "[ $1 = get ] && printf 'another\\ndragoman\\n' || true")
-    assert stand_ins.run("up").returncode == 0
-    assert not [call for call in stand_ins.calls() if call.startswith("kind create")]
+    programs.add("kind", "[ $1 = get ] && printf 'another\\ndragoman\\n' || true")
+    assert programs.run("up").returncode == 0
+    assert not [call for call in programs.calls() if call.startswith("kind create")]
 
 
-def test_the_demo_shows_the_example_and_removes_it(stand_ins: StandIns) -> None:
-    stand_ins.add("kind", "[ $1 = get ] && echo dragoman")
-    done = stand_ins.run("demo")
+def test_the_demo_shows_the_example_and_removes_it(programs: FakePrograms) -> None:
+    programs.add("kind", "[ $1 = get ] && echo dragoman")
+    done = programs.run("demo")
     assert done.returncode == 0, done.stderr
-    words = [call.removeprefix("kubectl --context kind-dragoman ") for call in stand_ins.calls()]
+    words = [call.removeprefix("kubectl --context kind-dragoman ") for call in programs.calls()]
     assert words[2:] == [
         "get resourceslices",
         "apply -k manifests/examples/two-pods",
+        "get pods -o name",
         "wait --for=condition=Ready pod --all --timeout=180s",
         "get pods,resourceclaims",
-        "get pods -o name",
         "logs pod/pod-1 --all-containers --prefix",
         "delete -k manifests/examples/two-pods --wait=true",
     ]
 
 
-def test_the_example_goes_when_its_pods_never_run(stand_ins: StandIns) -> None:
-    stand_ins.add("kind", "[ $1 = get ] && echo dragoman")
-    stand_ins.add("kubectl", 'case "$*" in *" wait "*) exit 1;; esac')
-    assert stand_ins.run("demo").returncode == 1
-    assert stand_ins.calls()[-1].endswith("delete -k manifests/examples/two-pods --wait=true")
+def test_an_example_needs_no_pods(programs: FakePrograms) -> None:
+    programs.add("kind", "[ $1 = get ] && echo dragoman")
+    programs.add("kubectl", 'case "$*" in *" wait --for"*) exit 1;; esac')
+    assert programs.run("demo").returncode == 0
+
+
+def test_the_example_is_deleted_if_its_pods_never_run(programs: FakePrograms) -> None:
+    programs.add("kind", "[ $1 = get ] && echo dragoman")
+    programs.add(
+        "kubectl", 'case "$*" in *" wait "*) exit 1;; *"get pods -o name") echo pod/pod-1;; esac'
+    )
+    assert programs.run("demo").returncode == 1
+    assert programs.calls()[-1].endswith("delete -k manifests/examples/two-pods --wait=true")
 
 
 @pytest.mark.parametrize("command", ["check", "up", "demo", "down"])
 @pytest.mark.parametrize("lacking", ["docker", "kind"])
-def test_without_docker_or_kind_it_says_so_with_status_2(
-    stand_ins: StandIns, tmp_path: Path, command: str, lacking: str
+def test_a_missing_program_is_an_error_with_status_2(
+    programs: FakePrograms, tmp_path: Path, command: str, lacking: str
 ) -> None:
     (tmp_path / "bin" / lacking).unlink()
-    done = stand_ins.run(command)
+    done = programs.run(command)
     assert done.returncode == 2
-    assert done.stderr == f"kind.sh: needs {lacking} in PATH; without Docker use: make demo\n"
-    assert stand_ins.calls() == []
+    assert done.stderr == f"kind.sh: {lacking} not found in PATH; without Docker run: make demo\n"
+    assert programs.calls() == []
 
 
-def test_without_an_engine_or_wheels_or_cluster_it_says_so_with_status_2(
-    stand_ins: StandIns,
+def test_a_missing_engine_wheel_or_cluster_is_an_error_with_status_2(
+    programs: FakePrograms,
 ) -> None:
-    done = stand_ins.run("demo")
-    assert (done.returncode, "no cluster dragoman" in done.stderr) == (2, True)
-    next(stand_ins.wheels.iterdir()).unlink()
-    done = stand_ins.run("up")
+    done = programs.run("demo")
+    assert (done.returncode, "cluster dragoman does not exist" in done.stderr) == (2, True)
+    next(programs.wheels.iterdir()).unlink()
+    done = programs.run("up")
     assert (done.returncode, "run: make wheels" in done.stderr) == (2, True)
-    stand_ins.add("docker", "exit 1")
-    done = stand_ins.run("up")
-    assert (done.returncode, "engine does not answer" in done.stderr) == (2, True)
-    assert stand_ins.calls() == ["docker info"]
-    assert stand_ins.run("sideways").returncode == 2
+    programs.add("docker", "exit 1")
+    done = programs.run("up")
+    assert (done.returncode, "engine is not running" in done.stderr) == (2, True)
+    assert programs.calls() == ["docker info"]
+    assert programs.run("sideways").returncode == 2
 
 
 def test_the_overlay_that_is_installed_exists() -> None:

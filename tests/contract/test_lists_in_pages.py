@@ -1,4 +1,4 @@
-"""Lists are read in pages; one that ages in between (410) is read again in one piece."""
+"""Lists are read in pages; an expired list (410) is read again without pages."""
 
 from __future__ import annotations
 
@@ -12,22 +12,26 @@ from urllib.parse import parse_qs, urlsplit
 
 import pytest
 
-from dra_core.errors import ApiExpired
-from dra_driver.adapters.kube import KubeApi
-from dra_testing.places import kubeconfig
+from dra_core.errors import ApiExpired, ApiUnavailable
+from dra_service.kube.client import ApiClient
+from dra_service.kube.watch import list_all
+from testcluster import kubeconfig
 
 
 class _Pages(http.server.BaseHTTPRequestHandler):
-    """Three pages of one item; ``expired`` are the tokens that the server has forgotten."""
+    """Three pages of one item; ``expired`` are continue tokens that have expired."""
 
     expired: ClassVar[set[str]] = set()
     asked: ClassVar[list[dict[str, list[str]]]] = []
+    answer: ClassVar[dict[str, Any] | None] = None
 
     def do_GET(self) -> None:
         query = parse_qs(urlsplit(self.path).query)
         self.asked.append(query)
         token = query.get("continue", [""])[0]
-        if token in self.expired:
+        if self.answer is not None:
+            self._answer(200, self.answer)
+        elif token in self.expired:
             self._answer(410, {"kind": "Status", "code": 410, "message": "too old"})
         elif "limit" not in query:
             items = [{"n": n} for n in range(3)]
@@ -50,21 +54,21 @@ class _Pages(http.server.BaseHTTPRequestHandler):
 
 
 @pytest.fixture
-def server(tmp_path: Path) -> Iterator[tuple[KubeApi, type[_Pages]]]:
+def server(tmp_path: Path) -> Iterator[tuple[ApiClient, type[_Pages]]]:
     handler = type("_Own", (_Pages,), {"expired": set(), "asked": []})
     made = http.server.ThreadingHTTPServer(("127.0.0.1", 0), handler)
     thread = threading.Thread(target=made.serve_forever)
     thread.start()
     url = f"http://127.0.0.1:{made.server_address[1]}"
-    yield KubeApi.connect(kubeconfig(tmp_path / "kubeconfig", url)), handler
+    yield ApiClient.connect(kubeconfig.write(tmp_path / "kubeconfig", url)), handler
     made.shutdown()
     thread.join()
     made.server_close()
 
 
-def test_all_pages_are_read(server: tuple[KubeApi, type[_Pages]]) -> None:
+def test_all_pages_are_read(server: tuple[ApiClient, type[_Pages]]) -> None:
     api, pages = server
-    listed = api.list_all("/x", {"fieldSelector": "a=b"})
+    listed = list_all(api, "/x", {"fieldSelector": "a=b"})
     assert listed.items == ({"n": 0}, {"n": 1}, {"n": 2})
     assert listed.resource_version == "7"
     assert [q["limit"] for q in pages.asked] == [["500"]] * 3
@@ -72,21 +76,31 @@ def test_all_pages_are_read(server: tuple[KubeApi, type[_Pages]]) -> None:
 
 
 @pytest.mark.parametrize("token", ["1", "2"])
-def test_a_list_that_ages_is_read_again_in_one_piece(
-    server: tuple[KubeApi, type[_Pages]], token: str
+def test_an_expired_list_is_read_again_without_pages(
+    server: tuple[ApiClient, type[_Pages]], token: str
 ) -> None:
     api, pages = server
     pages.expired.add(token)
-    listed = api.list_all("/x", {})
+    listed = list_all(api, "/x", {})
     assert listed.items == ({"n": 0}, {"n": 1}, {"n": 2}), "no item twice"
     assert listed.resource_version == "9"
     assert "limit" not in pages.asked[-1]
 
 
-def test_one_that_is_too_old_from_the_start_is_an_error(
-    server: tuple[KubeApi, type[_Pages]],
+def test_a_list_that_is_expired_from_the_start_is_an_error(
+    server: tuple[ApiClient, type[_Pages]],
 ) -> None:
     api, pages = server
     pages.expired.add("")
     with pytest.raises(ApiExpired):
-        api.list_all("/x", {})
+        list_all(api, "/x", {})
+
+
+@pytest.mark.parametrize("odd", [{}, {"metadata": None}, {"metadata": {}}, {"items": []}], ids=repr)
+def test_an_answer_that_is_not_a_list_is_an_error(
+    server: tuple[ApiClient, type[_Pages]], odd: dict[str, Any]
+) -> None:
+    api, pages = server
+    pages.answer = odd
+    with pytest.raises(ApiUnavailable, match="is not a list"):
+        list_all(api, "/x", {})

@@ -1,10 +1,12 @@
-"""The manifests: accepted by real API servers, with the rights they say and no others."""
+"""The manifests are valid and grant only the necessary permissions."""
 
 from __future__ import annotations
 
 import json
+import os
 import re
 import subprocess
+import sys
 from collections.abc import Iterator
 from pathlib import Path
 from typing import Any
@@ -13,11 +15,10 @@ import pytest
 import yaml
 
 from dra_core.errors import ApiError, ApiForbidden, ApiInvalid
-from dra_driver.adapters.kube import KubeApi
-from dra_testing import cluster_stand
-from dra_testing.cases import case
-from dra_testing.polling import until
+from dra_service.kube.client import ApiClient
+from dra_testing import cluster_publisher_harness
 from testcluster.cluster import Cluster
+from testcluster.polling import wait_for
 
 pytestmark = pytest.mark.control_plane
 
@@ -33,7 +34,7 @@ SLICES = "/apis/resource.k8s.io/{}/resourceslices"
 PUBLISHER = "dragoman-cluster-publisher"
 PORTS = "ports.example.com"
 EXISTS = {"key": "example.com/fabric", "operator": "Exists"}
-#: What the policy of the publisher without a node says.
+#: Messages of the admission policy for the cluster publisher.
 OF_NO_NODE = "may write slices without nodeName only"
 OWNED = "may not write slices that a Node owns"
 
@@ -64,14 +65,14 @@ def server(request: pytest.FixtureRequest) -> Cluster:
 
 
 @pytest.mark.parametrize("folder", FOLDERS)
-def test_the_api_server_takes_every_manifest_strictly(server: Cluster, folder: str) -> None:
+def test_the_api_server_accepts_every_manifest(server: Cluster, folder: str) -> None:
     arguments = ["--dry-run=server", "--validate=strict", "-k", str(MANIFESTS / folder)]
     printed = server.kubectl("apply", *arguments)
     assert printed.count("(server dry run)") == len(render(server, folder))
 
 
-def test_a_misspelt_field_would_be_refused(server: Cluster, tmp_path: Path) -> None:
-    """What the test above would not notice without strict validation."""
+def test_a_misspelt_field_is_rejected(server: Cluster, tmp_path: Path) -> None:
+    """The previous test depends on strict validation."""
     text = (MANIFESTS / "base" / "deviceclass-gpu.yaml").read_text()
     broken = tmp_path / "class.yaml"
     broken.write_text(text.replace("selectors:", "selector:"))
@@ -79,9 +80,9 @@ def test_a_misspelt_field_would_be_refused(server: Cluster, tmp_path: Path) -> N
     assert 'unknown field "spec.selector"' in printed
 
 
-@case("REG-03")
-@pytest.mark.parametrize("overlay", ["default", "other-paths"])
-def test_paths_are_said_once(control_plane: Cluster, overlay: str) -> None:
+@pytest.mark.case("REG-03")
+@pytest.mark.parametrize("overlay", ["demo", "other-paths"])
+def test_paths_are_set_in_one_place(control_plane: Cluster, overlay: str) -> None:
     items = render(control_plane, f"overlays/{overlay}")
     text = json.dumps(items)
     assert "KUBELET_ROOT/" not in text
@@ -90,7 +91,7 @@ def test_paths_are_said_once(control_plane: Cluster, overlay: str) -> None:
         assert "/var/lib/kubelet" not in text
         assert "/var/run/cdi" not in text
     root, cdi = {
-        "default": ("/var/lib/kubelet", "/var/run/cdi"),
+        "demo": ("/var/lib/kubelet", "/var/run/cdi"),
         "other-paths": ("/data/kubelet", "/etc/cdi"),
     }[overlay]
     (container,) = driver_pod(items)["containers"]
@@ -107,9 +108,9 @@ def test_paths_are_said_once(control_plane: Cluster, overlay: str) -> None:
     }
 
 
-@case("PKG-02")
-def test_the_driver_outlives_its_consumers(control_plane: Cluster) -> None:
-    items = render(control_plane, "overlays/default")
+@pytest.mark.case("PKG-02")
+def test_the_driver_runs_longer_than_the_pods_that_use_it(control_plane: Cluster) -> None:
+    items = render(control_plane, "overlays/demo")
     pod = driver_pod(items)
     assert pod["tolerations"] == [{"operator": "Exists"}]
     assert pod["priorityClassName"] == "system-node-critical"
@@ -118,16 +119,17 @@ def test_the_driver_outlives_its_consumers(control_plane: Cluster) -> None:
     assert update["rollingUpdate"] == {"maxSurge": 1, "maxUnavailable": 0}
 
 
-@case("REG-02")
-def test_a_surge_needs_socket_names_of_its_own(control_plane: Cluster) -> None:
-    items = render(control_plane, "overlays/default")
+@pytest.mark.case("REG-02")
+def test_socket_names_differ_during_a_rolling_update(control_plane: Cluster) -> None:
+    items = render(control_plane, "overlays/demo")
     (container,) = driver_pod(items)["containers"]
     (uid,) = (e for e in container["env"] if e["name"] == "DRA_DRIVER_POD_UID")
     assert uid["valueFrom"] == {"fieldRef": {"fieldPath": "metadata.uid"}}
 
 
-def test_the_driver_has_no_privilege_it_does_not_need(control_plane: Cluster) -> None:
-    items = render(control_plane, "overlays/default")
+@pytest.mark.parametrize("overlay", ["demo", "default"])
+def test_the_driver_has_no_unnecessary_privileges(control_plane: Cluster, overlay: str) -> None:
+    items = render(control_plane, f"overlays/{overlay}")
     pod = driver_pod(items)
     (container,) = pod["containers"]
     assert container["securityContext"] == {
@@ -141,6 +143,18 @@ def test_the_driver_has_no_privilege_it_does_not_need(control_plane: Cluster) ->
         assert field not in pod
 
 
+def test_the_driver_reads_devices_and_cdi_specs_of_the_host(control_plane: Cluster) -> None:
+    (container,) = driver_pod(render(control_plane, "overlays/default"))["containers"]
+    mounts = {m["mountPath"]: m.get("readOnly", False) for m in container["volumeMounts"]}
+    options = dict(a.split("=", 2)[1:] for a in container["args"] if a.startswith("--option"))
+    assert options == {
+        "dev": "/host/dev",
+        "sets": "/etc/dragoman/sets.yaml",
+        "cdi": "/host/etc/cdi",
+    }
+    assert all(mounts[path] for path in ("/host/dev", "/etc/dragoman", "/host/etc/cdi"))
+
+
 def allowed(items: list[dict[str, Any]], role: str) -> set[str]:
     rules = find(items, "ClusterRole", role)["rules"]
     return {
@@ -152,15 +166,15 @@ def allowed(items: list[dict[str, Any]], role: str) -> set[str]:
     }
 
 
-@case("PKG-01")
-def test_the_rights_are_those_of_the_allow_list(control_plane: Cluster) -> None:
-    items = render(control_plane, "overlays/default")
+@pytest.mark.case("PKG-01")
+def test_the_driver_has_the_permissions_of_its_allow_list(control_plane: Cluster) -> None:
+    items = render(control_plane, "overlays/demo")
     listed = (Path(__file__).parents[1] / "data" / "driver" / "rights.txt").read_text().split()
     assert allowed(items, "dragoman-driver") == set(listed)
     assert not any("*" in right for right in listed)
 
 
-def test_the_operator_has_the_rights_of_its_allow_list(control_plane: Cluster) -> None:
+def test_the_operator_has_the_permissions_of_its_allow_list(control_plane: Cluster) -> None:
     items = render(control_plane, "overlays/operator")
     listed = (Path(__file__).parents[1] / "data" / "operator" / "rights.txt").read_text().split()
     assert allowed(items, "dragoman-operator") == set(listed)
@@ -170,8 +184,8 @@ def test_the_operator_has_the_rights_of_its_allow_list(control_plane: Cluster) -
     assert (others["verbs"], others["resourceNames"]) == (["get", "update"], ["dragoman-operator"])
 
 
-@case("BIND-03")
-def test_who_may_set_conditions_of_which_devices(control_plane: Cluster) -> None:
+@pytest.mark.case("BIND-03")
+def test_permissions_to_set_conditions_of_devices(control_plane: Cluster) -> None:
     items = render(control_plane, "overlays/operator-attaching")
     role = find(items, "ClusterRole", "dragoman-operator-attaching")
     assert rights_with_names(role) == {
@@ -199,9 +213,31 @@ def rights_with_names(role: dict[str, Any]) -> set[str]:
     }
 
 
-def test_the_operator_needs_no_privilege_and_finds_out_whether_to_evict(
+def test_the_role_for_dra_explain_has_every_permission_that_it_uses(
     control_plane: Cluster,
 ) -> None:
+    control_plane.kubectl("apply", "-k", str(MANIFESTS / "overlays" / "explain"))
+    control_plane.kubectl("create", "serviceaccount", "viewer")
+    binding = ("create", "clusterrolebinding", "viewer", "--serviceaccount=default:viewer")
+    control_plane.kubectl(*binding, "--clusterrole=dra-explain")
+    claims = "/apis/resource.k8s.io/v1/namespaces/default/resourceclaims"
+    control_plane.api("POST", claims, {"metadata": {"name": "viewed"}, "spec": {}})
+    viewer = control_plane.service_account_kubeconfig("default", "viewer")
+
+    def messages(*arguments: str) -> str:
+        command = [sys.executable, "-m", "dra_cli", *arguments, "--kubeconfig", str(viewer)]
+        return subprocess.run(command, capture_output=True, text=True, check=False).stderr
+
+    def until_in_force() -> bool:
+        assert messages("explain", "claim/viewed", "-n", "default") == ""
+        missing = "dra: Pod default/none does not exist\n"
+        return messages("explain", "pod/none", "-n", "default") == missing
+
+    wait_for("nothing is forbidden", until_in_force)
+    assert messages("doctor") == ""
+
+
+def test_the_operator_needs_no_privileges_and_has_mode_auto(control_plane: Cluster) -> None:
     items = render(control_plane, "overlays/operator")
     deployment = find(items, "Deployment", "dragoman-operator")["spec"]
     assert deployment["replicas"] == 2
@@ -223,9 +259,22 @@ def test_the_operator_needs_no_privilege_and_finds_out_whether_to_evict(
     assert 'violates PodSecurity "restricted' in printed
 
 
+def test_prometheus_finds_the_operator(control_plane: Cluster, tmp_path: Path) -> None:
+    folders = [MANIFESTS / "components" / name for name in ("operator", "monitoring")]
+    components = [os.path.relpath(folder, tmp_path) for folder in folders]
+    (tmp_path / "kustomization.yaml").write_text(json.dumps({"components": components}))
+    items = render(control_plane, str(tmp_path))
+    monitor = find(items, "PodMonitor", "dragoman-operator")["spec"]
+    pod = find(items, "Deployment", "dragoman-operator")["spec"]["template"]
+    assert monitor["selector"]["matchLabels"].items() <= pod["metadata"]["labels"].items()
+    ports = [port["name"] for port in pod["spec"]["containers"][0]["ports"]]
+    assert [endpoint["port"] for endpoint in monitor["podMetricsEndpoints"]] == ports
+    assert find(items, "ConfigMap", "dragoman-dashboard")["data"].keys() == {"dashboard.json"}
+
+
 @pytest.fixture(scope="module")
 def policy(control_plane: Cluster) -> Iterator[Cluster]:
-    """The rights and the admission policy in force, and two nodes."""
+    """RBAC rules, the admission policy, and two nodes."""
     base = MANIFESTS / "base"
     files = [
         f"-f={base / f}" for f in ("namespace.yaml", "driver-rbac.yaml", "driver-admission.yaml")
@@ -244,15 +293,15 @@ def published(name: str, driver: str = "gpu.example.com", **spec: Any) -> dict[s
     return {"metadata": {"name": name}, "spec": spec}
 
 
-@case("PKG-01")
+@pytest.mark.case("PKG-01")
 @pytest.mark.parametrize("version", ["v1", "v1beta1", "v1beta2"])
-def test_the_driver_writes_slices_of_its_own_node_and_driver_only(
+def test_the_driver_writes_only_slices_of_its_node_and_driver(
     policy: Cluster, version: str
 ) -> None:
     path = SLICES.format(version)
     account = policy.service_account_kubeconfig
-    driver = KubeApi.connect(account("dragoman-system", "dragoman-driver", node="policy-1"))
-    admin = KubeApi.connect(policy.kubeconfig)
+    driver = ApiClient.connect(account("dragoman-system", "dragoman-driver", node="policy-1"))
+    admin = ApiClient.connect(policy.kubeconfig)
 
     def body(name: str, **spec: Any) -> dict[str, Any]:
         made = published(name, **spec)
@@ -271,7 +320,7 @@ def test_the_driver_writes_slices_of_its_own_node_and_driver_only(
         wrong = body("x", nodeName="policy-2")
         return "of that node only" in tried("POST", "x", wrong, dryRun="All")
 
-    until("the policy is in force", until_in_force)
+    wait_for("the policy is in force", until_in_force)
     assert tried("POST", "x", body("x", allNodes=True)) != "allowed"
     foreign = body("x", nodeName="policy-1", driver="other.example.com")
     assert "slices of driver other.example.com" in tried("POST", "x", foreign)
@@ -289,13 +338,15 @@ def test_the_driver_writes_slices_of_its_own_node_and_driver_only(
     finally:
         admin.request("DELETE", f"{path}/theirs")
 
-    unbound = KubeApi.connect(account("dragoman-system", "dragoman-driver"))
-    with pytest.raises(ApiError, match="does not say on which node"):
+    unbound = ApiClient.connect(account("dragoman-system", "dragoman-driver"))
+    with pytest.raises(ApiError, match="the token has no node name"):
         unbound.request("POST", path, None, body("x", nodeName="policy-1"))
 
 
-@case("PKG-01")
-def test_the_cluster_publisher_has_the_rights_of_its_allow_list(control_plane: Cluster) -> None:
+@pytest.mark.case("PKG-01")
+def test_the_cluster_publisher_has_the_permissions_of_its_allow_list(
+    control_plane: Cluster,
+) -> None:
     items = render(control_plane, "overlays/cluster-publisher")
     data = Path(__file__).parents[1] / "data" / "cluster-publisher" / "rights.txt"
     listed = data.read_text().split()
@@ -314,7 +365,9 @@ def test_the_cluster_publisher_has_the_rights_of_its_allow_list(control_plane: C
     }
 
 
-def test_the_cluster_publisher_is_a_pod_without_privilege_or_host(control_plane: Cluster) -> None:
+def test_the_cluster_publisher_needs_no_privileges_and_no_host_access(
+    control_plane: Cluster,
+) -> None:
     items = render(control_plane, "overlays/cluster-publisher")
     deployment = find(items, "Deployment", PUBLISHER)["spec"]
     assert deployment["replicas"] == 2
@@ -339,15 +392,15 @@ def test_the_cluster_publisher_is_a_pod_without_privilege_or_host(control_plane:
     assert "created (server dry run)" in printed
 
 
-@case("PKG-01")
+@pytest.mark.case("PKG-01")
 @pytest.mark.parametrize("version", ["v1", "v1beta1", "v1beta2"])
-def test_the_cluster_publisher_writes_slices_of_no_node_and_its_driver_only(
+def test_the_cluster_publisher_writes_only_slices_of_its_driver_without_a_node(
     server: Cluster, version: str
 ) -> None:
-    cluster_stand.install(server)
+    cluster_publisher_harness.install(server)
     path = SLICES.format(version)
     account = server.service_account_kubeconfig("dragoman-publisher", PUBLISHER)
-    publisher, admin = KubeApi.connect(account), KubeApi.connect(server.kubeconfig)
+    publisher, admin = ApiClient.connect(account), ApiClient.connect(server.kubeconfig)
     node = server.api("POST", "/api/v1/nodes", {"metadata": {"name": "policy-3"}})["metadata"]
     owner = {"apiVersion": "v1", "kind": "Node", "name": "policy-3", "uid": node["uid"]}
     made: list[str] = []
@@ -379,7 +432,7 @@ def test_the_cluster_publisher_writes_slices_of_no_node_and_its_driver_only(
         wrong = body("x", nodeName="policy-3")
         return OF_NO_NODE in tried("POST", "x", wrong, dryRun="All")
 
-    until("the policy is in force", until_in_force)
+    wait_for("the policy is in force", until_in_force)
     try:
         selector = {"nodeSelectorTerms": [{"matchExpressions": [EXISTS]}]}
         assert tried("POST", "own", body("own", allNodes=True)) == "allowed"
@@ -411,9 +464,9 @@ def test_the_cluster_publisher_writes_slices_of_no_node_and_its_driver_only(
         server.api("DELETE", "/api/v1/nodes/policy-3")
 
 
-@case("PKG-01")
+@pytest.mark.case("PKG-01")
 def test_the_policies_cover_every_write_of_every_version(control_plane: Cluster) -> None:
-    base = render(control_plane, "overlays/default")
+    base = render(control_plane, "overlays/demo")
     publisher = render(control_plane, "overlays/cluster-publisher")
     found = [i for i in [*base, *publisher] if i["kind"] == "ValidatingAdmissionPolicy"]
     assert len(found) == 2
@@ -429,13 +482,13 @@ def test_the_policies_cover_every_write_of_every_version(control_plane: Cluster)
         ]
 
 
-def test_every_example_says_what_it_prints() -> None:
+def test_every_example_documents_its_output() -> None:
     for folder in MANIFESTS.glob("examples/*/"):
         text = (folder / "README.md").read_text()
         assert re.search(r"```output\n.+?```", text, re.DOTALL), folder.name
 
 
-def test_no_manifest_asks_for_the_newest_image() -> None:
+def test_no_manifest_uses_the_tag_latest() -> None:
     found = subprocess.run(
         ["grep", "-rnE", "image:.*:latest|newTag: latest", str(MANIFESTS)],
         capture_output=True,

@@ -1,15 +1,17 @@
-"""The operator through faults: killed, its token revoked, the API server away.
+"""The operator with faults and unusual objects, without the device taint eviction controller.
 
-Each test has an operator of its own; the in-tree evictor is off.
+Each test runs its own operator. Objects with extreme values must affect no other object.
 """
 
 from __future__ import annotations
 
 import contextlib
+import datetime as dt
 import os
 import random
+import shutil
 import time
-from collections.abc import Iterator
+from collections.abc import Callable, Iterator
 from functools import partial
 from pathlib import Path
 from typing import Any
@@ -17,229 +19,516 @@ from typing import Any
 import pytest
 import yaml
 
-from dra_testing import operator_stand
-from dra_testing.cases import case
+from dra_core import wire
+from dra_core.claims.temporary_taints import TemporaryTaint, taint_rule
+from dra_core.model.devices import DeviceId
+from dra_core.names import DeviceName, DriverName, PoolName
+from dra_testing import operator_harness
 from dra_testing.fault_proxy import FaultProxy, Rule
-from dra_testing.operator_stand import Operator, Stand
-from dra_testing.polling import until
+from dra_testing.limited_user import User
+from dra_testing.operator_harness import DRIVER, NAMESPACE, EvictionHarness, Operator
 from testcluster import fixtures
 from testcluster.cluster import Cluster
+from testcluster.errors import ApiError
+from testcluster.polling import wait_for
 
 pytestmark = pytest.mark.control_plane
 
-ALONE = ("--mode=evict", "--no-leader-election", "--pool-share=1")
-EXISTS = {"key": "example.com/bad", "operator": "Exists", "effect": "NoExecute"}
+#: Evicts one pod of a small pool at a time; without the limit all at once.
+LIMITED = ("--mode=evict", "--no-leader-election")
+UNLIMITED = (*LIMITED, "--pool-share=1")
+TAINT = {"key": "example.com/bad", "effect": "NoExecute"}
+TOLERATION = {"key": "example.com/bad", "operator": "Exists", "effect": "NoExecute"}
 #: Seconds without an API server: a minute in long runs.
 SOAK = "DRAGOMAN_SOAK" in os.environ
-AWAY = 60.0 if SOAK else 8.0
+OUTAGE = 60.0 if SOAK else 8.0
 FAULTS: dict[str, dict[str, Any]] = {
     "500": {"status": 500},
     "403": {"status": 403},
     "410": {"status": 410},
     "cut": {"cut": True},
 }
+#: The server returns these as 10000-01-01T00:59:59Z and 0000-12-31T23:00:00Z.
+YEAR_10000, YEAR_0 = "9999-12-31T23:59:59-01:00", "0001-01-01T00:00:00+01:00"
 
 
 @pytest.fixture(scope="module")
 def cluster(pytestconfig: pytest.Config) -> Iterator[Cluster]:
-    """1.37.2 without the in-tree evictor and without a scheduler."""
     with fixtures._running(
-        pytestconfig,
-        controllers="*,-device-taint-eviction-controller",
-        without=("kube-scheduler",),
+        pytestconfig, controllers="*,-device-taint-eviction-controller", without=("kube-scheduler",)
     ) as made:
-        operator_stand.install(made)
+        operator_harness.install(made)
         yield made
 
 
 @pytest.fixture
-def stand(cluster: Cluster) -> Iterator[Stand]:
-    made = Stand(cluster)
+def harness(cluster: Cluster, tmp_path: Path) -> Iterator[EvictionHarness]:
+    made = EvictionHarness(cluster, tmp_path)
     yield made
     made.close()
 
 
-def test_an_operator_that_is_killed_is_succeeded_by_the_next_one(
-    cluster: Cluster, stand: Stand, tmp_path: Path
-) -> None:
-    stand.claim("c", "dev-0")
-    stand.claim("spared", "dev-1")
+def path_of(harness: EvictionHarness, pod: str) -> str:
+    return f"/api/v1/namespaces/{harness.name}/pods/{pod}"
+
+
+def test_a_new_operator_continues_after_a_crash(harness: EvictionHarness) -> None:
+    harness.claim("c", "dev-0")
+    harness.claim("other", "dev-1")
     pods = {f"p{number}" for number in range(8)}
     for name in sorted(pods):
-        stand.pod(name, "c")
-    stand.pod("spared", "spared")
-    slow = (*ALONE, "--pods-per-second=1")
-    with operator_stand.running(cluster, tmp_path / "first", *slow) as first:
-        first.process.wait_for("everything has been read", timeout=30)
-        stand.rule("r", device="dev-0")
-        first.process.wait_for("pod evicted")
-        until("the rule says so", lambda: stand.condition("r")["status"] == "True")
-        first.process.kill()
-    assert stand.here() & pods, "it was killed in the midst of it"
-    with operator_stand.running(cluster, tmp_path / "second", *ALONE):
-        until("the rest is gone", lambda: stand.here() == {"spared"}, timeout=30)
-        until("the rule says so", lambda: stand.condition("r")["status"] == "False", timeout=30)
-    assert stand.condition("r")["reason"] == "Completed"
+        harness.pod(name, "c")
+    harness.pod("other", "other")
+    slow = (*UNLIMITED, "--pods-per-second=1")
+    with harness.operator(*slow) as first:
+        first.wait_synced()
+        harness.rule("r", device="dev-0")
+        first.wait_for("pod evicted")
+        wait_for("the condition is True", lambda: harness.condition("r")["status"] == "True")
+        first.kill()
+    assert harness.remaining() & pods, "some pods are not evicted yet"
+    with harness.operator(*UNLIMITED):
+        wait_for("the rest is evicted", lambda: harness.remaining() == {"other"}, timeout=30)
+        done = partial(is_completed, harness, "r")
+        wait_for("the condition is False", done, timeout=30)
 
 
-@case("OPER-02")
-def test_the_api_server_goes_away_for_a_while(
-    cluster: Cluster, stand: Stand, tmp_path: Path
+def is_completed(harness: EvictionHarness, rule: str) -> bool:
+    condition = harness.condition(rule)
+    return (condition["status"], condition["reason"]) == ("False", "Completed")
+
+
+def test_an_eviction_needs_no_new_thread(harness: EvictionHarness, short_path: Path) -> None:
+    """The limit of processes of the pod or node (pids.max) is reached when the rule is created."""
+    account = short_path / "account"
+    shutil.copy(harness.kubeconfig(), account)
+    user = User(short_path, account)
+    harness.pod_with("dev-0", "p")
+    with harness.operator(*UNLIMITED, account=account, prefix=user.prefix) as operator:
+        operator.wait_synced()
+        user.limit(operator.pid, nproc=1)
+        harness.rule("r", device="dev-0")
+        wait_for("the pod is evicted", lambda: not harness.remaining())
+
+
+def set_finalizers(harness: EvictionHarness, pod: str, *names: str) -> None:
+    patch = {"metadata": {"finalizers": list(names)}}
+    harness.cluster.api("PATCH", path_of(harness, pod), patch)
+
+
+def test_a_pod_that_does_not_terminate_delays_others_for_a_limited_time(
+    harness: EvictionHarness,
 ) -> None:
-    """Deadlines in between are met as soon as it is back, and nothing has to be started again."""
-    stand.claim("c", "dev-0", tolerations=[{**EXISTS, "tolerationSeconds": 3}])
-    stand.pod("a", "c")
-    with operator_stand.running(cluster, tmp_path / "log", *ALONE) as operator:
-        operator.process.wait_for("everything has been read", timeout=30)
-        stand.rule("r", device="dev-0")
-        operator.process.wait_for("pod is to go")
-        cluster.stop_component("kube-apiserver", kill=True)
+    harness.claim("c", "dev-0")
+    pods = {f"p{number}" for number in range(7)}
+    for name in pods:
+        harness.pod(name, "c")
+        set_finalizers(harness, name, "example.com/keep")
+    with harness.operator(*LIMITED) as operator:
+        harness.rule("r", device="dev-0")
+        operator.wait_for("pod evicted", timeout=30)
+        (first,) = pods - harness.remaining()
+        for name in pods - {first}:
+            set_finalizers(harness, name)
+        wait_for("the others are gone", lambda: set(harness.pods()) == {first}, timeout=60)
+        (note,) = wait_for("an Event", lambda: harness.notes(first, "DeviceTaintEvictionStuck"))
+        assert f"pod {harness.name}/{first} has not terminated" in note
+        assert "finalizers example.com/keep" in note
+        assert operator.stop() == 0
+    set_finalizers(harness, first)
+
+
+def test_pods_that_terminate_for_other_reasons_do_not_delay_an_eviction(
+    harness: EvictionHarness,
+) -> None:
+    """Without a kubelet they never terminate."""
+    harness.claim("c", "dev-0")
+    terminating = {f"p{number}" for number in range(10)}
+    for name in terminating:
+        harness.pod(name, "c", grace=600)
+        harness.cluster.api("DELETE", path_of(harness, name))
+    harness.pod("tainted", "c")
+    with harness.operator(*LIMITED) as operator:
+        operator.wait_synced()
+        harness.rule("r", device="dev-0")
+        wait_for("the pod is evicted", lambda: set(harness.pods()) == terminating)
+        assert operator.stop() == 0
+
+
+def test_an_eviction_that_a_policy_denies_is_reported_on_the_pod(harness: EvictionHarness) -> None:
+    harness.pod_with("dev-0", "kept")
+    deny_evictions(harness)
+    with harness.operator(*LIMITED):
+        harness.rule("r", device="dev-0")
+        (note,) = wait_for(
+            "an Event", lambda: harness.notes("kept", "DeviceTaintEvictionBlocked"), timeout=40
+        )
+        assert "no evictions on Fridays" in note
+        assert harness.remaining() == {"kept"}
+
+
+def deny_evictions(harness: EvictionHarness) -> None:
+    """Create an admission policy for the namespace, and wait until it is in force."""
+    namespace = {"matchLabels": {"kubernetes.io/metadata.name": harness.name}}
+    rule = {
+        "apiGroups": [""],
+        "apiVersions": ["v1"],
+        "operations": ["CREATE"],
+        "resources": ["pods/eviction"],
+    }
+    policy = {
+        "matchConstraints": {"resourceRules": [rule], "namespaceSelector": namespace},
+        "validations": [{"expression": "false", "message": "no evictions on Fridays"}],
+    }
+    binding = {"policyName": harness.name, "validationActions": ["Deny"]}
+    group = "/apis/admissionregistration.k8s.io/v1"
+    for plural, spec in (
+        ("validatingadmissionpolicies", policy),
+        ("validatingadmissionpolicybindings", binding),
+    ):
+        body = {"metadata": {"name": harness.name}, "spec": spec}
+        harness.cluster.api("POST", f"{group}/{plural}", body)
+    eviction = {
+        "apiVersion": "policy/v1",
+        "kind": "Eviction",
+        "metadata": {"name": "kept"},
+        "deleteOptions": {"dryRun": ["All"]},
+    }
+
+    def denied() -> bool:
+        path = f"{path_of(harness, 'kept')}/eviction?dryRun=All"
         try:
-            end = time.monotonic() + AWAY
-            until("the time is over", lambda: time.monotonic() > end, timeout=AWAY + 5)
-            assert operator.process.process.poll() is None
+            harness.cluster.api("POST", path, eviction)
+        except ApiError as error:
+            return "Fridays" in str(error)
+        return False
+
+    wait_for("the policy is in force", denied)
+
+
+def wait_held(harness: EvictionHarness, rule: str) -> None:
+    wait_for("the rule is held", lambda: harness.condition(rule)["reason"] == "Held", timeout=30)
+
+
+def test_a_rule_stays_held_when_other_pods_start_and_when_the_operator_restarts(
+    harness: EvictionHarness,
+) -> None:
+    harness.claim("c", "dev-0")
+    pods = {f"p{number}" for number in range(11)}
+    for name in sorted(pods):
+        harness.pod(name, "c")
+
+    def evict_another(name: str) -> None:
+        """Returns after some seconds, when the pods of a rule that is not held would be gone."""
+        pool = {"pool": f"{harness.name}-{name}"}
+        harness.claim(name, "dev-0", **pool, tolerations=[{**TOLERATION, "tolerationSeconds": 4}])
+        harness.pod(name, name)
+        harness.rule(name, **pool)
+        wait_for(f"{name} is evicted", lambda: name not in harness.remaining())
+
+    with harness.operator(*UNLIMITED) as first:
+        harness.rule("wide")
+        wait_held(harness, "wide")
+        harness.claim("other", "dev-0", pool=f"{harness.name}-other")
+        others = {f"o{number}" for number in range(12)}
+        for name in sorted(others):
+            harness.pod(name, "other")
+        evict_another("early")
+        assert harness.remaining() == pods | others
+        first.kill()
+    with harness.operator(*UNLIMITED) as second:
+        second.wait_synced()
+        evict_another("late")
+        assert harness.remaining() == pods | others
+        confirmed = {"metadata": {"annotations": {"dragoman/confirmed": "true"}}}
+        harness.cluster.api("PATCH", f"{harness.rules}/{harness.name}-wide", confirmed)
+        wait_for("all of its pods are evicted", lambda: harness.remaining() == others)
+
+
+def test_a_rule_stays_held_after_its_pods_have_terminated_and_the_operator_has_restarted(
+    harness: EvictionHarness,
+) -> None:
+    harness.claim("c", "dev-0")
+    pods = {f"p{number}" for number in range(11)}
+    for name in sorted(pods):
+        harness.pod(name, "c")
+    with harness.operator(*UNLIMITED):
+        harness.rule("wide")
+        wait_held(harness, "wide")
+        for name in pods:
+            harness.cluster.api("DELETE", path_of(harness, name))
+        wait_for(
+            "no pod is left", lambda: harness.condition("wide")["status"] == "False", timeout=30
+        )
+    harness.pod_with("dev-0", "new")
+    harness.pod_with("dev-1", "tainted")
+    with harness.operator(*UNLIMITED):
+        harness.rule("narrow", device="dev-1")
+        wait_for("its pod is evicted", lambda: "tainted" not in harness.remaining(), timeout=30)
+        wait_for(
+            "it is counted", lambda: "1 pod" in harness.condition("wide")["message"], timeout=30
+        )
+        assert harness.remaining() == {"new"}
+        assert harness.condition("wide")["reason"] == "Held"
+
+
+@pytest.mark.case("OPER-02")
+def test_the_operator_continues_after_an_outage_of_the_api_server(harness: EvictionHarness) -> None:
+    """Evictions that were due during the outage start right after it."""
+    harness.pod_with("dev-0", "a", tolerations=[{**TOLERATION, "tolerationSeconds": 3}])
+    with harness.operator(*UNLIMITED) as operator:
+        operator.wait_synced()
+        harness.rule("r", device="dev-0")
+        operator.wait_for("eviction scheduled")
+        harness.cluster.stop_component("kube-apiserver", kill=True)
+        try:
+            end = time.monotonic() + OUTAGE
+            wait_for("the outage is over", lambda: time.monotonic() > end, timeout=OUTAGE + 5)
+            assert operator.process.poll() is None
         finally:
-            cluster.start_component("kube-apiserver")
-        until("the pod is gone", lambda: stand.here() == set(), timeout=40)
-        # It reserves claims for the tests, and after a minute it looks again a minute later.
-        cluster.stop_component("kube-controller-manager")
-        cluster.start_component("kube-controller-manager")
-        until("it is healthy", lambda: operator.get("/healthz")[0] == 200, timeout=40)
-        stand.claim("d", "dev-1")
-        stand.pod("b", "d")
-        stand.rule("after", device="dev-1")
-        until("watches work as before", lambda: stand.here() == set(), timeout=40)
-        assert operator.process.stop() == 0
+            harness.cluster.start_component("kube-apiserver")
+        wait_for("the pod is evicted", lambda: harness.remaining() == set(), timeout=40)
+        # It reserves claims for the tests, and would wait up to a minute before it reconnects.
+        harness.cluster.stop_component("kube-controller-manager")
+        harness.cluster.start_component("kube-controller-manager")
+        wait_for("it is healthy", lambda: operator.get("/healthz")[0] == 200, timeout=40)
+        harness.pod_with("dev-1", "b")
+        harness.rule("after", device="dev-1")
+        wait_for("the watches work again", lambda: harness.remaining() == set(), timeout=40)
+        assert operator.stop() == 0
 
 
-@case("OPER-02")
-def test_a_token_that_is_revoked_is_noticed_and_a_new_one_is_read(
-    cluster: Cluster, stand: Stand, tmp_path: Path
-) -> None:
-    token = tmp_path / "token"
-    account = revocable(cluster, token, "bound-1")
-    with operator_stand.running(
-        cluster,
-        tmp_path / "log",
-        *ALONE,
-        account=account,
-    ) as operator:
-        operator.process.wait_for("everything has been read", timeout=30)
-        pods = f"/api/v1/namespaces/{operator_stand.NAMESPACE}/pods"
-        cluster.api("DELETE", f"{pods}/bound-1", {"gracePeriodSeconds": 0})
-        operator.process.wait_for("the API server refuses our credentials", timeout=60)
-        assert operator.process.process.poll() is None
-        revocable(cluster, token, "bound-2")
-        until("all is well", lambda: operator.get("/readyz")[0] == 200, timeout=90)
-        stand.claim("c", "dev-0")
-        stand.pod("a", "c")
-        stand.rule("r", device="dev-0")
-        until("it evicts", lambda: operator.process.events("pod evicted"), timeout=90)
+@pytest.mark.case("OPER-02")
+def test_a_revoked_token_is_noticed_and_a_new_one_is_read(harness: EvictionHarness) -> None:
+    account = revocable_kubeconfig(harness, "bound-1")
+    with harness.operator(*UNLIMITED, account=account) as operator:
+        operator.wait_synced()
+        path = f"/api/v1/namespaces/{NAMESPACE}/pods/bound-1"
+        harness.cluster.api("DELETE", path, {"gracePeriodSeconds": 0})
+        operator.wait_for("credentials rejected by the API server", timeout=60)
+        assert operator.process.poll() is None
+        revocable_kubeconfig(harness, "bound-2")
+        wait_for("it is ready", lambda: operator.get("/readyz")[0] == 200, timeout=90)
+        harness.pod_with("dev-0", "a")
+        harness.rule("r", device="dev-0")
+        wait_for("it evicts", lambda: operator.events("pod evicted"), timeout=90)
 
 
-@contextlib.contextmanager
-def proxied(
-    cluster: Cluster, folder: Path, *arguments: str
-) -> Iterator[tuple[FaultProxy, Operator]]:
-    """An operator that has read everything through a proxy, which may begin to make faults."""
-    account = cluster.service_account_kubeconfig(operator_stand.NAMESPACE, "dragoman-operator")
-    proxy = FaultProxy(account, folder)
-    try:
-        with operator_stand.running(
-            cluster, folder / "log", *ALONE, *arguments, account=proxy.kubeconfig
-        ) as operator:
-            operator.process.wait_for("everything has been read", timeout=30)
-            yield proxy, operator
-    finally:
-        proxy.close()
-
-
-def used(rule: Rule, times: int) -> bool:
-    return rule.used > times
-
-
-@case("OPER-02")
-def test_refusals_errors_and_broken_watches_are_survived(
-    cluster: Cluster, stand: Stand, tmp_path: Path
-) -> None:
-    """Of every request for some seconds, then everything works as before, without a restart.
-
-    Long runs try all, others refused credentials and another one of them.
-    """
-    others = list(FAULTS) if SOAK else random.sample(list(FAULTS), 1)
-    faults = {"401": {"status": 401}} | {name: FAULTS[name] for name in others}
-    with proxied(cluster, tmp_path) as (proxy, operator):
-        for name, action in faults.items():
-            until("it watches", proxy.cut_watches, timeout=60)
-            met = proxy.add(lambda _: True, **action)
-            proxy.cut_watches()
-            # More than all watches at once.
-            until(f"{name} was met", partial(used, met, 5), timeout=60)
-            proxy.clear()
-            stand.claim(name, f"dev-{name}")
-            stand.pod(f"pod-{name}", name)
-            stand.rule(name, device=f"dev-{name}")
-            until(f"it evicts after {name}", lambda: stand.here() == set(), timeout=90)
-        until("it is healthy", lambda: operator.get("/healthz")[0] == 200, timeout=90)
-        assert operator.process.stop() == 0
-
-
-def test_an_operator_that_stops_waits_for_no_connection_and_leaves_none(
-    cluster: Cluster, tmp_path: Path
-) -> None:
-    """The proxy never answers that a TLS connection is to end."""
-    with proxied(cluster, tmp_path) as (_, operator):
-        assert operator.process.stop(timeout=20) == 0
-        assert not [r for r in operator.process.records() if r.get("raw")]
-
-
-@case("OPER-02")
-def test_a_watch_that_has_gone_silent_turns_the_probe_red(
-    cluster: Cluster, stand: Stand, tmp_path: Path
-) -> None:
-    with proxied(cluster, tmp_path, "--compare-interval=1") as (proxy, operator):
-        stand.claim("heard", "dev-1")
-        stand.pod("a", "heard")
-        stand.rule("r", device="dev-1")
-        until("it hears", lambda: stand.here() == set())
-        proxy.add(lambda call: call.watch, silent=True)
-        assert proxy.cut_watches() > 0
-        stand.claim("c", "dev-0")
-        assert operator.get("/healthz")[0] == 200
-
-        def stalled() -> bool:
-            status, text = operator.get("/healthz")
-            return status == 503 and "watches are stalled" in text
-
-        until("the probe is red", stalled, timeout=100)
-
-
-def revocable(cluster: Cluster, token: Path, pod: str) -> Path:
-    """A kubeconfig whose token stands in a file and is good as long as a pod exists."""
-    metadata = {"name": pod, "namespace": operator_stand.NAMESPACE}
+def revocable_kubeconfig(harness: EvictionHarness, pod: str) -> Path:
+    """Its token is in a file, and valid as long as the pod exists."""
     container = {
         "name": "c",
         "image": "none",
         "securityContext": {"allowPrivilegeEscalation": False, "capabilities": {"drop": ["ALL"]}},
     }
-    security = {"runAsNonRoot": True, "seccompProfile": {"type": "RuntimeDefault"}}
     spec = {
         "serviceAccountName": "dragoman-operator",
         "containers": [container],
-        "securityContext": security,
+        "securityContext": {"runAsNonRoot": True, "seccompProfile": {"type": "RuntimeDefault"}},
         "nodeSelector": {"nowhere": "true"},
     }
-    path = f"/api/v1/namespaces/{operator_stand.NAMESPACE}/pods"
-    cluster.api("POST", path, {"metadata": metadata, "spec": spec})
-    fresh = cluster.service_account_token(operator_stand.NAMESPACE, "dragoman-operator", pod=pod)
-    token.with_suffix(".new").write_text(fresh)
+    metadata = {"name": pod, "namespace": NAMESPACE}
+    path = f"/api/v1/namespaces/{NAMESPACE}/pods"
+    harness.cluster.api("POST", path, {"metadata": metadata, "spec": spec})
+    token = harness.folder / "token"
+    content = harness.cluster.service_account_token(NAMESPACE, "dragoman-operator", pod=pod)
+    token.with_suffix(".new").write_text(content)
     token.with_suffix(".new").replace(token)
-    base = yaml.safe_load(
-        cluster.service_account_kubeconfig(
-            operator_stand.NAMESPACE, "dragoman-operator"
-        ).read_text()
-    )
-    base["users"][0]["user"] = {"tokenFile": str(token)}
+    kubeconfig = yaml.safe_load(harness.kubeconfig().read_text())
+    kubeconfig["users"][0]["user"] = {"tokenFile": str(token)}
     file = token.with_suffix(".kubeconfig")
-    file.write_text(yaml.safe_dump(base))
+    file.write_text(yaml.safe_dump(kubeconfig))
     return file
+
+
+@contextlib.contextmanager
+def proxied(harness: EvictionHarness, *arguments: str) -> Iterator[tuple[FaultProxy, Operator]]:
+    """A synced operator behind a proxy that can inject faults."""
+    proxy = FaultProxy(harness.kubeconfig(), harness.folder)
+    try:
+        with harness.operator(*UNLIMITED, *arguments, account=proxy.kubeconfig) as operator:
+            operator.wait_synced()
+            yield proxy, operator
+    finally:
+        proxy.close()
+
+
+def is_used(rule: Rule, times: int) -> bool:
+    return rule.used > times
+
+
+@pytest.mark.case("OPER-02")
+def test_the_operator_recovers_from_refusals_errors_and_broken_watches(
+    harness: EvictionHarness,
+) -> None:
+    """Each fault affects all requests for some seconds. Long runs inject all faults."""
+    others = list(FAULTS) if SOAK else random.sample(list(FAULTS), 1)
+    faults = {"401": {"status": 401}} | {name: FAULTS[name] for name in others}
+    with proxied(harness) as (proxy, operator):
+        for name, action in faults.items():
+            wait_for("it watches", proxy.cut_watches, timeout=60)
+            rule = proxy.add(lambda _: True, **action)
+            proxy.cut_watches()
+            # More often than once for each watch.
+            wait_for(f"{name} has occurred", partial(is_used, rule, 5), timeout=60)
+            proxy.clear()
+            harness.claim(name, f"dev-{name}")
+            harness.pod(f"pod-{name}", name)
+            harness.rule(name, device=f"dev-{name}")
+            wait_for(f"it evicts after {name}", lambda: harness.remaining() == set(), timeout=90)
+        wait_for("it is healthy", lambda: operator.get("/healthz")[0] == 200, timeout=90)
+        assert operator.stop() == 0
+
+
+def test_the_operator_stops_without_waiting_for_connections(harness: EvictionHarness) -> None:
+    """The proxy never confirms the end of a TLS connection."""
+    with proxied(harness) as (_, operator):
+        assert operator.stop(timeout=20) == 0
+        assert not [r for r in operator.records() if r.get("raw")]
+
+
+@pytest.mark.case("OPER-02")
+def test_a_stalled_watch_makes_the_operator_unhealthy(harness: EvictionHarness) -> None:
+    with proxied(harness, "--resync-interval=1") as (proxy, operator):
+        harness.pod_with("dev-1", "a")
+        harness.rule("r", device="dev-1")
+        wait_for("events arrive", lambda: harness.remaining() == set())
+        proxy.add(lambda call: call.watch, silent=True)
+        assert proxy.cut_watches() > 0
+        harness.claim("c", "dev-0")
+        assert operator.get("/healthz")[0] == 200
+
+        def stalled() -> bool:
+            status, text = operator.get("/healthz")
+            return status == 503 and "no events for more than" in text
+
+        wait_for("it is unhealthy", stalled, timeout=100)
+
+
+# -- unusual objects
+
+
+def tainted_at(time_added: str) -> Callable[[EvictionHarness], None]:
+    """Create a rule for dev-0."""
+
+    def create(harness: EvictionHarness) -> None:
+        selector = {"driver": DRIVER, "pool": harness.name, "device": "dev-0"}
+        spec = {"deviceSelector": selector, "taint": {**TAINT, "timeAdded": time_added}}
+        metadata = {"name": f"{harness.name}-unusual"}
+        harness.cluster.api("POST", harness.rules, {"metadata": metadata, "spec": spec})
+
+    return create
+
+
+def slice_tainted_in_9999(harness: EvictionHarness) -> None:
+    taint = {**TAINT, "timeAdded": "9999-12-31T23:59:59Z"}
+    harness.slice("s", {"name": "dev-0", "taints": [taint]}, {"name": "dev-1"})
+
+
+def condition_from_year_0(harness: EvictionHarness) -> None:
+    harness.rule("unusual", device="dev-9")
+    condition = {
+        "type": "EvictionInProgress",
+        "status": "True",
+        "reason": "Other",
+        "message": "written by another field manager",
+        "lastTransitionTime": YEAR_0,
+    }
+    path = f"{harness.rules}/{harness.name}-unusual/status"
+    harness.cluster.api("PATCH", path, {"status": {"conditions": [condition]}})
+
+
+def pod_that_starts_in_9999(harness: EvictionHarness) -> None:
+    status = {"phase": "Pending", "startTime": "9999-12-31T23:59:59Z"}
+    path = f"{path_of(harness, 'unusual')}/status"
+    harness.cluster.api("PATCH", path, {"status": status}, patch="strategic")
+
+
+def lease_with_the_highest_counter(harness: EvictionHarness) -> None:
+    """leaseTransitions is an int32."""
+    path = f"/apis/coordination.k8s.io/v1/namespaces/{NAMESPACE}/leases"
+    name = "dragoman-operator"
+    spec = {"holderIdentity": "", "leaseTransitions": 2**31 - 1}
+    try:
+        harness.cluster.api("PATCH", f"{path}/{name}", {"spec": spec})
+    except ApiError:
+        harness.cluster.api("POST", path, {"metadata": {"name": name}, "spec": spec})
+
+
+UNUSUAL: dict[str, Callable[[EvictionHarness], None]] = {
+    "rule from 9999": tainted_at("9999-12-31T23:59:59Z"),
+    "rule from year 10000": tainted_at(YEAR_10000),
+    "slice": slice_tainted_in_9999,
+    "condition": condition_from_year_0,
+    "pod": pod_that_starts_in_9999,
+    "lease": lease_with_the_highest_counter,
+}
+
+
+@contextlib.contextmanager
+def leading(harness: EvictionHarness, account: Path | None = None) -> Iterator[Operator]:
+    """An operator with leader election that must log no errors."""
+    flags = ("--mode=evict", "--pool-share=1")
+    with harness.operator(*flags, account=account) as operator:
+        yield operator
+        assert operator.stop() == 0
+        records = operator.records()
+        assert not [r for r in records if r.get("level") == "error" or r.get("raw")]
+
+
+@pytest.mark.parametrize("unusual", UNUSUAL)
+def test_an_unusual_object_affects_no_other(harness: EvictionHarness, unusual: str) -> None:
+    tolerations = [{"key": "example.com/bad", "operator": "Exists", "tolerationSeconds": 60}]
+    for name, device in (("unusual", "dev-0"), ("other", "dev-1")):
+        harness.pod_with(device, name, tolerations=tolerations)
+    UNUSUAL[unusual](harness)
+    with leading(harness) as operator:
+        operator.wait_ready()
+        taint = {"key": "example.com/other", "effect": "NoExecute"}
+        selector = {"driver": DRIVER, "pool": harness.name, "device": "dev-1"}
+        metadata = {"name": f"{harness.name}-r"}
+        spec = {"deviceSelector": selector, "taint": taint}
+        harness.cluster.api("POST", harness.rules, {"metadata": metadata, "spec": spec})
+        wait_for("the other pod is evicted", lambda: harness.remaining() == {"unusual"})
+        wait_for("its rule is completed", partial(is_completed, harness, "r"), timeout=30)
+        assert operator.get("/healthz")[0] == 200
+
+
+def test_a_rule_from_before_the_year_1_evicts(harness: EvictionHarness) -> None:
+    tolerations = [{"key": "example.com/bad", "operator": "Exists", "tolerationSeconds": 60}]
+    harness.pod_with("dev-0", "a", tolerations=tolerations)
+    tainted_at(YEAR_0)(harness)
+    with leading(harness):
+        wait_for("the pod is evicted", lambda: harness.remaining() == set(), timeout=60)
+
+
+def test_an_operator_without_attachers_deletes_expired_taints(harness: EvictionHarness) -> None:
+    device = DeviceId(DriverName("gone.example.com"), PoolName("p"), DeviceName("dev-0"))
+    taint = TemporaryTaint(device, dt.datetime.now(dt.UTC) - dt.timedelta(hours=1))
+    harness.cluster.api("POST", harness.rules, wire.write(taint_rule(taint)))
+    harness.pod_with("dev-0", "a")
+    harness.rule("r", device="dev-0")
+
+    def rules() -> set[str]:
+        return {
+            item["metadata"]["name"] for item in harness.cluster.api("GET", harness.rules)["items"]
+        }
+
+    with leading(harness):
+        wait_for("the rule is deleted", lambda: taint.name not in rules(), timeout=30)
+        wait_for("the pod is evicted", lambda: harness.remaining() == set())
+
+
+def test_a_pod_keeps_the_finalizer_of_another_kopf_operator(harness: EvictionHarness) -> None:
+    """By default kopf removes its own finalizer from objects without handlers that need it."""
+    harness.pod_with("dev-0", "a")
+    finalizer = "kopf.zalando.org/KopfFinalizerMarker"
+    set_finalizers(harness, "a", finalizer)
+    try:
+        with leading(harness, harness.cluster.kubeconfig) as operator:
+            operator.wait_ready()
+            harness.rule("r", device="dev-0")
+            wait_for("the pod is evicted", lambda: harness.remaining() == set())
+            assert harness.pods()["a"]["metadata"]["finalizers"] == [finalizer]
+    finally:
+        set_finalizers(harness, "a")

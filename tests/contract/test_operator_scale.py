@@ -1,6 +1,6 @@
-"""The operator with some hundred objects on a real API server; ``make bench NAME=scale`` has more.
+"""The operator with hundreds of objects; ``make bench NAME=scale`` uses thousands.
 
-No controllers run: pods are bound, and claims reserved, by hand.
+No controllers run: the test binds pods and reserves claims itself.
 """
 
 from __future__ import annotations
@@ -15,25 +15,24 @@ from typing import Any
 
 import pytest
 
-from dra_operator import handlers
-from dra_testing import operator_stand, process_figures
+from dra_operator.cache import handlers
+from dra_testing import operator_harness, process_figures
 from dra_testing.audit import Audit
-from dra_testing.crowd import DRIVER, Crowd, Requests
-from dra_testing.operator_stand import GROUP, USER
-from dra_testing.polling import until
+from dra_testing.load_harness import DRIVER, Harness, Requests
+from dra_testing.operator_harness import GROUP, USER
 from testcluster import fixtures
 from testcluster.cluster import Cluster
+from testcluster.polling import wait_for
 
 pytestmark = pytest.mark.control_plane
 
 PODS, SLICES = 250, 60
-#: Seconds until all is read, and MB at the peak: most of both is Python's own start.
+#: Maximum seconds until ready, and MB of memory: most of both is the start of Python.
 MOST_TIME, MOST_MEMORY = 20.0, 200.0
 
 
 @pytest.fixture(scope="module")
 def audit(tmp_path_factory: pytest.TempPathFactory) -> Audit:
-    """Of the operator."""
     return Audit(tmp_path_factory.mktemp("audit"), (USER,))
 
 
@@ -46,7 +45,7 @@ def cluster(pytestconfig: pytest.Config, audit: Audit) -> Iterator[Cluster]:
         "flags": {"kube-apiserver": audit.flags()},
     }
     with fixtures._running(pytestconfig, **wanted) as made:
-        operator_stand.install(made)
+        operator_harness.install(made)
         yield made
 
 
@@ -68,7 +67,7 @@ def rule(cluster: Cluster, name: str, pool: str) -> None:
 
 
 def pages(events: list[dict[str, Any]]) -> Counter[tuple[str, str]]:
-    """Lists by resource and the limit that was asked for, "" if there was none."""
+    """Number of list requests by resource and ``limit``."""
     found: Counter[tuple[str, str]] = Counter()
     for event in events:
         if event["verb"] == "list":
@@ -77,46 +76,46 @@ def pages(events: list[dict[str, Any]]) -> Counter[tuple[str, str]]:
     return found
 
 
-def test_it_reads_hundreds_of_objects_page_by_page_and_keeps_up(
+def test_objects_are_listed_in_pages_within_limits_of_time_and_memory(
     cluster: Cluster, requests: Requests, audit: Audit, tmp_path: Path
 ) -> None:
-    crowd = Crowd(requests, ["read-0", "read-1"], pools=SLICES, whole=True, prefix="read-")
-    crowd.make_namespaces()
-    crowd.make(PODS)
-    crowd.make_slices(SLICES)
+    harness = Harness(requests, ["read-0", "read-1"], pools=SLICES, whole=True, prefix="read-")
+    harness.make_namespaces()
+    harness.make(PODS)
+    harness.make_slices(SLICES)
     since, begun = audit.position(), time.monotonic()
     arguments = ("--mode=evict", "--pool-share=1", "--hold-share=1")
-    with operator_stand.running(cluster, tmp_path / "log", *arguments) as operator:
-        operator.ready()
+    with operator_harness.running(cluster, tmp_path / "log", *arguments) as operator:
+        operator.wait_ready()
         assert time.monotonic() - begun < MOST_TIME
-        assert process_figures.peak(operator.process.pid) < MOST_MEMORY
+        assert process_figures.peak(operator.pid) < MOST_MEMORY
         found = pages(audit.events(USER, since))
-        assert {limit for _, limit in found} == {"1", str(handlers.CHUNK)}
+        assert {limit for _, limit in found} == {"1", str(handlers.PAGE_SIZE)}
         for plural, count in (("pods", PODS), ("resourceclaims", PODS), ("resourceslices", SLICES)):
-            assert found[plural, str(handlers.CHUNK)] == math.ceil(count / handlers.CHUNK)
+            assert found[plural, str(handlers.PAGE_SIZE)] == math.ceil(count / handlers.PAGE_SIZE)
         rule(cluster, "read", "read-pool-7")
-        hit = sum(crowd.pool(number) == "read-pool-7" for number in range(PODS))
+        hit = sum(harness.pool(number) == "read-pool-7" for number in range(PODS))
         left = PODS - hit
-        until(
+        wait_for(
             "its pods are gone", lambda: pods(cluster, "read-0") + pods(cluster, "read-1") == left
         )
     cluster.api("DELETE", f"{GROUP}/devicetaintrules/read")
 
 
-def test_a_rule_with_many_devices_is_asked_for_once_a_second(
+def test_a_rule_that_evicts_many_pods_is_read_once_a_second(
     cluster: Cluster, requests: Requests, audit: Audit, tmp_path: Path
 ) -> None:
-    crowd = Crowd(requests, ["evicted"], prefix="evicted-")
-    crowd.make_namespaces()
-    crowd.make(100)
+    harness = Harness(requests, ["evicted"], prefix="evicted-")
+    harness.make_namespaces()
+    harness.make(100)
     arguments = ("--mode=evict", "--pool-share=1", "--hold-share=1", "--pods-per-second=1000")
-    with operator_stand.running(cluster, tmp_path / "log", *arguments) as operator:
-        operator.ready()
+    with operator_harness.running(cluster, tmp_path / "log", *arguments) as operator:
+        operator.wait_ready()
         since, begun = audit.position(), time.monotonic()
         rule(cluster, "evicted", "evicted-pool-0")
-        until("all pods are gone", lambda: pods(cluster, "evicted") == 0, 60)
+        wait_for("all pods are gone", lambda: pods(cluster, "evicted") == 0, 60)
         seconds = time.monotonic() - begun
-        until("all events are there", lambda: audit.asked(USER, since)["create events"] == 100)
+        wait_for("all Events are written", lambda: audit.asked(USER, since)["create events"] == 100)
         asked = audit.asked(USER, since)
         assert asked["create pods/eviction"] == 100
         assert 1 <= asked["get devicetaintrules"] <= seconds + 2

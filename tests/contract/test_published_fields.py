@@ -1,25 +1,25 @@
-"""Every field that a driver can publish: kept by the server as it was sent, or reported as dropped.
+"""Each field that a driver publishes is stored by the server, or reported as dropped.
 
-On real API servers of 1.37 and 1.36, with our feature gates on and off.
+On API servers 1.37 and 1.36, with feature gates on and off.
 """
 
 from __future__ import annotations
 
 import os
 from collections.abc import Callable, Iterator
+from contextlib import closing
 from pathlib import Path
 from typing import Any
 
 import pytest
 
-from dra_core.wire.dropped import dropped_fields
-from dra_testing.cases import case
+from dra_core.wire import dropped_fields
 from dra_testing.driver_process import DriverProcess
-from dra_testing.polling import until
-from dra_testing.publishing_stand import FEATURE, Stand, devices
+from dra_testing.publishing_harness import FEATURE, PublishingHarness, devices, numbered
 from dra_testing.slices import Cluster
 from testcluster import start
 from testcluster.fixtures import unique_name
+from testcluster.polling import wait_for
 from testcluster.progress import Progress
 from testcluster.record import Options
 
@@ -124,7 +124,7 @@ MAPPED: JSON = {
 
 
 def each(node: str) -> JSON:
-    """Devices that say themselves where they are."""
+    """Devices with their own node selection."""
     found = [
         {"name": "here", "nodeName": node},
         {"name": "there", "nodeSelector": SELECTOR},
@@ -154,29 +154,29 @@ def param(server: tuple[str, Cluster]) -> str:
 
 
 @pytest.fixture
-def stand(
+def harness(
     server: tuple[str, Cluster], short_path: Path, start_driver: Callable[..., DriverProcess]
-) -> Iterator[Stand]:
-    made = Stand(server[1], short_path, start_driver)
+) -> Iterator[PublishingHarness]:
+    made = PublishingHarness(server[1], short_path, start_driver)
     yield made
     made.close()
 
 
-def sent_devices(stand: Stand, withheld: set[str]) -> dict[str, JSON]:
-    pools = [EVERYTHING, SELECTED, ALL, each(stand.node), MAPPED]
+def sent_devices(harness: PublishingHarness, withheld: set[str]) -> dict[str, JSON]:
+    pools = [EVERYTHING, SELECTED, ALL, each(harness.node), MAPPED]
     return {d["name"]: d for p in pools for d in p["devices"] if d["name"] not in withheld}
 
 
-def reported(stand: Stand) -> str:
-    """All that the driver has said about fields that are not there."""
-    found = [r["fields"] for r in stand.driver.events("feature is not there")]
-    found += [f for r in stand.driver.events("the API server dropped fields") for f in r["fields"]]
+def reported(harness: PublishingHarness) -> str:
+    """All messages of the driver about unavailable fields."""
+    found = [r["fields"] for r in harness.driver.events("feature unavailable")]
+    found += [f for r in harness.driver.events("fields dropped by API server") for f in r["fields"]]
     return "; ".join(found)
 
 
-@case("PUB-02")
-def test_every_field_is_kept_or_reported(stand: Stand, param: str) -> None:
-    stand.declare()
+@pytest.mark.case("PUB-02")
+def test_every_field_is_kept_or_reported(harness: PublishingHarness, param: str) -> None:
+    harness.declare_feature()
     fallbacks = dict.fromkeys(
         [
             "DRADeviceTaints",
@@ -189,14 +189,14 @@ def test_every_field_is_kept_or_reported(stand: Stand, param: str) -> None:
     )
     offered = [
         {**pool, "fallbacks": fallbacks}
-        for pool in (EVERYTHING, SELECTED, ALL, each(stand.node), MAPPED)
+        for pool in (EVERYTHING, SELECTED, ALL, each(harness.node), MAPPED)
     ]
-    stand.start(*offered)
-    stand.settled()
-    stored = stand.published()
-    # A pool of devices that say where they are cannot be said in another way.
+    harness.start(*offered)
+    harness.wait_until_published()
+    stored = harness.published()
+    # Without the gate a pool of devices with their own node selection cannot be published.
     gone = {"here", "there", "everywhere"} if param.endswith("off") else set()
-    sent = sent_devices(stand, gone)
+    sent = sent_devices(harness, gone)
     assert stored.keys() == sent.keys()
     lost = {
         field
@@ -204,49 +204,50 @@ def test_every_field_is_kept_or_reported(stand: Stand, param: str) -> None:
         for field in dropped_fields(device, stored[name])
         if "nodeAllocatable" not in field
     }
-    told = reported(stand)
+    found = reported(harness)
     for field in lost:
         word = field.replace("[]", "").split(".")
         known = {"attributes": "list", "capacity": "requestPolicy"}.get(word[0], word[0])
         if word[-1] == "compatibilityGroups":
             known = "compatibilityGroups"
-        assert known in told, (field, told)
-    specs = [s["spec"] for s in stand.slices()]
+        assert known in found, (field, found)
+    specs = [s["spec"] for s in harness.slices()]
     assert any(s["pool"]["name"] == "rack/all" and s["allNodes"] for s in specs)
     assert any(s.get("nodeSelector") == SELECTOR for s in specs)
     if param == "1.37-on":
         assert lost == set()
-        assert told == ""
+        assert found == ""
         assert any(s.get("partitionTypeAttribute") for s in specs)
         assert all(
             s["skipNodeOperations"] == EVERYTHING["skipNodeOperations"]
             for s in specs
-            if s["pool"]["name"] == stand.node
+            if s["pool"]["name"] == harness.node
         )
         assert any(s.get("sharedCounters") == EVERYTHING["sharedCounters"] for s in specs)
         assert any(s.get("perDeviceNodeSelection") for s in specs)
     else:
-        assert "skipNodeOperations" in told
-        assert "partitionTypeAttribute" in told or param.endswith("off")
+        assert "skipNodeOperations" in found
+        assert "partitionTypeAttribute" in found or param.endswith("off")
     if param.endswith("off"):
         for gate_fields in ("taints", "consumesCounters", "bindingConditions", "requestPolicy"):
-            assert gate_fields in told
-        notes = [
-            n for r in stand.driver.events("pool is not published as it is") for n in r["notes"]
-        ]
-        assert "the pool cannot be published: needs DRAPartitionableDevices" in notes
+            assert gate_fields in found
+        adapted = harness.driver.events("pool published without unsupported features")
+        changes = [change for record in adapted for change in record["changes"]]
+        assert "pool withheld: needs DRAPartitionableDevices" in changes
 
 
-@case("PUB-10")
-def test_node_resources_have_the_shape_of_the_version(stand: Stand, param: str) -> None:
-    stand.declare()
+@pytest.mark.case("PUB-10")
+def test_node_allocatable_resources_have_the_field_of_the_version(
+    harness: PublishingHarness, param: str
+) -> None:
+    harness.declare_feature()
     keep = {"DRAConsumableCapacity": "publish without"}
-    stand.start({**MAPPED, "fallbacks": keep})
-    stand.settled()
-    device = stand.published()["numa-0"]
+    harness.start({**MAPPED, "fallbacks": keep})
+    harness.wait_until_published()
+    device = harness.published()["numa-0"]
     newer = device.get("nodeAllocatableResources")
     older = device.get("nodeAllocatableResourceMappings")
-    accounting = stand.ready()["NodeResources"][1]
+    accounting = harness.driver.conditions()["NodeAllocatableResources"][1]
     if param == "1.37-on":
         assert newer == MAPPED["devices"][0]["nodeAllocatableResources"]
         assert older is None
@@ -258,53 +259,53 @@ def test_node_resources_have_the_shape_of_the_version(stand: Stand, param: str) 
             "memory": {"allocationMultiplier": "64Mi"},
         }
         assert accounting.startswith("scheduler only")
-        (notes,) = stand.driver.events("pool is not published as it is")
-        assert "overhead" in " ".join(notes["notes"])
+        (adapted,) = harness.driver.events("pool published without unsupported features")
+        assert "overhead" in " ".join(adapted["changes"])
     else:
         assert newer is None
         assert older is None
         assert accounting.startswith("inactive: the API server dropped")
-        told = [r["feature"] for r in stand.driver.events("feature is not there")]
-        assert FEATURE in told
+        found = [r["feature"] for r in harness.driver.events("feature unavailable")]
+        assert FEATURE in found
 
 
-@case("PUB-10")
+@pytest.mark.case("PUB-10")
 def test_a_node_that_does_not_declare_the_feature(
     control_plane: Cluster, short_path: Path, start_driver: Callable[..., DriverProcess]
 ) -> None:
     """1.37 forbids the whole slice then; the devices are published without the mapping."""
-    stand = Stand(control_plane, short_path, start_driver)
+    harness = PublishingHarness(control_plane, short_path, start_driver)
     try:
-        stand.start(MAPPED, rescan=0.5)
-        until("the device is there", lambda: "numa-0" in stand.published())
-        assert "nodeAllocatableResources" not in stand.published()["numa-0"]
-        assert stand.published()["numa-0"]["allowMultipleAllocations"] is True
-        stand.settled()
-        assert "does not support" in stand.ready()["NodeResources"][1]
-        (told,) = stand.driver.events("feature is not there")
-        assert told["feature"] == FEATURE
-        until("the Node has the event", lambda: len(stand.events()) == 1)
-        # The kubelet declares it later, and another try is due after a minute.
-        stand.declare()
-        until(
-            "the mapping is there",
-            lambda: "nodeAllocatableResources" in stand.published()["numa-0"],
+        harness.start(MAPPED, rescan=0.5)
+        wait_for("the device is published", lambda: "numa-0" in harness.published())
+        assert "nodeAllocatableResources" not in harness.published()["numa-0"]
+        assert harness.published()["numa-0"]["allowMultipleAllocations"] is True
+        harness.wait_until_published()
+        assert "does not support" in harness.driver.conditions()["NodeAllocatableResources"][1]
+        (found,) = harness.driver.events("feature unavailable")
+        assert found["feature"] == FEATURE
+        wait_for("the Node has the event", lambda: len(harness.events()) == 1)
+        # The kubelet declares the feature later; it is retried after a minute.
+        harness.declare_feature()
+        wait_for(
+            "the mapping is published",
+            lambda: "nodeAllocatableResources" in harness.published()["numa-0"],
             timeout=90.0,
         )
-        assert stand.ready()["NodeResources"][1] == "scheduler and kubelet"
-        assert len(stand.driver.events("feature is there now")) == 1
+        assert harness.driver.conditions()["NodeAllocatableResources"][1] == "scheduler and kubelet"
+        assert len(harness.driver.events("feature available")) == 1
     finally:
-        stand.close()
+        harness.close()
 
 
-def test_a_change_raises_the_generation_of_the_object(stand: Stand) -> None:
-    stand.start(devices("d", attributes={"serial": {"int": 1}}))
-    stand.wait_for("d")
-    (before,) = stand.slices()
-    stand.becomes(devices("d", attributes={"serial": {"int": 2}}))
+def test_a_change_raises_the_generation_of_the_object(harness: PublishingHarness) -> None:
+    harness.start(devices("d", attributes={"serial": {"int": 1}}))
+    harness.wait_for("d")
+    (before,) = harness.slices()
+    harness.change_pools(devices("d", attributes={"serial": {"int": 2}}))
 
     def raised() -> bool:
-        (after,) = stand.slices()
+        (after,) = harness.slices()
         spec, was = after["spec"], before["spec"]
         return bool(
             spec["devices"] != was["devices"]
@@ -312,4 +313,14 @@ def test_a_change_raises_the_generation_of_the_object(stand: Stand) -> None:
             and after["metadata"]["generation"] == before["metadata"]["generation"] + 1
         )
 
-    until("the object has another generation, the pool the same", raised)
+    wait_for("the object has another generation, the pool the same", raised)
+
+
+def test_devices_with_long_selectors_fit_into_etcd(
+    control_plane: Cluster, short_path: Path, start_driver: Callable[..., DriverProcess]
+) -> None:
+    nodes = {"key": "name", "operator": "In", "values": [f"{n:063}" for n in range(250)]}
+    selector = {"nodeSelectorTerms": [{"matchExpressions": [nodes]}]}
+    with closing(PublishingHarness(control_plane, short_path, start_driver)) as harness:
+        harness.start({"nodes": "each", "devices": numbered(128, nodeSelector=selector)})
+        wait_for("all are published", lambda: len(harness.published()) == 128, 60, interval=0.5)

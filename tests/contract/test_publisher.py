@@ -1,80 +1,28 @@
-"""The driver's ResourceSlices on a real API server, seen by a watcher at every moment.
-
-The driver runs as a process with the rights of its service account and nothing else.
-"""
+"""Publishing on a real API server, with the permissions of the shipped service account."""
 
 from __future__ import annotations
 
-import itertools
-import signal
 from collections.abc import Callable, Iterator
 from pathlib import Path
 
 import pytest
 
-from dra_testing.cases import case
 from dra_testing.driver_process import DriverProcess
-from dra_testing.polling import until
-from dra_testing.slices import Cluster, Watcher, driver_kubeconfig, make_node
+from dra_testing.publishing_harness import SLICES, PublishingHarness, names, numbered
+from dra_testing.slices import Cluster
+from testcluster.polling import wait_for
 
-pytestmark = pytest.mark.control_plane
-
-_numbers = itertools.count(1)
-
-
-def gpus(count: int) -> tuple[str, ...]:
-    return tuple(f"gpu-{i}" for i in range(count))
+pytestmark = [pytest.mark.control_plane, pytest.mark.sandbox]
 
 
-class Setup:
-    """A node without a kubelet, a watcher, and a driver whose number of GPUs can change."""
+def start(harness: PublishingHarness, count: int) -> None:
+    harness.start(numbered(count))
+    harness.wait_for(*names(count))
 
-    def __init__(self, cluster: Cluster, folder: Path, start: Callable[..., DriverProcess]) -> None:
-        self.node = f"publisher-{next(_numbers)}"
-        make_node(cluster, self.node)
-        self.cluster = cluster
-        self.watcher = Watcher(cluster, self.node)
-        self._folder = folder
-        self._start = start
-        self._kubeconfig = driver_kubeconfig(cluster, self.node)
-        self._config = folder / "settings.yaml"
-        self.driver: DriverProcess
 
-    def set_count(self, count: int) -> None:
-        self._config.write_text(f"options: {{count: {count}}}\n")
-
-    def start(self, count: int) -> None:
-        self.set_count(count)
-        self.driver = self.run()
-        self.watcher.wait_for(gpus(count))
-
-    def run(self, *more: str) -> DriverProcess:
-        return self._start(
-            f"--config={self._config}",
-            f"--node-name={self.node}",
-            f"--kubeconfig={self._kubeconfig}",
-            f"--kubelet-root={self._folder}",
-            f"--cdi-dir={self._folder / 'cdi'}",
-            *more,
-        )
-
-    def change(self, count: int) -> None:
-        self.set_count(count)
-        self.driver.signal(signal.SIGHUP)
-        self.watcher.wait_for(gpus(count))
-
-    def delete(self, *names: str) -> None:
-        for name in names:
-            self.cluster.api("DELETE", f"/apis/resource.k8s.io/v1/resourceslices/{name}")
-
-    def names(self) -> list[str]:
-        return [name for name, _ in self.watcher.now.slices]
-
-    def close(self) -> None:
-        self.watcher.stop()
-        self.driver.finish()
-        self.delete(*self.names())
-        self.cluster.api("DELETE", f"/api/v1/nodes/{self.node}")
+def change(harness: PublishingHarness, count: int) -> None:
+    harness.change_pools(numbered(count))
+    harness.wait_for(*names(count))
 
 
 @pytest.fixture
@@ -84,10 +32,10 @@ def server(control_plane: Cluster) -> Cluster:
 
 
 @pytest.fixture
-def setup(
+def harness(
     server: Cluster, short_path: Path, start_driver: Callable[..., DriverProcess]
-) -> Iterator[Setup]:
-    made = Setup(server, short_path, start_driver)
+) -> Iterator[PublishingHarness]:
+    made = PublishingHarness(server, short_path, start_driver)
     yield made
     made.close()
 
@@ -100,49 +48,55 @@ class TestOnEveryVersion:
         found: Cluster = request.getfixturevalue(request.param)
         return found
 
-    def test_a_pool_grows_without_a_wrong_moment(self, setup: Setup) -> None:
-        setup.start(300)
-        slices = [
-            setup.cluster.api("GET", f"/apis/resource.k8s.io/v1/resourceslices/{name}")
-            for name in setup.names()
-        ]
+    def test_a_pool_grows_without_a_wrong_state(self, harness: PublishingHarness) -> None:
+        start(harness, 300)
+        slices = harness.slices()
         assert [len(s["spec"]["devices"]) for s in slices] == [128, 128, 44]
         assert {s["spec"]["pool"]["generation"] for s in slices} == {1}
         assert {s["spec"]["pool"]["resourceSliceCount"] for s in slices} == {3}
-        assert {s["spec"]["nodeName"] for s in slices} == {setup.node}
-        owner = setup.cluster.api("GET", f"/api/v1/nodes/{setup.node}")["metadata"]["uid"]
+        assert {s["spec"]["nodeName"] for s in slices} == {harness.node}
+        owner = harness.cluster.api("GET", f"/api/v1/nodes/{harness.node}")["metadata"]["uid"]
         assert {s["metadata"]["ownerReferences"][0]["uid"] for s in slices} == {owner}
 
-        before = setup.watcher.now
-        at = len(setup.watcher.moments)
-        setup.change(301)
-        assert [m.event for m in setup.watcher.moments[at:]] == ["MODIFIED"], "one update"
-        assert setup.watcher.now.generation == 1
-        assert setup.watcher.now.slices[:2] == before.slices[:2], "the other slices are untouched"
+        before = harness.watcher.now
+        at = len(harness.watcher.moments)
+        change(harness, 301)
+        assert [m.event for m in harness.watcher.moments[at:]] == ["MODIFIED"], "one update"
+        assert harness.watcher.now.generation == 1
+        assert harness.watcher.now.slices[:2] == before.slices[:2], "the other slices are unchanged"
 
-        setup.change(384)
-        at = len(setup.watcher.moments)
-        setup.change(385)
-        after = setup.watcher.moments[at:]
-        assert {m.devices for m in after} <= {None, gpus(384), gpus(385)}, (
+        change(harness, 384)
+        at = len(harness.watcher.moments)
+        change(harness, 385)
+        after = harness.watcher.moments[at:]
+        assert {m.devices for m in after} <= {None, names(384), names(385)}, (
             "never complete and wrong"
         )
-        assert None in {m.devices for m in after}, "four writes cannot be one moment"
-        assert setup.watcher.longest_incomplete(at) <= 1.0
-        assert len(setup.names()) == 4
-        assert setup.watcher.now.generation == 2
+        assert None in {m.devices for m in after}, "four writes are several events"
+        assert harness.watcher.longest_incomplete(at) <= 1.0
+        assert len(harness.slices()) == 4
+        assert harness.watcher.now.generation == 2
 
-    def test_what_is_published_is_what_the_profile_says(self, setup: Setup) -> None:
-        setup.start(1)
-        (name,) = setup.names()
-        spec = setup.cluster.api("GET", f"/apis/resource.k8s.io/v1/resourceslices/{name}")["spec"]
+    def test_profile_gpu_publishes_its_devices(
+        self, harness: PublishingHarness, start_driver: Callable[..., DriverProcess]
+    ) -> None:
+        start_driver(
+            "--option=count=1",
+            f"--node-name={harness.node}",
+            f"--kubeconfig={harness.proxy.kubeconfig}",
+            f"--kubelet-root={harness.folder}",
+            f"--cdi-dir={harness.folder / 'cdi'}",
+        )
+        harness.wait_for("gpu-0")
+        ((name, _),) = harness.watcher.now.slices
+        spec = harness.cluster.api("GET", f"{SLICES}/{name}")["spec"]
         uuid = spec["devices"][0]["attributes"].pop("uuid")
         assert uuid["string"].startswith("GPU-")
         assert len(uuid["string"]) == 40
         assert spec == {
             "driver": "gpu.example.com",
-            "nodeName": setup.node,
-            "pool": {"name": setup.node, "generation": 1, "resourceSliceCount": 1},
+            "nodeName": harness.node,
+            "pool": {"name": harness.node, "generation": 1, "resourceSliceCount": 1},
             "devices": [
                 {
                     "name": "gpu-0",
@@ -157,90 +111,89 @@ class TestOnEveryVersion:
         }
 
 
-@case("PUB-06")
-def test_two_instances_do_not_fight(setup: Setup) -> None:
-    """During a rolling update the old one publishes until it ends, then the new one does."""
-    setup.start(2)
-    old = setup.driver
-    setup.set_count(3)
-    at = len(setup.watcher.moments)
-    new = setup.run("--pod-uid=0b1d5f0a-8f2f-4c39-9d0c-7a1e5c2b9f01")
-    new.wait_for("another instance publishes; this one takes over when it ends")
+@pytest.mark.case("PUB-06")
+def test_only_one_of_two_instances_publishes(harness: PublishingHarness) -> None:
+    """During a rolling update the new instance publishes after the old one has stopped."""
+    start(harness, 2)
+    old = harness.driver
+    harness.set_pools(numbered(3))
+    at = len(harness.watcher.moments)
+    new = harness.run("--pod-uid=0b1d5f0a-8f2f-4c39-9d0c-7a1e5c2b9f01")
+    new.wait_for("another instance is the publisher, standing by")
     new.wait_for("serving")
-    assert setup.watcher.moments[at:] == []
+    assert harness.watcher.moments[at:] == []
     assert old.stop() == 0
-    setup.watcher.wait_for(gpus(3), timeout=5.0)
-    assert len(setup.watcher.moments) == at + 1, "one update"
+    harness.watcher.wait_for(names(3), timeout=5.0)
+    assert len(harness.watcher.moments) == at + 1, "one update"
 
 
-def test_an_empty_pool_is_published_as_one(setup: Setup) -> None:
-    setup.start(0)
-    assert len(setup.names()) == 1
+def test_an_empty_pool_has_one_slice(harness: PublishingHarness) -> None:
+    start(harness, 0)
+    assert len(harness.slices()) == 1
 
 
 @pytest.mark.parametrize("end", ["stop", "kill"])
-def test_a_restart_writes_nothing(setup: Setup, end: str) -> None:
-    setup.start(300)
-    before = setup.watcher.now
-    getattr(setup.driver, end)()
-    setup.start(300)
-    setup.driver.wait_for("serving")
-    # The driver has compared once it has answered a change that comes after its start.
-    setup.change(301)
-    assert setup.watcher.now.slices[:2] == before.slices[:2]
-    assert setup.watcher.now.generation == 1
-    setup.driver.wait_for("pool published")
-    assert len(setup.driver.events("pool published")) == 1
+def test_a_restart_writes_nothing(harness: PublishingHarness, end: str) -> None:
+    start(harness, 300)
+    before = harness.watcher.now
+    getattr(harness.driver, end)()
+    start(harness, 300)
+    harness.driver.wait_for("serving")
+    # A change after the start shows that the driver has compared the slices.
+    change(harness, 301)
+    assert harness.watcher.now.slices[:2] == before.slices[:2]
+    assert harness.watcher.now.generation == 1
+    harness.driver.wait_for("pool published")
+    assert len(harness.driver.events("pool published")) == 1
 
 
 @pytest.mark.parametrize(
     "which", [slice(0, 1), slice(1, 2), slice(0, 3)], ids=["first", "middle", "all"]
 )
-def test_slices_deleted_by_hand_are_back_within_5_seconds(setup: Setup, which: slice) -> None:
-    setup.start(300)
-    at = len(setup.watcher.moments)
-    victims = setup.names()[which]
-    setup.delete(*victims)
-    until("the deletion is seen", lambda: len(setup.watcher.moments) >= at + len(victims))
-    setup.watcher.wait_for(gpus(300), timeout=5.0)
-    assert setup.watcher.now.generation == 1
+def test_deleted_slices_are_restored_within_5_seconds(
+    harness: PublishingHarness, which: slice
+) -> None:
+    start(harness, 300)
+    at = len(harness.watcher.moments)
+    victims = harness.slices()[which]
+    harness.delete_slices(*victims)
+    wait_for("the deletion is seen", lambda: len(harness.watcher.moments) >= at + len(victims))
+    harness.wait_for(*names(300), timeout=5.0)
+    assert harness.watcher.now.generation == 1
 
 
-def test_a_slice_edited_by_hand_is_restored(setup: Setup) -> None:
-    setup.start(2)
-    (name,) = setup.names()
-    path = f"/apis/resource.k8s.io/v1/resourceslices/{name}"
+def test_a_changed_slice_is_restored(harness: PublishingHarness) -> None:
+    harness.start(numbered(2, attributes={"model": {"string": "A"}}))
+    harness.wait_for(*names(2))
+    path = f"{SLICES}/{harness.slices()[0]['metadata']['name']}"
     patch = [
         {"op": "remove", "path": "/spec/devices/1"},
-        {"op": "replace", "path": "/spec/devices/0/attributes/model/string", "value": "FAKE"},
+        {"op": "replace", "path": "/spec/devices/0/attributes/model/string", "value": "B"},
         {"op": "add", "path": "/spec/devices/0/taints", "value": [{"key": "x", "effect": "None"}]},
     ]
-    at = len(setup.watcher.moments)
-    setup.cluster.api("PATCH", path, patch, patch="json")
-    setup.watcher.saw(gpus(1), at)
-    setup.watcher.wait_for(gpus(2), timeout=5.0)
-    device = setup.cluster.api("GET", path)["spec"]["devices"][0]
-    assert device["attributes"]["model"] == {"string": "SIM-100"}
+    at = len(harness.watcher.moments)
+    harness.cluster.api("PATCH", path, patch, patch="json")
+    harness.watcher.saw(names(1), at)
+    harness.watcher.wait_for(names(2), timeout=5.0)
+    device = harness.cluster.api("GET", path)["spec"]["devices"][0]
+    assert device["attributes"]["model"] == {"string": "A"}
     assert "taints" not in device
 
 
-def test_slices_of_others_are_left_alone(setup: Setup) -> None:
-    """Of another node's driver and of another driver on the same node."""
+def test_slices_of_other_publishers_are_not_changed(harness: PublishingHarness) -> None:
+    """Slices of another node, and of another driver on the same node."""
     others = {
-        "other-node": {"driver": "gpu.example.com", "nodeName": "elsewhere"},
-        "other-driver": {"driver": "nic.example.com", "nodeName": setup.node},
+        "other-node": {"driver": "pools.example.com", "nodeName": "elsewhere"},
+        "other-driver": {"driver": "nic.example.com", "nodeName": harness.node},
     }
-    pool = {"name": setup.node, "generation": 9, "resourceSliceCount": 1}
-    path = "/apis/resource.k8s.io/v1/resourceslices"
+    pool = {"name": harness.node, "generation": 9, "resourceSliceCount": 1}
     made = {}
     for name, spec in others.items():
         body = {"metadata": {"name": name}, "spec": spec | {"pool": pool}}
-        made[name] = setup.cluster.api("POST", path, body)
+        made[name] = harness.cluster.api("POST", SLICES, body)
     try:
-        setup.set_count(1)
-        setup.driver = setup.run()
-        setup.driver.wait_for("pool published")
+        harness.start(numbered(1)).wait_for("pool published")
         for name, item in made.items():
-            assert setup.cluster.api("GET", f"{path}/{name}") == item
+            assert harness.cluster.api("GET", f"{SLICES}/{name}") == item
     finally:
-        setup.delete("other-node")
+        harness.delete_slices(*made.values())

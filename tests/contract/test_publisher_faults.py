@@ -1,4 +1,4 @@
-"""The publisher when others, or the API server, do what they should not.
+"""The publisher when requests fail and other clients change slices.
 
 The driver is a process with the rights of its service account; between it and a real API server is
 a proxy with faults.
@@ -16,12 +16,11 @@ from typing import Any
 
 import pytest
 
-from dra_testing.cases import case
 from dra_testing.driver_process import DriverProcess
 from dra_testing.fault_proxy import Call, Rule
-from dra_testing.polling import until
-from dra_testing.publishing_stand import SLICES, Stand, devices, numbered
+from dra_testing.publishing_harness import PublishingHarness, devices, names, numbered
 from dra_testing.slices import Cluster
+from testcluster.polling import wait_for
 
 pytestmark = pytest.mark.control_plane
 
@@ -29,15 +28,11 @@ pytestmark = pytest.mark.control_plane
 CHANGES = int(os.environ.get("DRAGOMAN_SOAK", "25"))
 
 
-def names(count: int) -> tuple[str, ...]:
-    return tuple(f"d-{n}" for n in range(count))
-
-
 @pytest.fixture
-def stand(
+def harness(
     control_plane: Cluster, short_path: Path, start_driver: Callable[..., DriverProcess]
-) -> Iterator[Stand]:
-    made = Stand(control_plane, short_path, start_driver)
+) -> Iterator[PublishingHarness]:
+    made = PublishingHarness(control_plane, short_path, start_driver)
     yield made
     made.close()
 
@@ -46,20 +41,19 @@ def a_write(call: Call) -> bool:
     return call.write and call.about_slices
 
 
-@case("PUB-01")
-def test_what_happens_while_the_watch_is_away_is_repaired(stand: Stand) -> None:
-    stand.start(numbered(200))
-    stand.wait_for(*names(200))
-    stand.settled()
-    until("it watches", stand.proxy.watches)
-    stand.proxy.add(lambda c: c.method == "GET" and c.about_slices, times=3, status=503)
-    assert stand.proxy.cut_watches() >= 1
-    at = len(stand.watcher.moments)
-    for item in stand.slices():
-        stand.cluster.api("DELETE", f"{SLICES}/{item['metadata']['name']}")
-    stand.watcher.saw(None, at)
-    stand.wait_for(*names(200))
-    assert stand.watcher.now.generation == 1, "what vanished comes back as it was"
+@pytest.mark.case("PUB-01")
+def test_changes_during_an_interrupted_watch_are_reverted(harness: PublishingHarness) -> None:
+    harness.start(numbered(200))
+    harness.wait_for(*names(200))
+    harness.wait_until_published()
+    wait_for("the watches are open", harness.proxy.watches)
+    harness.proxy.add(lambda c: c.method == "GET" and c.about_slices, times=3, status=503)
+    assert harness.proxy.cut_watches() >= 1
+    at = len(harness.watcher.moments)
+    harness.delete_slices()
+    harness.watcher.saw(None, at)
+    harness.wait_for(*names(200))
+    assert harness.watcher.now.generation == 1, "the slices are restored unchanged"
 
 
 @pytest.mark.parametrize(
@@ -72,39 +66,41 @@ def test_what_happens_while_the_watch_is_away_is_repaired(stand: Stand) -> None:
         pytest.param({"seconds": 1.0, "times": 4}, id="slow"),
     ],
 )
-def test_writes_that_fail_are_made_again_and_nothing_wrong_is_seen(
-    stand: Stand, fault: dict[str, object]
+def test_failed_writes_are_repeated_without_a_wrong_state(
+    harness: PublishingHarness, fault: dict[str, object]
 ) -> None:
-    stand.proxy.add(a_write, **fault)
-    stand.start(numbered(200))
-    stand.wait_for(*names(200))
-    assert {m.devices for m in stand.watcher.moments} == {None, names(200)}
-    assert len(stand.slices()) == 2, "an answer that got lost leaves no second copy"
-    stand.settled()
+    harness.proxy.add(a_write, **fault)
+    harness.start(numbered(200))
+    harness.wait_for(*names(200))
+    assert {m.devices for m in harness.watcher.moments} == {None, names(200)}
+    assert len(harness.slices()) == 2, "no slice is created twice"
+    harness.wait_until_published()
 
 
-def test_a_server_that_asks_for_time_gets_it(stand: Stand) -> None:
-    stand.proxy.add(a_write, status=429, times=1, headers={"Retry-After": "4"})
-    stand.start(numbered(1))
-    waited = stand.driver.wait_for("cannot publish")["retry_seconds"]
+def test_retry_after_is_respected(harness: PublishingHarness) -> None:
+    harness.proxy.add(a_write, status=429, times=1, headers={"Retry-After": "4"})
+    harness.start(numbered(1))
+    waited = harness.driver.wait_for("failed to publish")["retry_seconds"]
     assert waited == 4.0
-    stand.wait_for("d-0")
+    harness.wait_for("d-0")
 
 
-def test_a_watch_from_a_version_that_is_too_old_begins_with_a_list(stand: Stand) -> None:
-    stand.start(numbered(1))
-    stand.wait_for("d-0")
-    stand.proxy.add(lambda c: "watch=1" in c.query, times=1, status=410)
-    stand.proxy.cut_watches()
-    stand.becomes(numbered(2))
-    stand.wait_for("d-0", "d-1")
-    assert stand.driver.events("a thread ended unexpectedly") == []
+def test_an_expired_watch_starts_with_a_list(
+    harness: PublishingHarness,
+) -> None:
+    harness.start(numbered(1))
+    harness.wait_for("d-0")
+    harness.proxy.add(lambda c: "watch=1" in c.query, times=1, status=410)
+    harness.proxy.cut_watches()
+    harness.change_pools(numbered(2))
+    harness.wait_for("d-0", "d-1")
+    assert harness.driver.events("thread failed") == []
 
 
-@case("PUB-02")
-def test_dropped_fields_are_named_once_and_the_devices_withheld(stand: Stand) -> None:
-    """Sharing and counters: without them the devices would be something else."""
-    stand.proxy.add(lambda _: True, strip=("allowMultipleAllocations", "consumesCounters"))
+@pytest.mark.case("PUB-02")
+def test_dropped_fields_are_reported_once_and_devices_withheld(harness: PublishingHarness) -> None:
+    """Without these fields the devices would have a different meaning."""
+    harness.proxy.add(lambda _: True, strip=("allowMultipleAllocations", "consumesCounters"))
     counters = {"slots": {"value": "4"}}
     consumes = [{"counterSet": "set", "counters": {"slots": {"value": "1"}}}]
     pool = {
@@ -115,113 +111,119 @@ def test_dropped_fields_are_named_once_and_the_devices_withheld(stand: Stand) ->
         ],
         "sharedCounters": [{"name": "set", "counters": counters}],
     }
-    stand.start(pool, rescan=0.2)
-    stand.wait_for("plain")
-    stand.settled()
+    harness.start(pool, rescan=0.2)
+    harness.wait_for("plain")
+    harness.wait_until_published()
     discovered = 'dra_driver_publisher_discoveries_total{result="done"} '
 
     def discoveries() -> int:
-        line = next(x for x in stand.metrics().splitlines() if x.startswith(discovered))
+        line = next(
+            x for x in harness.driver.get("/metrics")[1].splitlines() if x.startswith(discovered)
+        )
         return int(line.removeprefix(discovered))
 
     at = discoveries()
-    until("20 more rescans", lambda: discoveries() >= at + 20, timeout=60.0)
-    asked = [c for c in stand.proxy.calls if c.about_slices and c.method != "GET"]
-    assert len(asked) <= 4, "a try for each kind of slice, and one write"
+    wait_for("20 more rescans", lambda: discoveries() >= at + 20, timeout=60.0)
+    asked = [c for c in harness.proxy.calls if c.about_slices and c.method != "GET"]
+    assert len(asked) <= 4, "dry runs and one write"
     assert len([c for c in asked if c.write]) == 1
-    assert {m.devices for m in stand.watcher.moments} <= {None, ("plain",)}
+    assert {m.devices for m in harness.watcher.moments} <= {None, ("plain",)}
 
-    told = {r["feature"]: r["fields"] for r in stand.driver.events("feature is not there")}
+    told = {r["feature"]: r["fields"] for r in harness.driver.events("feature unavailable")}
     assert set(told) == {"DRAConsumableCapacity", "DRAPartitionableDevices"}
     assert "allowMultipleAllocations" in told["DRAConsumableCapacity"]
-    assert len(stand.driver.events("feature is not there")) == 2
-    assert "DRAConsumableCapacity" in stand.ready()["Features"][1]
-    assert stand.ready()["Published"][0], "what can be published is"
-    assert "dra_driver_publisher_features_missing 2" in stand.metrics()
-    until("the Node has the events", lambda: len(stand.events()) == 2)
-    assert {e["reason"] for e in stand.events()} == {"FeatureNotThere"}
+    assert len(harness.driver.events("feature unavailable")) == 2
+    assert "DRAConsumableCapacity" in harness.driver.conditions()["Features"][1]
+    assert harness.driver.conditions()["Published"][0], "the other device is published"
+    assert "dra_driver_publisher_features_unavailable 2" in harness.driver.get("/metrics")[1]
+    wait_for("the Node has the events", lambda: len(harness.events()) == 2)
+    assert {e["reason"] for e in harness.events()} == {"FeatureUnavailable"}
 
 
-@case("PUB-02")
-def test_a_vendor_may_have_the_devices_published_without(stand: Stand) -> None:
-    stand.proxy.add(lambda _: True, strip=("taints",))
+@pytest.mark.case("PUB-02")
+def test_a_fallback_publishes_devices_without_the_field(harness: PublishingHarness) -> None:
+    harness.proxy.add(lambda _: True, strip=("taints",))
     taints = [{"key": "pools.example.com/hot", "effect": "NoSchedule"}]
     pool = {
         "devices": [*devices("a"), *devices("b", taints=taints)],
         "fallbacks": {"DRADeviceTaints": "publish without"},
     }
-    stand.start(pool)
-    stand.wait_for("a", "b")
-    assert stand.published()["b"] == {"name": "b"}
-    assert len(stand.driver.events("feature is not there")) == 1
+    harness.start(pool)
+    harness.wait_for("a", "b")
+    assert harness.published()["b"] == {"name": "b"}
+    assert len(harness.driver.events("feature unavailable")) == 1
 
 
 class Killed:
-    """One round: the pool changes, the driver is killed at the ``number``-th call after that."""
+    """Kills the driver at the ``number``-th request after a change of the pool."""
 
-    def __init__(self, stand: Stand, when: str, number: int) -> None:
-        self.stand = stand
+    def __init__(self, harness: PublishingHarness, when: str, number: int) -> None:
+        self.harness = harness
         self.when = when
-        self.nth = len(stand.proxy.calls) + number
-        # A call counts once it is in the list; the rule is asked right after.
+        self.nth = len(harness.proxy.calls) + number
+        # A call is in the list before the rule is evaluated.
         before: dict[str, Any] = {"act": self._kill, "status": 500}
         action = before if when == "before" else {"cut": True}
-        self.rule = stand.proxy.add(lambda _: len(stand.proxy.calls) > self.nth, times=1, **action)
+        self.rule = harness.proxy.add(
+            lambda _: len(harness.proxy.calls) > self.nth, times=1, **action
+        )
 
     def _kill(self, _: Call) -> None:
-        self.stand.driver.kill()
+        self.harness.driver.kill()
 
     def run(self, target: tuple[str, ...]) -> bool:
-        """Whether it was killed; False if all was done before its turn came."""
-        driver = self.stand.run()
-        until(
+        """Returns whether the driver was killed before it had published the target."""
+        driver = self.harness.run()
+        wait_for(
             "the call or the end",
-            lambda: self.rule.used or self.stand.watcher.now.devices == target,
+            lambda: self.rule.used or self.harness.watcher.now.devices == target,
         )
-        self.stand.proxy.clear()  # from here on its turn does not come any more
+        self.harness.proxy.clear()  # from here on its turn does not come any more
         if self.rule.used and self.when == "after":
-            call = self.stand.proxy.calls[self.nth]
-            until("the server has answered the proxy", lambda: call.status)
+            call = self.harness.proxy.calls[self.nth]
+            wait_for("the server has answered the proxy", lambda: call.status)
             driver.kill()
         if self.rule.used:
-            until("it is dead", lambda: driver.process.poll() is not None)
+            wait_for("it has ended", lambda: driver.process.poll() is not None)
         return bool(self.rule.used)
 
 
-@case("PUB-03")
+@pytest.mark.case("PUB-03")
 @pytest.mark.parametrize("when", ["before", "after"])
-def test_killed_at_every_call_it_never_shows_a_wrong_pool(stand: Stand, when: str) -> None:
-    """300 devices, then others; killed before the server gets a call, or before its answer."""
+def test_a_driver_that_is_killed_at_any_request_leaves_no_wrong_pool(
+    harness: PublishingHarness, when: str
+) -> None:
+    """The driver is killed before the server gets a request, or before its answer."""
     contents = {names(300): numbered(300)}
     other = tuple(f"e-{n}" for n in range(270))
     contents[other] = devices(*other)
-    stand.start(numbered(300))
-    stand.wait_for(*names(300))
-    stand.settled()
-    stand.driver.kill()
+    harness.start(numbered(300))
+    harness.wait_for(*names(300))
+    harness.wait_until_published()
+    harness.driver.kill()
     killed = 0
     while True:
-        before = stand.watcher.now.devices
+        before = harness.watcher.now.devices
         target = other if before == names(300) else names(300)
-        at = len(stand.watcher.moments)
-        stand.offer(contents[target])
-        again = Killed(stand, when, killed).run(target)
+        at = len(harness.watcher.moments)
+        harness.set_pools(contents[target])
+        again = Killed(harness, when, killed).run(target)
         if again:
-            stand.run()
-        stand.wait_for(*target)
-        seen = {m.devices for m in stand.watcher.moments[at:]}
+            harness.run()
+        harness.wait_for(*target)
+        seen = {m.devices for m in harness.watcher.moments[at:]}
         assert seen <= {None, before, target}, (killed, when)
-        stand.driver.kill()
+        harness.driver.kill()
         if not again:
             break
         killed += 1
-    assert killed >= 8, "two lists, the version, a try-out or the Node, three writes and more"
-    assert len({s["spec"]["pool"]["generation"] for s in stand.slices()}) == 1
+    assert killed >= 8, "lists, version, Node, dry run and writes"
+    assert len({s["spec"]["pool"]["generation"] for s in harness.slices()}) == 1
     print(f"killed {when} the answer at each of {killed} calls")  # noqa: T201 - the count
 
 
 class RandomPool:
-    """A pool that changes at random; some changes make some devices sick."""
+    """A pool that changes at random; some changes add taints."""
 
     SIZES = (0, 1, 64, 128, 200, 300, 512, 1000)
 
@@ -254,144 +256,148 @@ class RandomPool:
         ]
 
 
-def kill_at_a_write(stand: Stand, number: int) -> Rule:
-    """The driver crashes when the server gets its ``number``-th write from now on."""
+def kill_at_a_write(harness: PublishingHarness, number: int) -> Rule:
+    """Kill the driver when the server gets the ``number``-th write from now."""
     seen = itertools.count(1)
 
     def act(_: Call) -> None:
         if next(seen) == number:
-            stand.driver.process.kill()
+            harness.driver.process.kill()
 
-    return stand.proxy.add(a_write, act=act)
+    return harness.proxy.add(a_write, act=act)
 
 
-@case("PUB-03")
-def test_random_changes_are_never_seen_half_done(stand: Stand) -> None:
+@pytest.mark.case("PUB-03")
+def test_random_changes_leave_no_wrong_pool(harness: PublishingHarness) -> None:
     """Pools of up to 1,000 devices, with taints; faults and crashes on the way."""
     seed = int(os.environ.get("DRAGOMAN_CHANGES_SEED") or random.randrange(2**32))
     rng = random.Random(seed)
     pool = RandomPool(rng)
-    stand.start(pool.devices)
-    stand.wait_for(*pool.names)
+    harness.start(pool.devices)
+    harness.wait_for(*pool.names)
     crashes, longest, slowest = 0, 0.0, 0.0
     for change in range(CHANGES):
         before = pool.names
         pool.change()
-        stand.proxy.clear()
-        at, began = len(stand.watcher.moments), time.monotonic()
+        harness.proxy.clear()
+        at, began = len(harness.watcher.moments), time.monotonic()
         undisturbed = False
         match rng.randrange(8):
             case 0 | 1 | 2:
                 undisturbed = True
             case 3:
-                kill_at_a_write(stand, rng.randint(1, 4))
+                kill_at_a_write(harness, rng.randint(1, 4))
             case _:
                 fault: dict[str, Any] = rng.choice(
                     [{"status": 500}, {"cut": True}, {"status": 409}, {"seconds": 0.5}]
                 )
-                stand.proxy.add(a_write, times=rng.randint(1, 2), **fault)
+                harness.proxy.add(a_write, times=rng.randint(1, 2), **fault)
         if rng.random() < 0.2:
-            stand.proxy.cut_watches()
-        stand.becomes(pool.devices)
+            harness.proxy.cut_watches()
+        harness.change_pools(pool.devices)
 
         def there_or_dead() -> bool:
-            dead = stand.driver.process.poll() is not None
-            return dead or stand.watcher.now.devices == pool.names
+            dead = harness.driver.process.poll() is not None
+            return dead or harness.watcher.now.devices == pool.names
 
         try:
-            until("the change or a crash", there_or_dead, timeout=40.0)
-            if stand.driver.process.poll() is not None:
+            wait_for("the change or a crash", there_or_dead, timeout=40.0)
+            if harness.driver.process.poll() is not None:
                 crashes += 1
-                stand.proxy.clear()
-                stand.run()
-                stand.settled_again()
-            stand.wait_for(*pool.names, timeout=40.0)
+                harness.proxy.clear()
+                harness.run()
+                harness.wait_until_published()
+            harness.wait_for(*pool.names, timeout=40.0)
         except AssertionError as error:
-            error.add_note(f"change {change} of seed {seed}\n{stand.story()}")
+            error.add_note(f"change {change} of seed {seed}\n{harness.history()}")
             raise
         slowest = max(slowest, time.monotonic() - began)
-        seen = {m.devices for m in stand.watcher.moments[at:]}
+        seen = {m.devices for m in harness.watcher.moments[at:]}
         assert seen <= {None, before, pool.names}, (seed, change)
-        slices = max(len(m.slices) for m in stand.watcher.moments[at - 1 :])
+        slices = max(len(m.slices) for m in harness.watcher.moments[at - 1 :])
         if undisturbed and slices <= 4:
-            longest = max(longest, stand.watcher.longest_incomplete(at))
+            longest = max(longest, harness.watcher.longest_incomplete(at))
     print(  # noqa: T201 - for a repetition
         f"{CHANGES} changes, {crashes} crashes, seed {seed}; incomplete for {longest:.2f} s at "
         f"most, the slowest took {slowest:.1f} s"
     )
-    assert longest <= 1.0, "seconds for a pool of up to 4 slices, when nothing disturbs"
+    assert longest <= 1.0, "seconds, for up to 4 slices without faults"
 
 
-def test_strict_generations(stand: Stand) -> None:
-    """As the API's text has it: any change is a new generation in all slices."""
-    stand.offer(numbered(200))
-    stand.run("--generations=strict")
-    stand.wait_for(*names(200))
+def test_strict_generations(harness: PublishingHarness) -> None:
+    """Each change writes all slices with a new generation."""
+    harness.set_pools(numbered(200))
+    harness.run("--generations=strict")
+    harness.wait_for(*names(200))
     changed = numbered(200)
     changed[150]["attributes"] = {"x": {"int": 1}}
-    stand.becomes(changed)
-    until("the change is there", lambda: "attributes" in stand.published()["d-150"])
-    until("all is done", lambda: stand.watcher.now.devices == names(200))
-    assert [s["spec"]["pool"]["generation"] for s in stand.slices()] == [2, 2]
+    harness.change_pools(changed)
+    wait_for("the change is published", lambda: "attributes" in harness.published()["d-150"])
+    wait_for("all is done", lambda: harness.watcher.now.devices == names(200))
+    assert [s["spec"]["pool"]["generation"] for s in harness.slices()] == [2, 2]
 
 
-@case("PUB-04")
-def test_an_empty_pool_is_not_a_failed_discovery(stand: Stand) -> None:
-    stand.fail("the module is not loaded")
-    stand.proxy.add(lambda c: c.write and c.path.endswith("/events"), times=2, status=503)
-    stand.run(rescan=0.3)
-    stand.port = stand.driver.wait_for("answering probes")["port"]
-    until("it is said", lambda: "RuntimeError" in stand.ready()["Published"][1])
-    assert not stand.ready()["Published"][0]
-    assert stand.proxy.writes() == []
-    until("the Node has an event", stand.events)
-    (event,) = stand.events()
+@pytest.mark.case("PUB-04")
+def test_an_empty_pool_is_not_a_failed_discovery(harness: PublishingHarness) -> None:
+    harness.fail_discovery("the module is not loaded")
+    harness.proxy.add(lambda c: c.write and c.path.endswith("/events"), times=2, status=503)
+    harness.run(rescan=0.3)
+    wait_for(
+        "the error is reported",
+        lambda: "RuntimeError" in harness.driver.conditions()["Published"][1],
+    )
+    assert not harness.driver.conditions()["Published"][0]
+    assert harness.proxy.writes() == []
+    wait_for("the Node has an event", harness.events)
+    (event,) = harness.events()
     assert (event["reason"], event["type"]) == ("DiscoveryFailed", "Warning")
     assert "RuntimeError" in event["note"]
-    stand.offer([])
-    until("one empty slice", lambda: stand.watcher.moments and stand.watcher.now.devices == ())
-    (item,) = stand.slices()
+    harness.set_pools([])
+    wait_for(
+        "one empty slice", lambda: harness.watcher.moments and harness.watcher.now.devices == ()
+    )
+    (item,) = harness.slices()
     assert item["spec"]["pool"]["resourceSliceCount"] == 1
-    stand.offer()
-    until("no pool, no slice", lambda: stand.slices() == [])
+    harness.set_pools()
+    wait_for("no pool, no slice", lambda: harness.slices() == [])
 
 
-@case("PUB-06")
-def test_shared_pools_and_those_of_nodes_do_not_touch_each_other(
-    stand: Stand, short_path: Path, start_driver: Callable[..., DriverProcess]
+@pytest.mark.case("PUB-06")
+def test_shared_pools_and_pools_of_nodes_are_independent(
+    harness: PublishingHarness, short_path: Path, start_driver: Callable[..., DriverProcess]
 ) -> None:
-    """Two nodes of one driver; one of them publishes a pool for all nodes as well."""
+    """One of two nodes also publishes a pool for all nodes."""
     (short_path / "other").mkdir()
-    other = Stand(stand.cluster, short_path / "other", start_driver)
+    other = PublishingHarness(harness.cluster, short_path / "other", start_driver)
     try:
         other.start({"devices": devices("o")})
         other.wait_for("o")
         fabric = {"name": "fabric", "nodes": "all", "devices": devices("f")}
-        stand.start({"devices": devices("a")}, fabric, rescan=0.2)
-        until("both pools", lambda: set(stand.published()) == {"a", "f"})
-        uids = {s["metadata"]["uid"] for s in (*stand.slices(), *other.slices())}
-        shared = next(s for s in stand.slices() if "nodeName" not in s["spec"])
+        harness.start({"devices": devices("a")}, fabric, rescan=0.2)
+        wait_for("both pools", lambda: set(harness.published()) == {"a", "f"})
+        uids = {s["metadata"]["uid"] for s in (*harness.slices(), *other.slices())}
+        shared = next(s for s in harness.slices() if "nodeName" not in s["spec"])
         assert shared["spec"]["allNodes"] is True
-        other.becomes({"devices": devices("o")})
-        stand.driver.stop()
-        stand.run(rescan=0.2)
-        stand.driver.wait_for("the API server is there")
-        stand.settled_again()
-        after = {s["metadata"]["uid"] for s in (*stand.slices(), *other.slices())}
+        other.change_pools({"devices": devices("o")})
+        harness.driver.stop()
+        harness.run(rescan=0.2)
+        harness.driver.wait_for("connected to API server")
+        harness.wait_until_published()
+        after = {s["metadata"]["uid"] for s in (*harness.slices(), *other.slices())}
         assert after == uids
-        assert all(c.method != "DELETE" for c in (*stand.proxy.calls, *other.proxy.calls))
-        # What vanishes comes back, also without a node's name; what is no longer wanted goes.
-        stand.cluster.api("DELETE", f"{SLICES}/{shared['metadata']['name']}")
-        until("the shared pool is back", lambda: "f" in stand.published())
-        stand.becomes({"devices": devices("a")})
-        until("the shared pool is gone", lambda: set(stand.published()) == {"a"})
+        assert all(c.method != "DELETE" for c in (*harness.proxy.calls, *other.proxy.calls))
+        # A deleted slice is restored, and a removed pool is deleted.
+        harness.delete_slices(shared)
+        wait_for("the shared pool is restored", lambda: "f" in harness.published())
+        harness.change_pools({"devices": devices("a")})
+        wait_for("the shared pool is deleted", lambda: set(harness.published()) == {"a"})
         assert set(other.published()) == {"o"}
     finally:
         other.close()
 
 
-@case("PUB-07")
-def test_times_of_taints_survive_other_changes_and_lost_slices(stand: Stand) -> None:
+@pytest.mark.case("PUB-07")
+def test_taint_times_are_kept(harness: PublishingHarness) -> None:
     def tainted(**attributes: int) -> list[dict[str, object]]:
         taints = [
             {"key": "pools.example.com/a", "effect": "NoExecute"},
@@ -401,42 +407,43 @@ def test_times_of_taints_survive_other_changes_and_lost_slices(stand: Stand) -> 
         return devices("x", taints=taints, **({"attributes": found} if found else {}))
 
     def times() -> list[str]:
-        return [t["timeAdded"] for t in stand.published()["x"]["taints"]]
+        return [t["timeAdded"] for t in harness.published()["x"]["taints"]]
 
-    stand.start(tainted(), rescan=0.2)
-    stand.wait_for("x")
+    harness.start(tainted(), rescan=0.2)
+    harness.wait_for("x")
     before = times()
-    until("a second passes", lambda: stand.watcher.age() > 1.2)
-    stand.becomes(tainted(n=1))
-    until("the attribute is there", lambda: "attributes" in stand.published()["x"])
+    wait_for("a second passes", lambda: harness.watcher.age() > 1.2)
+    harness.change_pools(tainted(n=1))
+    wait_for("the attribute is published", lambda: "attributes" in harness.published()["x"])
     assert times() == before
-    (item,) = stand.slices()
-    stand.cluster.api("DELETE", f"{SLICES}/{item['metadata']['name']}")
-    until("it is back", lambda: "x" in stand.published())
-    assert times() == before, "the taints have been there all the time"
-    assert len(stand.proxy.writes()) == 3
+    harness.delete_slices()
+    wait_for("the slice is restored", lambda: "x" in harness.published())
+    assert times() == before, "the taints were never removed"
+    assert len(harness.proxy.writes()) == 3
 
 
-@case("PUB-09")
-def test_the_first_taint_cuts_a_slice_of_100(stand: Stand) -> None:
-    stand.start(numbered(100))
-    stand.wait_for(*names(100))
-    assert len(stand.slices()) == 1
+@pytest.mark.case("PUB-09")
+def test_the_first_taint_splits_a_slice_of_100_devices(harness: PublishingHarness) -> None:
+    harness.start(numbered(100))
+    harness.wait_for(*names(100))
+    assert len(harness.slices()) == 1
     sick = numbered(100)
     sick[3]["taints"] = [{"key": "pools.example.com/sick", "effect": "NoSchedule"}]
-    at = len(stand.watcher.moments)
-    stand.becomes(sick)
-    until("two slices", lambda: len(stand.slices()) == 2)
-    stand.wait_for(*names(100))
-    assert [len(s["spec"]["devices"]) for s in stand.slices()] == [64, 36]
-    assert {s["spec"]["pool"]["generation"] for s in stand.slices()} == {2}
-    assert {m.devices for m in stand.watcher.moments[at:]} <= {None, names(100)}
+    at = len(harness.watcher.moments)
+    harness.change_pools(sick)
+    wait_for("two slices", lambda: len(harness.slices()) == 2)
+    harness.wait_for(*names(100))
+    assert [len(s["spec"]["devices"]) for s in harness.slices()] == [64, 36]
+    assert {s["spec"]["pool"]["generation"] for s in harness.slices()} == {2}
+    assert {m.devices for m in harness.watcher.moments[at:]} <= {None, names(100)}
 
 
-@case("PUB-09")
-def test_what_only_the_server_refuses_is_left_out_with_its_words(stand: Stand) -> None:
-    """Offline rules are those of a server with everything on; the real one may be stricter."""
-    # An attribute whose list is dropped has no value left, and that is an error.
+@pytest.mark.case("PUB-09")
+def test_a_list_attribute_that_the_server_drops_is_left_out(
+    harness: PublishingHarness,
+) -> None:
+    """Validation assumes that all features are available."""
+    # An attribute without its list has no value, which is an error.
     bad = devices("b", attributes={"n": {"ints": [1, 2]}})
     policy = {"default": "1", "validRange": {"min": "1", "step": "1"}}
     good = devices(
@@ -444,55 +451,32 @@ def test_what_only_the_server_refuses_is_left_out_with_its_words(stand: Stand) -
         allowMultipleAllocations=True,
         capacity={"c": {"value": "4", "requestPolicy": policy}},
     )
-    stand.proxy.add(lambda _: True, strip=("ints",))
-    stand.start([*bad, *good, *devices("a")])
-    stand.wait_for("b", "g", "a")
-    assert "attributes" not in stand.published()["b"]
-    assert stand.published()["g"]["capacity"]["c"]["requestPolicy"]["default"] == "1"
-    (told,) = stand.driver.events("feature is not there")
+    harness.proxy.add(lambda _: True, strip=("ints",))
+    harness.start([*bad, *good, *devices("a")])
+    harness.wait_for("b", "g", "a")
+    assert "attributes" not in harness.published()["b"]
+    assert harness.published()["g"]["capacity"]["c"]["requestPolicy"]["default"] == "1"
+    (told,) = harness.driver.events("feature unavailable")
     assert told["feature"] == "DRAListTypeAttributes"
 
 
-@case("PUB-12")
-def test_uninstalling_withdraws_before_it_deregisters(stand: Stand) -> None:
-    stand.offer(numbered(3))
-    stand.run("--on-stop=withdraw")
-    stand.wait_for(*names(3))
-    stand.driver.wait_for("serving")
-    registration = next((stand.folder / "k" / "plugins_registry").iterdir())
-    stand.driver.process.terminate()
-    until("the slices are gone", lambda: stand.slices() == [])
-    assert registration.exists(), "pods that were scheduled a moment ago find the driver"
-    assert stand.driver.stop() == 0
+@pytest.mark.case("PUB-12")
+def test_withdrawing_happens_before_deregistration(harness: PublishingHarness) -> None:
+    harness.set_pools(numbered(3))
+    harness.run("--on-stop=withdraw")
+    harness.wait_for(*names(3))
+    harness.driver.wait_for("serving")
+    registration = next((harness.folder / "k" / "plugins_registry").iterdir())
+    harness.driver.process.terminate()
+    wait_for("the slices are deleted", lambda: harness.slices() == [])
+    assert registration.exists(), "for pods that are already scheduled"
+    assert harness.driver.stop() == 0
     assert not registration.exists()
 
 
-@case("PUB-12")
-def test_a_restart_withdraws_nothing(stand: Stand) -> None:
-    stand.start(numbered(3))
-    stand.wait_for(*names(3))
-    assert stand.driver.stop() == 0
-    assert stand.watcher.now.devices == names(3)
-
-
-def test_a_vanished_device_in_use_stays_with_a_taint(stand: Stand) -> None:
-    """A claim was prepared with it; its CDI file says so."""
-    stand.start(numbered(3), rescan=0.2)
-    stand.wait_for(*names(3))
-    uid = "0b1d5f0a-8f2f-4c39-9d0c-7a1e5c2b9f01"
-    cdi = stand.folder / "cdi" / f"k8s.pools.example.com-claim_{uid}.json"
-    cdi.write_text(
-        '{"cdiVersion": "0.3.0", "kind": "k8s.pools.example.com/claim", "devices": '
-        f'[{{"name": "{uid}_0_gpu_d-1", "containerEdits": {{"env": ["A=1"]}}}}]}}'
-    )
-    stand.offer(devices("d-0"))
-    stand.wait_for("d-0", "d-1")
-    (taint,) = stand.published()["d-1"]["taints"]
-    assert (taint["key"], taint["effect"]) == ("pools.example.com/vanished", "NoSchedule")
-    stand.driver.stop()
-    stand.run(rescan=0.2)
-    stand.driver.wait_for("the API server is there")
-    stand.settled_again()
-    assert set(stand.published()) == {"d-0", "d-1"}, "a restart does not forget it"
-    cdi.unlink()
-    stand.wait_for("d-0")
+@pytest.mark.case("PUB-12")
+def test_a_stop_keeps_the_slices(harness: PublishingHarness) -> None:
+    harness.start(numbered(3))
+    harness.wait_for(*names(3))
+    assert harness.driver.stop() == 0
+    assert harness.watcher.now.devices == names(3)

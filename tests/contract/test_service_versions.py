@@ -1,4 +1,4 @@
-"""What the driver tells the kubelet about itself; what it does when asked for something else."""
+"""Registration with the kubelet, and the versions of the service."""
 
 from __future__ import annotations
 
@@ -17,11 +17,13 @@ from dra_protos import (
     dra_health_v1alpha1_pb2,
     dra_health_v1alpha1_pb2_grpc,
 )
-from dra_testing.cases import case
+from dra_testing.driver_harness import DriverHarness, SilentServer
 from dra_testing.driver_process import DriverProcess, running
 from dra_testing.kubelet import channel
-from dra_testing.places import MuteServer, Place, kubeconfig
-from dra_testing.polling import until
+from testcluster import kubeconfig
+from testcluster.polling import wait_for
+
+pytestmark = pytest.mark.slow
 
 HANGING = 64
 HEALTH: dict[str, tuple[Any, Any]] = {
@@ -31,67 +33,65 @@ HEALTH: dict[str, tuple[Any, Any]] = {
 
 
 @pytest.fixture
-def server() -> Iterator[MuteServer]:
-    """An API server that says nothing, and so gives no reason to log anything."""
-    mute = MuteServer()
+def server() -> Iterator[SilentServer]:
+    """An API server that does not answer, so that nothing is logged."""
+    mute = SilentServer()
     yield mute
     mute.close()
 
 
 @pytest.fixture
-def place(short_path: Path, server: MuteServer) -> Place:
-    return Place(short_path, kubeconfig(short_path / "kubeconfig", server.url))
+def harness(short_path: Path, server: SilentServer) -> DriverHarness:
+    return DriverHarness(short_path, kubeconfig.write(short_path / "kubeconfig", server.url))
 
 
 @pytest.fixture
-def driver(place: Place, server: MuteServer, tmp_path: Path) -> Iterator[DriverProcess]:
-    with running(place.arguments("--log-level=debug"), tmp_path / "driver.log") as process:
-        until("it serves", lambda: [r for r in process.events("serving") if r["level"] == "info"])
+def driver(harness: DriverHarness, server: SilentServer, tmp_path: Path) -> Iterator[DriverProcess]:
+    with running(harness.arguments("--log-level=debug"), tmp_path / "driver.log") as process:
+        process.wait_for("serving")
         yield process
         server.close()  # who waits for an answer ends now, and the driver with them
 
 
 def loud(driver: DriverProcess) -> list[dict[str, Any]]:
-    """What it has logged above debug; text that is no record counts."""
+    """All records above debug, and lines that are not records."""
     return [record for record in driver.records() if record.get("level") != "debug"]
 
 
-@case("REG-04")
-def test_the_kubelet_is_told_exactly_what_is_served_the_newest_first(
-    place: Place, driver: DriverProcess
+@pytest.mark.case("REG-04")
+def test_the_driver_announces_its_versions_newest_first(
+    harness: DriverHarness, driver: DriverProcess
 ) -> None:
-    info = place.kubelet().info()
+    info = harness.kubelet().info()
 
     assert info.type == "DRAPlugin"
     assert info.name == "gpu.example.com"
-    assert info.endpoint == str(place.service())
+    assert info.endpoint == str(harness.service())
     assert list(info.supported_versions) == ["v1.DRAPlugin", "v1beta1.DRAPlugin"]
 
 
-@case("REG-04")
-def test_every_version_that_the_kubelet_is_told_of_answers(
-    place: Place, driver: DriverProcess
-) -> None:
-    kubelet = place.kubelet()
+@pytest.mark.case("REG-04")
+def test_all_announced_versions_are_served(harness: DriverHarness, driver: DriverProcess) -> None:
+    kubelet = harness.kubelet()
     for name in kubelet.info().supported_versions:
         version, _, service = name.partition(".")
         assert service == "DRAPlugin"
         answers = kubelet.unprepare(("default", "claim", "some-uid"), version=version)
         assert {uid: answer.error for uid, answer in answers.items()} == {"some-uid": ""}
-        # No answer from the API server within the time that the kubelet gives.
+        # The API server does not answer within the timeout of the kubelet.
         answers = kubelet.prepare(("default", "claim", version), version=version, timeout=2.0)
         assert list(answers) == [version]
-        assert answers[version].error.endswith("is still running; ask again to join it")
+        assert answers[version].error.endswith("still running; the kubelet will retry")
 
 
-@case("REG-04")
+@pytest.mark.case("REG-04")
 @pytest.mark.parametrize("version", HEALTH)
-def test_a_kubelet_that_asks_for_health_anyway_is_refused_quietly(
-    place: Place, driver: DriverProcess, version: str
+def test_calls_of_the_health_service_are_rejected_without_log_messages(
+    harness: DriverHarness, driver: DriverProcess, version: str
 ) -> None:
     messages, stubs = HEALTH[version]
     before = len(loud(driver))
-    with channel(place.service()) as opened:
+    with channel(harness.service()) as opened:
         watch = stubs.DRAResourceHealthStub(opened).NodeWatchResources
         codes = []
         for _ in range(100):
@@ -100,48 +100,48 @@ def test_a_kubelet_that_asks_for_health_anyway_is_refused_quietly(
             codes.append(raised.value.code())
 
     assert codes == [grpc.StatusCode.UNIMPLEMENTED] * 100
-    # What comes after it shows that everything before it is in the log.
-    place.kubelet().notify(registered=True)
+    # A later message shows that all earlier ones are in the log.
+    harness.kubelet().notify(registered=True)
     driver.wait_for("registered with the kubelet")
     assert len(loud(driver)) - before - 1 <= 1
 
 
-@case("REG-04")
-def test_the_kubelet_hears_who_we_are_within_a_second_while_prepares_hang(
-    place: Place, driver: DriverProcess, server: MuteServer
+@pytest.mark.case("REG-04")
+def test_registration_answers_within_a_second_while_prepares_hang(
+    harness: DriverHarness, driver: DriverProcess, server: SilentServer
 ) -> None:
-    kubelet = place.kubelet()
+    kubelet = harness.kubelet()
     uids = [f"uid-{number}" for number in range(HANGING)]
     before = server.connections
     with concurrent.futures.ThreadPoolExecutor(HANGING) as pool:
         calls = [pool.submit(kubelet.prepare, ("default", u, u), timeout=6.0) for u in uids]
-        until("all wait for the API server", lambda: server.connections - before >= HANGING)
+        wait_for("all wait for the API server", lambda: server.connections - before >= HANGING)
         for _ in range(5):
             started = time.monotonic()
-            assert kubelet.info(timeout=1.0).name == place.driver
+            assert kubelet.info(timeout=1.0).name == harness.driver
             assert time.monotonic() - started < 1.0
         assert not any(call.done() for call in calls)
-        # Each is answered before the kubelet stops waiting.
+        # Each call ends before the timeout of the kubelet.
         answers = {uid: call.result(10) for uid, call in zip(uids, calls, strict=True)}
 
     for uid, answer in answers.items():
         assert list(answer) == [uid]
-        assert answer[uid].error.endswith("is still running; ask again to join it")
+        assert answer[uid].error.endswith("still running; the kubelet will retry")
 
 
-@case("REG-04")
-def test_a_refused_registration_is_an_error_in_the_log_and_the_driver_goes_on(
-    place: Place, driver: DriverProcess
+@pytest.mark.case("REG-04")
+def test_a_rejected_registration_is_logged_and_the_driver_continues(
+    harness: DriverHarness, driver: DriverProcess
 ) -> None:
-    kubelet = place.kubelet()
+    kubelet = harness.kubelet()
     reason = "plugin gpu.example.com is registered twice"
 
     kubelet.notify(registered=False, error=reason)
 
-    record = driver.wait_for("the kubelet refused the registration and will try again")
+    record = driver.wait_for("registration rejected by the kubelet, which will retry")
     assert record["level"] == "error"
     assert record["error"] == reason
-    assert kubelet.info().name == place.driver
+    assert kubelet.info().name == harness.driver
     assert kubelet.unprepare(("default", "claim", "some-uid"))["some-uid"].error == ""
     kubelet.notify(registered=True)
     assert driver.wait_for("registered with the kubelet")["level"] == "info"

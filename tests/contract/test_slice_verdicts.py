@@ -21,15 +21,14 @@ from typing import Any
 
 import pytest
 
-from dra_core.errors import InvalidObject
-from dra_core.validation.problems import Problem
+from dra_core.validation.gates import drop_disabled
+from dra_core.validation.problems import ErrorType, Problem
 from dra_core.validation.servers import Server
-from dra_core.validation.slice_gates import drop_disabled
-from dra_core.validation.slices import validate_create, validate_update
+from dra_core.validation.slices import KIND, validate_create, validate_update
 from dra_testing import slice_objects
 from dra_testing.verdicts import (
     PANIC,
-    Judge,
+    ApiServer,
     Verdict,
     difference,
     nodes,
@@ -46,7 +45,7 @@ pytestmark = pytest.mark.control_plane
 
 JSON = dict[str, Any]
 SERVERS = tuple(f"{v}-{g}" for v in ("1.37.2", "1.36.3") for g in ("on", "off", "less"))
-#: ``off`` is the server as it comes, ``less`` is without what it comes with.
+#: ``off`` are the default gates, ``less`` has those off, too.
 GATES = {
     "off": "none",
     "less": "none,DRADeviceTaints=false,DRADeviceTaintRules=false,DRAPartitionableDevices=false,"
@@ -57,26 +56,26 @@ UPDATES = CREATES * 2 // 5
 SEED = os.environ.get("DRAGOMAN_SEED") or secrets.token_hex(4)
 PARTITIONS = "DRAPartitionableDevices"
 NO_CONTROLLERS = ("kube-scheduler", "kube-controller-manager")
-#: Said by admission, which comes after validation: the object itself is fine. It refuses devices
-#: with nodeAllocatableResources for nodes that are unknown or do not declare the feature.
+#: Messages of admission, which follows validation: the object is valid, but its node is unknown or
+#: does not support nodeAllocatableResources.
 ADMISSION = re.compile(r"is forbidden: (node|device) \"|failed to create node selector")
 
 
 @pytest.fixture(scope="module", params=SERVERS)
-def judge(request: pytest.FixtureRequest) -> Iterator[Judge]:
+def api(request: pytest.FixtureRequest) -> Iterator[ApiServer]:
     version, gates = request.param.split("-")
     if gates == "on":
         name = {"1.37.2": "control_plane", "1.36.3": "control_plane_136"}[version]
         with (
-            Judge(request.getfixturevalue(name)) as judge,
-            nodes(judge.cluster, *slice_objects.NODES),
+            ApiServer(request.getfixturevalue(name)) as api,
+            nodes(api.cluster, *slice_objects.NODES),
         ):
-            yield judge
+            yield api
         return
     cluster = _without_gates(version, GATES[gates])
     try:
-        with Judge(cluster) as judge:
-            yield judge
+        with ApiServer(cluster) as api:
+            yield api
     finally:
         start.down(cluster.name, Progress())
 
@@ -88,32 +87,27 @@ def _without_gates(version: str, gates: str) -> Cluster:
 
 @dataclass(frozen=True)
 class Ours:
-    """The offline verdict: problems and the stored spec, or that the JSON itself is refused."""
+    """The offline verdict, with the stored spec of a valid object."""
 
     problems: list[Problem]
     spec: JSON | None = None
-    refused: str = ""
 
 
 def offline(new: JSON, old: JSON | None, server: Server) -> Ours:
-    try:
-        problems = validate_update(new, old, server) if old else validate_create(new, server)
-        if problems:
-            return Ours(problems)
-        return Ours([], drop_disabled(new, old, server)["spec"])
-    except InvalidObject as error:
-        return Ours([], refused=str(error))
+    problems = validate_update(new, old, server) if old else validate_create(new, server)
+    return Ours(problems, None if problems else drop_disabled(KIND, new, old, server)["spec"])
 
 
 def compared(ours: Ours, verdict: Verdict) -> str:
-    """Empty, or in what the two differ."""
+    """The difference between the two verdicts; empty if there is none."""
     if verdict.status in {400, 403} and ADMISSION.search(verdict.message):
         return "\n".join(map(str, ours.problems))
-    if ours.refused or verdict.status == 400:
-        equal = bool(ours.refused) and verdict.status == 400
-        return "" if equal else f"{ours.refused or 'not refused'}; server: {verdict.message}"
+    undecodable = any(p.type is ErrorType.TYPE_INVALID for p in ours.problems)
+    if undecodable or verdict.status == 400:
+        equal = undecodable and verdict.status == 400
+        return "" if equal else f"offline: {ours.problems}; server: {verdict.message}"
     if verdict.status == PANIC:  # 1.36, for a step of 0 or of more than 64 bits
-        return "" if ours.problems else "the server panicked, offline is content"
+        return "" if ours.problems else "the server panicked, offline validation found no problem"
     text = difference(ours.problems, verdict)
     if text or verdict.stored is None:
         return text
@@ -125,7 +119,7 @@ def compared(ours: Ours, verdict: Verdict) -> str:
 
 
 def _undated(stored: JSON, ours: JSON) -> JSON:
-    """Without the times that the server's own clock gave to taints."""
+    """Without times of taints that the server set."""
     result = copy.deepcopy(stored)
     for device, mine in zip(result.get("devices", []), ours.get("devices", []), strict=False):
         for taint, own in zip(device.get("taints", []), mine.get("taints", []), strict=False):
@@ -135,7 +129,7 @@ def _undated(stored: JSON, ours: JSON) -> JSON:
 
 
 class Tally:
-    """Counts outcomes and keeps differences, with what one needs to see them again."""
+    """Counts outcomes and collects differences with their seeds."""
 
     def __init__(self, what: str) -> None:
         self.what = what
@@ -153,7 +147,7 @@ class Tally:
             self.differences.append(f"{self.what} {seed}, {change}\n{text}\n{shown}")
 
     def check(self, capsys: pytest.CaptureFixture[str]) -> None:
-        """No difference, and a mix that is worth something; both are printed."""
+        """There must be no difference, and enough valid and invalid objects."""
         total = sum(self.outcomes.values())
         mix = (
             f"{self.what}, seed {SEED}: {dict(self.outcomes)}, {len(self.changes)} kinds of change"
@@ -168,44 +162,44 @@ class Tally:
         assert len(self.changes) >= min(25, total // 4)
 
 
-def test_creates(judge: Judge, capsys: pytest.CaptureFixture[str]) -> None:
-    tally = Tally(f"create on {judge.cluster.version} {judge.cluster.record.options.gates[:40]}")
+def test_creates(api: ApiServer, capsys: pytest.CaptureFixture[str]) -> None:
+    tally = Tally(f"create on {api.cluster.version} {api.cluster.record.options.gates[:40]}")
     for i in range(CREATES):
         seed = f"{SEED}-c{i}"
-        made = slice_objects.random_create(seed, judge.server.minor)
-        verdict = judge.create(path_of(made.obj, collection=True), made.obj)
-        text = compared(offline(made.obj, None, judge.server), verdict)
+        made = slice_objects.random_create(seed, api.server.minor)
+        verdict = api.create(path_of(made.obj, collection=True), made.obj)
+        text = compared(offline(made.obj, None, api.server), verdict)
         tally.add(seed, made.change, verdict, text, made.obj)
     tally.check(capsys)
 
 
-def test_updates(judge: Judge, capsys: pytest.CaptureFixture[str]) -> None:
-    tally = Tally(f"update on {judge.cluster.version} {judge.cluster.record.options.gates[:40]}")
+def test_updates(api: ApiServer, capsys: pytest.CaptureFixture[str]) -> None:
+    tally = Tally(f"update on {api.cluster.version} {api.cluster.record.options.gates[:40]}")
     for i in range(UPDATES):
         seed = f"{SEED}-u{i}"
-        made = slice_objects.random_update(seed, judge.server.minor)
-        verdict = update_verdict(judge, made.old, made.new)
-        text = compared(offline(made.new, made.old, judge.server), verdict)
+        made = slice_objects.random_update(seed, api.server.minor)
+        verdict = update_verdict(api, made.old, made.new)
+        text = compared(offline(made.new, made.old, api.server), verdict)
         tally.add(seed, made.change, verdict, text, made.old, made.new)
     tally.check(capsys)
 
 
-def test_corners(judge: Judge) -> None:
-    """What needs several things at once, or a size, and so is rarely met by chance."""
+def test_corners(api: ApiServer) -> None:
+    """Cases that random changes rarely produce."""
     differences: dict[str, str] = {}
-    for name, new in slice_objects.corner_creates(judge.server.minor).items():
-        verdict = judge.create(path_of(new, collection=True), new)
-        differences[f"create: {name}"] = compared(offline(new, None, judge.server), verdict)
+    for name, new in slice_objects.corner_creates(api.server.minor).items():
+        verdict = api.create(path_of(new, collection=True), new)
+        differences[f"create: {name}"] = compared(offline(new, None, api.server), verdict)
     for name, (old, new) in slice_objects.corner_updates().items():
-        verdict = update_verdict(judge, old, new)
-        differences[f"update: {name}"] = compared(offline(new, old, judge.server), verdict)
+        verdict = update_verdict(api, old, new)
+        differences[f"update: {name}"] = compared(offline(new, old, api.server), verdict)
     assert len(differences) >= 60
     assert {name: text for name, text in differences.items() if text} == {}
 
 
-def test_differences_would_be_noticed(judge: Judge) -> None:
+def test_differences_would_be_noticed(api: ApiServer) -> None:
     """Negative control: with another server's rules the same comparison finds differences."""
-    here = judge.server
+    here = api.server
     others = {
         "other version": Server(73 - here.minor),
         "other gates": Server(here.minor, {} if here.gates else {"DRAListTypeAttributes": True}),
@@ -214,7 +208,7 @@ def test_differences_would_be_noticed(judge: Judge) -> None:
     found: collections.Counter[str] = collections.Counter()
     for i in range(60):
         made = slice_objects.random_create(f"control-{i}", here.minor)
-        verdict = judge.create(path_of(made.obj, collection=True), made.obj)
+        verdict = api.create(path_of(made.obj, collection=True), made.obj)
         for name, other in others.items():
             found[name] += bool(compared(offline(made.obj, None, other), verdict))
     assert set(found) == set(others)

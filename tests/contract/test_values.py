@@ -1,4 +1,4 @@
-"""Quantities and versions are those of Kubernetes: same verdicts, texts, order and arithmetic.
+"""Quantities and versions behave as in Kubernetes: syntax, texts, order and arithmetic.
 
 The answers come from a small Go program (``go/values``) around k8s.io/apimachinery and
 github.com/blang/semver/v4. A list of questions with its answers is committed, so that the
@@ -42,17 +42,17 @@ Question = dict[str, Any]
 Answer = dict[str, Any]
 
 
-# --- our answers, in the words of the Go program ---
+# --- our answers, in the format of the Go program ---
 
 
-def look(quantity: Quantity) -> dict[str, Any]:
+def facts_of(quantity: Quantity) -> dict[str, Any]:
     return {
         "text": str(quantity),
         "format": quantity.format.value,
         "value": quantity.value(),
         "milli": quantity.milli_value(),
         "sign": quantity.sign(),
-        "zero": quantity.is_zero(),
+        "zero": quantity.sign() == 0,
         "int64": quantity.as_int64(),
     }
 
@@ -68,10 +68,10 @@ def apply(quantity: Quantity, step: dict[str, Any]) -> Quantity:
 
 def quantities(text: str, steps: list[dict[str, Any]]) -> list[dict[str, Any]]:
     quantity = Quantity.parse(text)
-    facts = [look(quantity)]
+    facts = [facts_of(quantity)]
     for step in steps:
         quantity = apply(quantity, step)
-        facts.append(look(quantity))
+        facts.append(facts_of(quantity))
     return facts
 
 
@@ -123,9 +123,7 @@ def ours(question: Question) -> Answer:
 
 
 def differences(
-    questions: list[Question],
-    theirs: list[Answer],
-    answer: Callable[[Question], Answer] = ours,
+    questions: list[Question], theirs: list[Answer], answer: Callable[[Question], Answer] = ours
 ) -> list[str]:
     """One line for each question that is answered differently, with both answers."""
     assert len(questions) == len(theirs)
@@ -152,12 +150,12 @@ def test_the_committed_questions_are_answered_as_kubernetes_does() -> None:
 def test_every_wrong_answer_is_noticed() -> None:
     questions, answers = lines(QUESTIONS), lines(ANSWERS)
     for question, answer in zip(questions, answers, strict=True):
-        for wrong in wrongly(answer):
+        for wrong in with_errors(answer):
             assert len(differences([question], [wrong])) == 1, (question, wrong)
 
 
-def wrongly(answer: Answer) -> list[Answer]:
-    """The answer, wrong in one place each time."""
+def with_errors(answer: Answer) -> list[Answer]:
+    """Copies of the answer, each with one error."""
     if "error" in answer:
         return [{"result": 0}]
     result = answer["result"]
@@ -227,7 +225,7 @@ def an_exponent(rng: random.Random) -> str:
 
 
 def a_quantity(rng: random.Random) -> str:
-    """A text with an exponent that Go can write out in reasonable time and memory, if any."""
+    """A text whose exponent, if any, Go can expand in reasonable time."""
     while True:
         text = some_text(rng)
         exponent = re.search(r"[eE]([+-]?[0-9]+)$", text)
@@ -253,7 +251,7 @@ def some_text(rng: random.Random) -> str:
 
 
 def a_huge_quantity(rng: random.Random) -> str:
-    """An exponent at the edges of 32 bits; only what Go can answer without writing it out."""
+    """An exponent at the limits of 32 bits, which Go need not expand."""
     number = rng.choice([1, 10, 999, 1000, rng.randint(1, 10**15)])
     power = rng.choice([2**31 - 1, 2**31 - 2, 2**31 - 3, 999_999_999, 2**32 + 2**31 - 1])
     return f"{rng.choice(['', '-'])}{number}e{power}"
@@ -404,7 +402,7 @@ def test_random_questions_are_answered_as_kubernetes_does(kind: str, program: Pa
     questions = [KINDS[kind](rng) for _ in range(count)]
     theirs = [json.loads(line) for line in ask(program, questions).splitlines()]
     mix = collections.Counter(
-        aspect for pair in zip(questions, theirs, strict=True) for aspect in seen(*pair)
+        aspect for pair in zip(questions, theirs, strict=True) for aspect in aspects_of(*pair)
     )
     print(f"{kind}: seed {seed}, {count} questions, {dict(mix)}")  # noqa: T201
     assert not mix["panic"]
@@ -413,8 +411,8 @@ def test_random_questions_are_answered_as_kubernetes_does(kind: str, program: Pa
     assert not found, f"seed {seed}: {len(found)} of {count} differ:\n" + "\n".join(found[:10])
 
 
-def seen(question: Question, answer: Answer) -> list[str]:
-    """What a question turned out to be about, for the mix that a run reports."""
+def aspects_of(question: Question, answer: Answer) -> list[str]:
+    """Properties of a question, which the test counts."""
     aspects = list(answer)
     result = answer.get("result")
     if isinstance(result, list):

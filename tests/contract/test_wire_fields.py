@@ -18,7 +18,15 @@ DATA = Path(__file__).parents[1] / "data" / "api"
 VERSIONS = ["0.36.3", "0.37.2"]
 #: Types with codecs of their own, and types of other API groups.
 BY_HAND = {"DeviceSelector", "CELDeviceSelector", "DeviceAttribute"}
-OTHERS = {"ObjectMeta", "TypeMeta", "Condition", "NodeSelector", "RawExtension", "Time", "Quantity"}
+OTHERS = {
+    "ObjectMeta",
+    "TypeMeta",
+    "Condition",
+    "NodeSelector",
+    "RawExtension",
+    "Time",
+    "Quantity",
+}
 ROOTS = [
     "DeviceClass",
     "DeviceTaintRule",
@@ -72,7 +80,7 @@ def missing(kind: str, record: Record[Any], fields: Fields, done: set[str]) -> I
     if kind in done:
         return
     done.add(kind)
-    ours = {field.wire: field.codec for field in record.fields}
+    ours = {field.json_name: field.codec for field in record.fields}
     theirs = dict(fields[kind])
     if "inline" in theirs and theirs["inline"] not in OTHERS:
         theirs |= fields[theirs["inline"]]

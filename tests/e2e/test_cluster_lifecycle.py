@@ -16,9 +16,9 @@ import pytest
 
 from testcluster import cgroups, network, paths, processes, record, start, teardown
 from testcluster.cluster import Cluster
-from testcluster.deadline import wait_until
 from testcluster.errors import ApiError, ClusterError
 from testcluster.fixtures import Factory, unique_name
+from testcluster.polling import wait_for
 from testcluster.progress import Progress
 
 SOURCE = Path(start.__file__).resolve().parent.parent
@@ -235,11 +235,11 @@ def _interrupt(name: str, moment: str, *words: str) -> None:
 
 def _wait_for_component(name: str, component: str) -> None:
     pid_file = record.Layout(paths.run_folder(name)).pid_file(component)
-    wait_until(pid_file.exists, seconds=60, what=f"{component} is started", pause=0.02)
+    wait_for(f"{component} is started", pid_file.exists, 60, interval=0.02)
 
 
 @pytest.mark.control_plane
-def test_a_start_over_ruins_works_and_down_clears_a_crash(name: str) -> None:
+def test_a_start_after_a_crash_works_and_down_cleans_up(name: str) -> None:
     process = subprocess.Popen(
         command("up", "--name", name), env=environment(), stderr=subprocess.DEVNULL
     )
@@ -250,7 +250,7 @@ def test_a_start_over_ruins_works_and_down_clears_a_crash(name: str) -> None:
 
     up = run("up", "--name", name)
     assert up.returncode == 0, up.stderr
-    assert "clearing what an earlier run left" in up.stderr
+    assert "removing the files of an earlier run" in up.stderr
     told = run("status", "--name", name, "-o", "json")
     assert told.returncode == 0
     (cluster,) = json.loads(told.stdout)["clusters"]
@@ -282,11 +282,12 @@ def test_a_cluster_goes_with_a_killed_owner(name: str) -> None:
     )
 
     assert done.returncode == -signal.SIGKILL, done.stderr.decode()
-    wait_until(
-        lambda: not traces(name),
-        seconds=20,
-        what=lambda: f"the watching process removed {traces(name)}",
-    )
+
+    def removed() -> bool:
+        assert traces(name) == []
+        return True
+
+    wait_for("the watching process removes everything", removed)
 
 
 @pytest.mark.control_plane

@@ -1,4 +1,4 @@
-"""Claims for CPUs on a real node: what the claim brings counts for the pod, down to its cgroup."""
+"""Claims for CPUs on a real node, and the cgroups of their pods."""
 
 from __future__ import annotations
 
@@ -8,12 +8,11 @@ from collections.abc import Iterator
 import pytest
 
 from dra_testing import pod_cgroups
-from dra_testing.cases import case
 from dra_testing.driver_process import DriverProcess
 from dra_testing.pods import Namespace, claim, device_class, pod, request
-from dra_testing.polling import until
 from dra_testing.slices import driver_kubeconfig
 from testcluster.cluster import Cluster
+from testcluster.polling import wait_for
 
 pytestmark = pytest.mark.node
 
@@ -56,7 +55,7 @@ def namespace(cluster_node: Cluster, cpu_driver: DriverProcess) -> Iterator[Name
 
 
 def quotas(pod_uid: str) -> list[int]:
-    """The CPU limits of the pod's cgroup and those in it, where there are any (cgroup v1, v2)."""
+    """The CPU limits of the pod and its containers."""
     found = []
     for file in ("cpu.cfs_quota_us", "cpu.max"):
         for path in pod_cgroups.files(f"pod{pod_uid}", file):
@@ -66,7 +65,7 @@ def quotas(pod_uid: str) -> list[int]:
     return found
 
 
-@case("PUB-10")
+@pytest.mark.case("PUB-10")
 def test_a_claim_raises_the_limit_of_pod_and_container(
     cpu_driver: DriverProcess, namespace: Namespace
 ) -> None:
@@ -85,15 +84,15 @@ def test_a_claim_raises_the_limit_of_pod_and_container(
     assert quotas(found["metadata"]["uid"]) == [110_000, 110_000]
 
 
-@case("PUB-10")
-def test_a_device_gives_no_more_than_it_has(namespace: Namespace) -> None:
-    """One CPU a NUMA node: the third claim finds nothing, whatever pods ask for otherwise."""
+@pytest.mark.case("PUB-10")
+def test_a_device_is_not_overcommitted(namespace: Namespace) -> None:
+    """There are two NUMA nodes with one CPU each, so the third claim cannot be allocated."""
     one_cpu = request("cpus", CPU, capacity={"requests": {"cpus": "1"}})
     names = ("p1", "p2")
     for name in names:
         claimed = {"cpus": {"resourceClaimName": name}}
         namespace.apply(claim(name, one_cpu), pod(name, claimed, {"a": ["cpus"]}))
-    # The node's other pods may leave room for one only: what is said then names cpu.
+    # Other pods may leave room for one pod only; then the message names cpu.
     namespace.running("p1", timeout=60.0)
     namespace.apply(
         claim("p3", one_cpu), pod("p3", {"cpus": {"resourceClaimName": "p3"}}, {"a": ["cpus"]})
@@ -103,4 +102,4 @@ def test_a_device_gives_no_more_than_it_has(namespace: Namespace) -> None:
         conditions = namespace.get("pod", "p3")["status"].get("conditions", [])
         return any(c.get("reason") == "Unschedulable" for c in conditions)
 
-    until("the third pod cannot be scheduled", refused, timeout=60.0)
+    wait_for("the third pod cannot be scheduled", refused, timeout=60.0)

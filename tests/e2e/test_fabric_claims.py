@@ -1,7 +1,7 @@
-"""A real node: a pod waits, its device is attached, the pod runs with it, ends, and it is detached.
+"""A pod on a real node with a device that is attached for it.
 
-The driver confirms from the node that it has found the device, with the rights of its service
-account; the operator attaches with those of its own.
+The operator attaches the device, and the driver confirms that it is present on the node. Both use
+the permissions of their manifests.
 """
 
 from __future__ import annotations
@@ -12,26 +12,25 @@ from typing import Any
 
 import pytest
 
-from dra_testing import binding_stand, operator_stand
-from dra_testing.binding_stand import FabricProcess
-from dra_testing.cases import case
+from dra_testing import attaching_harness, operator_harness
+from dra_testing.attaching_harness import FabricProcess
 from dra_testing.driver_process import DriverProcess
-from dra_testing.operator_stand import GROUP, Operator
+from dra_testing.operator_harness import GROUP, Operator
 from dra_testing.pods import Namespace, device_class, pod, request, template
-from dra_testing.polling import until
 from dra_testing.slices import driver_kubeconfig
 from testcluster.cluster import Cluster
+from testcluster.polling import wait_for
 
 pytestmark = pytest.mark.node
 
 DRIVER = "fabric.example.com"
 PUBLISHER = "dragoman-publisher"
-_COMPONENTS = operator_stand.MANIFESTS.parent
+_COMPONENTS = operator_harness.MANIFESTS.parent
 
 
 @pytest.fixture
 def fabric(tmp_path: Path) -> Iterator[FabricProcess]:
-    with binding_stand.fabric(tmp_path / "fabric.log", "--latency=1", "--devices=3") as made:
+    with attaching_harness.fabric(tmp_path / "fabric.log", "--latency=1", "--devices=3") as made:
         yield made
 
 
@@ -39,8 +38,8 @@ def fabric(tmp_path: Path) -> Iterator[FabricProcess]:
 def driver(cluster_node: Cluster, fabric: FabricProcess, tmp_path: Path) -> Iterator[DriverProcess]:
     node = cluster_node.require_node()
     credentials = driver_kubeconfig(cluster_node, node.name)
-    rights = _COMPONENTS / "driver-conditions" / "rbac.yaml"
-    cluster_node.kubectl("apply", "-f", str(rights))
+    permissions = _COMPONENTS / "driver-conditions" / "rbac.yaml"
+    cluster_node.kubectl("apply", "-f", str(permissions))
     folder = _COMPONENTS / "cluster-publisher"
     publishing = [f"-f={folder / file}" for file in ("namespace.yaml", "rbac.yaml")]
     cluster_node.kubectl("apply", *publishing)
@@ -73,7 +72,7 @@ def driver(cluster_node: Cluster, fabric: FabricProcess, tmp_path: Path) -> Iter
     publisher.finish()
     made.finish()
     cluster_node.kubectl("delete", "deviceclass", DRIVER)
-    cluster_node.kubectl("delete", "-f", str(rights))
+    cluster_node.kubectl("delete", "-f", str(permissions))
     cluster_node.kubectl("delete", *publishing)
     cluster_node.kubectl("delete", "resourceslices", "--all")
 
@@ -85,8 +84,8 @@ def operator(cluster_node: Cluster, fabric: FabricProcess, tmp_path: Path) -> It
     for file in files:
         cluster_node.kubectl("apply", "-f", str(_COMPONENTS / file))
     log = tmp_path / "operator.log"
-    with binding_stand.operator(cluster_node, log, {DRIVER: fabric}) as made:
-        made.ready()
+    with attaching_harness.operator(cluster_node, log, {DRIVER: fabric}) as made:
+        made.wait_ready()
         yield made
     for file in reversed(files):
         cluster_node.kubectl("delete", "-f", str(_COMPONENTS / file))
@@ -110,9 +109,9 @@ def pools(cluster: Cluster) -> dict[str, list[str]]:
     return found
 
 
-@case("BIND-01")
-@case("BIND-03")
-def test_a_pod_waits_gets_its_device_runs_and_gives_it_back(
+@pytest.mark.case("BIND-01")
+@pytest.mark.case("BIND-03")
+def test_a_device_is_attached_for_a_pod_and_detached_after_it(
     cluster_node: Cluster,
     fabric: FabricProcess,
     driver: DriverProcess,
@@ -120,8 +119,8 @@ def test_a_pod_waits_gets_its_device_runs_and_gives_it_back(
     namespace: Namespace,
 ) -> None:
     node = cluster_node.require_node().name
-    offer = {node: ["local-0"], "fabric": ["fab-0", "fab-1", "fab-2"]}
-    until("the pools are published", lambda: pools(cluster_node) == offer)
+    published = {node: ["local-0"], "fabric": ["fab-0", "fab-1", "fab-2"]}
+    wait_for("the pools are published", lambda: pools(cluster_node) == published)
     model = f"device.attributes['{DRIVER}'].model"
     wanted = {"cel": {"expression": f"has({model}) && {model} == 'SIM-FABRIC'"}}
     ask = request("dev", DRIVER, selectors=[wanted])
@@ -137,13 +136,13 @@ def test_a_pod_waits_gets_its_device_runs_and_gives_it_back(
     assert f"FABRIC_DEVICE_{index}={device}" in namespace.sh("p", "c", "env")
     status = namespace.get("resourceclaim", name)["status"]
     (entry,) = status["devices"]
-    said = {c["type"]: (c["status"], c["reason"]) for c in entry["conditions"]}
-    assert said == {
+    conditions = {c["type"]: (c["status"], c["reason"]) for c in entry["conditions"]}
+    assert conditions == {
         f"{DRIVER}/Attached": ("True", "Attached"),
         f"{DRIVER}/NodeReady": ("True", "DeviceFound"),
     }
-    assert pools(cluster_node) == offer, "an attached device is not offered by the node as well"
-    driver.wait_for("condition set")
+    assert pools(cluster_node) == published, "the node does not publish the attached device again"
+    driver.wait_for("binding condition set")
     namespace.delete("pod", "p")
-    until("the device is detached", lambda: not fabric.attachments(), timeout=40.0)
-    assert pools(cluster_node) == offer
+    wait_for("the device is detached", lambda: not fabric.attachments(), timeout=40.0)
+    assert pools(cluster_node) == published

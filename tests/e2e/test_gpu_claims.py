@@ -1,4 +1,4 @@
-"""Claims on a real node: scheduler, kubelet, containerd and runc, and the driver as a process.
+"""Claims for GPUs on a real node, with the driver as a process.
 
 The device node of a simulated GPU has no driver behind it in the kernel, so opening it answers
 ENXIO where the container may open it and EPERM where it may not.
@@ -15,9 +15,9 @@ import pytest
 
 from dra_testing.driver_process import DriverProcess
 from dra_testing.pods import Namespace, claim, device_class, pod, request, template
-from dra_testing.polling import until
 from dra_testing.slices import Watcher, driver_kubeconfig
 from testcluster.cluster import Cluster
+from testcluster.polling import wait_for
 
 pytestmark = pytest.mark.node
 
@@ -28,7 +28,7 @@ EPERM = "Operation not permitted"
 
 
 class GpuNode:
-    """The node, and the driver that serves it."""
+    """A node with a driver."""
 
     def __init__(self, cluster: Cluster, folder: Path) -> None:
         self.cluster = cluster
@@ -64,7 +64,7 @@ def gpu_node(cluster_node: Cluster, tmp_path_factory: pytest.TempPathFactory) ->
     made = GpuNode(cluster_node, tmp_path_factory.mktemp("driver"))
     body = device_class("gpu.example.com", "gpu.example.com")
     cluster_node.api("POST", "/apis/resource.k8s.io/v1/deviceclasses", body)
-    until("slices are published", made.slices)
+    wait_for("slices are published", made.slices)
     yield made
     cluster_node.kubectl("delete", "deviceclass", "gpu.example.com")
     made.driver.finish()
@@ -76,11 +76,11 @@ def namespace(gpu_node: GpuNode) -> Iterator[Namespace]:
     made = Namespace(gpu_node.cluster, f"claims-{next(_numbers)}")
     yield made
     made.close()
-    until("no CDI file is left", lambda: not gpu_node.cdi_files(), timeout=30.0)
+    wait_for("no CDI file is left", lambda: not gpu_node.cdi_files(), timeout=30.0)
 
 
 def opens(namespace: Namespace, pod_name: str, container: str, device: str) -> str:
-    """What the kernel says when the container opens the node of ``device``."""
+    """Open the node of ``device`` in the container; returns the error of the kernel."""
     index = device.removeprefix("gpu-")
     return namespace.sh(pod_name, container, f"exec 3</dev/sim-gpu{index} && echo opened")
 
@@ -90,7 +90,7 @@ def may_open(answer: str) -> bool:
 
 
 def opens_own_node(namespace: Namespace, pod_name: str, container: str, device: str) -> str:
-    """The same for a node that the container makes itself."""
+    """The same for a device node that the container creates."""
     index = device.removeprefix("gpu-")
     script = f"mknod /own-{index} c 120 {index} && exec 3</own-{index} && echo opened"
     return namespace.sh(pod_name, container, script)
@@ -130,8 +130,8 @@ def test_a_claim_from_a_template_gives_one_container_the_device(
 
     assert len(gpu_node.cdi_files()) == 1
     namespace.delete("pod", "p")
-    until("the claim is gone", lambda: not namespace.get("resourceclaims")["items"])
-    until("its CDI file is gone", lambda: not gpu_node.cdi_files())
+    wait_for("the claim is gone", lambda: not namespace.get("resourceclaims")["items"])
+    wait_for("its CDI file is gone", lambda: not gpu_node.cdi_files())
 
 
 def test_two_containers_and_two_pods_share_a_claim(gpu_node: GpuNode, namespace: Namespace) -> None:
@@ -152,7 +152,7 @@ def test_two_containers_and_two_pods_share_a_claim(gpu_node: GpuNode, namespace:
     assert len(gpu_node.cdi_files()) == 1, "the second pod still uses it"
     assert may_open(opens(namespace, "p2", "a", device))
     namespace.delete("pod", "p2")
-    until("its CDI file is gone", lambda: not gpu_node.cdi_files())
+    wait_for("its CDI file is gone", lambda: not gpu_node.cdi_files())
 
 
 def test_two_requests_of_a_claim_go_to_the_containers_that_name_them(
@@ -206,7 +206,7 @@ def test_selectors_counts_and_all(namespace: Namespace) -> None:
     assert all(may_open(opens(namespace, "all", "a", f"gpu-{i}")) for i in (0, GPUS - 1))
 
 
-def test_the_kubelet_restarts_and_the_pod_keeps_its_device(
+def test_a_pod_keeps_its_device_when_the_kubelet_restarts(
     gpu_node: GpuNode, namespace: Namespace
 ) -> None:
     namespace.apply(
@@ -221,18 +221,21 @@ def test_the_kubelet_restarts_and_the_pod_keeps_its_device(
     gpu_node.node.restart_kubelet()
 
     gpu_node.driver.wait_for("registered with the kubelet", registrations + 1, timeout=30.0)
-    until("slices are back after the kubelet's wipe", lambda: set(gpu_node.slices()) == set(slices))
+    wait_for(
+        "the slices that the kubelet deleted are restored",
+        lambda: set(gpu_node.slices()) == set(slices),
+    )
     (after,) = namespace.running("p")
     assert containers(after) == containers(before)
     assert may_open(opens(namespace, "p", "a", device))
-    # A second pod of the claim is prepared anew by a kubelet that remembers nothing.
+    # The restarted kubelet prepares the claim again for a second pod.
     namespace.apply(pod("p2", {"gpu": {"resourceClaimName": "kept"}}, {"a": ["gpu"]}))
     namespace.running("p2")
     assert may_open(opens(namespace, "p2", "a", device))
 
 
 @pytest.mark.parametrize("end", ["stop", "kill"])
-def test_the_driver_restarts_and_nothing_else_notices(
+def test_a_restart_of_the_driver_affects_no_pod(
     gpu_node: GpuNode, namespace: Namespace, end: str
 ) -> None:
     namespace.apply(
@@ -255,23 +258,25 @@ def test_the_driver_restarts_and_nothing_else_notices(
     assert gpu_node.slices() == slices
     assert [file.stat().st_mtime_ns for file in files] == modified
     namespace.delete("pod", "p", "p2")
-    until("the new driver unprepares what the old one prepared", lambda: not gpu_node.cdi_files())
+    wait_for(
+        "the new driver unprepares what the old one prepared", lambda: not gpu_node.cdi_files()
+    )
 
 
-def test_slices_deleted_by_hand_are_back_within_5_seconds(gpu_node: GpuNode) -> None:
+def test_deleted_slices_are_restored_within_5_seconds(gpu_node: GpuNode) -> None:
     watcher = Watcher(gpu_node.cluster, gpu_node.node.name)
     expected = watcher.now.devices
     assert expected is not None
     gpu_node.cluster.kubectl("delete", "resourceslices", "--all")
-    until("the deletion is seen", lambda: any(m.devices is None for m in watcher.moments))
+    wait_for("the deletion is seen", lambda: any(m.devices is None for m in watcher.moments))
     watcher.wait_for(expected, timeout=5.0)
     watcher.stop()
 
 
-def test_a_device_that_is_gone_is_explained_to_the_pods_owner(
+def test_an_unknown_device_is_reported_in_an_event_of_the_pod(
     gpu_node: GpuNode, namespace: Namespace
 ) -> None:
-    """The allocation names a device that the driver does not have: an event says so."""
+    """The driver does not have the allocated device."""
     namespace.apply(claim("stale", request("gpu")))
     path = f"/apis/resource.k8s.io/v1/namespaces/{namespace.name}/resourceclaims/stale"
     stale = gpu_node.cluster.api("GET", path)
@@ -301,5 +306,5 @@ def test_a_device_that_is_gone_is_explained_to_the_pods_owner(
         assert any("gpu-99" in e for e in failures), events
         return True
 
-    # The claim has to be reserved first, and a pod that failed is tried again after up to 15 s.
-    until("an event names the device", explained, timeout=60.0)
+    # The claim has to be reserved first, and the kubelet retries after up to 15 seconds.
+    wait_for("an event names the device", explained, timeout=60.0)

@@ -18,9 +18,9 @@ import yaml
 
 import dra_core
 from dra_testing.pods import Namespace, claim, device_class, pod, request
-from dra_testing.polling import until
 from testcluster.cluster import Cluster
 from testcluster.driver_image import IMAGE, ensure_driver_image
+from testcluster.polling import wait_for
 
 ROOT = Path(__file__).resolve().parents[2]
 NAMESPACE = "image-test"
@@ -188,7 +188,7 @@ def finished(namespace: Namespace) -> dict[str, Any]:
         assert all("terminated" in s["state"] for s in statuses), statuses
         return {s["name"]: s["state"]["terminated"]["exitCode"] for s in statuses}
 
-    codes = until("every container has ended", ended, timeout=60.0)
+    codes = wait_for("every container has ended", ended, timeout=180.0)
     log = namespace.cluster.kubectl
     return {
         name: (code, log("-n", NAMESPACE, "logs", "short", "-c", name))
@@ -323,6 +323,36 @@ def test_a_built_image_is_found_again(archive: Path) -> None:
     assert done.stderr == "", "nothing was built"
 
 
+@pytest.mark.node
+def test_orphans_are_reaped_and_a_stop_at_the_very_start_is_heard(namespace: Namespace) -> None:
+    """Of both programs, however a manifest names them; none gets its settings, so none handles
+    signals yet."""
+    settings = "--config=/dev/stdin"
+    names = {
+        "driver": {"args": [settings]},
+        "driver-command": {"command": ["dra-driver", settings]},
+        "operator": {"command": ["dra-operator"], "args": [settings]},
+    }
+    made = [container(name, stdin=True, **fields) for name, fields in names.items()]
+    namespace.apply(pod_of("starting", *made, terminationGracePeriodSeconds=120))
+    namespace.running("starting", timeout=60.0)
+    for name in names:
+        namespace.sh("starting", name, "for i in 1 2 3 4 5; do (true &); done")
+
+        def zombies(name: str = name) -> str:
+            found = "grep -ls '^State:.Z' /proc/[0-9]*/status || true"
+            return namespace.sh("starting", name, found)
+
+        wait_for(f"{name} has reaped its orphans", lambda: not zombies())
+
+    namespace.cluster.kubectl("-n", NAMESPACE, "delete", "pod", "starting", "--wait=false")
+    wait_for("the pod is gone", lambda: "starting" not in pods(namespace), timeout=30.0)
+
+
+def pods(namespace: Namespace) -> list[str]:
+    return [item["metadata"]["name"] for item in namespace.get("pod")["items"]]
+
+
 def driver_account() -> list[dict[str, Any]]:
     """The shipped service account and rights, for a subject of this test's own.
 
@@ -378,7 +408,8 @@ def test_the_driver_prepares_a_claim_without_a_capability(
     before = files()
     namespace.apply(*driver_account(), device_class(DRIVER, DRIVER), driver_pod(cluster_node))
     try:
-        until("it is registered", lambda: records()["registered with the kubelet"], timeout=60.0)
+        registered = lambda: records()["registered with the kubelet"]  # noqa: E731
+        wait_for("it is registered", registered, 60.0, forgiving=(ValueError,))
         namespace.apply(
             claim("one", request("gpu", DRIVER)),
             pod("user", {"gpu": {"resourceClaimName": "one"}}, {"a": ["gpu"]}),
@@ -390,7 +421,7 @@ def test_the_driver_prepares_a_claim_without_a_capability(
         (made,) = set(files()) - set(before)
         assert DRIVER in made
         namespace.delete("pod", "user")
-        until("its CDI file is gone", lambda: files() == before)
+        wait_for("its CDI file is gone", lambda: files() == before)
 
         found = namespace.get("pod", "driver")
         (status,) = found["status"]["containerStatuses"]

@@ -1,25 +1,25 @@
-"""The driver as it is shipped: image, DaemonSet, service account, rights, admission policy.
+"""The driver as it is shipped: image, DaemonSet, permissions, admission policy.
 
-On a node of its own, so that nothing of other tests is there.
+It has its own node, without objects of other tests.
 """
 
 from __future__ import annotations
 
 import json
 import re
+import shutil
 from collections.abc import Iterator
 from pathlib import Path
 from typing import Any
 
 import pytest
 
-from dra_testing.cases import case
 from dra_testing.pods import Namespace, claim, pod, request
-from dra_testing.polling import until
 from dra_testing.slices import Watcher
 from testcluster import installation
 from testcluster.cluster import Cluster
 from testcluster.driver_image import ensure_driver_image
+from testcluster.polling import wait_for
 
 pytestmark = pytest.mark.node
 
@@ -27,14 +27,14 @@ GPUS = tuple(f"gpu-{i}" for i in range(8))
 
 
 class Installed:
-    """The installation and what it looks like from outside."""
+    """The installed driver."""
 
     def __init__(self, cluster: Cluster) -> None:
         self.cluster = cluster
         self.node = cluster.require_node()
 
     def driver_pods(self) -> list[dict[str, Any]]:
-        """Driver pods that are not on their way out."""
+        """Driver pods that are not being deleted."""
         found = self.cluster.kubectl_json("-n", installation.NAMESPACE, "get", "pods")["items"]
         return [p for p in found if "deletionTimestamp" not in p["metadata"]]
 
@@ -48,7 +48,7 @@ class Installed:
             uid: str = found["metadata"]["uid"]
             return uid
 
-        return until("one driver pod is ready", probe, timeout=60.0)
+        return wait_for("one driver pod is ready", probe, 60.0, forgiving=(ValueError,))
 
     def logs(self) -> str:
         return self.cluster.kubectl(
@@ -83,11 +83,11 @@ def namespace(installed: Installed, request: pytest.FixtureRequest) -> Iterator[
     made = Namespace(installed.cluster, f"installed-{abs(hash(request.node.name)) % 10**6}")
     yield made
     made.close()
-    until("no CDI file is left", lambda: not installed.cdi_files(), timeout=60.0)
+    wait_for("no CDI file is left", lambda: not installed.cdi_files(), timeout=60.0)
 
 
 def consumer(namespace: Namespace, name: str = "user") -> dict[str, Any]:
-    """A running pod with a claim of the same name."""
+    """Start a pod with a claim of the same name."""
     namespace.apply(
         claim(name, request("gpu")),
         pod(name, {"gpu": {"resourceClaimName": name}}, {"a": ["gpu"]}),
@@ -97,12 +97,32 @@ def consumer(namespace: Namespace, name: str = "user") -> dict[str, Any]:
 
 
 def untouched(namespace: Namespace, before: dict[str, Any]) -> bool:
-    """Same container, never restarted, device still there."""
+    """Whether the container has not restarted and still has its device."""
     name = before["metadata"]["name"]
     now = namespace.get("pod", name)
     (old,), (new,) = before["status"]["containerStatuses"], now["status"]["containerStatuses"]
     same = (old["containerID"], 0) == (new["containerID"], new["restartCount"])
     return same and bool(namespace.environment(name, "a"))
+
+
+@pytest.mark.case("REG-01")
+def test_the_driver_registers_with_a_reinstalled_kubelet_in_a_container(
+    installed: Installed, namespace: Namespace
+) -> None:
+    """The container has mounted the removed folder, so the liveness probe restarts it."""
+    uid = installed.ready_pod()
+    installed.node.stop_kubelet()
+    shutil.rmtree(installed.node.registry)
+    installed.node.start_kubelet()
+
+    def restarted() -> bool:
+        (found,) = installed.driver_pods()
+        (status,) = found["status"]["containerStatuses"]
+        return bool(status["ready"] and status["restartCount"])
+
+    wait_for("the driver's container was restarted", restarted, 240.0, forgiving=(ValueError,))
+    assert installed.ready_pod() == uid
+    consumer(namespace)
 
 
 @pytest.mark.parametrize("name", ["two-pods", "shared-claim", "selector"])
@@ -117,31 +137,32 @@ def test_examples_print_what_their_readme_says(installed: Installed, name: str) 
     try:
         cluster.kubectl("wait", "--for=condition=Ready", "pods", "--all", "--timeout=60s")
         printed = [cluster.kubectl(*command.split()) for command in commands]
-        # Which GPU a pod gets is the scheduler's choice, unless the example selects it.
+        # The scheduler selects the GPU, unless the example does.
         free = (lambda text: text) if name == "selector" else _without_numbers
         assert free("".join(printed)) == free(expected[1])
     finally:
         cluster.kubectl("delete", "-k", folder, "--wait=true")
-    until("claims are gone", lambda: not cluster.kubectl_json("get", "resourceclaims")["items"])
+    wait_for("claims are gone", lambda: not cluster.kubectl_json("get", "resourceclaims")["items"])
 
 
 def _without_numbers(text: str) -> str:
     return re.sub(r"\d+", "N", text)
 
 
-def test_it_runs_with_its_own_rights_and_is_ready(installed: Installed) -> None:
+def test_the_driver_has_all_permissions_it_needs(installed: Installed) -> None:
     installed.ready_pod()
     (found,) = installed.driver_pods()
     assert found["spec"]["serviceAccountName"] == "dragoman-driver"
     log = installed.logs()
     assert "forbidden" not in log
     events = {json.loads(line)["event"] for line in log.splitlines()}
-    assert {"serving", "pool published", "registered with the kubelet"} <= events
+    assert {"serving", "registered with the kubelet"} <= events
+    assert installed.slices()
 
 
-@case("REG-02")
-def test_a_rollout_disturbs_nobody(installed: Installed, namespace: Namespace) -> None:
-    """The new instance serves beside the old one; slices keep their UIDs; claims go on."""
+@pytest.mark.case("REG-02")
+def test_a_rollout_affects_no_pod(installed: Installed, namespace: Namespace) -> None:
+    """The new instance starts before the old one stops, and slices are not recreated."""
     before = consumer(namespace)
     old = installed.ready_pod()
     slices = installed.slices()
@@ -154,48 +175,48 @@ def test_a_rollout_disturbs_nobody(installed: Installed, namespace: Namespace) -
     assert installed.slices() == slices
     assert all(m.devices == GPUS for m in watcher.moments), "the pool was complete all the time"
     watcher.stop()
-    until("only the new instance's sockets are there", lambda: len(installed.sockets()) == 2)
+    wait_for("only the sockets of the new instance exist", lambda: len(installed.sockets()) == 2)
     assert not any(old in name for name in installed.sockets())
-    # The new instance prepares and unprepares, also what the old one prepared.
+    # The new instance unprepares claims that the old one prepared.
     consumer(namespace, "second")
     namespace.delete("pod", "user", "second")
-    until("no CDI file is left", lambda: not installed.cdi_files(), timeout=60.0)
+    wait_for("no CDI file is left", lambda: not installed.cdi_files(), timeout=60.0)
 
 
-def test_the_driver_pod_is_killed_and_comes_back(
-    installed: Installed, namespace: Namespace
-) -> None:
+def test_a_killed_driver_pod_is_replaced(installed: Installed, namespace: Namespace) -> None:
     before = consumer(namespace)
     old = installed.ready_pod()
     slices = installed.slices()
     kill = ("delete", "pods", "--all", "--grace-period=0", "--force", "--wait=true")
     installed.cluster.kubectl("-n", installation.NAMESPACE, *kill)
-    until("a new driver pod is ready", lambda: installed.ready_pod() != old, timeout=60.0)
+    wait_for("a new driver pod is ready", lambda: installed.ready_pod() != old, timeout=60.0)
     assert untouched(namespace, before)
     assert installed.slices() == slices
     consumer(namespace, "second")
 
 
-def test_the_kubelet_restarts_under_the_driver(installed: Installed, namespace: Namespace) -> None:
+def test_a_restart_of_the_kubelet_affects_no_pod(
+    installed: Installed, namespace: Namespace
+) -> None:
     before = consumer(namespace)
     installed.node.restart_kubelet()
-    until("slices are back after the kubelet's wipe", installed.slices, timeout=60.0)
+    wait_for("the slices that the kubelet deleted are restored", installed.slices, timeout=60.0)
     assert untouched(namespace, before)
     consumer(namespace, "second")
     assert untouched(namespace, before)
 
 
-def test_uninstalled_with_a_claim_in_use_and_installed_again(
+def test_the_driver_can_be_reinstalled_while_a_claim_is_in_use(
     installed: Installed, namespace: Namespace
 ) -> None:
-    """The pod runs on without its driver, cannot end, and ends when the driver is back."""
+    """Without the driver the pod keeps running, and stays Terminating when it is deleted."""
     before = consumer(namespace)
     installation.delete(installed.cluster)
     assert untouched(namespace, before)
     assert installed.sockets() == []
-    assert len(installed.cdi_files()) == 1, "a container of the pod may have to start again"
+    assert len(installed.cdi_files()) == 1, "a container of the pod may restart"
     namespace.cluster.kubectl("-n", namespace.name, "delete", "pod", "user", "--wait=false")
-    until(
+    wait_for(
         "the pod's container has ended",
         lambda: (
             "terminated" in namespace.get("pod", "user")["status"]["containerStatuses"][0]["state"]
@@ -206,14 +227,14 @@ def test_uninstalled_with_a_claim_in_use_and_installed_again(
 
     installation.apply(installed.cluster)
     installation.wait_ready(installed.cluster)
-    until("the pod is gone", lambda: not namespace.get("pods")["items"], timeout=120.0)
-    until("its CDI file is gone", lambda: not installed.cdi_files())
+    wait_for("the pod is gone", lambda: not namespace.get("pods")["items"], timeout=120.0)
+    wait_for("its CDI file is gone", lambda: not installed.cdi_files())
     consumer(namespace, "second")
 
 
-def test_uninstalled_without_claims_it_leaves_nothing(installed: Installed) -> None:
+def test_an_uninstalled_driver_leaves_nothing_behind(installed: Installed) -> None:
     installation.delete(installed.cluster)
-    until("the kubelet has removed the slices", lambda: not installed.slices(), timeout=60.0)
+    wait_for("the kubelet has removed the slices", lambda: not installed.slices(), timeout=60.0)
     assert installed.sockets() == []
     assert installed.cdi_files() == []
     locks = list(Path(installed.node.kubelet_root).glob("plugins/**/*.lock"))

@@ -1,6 +1,6 @@
-"""Devices that stand for CPU and memory of a real node: what scheduler and kubelet make of them.
+"""Node-allocatable resources of devices, in the scheduler and in cgroups of a real node.
 
-Facts are read from the API and from cgroup files. A device is of a kind; see ``DEVICES``.
+``DEVICES`` has devices of several kinds.
 """
 
 from __future__ import annotations
@@ -15,14 +15,13 @@ from typing import Any
 import pytest
 
 from dra_testing import pod_cgroups
-from dra_testing.cases import case
+from dra_testing.driver_harness import SUPPORT
 from dra_testing.driver_process import DriverProcess
-from dra_testing.places import SUPPORT
 from dra_testing.pod_cgroups import Granted
 from dra_testing.pods import Namespace, claim, device_class, pod, request
-from dra_testing.polling import until
 from dra_testing.slices import driver_kubeconfig
 from testcluster.cluster import Cluster
+from testcluster.polling import wait_for
 
 pytestmark = pytest.mark.node
 
@@ -34,7 +33,7 @@ JSON = dict[str, Any]
 
 
 def devices(kind: str, count: int = 1, **fields: Any) -> list[JSON]:
-    """Devices ``<kind>-<n>`` with an attribute that says of which kind they are."""
+    """Devices ``<kind>-<n>`` with an attribute ``kind``."""
     attributes = {"kind": {"string": kind}}
     return [{"name": f"{kind}-{n}", "attributes": attributes, **fields} for n in range(count)]
 
@@ -122,7 +121,7 @@ def of_kind(kind: str, **exactly: Any) -> JSON:
 
 
 def limited(cpu: str, memory: str, *names: str) -> JSON:
-    """A pod ``p``: these containers have limits, ``a`` references the claim ``c``."""
+    """A pod ``p`` with limits, whose containers reference the claim ``c``."""
     made = pod("p", {"c": {"resourceClaimName": "c"}}, {n: ["c"] for n in names or ("a",)})
     for container in made["spec"]["containers"]:
         container["resources"]["limits"] = {"cpu": cpu, "memory": memory}
@@ -136,7 +135,7 @@ def started(namespace: Namespace, wanted: JSON, *others: JSON) -> JSON:
 
 
 def statuses(found: JSON) -> JSON:
-    """What the API says that the claim brings, amounts by resource."""
+    """The amounts by resource in the status of the pod."""
     (status,) = found["status"]["nodeAllocatableResourceClaimStatuses"]
     assert status.pop("resourceClaimName") == "c"
     return {
@@ -156,14 +155,16 @@ def limits(granted: Granted) -> tuple[int | None, int | None]:
 def unschedulable(namespace: Namespace, name: str, why: str) -> None:
     def refused() -> bool:
         conditions = namespace.get("pod", name)["status"].get("conditions", [])
-        (found,) = (c for c in conditions if c["type"] == "PodScheduled")
-        return found.get("reason") == "Unschedulable" and why in found["message"]
+        found = {c["type"]: c for c in conditions}["PodScheduled"]
+        assert found.get("reason") == "Unschedulable", found
+        assert why in found["message"], found
+        return True
 
-    until(f"pod {name} cannot be scheduled: {why}", refused, timeout=60.0)
+    wait_for(f"pod {name} cannot be scheduled: {why}", refused, timeout=60.0)
 
 
-@case("PUB-10")
-def test_consumed_capacity_counts_times_its_multiplier(namespace: Namespace) -> None:
+@pytest.mark.case("PUB-10")
+def test_consumed_capacity_is_multiplied(namespace: Namespace) -> None:
     three = of_kind("shared", capacity={"requests": {"units": "3"}})
     found = started(namespace, limited("100m", "32Mi"), claim("c", three))
     assert statuses(found) == {
@@ -171,13 +172,13 @@ def test_consumed_capacity_counts_times_its_multiplier(namespace: Namespace) -> 
         "mapping": {"cpu": "300m", "memory": str(24 * MI)},
     }
     assert limits(pod_cgroups.of_container(found, "a")) == (40_000, 56 * MI)
-    # The pod is granted what one without a claim is that asks for it all.
+    # The same as for a pod that requests everything without a claim.
     plain = pod("plain", {}, {"a": []})
     plain["spec"]["containers"][0]["resources"] = {"limits": {"cpu": "400m", "memory": "56Mi"}}
     assert pod_cgroups.of_pod(found) == pod_cgroups.of_pod(started(namespace, plain))
 
 
-@case("PUB-10")
+@pytest.mark.case("PUB-10")
 def test_devices_count_for_the_container_that_references_the_claim(namespace: Namespace) -> None:
     wanted = limited("100m", "32Mi", "a", "b")
     del wanted["spec"]["containers"][1]["resources"]["claims"]
@@ -187,12 +188,12 @@ def test_devices_count_for_the_container_that_references_the_claim(namespace: Na
     assert limits(pod_cgroups.of_container(found, "a")) == (20_000, 64 * MI)
     assert limits(pod_cgroups.of_container(found, "b")) == (10_000, 32 * MI)
     assert limits(pod_cgroups.of_pod(found)) == (30_000, 96 * MI)
-    # Requests of a container stay what they are.
+    # Requests of containers are unchanged.
     weights = {pod_cgroups.of_container(found, name).weight for name in ("a", "b")}
     assert len(weights) == 1
 
 
-@case("PUB-10")
+@pytest.mark.case("PUB-10")
 def test_overhead_counts_once_for_the_pod_and_for_each_container(namespace: Namespace) -> None:
     wanted = limited("100m", "32Mi", "a", "b")
     found = started(namespace, wanted, claim("c", of_kind("costly", count=2)))
@@ -208,8 +209,8 @@ def test_overhead_counts_once_for_the_pod_and_for_each_container(namespace: Name
     assert limits(pod_cgroups.of_pod(found)) == (38_000, 64 * MI)
 
 
-@case("PUB-10")
-def test_where_there_is_no_limit_there_is_none_to_raise(namespace: Namespace) -> None:
+@pytest.mark.case("PUB-10")
+def test_containers_without_limits_get_none(namespace: Namespace) -> None:
     wanted = limited("100m", "32Mi", "a", "b")
     del wanted["spec"]["containers"][1]["resources"]["limits"]
     found = started(namespace, wanted, claim("c", of_kind("whole", count=2)))
@@ -218,9 +219,9 @@ def test_where_there_is_no_limit_there_is_none_to_raise(namespace: Namespace) ->
     assert limits(pod_cgroups.of_pod(found)) == (None, None)
 
 
-@case("PUB-10")
-def test_a_pod_that_asks_for_nothing_else_gets_no_weight(namespace: Namespace) -> None:
-    """Here the kubelet does not do what the API's text says: the pod stays BestEffort."""
+@pytest.mark.case("PUB-10")
+def test_a_besteffort_pod_gets_no_cpu_weight(namespace: Namespace) -> None:
+    """Unlike the API documentation says, the pod stays BestEffort."""
     wanted = pod("p", {"c": {"resourceClaimName": "c"}}, {"a": ["c"]})
     found = started(namespace, wanted, claim("c", of_kind("whole", count=2)))
     assert statuses(found)["mapping"] == {"cpu": "100m", "memory": "32Mi"}
@@ -230,17 +231,17 @@ def test_a_pod_that_asks_for_nothing_else_gets_no_weight(namespace: Namespace) -
     assert limits(pod_cgroups.of_pod(found)) == (None, None)
 
 
-@case("PUB-10")
+@pytest.mark.case("PUB-10")
 @pytest.mark.parametrize("kind", ["whole", "costly", "shared"])
-def test_a_mapped_claim_is_for_one_pod(namespace: Namespace, kind: str) -> None:
+def test_a_mapped_claim_can_be_used_by_one_pod(namespace: Namespace, kind: str) -> None:
     source = {"c": {"resourceClaimName": "c"}}
     started(namespace, pod("p", source, {"a": ["c"]}), claim("c", of_kind(kind)))
     namespace.apply(pod("q", source, {"a": ["c"]}))
     unschedulable(namespace, "q", "claim c has a mapped device and cannot be shared across pods")
 
 
-@case("PUB-10")
-def test_a_claim_with_overhead_alone_is_for_many(namespace: Namespace) -> None:
+@pytest.mark.case("PUB-10")
+def test_a_claim_with_only_overhead_can_be_shared(namespace: Namespace) -> None:
     source = {"c": {"resourceClaimName": "c"}}
     found = started(namespace, limited("100m", "32Mi"), claim("c", of_kind("overhead", count=2)))
     other = started(namespace, pod("q", source, {"a": ["c"]}))
@@ -251,16 +252,16 @@ def test_a_claim_with_overhead_alone_is_for_many(namespace: Namespace) -> None:
     assert limits(pod_cgroups.of_pod(found)) == (16_000, 32 * MI)
 
 
-@case("PUB-10")
+@pytest.mark.case("PUB-10")
 def test_resources_of_the_pod_must_cover_the_claim(namespace: Namespace) -> None:
     wanted = limited("100m", "32Mi")
     enough = {"cpu": "150m", "memory": "64Mi"}
     namespace.apply(claim("c", of_kind("whole")))
-    # Without requests of its own the pod's are those of its containers.
-    for short in ({"requests": enough | {"cpu": "120m"}}, {}):
+    # By default the requests of the pod are the sum of those of its containers.
+    for short, which in (({"requests": enough | {"cpu": "120m"}}, " for cpu"), ({}, "")):
         wanted["spec"]["resources"] = {"limits": enough, **short}
         namespace.apply(wanted)
-        unschedulable(namespace, "p", "pod level request for cpu is insufficient")
+        unschedulable(namespace, "p", f"{which} is insufficient to cover the aggregated container")
         namespace.delete("pod", "p")
     wanted["spec"]["resources"] = {"requests": enough, "limits": enough}
     found = started(namespace, wanted)
@@ -268,8 +269,8 @@ def test_resources_of_the_pod_must_cover_the_claim(namespace: Namespace) -> None
     assert limits(pod_cgroups.of_container(found, "a")) == (15_000, 48 * MI)
 
 
-@case("PUB-10")
-def test_what_a_claim_brings_is_not_there_for_others(
+@pytest.mark.case("PUB-10")
+def test_resources_of_a_claim_are_subtracted_from_the_node(
     cluster_node: Cluster, namespace: Namespace
 ) -> None:
     node = cluster_node.api("GET", f"/api/v1/nodes/{cluster_node.require_node().name}")
@@ -278,7 +279,7 @@ def test_what_a_claim_brings_is_not_there_for_others(
     wanted = pod("p", {"c": {"resourceClaimName": "c"}}, {"a": ["c"]})
     started(namespace, wanted, claim("c", eight))
     plain = pod("plain", {}, {"a": []})
-    # The claim took 800m.
+    # The claim uses 800m.
     resources = {"requests": {"cpu": f"{cpus * 1000 - 700}m"}}
     plain["spec"]["containers"][0]["resources"] = resources
     namespace.apply(plain)

@@ -1,178 +1,101 @@
-"""Forget each rule in turn: every limit of ``docs/api-fields.md`` must be missed by its test.
+"""Remove each rule of ``dra_core.validation`` in turn: a unit test must fail.
 
-A rule is a statement that reports a problem, a warning or an object that cannot be read. Each is
-taken out by itself, and the tests that the page names for its limits run: a limit whose test never
-fails, whatever is forgotten, does not test its limit. Rules that no limit misses are those of other
-fields, which have tests of their own; they are counted.
+A rule is a statement that reports problems, directly or through a function that returns them.
 """
 
 from __future__ import annotations
 
 import ast
-import contextlib
-import importlib
-import inspect
+import gc
 import sys
-import types
 from collections.abc import Iterator
 from pathlib import Path
+from types import CodeType, FrameType, FunctionType
 from typing import Any, Final
 
+import pytest
+from _pytest.runner import runtestprotocol
+
 ROOT: Final = Path(__file__).resolve().parents[2]
-sys.path.insert(0, str(ROOT / "tests" / "support"))
-
-from dra_core.validation import claim_shapes  # noqa: E402
-from dra_core.validation.shapes import Field, Leaf  # noqa: E402
-from dra_testing import api_page  # noqa: E402
-from dra_testing.in_process import failing  # noqa: E402
-
-#: What the servers do not limit, and the page has a note about.
-NOT_LIMITED: Final = {"Device#one-field-beside-name"}
-#: Where nothing is reported, since the field is not known at all.
-UNKNOWN: Final = "DeviceSubRequest#no-admin-access"
-REPORTS: Final = {
-    *("invalid", "required", "too_many", "too_long", "duplicate", "forbidden", "not_supported"),
-    *("Problem", "Warned", "InvalidObject", "InvalidValue", "wrong", "_wrong", "_changed"),
-    *("_one_value", "_default_missing", "wrong_types"),
+TESTS: Final = [*ROOT.glob("tests/unit/test_validation_*.py"), ROOT / "tests/unit/test_lint.py"]
+FILES: Final = sorted(ROOT.glob("core/dra_core/validation/*.py"))
+TREES: Final = {str(file): ast.parse(file.read_text()) for file in FILES}
+DEFINED: Final = [n for t in TREES.values() for n in ast.walk(t) if isinstance(n, ast.FunctionDef)]
+REPORTING: Final = {"Problem", "InvalidObject"} | {
+    f.name for f in DEFINED if f.returns and "Problem" in ast.unparse(f.returns)
 }
 
 
-def reports(node: ast.AST) -> bool:
-    """Whether something is reported within a statement."""
-    calls = (n.func for n in ast.walk(node) if isinstance(n, ast.Call))
-    return any(getattr(f, "id", getattr(f, "attr", "")) in REPORTS for f in calls)
+def remains(statement: ast.stmt) -> str:
+    """What replaces a rule; empty for other statements."""
+    calls = [node.func for node in ast.walk(statement) if isinstance(node, ast.Call)]
+    if REPORTING.isdisjoint(getattr(f, "id", getattr(f, "attr", "")) for f in calls):
+        return ""
+    match statement:
+        case ast.Expr(value=ast.Yield() | ast.YieldFrom()):
+            return "yield from ()"
+        case ast.Expr() | ast.AugAssign() | ast.Raise():
+            return "pass"
+        case ast.Return():
+            return "return []"
+        case ast.Assign(targets=[target]) | ast.AnnAssign(target=target):
+            return f"{ast.unparse(target)} = []"
+    return ""
 
 
-def forgotten(statement: ast.stmt) -> ast.stmt | None:
-    """What is left of a statement that reports; None if it is none, or more than that."""
-    text = None
-    if isinstance(statement, ast.Expr):
-        text = "yield from ()" if isinstance(statement.value, ast.Yield | ast.YieldFrom) else "pass"
-    elif isinstance(statement, ast.AugAssign | ast.Raise):
-        text = "pass"
-    elif isinstance(statement, ast.Return):
-        text = "return []"
-    elif isinstance(statement, ast.Assign):
-        text = f"{ast.unparse(statement.targets[0])} = []"
-    elif isinstance(statement, ast.AnnAssign):
-        text = f"{ast.unparse(statement.target)} = []"
-    if text is None or not reports(statement):
-        return None
-    return ast.copy_location(ast.parse(text).body[0], statement)
+def removed(tree: ast.Module) -> Iterator[ast.stmt]:
+    """Each rule of a module, while the tree is without it."""
+    for node in ast.walk(tree):
+        for _, block in ast.iter_fields(node):
+            for number, rule in enumerate(block if isinstance(block, list) else ()):
+                if isinstance(rule, ast.stmt) and node is not tree and (text := remains(rule)):
+                    block[number] = ast.parse(text).body[0]
+                    yield rule
+                    block[number] = rule
 
 
-class Forget(ast.NodeTransformer):
-    """Takes out the n-th statement that reports."""
-
-    def __init__(self, number: int) -> None:
-        self.left = number
-        self.line = 0
-
-    def generic_visit(self, node: ast.AST) -> ast.AST:
-        instead = forgotten(node) if isinstance(node, ast.stmt) else None
-        if instead is not None:
-            self.left -= 1
-            if self.left == -1:
-                self.line = node.lineno  # type: ignore[attr-defined]
-                return instead
-        return super().generic_visit(node)
+def functions(code: CodeType) -> Iterator[tuple[tuple[str, int], CodeType]]:
+    for part in code.co_consts:
+        if isinstance(part, CodeType):
+            yield (part.co_qualname, part.co_firstlineno), part
+            yield from functions(part)
 
 
-def functions(code: types.CodeType) -> Iterator[types.CodeType]:
-    """The code of all functions of a module and of its classes, not of those within functions."""
-    for constant in code.co_consts:
-        if isinstance(constant, types.CodeType):
-            if constant.co_flags & inspect.CO_NEWLOCALS and "<" not in constant.co_name:
-                yield constant
-            else:
-                yield from functions(constant)
+def fails(test: pytest.Item) -> bool:
+    return any(report.failed for report in runtestprotocol(test, log=False, nextitem=None))
 
 
-def module_without(module: types.ModuleType, number: int) -> tuple[types.CodeType, int]:
-    """The module's code without its n-th rule, and the line of that; line 0 if there is none."""
-    forget = Forget(number)
-    tree = ast.fix_missing_locations(forget.visit(ast.parse(inspect.getsource(module))))
-    return compile(tree, str(module.__file__), "exec"), forget.line
+def pytest_runtestloop(session: pytest.Session) -> bool:
+    """Instead of once, run the tests for each rule until one fails."""
+    lines: dict[pytest.Item, set[tuple[str, int]]] = {test: set() for test in session.items}
 
+    def trace(frame: FrameType, event: str, _: object) -> Any:
+        lines[test].add((frame.f_code.co_filename, frame.f_lineno))
+        return trace if frame.f_code.co_filename in TREES else None
 
-def found(module: types.ModuleType, qualified: str) -> Any:
-    """A function by its name, in a class or not."""
-    value: Any = module
-    for part in qualified.split("."):
-        value = inspect.getattr_static(value, part, None)
-    return getattr(value, "__func__", value)
-
-
-@contextlib.contextmanager
-def put(module: types.ModuleType, code: types.CodeType) -> Iterator[None]:
-    """Functions get their new code in place, so that whoever imported them has it too."""
-    whole = {}
-    for new in functions(code):
-        function = found(module, new.co_qualname)
-        if isinstance(function, types.FunctionType) and function.__code__ != new:
-            whole[function] = function.__code__
-            function.__code__ = new
-    try:
-        yield
-    finally:
-        for function, old in whole.items():
-            function.__code__ = old
-
-
-@contextlib.contextmanager
-def known_after_all() -> Iterator[None]:
-    """Alternatives may ask for admin access."""
-    sub: Any = claim_shapes.REQUEST.fields["firstAvailable"].shape
-    sub.item.fields["adminAccess"] = Field(Leaf.BOOLEAN)
-    try:
-        yield
-    finally:
-        del sub.item.fields["adminAccess"]
-
-
-def main() -> int:
-    """Status 1 if the test of a limit never failed."""
-    rows = [
-        row
-        for row in api_page.parse(api_page.PAGE.read_text(encoding="utf-8")).rows
-        if row.cells["Kind"] == "limit" and api_page.CODE.search(row.cells["Validated"])
-    ]
-    tests = {
-        str(row.key): test
-        for row in rows
-        for test in row.cells["Test"].split(", ")
-        if test == api_page.own_test(row)
-    }
-    if failing(tests.values()):
-        raise SystemExit("a test that the page names fails on the product as it is")
-    files = {path for row in rows for path in api_page.CODE.findall(row.cells["Validated"])}
-    files |= {str(p.relative_to(ROOT)) for p in (ROOT / "core/dra_core/validation").glob("*.py")}
-    files |= {"core/dra_core/wire/codec.py"}
-    red: set[str] = set()
-    rules = others = 0
-    for file in sorted(files):
-        module = importlib.import_module(
-            file.partition("/")[2].removesuffix(".py").replace("/", ".")
-        )
-        code, line = module_without(module, number := 0)
-        while line:
-            with put(module, code):
-                missed = failing(tests.values())
-            rules, red = rules + 1, red | missed
-            others += not missed
-            code, line = module_without(module, number := number + 1)
-    with known_after_all():
-        red |= failing([tests[UNKNOWN]])
-    green = sorted(
-        name for name, test in tests.items() if test not in red and name not in NOT_LIMITED
-    )
-    print(
-        f"{rules} rules forgotten in turn, {others} of which no limit of the page misses; "
-        f"{len(rows)} limits, {len(rows) - len(tests)} without a test, {len(green)} that missed "
-        f"none: {', '.join(green)}"
-    )
-    return 1 if green or len(tests) != len(rows) else 0
+    for test in lines:
+        sys.settrace(trace)
+        assert not fails(test), f"{test.nodeid} fails although no rule is removed"
+    sys.settrace(None)
+    count = 0
+    for file, tree in TREES.items():
+        alive = [f for f in gc.get_objects() if isinstance(f, FunctionType)]
+        whole = {f: f.__code__ for f in alive if f.__code__.co_filename == file}
+        for rule in removed(tree):
+            count += 1
+            changed = dict(functions(compile(tree, file, "exec")))
+            for function, code in whole.items():
+                function.__code__ = changed[code.co_qualname, code.co_firstlineno]
+            own = {(file, line) for line in range(rule.lineno, (rule.end_lineno or 0) + 1)}
+            if not any(own & lines[test] and fails(test) for test in lines):
+                session.testsfailed += 1
+                print(f"{Path(file).relative_to(ROOT)}:{rule.lineno}: {ast.unparse(rule)}")
+        for function, code in whole.items():
+            function.__code__ = code
+    print(f"{count} rules removed in turn, {session.testsfailed} without a test that fails")
+    return True
 
 
 if __name__ == "__main__":
-    sys.exit(main())
+    options = ["-sqq", "-p", "no:cacheprovider", "--assert=plain", "--tb=line", "--no-summary"]
+    sys.exit(pytest.main([*options, *map(str, TESTS)], [sys.modules[__name__]]))

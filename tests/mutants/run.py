@@ -1,13 +1,15 @@
-"""Break the product on purpose and see the tests turn red.
+"""Break the product on purpose and see the tests fail.
 
-``python tests/mutants/run.py [--part i/n] [--only TEXT]``; status 0 if every mutant was noticed by
-every one of its tests. Each mutant is made in a copy of the tree, so nothing here is touched.
+``python tests/mutants/run.py [--part i/n] [--only TEXT]``; status 0 if every fault of
+``mutants.toml`` was noticed by every one of its tests. Each is made in a copy of the tree.
 """
 
 from __future__ import annotations
 
 import argparse
+import ast
 import os
+import re
 import shutil
 import subprocess
 import sys
@@ -18,9 +20,8 @@ from pathlib import Path
 from typing import Any
 
 ROOT = Path(__file__).resolve().parents[2]
-#: Folders with packages: each must come from the copy, not from where it is installed.
-SOURCES = ("cli", "core", "driver", "operator", "protos", "service")
-#: pytest: all passed, some failed, and collection went wrong or nothing was run.
+_WORD = re.compile(r"'([^']*)'")
+#: Statuses of pytest: all passed, some failed. Others mean that nothing was tested.
 PASSED, FAILED = 0, 1
 
 
@@ -28,15 +29,14 @@ def main() -> int:
     """Run the mutants of one part; the exit status."""
     parser = argparse.ArgumentParser(description=__doc__)
     parser.add_argument("--part", default="1/1", help="i/n: the i-th of n parts")
-    parser.add_argument("--only", default="", help="mutants whose name has this text")
+    parser.add_argument("--only", default="", help="mutants whose fault has this text")
     options = parser.parse_args()
     part, parts = map(int, options.part.split("/"))
-    everything = tomllib.loads((Path(__file__).parent / "mutants.toml").read_text())["mutant"]
-    chosen = [m for m in everything[part - 1 :: parts] if options.only in m["name"]]
+    chosen = [m for m in load()[part - 1 :: parts] if options.only in m["fault"]]
     survivors = 0
     for number, mutant in enumerate(chosen, start=1):
         began = time.monotonic()
-        print(f"[{number}/{len(chosen)}] {mutant['name']}", flush=True)
+        print(f"[{number}/{len(chosen)}] {mutant['fault']}", flush=True)
         for test, noticed in _tried(mutant).items():
             survivors += not noticed
             print(f"    {'noticed' if noticed else 'SURVIVED'}: {test}", flush=True)
@@ -45,30 +45,94 @@ def main() -> int:
     return 1 if survivors or not chosen else 0
 
 
+def load() -> list[dict[str, Any]]:
+    """All mutants, each with the ``place`` that heads its entry."""
+    places = tomllib.loads((Path(__file__).parent / "mutants.toml").read_text())
+    return [{"place": place, **mutant} for place, group in places.items() for mutant in group]
+
+
+def mutated(mutant: dict[str, Any]) -> tuple[Path, str]:
+    """The file to change, relative to the root, and its text with the fault.
+
+    Raises LookupError if what it changes is not in its place, or more than once.
+    """
+    place, (old, _, new) = mutant["place"], mutant["change"].partition(" => ")
+    module, in_python, definition = place.partition(":")
+    if not in_python:
+        text = (ROOT / place).read_text()
+        if text.count(old) != 1:
+            raise LookupError(f"{place} has {old!r} {text.count(old)} times")
+        return Path(place), text.replace(old, new)
+    path = f"*/{module.replace('.', '/')}"
+    for file in (*ROOT.glob(f"{path}.py"), *ROOT.glob(f"{path}/__init__.py")):
+        text = file.read_text()
+        scope: Any = ast.parse(text)
+        for name in definition.split("."):
+            scope = next((s for s in getattr(scope, "body", ()) if _name(s) == name), None)
+        if scope is not None:
+            return file.relative_to(ROOT), _replaced(text, scope, old, new)
+    raise LookupError(f"there is no {place}")
+
+
+def _name(statement: ast.stmt) -> str:
+    """What a statement defines or assigns."""
+    target = getattr(statement, "targets", [getattr(statement, "target", statement)])[0]
+    return str(getattr(target, "id", getattr(target, "name", "")))
+
+
+def _replaced(text: str, definition: ast.AST, old: str, new: str) -> str:
+    """Replace the part of a definition that is built like ``old``, whatever its names are now.
+
+    Of several, the one that has most names and strings in common with ``old``.
+    """
+    wanted: ast.AST = ast.parse(old).body[0]
+    match wanted, ast.parse(new).body:
+        case ast.Expr(value=wanted), [ast.Expr()]:
+            new = f"({new})"
+    form, words = _form(wanted)
+    parts = [node for node in ast.walk(definition) if type(node) is type(wanted)]
+    alike: list[tuple[int, list[str], Any]] = [
+        (sum(map(str.__eq__, words, names)), names, part)
+        for part, (found, names) in zip(parts, map(_form, parts), strict=True)
+        if found == form
+    ]
+    best = max((common for common, *_ in alike), default=0)
+    if [common for common, *_ in alike].count(best) != 1:
+        raise LookupError(f"{old!r} fits {len(alike)} parts of its definition equally")
+    _, names, part = next(entry for entry in alike if entry[0] == best)
+    renamed = dict(zip(words, names, strict=True))
+    new = re.sub(r"\w+", lambda word: renamed.get(word[0], word[0]), new)
+    lines = text.encode().splitlines(keepends=True)
+    start = len(b"".join(lines[: part.lineno - 1])) + part.col_offset
+    end = len(b"".join(lines[: part.end_lineno - 1])) + part.end_col_offset
+    return (text.encode()[:start] + new.encode() + text.encode()[end:]).decode()
+
+
+def _form(node: ast.AST) -> tuple[str, list[str]]:
+    """A syntax tree without its names and strings, and these."""
+    text = ast.dump(node)
+    return _WORD.sub("", text), _WORD.findall(text)
+
+
 def _tried(mutant: dict[str, Any]) -> dict[str, bool]:
     """Whether each test of the mutant failed, run by itself."""
+    file, text = mutated(mutant)
     with tempfile.TemporaryDirectory(prefix="mut") as name:
         copy = Path(name) / "tree"
         ignored = shutil.ignore_patterns(".git", ".venv", "dist", "__pycache__", ".*_cache")
         shutil.copytree(ROOT, copy, ignore=ignored)
-        file = copy / mutant["file"]
-        text = file.read_text()
-        if text.count(mutant["find"]) != 1:
-            count = text.count(mutant["find"])
-            raise SystemExit(f"{mutant['name']}: {mutant['find']!r} stands {count} times, not once")
-        file.write_text(text.replace(mutant["find"], mutant["replace"]))
-        return {test: _run(copy, test) == FAILED for test in mutant["tests"]}
+        (copy / file).write_text(text)
+        return {test: _run(copy, test, mutant.get("soak")) == FAILED for test in mutant["tests"]}
 
 
-def _run(copy: Path, test: str) -> int:
+def _run(copy: Path, test: str, soak: int | None) -> int:
     project = tomllib.loads((copy / "pyproject.toml").read_text())
     packages = project["tool"]["hatch"]["build"]["targets"]["wheel"]["packages"]
     sources = os.pathsep.join(str((copy / package).parent) for package in packages)
-    command = [sys.executable, "-m", "pytest", "-q", "-x", "-p", "no:cacheprovider", test]
     done = subprocess.run(
-        command,
+        [sys.executable, "-m", "pytest", "-q", "-x", "-p", "no:cacheprovider", f"tests/{test}"],
         cwd=copy,
-        env=os.environ | {"PYTHONPATH": sources},
+        env=os.environ | {"PYTHONPATH": sources} | ({"DRAGOMAN_SOAK": str(soak)} if soak else {}),
         stdin=subprocess.DEVNULL,
         capture_output=True,
         text=True,

@@ -1,4 +1,4 @@
-// Command oracle answers CEL expressions over one device as Kubernetes does.
+// Command oracle evaluates CEL expressions over one device, and allocates devices, as Kubernetes does.
 //
 // It reads one JSON object a line and writes one JSON object a line, in the same order. README.md
 // has the formats. With -ast the checked tree is written instead of the answer; with -bench the
@@ -22,6 +22,7 @@ type question struct {
 	Expression *string    `json:"expression"`
 	Device     device     `json:"device"`
 	Env        *envChoice `json:"env"`
+	Cluster    *cluster   `json:"cluster"`
 }
 
 type reply = map[string]any
@@ -103,6 +104,9 @@ func answerLine(line []byte, answerTo func(question) reply) (result reply) {
 	decoder.UseNumber()
 	if err := decoder.Decode(&q); err != nil {
 		return reply{"error": "not a question: " + err.Error()}
+	}
+	if q.Cluster != nil {
+		return allocate(*q.Cluster)
 	}
 	if q.Expression == nil {
 		return reply{"error": "not a question: no expression"}

@@ -1,4 +1,4 @@
-"""binding: targets, standing, decisions and conditions, as values."""
+"""Binding conditions: targets, next actions, entries of the status, and temporary taints."""
 
 from __future__ import annotations
 
@@ -7,8 +7,16 @@ from datetime import UTC, datetime, timedelta
 
 import pytest
 
-from dra_core import binding, wire
-from dra_core.binding import Act, Hold, Outcome, Report, Standing, Target
+from dra_core import wire
+from dra_core.claims import binding
+from dra_core.claims.binding import (
+    Action,
+    AttachTarget,
+    ConditionState,
+    ReportedState,
+    StatusReport,
+)
+from dra_core.claims.temporary_taints import TemporaryTaint, taint_rule, temporary_taint
 from dra_core.errors import InvalidValue
 from dra_core.model.claims import (
     Allocation,
@@ -19,28 +27,30 @@ from dra_core.model.claims import (
     DeviceAllocation,
     DeviceStatus,
 )
+from dra_core.model.devices import DeviceId
 from dra_core.model.objects import Condition, Metadata
 from dra_core.model.requests import ClaimSpec
 from dra_core.model.usage import ClaimInUse
 from dra_core.names import ClaimUID, DeviceName, DriverName, PoolName
-from dra_core.taints import DeviceId
-from dra_testing.cases import case
 
 NOW = datetime(2026, 1, 1, tzinfo=UTC)
 DRIVER, POOL = DriverName("d.example.com"), PoolName("p")
 DEVICE = DeviceId(DRIVER, POOL, DeviceName("x"))
 RESULT = AllocationResult(
-    "r", *DEVICE, binding_conditions=("Ready", "Theirs"), binding_failure_conditions=("Bad", "Ugly")
+    "r",
+    *DEVICE,
+    binding_conditions=("Ready", "External"),
+    binding_failure_conditions=("Bad", "Ugly"),
 )
-OTHERS = {DRIVER: frozenset({"Theirs", "Ugly"})}
+EXTERNAL = {DRIVER: frozenset({"External", "Ugly"})}
 
 
 def claim(*results: AllocationResult) -> ClaimInUse:
     return ClaimInUse("ns", "c", ClaimUID("u"), results, node="n", allocated_at=NOW)
 
 
-def target(*results: AllocationResult) -> Target:
-    (found,) = binding.targets(claim(*(results or (RESULT,))), OTHERS).values()
+def target(*results: AllocationResult) -> AttachTarget:
+    (found,) = binding.attach_targets(claim(*(results or (RESULT,))), EXTERNAL).values()
     return found
 
 
@@ -49,65 +59,76 @@ def entry(share: str | None = None, **conditions: str) -> DeviceStatus:
     return DeviceStatus(*DEVICE, share_id=share, conditions=made)
 
 
-@case("BIND-04")
-def test_names_of_conditions_come_from_the_allocation_without_those_of_others() -> None:
+@pytest.mark.case("BIND-04")
+def test_conditions_come_from_the_allocation_without_external_ones() -> None:
     found = target()
-    assert (found.ready, found.failed, found.foreign) == (("Ready",), ("Bad",), ("Ugly",))
+    assert (found.binding_conditions, found.failure_conditions, found.external_conditions) == (
+        ("Ready",),
+        ("Bad",),
+        ("Ugly",),
+    )
     assert (found.node, found.allocated_at) == ("n", NOW)
 
 
-def test_a_device_without_conditions_of_ours_is_no_target() -> None:
-    assert binding.targets(claim(replace(RESULT, binding_conditions=())), OTHERS) == {}
-    assert binding.targets(claim(replace(RESULT, binding_conditions=("Theirs",))), OTHERS) == {}
-    assert binding.targets(claim(RESULT), {}) == {}
+def test_a_device_with_external_conditions_only_is_not_attached() -> None:
+    assert binding.attach_targets(claim(replace(RESULT, binding_conditions=())), EXTERNAL) == {}
+    assert (
+        binding.attach_targets(claim(replace(RESULT, binding_conditions=("External",))), EXTERNAL)
+        == {}
+    )
+    assert binding.attach_targets(claim(RESULT), {}) == {}
 
 
-@case("BIND-01")
-def test_shares_are_one_target_and_all_of_them_count() -> None:
+@pytest.mark.case("BIND-01")
+def test_all_shares_of_a_device_are_one_target() -> None:
     both = target(replace(RESULT, share_id="a"), replace(RESULT, share_id="b"))
     assert both.shares == ("a", "b")
     half = [entry("a", Ready="True"), entry("b", Ready="False")]
-    assert binding.standing(both, half) is Standing.OPEN
-    whole = [entry("a", Ready="True"), entry("b", Ready="True")]
-    assert binding.standing(both, whole) is Standing.READY
-    made = binding.report_entries(both, Report(Outcome.READY, "Done"), half, NOW)
+    assert binding.condition_state(both, half) is ConditionState.PENDING
+    full = [entry("a", Ready="True"), entry("b", Ready="True")]
+    assert binding.condition_state(both, full) is ConditionState.READY
+    made = binding.status_entries(both, StatusReport(ReportedState.READY, "Done"), half, NOW)
     assert [(e.share_id, e.conditions[0].status) for e in made] == [("a", "True"), ("b", "True")]
 
 
 @pytest.mark.parametrize(
-    ("conditions", "says"),
+    ("conditions", "state"),
     [
-        ({}, Standing.OPEN),
-        ({"Ready": "Unknown"}, Standing.OPEN),
-        ({"Theirs": "True"}, Standing.OPEN),
-        ({"Ready": "True", "Theirs": "False"}, Standing.READY),
-        ({"Ready": "True", "Bad": "True"}, Standing.FAILED),
-        ({"Ready": "True", "Ugly": "True"}, Standing.FOREIGN),
+        ({}, ConditionState.PENDING),
+        ({"Ready": "Unknown"}, ConditionState.PENDING),
+        ({"External": "True"}, ConditionState.PENDING),
+        ({"Ready": "True", "External": "False"}, ConditionState.READY),
+        ({"Ready": "True", "Bad": "True"}, ConditionState.FAILED),
+        ({"Ready": "True", "Ugly": "True"}, ConditionState.FAILED_EXTERNALLY),
     ],
 )
-def test_what_the_conditions_say(conditions: dict[str, str], says: Standing) -> None:
+def test_the_state_follows_from_the_conditions(
+    conditions: dict[str, str], state: ConditionState
+) -> None:
     other = DeviceStatus(DRIVER, POOL, "y", conditions=(Condition("Bad", "True"),))
-    assert binding.standing(target(), [other, entry(**conditions)]) is says
+    assert binding.condition_state(target(), [other, entry(**conditions)]) is state
 
 
 @pytest.mark.parametrize(
-    ("says", "gave_up", "late", "act"),
+    ("state", "failed", "late", "action"),
     [
-        (Standing.OPEN, False, False, Act.ATTACH),
-        (Standing.OPEN, False, True, Act.FAIL),
-        (Standing.OPEN, True, False, Act.FAIL),
-        (Standing.READY, False, True, Act.KEEP),
-        (Standing.READY, True, True, Act.KEEP),
-        (Standing.FAILED, False, False, Act.ROLL_BACK),
-        (Standing.FOREIGN, False, True, Act.WAIT),
+        (ConditionState.PENDING, False, False, Action.ATTACH),
+        (ConditionState.PENDING, False, True, Action.FAIL),
+        (ConditionState.PENDING, True, False, Action.FAIL),
+        (ConditionState.READY, False, True, Action.KEEP),
+        (ConditionState.READY, True, True, Action.KEEP),
+        (ConditionState.FAILED, False, False, Action.ROLL_BACK),
+        (ConditionState.FAILED_EXTERNALLY, False, True, Action.WAIT),
     ],
 )
-def test_decisions(says: Standing, gave_up: bool, late: bool, act: Act) -> None:
-    assert binding.decide(target(), says, gave_up, late) is act
-    assert binding.decide(None, says, gave_up, late) is Act.DETACH
+def test_the_next_action_follows_from_the_state(
+    state: ConditionState, failed: bool, late: bool, action: Action
+) -> None:
+    assert binding.next_action(target(), state, failed, late) is action
+    assert binding.next_action(None, state, failed, late) is Action.DETACH
 
 
-@case("BIND-04")
+@pytest.mark.case("BIND-04")
 def test_the_deadline_counts_from_the_allocation() -> None:
     seen = NOW + timedelta(seconds=100)
     assert binding.deadline(target(), seen, 580) == NOW + timedelta(seconds=580)
@@ -115,34 +136,37 @@ def test_the_deadline_counts_from_the_allocation() -> None:
     assert binding.deadline(unknown, seen, 580) == seen + timedelta(seconds=580)
 
 
-def test_a_report_names_our_conditions_only_and_never_both() -> None:
-    (waiting,) = binding.report_entries(target(), Report(Outcome.WAITING, "Soon", "m"), [], NOW)
+def test_a_report_sets_either_the_binding_or_the_failure_condition() -> None:
+    (waiting,) = binding.status_entries(
+        target(), StatusReport(ReportedState.WAITING, "Soon", "m"), [], NOW
+    )
     assert waiting.conditions == (Condition("Ready", "False", "Soon", "m", NOW),)
-    (failed,) = binding.report_entries(target(), Report(Outcome.FAILED, "no good"), [], NOW)
+    (failed,) = binding.status_entries(
+        target(), StatusReport(ReportedState.FAILED, "no good"), [], NOW
+    )
     assert failed.conditions == (Condition("Bad", "True", "Unspecified", "", NOW),)
 
 
-@case("BIND-01")
-def test_the_time_of_a_condition_stays_while_its_status_does() -> None:
+@pytest.mark.case("BIND-01")
+def test_the_transition_time_changes_with_the_status_only() -> None:
     before = replace(entry(), conditions=(Condition("Ready", "False", last_transition_time=NOW),))
     later = NOW + timedelta(seconds=9.5)
-    (same,) = binding.report_entries(target(), Report(Outcome.WAITING, "Soon"), [before], later)
+    (same,) = binding.status_entries(
+        target(), StatusReport(ReportedState.WAITING, "Soon"), [before], later
+    )
     assert same.conditions[0].last_transition_time == NOW
-    (changed,) = binding.report_entries(target(), Report(Outcome.READY, "Ok"), [before], later)
+    (changed,) = binding.status_entries(
+        target(), StatusReport(ReportedState.READY, "Ok"), [before], later
+    )
     assert changed.conditions[0].last_transition_time == NOW + timedelta(seconds=9)
 
 
-def test_the_body_of_an_apply_says_no_more_than_that() -> None:
-    entries = binding.report_entries(target(), Report(Outcome.READY, "Ok"), [], NOW)
+def test_the_patch_contains_only_the_conditions() -> None:
+    entries = binding.status_entries(target(), StatusReport(ReportedState.READY, "Ok"), [], NOW)
     reference = ClaimReference("ns", "c", ClaimUID("u"))
     body = wire.device_conditions_patch(reference, "7", entries, "v1beta1")
     assert body["apiVersion"] == "resource.k8s.io/v1beta1"
-    assert body["metadata"] == {
-        "name": "c",
-        "namespace": "ns",
-        "uid": "u",
-        "resourceVersion": "7",
-    }
+    assert body["metadata"] == {"name": "c", "namespace": "ns", "uid": "u", "resourceVersion": "7"}
     condition = {
         "type": "Ready",
         "status": "True",
@@ -150,17 +174,12 @@ def test_the_body_of_an_apply_says_no_more_than_that() -> None:
         "lastTransitionTime": "2026-01-01T00:00:00Z",
     }
     (device,) = body["status"]["devices"]
-    assert device == {
-        "driver": DRIVER,
-        "pool": POOL,
-        "device": "x",
-        "conditions": [condition],
-    }
+    assert device == {"driver": DRIVER, "pool": POOL, "device": "x", "conditions": [condition]}
 
 
-def test_a_hold_is_a_rule_on_one_device_that_says_until_when() -> None:
-    hold = Hold(DEVICE, NOW + timedelta(seconds=61))
-    rule = binding.hold_rule(hold)
+def test_a_temporary_taint_is_a_rule_for_one_device_with_its_expiry() -> None:
+    taint = TemporaryTaint(DEVICE, NOW + timedelta(seconds=61))
+    rule = taint_rule(taint)
     data = wire.write(rule)
     assert data["spec"] == {
         "deviceSelector": {"driver": DRIVER, "pool": POOL, "device": "x"},
@@ -170,49 +189,46 @@ def test_a_hold_is_a_rule_on_one_device_that_says_until_when() -> None:
             "effect": "NoSchedule",
         },
     }
-    assert binding.hold_of(rule) == hold
-    assert binding.hold_of(replace(rule, metadata=Metadata(name="dragoman-hold-x"))) is None
+    assert temporary_taint(rule) == taint
+    assert (
+        temporary_taint(replace(rule, metadata=Metadata(name="dragoman-attach-failed-x"))) is None
+    )
     spec = replace(rule.spec, taint=replace(rule.spec.taint, value="soon"))
-    assert binding.hold_of(replace(rule, spec=spec)) is None
+    assert temporary_taint(replace(rule, spec=spec)) is None
     spec = replace(rule.spec, taint=replace(rule.spec.taint, key="k"))
-    assert binding.hold_of(replace(rule, spec=spec)) is None
+    assert temporary_taint(replace(rule, spec=spec)) is None
 
 
-def test_names_of_holds_tell_devices_apart() -> None:
+def test_taint_rules_of_different_devices_have_different_names() -> None:
     split = DeviceId(DRIVER, PoolName("p/x"), DeviceName("y"))
     other = DeviceId(DRIVER, PoolName("p"), DeviceName("x/y"))
-    assert Hold(split, NOW).name != Hold(other, NOW).name
+    assert TemporaryTaint(split, NOW).name != TemporaryTaint(other, NOW).name
 
 
-def test_a_device_is_held_back_for_longer_each_time() -> None:
-    lengths = [binding.hold_seconds(n, 60.0, 900.0) for n in (0, 1, 2, 3, 4, 5, 6, 10**9)]
-    assert lengths == [60, 60, 120, 240, 480, 900, 900, 900]
-
-
-def whole(*devices: DeviceStatus, results: tuple[AllocationResult, ...] = (RESULT,)) -> Claim:
+def a_claim(*devices: DeviceStatus, results: tuple[AllocationResult, ...] = (RESULT,)) -> Claim:
     allocation = Allocation(DeviceAllocation(results))
     metadata = Metadata(name="c", namespace="ns", uid="u")
     return Claim(metadata, ClaimSpec(), ClaimStatus(allocation, devices=devices))
 
 
-def test_a_confirmation_sets_one_condition_of_each_share() -> None:
-    condition = Condition("Theirs", "True", "Found")
-    (made,) = binding.confirmation(whole(), DEVICE, condition, NOW)
+def test_an_update_sets_the_condition_for_each_share() -> None:
+    condition = Condition("External", "True", "Found")
+    (made,) = binding.condition_update(a_claim(), DEVICE, condition, NOW)
     assert made.conditions == (replace(condition, last_transition_time=NOW),)
     shares = (replace(RESULT, share_id="a"), replace(RESULT, share_id="b"))
-    found = binding.confirmation(whole(results=shares), DEVICE, condition, NOW)
+    found = binding.condition_update(a_claim(results=shares), DEVICE, condition, NOW)
     assert [e.share_id for e in found] == ["a", "b"]
 
 
-def test_a_confirmation_that_stands_is_not_written_again() -> None:
-    condition = Condition("Theirs", "True", "Found")
-    assert binding.confirmation(whole(entry(Theirs="True")), DEVICE, condition, NOW) == ()
-    assert binding.confirmation(whole(entry(Theirs="False")), DEVICE, condition, NOW) != ()
+def test_an_unchanged_condition_is_not_written() -> None:
+    condition = Condition("External", "True", "Found")
+    assert binding.condition_update(a_claim(entry(External="True")), DEVICE, condition, NOW) == ()
+    assert binding.condition_update(a_claim(entry(External="False")), DEVICE, condition, NOW) != ()
 
 
-def test_a_confirmation_that_nobody_waits_for_is_refused() -> None:
-    with pytest.raises(InvalidValue, match="conditions of its allocation are: Bad, Ready, Theirs"):
-        binding.confirmation(whole(), DEVICE, Condition("Odd", "True"), NOW)
+def test_a_condition_that_the_allocation_does_not_have_is_rejected() -> None:
+    with pytest.raises(InvalidValue, match="its conditions: Bad, External, Ready"):
+        binding.condition_update(a_claim(), DEVICE, Condition("Unknown", "True"), NOW)
     elsewhere = DEVICE._replace(device=DeviceName("z"))
-    with pytest.raises(InvalidValue, match="are: none"):
-        binding.confirmation(whole(), elsewhere, Condition("Theirs", "True"), NOW)
+    with pytest.raises(InvalidValue, match="its conditions: none"):
+        binding.condition_update(a_claim(), elsewhere, Condition("External", "True"), NOW)

@@ -6,7 +6,8 @@ import json
 
 import pytest
 
-from dra_core import cdi
+from dra_core.claims import cdi
+from dra_core.claims.container_edits import ContainerEdits, DeviceNode, Hook, Mount
 from dra_core.errors import InvalidName, InvalidValue
 from dra_core.model.claims import AllocationResult
 from dra_core.names import ClaimUID, DeviceName, DriverName, PoolName
@@ -18,16 +19,17 @@ def result(device: str, request: str = "gpu", share: str | None = None) -> Alloc
     return AllocationResult(request, DRIVER, PoolName("p"), DeviceName(device), share_id=share)
 
 
+@pytest.mark.case("CDI-02")
 @pytest.mark.parametrize("first", "0123456789abcdef")
-def test_the_declared_version_has_what_is_used(first: str) -> None:
+def test_the_cdi_version_supports_the_fields_in_use(first: str) -> None:
     uid = ClaimUID(f"{first}0000000-1111-2222-3333-444444444444")
     device = cdi.device_name(uid, 0, result("gpu-0"))
-    spec = json.loads(cdi.document(cdi.kind_of(DRIVER), [(device, cdi.ContainerEdits())]))
+    spec = cdi.document(cdi.cdi_kind(DRIVER), [(device, ContainerEdits())])
     assert spec["cdiVersion"] == ("0.5.0" if first.isdigit() else "0.3.0")
     assert spec["kind"] == "k8s.gpu.example.com/claim"
 
 
-def test_one_device_twice_in_a_claim_has_two_names() -> None:
+def test_a_device_that_is_allocated_twice_has_two_names() -> None:
     uid = ClaimUID("u1")
     results = [result("nic-0", "a", "s1"), result("nic-0", "a", "s2"), result("nic-0", "b/small")]
     found = [cdi.device_name(uid, i, r) for i, r in enumerate(results)]
@@ -35,12 +37,12 @@ def test_one_device_twice_in_a_claim_has_two_names() -> None:
 
 
 def test_the_same_input_gives_the_same_bytes() -> None:
-    edits = cdi.ContainerEdits(
+    edits = ContainerEdits(
         env={"A": "1"},
-        device_nodes=(cdi.DeviceNode("/dev/x", "c", 120, 7),),
-        mounts=(cdi.Mount("/host/f", "/in/f"),),
+        device_nodes=(DeviceNode("/dev/x", "c", 120, 7),),
+        mounts=(Mount("/host/f", "/in/f"),),
     )
-    first, second = (cdi.document("v/c", [("d", edits)]) for _ in range(2))
+    first, second = (cdi.encode(cdi.document("v/c", [("d", edits)])) for _ in range(2))
     assert first == second
     assert json.loads(first)["devices"][0] == {
         "name": "d",
@@ -67,23 +69,74 @@ def test_the_same_input_gives_the_same_bytes() -> None:
     }
 
 
+def test_a_document_changes_with_the_number_behind_a_host_path() -> None:
+    """Runtimes read the number only after the content of the folder has changed."""
+
+    def document(minor: int) -> bytes:
+        node = DeviceNode("/dev/stick", "c", 188, minor, host_path="/dev/ttyUSB0")
+        return cdi.encode(cdi.document("v/c", [("d", ContainerEdits(device_nodes=(node,)))]))
+
+    assert document(0) != document(1)
+    spec = json.loads(document(1))
+    assert spec["cdiVersion"] == "0.6.0"
+    assert spec["devices"][0]["containerEdits"]["deviceNodes"] == [
+        {
+            "path": "/dev/stick",
+            "hostPath": "/dev/ttyUSB0",
+            "fileMode": 0o666,
+            "permissions": "rw",
+        }
+    ]
+
+
 @pytest.mark.parametrize(
     "edits",
     [
-        cdi.ContainerEdits(env={"": "x"}),
-        cdi.ContainerEdits(env={"A=B": "x"}),
-        cdi.ContainerEdits(env={"A": "x\0"}),
-        cdi.ContainerEdits(mounts=(cdi.Mount("relative", "/in"),)),
-        cdi.ContainerEdits(mounts=(cdi.Mount("/a/../b", "/in"),)),
-        cdi.ContainerEdits(mounts=(cdi.Mount("/a", "in"),)),
-        cdi.ContainerEdits(device_nodes=(cdi.DeviceNode("dev/x", "c", 1, 1),)),
-        cdi.ContainerEdits(device_nodes=(cdi.DeviceNode("/dev/x", "p", 1, 1),)),
-        cdi.ContainerEdits(device_nodes=(cdi.DeviceNode("/dev/x", "c", -1, 1),)),
+        ContainerEdits(env={"": "x"}),
+        ContainerEdits(env={"A=B": "x"}),
+        ContainerEdits(env={"A": "x\0"}),
+        ContainerEdits(mounts=(Mount("relative", "/in"),)),
+        ContainerEdits(mounts=(Mount("/a/../b", "/in"),)),
+        ContainerEdits(mounts=(Mount("/a", "in"),)),
+        ContainerEdits(device_nodes=(DeviceNode("dev/x", "c", 1, 1),)),
+        ContainerEdits(device_nodes=(DeviceNode("/dev/x", "p", 1, 1),)),
+        ContainerEdits(device_nodes=(DeviceNode("/dev/x", "c", -1, 1),)),
+        ContainerEdits(device_nodes=(DeviceNode("/dev/x", "c", 1, 1, "rwx"),)),
+        ContainerEdits(device_nodes=(DeviceNode("/dev/x", "c", 1, 1, ""),)),
+        ContainerEdits(device_nodes=(DeviceNode("/dev/x", "c", 1, 1, file_mode=-1),)),
+        ContainerEdits(mounts=(Mount("/a", "/in", ("ro")),)),  # type: ignore[arg-type]
+        ContainerEdits(hooks=(Hook("beforeStart", "/bin/x"),)),
+        ContainerEdits(hooks=(Hook("createContainer", "x"),)),
+        ContainerEdits(hooks=(Hook("createContainer", "/bin/x", timeout=0),)),
+        ContainerEdits(additional_gids=(-1,)),
+        ContainerEdits(cdi_devices=("nvidia.com/gpu",)),
+        ContainerEdits(cdi_devices=("nvidia.com/gpu=0 nvidia.com/gpu=1",)),
+        ContainerEdits(cdi_devices=("nvidia.com/gpu=0")),  # type: ignore[arg-type]
     ],
 )
-def test_edits_that_no_runtime_takes_are_refused(edits: cdi.ContainerEdits) -> None:
+def test_edits_that_runtimes_reject_are_refused(edits: ContainerEdits) -> None:
     with pytest.raises(InvalidValue, match="CDI device 'd'"):
         cdi.document("v/c", [("d", edits)])
+
+
+def test_hooks_and_groups_are_written_as_runtimes_read_them() -> None:
+    hook = Hook("createContainer", "/bin/link", ("link", "/a"), {"DEBUG": "1"}, timeout=5)
+    edits = ContainerEdits(hooks=(hook, Hook("poststop", "/bin/x")), additional_gids=(44,))
+    spec = cdi.document("v/c", [("d", edits)])
+    assert spec["cdiVersion"] == "0.7.0"
+    assert spec["devices"][0]["containerEdits"] == {
+        "hooks": [
+            {
+                "hookName": "createContainer",
+                "path": "/bin/link",
+                "args": ["link", "/a"],
+                "env": ["DEBUG=1"],
+                "timeout": 5,
+            },
+            {"hookName": "poststop", "path": "/bin/x"},
+        ],
+        "additionalGids": [44],
+    }
 
 
 def test_file_names_belong_to_one_claim() -> None:

@@ -4,7 +4,7 @@ from __future__ import annotations
 
 import pytest
 
-from dra_core.cel.faults import EvalError
+from dra_core.cel.errors import EvalError
 from dra_core.cel.library.addresses import CidrValue, IpValue, parse_cidr, parse_ip
 from dra_core.cel.values import equal, size_of, type_of
 from dra_testing.cel_calls import call
@@ -39,37 +39,16 @@ def test_addresses_and_how_they_are_written(text: str, canonical: str) -> None:
 @pytest.mark.parametrize(
     "text",
     [
-        *[
-            "",
-            "1.2.3",
-            "1.2.3.4.5",
-            "256.0.0.1",
-            "01.2.3.4",
-            "1.2.3.04",
-            "1.2.3.4 ",
-            "1.2.3.\u0664",
-        ],
+        *["", "1.2.3", "1.2.3.4.5", "256.0.0.1", "01.2.3.4", "1.2.3.04", "1.2.3.4 "],
+        "1.2.3.\u0664",
         *[":", ":::", ":::1", "1::2::3", "1:2:3:4:5:6:7", "1:2:3:4:5:6:7:8:9", "12345::", "g::"],
-        *[
-            "1:2:3:4:5:6:7:8::",
-            "::1.2.3",
-            "::01.2.3.4",
-            "[::1]",
-            "1.2.3.4/8",
-            "fe80::1%eth0",
-            "::%",
-        ],
-        *[
-            "::ffff:1.2.3.4",
-            "::ffff:0:0",
-            "0:0:0:0:0:ffff:102:304",
-            "1.2.3.4%a",
-            "+1.2.3.4",
-            "0x1.2.3.4",
-        ],
+        *["1:2:3:4:5:6:7:8::", "::1.2.3", "::01.2.3.4", "[::1]", "1.2.3.4/8", "fe80::1%eth0"],
+        "::%",
+        *["::ffff:1.2.3.4", "::ffff:0:0", "0:0:0:0:0:ffff:102:304", "1.2.3.4%a", "+1.2.3.4"],
+        "0x1.2.3.4",
     ],
 )
-def test_texts_that_are_no_addresses(text: str) -> None:
+def test_invalid_addresses(text: str) -> None:
     assert call("is_ip", text) is False
     for overload in ("string_to_ip", "ip_is_canonical"):
         with pytest.raises(EvalError):
@@ -77,10 +56,7 @@ def test_texts_that_are_no_addresses(text: str) -> None:
 
 
 _KINDS = (
-    "is_unspecified",
-    "is_loopback",
-    "is_link_local_multicast",
-    "is_link_local_unicast",
+    *["is_unspecified", "is_loopback", "is_link_local_multicast", "is_link_local_unicast"],
     "is_global_unicast",
 )
 
@@ -145,18 +121,12 @@ def test_networks(text: str, shown: str, address: str, length: int, masked: str)
     "text",
     [
         *["", "10.0.0.0", "10.0.0.0/", "/8", "10.0.0.0/33", "::/129", "10.0.0.0/08", "10.0.0.0/+8"],
-        *[
-            "10.0.0.0/-1",
-            "10.0.0.0/8/8",
-            "10.0.0.0/8 ",
-            "10.0.0.0/\u0668",
-            "fe80::1%eth0/64",
-            "10.0.0/8",
-        ],
+        *["10.0.0.0/-1", "10.0.0.0/8/8", "10.0.0.0/8 ", "10.0.0.0/\u0668", "fe80::1%eth0/64"],
+        "10.0.0/8",
         *["::ffff:1.2.3.4/120", "10.0.0.0/00", "10.0.0.0/1000"],
     ],
 )
-def test_texts_that_are_no_networks(text: str) -> None:
+def test_invalid_networks(text: str) -> None:
     assert call("is_cidr", text) is False
     with pytest.raises(EvalError):
         call("string_to_cidr", text)
@@ -209,7 +179,7 @@ def test_networks_in_networks(network: str, other: str, expected: bool) -> None:
         ("cidr_contains_cidr_string", "10.0.0.1"),
     ],
 )
-def test_texts_in_networks_that_cannot_be_read(overload: str, text: str) -> None:
+def test_invalid_arguments_of_networks(overload: str, text: str) -> None:
     with pytest.raises(EvalError):
         call(overload, parse_cidr("10.0.0.0/8"), text)
 

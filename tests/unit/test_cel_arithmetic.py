@@ -9,10 +9,11 @@ from collections.abc import Callable
 
 import pytest
 
-from dra_core.cel.faults import CostExceeded, EvalError
+from dra_core.cel.errors import CostExceeded, EvalError
 from dra_core.cel.library import bounds
 from dra_core.cel.values import INT_MAX, INT_MIN, UINT_MAX, Duration, Map, Timestamp, Uint, Value
-from dra_testing.cel_dynamic_calls import call, same
+from dra_testing.cel_calls import call_by_name as call
+from dra_testing.cel_calls import same
 
 SECOND = 10**9
 INF, NAN = math.inf, math.nan
@@ -88,19 +89,21 @@ OVERFLOWS: list[tuple[str, Value, Value, str]] = [
     ("_-_", FIRST, Duration(1), "timestamp overflow"),
     ("_-_", Timestamp(0), Duration(INT_MIN), "integer overflow"),
     ("_-_", LAST, FIRST, "integer overflow"),
-    # -2^63 ns fits, but the reference scales -9223372037 s first
+    # -2^63 ns fits, but cel-go scales -9223372037 s first
     ("_-_", Timestamp(INT_MIN), Timestamp(0), "integer overflow"),
 ]
 
 
 @pytest.mark.parametrize(("function", "left", "right", "text"), OVERFLOWS)
-def test_what_does_not_fit_is_an_error(function: str, left: Value, right: Value, text: str) -> None:
+def test_overflow_and_division_by_zero_are_errors(
+    function: str, left: Value, right: Value, text: str
+) -> None:
     with pytest.raises(EvalError) as caught:
         call(function, left, right)
     assert caught.value.text == text
 
 
-def test_integers_against_wide_arithmetic() -> None:
+def test_integers_are_those_of_exact_arithmetic() -> None:
     """Go's rules in exact numbers: truncation, and an error for whatever leaves the 64 bits."""
     source = random.Random(37)
     edges = [INT_MIN, INT_MIN + 1, -2, -1, 1, 2, INT_MAX - 1, INT_MAX, 2**32, -(2**31)]
@@ -135,14 +138,14 @@ def test_integers_against_wide_arithmetic() -> None:
     ("value", "expected"),
     [(5, -5), (-INT_MAX, INT_MAX), (0.0, -0.0), (INF, -INF), (Duration(SECOND), Duration(-SECOND))],
 )
-def test_the_sign(value: Value, expected: Value) -> None:
+def test_negation(value: Value, expected: Value) -> None:
     assert same(call("-_", value), expected)
 
 
 @pytest.mark.parametrize(
     "value", [True, "a", Uint(1), None, Timestamp(0), INT_MIN, Duration(INT_MIN)]
 )
-def test_what_has_no_other_sign(value: Value) -> None:
+def test_values_that_cannot_be_negated(value: Value) -> None:
     with pytest.raises(
         EvalError, match="integer overflow" if value in (INT_MIN, Duration(INT_MIN)) else "overload"
     ):
@@ -170,12 +173,12 @@ def test_what_has_no_other_sign(value: Value) -> None:
         ("@in", "a", "abc"),
     ],
 )
-def test_kinds_that_do_not_go_together(function: str, left: Value, right: Value) -> None:
+def test_operators_reject_types_that_do_not_match(function: str, left: Value, right: Value) -> None:
     with pytest.raises(EvalError, match="no such overload"):
         call(function, left, right)
 
 
-def test_long_lists_are_refused_before_they_are_made() -> None:
+def test_long_lists_are_rejected_before_they_are_made() -> None:
     half = [None] * (bounds.MAX_ITEMS // 2)
     assert len(call("_+_", half, half)) == bounds.MAX_ITEMS
     with pytest.raises(CostExceeded, match="1000001 items"):

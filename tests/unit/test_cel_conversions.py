@@ -7,7 +7,7 @@ import random
 
 import pytest
 
-from dra_core.cel.faults import EvalError
+from dra_core.cel.errors import EvalError
 from dra_core.cel.library import conversions
 from dra_core.cel.values import (
     INT_MAX,
@@ -24,7 +24,8 @@ from dra_core.cel.values import (
     Value,
 )
 from dra_core.quantity import Quantity
-from dra_testing.cel_dynamic_calls import call, same
+from dra_testing.cel_calls import call_by_name as call
+from dra_testing.cel_calls import same
 
 SECOND = 10**9
 INF, NAN = math.inf, math.nan
@@ -114,14 +115,7 @@ def test_conversions(function: str, value: Value, expected: Value) -> None:
         *[
             ("int", text, "from 'string' to 'int'")
             for text in (
-                "",
-                "1_0",
-                "0x1",
-                " 1",
-                "1.0",
-                "--1",
-                "9223372036854775808",
-                "\u0661",
+                *["", "1_0", "0x1", " 1", "1.0", "--1", "9223372036854775808", "\u0661"],
                 "9" * 6000,
             )
         ],
@@ -132,23 +126,8 @@ def test_conversions(function: str, value: Value, expected: Value) -> None:
         *[
             ("double", text, "from 'string' to 'double'")
             for text in (
-                "",
-                ".",
-                "1e400",
-                "-1e400",
-                "0x1",
-                "0x1p1024",
-                "1__0",
-                "_1",
-                "1_",
-                "1_.5",
-                "1e_5",
-                "+nan",
-                "infi",
-                " 1",
-                "1e",
-                "0b1",
-                "1f",
+                *["", ".", "1e400", "-1e400", "0x1", "0x1p1024", "1__0", "_1", "1_", "1_.5"],
+                *["1e_5", "+nan", "infi", " 1", "1e", "0b1", "1f"],
             )
         ],
         *[("bool", text, "from 'string' to 'bool'") for text in ("", "tRUE", "yes", " true")],
@@ -162,7 +141,7 @@ def test_conversions(function: str, value: Value, expected: Value) -> None:
         ("timestamp", 1.0, "no such overload"),
     ],
 )
-def test_what_cannot_be_converted(function: str, value: Value, text: str) -> None:
+def test_invalid_conversions(function: str, value: Value, text: str) -> None:
     with pytest.raises(EvalError) as caught:
         call(function, value)
     assert text in caught.value.text
@@ -180,7 +159,7 @@ def test_doubles_survive_their_text() -> None:
         assert ("e" in text) is not (1e-4 <= abs(number) < 1e6)
 
 
-def test_the_duration_of_a_number_never_had_a_value() -> None:
+def test_the_duration_of_a_number_always_fails() -> None:
     overload = next(o for o in conversions.OVERLOADS if o.id == "int64_to_duration")
     assert overload.call is not None
     with pytest.raises(EvalError, match="type conversion error from 'int'"):
@@ -189,8 +168,7 @@ def test_the_duration_of_a_number_never_had_a_value() -> None:
 
 # -- optional values -------------------------------------------------------------------------------
 @pytest.mark.parametrize(
-    "zero",
-    [False, 0, Uint(0), 0.0, -0.0, "", b"", None, [], Map.of([]), Duration(0), FIRST],
+    "zero", [False, 0, Uint(0), 0.0, -0.0, "", b"", None, [], Map.of([]), Duration(0), FIRST]
 )
 def test_values_that_count_as_zero(zero: Value) -> None:
     assert call("optional.ofNonZeroValue", zero) is NONE
@@ -212,7 +190,7 @@ def test_values_that_count_as_zero(zero: Value) -> None:
         TypeValue("int"),
     ],
 )
-def test_values_that_do_not(value: Value) -> None:
+def test_values_that_do_not_count_as_zero(value: Value) -> None:
     assert call("optional.ofNonZeroValue", value).value is value
 
 

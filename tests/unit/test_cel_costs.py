@@ -1,4 +1,4 @@
-"""What calls cost, when they run and before. Expected values are those of Kubernetes 1.37."""
+"""Costs and estimates of calls. Expected values are those of Kubernetes 1.37."""
 
 from __future__ import annotations
 
@@ -6,7 +6,6 @@ from typing import Any
 
 import pytest
 
-from dra_core.cel.call_costs import MAY_ABORT, call_cost, coster, is_fixed
 from dra_core.cel.celtypes import (
     BYTES,
     CIDR,
@@ -21,7 +20,9 @@ from dra_core.cel.celtypes import (
     Type,
     list_of,
 )
-from dra_core.cel.estimates import (
+from dra_core.cel.cost.call_costs import MAY_ABORT, cost_function, is_fixed
+from dra_core.cel.cost.library_estimates import estimate_call
+from dra_core.cel.cost.ranges import (
     MAX,
     UNKNOWN_COST,
     CallEstimate,
@@ -31,12 +32,11 @@ from dra_core.cel.estimates import (
     fixed_cost,
     fixed_size,
 )
-from dra_core.cel.faults import Aborted, EvalError
+from dra_core.cel.errors import Aborted, EvalError
 from dra_core.cel.library.addresses import parse_cidr, parse_ip
-from dra_core.cel.library_estimates import estimate_call
-from dra_core.cel.syntax import Const
+from dra_core.cel.syntax.tree import Const
 from dra_core.cel.values import NONE, Map, Optional, Uint
-from dra_testing.cel_calls import OVERLOADS, call, quantity, semver
+from dra_testing.cel_calls import LIBRARIES, call, quantity, semver
 
 
 def text(size: int) -> str:
@@ -134,17 +134,16 @@ def text(size: int) -> str:
 def test_cost_of_a_call(
     function: str, overload: str, args: list[Any], result: Any, expected: int
 ) -> None:
-    assert call_cost(function, overload, args, result) == expected
-    assert coster(function, overload)(tuple(args), result) == expected
+    assert cost_function(function, overload)(args, result) == expected
 
 
 def test_errors_count_as_size_one() -> None:
     error = EvalError("none")
-    assert call_cost("lists.range", "lists_range", [-1], error) == 12
-    assert call_cost("trim", "string_trim", [error], error) == 1
-    assert call_cost("sets.contains", "list_sets_contains_list", [error, [1, 2]], error) == 3
-    assert call_cost("join", "list_join", [error], error) == 1
-    assert call_cost("_==_", "equals", [error, text(30)], error) == 1
+    assert cost_function("lists.range", "lists_range")([-1], error) == 12
+    assert cost_function("trim", "string_trim")([error], error) == 1
+    assert cost_function("sets.contains", "list_sets_contains_list")([error, [1, 2]], error) == 3
+    assert cost_function("join", "list_join")([error], error) == 1
+    assert cost_function("_==_", "equals")([error, text(30)], error) == 1
 
 
 @pytest.mark.parametrize(
@@ -157,14 +156,16 @@ def test_errors_count_as_size_one() -> None:
         ("flatten", "list_flatten_int", [[1], EvalError("none")]),
     ],
 )
-def test_where_the_reference_breaks_down(function: str, overload: str, args: list[Any]) -> None:
+def test_costs_on_which_cel_go_panics_abort_the_evaluation(
+    function: str, overload: str, args: list[Any]
+) -> None:
     assert overload in MAY_ABORT
     with pytest.raises(Aborted):
-        call_cost(function, overload, args, EvalError("none"))
+        cost_function(function, overload)(args, EvalError("none"))
 
 
-def test_what_always_costs_one() -> None:
-    fixed = {overload.id for overload in OVERLOADS if is_fixed(overload.function, overload.id)}
+def test_calls_that_always_cost_one_unit() -> None:
+    fixed = {overload.id for overload in LIBRARIES if is_fixed(overload.function, overload.id)}
     assert {"url_get_host", "quantity_add", "cidr_ip", "ip_family", "semver_major"} <= fixed
     assert not {"list_slice", "string_to_ip", "format-validate", "list_int_sum_int"} & fixed
 
@@ -179,125 +180,96 @@ def operand(
     return Operand(node, of, path, size)
 
 
+def string(least: int = 0, most: int = MAX) -> Operand:
+    return operand(STRING, least, most)
+
+
+def items(of: Type, least: int, most: int, path: tuple[str, ...] = ()) -> Operand:
+    return operand(list_of(of), least, most, path)
+
+
 def number(value: Any) -> Operand:
     return Operand(Const(1, value), INT, (), fixed_size(1))
 
 
 STRINGS = ("device", "attributes", "@values", "tags")
-S10 = operand(STRING, 10, 10)
-UNKNOWN = operand(STRING)
+S10 = string(10, 10)
 
 
 def cost(least: int, most: int) -> CallEstimate:
     return CallEstimate(CostEstimate(least, most))
 
 
-def cost_and_size(least: int, most: int, size: tuple[int, int]) -> CallEstimate:
+def sized(least: int, most: int, *size: int) -> CallEstimate:
     return CallEstimate(CostEstimate(least, most), SizeEstimate(*size))
 
 
 @pytest.mark.parametrize(
     ("function", "overload", "target", "args", "expected"),
     [
+        ("slice", "list_slice", items(INT, 3, 3), [number(1), number(3)], sized(13, 13, 2, 2)),
         (
             "slice",
             "list_slice",
-            operand(list_of(INT), 3, 3),
-            [number(1), number(3)],
-            cost_and_size(13, 13, (2, 2)),
-        ),
-        (
-            "slice",
-            "list_slice",
-            operand(list_of(INT), 3, 9),
+            items(INT, 3, 9),
             [number(-2), operand(INT, 1, 1)],
-            cost_and_size(20, 20, (9, 9)),
+            sized(20, 20, 9, 9),
         ),
         (
             "slice",
             "list_slice",
-            operand(list_of(INT), 3, 3),
+            items(INT, 3, 3),
             [number(2), number(1)],
-            cost_and_size(MAX, MAX, (MAX, MAX)),
+            sized(MAX, MAX, MAX, MAX),
         ),
-        ("lists.range", "lists_range", None, [number(5)], cost_and_size(16, 16, (5, 5))),
-        (
-            "lists.range",
-            "lists_range",
-            None,
-            [operand(INT, 1, 1)],
-            cost_and_size(MAX, MAX, (MAX, MAX)),
-        ),
-        (
-            "flatten",
-            "list_flatten_int",
-            operand(list_of(DYN), 2, 2),
-            [number(3)],
-            cost_and_size(17, 17, (2, 2)),
-        ),
-        ("sort", "list_int_sort", operand(list_of(INT), 2, 3), [], cost_and_size(19, 29, (4, 9))),
-        (
-            "sort",
-            "list_string_sort",
-            operand(list_of(STRING), 3, 3),
-            [],
-            cost_and_size(30, 30, (9, 9)),
-        ),
+        ("lists.range", "lists_range", None, [number(5)], sized(16, 16, 5, 5)),
+        ("lists.range", "lists_range", None, [operand(INT, 1, 1)], sized(MAX, MAX, MAX, MAX)),
+        ("flatten", "list_flatten_int", items(DYN, 2, 2), [number(3)], sized(17, 17, 2, 2)),
+        ("sort", "list_int_sort", items(INT, 2, 3), [], sized(19, 29, 4, 9)),
+        ("sort", "list_string_sort", items(STRING, 3, 3), [], sized(30, 30, 9, 9)),
         (
             "sets.equivalent",
             "list_sets_equivalent_list",
             None,
-            [operand(list_of(INT), 2, 2), operand(list_of(INT), 3, 4)],
+            [items(INT, 2, 2), items(INT, 3, 4)],
             cost(13, 17),
         ),
-        ("min", "list_int_min_int", operand(list_of(INT), 3, 4), [], cost(3, 4)),
-        (
-            "min",
-            "list_string_min_string",
-            operand(list_of(STRING), 2, 2),
-            [],
-            cost(2, 3689348814741910530),
-        ),
+        ("min", "list_int_min_int", items(INT, 3, 4), [], cost(3, 4)),
+        ("min", "list_string_min_string", items(STRING, 2, 2), [], cost(2, 3689348814741910530)),
         (
             "join",
             "list_join_string",
-            operand(list_of(STRING), 2, 3),
-            [operand(STRING, 1, 1)],
-            cost_and_size(1, 1844674407370955264, (1, MAX)),
+            items(STRING, 2, 3),
+            [string(1, 1)],
+            sized(1, 1844674407370955264, 1, MAX),
         ),
-        ("indexOf", "string_index_of_string", operand(STRING, 11, 25), [S10], cost(2, 3)),
+        ("indexOf", "string_index_of_string", string(11, 25), [S10], cost(2, 3)),
         ("includes", "list_includes_dyn_dyn", operand(DYN, 0, 64, STRINGS), [S10], cost(0, 64)),
-        ("trim", "string_trim", operand(STRING, 5, 35), [], cost_and_size(1, 4, (5, 35))),
-        ("split", "string_split_string", S10, [S10], cost_and_size(2, 2, (0, 10))),
+        ("trim", "string_trim", string(5, 35), [], sized(1, 4, 5, 35)),
+        ("split", "string_split_string", S10, [S10], sized(2, 2, 0, 10)),
+        ("split", "string_split_string_int", S10, [S10, number(-1)], sized(2, 2, 0, MAX)),
         (
-            "split",
-            "string_split_string_int",
-            S10,
-            [S10, number(-1)],
-            cost_and_size(2, 2, (0, MAX)),
+            "replace",
+            "string_replace_string_string",
+            string(4, 10),
+            [fixed := string(2, 2), string(3, 3)],
+            sized(1, 2, 4, 15),
         ),
         (
             "replace",
             "string_replace_string_string",
-            operand(STRING, 4, 10),
-            [fixed := operand(STRING, 2, 2), operand(STRING, 3, 3)],
-            cost_and_size(1, 2, (4, 15)),
+            string(4, 10),
+            [string(0, 0), string(1, 1)],
+            sized(1, 2, 9, 21),
         ),
         (
             "replace",
             "string_replace_string_string",
-            operand(STRING, 4, 10),
-            [operand(STRING, 0, 0), operand(STRING, 1, 1)],
-            cost_and_size(1, 2, (9, 21)),
+            string(4, 10),
+            [fixed, string(1, 1)],
+            sized(1, 2, 2, 10),
         ),
-        (
-            "replace",
-            "string_replace_string_string",
-            operand(STRING, 4, 10),
-            [fixed, operand(STRING, 1, 1)],
-            cost_and_size(1, 2, (2, 10)),
-        ),
-        ("find", "string_find_string", S10, [operand(STRING, 5, 5)], cost_and_size(4, 4, (0, 10))),
+        ("find", "string_find_string", S10, [string(5, 5)], sized(4, 4, 0, 10)),
         ("validate", "format-validate", operand(NAMED_FORMAT), [S10], cost(32, 32)),
         ("ip", "cidr_ip", operand(CIDR), [], cost(1, 1)),
         ("ip.isCanonical", "ip_is_canonical", None, [S10], cost(2, 2)),
@@ -326,9 +298,9 @@ def test_estimate_of_a_call(
 
 
 def test_items_of_a_device_have_a_size() -> None:
-    known = operand(list_of(STRING), 1, 32, ("device", "attributes"))
+    known = items(STRING, 1, 32, ("device", "attributes"))
     assert estimate_call("min", "list_string_min_string", known, []) == cost(1, 160)
-    of_bytes = operand(list_of(BYTES), 2, 2, ("x",))
+    of_bytes = items(BYTES, 2, 2, ("x",))
     assert estimate_call("max", "list_bytes_max_bytes", of_bytes, []) == cost(
         2, 3689348814741910530
     )

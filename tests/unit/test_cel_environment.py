@@ -1,20 +1,21 @@
-"""What an expression may call: all declarations beside those of the reference."""
+"""All declared functions are those of cel-go."""
 
 from __future__ import annotations
 
 import json
 from typing import Any
 
-from dra_core.cel.checker import check
-from dra_core.cel.environment import SCHEDULER_1_37, Environment, declarations, overloads
-from dra_core.cel.faults import CompileError
-from dra_core.cel.parser import parse
-from dra_core.cel.signatures import Overload
+from dra_core.cel.check.checker import check
+from dra_core.cel.check.declarations import declarations, overloads
+from dra_core.cel.check.environment import SCHEDULER_1_37, Environment
+from dra_core.cel.errors import CompileError
+from dra_core.cel.library.signatures import Overload
+from dra_core.cel.syntax.parser import parse
 from dra_testing.cel_named import DECLARATIONS
 
 THEIRS: list[dict[str, Any]] = json.loads(DECLARATIONS.read_text("utf-8"))
 
-#: Old names that the reference still lists; it refuses calls of them as undeclared.
+#: Old names that cel-go still lists, but rejects in calls.
 OLD_NAMES = frozenset(("in", "_in_", "__not_strictly_false__"))
 
 

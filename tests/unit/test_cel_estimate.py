@@ -1,33 +1,24 @@
-"""The static estimate, and what an expression may use. Expected values are those of Kubernetes."""
+"""The static estimate, and the declarations of environments, as in Kubernetes."""
 
 from __future__ import annotations
 
 import dataclasses
-import json
 import time
-from pathlib import Path
-from typing import Any
 
 import pytest
 
-from dra_core.cel import celtypes, device_sizes
-from dra_core.cel.checker import check
-from dra_core.cel.environment import (
-    SCHEDULER_1_37,
-    Environment,
-    declarations,
-    device_fields,
-    for_validation,
-    overloads,
-)
-from dra_core.cel.estimate import estimate_cost
-from dra_core.cel.estimate_sizes import Path as Way
-from dra_core.cel.estimates import MAX, CostEstimate, SizeEstimate, fixed_cost
-from dra_core.cel.faults import CompileError
-from dra_core.cel.parser import parse
-from dra_core.cel.syntax import Checked, Const, Ident, ListNode, Node, Parsed, Select
+from dra_core.cel import celtypes
+from dra_core.cel.check.checker import check
+from dra_core.cel.check.declarations import declarations, device_fields, overloads
+from dra_core.cel.check.environment import SCHEDULER_1_37, Environment
+from dra_core.cel.cost import device_sizes
+from dra_core.cel.cost.estimate import estimate_cost
+from dra_core.cel.cost.estimate_sizes import Path as Way
+from dra_core.cel.cost.ranges import MAX, CostEstimate, SizeEstimate, fixed_cost
+from dra_core.cel.errors import CompileError
+from dra_core.cel.syntax.parser import parse
+from dra_core.cel.syntax.tree import Checked, Const, Ident, ListNode, Node, Parsed, Select
 
-GOLDEN = Path(__file__).parents[1] / "data" / "cel"
 NEW = Environment(stored=False)
 PLAIN = Environment((1, 37), stored=False, consumable_capacity=False, list_attributes=False)
 TYPICAL = (
@@ -205,29 +196,6 @@ def test_an_estimate_is_that_of_kubernetes(line: str) -> None:
     assert most(expression) == (MAX if expected == "MAX" else int(expected))
 
 
-def environment_of(question: dict[str, Any]) -> Environment:
-    env = question.get("env")
-    if env is None:
-        return SCHEDULER_1_37
-    stored = env["type"] == "stored"
-    return Environment((1, 37), stored, env["consumableCapacity"], env["listTypeAttributes"])
-
-
-@pytest.mark.parametrize("file", sorted(GOLDEN.glob("*.jsonl")), ids=lambda file: file.stem)
-def test_estimates_of_many_expressions(file: Path) -> None:
-    wrong, asked = [], 0
-    for line in file.read_text(encoding="utf-8").split("\n"):
-        question = json.loads(line or "{}")
-        if "maxCost" not in question:
-            continue
-        asked += 1
-        found = most(question["expression"], environment_of(question))
-        if found != int(question["maxCost"]):
-            wrong.append((question["id"], int(question["maxCost"]), found))
-    assert asked > 50
-    assert wrong == []
-
-
 def test_the_least_cost_of_an_expression() -> None:
     assert estimate_cost(compiled("1 == 2 || device.driver == 'a'")) == CostEstimate(1, 4)
     assert estimate_cost(compiled("true ? 1 == 2 : device.driver == 'a'")) == CostEstimate(1, 3)
@@ -236,7 +204,7 @@ def test_the_least_cost_of_an_expression() -> None:
     assert estimate_cost(compiled(f"{searched} || true")) == CostEstimate(4, 53)
 
 
-def test_depth_of_an_expression_needs_no_depth_of_the_stack() -> None:
+def test_deep_expressions_need_no_deep_stack() -> None:
     node: Node = Const(0, 1)
     for identifier in range(1, 50_001):
         node = ListNode(identifier, [node])
@@ -289,7 +257,7 @@ def test_paths_from_one_place_can_share_their_end() -> None:
     assert domain.parts() == ("device", "attributes", "@values")
 
 
-def test_paths_that_are_full_do_not() -> None:
+def test_full_paths_do_not_share_their_end() -> None:
     device = Way(["device"], 1)
     first = device.to("driver")
     assert device.to("attributes").parts() == ("device", "attributes")
@@ -327,14 +295,14 @@ def test_how_large_the_parts_of_a_device_can_be(path: str, size: int) -> None:
         *["device attributes @values model @items", "device attributes @values model x"],
     ],
 )
-def test_no_size_is_known_elsewhere(path: str) -> None:
+def test_other_paths_have_no_size(path: str) -> None:
     assert device_sizes.estimate_size(path.split()) is None
 
 
 # -- environments --
 
 
-def test_a_scheduler_knows_all_whatever_its_gates() -> None:
+def test_a_scheduler_declares_everything_whatever_its_gates() -> None:
     gated = Environment((1, 37), stored=True, consumable_capacity=False, list_attributes=False)
     assert device_fields(gated) == device_fields(SCHEDULER_1_37)
     assert overloads(gated) == overloads(SCHEDULER_1_37)
@@ -342,7 +310,7 @@ def test_a_scheduler_knows_all_whatever_its_gates() -> None:
     assert gated.derived_lists
 
 
-def test_an_api_server_knows_what_its_gates_let_it() -> None:
+def test_an_api_server_declares_what_its_gates_allow() -> None:
     assert "allowMultipleAllocations" not in device_fields(PLAIN)
     assert "allowMultipleAllocations" in device_fields(NEW)
     assert "includes" not in overloads(PLAIN)
@@ -362,7 +330,7 @@ def test_stored_expressions_of_1_36_follow_the_gate_of_lists() -> None:
     assert plain.selector_types == (celtypes.BOOL, celtypes.ANY)
 
 
-def test_what_went_and_came_with_1_37() -> None:
+def test_differences_between_1_36_and_1_37() -> None:
     old = Environment((1, 36))
     assert "int64_to_duration" in [o.id for o in overloads(old)["duration"]]
     assert [o.id for o in overloads(SCHEDULER_1_37)["duration"]] == [
@@ -384,7 +352,9 @@ ITEM, TEXT = "list_a_index_of_int", ["string_index_of_string", "string_index_of_
         (Environment((1, 36), stored=False), [ITEM, *TEXT]),
     ],
 )
-def test_lists_moved_behind_strings(environment: Environment, listed: list[str]) -> None:
+def test_the_overloads_of_lists_follow_those_of_strings_in_1_37(
+    environment: Environment, listed: list[str]
+) -> None:
     assert [o.id for o in overloads(environment)["indexOf"]] == listed
 
 
@@ -400,23 +370,25 @@ def test_lists_moved_behind_strings(environment: Environment, listed: list[str])
         ("reverse", ["list_reverse"]),
     ],
 )
-def test_overloads_stand_in_the_order_of_the_libraries(function: str, listed: list[str]) -> None:
+def test_overloads_are_in_the_order_of_the_libraries(function: str, listed: list[str]) -> None:
     assert [o.id for o in overloads(SCHEDULER_1_37)[function]] == listed
 
 
-def test_no_overload_is_there_twice() -> None:
+def test_no_overload_is_declared_twice() -> None:
     for minor, stored in ((36, True), (36, False), (37, True), (37, False)):
         found = [o.id for os in overloads(Environment((1, minor), stored)).values() for o in os]
         assert len(found) == len(set(found))
 
 
-def test_what_an_api_server_checks_an_expression_with() -> None:
+def test_the_environment_in_which_an_api_server_checks_an_expression() -> None:
     gates = {"consumable_capacity": True, "list_attributes": False}
-    new = for_validation(37, **gates)
+    new = Environment.for_validation(37, **gates)
     assert new == Environment((1, 37), stored=False, **gates)
-    assert for_validation(37, unchanged=True, **gates) is None
-    assert for_validation(36, unchanged=True, **gates) == Environment((1, 36), True, **gates)
-    assert for_validation(36, **gates) == Environment((1, 36), stored=False, **gates)
+    assert Environment.for_validation(37, unchanged=True, **gates) is None
+    assert Environment.for_validation(36, unchanged=True, **gates) == Environment(
+        (1, 36), True, **gates
+    )
+    assert Environment.for_validation(36, **gates) == Environment((1, 36), stored=False, **gates)
 
 
 @pytest.mark.parametrize("name", ["kubernetes.Quantity", "kubernetes.Semver", "kubernetes.URL"])

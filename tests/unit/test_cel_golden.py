@@ -1,6 +1,6 @@
-"""CEL beside golden answers of the reference, without Go: ``tests/data/cel``.
+"""CEL gives the recorded answers of cel-go in ``tests/data/cel``.
 
-The files are made anew with ``python -m dra_testing.cel_golden``; what the lines hold stands there.
+``python -m dra_testing.cel_golden`` creates the files and describes them.
 """
 
 from __future__ import annotations
@@ -10,11 +10,11 @@ from typing import Any
 
 import pytest
 
-from dra_core.cel.environment import SCHEDULER_1_37, Environment
+from dra_core.cel.check.environment import SCHEDULER_1_37, Environment
+from dra_core.cel.evaluate.limits import MAX_COST
 from dra_core.cel.program import Program, compile_selector
-from dra_core.cel.tracker import LIMIT
 from dra_testing import cel_golden
-from dra_testing.cel_compare import fast_answer, our_answer, verdict
+from dra_testing.cel_compare import our_answer, plain_answer, verdict
 
 JSON = dict[str, Any]
 
@@ -50,7 +50,7 @@ def difference(line: JSON) -> str:
         fits = estimate == int(line.get("maxCost", estimate))
         return "" if fits else f"maxCost {estimate}, expected {line['maxCost']}"
     ours = our_answer(line, environment(line))
-    fast = fast_answer(line, environment(line))
+    fast = plain_answer(line, environment(line))
     if verdict(ours) != verdict(fast):
         return f"{ours}, without counting {fast}"
     if verdict(ours) != verdict(expected):
@@ -66,7 +66,7 @@ def _fact_difference(line: JSON, ours: JSON) -> str:
         return ""
     if "cost" in line and int(line["cost"]) != ours["cost"]:
         return f"cost {ours['cost']}, expected {line['cost']}"
-    least, most = line.get("costs", (0, LIMIT + 1))  # some that were seen, of many
+    least, most = line.get("costs", (0, MAX_COST + 1))  # some that were seen, of many
     if not 0.8 * int(least) <= ours["cost"] <= 1.2 * int(most):
         return f"cost {ours['cost']}, seen were {least} to {most}"
     return ""
@@ -87,16 +87,12 @@ def test_the_shared_cases() -> None:
         line = {**case, "device": data["devices"][case["device"]]}
         if "compileError" in case["expect"]:
             line.pop("outputType", None)
-        if case["id"] in RANDOM_ORDER:
+        if case["id"] in cel_golden.RANDOM_ORDER:
             del line["cost"]
         if text := difference(line):
             found.append((case["id"], text))
     assert not found, found
     assert len(data["cases"]) == 204
-
-
-#: They walk over a map until something is found; the reference does that in random order.
-RANDOM_ORDER = frozenset(("x-domain-macro", "x-exists-on-map-values", "x-transformlist-over-attrs"))
 
 
 def test_a_wrong_answer_is_noticed() -> None:

@@ -8,8 +8,8 @@ from typing import Any
 
 import pytest
 
-from dra_core.cel import regexps
-from dra_core.cel.faults import EvalError
+from dra_core.cel.errors import EvalError
+from dra_core.cel.library import regexps
 from dra_core.cel.library.named_formats import FormatValue
 from dra_core.cel.library.urls import UrlValue
 from dra_core.cel.values import NONE, Map, Optional, QuantityValue, equal
@@ -79,7 +79,7 @@ def test_a_search_for_all_has_a_limit(limit: int, found: list[str]) -> None:
         "(" * 1000 + ")" * 1000,
     ],
 )
-def test_patterns_that_go_refuses(pattern: str) -> None:
+def test_patterns_that_go_rejects(pattern: str) -> None:
     for overload in ("matches", "string_find_string", "string_find_all_string"):
         with pytest.raises(EvalError, match=r"regular expression .* is not valid"):
             call(overload, "a", pattern)
@@ -88,7 +88,7 @@ def test_patterns_that_go_refuses(pattern: str) -> None:
 @pytest.mark.parametrize(
     "pattern", [r"[\p{L}]", "[]a]", "a{,2}", r"\Qp\C", "(?<n>a)(?P<n>b)", "(" * 999 + ")" * 999]
 )
-def test_patterns_that_go_takes(pattern: str) -> None:
+def test_patterns_that_go_accepts(pattern: str) -> None:
     assert isinstance(call("matches", "a", pattern), bool)
 
 
@@ -117,9 +117,7 @@ def test_a_long_search_takes_time_linear_to_the_text() -> None:
     assert call("matches", "a" * 5_000 + "!", "^(a|a)*$") is False
 
 
-def test_without_google_re2_the_error_says_what_to_install(
-    monkeypatch: pytest.MonkeyPatch,
-) -> None:
+def test_without_google_re2_the_error_says_what_to_install(monkeypatch: pytest.MonkeyPatch) -> None:
     monkeypatch.setitem(sys.modules, "re2", None)
     regexps._re2.cache_clear()
     regexps.compiled.cache_clear()
@@ -163,7 +161,7 @@ def test_parts_of_urls(text: str, parts: tuple[str, ...]) -> None:
         *["http://a[::1]/", "ftp://a[::1]:80/", "http://[::1%25]/", "http://a:1:2/"],
     ],
 )
-def test_texts_that_are_no_urls(text: str) -> None:
+def test_invalid_urls(text: str) -> None:
     assert not call("is_url_string", text)
     with pytest.raises(EvalError, match="URL parse error"):
         url(text)
@@ -280,7 +278,7 @@ def test_formats(name: str, good: list[str], bad: list[str]) -> None:
         ("datetime", "x", ["invalid datetime"]),
     ],
 )
-def test_complaints(name: str, text: str, expected: list[str]) -> None:
+def test_validation_errors_of_formats(name: str, text: str, expected: list[str]) -> None:
     assert complaints(name, text) == expected
 
 

@@ -7,16 +7,16 @@ from typing import Any
 
 import pytest
 
-from dra_core.cel.faults import CostExceeded, EvalError
+from dra_core.cel.errors import CostExceeded, EvalError
 from dra_core.cel.library import sorting, two_variable
 from dra_core.cel.values import Duration, Map, Timestamp, Uint
-from dra_testing.cel_calls import OVERLOADS, call, quantity
+from dra_testing.cel_calls import LIBRARIES, call, quantity
 
 NAN = math.nan
 
 
 def test_every_overload_has_an_identifier_of_its_own() -> None:
-    assert len(OVERLOADS) == len({overload.id for overload in OVERLOADS})
+    assert len(LIBRARIES) == len({overload.id for overload in LIBRARIES})
 
 
 # -- lists of Kubernetes --
@@ -52,7 +52,7 @@ def test_aggregates(overload: str, items: list[Any], expected: Any) -> None:
     assert (type(result), result) == (type(expected), expected)
 
 
-def test_nan_decides_nothing() -> None:
+def test_nan_has_no_order_in_aggregates() -> None:
     assert math.isnan(call("list_double_max_double", [NAN, 1.0]))
     assert call("list_double_max_double", [1.0, NAN]) == 1.0
     assert call("list_double_is_sorted_bool", [2.0, NAN, 1.0])
@@ -72,7 +72,7 @@ def test_nan_decides_nothing() -> None:
         ("list_int_is_sorted_bool", [1, Map({})], "no such overload"),
     ],
 )
-def test_aggregates_without_a_value(overload: str, items: list[Any], text: str) -> None:
+def test_failed_aggregates(overload: str, items: list[Any], text: str) -> None:
     with pytest.raises(EvalError) as caught:
         call(overload, items)
     assert caught.value.text == text
@@ -105,7 +105,7 @@ def test_includes(overload: str, target: Any, value: Any, expected: bool) -> Non
     assert call(overload, target, value) is expected
 
 
-def test_what_cannot_be_compared_is_not_included() -> None:
+def test_includes_is_false_for_values_that_cannot_be_compared() -> None:
     assert not call("list_includes_dyn_dyn", quantity("1"), "1")
     assert not call("list_includes_dyn_dyn", [quantity("1")], None)
 
@@ -144,7 +144,7 @@ def test_slices_out_of_bounds(start: int, end: int, text: str) -> None:
 
 
 @pytest.mark.parametrize("size", [-1, 1_000_001])
-def test_ranges_that_are_refused(size: int) -> None:
+def test_invalid_ranges(size: int) -> None:
     with pytest.raises(EvalError, match=r"lists\.range: size"):
         call("lists_range", size)
 
@@ -165,7 +165,7 @@ def test_flatten(args: tuple[Any, ...], expected: list[Any]) -> None:
 
 
 @pytest.mark.parametrize("args", [([1], -1), ("a", 1), ([1], 1.0)])
-def test_flatten_refused(args: tuple[Any, ...]) -> None:
+def test_invalid_arguments_of_flatten(args: tuple[Any, ...]) -> None:
     with pytest.raises(EvalError):
         call("list_flatten_int", *args)
 
@@ -211,7 +211,7 @@ def test_sort(items: list[Any], expected: list[Any]) -> None:
         ([None, None], "list elements must be comparable"),
     ],
 )
-def test_sort_refused(items: list[Any], text: str) -> None:
+def test_lists_that_cannot_be_sorted(items: list[Any], text: str) -> None:
     with pytest.raises(EvalError) as caught:
         call("list_int_sort", items)
     assert caught.value.text == text
@@ -238,66 +238,9 @@ def test_sort_by_keys() -> None:
         (
             [(i * i) % 7 for i in range(60)],
             [
-                35,
-                49,
-                28,
-                56,
-                0,
-                21,
-                14,
-                7,
-                42,
-                22,
-                6,
-                43,
-                1,
-                8,
-                27,
-                15,
-                41,
-                36,
-                48,
-                34,
-                20,
-                50,
-                13,
-                55,
-                29,
-                57,
-                31,
-                11,
-                25,
-                24,
-                59,
-                3,
-                32,
-                4,
-                53,
-                18,
-                17,
-                52,
-                38,
-                39,
-                10,
-                46,
-                45,
-                51,
-                37,
-                12,
-                16,
-                47,
-                40,
-                9,
-                5,
-                44,
-                19,
-                26,
-                54,
-                33,
-                23,
-                2,
-                58,
-                30,
+                *[35, 49, 28, 56, 0, 21, 14, 7, 42, 22, 6, 43, 1, 8, 27, 15, 41, 36, 48, 34, 20],
+                *[50, 13, 55, 29, 57, 31, 11, 25, 24, 59, 3, 32, 4, 53, 18, 17, 52, 38, 39, 10, 46],
+                *[45, 51, 37, 12, 16, 47, 40, 9, 5, 44, 19, 26, 54, 33, 23, 2, 58, 30],
             ],
         ),
     ],
@@ -347,7 +290,7 @@ def test_sets(
     assert call("list_sets_intersects_list", left, right) is intersects
 
 
-def test_sets_of_what_cannot_be_compared() -> None:
+def test_values_that_cannot_be_compared_are_different_in_sets() -> None:
     assert not call("list_sets_contains_list", ["1"], [quantity("1")])
     assert not call("list_sets_intersects_list", [quantity("1")], ["1"])
 
@@ -383,7 +326,7 @@ def test_entries_can_be_added_in_place() -> None:
 # -- how much work there may be --
 
 
-def test_comparisons_beyond_the_cost_limit_are_not_begun() -> None:
+def test_comparisons_beyond_the_cost_limit_are_not_started() -> None:
     for overload, args in (
         ("list_distinct", [list(range(708))]),
         ("list_sets_contains_list", [list(range(1001)), [1] * 1000]),

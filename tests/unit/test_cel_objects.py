@@ -1,4 +1,4 @@
-"""Objects by the names of messages, and functions that nothing fits. Expected values are those of
+"""Objects of protobuf messages, and functions that always fail. Expected values are those of
 Kubernetes 1.37 (``dra_testing.cel_named``).
 """
 
@@ -9,12 +9,12 @@ from typing import Any
 
 import pytest
 
-from dra_core.cel.deep import deep
-from dra_core.cel.environment import for_validation
-from dra_core.cel.faults import CompileError
-from dra_core.cel.packed import unpacked
+from dra_core.cel.check.environment import Environment
+from dra_core.cel.errors import CompileError
+from dra_core.cel.evaluate.limits import with_deep_stack
+from dra_core.cel.library.packed import unpacked
 from dra_core.cel.program import compile_derived, compile_selector
-from dra_testing.cel_compare import fast_answer, our_answer, verdict
+from dra_testing.cel_compare import our_answer, plain_answer, verdict
 from dra_testing.cel_named import OBJECTS, question, row
 
 ROWS: list[list[Any]] = json.loads(OBJECTS.read_text("utf-8"))
@@ -25,7 +25,7 @@ def test_outcome_cost_and_estimate_are_those_of_kubernetes(expected: list[Any]) 
     asked = question(expected[0])
     answer = our_answer(asked)
     assert row(expected[0], answer) == expected
-    assert verdict(fast_answer(asked)) == verdict(answer)
+    assert verdict(plain_answer(asked)) == verdict(answer)
 
 
 @pytest.mark.parametrize(
@@ -60,7 +60,7 @@ def test_errors_say_what_is_wrong(expression: str, text: str) -> None:
         ("google.protobuf.StringValue{}", "not wrapper(string)"),
     ],
 )
-def test_what_does_not_compile(expression: str, text: str) -> None:
+def test_invalid_objects_do_not_compile(expression: str, text: str) -> None:
     with pytest.raises(CompileError, match=text.replace("(", r"\(").replace(")", r"\)")):
         compile_selector(expression)
 
@@ -76,8 +76,8 @@ def test_wrapped_values_are_what_an_expression_may_give() -> None:
 
 def test_the_fields_of_a_device_are_those_of_the_environment() -> None:
     expression = "kubernetes.DRADevice{allowMultipleAllocations: true}.driver == 'a'"
-    with_field = for_validation(37, consumable_capacity=True, list_attributes=True)
-    without = for_validation(37, consumable_capacity=False, list_attributes=True)
+    with_field = Environment.for_validation(37, consumable_capacity=True, list_attributes=True)
+    without = Environment.for_validation(37, consumable_capacity=False, list_attributes=True)
     assert with_field is not None
     assert without is not None
     compile_selector(expression, with_field)
@@ -85,10 +85,10 @@ def test_the_fields_of_a_device_are_those_of_the_environment() -> None:
         compile_selector(expression, without)
 
 
-def test_messages_in_messages_are_read_only_so_deep() -> None:
+def test_nested_messages_have_a_depth_limit() -> None:
     value = "/google.protobuf.Value"
-    assert deep(lambda: unpacked(value, _nested(500))) is not None
-    assert deep(lambda: unpacked(value, _nested(5000))) is None
+    assert with_deep_stack(lambda: unpacked(value, _nested(500))) is not None
+    assert with_deep_stack(lambda: unpacked(value, _nested(5000))) is None
 
 
 def _nested(depth: int) -> bytes:

@@ -1,4 +1,4 @@
-"""CEL where the reference does what nobody would expect: answers and costs are those it gave."""
+"""Unexpected behaviour of cel-go: values and costs are the same here."""
 
 from __future__ import annotations
 
@@ -6,7 +6,7 @@ from typing import Any, Final
 
 import pytest
 
-from dra_testing.cel_compare import fast_answer, our_answer, verdict
+from dra_testing.cel_compare import our_answer, plain_answer, verdict
 
 DEVICE: Final = {
     "driver": "d",
@@ -27,7 +27,7 @@ def check(expression: str, expected: object, cost: int) -> None:
     kind, value = verdict(ours)
     assert (ERROR if kind == ERROR else value) == expected, ours
     assert ours["cost"] == cost
-    assert verdict(fast_answer(question)) == (kind, value)
+    assert verdict(plain_answer(question)) == (kind, value)
 
 
 @pytest.mark.parametrize(
@@ -50,8 +50,7 @@ def test_a_path_with_a_leading_dot_is_read_outside_all_loops(
 
 
 @pytest.mark.parametrize(
-    "key",
-    ["dyn([1])", "dyn({})", "dyn(null)", 'dyn(b"a")', "dyn(int)", 'dyn(duration("1s"))'],
+    "key", ["dyn([1])", "dyn({})", "dyn(null)", 'dyn(b"a")', "dyn(int)", 'dyn(duration("1s"))']
 )
 def test_a_computed_key_is_text_a_number_or_a_bool(key: str) -> None:
     check(f"cel.bind(k, {key}, device.attributes[k] == {{}})", ERROR, 3)
@@ -66,7 +65,7 @@ def test_a_computed_key_is_text_a_number_or_a_bool(key: str) -> None:
         ("[1, 2][?dyn(9223372036854775807)].hasValue()", False, 2),
     ],
 )
-def test_a_place_beyond_64_bits_is_no_place(expression: str, expected: object, cost: int) -> None:
+def test_an_index_beyond_64_bits_is_invalid(expression: str, expected: object, cost: int) -> None:
     check(expression, expected, cost)
 
 
@@ -120,5 +119,5 @@ def test_equality_with_what_cannot_be_compared(
         ("google.protobuf.Value{string_value: dyn(int)} == null", ERROR, 41),
     ],
 )
-def test_what_is_text_to_the_reference(expression: str, expected: object, cost: int) -> None:
+def test_values_that_cel_go_converts_to_text(expression: str, expected: object, cost: int) -> None:
     check(expression, expected, cost)

@@ -1,4 +1,4 @@
-"""Expressions as trees: words, operators, macros, faults and limits.
+"""Expressions as trees: tokens, operators, macros, errors and limits.
 
 All trees, places and limits here are those of cel-go 0.29.2; contract/test_cel_trees.py compares
 many more with it.
@@ -15,11 +15,11 @@ from typing import Any
 
 import pytest
 
-from dra_core.cel import lexer
-from dra_core.cel.builder import COPIES_MAX
-from dra_core.cel.faults import CompileError
-from dra_core.cel.parser import CODE_POINTS_MAX, RESERVED, parse
-from dra_core.cel.syntax import (
+from dra_core.cel.errors import CompileError
+from dra_core.cel.syntax import lexer
+from dra_core.cel.syntax.builder import MAX_COPIES
+from dra_core.cel.syntax.parser import MAX_CODE_POINTS, RESERVED, parse
+from dra_core.cel.syntax.tree import (
     Call,
     Const,
     Fold,
@@ -89,10 +89,10 @@ def nodes(root: Node) -> Iterator[Node]:
         pending += children(node)
 
 
-def faults(source: str) -> list[tuple[int, str]]:
+def issues(source: str) -> list[tuple[int, str]]:
     with pytest.raises(CompileError) as caught:
         parse(source)
-    return [(fault.offset, fault.text) for fault in caught.value.faults]
+    return [(issue.offset, issue.text) for issue in caught.value.issues]
 
 
 # --- trees ---
@@ -225,14 +225,8 @@ _ENTRY_IF = (
         ("r.transformMapEntry(k, v, p, q)", f"for k, v in r {_ENTRY_IF}"),
         ("r.all(.x, p)", f"for .x in r {_ALL}"),
         ("cel.bind(x, p, q)", "for #unused in [] | x = p | while false | x | q end"),
-        (
-            "a.optMap(x, p)",
-            f"_?_:_(a->hasValue(), optional.of({_LET}), optional.none())",
-        ),
-        (
-            "a.optFlatMap(x, p)",
-            f"_?_:_(a->hasValue(), {_LET}, optional.none())",
-        ),
+        ("a.optMap(x, p)", f"_?_:_(a->hasValue(), optional.of({_LET}), optional.none())"),
+        ("a.optFlatMap(x, p)", f"_?_:_(a->hasValue(), {_LET}, optional.none())"),
         ("r.sortBy(x, p)", _SORTED),
     ],
 )
@@ -259,8 +253,7 @@ def test_the_target_of_opt_map_is_copied_whole() -> None:
 
 
 @pytest.mark.parametrize(
-    "source",
-    [T, "[1].sortBy(x, -x).all(y, y.filter(z, has(z.a)).optMap(b, {b: [b]}).hasValue())"],
+    "source", [T, "[1].sortBy(x, -x).all(y, y.filter(z, has(z.a)).optMap(b, {b: [b]}).hasValue())"]
 )
 def test_every_node_has_an_identifier_and_a_place_of_its_own(source: str) -> None:
     parsed = parse(source)
@@ -303,13 +296,13 @@ def test_places(source: str, places: list[tuple[str, int]]) -> None:
     assert list(walk(parsed.root)) == places
 
 
-def test_a_macro_stands_at_its_bracket_and_so_does_what_it_adds() -> None:
+def test_a_macro_and_its_nodes_have_the_offset_of_its_bracket() -> None:
     parsed = parse("  r.filter(x, p)")
     added = [node for node in nodes(parsed.root) if not isinstance(node, Ident)]
     assert {parsed.positions[node.id] for node in added} == {10}
 
 
-def test_entries_and_fields_stand_at_their_colon() -> None:
+def test_entries_and_fields_have_the_offset_of_their_colon() -> None:
     parsed = parse("{a : T{b : c}}")
     assert isinstance(parsed.root, MapNode)
     (entry,) = parsed.root.entries
@@ -368,31 +361,31 @@ def test_literal(source: str, value: Any) -> None:
 @pytest.mark.parametrize(
     ("source", "at", "text"),
     [
-        ("9223372036854775808", 0, "from -9223372036854775808 to 9223372036854775807"),
-        ("1 + -9223372036854775809", 4, "from -9223372036854775808"),
-        ("--9223372036854775808", 2, "from -9223372036854775808"),
-        ("9" * 6000, 0, "from -9223372036854775808"),
-        ("0x8000000000000000", 0, "from -9223372036854775808"),
-        ("18446744073709551616u", 0, "at most 18446744073709551615"),
-        ("1 < -1e309", 4, "larger than any double"),
-        (r"'\ud800'", 0, r"no character \ud800"),
-        (r"a + '\U00110000'", 4, r"no character \U00110000"),
-        (r"b'\u0041'", 0, r"bytes cannot have the escape \u0041"),
+        ("9223372036854775808", 0, "between -9223372036854775808 and 9223372036854775807"),
+        ("1 + -9223372036854775809", 4, "between -9223372036854775808"),
+        ("--9223372036854775808", 2, "between -9223372036854775808"),
+        ("9" * 6000, 0, "between -9223372036854775808"),
+        ("0x8000000000000000", 0, "between -9223372036854775808"),
+        ("18446744073709551616u", 0, "larger than 18446744073709551615"),
+        ("1 < -1e309", 4, "too large for a double"),
+        (r"'\ud800'", 0, r"\ud800 is not a valid"),
+        (r"a + '\U00110000'", 4, r"\U00110000 is not a valid"),
+        (r"b'\u0041'", 0, r"\u0041 is not allowed in bytes"),
     ],
 )
-def test_literals_without_a_value(source: str, at: int, text: str) -> None:
-    ((offset, said),) = faults(source)
+def test_invalid_literals(source: str, at: int, text: str) -> None:
+    ((offset, said),) = issues(source)
     assert offset == at
     assert text in said
 
 
-def test_all_literals_without_a_value_are_found() -> None:
-    found = faults("[99999999999999999999, 1e999, while, '\\ud800'.all(1, x)]")
+def test_all_invalid_literals_are_reported() -> None:
+    found = issues("[99999999999999999999, 1e999, while, '\\ud800'.all(1, x)]")
     assert [at for at, _ in found] == [1, 23, 30, 37, 50]
 
 
 @pytest.mark.parametrize(
-    ("source", "words"),
+    ("source", "tokens"),
     [
         ("1.", ["1", "."]),
         ("1.e5", ["1", ".", "e5"]),
@@ -413,121 +406,121 @@ def test_all_literals_without_a_value_are_found() -> None:
         ("a//b\n/c", ["a", "/", "c"]),
     ],
 )
-def test_the_longest_text_is_a_word(source: str, words: list[str]) -> None:
-    *found, last = lexer.words(source)
-    assert [text for _, text, _ in found] == words
+def test_the_longest_text_is_a_token(source: str, tokens: list[str]) -> None:
+    *found, last = lexer.tokenize(source)
+    assert [text for _, text, _ in found] == tokens
     assert last == (lexer.END, "", len(source))
 
 
-# --- faults ---
+# --- errors ---
 
 
 @pytest.mark.parametrize(
     ("source", "at", "text"),
     [
-        ("", 0, "the expression ends where a value is expected"),
-        ("  // nothing\n", 13, "the expression ends where a value is expected"),
-        ("a b", 2, "there is 'b' where an operator or the end is expected"),
-        ("a +", 3, "the expression ends where a value is expected"),
-        ("(a", 2, "the expression ends where an operator or ')' is expected"),
-        ("(a]", 2, "there is ']' where an operator or ')' is expected"),
-        ("a)", 1, "there is ')' where an operator or the end is expected"),
-        ("()", 1, "there is ')' where a value is expected"),
-        ("f(a,)", 4, "there is ')' where a value is expected"),
-        ("f(?a)", 2, "there is '?' where a value is expected"),
-        ("f(a b)", 4, "there is 'b' where an operator, ',' or ')' is expected"),
-        ("f(a]", 3, "there is ']' where an operator, ',' or ')' is expected"),
-        ("a(b)(c)", 4, "there is '(' where an operator or the end is expected"),
-        ("a[b", 3, "the expression ends where an operator or ']' is expected"),
-        ("a[b, c]", 3, "there is ',' where an operator or ']' is expected"),
-        ("a[]", 2, "there is ']' where a value is expected"),
-        ("[a b]", 3, "there is 'b' where an operator, ',' or ']' is expected"),
-        ("[a)", 2, "there is ')' where an operator, ',' or ']' is expected"),
-        ("[,a]", 2, "there is 'a' where ']' is expected"),
-        ("[a,,]", 3, "there is ',' where a value is expected"),
-        ("{a}", 2, "there is '}' where an operator or ':' is expected"),
-        ("{a: b: c}", 5, "there is ':' where an operator, ',' or '}' is expected"),
-        ("{a: ?b}", 4, "there is '?' where a value is expected"),
-        ("{,a}", 2, "there is 'a' where '}' is expected"),
-        ("T{1: 2}", 2, "there is '1' where the name of a field is expected"),
-        ("T{in: 2}", 2, "there is 'in' where the name of a field is expected"),
-        ("T{a}", 3, "there is '}' where ':' is expected"),
-        ("T{a: 1 2}", 7, "there is '2' where an operator, ',' or '}' is expected"),
-        ("(a).T{}", 5, "there is '{' where an operator or the end is expected"),
-        ("a.`b`{}", 5, "there is '{' where an operator or the end is expected"),
-        ("a.", 2, "the expression ends where the name of a field is expected"),
-        ("a.in", 2, "there is 'in' where the name of a field is expected"),
-        ("a.true", 2, "there is 'true' where the name of a field is expected"),
-        ("a.1", 1, "there is '.1' where an operator or the end is expected"),
-        ("a.`b`(c)", 5, "there is '(' where an operator or the end is expected"),
-        ("a.?b(c)", 4, "there is '(' where an operator or the end is expected"),
-        (".1.a.(b)", 5, "there is '(' where the name of a field is expected"),
-        (".(a)", 1, "there is '(' where a name is expected"),
-        (".`a`", 1, "there is '`a`' where a name is expected"),
-        ("`a`", 0, "there is '`a`' where a value is expected"),
-        ("in", 0, "there is 'in' where a value is expected"),
-        ("a ? b", 5, "the expression ends where an operator or ':' is expected"),
-        ("a ? b ? c : d : e", 6, "there is '?' where an operator or ':' is expected"),
-        ("a ? b : c : d", 10, "there is ':' where an operator or the end is expected"),
-        ("[a ? b]", 6, "there is ']' where an operator or ':' is expected"),
-        ("!-a", 2, "there is 'a' where a number is expected"),
-        ("!-1u", 2, "there is '1u' where a number is expected"),
-        ("!--1", 2, "there is '-' where a number is expected"),
-        ("-!a", 1, "there is '!' where a value is expected"),
-        ("+1", 0, "there is '+' where a value is expected"),
-        ("a & b", 2, "'&' does not belong to the language: write &&"),
-        ("a = b", 2, "'=' does not belong to the language: write =="),
-        ("a | b", 2, "'|' does not belong to the language: write ||"),
-        ("a;b", 1, "';' does not belong to the language"),
-        ("\u00e9", 0, "'é' does not belong to the language"),
-        ("a\u00a0+ b", 1, r"'\xa0' does not belong to the language"),
-        ("a == 'b", 5, "this string does not end"),
-        ("'a\nb'", 0, "this string does not end"),
-        ("'''a", 2, "this string does not end"),
-        (r"'a\qb'", 0, r"this string has an escape that does not exist or end: \q"),
-        (r"'\400'", 0, r"this string has an escape that does not exist or end: \4"),
-        (r"'\u12'", 0, r"this string has an escape that does not exist or end: \u"),
-        ("a.`b", 2, "a name between backticks has letters, digits and _ . - / or blanks only"),
-        ("a.`é`", 2, "a name between backticks has letters, digits and _ . - / or blanks only"),
-        ("for", 0, "for is reserved and cannot be a name"),
-        ("1 + .if", 4, "if is reserved and cannot be a name"),
-        ("while(1)", 0, "while is reserved and cannot be a name"),
-        ("has(a)", 4, "has() asks for a field: has(a.b)"),
-        ("has(a.?b)", 5, "has() asks for a field: has(a.b)"),
-        ("has(a[b])", 5, "has() asks for a field: has(a.b)"),
-        ("r.all(a.b, p)", 7, "the variable of a macro must be a plain name"),
-        ("r.map(1, p)", 6, "the variable of a macro must be a plain name"),
-        ("r.filter(__result__, p)", 9, "the variable of a macro cannot be called __result__"),
-        ("r.all(x, x, p)", 9, "both variables are called x"),
-        ("r.all(x, 'y', p)", 9, "the variable of a macro must be a plain name"),
-        ("r.exists(x, __result__, p)", 12, "the variable of a macro cannot be called __result__"),
-        ("cel.bind(1, p, q)", 9, "the variable of a macro must be a plain name"),
-        ("a.optMap(x + y, p)", 11, "the variable of a macro must be a plain name"),
-        ("a.optFlatMap(f(), p)", 14, "the variable of a macro must be a plain name"),
-        ("1.sortBy(x, p)", 0, "sortBy() sorts a list, not a literal of another kind"),
-        ("{}.sortBy(x, p)", 0, "sortBy() sorts a list, not a literal of another kind"),
-        ("r.sortBy(1, p)", 9, "the variable of a macro must be a plain name"),
+        ("", 0, "unexpected end of expression, expected an expression"),
+        ("  // nothing\n", 13, "unexpected end of expression, expected an expression"),
+        ("a b", 2, "unexpected 'b', expected an operator or end of expression"),
+        ("a +", 3, "unexpected end of expression, expected an expression"),
+        ("(a", 2, "unexpected end of expression, expected an operator or ')'"),
+        ("(a]", 2, "unexpected ']', expected an operator or ')'"),
+        ("a)", 1, "unexpected ')', expected an operator or end of expression"),
+        ("()", 1, "unexpected ')', expected an expression"),
+        ("f(a,)", 4, "unexpected ')', expected an expression"),
+        ("f(?a)", 2, "unexpected '?', expected an expression"),
+        ("f(a b)", 4, "unexpected 'b', expected an operator, ',' or ')'"),
+        ("f(a]", 3, "unexpected ']', expected an operator, ',' or ')'"),
+        ("a(b)(c)", 4, "unexpected '(', expected an operator or end of expression"),
+        ("a[b", 3, "unexpected end of expression, expected an operator or ']'"),
+        ("a[b, c]", 3, "unexpected ',', expected an operator or ']'"),
+        ("a[]", 2, "unexpected ']', expected an expression"),
+        ("[a b]", 3, "unexpected 'b', expected an operator, ',' or ']'"),
+        ("[a)", 2, "unexpected ')', expected an operator, ',' or ']'"),
+        ("[,a]", 2, "unexpected 'a', expected ']'"),
+        ("[a,,]", 3, "unexpected ',', expected an expression"),
+        ("{a}", 2, "unexpected '}', expected an operator or ':'"),
+        ("{a: b: c}", 5, "unexpected ':', expected an operator, ',' or '}'"),
+        ("{a: ?b}", 4, "unexpected '?', expected an expression"),
+        ("{,a}", 2, "unexpected 'a', expected '}'"),
+        ("T{1: 2}", 2, "unexpected '1', expected a field name"),
+        ("T{in: 2}", 2, "unexpected 'in', expected a field name"),
+        ("T{a}", 3, "unexpected '}', expected ':'"),
+        ("T{a: 1 2}", 7, "unexpected '2', expected an operator, ',' or '}'"),
+        ("(a).T{}", 5, "unexpected '{', expected an operator or end of expression"),
+        ("a.`b`{}", 5, "unexpected '{', expected an operator or end of expression"),
+        ("a.", 2, "unexpected end of expression, expected a field name"),
+        ("a.in", 2, "unexpected 'in', expected a field name"),
+        ("a.true", 2, "unexpected 'true', expected a field name"),
+        ("a.1", 1, "unexpected '.1', expected an operator or end of expression"),
+        ("a.`b`(c)", 5, "unexpected '(', expected an operator or end of expression"),
+        ("a.?b(c)", 4, "unexpected '(', expected an operator or end of expression"),
+        (".1.a.(b)", 5, "unexpected '(', expected a field name"),
+        (".(a)", 1, "unexpected '(', expected an identifier"),
+        (".`a`", 1, "unexpected '`a`', expected an identifier"),
+        ("`a`", 0, "unexpected '`a`', expected an expression"),
+        ("in", 0, "unexpected 'in', expected an expression"),
+        ("a ? b", 5, "unexpected end of expression, expected an operator or ':'"),
+        ("a ? b ? c : d : e", 6, "unexpected '?', expected an operator or ':'"),
+        ("a ? b : c : d", 10, "unexpected ':', expected an operator or end of expression"),
+        ("[a ? b]", 6, "unexpected ']', expected an operator or ':'"),
+        ("!-a", 2, "unexpected 'a', expected a number"),
+        ("!-1u", 2, "unexpected '1u', expected a number"),
+        ("!--1", 2, "unexpected '-', expected a number"),
+        ("-!a", 1, "unexpected '!', expected an expression"),
+        ("+1", 0, "unexpected '+', expected an expression"),
+        ("a & b", 2, "unexpected '&'; use &&"),
+        ("a = b", 2, "unexpected '='; use =="),
+        ("a | b", 2, "unexpected '|'; use ||"),
+        ("a;b", 1, "unexpected ';'"),
+        ("\u00e9", 0, "unexpected 'é'"),
+        ("a\u00a0+ b", 1, r"unexpected '\xa0'"),
+        ("a == 'b", 5, "unterminated string"),
+        ("'a\nb'", 0, "unterminated string"),
+        ("'''a", 2, "unterminated string"),
+        (r"'a\qb'", 0, r"invalid escape sequence in string: \q"),
+        (r"'\400'", 0, r"invalid escape sequence in string: \4"),
+        (r"'\u12'", 0, r"invalid escape sequence in string: \u"),
+        ("a.`b", 2, "a quoted field name consists of letters, digits, spaces and _ . - /"),
+        ("a.`é`", 2, "a quoted field name consists of letters, digits, spaces and _ . - /"),
+        ("for", 0, "for is a reserved identifier"),
+        ("1 + .if", 4, "if is a reserved identifier"),
+        ("while(1)", 0, "while is a reserved identifier"),
+        ("has(a)", 4, "has() needs a field selection such as has(a.b)"),
+        ("has(a.?b)", 5, "has() needs a field selection such as has(a.b)"),
+        ("has(a[b])", 5, "has() needs a field selection such as has(a.b)"),
+        ("r.all(a.b, p)", 7, "macro variable must be a simple identifier"),
+        ("r.map(1, p)", 6, "macro variable must be a simple identifier"),
+        ("r.filter(__result__, p)", 9, "macro variable cannot be named __result__"),
+        ("r.all(x, x, p)", 9, "macro variables must have different names: x"),
+        ("r.all(x, 'y', p)", 9, "macro variable must be a simple identifier"),
+        ("r.exists(x, __result__, p)", 12, "macro variable cannot be named __result__"),
+        ("cel.bind(1, p, q)", 9, "macro variable must be a simple identifier"),
+        ("a.optMap(x + y, p)", 11, "macro variable must be a simple identifier"),
+        ("a.optFlatMap(f(), p)", 14, "macro variable must be a simple identifier"),
+        ("1.sortBy(x, p)", 0, "sortBy() needs a list"),
+        ("{}.sortBy(x, p)", 0, "sortBy() needs a list"),
+        ("r.sortBy(1, p)", 9, "macro variable must be a simple identifier"),
     ],
 )
-def test_fault(source: str, at: int, text: str) -> None:
-    assert faults(source) == [(at, text)]
+def test_syntax_errors(source: str, at: int, text: str) -> None:
+    assert issues(source) == [(at, text)]
 
 
 def test_reserved_names_are_those_of_the_language() -> None:
     for name in RESERVED:
-        assert faults(name) == [(0, f"{name} is reserved and cannot be a name")]
+        assert issues(name) == [(0, f"{name} is a reserved identifier")]
         assert shown(parse(f"a.{name}").root) == f"a.{name}"
 
 
-def test_a_fault_of_the_syntax_hides_neither_what_was_found_before_nor_a_bad_text_after() -> None:
-    assert [at for at, _ in faults("for + 1 2 + #")] == [0, 8, 12]
+def test_a_syntax_error_hides_neither_earlier_issues_nor_a_later_invalid_token() -> None:
+    assert [at for at, _ in issues("for + 1 2 + #")] == [0, 8, 12]
 
 
-def test_faults_are_shown_with_their_line() -> None:
+def test_issues_are_shown_with_their_line() -> None:
     with pytest.raises(CompileError) as caught:
         parse("a &&\n  b +* c")
     assert str(caught.value) == (
-        "2:6: there is '*' where a value is expected\n |   b +* c\n | .....^"
+        "2:6: unexpected '*', expected an expression\n |   b +* c\n | .....^"
     )
 
 
@@ -569,8 +562,8 @@ def test_the_deepest_of_each_kind(kind: str) -> None:
     most, make = _NESTED[kind]
     parse(make(most))
     for more in (most + 1, 4000):
-        ((at, text),) = faults(make(more))
-        assert text == "the expression is nested deeper than 250 levels"
+        ((at, text),) = issues(make(more))
+        assert text == "expression is nested deeper than 250 levels"
         assert 0 < at < len(make(more))
 
 
@@ -591,7 +584,7 @@ def test_the_deepest_of_each_kind(kind: str) -> None:
     ],
     ids=["not", "minus", "and", "or", "list", "map", "call", "type", "blanks", "comment", "string"],
 )
-def test_length_is_no_depth(source: str, count: int) -> None:
+def test_long_expressions_are_not_deep(source: str, count: int) -> None:
     assert sum(1 for _ in nodes(parse(source).root)) == count
 
 
@@ -623,7 +616,7 @@ _LESS = "a" + ".b" * 249
         ],
     ],
 )
-def test_what_does_not_count_as_height(source: str) -> None:
+def test_nodes_that_do_not_count_as_height(source: str) -> None:
     parse(source)
 
 
@@ -643,9 +636,9 @@ def test_what_does_not_count_as_height(source: str) -> None:
         *[f"[].map(x, {_HIGH})", f"{_HIGH}.optMap(x, x)"],
     ],
 )
-def test_what_counts_as_height(source: str) -> None:
-    ((_, text),) = faults(source)
-    assert text == "the expression is nested deeper than 250 levels"
+def test_nodes_that_count_as_height(source: str) -> None:
+    ((_, text),) = issues(source)
+    assert text == "expression is nested deeper than 250 levels"
 
 
 def _deep_in_the_stack(work: Callable[[], object], room: int) -> None:
@@ -661,7 +654,7 @@ def _deep_in_the_stack(work: Callable[[], object], room: int) -> None:
 
 
 @pytest.mark.parametrize("kind", _NESTED)
-def test_depth_takes_no_room_on_the_stack(kind: str) -> None:
+def test_deep_expressions_take_no_room_on_the_stack(kind: str) -> None:
     most, make = _NESTED[kind]
     limit = sys.getrecursionlimit()
     _deep_in_the_stack(lambda: parse(make(most)), room=40)
@@ -688,23 +681,23 @@ def test_depth_takes_no_room_on_the_stack(kind: str) -> None:
         "a" + ".b" * 49_999,
         "1 " * 50_000,
         "[" + "9" * 20 + ",a" * 40_000,
-        "x" * (CODE_POINTS_MAX + 1),
+        "x" * (MAX_CODE_POINTS + 1),
         "\U0001f600" * 100_000,
         "a" + ".optMap(x,x)" * 240,
         "[" + "1," * 9_000 + "].optMap(x,x)" + ".optMap(x,x)" * 20,
     ],
     ids=lambda source: source[:6],
 )
-def test_what_is_hostile_is_refused_in_a_moment(source: str) -> None:
+def test_hostile_expressions_are_rejected_quickly(source: str) -> None:
     begin = time.process_time()
-    assert faults(source)
+    assert issues(source)
     assert time.process_time() - begin < 10
 
 
-def test_long_texts_are_not_read() -> None:
-    parse("x" * CODE_POINTS_MAX)
+def test_long_texts_are_not_parsed() -> None:
+    parse("x" * MAX_CODE_POINTS)
     with pytest.raises(CompileError) as caught:
-        parse("x" * (CODE_POINTS_MAX + 1))
+        parse("x" * (MAX_CODE_POINTS + 1))
     assert "100001 characters" in str(caught.value)
     assert len(str(caught.value)) < 300
 
@@ -712,20 +705,17 @@ def test_long_texts_are_not_read() -> None:
 def test_macros_do_not_multiply_the_tree_without_end() -> None:
     parse("a" + ".optMap(x, x)" * 10)
     parse("[" + f"{'a' + '.optMap(x, x)' * 9}, " * 10 + "]")
-    for source in (
-        "a" + ".optMap(x, x)" * 30,
-        "[" + f"{'a' + '.optMap(x, x)' * 9}, " * 40 + "]",
-    ):
-        ((at, text),) = faults(source)
-        assert text == f"the macros of this expression copy more than {COPIES_MAX} nodes"
+    for source in ("a" + ".optMap(x, x)" * 30, "[" + f"{'a' + '.optMap(x, x)' * 9}, " * 40 + "]"):
+        ((at, text),) = issues(source)
+        assert text == f"macros in this expression copy more than {MAX_COPIES} nodes"
         assert at > 100
 
 
-def test_a_hundred_faults_are_enough() -> None:
-    assert len(faults("[" + "for," * 300 + "]")) == 100
+def test_parsing_ends_after_a_hundred_issues() -> None:
+    assert len(issues("[" + "for," * 300 + "]")) == 100
 
 
-def test_a_selector_is_read_in_far_less_than_a_millisecond() -> None:
+def test_a_selector_is_parsed_in_far_less_than_a_millisecond() -> None:
     def once() -> float:
         begin = time.process_time()
         for _ in range(100):

@@ -1,4 +1,4 @@
-"""Compiled expressions: budgets, deadlines, devices that are not in order, what is kept."""
+"""Compiled expressions: limits of cost and time, invalid devices, caching."""
 
 from __future__ import annotations
 
@@ -8,17 +8,11 @@ from typing import Any
 
 import pytest
 
-from dra_cli.cel_devices import from_data
-from dra_core.cel.deadline import FREQUENCY, Clock
+from dra_cli.inputs.devices import from_data
 from dra_core.cel.devices import DeviceInput, device_input
-from dra_core.cel.faults import (
-    CompileError,
-    CostExceeded,
-    DeadlineExceeded,
-    EvaluationFailed,
-)
-from dra_core.cel.program import MAX_BYTES, compile_derived, compile_selector
-from dra_core.cel.tracker import LIMIT
+from dra_core.cel.errors import CompileError, CostExceeded, DeadlineExceeded, EvaluationFailed
+from dra_core.cel.evaluate.limits import CHECK_INTERVAL, MAX_COST, MAX_LENGTH, Deadline
+from dra_core.cel.program import compile_derived, compile_selector, conjuncts
 from dra_core.model.devices import Device, Version
 from dra_core.names import DeviceName
 
@@ -44,27 +38,27 @@ def test_a_domain_that_no_attribute_has_is_empty() -> None:
     assert compile_selector('device.attributes["x.io"].size() == 0').matches(device())
 
 
-def test_the_deadline_is_looked_at_every_hundred_iterations_and_ends_everything() -> None:
+def test_the_deadline_is_checked_every_hundred_iterations_and_ends_the_evaluation() -> None:
     ticks = itertools.count()
-    clock = Clock(lambda: next(ticks), until=2)
+    clock = Deadline(lambda: next(ticks), until=2)
     with pytest.raises(DeadlineExceeded):
         compile_selector(f"{LOOPS} || true").matches(device(), clock)
     assert next(ticks) == 4  # 0, 1, 2 and 3, which was too late
     counted = compile_selector(f"{LOOPS} || true").evaluate(
-        device(), clock=Clock(lambda: 1.0, until=0.5)
+        device(), deadline=Deadline(lambda: 1.0, until=0.5)
     )
     assert isinstance(counted.error, DeadlineExceeded)
 
 
-def test_a_loop_shorter_than_that_never_asks_the_clock() -> None:
+def test_a_short_loop_never_reads_the_clock() -> None:
     def asked() -> float:
         raise AssertionError
 
-    short = f"lists.range({FREQUENCY - 1}).all(x, x >= 0)"
-    assert compile_selector(short).matches(device(), Clock(asked, until=1))
+    short = f"lists.range({CHECK_INTERVAL - 1}).all(x, x >= 0)"
+    assert compile_selector(short).matches(device(), Deadline(asked, until=1))
 
 
-def test_the_budget_ends_the_evaluation_even_beside_true() -> None:
+def test_the_cost_limit_ends_the_evaluation_even_beside_true() -> None:
     program = compile_selector(f"{LOOPS} || true")
     whole = program.evaluate(device())
     assert whole.error is None
@@ -75,10 +69,10 @@ def test_the_budget_ends_the_evaluation_even_beside_true() -> None:
     assert short.cost == whole.cost
 
 
-def test_an_expression_that_may_cost_too_much_is_counted_when_it_runs() -> None:
+def test_the_cost_limit_holds_for_an_expression_with_a_high_estimate() -> None:
     costly = f"{TEN}.all(d, {TEN}.all(e, {LOOPS.replace('a + b', 'd + e + a + b')}))"
     program = compile_selector(costly)
-    assert program.max_cost > LIMIT
+    assert program.max_cost > MAX_COST
     with pytest.raises(CostExceeded):
         program.matches(device())
 
@@ -93,8 +87,8 @@ def test_an_expression_that_may_cost_too_much_is_counted_when_it_runs() -> None:
         "cel.bind(a, lists.range(9000), {all}.map(x, google.protobuf.ListValue{values: a}) != [])",
     ],
 )
-def test_what_takes_more_memory_than_it_costs_is_refused(made: str) -> None:
-    """The reference shares, or takes gigabytes."""
+def test_evaluations_that_need_more_memory_than_they_cost_are_rejected(made: str) -> None:
+    """cel-go shares memory here, or takes gigabytes."""
     program = compile_selector(
         made.replace("{all}", "lists.range(2000)").replace("{a}", "a" * 3000)
     )
@@ -103,11 +97,11 @@ def test_what_takes_more_memory_than_it_costs_is_refused(made: str) -> None:
         program.matches(device())
 
 
-def test_a_device_beyond_the_limits_of_the_api_is_counted() -> None:
+def test_the_cost_limit_holds_for_a_device_beyond_the_limits_of_the_api() -> None:
     model = 'device.attributes["gpu.example.com"].model'
     text = f'{TEN}.all(a, {TEN}.all(b, !{model}.matches("(a|b|c)*x")))'
     program = compile_selector(text)
-    assert program.max_cost <= LIMIT
+    assert program.max_cost <= MAX_COST
     with pytest.raises(CostExceeded):
         program.matches(device(model="abcdef" * 10_000))
     assert program.matches(device(model="abcdef" * 10))
@@ -137,14 +131,14 @@ def test_the_limit_holds_where_the_estimate_is_too_low(expression: str) -> None:
     tags = 'device.attributes["gpu.example.com"].ss'
     text = expression.replace("{ss}", tags).replace("{all}", "lists.range(90)")
     program = compile_selector(text)
-    assert program.max_cost <= LIMIT
+    assert program.max_cost <= MAX_COST
     subject = device(ss=("abcdefgh" * 8,) * 48)
     assert isinstance(program.evaluate(subject).error, CostExceeded)
     with pytest.raises(CostExceeded):
         program.matches(subject)
 
 
-def test_a_version_that_is_none_fails_every_expression() -> None:
+def test_an_invalid_version_fails_every_expression() -> None:
     broken = device(driverVersion=Version("not a version"))
     runs: list[Callable[[], object]] = [
         lambda: compile_selector("true").matches(broken),
@@ -156,19 +150,19 @@ def test_a_version_that_is_none_fails_every_expression() -> None:
     assert compile_selector("true").evaluate(broken).error is not None
 
 
-def test_the_length_is_counted_in_bytes_before_anything_is_read() -> None:
-    text = '"a' + "ü" * ((MAX_BYTES - 6) // 2) + '"!=""'
-    assert len(text.encode()) == MAX_BYTES + 1
-    with pytest.raises(CompileError, match=f"{MAX_BYTES + 1} bytes"):
+def test_the_length_is_checked_in_bytes_before_parsing() -> None:
+    text = '"a' + "ü" * ((MAX_LENGTH - 6) // 2) + '"!=""'
+    assert len(text.encode()) == MAX_LENGTH + 1
+    with pytest.raises(CompileError, match=f"{MAX_LENGTH + 1} bytes"):
         compile_selector(text)
-    assert compile_selector('"' + "u" * (MAX_BYTES - 6) + '"!=""').matches(device())
+    assert compile_selector('"' + "u" * (MAX_LENGTH - 6) + '"!=""').matches(device())
 
 
 def test_the_place_of_an_error_is_known() -> None:
     with pytest.raises(CompileError) as caught:
         compile_selector("true &&\n  nosuch")
-    (fault,) = caught.value.faults
-    assert fault.offset == len("true &&\n  ")
+    (issue,) = caught.value.issues
+    assert issue.offset == len("true &&\n  ")
     assert str(caught.value).splitlines()[1:] == [" |   nosuch", " | ..^"]
 
 
@@ -199,12 +193,27 @@ def test_values_of_derived_attributes(expression: str, value: object) -> None:
     assert type(found) is type(value)
 
 
-def test_what_compiled_is_kept_and_what_did_not_is_not() -> None:
+def test_compiled_expressions_are_cached() -> None:
     assert compile_selector("1 == 1") is compile_selector("1 == 1")
     assert compile_selector("true") is not compile_derived("true")
     for _ in range(2):
         with pytest.raises(CompileError):
             compile_selector("1 ==")
+
+
+@pytest.mark.parametrize(
+    ("expression", "operands"),
+    [
+        ("a && b", ["a", "b"]),
+        ("a // x\n&& // y\n b", ["a", "b"]),
+        ("a == '&&' && (b && c) && [d && e]", ["a == '&&'", "(b && c)", "[d && e]"]),
+        ("a.?b.orValue(c) && d", ["a.?b.orValue(c)", "d"]),
+        ("a && b || c", ["a && b || c"]),
+        ("a && b ? c : d", ["a && b ? c : d"]),
+    ],
+)
+def test_conditions_that_all_have_to_be_true(expression: str, operands: list[str]) -> None:
+    assert list(conjuncts(expression)) == operands
 
 
 def test_both_forms_of_capacity() -> None:
@@ -220,11 +229,11 @@ def joined(times: int) -> str:
 
 
 def test_copies_are_counted_for_each_evaluation_by_itself() -> None:
-    clock = Clock()
+    clock = Deadline()
     program = compile_selector(joined(2))
     for _ in range(2):
         assert program.matches(device(), clock)
-        assert program.evaluate(device(), clock=clock).error is None
+        assert program.evaluate(device(), deadline=clock).error is None
 
 
 def test_too_many_copies_end_an_evaluation() -> None:

@@ -12,7 +12,7 @@ Left out, because cel-python is wrong or silent there:
 * ``"%d" % …`` and text with numbers: Python's operators show through;
 * ``contains`` of what ``+`` made, which is no text of CEL there any more;
 * time zones and fractions of a second in getters, durations of less than a microsecond;
-* ``"abc".exists(…)``, ``has()`` of what is no map: values where the reference has errors;
+* ``"abc".exists(…)``, ``has()`` of what is no map: values where cel-go has errors;
 * everything that a type check refuses: it has none. So all expressions here are well typed.
 """
 
@@ -31,7 +31,7 @@ from celpy import celtypes
 from celpy.evaluation import CELEvalError
 
 from dra_core.cel.devices import DeviceInput, device_input
-from dra_core.cel.faults import EvaluationFailed, PlanError
+from dra_core.cel.errors import EvaluationFailed, InvalidConstant
 from dra_core.cel.program import compile_selector
 from dra_core.cel.values import Duration, Map, Timestamp, Uint
 from dra_core.model.devices import Device
@@ -71,7 +71,7 @@ def device() -> DeviceInput:
 def ours(expression: str, device: DeviceInput) -> object:
     try:
         return _ours(compile_selector(f"dyn({expression})").value(device))
-    except (EvaluationFailed, PlanError):  # the conversion of a constant fails beforehand
+    except (EvaluationFailed, InvalidConstant):  # the conversion of a constant fails beforehand
         return ERROR
 
 

@@ -7,7 +7,7 @@ from collections import Counter
 
 import pytest
 
-from dra_core.cel.faults import Aborted, EvalError
+from dra_core.cel.errors import Aborted, EvalError
 from dra_core.cel.library import arithmetic, conversions, standard
 from dra_core.cel.values import (
     INT_MAX,
@@ -23,7 +23,8 @@ from dra_core.cel.values import (
 )
 from dra_core.quantity import Quantity
 from dra_core.semver import SemVer
-from dra_testing.cel_dynamic_calls import call, overloads
+from dra_testing.cel_calls import LANGUAGE
+from dra_testing.cel_calls import call_by_name as call
 
 INF, NAN = math.inf, math.nan
 SEMVER = SemverValue(SemVer.parse("1.0.0"))
@@ -31,7 +32,7 @@ QUANTITY = QuantityValue(Quantity.parse("1"))
 
 
 def test_every_overload_is_declared_once() -> None:
-    ids = Counter((o.function, o.id) for o in overloads())
+    ids = Counter((o.function, o.id) for o in LANGUAGE)
     assert set(ids.values()) == {1}
     assert len(ids) == 197
 
@@ -54,13 +55,7 @@ def test_every_overload_is_declared_once() -> None:
             "int",
             True,
         ),
-        (
-            "timestamp_to_seconds_tz",
-            "getSeconds",
-            "google.protobuf.Timestamp string",
-            "int",
-            True,
-        ),
+        ("timestamp_to_seconds_tz", "getSeconds", "google.protobuf.Timestamp string", "int", True),
         ("string_format", "format", "string list(dyn)", "string", True),
         ("list_join_string", "join", "list(string) string", "string", True),
         (
@@ -74,16 +69,16 @@ def test_every_overload_is_declared_once() -> None:
     ],
 )
 def test_signatures(overload: str, function: str, params: str, result: str, member: bool) -> None:
-    found = [o for o in overloads() if (o.id, o.function) == (overload, function)]
+    found = [o for o in LANGUAGE if (o.id, o.function) == (overload, function)]
     assert len(found) == 1
     shown = " ".join(map(str, found[0].params)), str(found[0].result), found[0].member
     assert shown == (params, result, member)
 
 
-def test_what_the_evaluator_does_itself_has_no_function() -> None:
-    own = {o.function for o in overloads() if o.call is None}
+def test_operators_of_the_evaluators_have_no_function() -> None:
+    own = {o.function for o in LANGUAGE if o.call is None}
     assert own == {
-        *("_&&_", "_||_", "_?_:_", "_==_", "_!=_", "_[_]", "_[?_]", "_?._", "or", "orValue"),
+        *("_&&_", "_||_", "_?_:_", "_==_", "_!=_", "_[_]", "_[?_]", "_?._", "or", "orValue")
     }
     named = {o.function for o in conversions.OVERLOADS}
     assert named == standard.CONVERSIONS
@@ -168,7 +163,7 @@ def test_membership(value: Value, container: Value, expected: bool) -> None:
 
 
 @pytest.mark.parametrize("key", [b"a", SEMVER])
-def test_keys_that_end_the_evaluation_of_the_reference(key: Value) -> None:
+def test_keys_on_which_cel_go_panics_abort_the_evaluation(key: Value) -> None:
     with pytest.raises(Aborted):
         call("@in", key, Map.of([("a", 1)]))
 

@@ -10,11 +10,11 @@ import pytest
 
 from dra_core.cel import celtypes
 from dra_core.cel.celtypes import Type
-from dra_core.cel.faults import CostExceeded, EvalError
+from dra_core.cel.check.constants import format_issues
+from dra_core.cel.errors import CostExceeded, EvalError
 from dra_core.cel.library import bounds, strings
-from dra_core.cel.library.format_check import format_faults
 from dra_core.cel.library.text_format import formatted
-from dra_core.cel.syntax import (
+from dra_core.cel.syntax.tree import (
     Call,
     Checked,
     Const,
@@ -36,7 +36,7 @@ from dra_core.cel.values import (
     Uint,
     Value,
 )
-from dra_testing.cel_dynamic_calls import call
+from dra_testing.cel_calls import call_by_name as call
 
 INF, NAN = float("inf"), float("nan")
 
@@ -161,7 +161,7 @@ def test_there_is_no_reverse() -> None:
         ("format", ("%.65535e" * 200, [1.0] * 200)),
     ],
 )
-def test_long_results_are_refused_before_they_are_made(
+def test_long_results_are_rejected_before_they_are_made(
     function: str, args: tuple[Value, ...]
 ) -> None:
     with pytest.raises(CostExceeded, match="cost limit exceeded"):
@@ -175,7 +175,7 @@ def test_the_longest_result() -> None:
     assert len(call("join", ["a" * 10_000] * 1000)) == bounds.MAX_TEXT
 
 
-def test_lists_that_hold_one_another_stay_small() -> None:
+def test_nested_lists_have_a_size_limit() -> None:
     nested: Value = [1]
     for _ in range(64):
         nested = [nested, nested]
@@ -350,10 +350,10 @@ class _Tree:
     def call(self, function: str, target: Node, *args: Node) -> Call:
         return Call(self._next(celtypes.STRING), function, list(args), target)
 
-    def faults(self, root: Node) -> list[tuple[int, str]]:
+    def issues(self, root: Node) -> list[tuple[int, str]]:
         positions = {number: 10 * number for number in self.types}
-        found = format_faults(Checked(Parsed("", root, positions), self.types, {}))
-        return [(fault.offset // 10, fault.text) for fault in found]
+        found = format_issues(Checked(Parsed("", root, positions), self.types, {}))
+        return [(issue.offset // 10, issue.text) for issue in found]
 
     def _next(self, of: Type) -> int:
         number = len(self.types) + 1
@@ -380,11 +380,11 @@ ALL_TYPES: Sequence[Type] = (
 
 
 @pytest.mark.parametrize("verb", KINDS)
-def test_types_that_a_clause_takes(verb: str) -> None:
+def test_types_that_a_clause_accepts(verb: str) -> None:
     taken = []
     for of in ALL_TYPES:
         tree = _Tree()
-        faults = tree.faults(tree.call("format", tree.text(f"%{verb}"), tree.items(tree.node(of))))
+        faults = tree.issues(tree.call("format", tree.text(f"%{verb}"), tree.items(tree.node(of))))
         if not faults:
             taken.append(of.name)
         else:
@@ -393,10 +393,10 @@ def test_types_that_a_clause_takes(verb: str) -> None:
     assert taken == [name for name in (of.name for of in ALL_TYPES) if name in KINDS[verb].split()]
 
 
-def test_what_is_not_known_is_left_to_the_evaluation() -> None:
+def test_values_of_unknown_type_are_checked_at_run_time() -> None:
     tree = _Tree()
     args = tree.items(*[tree.node(celtypes.DYN) for _ in range(8)])
-    assert tree.faults(tree.call("format", tree.text("%s%d%f%e%b%x%X%o"), args)) == []
+    assert tree.issues(tree.call("format", tree.text("%s%d%f%e%b%x%X%o"), args)) == []
 
 
 @pytest.mark.parametrize(
@@ -413,23 +413,23 @@ def test_patterns_that_do_not_fit_their_arguments(pattern: str, count: int, text
     tree = _Tree()
     args = tree.items(*[tree.node(celtypes.INT) for _ in range(count)])
     call = tree.call("format", tree.text(pattern), args)
-    assert tree.faults(call) == [(call.id, text)]
+    assert tree.issues(call) == [(call.id, text)]
     nested = tree.call("trim", tree.call("trim", call))
-    assert tree.faults(nested) == [(call.id, text)]
+    assert tree.issues(nested) == [(call.id, text)]
 
 
-def test_literals_inside_of_arguments_are_looked_into() -> None:
+def test_literals_inside_of_arguments_are_checked() -> None:
     tree = _Tree()
     good, bad = tree.node(celtypes.INT), tree.node(celtypes.QUANTITY)
     args = tree.items(tree.items(good, tree.map((good, tree.items(bad)))))
-    found = tree.faults(tree.call("format", tree.text("%s"), args))
-    assert [fault[0] for fault in found] == [bad.id]
+    found = tree.issues(tree.call("format", tree.text("%s"), args))
+    assert [issue[0] for issue in found] == [bad.id]
 
 
 def test_only_literals_are_checked() -> None:
     tree = _Tree()
     wrong = tree.items(tree.node(celtypes.STRING))
-    assert tree.faults(tree.call("format", tree.text("%d"), wrong))
-    assert not tree.faults(tree.call("format", tree.node(celtypes.STRING), wrong))
-    assert not tree.faults(tree.call("format", tree.text("%d"), tree.node(celtypes.LIST)))
-    assert not tree.faults(tree.call("other", tree.text("%d"), wrong))
+    assert tree.issues(tree.call("format", tree.text("%d"), wrong))
+    assert not tree.issues(tree.call("format", tree.node(celtypes.STRING), wrong))
+    assert not tree.issues(tree.call("format", tree.text("%d"), tree.node(celtypes.LIST)))
+    assert not tree.issues(tree.call("other", tree.text("%d"), wrong))

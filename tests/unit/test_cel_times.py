@@ -8,14 +8,10 @@ from datetime import UTC, datetime, timedelta
 
 import pytest
 
-from dra_core.cel.faults import EvalError
-from dra_core.cel.library.moments import (
-    parse_duration,
-    parse_timestamp,
-    timestamp_text,
-)
+from dra_core.cel.errors import EvalError
+from dra_core.cel.library.time_formats import parse_duration, parse_timestamp, timestamp_text
 from dra_core.cel.values import INT_MAX, INT_MIN, Duration, Timestamp, Value
-from dra_testing.cel_dynamic_calls import call
+from dra_testing.cel_calls import call_by_name as call
 
 SECOND = 10**9
 HOUR = 3600 * SECOND
@@ -77,14 +73,13 @@ def test_fractions(fraction: str, nanos: int, written: str) -> None:
         *["2020-01-01T00:00:00Z\n", "\u0662020-01-01T00:00:00Z", "2020-01-01T00:00:00+02"],
     ],
 )
-def test_what_is_no_timestamp(text: str) -> None:
+def test_invalid_timestamps(text: str) -> None:
     with pytest.raises(EvalError, match="type conversion error from 'string'"):
         call("timestamp", text)
 
 
 @pytest.mark.parametrize(
-    "text",
-    ["0000-02-29T00:00:00Z", "0001-01-01T00:00:00+00:01", "9999-12-31T23:59:59-00:01"],
+    "text", ["0000-02-29T00:00:00Z", "0001-01-01T00:00:00+00:01", "9999-12-31T23:59:59-00:01"]
 )
 def test_timestamps_out_of_range(text: str) -> None:
     with pytest.raises(EvalError, match="timestamp overflow"):
@@ -96,7 +91,7 @@ def test_the_year_10000_can_be_written_with_an_offset() -> None:
     assert timestamp_text(Timestamp(EARLIEST, -3600)) == "0000-12-31T23:00:00-01:00"
 
 
-def test_the_offset_is_no_part_of_the_moment() -> None:
+def test_the_offset_does_not_count_in_comparisons() -> None:
     east, west = (
         parse_timestamp("2020-01-01T02:00:00+02:00"),
         parse_timestamp("2020-01-01T00:00:00Z"),
@@ -153,28 +148,13 @@ def test_durations_as_text(text: str, nanos: int, written: str) -> None:
 @pytest.mark.parametrize(
     "text",
     [
-        *[
-            "",
-            "-",
-            "+",
-            "1",
-            "1.5",
-            ".s",
-            "s",
-            "1d",
-            "1S",
-            "1 s",
-            " 1s",
-            "1s ",
-            "1e3s",
-            "--1s",
-            "1h-1s",
-        ],
+        *["", "-", "+", "1", "1.5", ".s", "s", "1d", "1S", "1 s", " 1s", "1s ", "1e3s", "--1s"],
+        "1h-1s",
         *["1..5s", "1_0s", "9223372036854775808ns", "-9223372036854775809ns", "2562048h"],
         *["9223372036.854775808s", "00", "1m1", "\u0661s", "9" * 5000 + "ns"],
     ],
 )
-def test_what_is_no_duration(text: str) -> None:
+def test_invalid_durations(text: str) -> None:
     with pytest.raises(EvalError, match="type conversion error from 'string'"):
         call("duration", text)
 
@@ -216,7 +196,7 @@ def test_parts_of_a_timestamp(function: str, in_utc: int, in_zones: dict[str, in
         ("+153722867280:0", 1385),
     ],
 )
-def test_offsets_are_not_looked_at_closely(zone: str, minute_of_day: int) -> None:
+def test_unusual_offsets_are_accepted(zone: str, minute_of_day: int) -> None:
     midnight = Timestamp(1_577_836_800 * SECOND)
     assert (
         call("getHours", midnight, zone) * 60 + call("getMinutes", midnight, zone) == minute_of_day
@@ -226,28 +206,10 @@ def test_offsets_are_not_looked_at_closely(zone: str, minute_of_day: int) -> Non
 @pytest.mark.parametrize(
     "zone",
     [
-        *[
-            "Nowhere/X",
-            "../UTC",
-            "/etc/localtime",
-            "\\UTC",
-            "Europe",
-            "europe/berlin",
-            "zone.tab",
-            "Europe/../UTC",
-            "a\0b",
-        ],
-        *[
-            ":",
-            "+1:",
-            ":30",
-            "+a:0",
-            "1:2:3",
-            "99999999999999999999:0",
-            "+1:x",
-            "\u0661:00",
-            "x" * 5000,
-        ],
+        *["Nowhere/X", "../UTC", "/etc/localtime", "\\UTC", "Europe", "europe/berlin", "zone.tab"],
+        *["Europe/../UTC", "a\0b"],
+        *[":", "+1:", ":30", "+a:0", "1:2:3", "99999999999999999999:0", "+1:x", "\u0661:00"],
+        "x" * 5000,
     ],
 )
 @pytest.mark.parametrize("function", ["getHours", "getMilliseconds"])
@@ -320,6 +282,6 @@ def test_parts_of_a_duration(nanos: int, parts: tuple[int, ...]) -> None:
         ("getDate", ("2020-01-01T00:00:00Z",)),
     ],
 )
-def test_what_has_no_such_part(function: str, args: tuple[Value, ...]) -> None:
+def test_values_without_such_a_field(function: str, args: tuple[Value, ...]) -> None:
     with pytest.raises(EvalError, match="no such overload"):
         call(function, *args)

@@ -1,4 +1,4 @@
-"""Profile cpu: NUMA nodes as shared devices that count as cpu of the node."""
+"""Profile cpu: NUMA nodes as shared devices."""
 
 from __future__ import annotations
 
@@ -11,8 +11,8 @@ from dra_core import wire
 from dra_core.errors import PreparationFailed, UnknownDevice
 from dra_core.model.claims import AllocationResult
 from dra_core.names import DeviceName, DriverName, NodeName, PoolName
+from dra_core.publishing.pool_validator import PoolValidator
 from dra_core.quantity import Quantity
-from dra_core.soundness import Soundness
 from dra_driver import api
 from dra_driver.profiles.cpu import CpuProfile
 
@@ -66,10 +66,10 @@ def test_a_device_for_each_node() -> None:
 
 
 @pytest.mark.parametrize("topology", ["1x1", "2x1", "1x2", "2x8", "8x128"])
-def test_what_it_offers_can_be_published(topology: str) -> None:
+def test_its_devices_are_valid(topology: str) -> None:
     (pool,) = profile(topology=topology).pools()
-    sound = Soundness(DriverName("cpu.example.com"), NodeName("n1")).check(pool)
-    assert sound.faults == {}
+    found = PoolValidator(DriverName("cpu.example.com"), NodeName("n1")).validate(pool)
+    assert found.rejected == {}
 
 
 def test_the_topology_is_that_of_the_machine(tmp_path: Path) -> None:
@@ -83,25 +83,25 @@ def test_the_topology_is_that_of_the_machine(tmp_path: Path) -> None:
 
 
 def test_no_cpu_at_all_is_a_failed_discovery(tmp_path: Path) -> None:
-    with pytest.raises(PreparationFailed, match="is sysfs mounted there"):
+    with pytest.raises(PreparationFailed, match="check that sysfs is mounted there"):
         profile(sysfs=str(tmp_path)).pools()
 
 
-def test_containers_learn_what_they_have() -> None:
+def test_containers_get_the_number_of_cpus() -> None:
     made = profile(topology="2x8")
     found = prepared(made, result("numa-1", cpus="2"), result("numa-0"))
     assert found == [{"DRA_CPUS_NUMA_1": "2"}, {"DRA_CPUS_NUMA_0": "8"}]
 
 
-def test_a_device_that_is_not_there_is_named() -> None:
-    with pytest.raises(UnknownDevice, match=r"'numa-7'.*which has: numa-0"):
+def test_an_unknown_device_is_named() -> None:
+    with pytest.raises(UnknownDevice, match=r"no device 'numa-7' \(devices: numa-0"):
         prepared(profile(topology="1x2"), result("numa-7"))
 
 
 @pytest.mark.parametrize(
     ("option", "value"), [("topology", "2"), ("topology", "0x1"), ("sysfs", "sys")]
 )
-def test_options_that_are_wrong(option: str, value: str) -> None:
+def test_invalid_options(option: str, value: str) -> None:
     check = {o.name: o.check for o in CpuProfile.OPTIONS}[option]
     with pytest.raises(ValueError, match="expected"):
         check(value)

@@ -1,4 +1,4 @@
-"""features: which gates a slice depends on, what a server dropped, what to publish instead."""
+"""Feature gates that a slice uses, and what to publish without them."""
 
 from __future__ import annotations
 
@@ -6,7 +6,6 @@ from dataclasses import replace
 
 import pytest
 
-from dra_core import features
 from dra_core.model.devices import (
     AllocatableMapping,
     Capacity,
@@ -19,6 +18,7 @@ from dra_core.model.devices import (
 from dra_core.model.slices import CounterSet, Fallback, Nodes, Pool, PublishedSlice
 from dra_core.model.taints import DeviceTaint
 from dra_core.names import DeviceName, PoolName
+from dra_core.publishing import features
 from dra_core.quantity import Quantity
 
 ONE = Quantity.parse("1")
@@ -56,40 +56,40 @@ def published(*devices: Device, **more: object) -> PublishedSlice:
     return PublishedSlice("00000-x", PoolName("p"), 1, 1, devices, **more)  # type: ignore[arg-type]
 
 
-def names(found: features.Adapted) -> list[str]:
+def names(found: features.AdaptedPool) -> list[str]:
     assert found.pool is not None
     return [device.name for device in found.pool.devices]
 
 
 @pytest.mark.parametrize("gate", BY_GATE)
-def test_a_gate_is_used_dropped_and_named(gate: str) -> None:
+def test_used_and_dropped_gates_of_a_device(gate: str) -> None:
     sent = published(PLAIN, replace(BY_GATE[gate], name=DeviceName("special")))
-    assert features.used(sent) == {gate}
-    assert features.dropped(sent, sent) == set()
+    assert features.used_gates(sent) == {gate}
+    assert features.dropped_gates(sent, sent) == set()
     stored = published(PLAIN, replace(PLAIN, name=DeviceName("special")))
-    assert features.dropped(sent, stored) == {gate}
+    assert features.dropped_gates(sent, stored) == {gate}
     assert features.fields_of(gate)
 
 
-def test_what_the_slice_itself_uses() -> None:
+def test_used_and_dropped_gates_of_the_slice_itself() -> None:
     sets = (CounterSet("set", {"slots": Counter(ONE)}),)
     for gate, sent in {
         "DRAPartitionableDevices": published(shared_counters=sets),
         "DRAPartitionableDevicesType": published(PLAIN, partition_type_attribute="d/x"),
         "DRAOptionalNodeOperations": published(PLAIN, skip_node_operations=("*",)),
     }.items():
-        assert features.used(sent) == {gate}
-        assert features.dropped(sent, published(*sent.devices)) == {gate}
+        assert features.used_gates(sent) == {gate}
+        assert features.dropped_gates(sent, published(*sent.devices)) == {gate}
         assert features.fields_of(gate)
     everywhere = published(nodes=Nodes.EACH_DEVICE)
-    assert features.used(everywhere) == {"DRAPartitionableDevices"}
+    assert features.used_gates(everywhere) == {"DRAPartitionableDevices"}
 
 
-def test_a_gate_dropped_from_one_device_of_many_is_noticed() -> None:
+def test_a_field_dropped_from_one_device_of_many_is_detected() -> None:
     sick = BY_GATE["DRADeviceTaints"]
     sent = published(sick, replace(sick, name=DeviceName("b")))
     stored = published(sick, replace(PLAIN, name=DeviceName("b")))
-    assert features.dropped(sent, stored) == {"DRADeviceTaints"}
+    assert features.dropped_gates(sent, stored) == {"DRADeviceTaints"}
 
 
 @pytest.mark.parametrize("gate", BY_GATE)
@@ -99,18 +99,18 @@ def test_devices_whose_meaning_would_change_are_withheld(gate: str) -> None:
     if gate in WITHHELD:
         assert names(found) == ["plain"]
         assert found.withheld == {"special": gate}
-        assert found.without == {}
+        assert found.stripped == {}
     else:
         assert names(found) == ["plain", "special"]
         assert found.withheld == {}
-        assert found.without == {gate: 1}
+        assert found.stripped == {gate: 1}
     assert found.pool is not None
-    assert features.used(published(*found.pool.devices)) == set()
+    assert features.used_gates(published(*found.pool.devices)) == set()
     assert features.adapt(pool(PLAIN, special), []).pool == pool(PLAIN, special)
 
 
 @pytest.mark.parametrize("gate", BY_GATE)
-def test_a_vendor_may_say_otherwise(gate: str) -> None:
+def test_fallbacks_override_the_default(gate: str) -> None:
     special = BY_GATE[gate]
     kept = features.adapt(pool(special, fallbacks={gate: Fallback.PUBLISH_WITHOUT}), [gate])
     assert kept.pool is not None
@@ -135,7 +135,7 @@ def test_a_replacement_that_still_uses_the_gate_is_stripped() -> None:
     assert found.pool.devices[0].taints == ()
 
 
-def test_a_taint_that_only_informs_does_not_matter() -> None:
+def test_a_device_with_an_informational_taint_is_published_without_it() -> None:
     marked = replace(PLAIN, taints=(DeviceTaint("k", "None"),))
     found = features.adapt(pool(marked), ["DRADeviceTaints"])
     assert names(found) == ["plain"]
@@ -148,39 +148,39 @@ def test_a_list_of_one_value_is_that_value() -> None:
     assert found.pool.devices[0].attributes == {"numaNode": 3}
 
 
-def test_a_policy_alone_goes_without_its_device() -> None:
+def test_a_request_policy_is_stripped_and_its_device_published() -> None:
     device = replace(PLAIN, capacity={"memory": SHARED})
     found = features.adapt(pool(device), ["DRAConsumableCapacity"])
     assert found.pool is not None
     assert found.pool.devices[0].capacity == {"memory": Capacity(ONE)}
 
 
-def test_groups_matter_and_counters_stay_without_them_if_the_vendor_says_so() -> None:
+def test_without_compatibility_groups_a_device_is_withheld_unless_there_is_a_fallback() -> None:
     gate = "DRADeviceCompatibilityGroups"
-    assert features.used(published(GROUPED)) == {gate, "DRAPartitionableDevices"}
+    assert features.used_gates(published(GROUPED)) == {gate, "DRAPartitionableDevices"}
     assert features.adapt(pool(GROUPED), [gate]).withheld == {"plain": gate}
     found = features.adapt(pool(GROUPED, fallbacks={gate: Fallback.PUBLISH_WITHOUT}), [gate])
     assert found.pool is not None
     assert found.pool.devices == (replace(PLAIN, consumes_counters=(CONSUMES,)),)
 
 
-def test_counter_sets_go_with_partitions() -> None:
+def test_counter_sets_are_dropped_without_partitions() -> None:
     sets = (CounterSet("set", {"slots": Counter(ONE)}),)
-    offered = pool(PLAIN, shared_counters=sets, partition_type_attribute="d/x")
-    found = features.adapt(offered, ["DRAPartitionableDevices"])
+    given = pool(PLAIN, shared_counters=sets, partition_type_attribute="d/x")
+    found = features.adapt(given, ["DRAPartitionableDevices"])
     assert found.pool == pool(PLAIN)
-    assert found.without == {"DRAPartitionableDevices": 0}
+    assert found.stripped == {"DRAPartitionableDevices": 0}
 
 
-def test_a_pool_whose_devices_are_nowhere_is_not_published() -> None:
+def test_a_pool_without_node_selection_is_not_published() -> None:
     device = replace(PLAIN, all_nodes=True)
-    offered = pool(device, nodes=Nodes.EACH_DEVICE)
-    assert features.adapt(offered, ["DRAPartitionableDevices"]).pool is None
+    given = pool(device, nodes=Nodes.EACH_DEVICE)
+    assert features.adapt(given, ["DRAPartitionableDevices"]).pool is None
 
 
-def test_what_the_slice_alone_uses_goes() -> None:
-    offered = pool(PLAIN, partition_type_attribute="d/x", skip_node_operations=("*",))
+def test_fields_of_the_slice_itself_are_stripped() -> None:
+    given = pool(PLAIN, partition_type_attribute="d/x", skip_node_operations=("*",))
     missing = ["DRAPartitionableDevicesType", "DRAOptionalNodeOperations"]
-    found = features.adapt(offered, missing)
+    found = features.adapt(given, missing)
     assert found.pool == pool(PLAIN)
-    assert found.without == dict.fromkeys(missing, 0)
+    assert found.stripped == dict.fromkeys(missing, 0)

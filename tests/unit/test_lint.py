@@ -1,16 +1,20 @@
-"""Warnings about what is legal and likely wrong."""
+"""Warnings about objects that are valid and probably wrong."""
 
 from __future__ import annotations
 
 import json
 import re
 from pathlib import Path
+from types import MappingProxyType
 from typing import Any
 
 import pytest
 
-from dra_core import lint, pod_lint, taints, wire
+from dra_core import wire
+from dra_core.lint import objects as lint
+from dra_core.lint import pods
 from dra_core.model.taints import DeviceTaint, DeviceToleration
+from dra_core.pools import taints
 from dra_core.validation import objects
 from dra_core.validation.problems import ErrorType
 from dra_core.validation.servers import Server
@@ -37,10 +41,10 @@ def class_(name: str = "gpu", driver: str = "gpu.example.com") -> Any:
     return body | {"spec": {"selectors": [selector]}}
 
 
-def rule() -> Any:
-    taint = {"key": "sick", "value": "yes", "effect": "NoExecute"}
+def rule(selector: Any = MappingProxyType({"device": "d"}), effect: str = "NoExecute") -> Any:
+    taint = {"key": "sick", "value": "yes", "effect": effect}
     body = {"apiVersion": V1, "kind": "DeviceTaintRule", "metadata": {"name": "r"}}
-    return body | {"spec": {"deviceSelector": {}, "taint": taint}}
+    return body | {"spec": {"deviceSelector": selector, "taint": taint}}
 
 
 def codes(*objects: Any) -> list[str]:
@@ -51,7 +55,7 @@ def messages(*objects: Any) -> str:
     return "\n".join(w.message for w in lint.warnings([wire.read(o) for o in objects]))
 
 
-def test_a_good_set_has_no_warnings() -> None:
+def test_valid_objects_have_no_warnings() -> None:
     assert codes(slice_("a", {"name": "d"}), class_(), claim()) == []
 
 
@@ -59,29 +63,39 @@ def test_a_good_set_has_no_warnings() -> None:
     ("slices", "message"),
     [
         ([slice_("a", count=2)], "incomplete: 1 of 2 slices"),
-        ([slice_("a"), slice_("b")], "has 2 slices where resourceSliceCount says 1"),
-        ([slice_("a", count=2), slice_("b", count=3)], r"disagree on resourceSliceCount \(2, 3\)"),
+        ([slice_("a"), slice_("b")], "has 2 slices, but resourceSliceCount is 1"),
+        (
+            [slice_("a", count=2), slice_("b", count=3)],
+            r"different values of resourceSliceCount \(2, 3\)",
+        ),
         (
             [slice_("a", {"name": "d"}, count=2), slice_("b", {"name": "d"}, count=2)],
-            "invalid: device 'd' is there 2 times",
+            "invalid: has 2 devices named 'd'",
         ),
         (
             [slice_("a", {"name": "d", "consumesCounters": [{"counterSet": "x"}]})],
-            "consumes from counter set 'x', which no slice of the pool has",
+            "consumes counter set 'x', which the pool does not have",
         ),
     ],
 )
-def test_pools_that_nothing_is_allocated_from(slices: list[Any], message: str) -> None:
-    assert set(codes(*slices)) == {"pool"}
+def test_pools_that_the_scheduler_cannot_use(slices: list[Any], message: str) -> None:
+    assert set(codes(*slices)) == {"invalid-pool"}
     assert re.search(message, messages(*slices))
     assert messages(*slices) == messages(*reversed(slices))
+
+
+def test_a_counter_set_in_two_slices() -> None:
+    slices = [slice_(name, count=2) for name in "ab"]
+    for each in slices:
+        each["spec"]["sharedCounters"] = [{"name": "s", "counters": {"c": {"value": "1"}}}]
+    assert "has 2 counter sets named 's'" in messages(*slices)
 
 
 def test_older_generations_do_not_count() -> None:
     assert codes(slice_("a", {"name": "d"}, generation=2), slice_("b", count=5)) == []
 
 
-def test_a_counter_that_its_set_does_not_have() -> None:
+def test_a_counter_that_is_not_in_its_set() -> None:
     consumed = [{"counterSet": "s", "counters": {"x": {"value": "1"}}}]
     counters = slice_("b", count=2)
     counters["spec"]["sharedCounters"] = [{"name": "s", "counters": {"y": {"value": "1"}}}]
@@ -104,13 +118,13 @@ def test_a_derived_attribute_that_hides_a_published_one() -> None:
     assert codes(slice_("a", device), claim(derivedAttributes=[derived])) == ["shadowed-name"]
 
 
-def test_a_class_of_a_driver_that_no_slice_has() -> None:
+def test_a_class_of_a_driver_without_slices() -> None:
     assert codes(class_(driver="nic.example.com")) == [], "nothing is known about slices"
     found = codes(slice_("a", {"name": "d"}), class_(driver="nic.example.com"))
     assert found == ["class-without-devices"]
 
 
-def test_a_class_that_is_not_there() -> None:
+def test_an_unknown_class() -> None:
     assert codes(claim()) == [], "nothing is known about classes"
     assert codes(claim(), class_("other")) == ["unknown-class"]
 
@@ -128,20 +142,45 @@ def test_a_class_that_is_not_there() -> None:
         ({"operator": "Exists", "effect": "NoExecute", "tolerationSeconds": 5}, []),
     ],
 )
-def test_tolerations_that_do_nothing(toleration: dict[str, Any], found: list[str]) -> None:
+def test_tolerations_without_effect(toleration: dict[str, Any], found: list[str]) -> None:
     assert codes(rule(), claim(tolerations=[toleration])) == found
 
 
-def test_without_taints_tolerations_are_not_judged() -> None:
+@pytest.mark.parametrize(
+    ("selector", "effect", "found"),
+    [
+        ({}, "NoExecute", ["taints-every-device"]),
+        ({"driver": None}, "NoExecute", ["taints-every-device"]),
+        ({}, "NoSchedule", []),
+        ({"pool": "p"}, "NoExecute", []),
+        (None, "NoExecute", []),
+    ],
+)
+def test_a_rule_that_evicts_all_pods_with_devices(
+    selector: Any, effect: str, found: list[str]
+) -> None:
+    assert codes(rule(selector, effect)) == found
+
+
+def test_tolerations_are_not_checked_without_taints() -> None:
     assert codes(claim(tolerations=[{"key": "well", "operator": "Exists"}])) == []
 
 
-def test_rules_that_servers_do_not_enforce() -> None:
+def test_documented_rules_that_servers_do_not_enforce() -> None:
     assert codes(claim(tolerations=[{"key": "k", "operator": "Exists"}] * 17)) == [
         "many-tolerations"
     ]
     assert codes(claim(tolerations=[{"key": "k", "operator": "Exists"}] * 16)) == []
     assert codes(claim(tolerations=[{"value": "v"}])) == ["empty-key"]
+    tolerations = [{"key": "k", "operator": "Exists", "effect": "None"}] * 17
+    sub = {"name": "s", "deviceClassName": "gpu", "tolerations": tolerations}
+    several = claim()
+    several["spec"]["devices"]["requests"] = [{"name": "r", "firstAvailable": [sub]}]
+    assert set(codes(several)) == {"many-tolerations", "no-effect"}
+    terms = [{"matchExpressions": [{"key": "zone", "operator": "Exists"}]}] * 2
+    assert codes(slice_("a", {"name": "d", "nodeSelector": {"nodeSelectorTerms": terms}})) == [
+        "several-terms"
+    ]
     policy = {"default": "1", "validRange": {"min": "-1", "max": "8"}}
     device = {"name": "d", "capacity": {"c": {"value": "8", "requestPolicy": policy}}}
     assert codes(slice_("a", device)) == ["negative-minimum"]
@@ -156,7 +195,7 @@ def test_names_of_drivers(driver: str, found: list[str]) -> None:
     assert codes(data) == found
 
 
-def test_an_update_does_not_change_the_kind() -> None:
+def test_an_update_cannot_change_the_kind() -> None:
     (problem,) = objects.validate_update(claim(), class_(), Server())
     assert (problem.field, problem.type) == ("kind", ErrorType.INVALID)
     assert objects.validate_update(class_(), class_(), Server()) == []
@@ -168,7 +207,7 @@ def test_an_empty_key_needs_exists() -> None:
     assert not taints.tolerates(DeviceToleration(), taint)
 
 
-def test_a_resource_in_both_shapes_is_named() -> None:
+def test_a_node_resource_in_the_fields_of_both_versions() -> None:
     data = json.loads(
         (Path(__file__).parents[1] / "data" / "wire" / "objects" / "slice.json").read_text()
     )
@@ -186,7 +225,7 @@ def test_a_resource_in_both_shapes_is_named() -> None:
     ],
 )
 @pytest.mark.parametrize("shape", ["nodeAllocatableResources", "nodeAllocatableResourceMappings"])
-def test_a_pod_that_requests_what_its_claim_brings(
+def test_a_pod_that_requests_a_resource_twice(
     resources: dict[str, Any], found: list[str], shape: str
 ) -> None:
     mapping: dict[str, Any] = {"mapping": {"deviceMultiplier": "8"}}
@@ -195,9 +234,9 @@ def test_a_pod_that_requests_what_its_claim_brings(
     container = {"name": "c", "resources": resources}
     claims = [{"name": "gpu", "resourceClaimName": "c"}]
     pod = {"metadata": {"name": "p"}, "spec": {"resourceClaims": claims, "containers": [container]}}
-    assert [w.code for w in pod_lint.warnings([pod], objects_)] == found
+    assert [w.code for w in pods.warnings([pod], objects_)] == found
 
 
 @pytest.mark.parametrize("pod", [{}, {"spec": 5}, {"spec": {"containers": [5, {"resources": []}]}}])
-def test_a_pod_that_makes_no_sense_is_passed_over(pod: dict[str, Any]) -> None:
-    assert list(pod_lint.warnings([pod], [])) == []
+def test_an_invalid_pod_is_ignored(pod: dict[str, Any]) -> None:
+    assert list(pods.warnings([pod], [])) == []

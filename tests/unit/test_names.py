@@ -34,19 +34,8 @@ def test_bad_pool_names(value: str) -> None:
         names.check_pool_name(value)
 
 
-@pytest.mark.parametrize("value", ["model", "_x", "example.com/model", "a" * 32])
-def test_qualified_names(value: str) -> None:
-    assert names.check_qualified_name("attribute", value) == value
-
-
-@pytest.mark.parametrize("value", ["", "1a", "a-b", "/a", "a" * 33, "Example.com/a", "a/b/c", "x/"])
-def test_bad_qualified_names(value: str) -> None:
-    with pytest.raises(InvalidName, match="attribute"):
-        names.check_qualified_name("attribute", value)
-
-
 @pytest.mark.parametrize("value", ["../x", ".", "", "a/b", "a\0", "x" * 129])
-def test_a_uid_that_could_leave_its_folder_is_refused(value: str) -> None:
+def test_a_uid_with_a_path_is_refused(value: str) -> None:
     with pytest.raises(InvalidName, match="claim UID"):
         names.check_uid("claim UID", value)
 

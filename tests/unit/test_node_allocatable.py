@@ -1,4 +1,4 @@
-"""Node-allocatable resources: 1.36 and 1.37 say the same in two shapes."""
+"""Node-allocatable resources are converted between 1.36 and 1.37."""
 
 from __future__ import annotations
 
@@ -14,7 +14,7 @@ from dra_core.model.devices import (
 )
 from dra_core.model.slices import Pool
 from dra_core.names import DeviceName, PoolName
-from dra_core.node_allocatable import Shaped, accounting, in_shape_of, to_136, to_137
+from dra_core.publishing.node_allocatable import ConvertedPool, accounting, convert, to_136, to_137
 from dra_core.quantity import Quantity
 
 ONE, TWO = Quantity.parse("1"), Quantity.parse("2")
@@ -44,7 +44,7 @@ def test_a_missing_multiplier_is_one_and_without_a_key_it_counts_devices(
     assert to_137(back) == NodeAllocatable(newer)
 
 
-def test_overhead_has_no_form_in_136() -> None:
+def test_overhead_is_not_supported_by_136() -> None:
     overhead = AllocatableOverhead(per_pod=ONE)
     assert to_136(NodeAllocatable(overhead=overhead)) is None
     mapped = NodeAllocatable(AllocatableMapping(device_multiplier=TWO), overhead)
@@ -62,8 +62,8 @@ BOTH = NodeAllocatable(
 
 
 @pytest.mark.parametrize("minor", [35, 36, 37, 38])
-def test_one_description_has_the_shape_of_its_version(minor: int) -> None:
-    (device,) = in_shape_of(sockets(cpu=BOTH), minor).pool.devices
+def test_resources_are_converted_to_the_version(minor: int) -> None:
+    (device,) = convert(sockets(cpu=BOTH), minor).pool.devices
     data = wire.device_to_json(device)
     del data["name"]
     if minor >= 37:
@@ -77,29 +77,29 @@ def test_one_description_has_the_shape_of_its_version(minor: int) -> None:
         assert data == {}
 
 
-def test_what_a_version_cannot_say_is_named() -> None:
-    assert in_shape_of(sockets(cpu=BOTH), 37).lost == ()
-    assert in_shape_of(sockets(cpu=BOTH), 36).lost == (
-        "Kubernetes 1.36 knows no overhead (resource 'cpu')",
+def test_unsupported_parts_are_reported() -> None:
+    assert convert(sockets(cpu=BOTH), 37).unsupported == ()
+    assert convert(sockets(cpu=BOTH), 36).unsupported == (
+        "Kubernetes 1.36 has no overhead (resource 'cpu')",
     )
-    (lost,) = in_shape_of(sockets(cpu=BOTH), 35).lost
+    (lost,) = convert(sockets(cpu=BOTH), 35).unsupported
     assert "1.35 does not count" in lost
     plain = Pool(PoolName("p"), (Device(DeviceName("d")),))
-    assert in_shape_of(plain, 35) == Shaped(plain)
+    assert convert(plain, 35) == ConvertedPool(plain)
 
 
-def test_the_older_description_works_on_the_newer_server() -> None:
+def test_mappings_of_136_are_converted_to_137() -> None:
     older = {"cpu": NodeAllocatableMapping136("cores")}
     pool = Pool(PoolName("p"), (Device(DeviceName("d"), node_allocatable_136=older),))
-    (device,) = in_shape_of(pool, 37).pool.devices
+    (device,) = convert(pool, 37).pool.devices
     assert device.node_allocatable_136 == {}
     assert device.node_allocatable["cpu"].mapping == AllocatableMapping(
         "cores", Quantity.parse("1")
     )
 
 
-def test_who_counts() -> None:
-    assert accounting(35) == "inactive: Kubernetes 1.35 does not have it"
+def test_which_components_count_resources() -> None:
+    assert accounting(35) == "inactive: not supported by Kubernetes 1.35"
     assert accounting(36).startswith("scheduler only")
     assert accounting(37) == "scheduler and kubelet"
     assert accounting(37, "the gate is off") == "inactive: the gate is off"

@@ -1,8 +1,8 @@
-"""evictions: order, pace, backoff and what is left alone, in virtual time."""
+"""Scheduling, order, limits and retries of evictions, in virtual time."""
 
 from __future__ import annotations
 
-from collections.abc import Callable
+from collections.abc import Callable, Collection
 from dataclasses import replace
 from datetime import UTC, datetime, timedelta
 from typing import Any
@@ -10,142 +10,161 @@ from typing import Any
 import pytest
 import structlog.testing
 
-from dra_core.errors import ApiConflict, ApiError, ApiForbidden, ApiNotFound, ApiUnavailable
-from dra_core.eviction import Cause
+from dra_core import times
+from dra_core.claims.eviction import Cause
+from dra_core.errors import (
+    ApiConflict,
+    ApiError,
+    ApiForbidden,
+    ApiInvalid,
+    ApiNotFound,
+    ApiUnavailable,
+    ApiUnreachable,
+    DraError,
+    InvalidObject,
+)
 from dra_core.model.claims import AllocationResult, Consumer
-from dra_core.model.objects import Metadata
+from dra_core.model.objects import Condition, Metadata
 from dra_core.model.taints import (
     DeviceTaint,
     DeviceTaintRule,
     DeviceTaintSelector,
     DeviceToleration,
     RuleSpec,
+    RuleStatus,
 )
 from dra_core.model.usage import ClaimInUse, Pod, PodClaim, SliceTaints
 from dra_core.names import ClaimUID, DeviceName, DriverName, PodUID, PoolName
-from dra_core.wire.lean import CONFIRMED
-from dra_operator.cluster import PODS, RULES, SLICES, Cluster, Preview
-from dra_operator.deallocations import STILL_ALLOCATED
-from dra_operator.evictions import BLOCKED, CANCELLED, EVICTED, Evictions, Limits, World
-from dra_operator.pacing import Backoff, Rate
-from dra_operator.ports import EvictionRefused, Mode, Subject
-from dra_operator.progress import Progress
-from dra_operator.unprepared import DRIVER_MISSING
-from dra_operator.wide_rules import HELD
-from dra_testing.cases import case
+from dra_core.wire.reduced import CONFIRMED
+from dra_operator.cache.cluster import ClusterCache, RulePreview
+from dra_operator.eviction.attempts import EVICTION as EVICTED
+from dra_operator.eviction.attempts import EVICTION_BLOCKED as BLOCKED
+from dra_operator.eviction.controller import CANCELLED, EvictionController, Limits
+from dra_operator.eviction.held_rules import HELD
+from dra_operator.eviction.rule_conditions import EvictionProgress
+from dra_operator.eviction.stuck_objects import DRIVER_MISSING, STILL_ALLOCATED, STUCK
+from dra_operator.process.backoff import Backoff, RateLimiter
+from dra_operator.process.interfaces import Dependencies, EvictionRefused, Mode, Subject
+from dra_operator.process.resources import PODS, RULES, SLICES
 
 T0 = datetime(2026, 1, 1, 12, 0, tzinfo=UTC)
 DRIVER, POOL = DriverName("a.example.com"), PoolName("p")
-EVERY: dict[str, Any] = {"pods_per_second": 1000.0, "pool_share": 1.0, "hold_share": 1.0}
+UNLIMITED: dict[str, Any] = {"pods_per_second": 1000.0, "pool_share": 1.0, "hold_share": 1.0}
 
 
-class Stand:
-    """The use case with a virtual clock, an API that does what it is told, and a log of calls."""
+class Harness:
+    """An eviction controller with a virtual clock and a fake API server."""
 
     def __init__(self, **limits: Any) -> None:
         self.seconds = 0.0
+        #: Seconds, call and pod.
         self.calls: list[tuple[float, str, str]] = []
-        self.told: list[tuple[str, str]] = []
+        #: UID of the object and reason.
+        self.events: list[tuple[str, str]] = []
         self.notes: list[str] = []
-        self.counted: dict[str, float] = {}
-        self.wrong: dict[str, Callable[[], ApiError | None]] = {}
+        self.metrics: dict[str, float] = {}
+        #: Returns the error that a call raises.
+        self.errors: dict[str, Callable[[], DraError | None]] = {}
         self.mode: Mode | None = Mode.EVICT
-        self.leads = True
-        self.confirmed = True
-        self.doubts = 0
+        self.leading = True
+        self.taint_exists = True
+        self.resyncs = 0
         self.woken = False
-        self.evictions = Evictions(
-            Cluster(self.now),
-            World(
+        self.controller = EvictionController(
+            ClusterCache(self.now),
+            Dependencies(
                 pods=self,
                 taints=self,
-                notices=self,
-                measures=self,
+                events=self,
+                metrics=self,
                 clock=self,
-                start=lambda work: work(),
+                submit=lambda work: work(),
                 mode=lambda: self.mode,
-                allowed=lambda: self.leads,
+                may_write=lambda: self.leading,
                 wake=self._wake,
-                doubt=self._doubt,
+                request_resync=self._request_resync,
             ),
-            Limits(**(EVERY | limits)),
+            Limits(**(UNLIMITED | limits)),
         )
 
-    # ports
     def now(self) -> datetime:
         return T0 + timedelta(seconds=self.seconds)
 
     def monotonic(self) -> float:
         return 1000.0 + self.seconds
 
-    def _call(self, what: str, pod: Pod) -> None:
-        self.calls.append((self.seconds, what, pod.uid))
-        error = self.wrong.get(what, lambda: None)()
+    def _call(self, name: str, pod: Pod) -> None:
+        self.calls.append((self.seconds, name, pod.uid))
+        error = self.errors.get(name, lambda: None)()
         if error is not None:
             raise error
 
-    def evict(self, pod: Pod) -> None:
+    def evict(self, pod: Pod, *, dry_run: bool = False) -> None:
+        assert not dry_run
         self._call("evict", pod)
 
-    def mark(self, pod: Pod, message: str) -> None:
+    def set_disruption_target(self, pod: Pod, message: str) -> None:
         self.notes.append(message)
-        self._call("mark", pod)
+        self._call("set condition", pod)
 
     def delete(self, pod: Pod) -> None:
         self._call("delete", pod)
 
-    def confirm(self, cause: Cause) -> bool:
-        self.notes.append(f"confirm {cause}")
-        return self.confirmed
+    def has_taint(self, cause: Cause) -> bool:  # noqa: ARG002
+        return self.taint_exists
 
-    def tell(self, pod: Subject, kind: str, reason: str, note: str) -> None:
-        self.told.append((pod.uid, reason))
+    def record(self, subject: Subject, kind: str, reason: str, note: str) -> None:
+        self.events.append((subject.uid, reason))
         self.notes.append(f"{kind} {note}")
 
     def add(self, name: str, amount: float = 1.0, **labels: str) -> None:
         key = "/".join([name, *labels.values()])
-        self.counted[key] = self.counted.get(key, 0.0) + amount
+        self.metrics[key] = self.metrics.get(key, 0.0) + amount
 
     def set(self, name: str, value: float, **labels: str) -> None:
-        self.counted["/".join([name, *labels.values()])] = value
+        self.metrics["/".join([name, *labels.values()])] = value
 
-    def _doubt(self) -> None:
-        self.doubts += 1
+    def _request_resync(self) -> None:
+        self.resyncs += 1
 
     def _wake(self) -> None:
         self.woken = True
 
-    # steps
-    def put(self, *items: Any) -> None:
+    def update(self, *items: Any) -> None:
         for item in items:
-            self.evictions.apply(item)
+            self.controller.update(item)
+
+    def remove_pods(self, *uids: str) -> None:
+        self.controller.remove(PODS, uids)
 
     def run(self, seconds: float) -> None:
-        """Let the loop run for so long, as the program's thread does."""
+        """Run the main loop for this long."""
         end = self.seconds + seconds
         for _ in range(10_000):
             self.woken = False
-            pause = self.evictions.run_due()
+            pause = self.controller.run_due()
             pause = 0.0 if self.woken else max(pause, 0.001)
             if self.seconds + pause > end:
                 self.seconds = end
                 return
             self.seconds += pause
-        raise AssertionError("the loop does not come to rest")
-
-    def gone(self, *uids: str) -> None:
-        self.evictions.forget(PODS, uids)
+        raise AssertionError("the main loop never pauses")
 
     @property
     def evicted(self) -> list[str]:
-        return [uid for _, what, uid in self.calls if what == "evict"]
+        return [uid for _, name, uid in self.calls if name == "evict"]
 
-    def times(self, what: str = "evict") -> list[float]:
-        return [round(at, 2) for at, name, _ in self.calls if name == what]
+    def times(self, call: str = "evict") -> list[float]:
+        return [round(at, 2) for at, name, _ in self.calls if name == call]
 
 
 def a_pod(uid: str = "u1", **other: Any) -> Pod:
     return replace(Pod("ns", f"pod-{uid}", PodUID(uid), (PodClaim("c"),), node="n"), **other)
+
+
+def shutting_down(uid: str, **other: Any) -> Pod:
+    """After an eviction."""
+    return a_pod(uid, deleting=True, evicted=True, **other)
 
 
 def a_claim(*users: str, device: str = "d", **other: Any) -> ClaimInUse:
@@ -174,13 +193,21 @@ def for_seconds(seconds: int | None) -> DeviceToleration:
     return DeviceToleration("k", "Exists", effect="NoExecute", toleration_seconds=seconds)
 
 
-def shared(stand: Stand, *uids: str, **pod: Any) -> None:
+def shared(harness: Harness, *uids: str, **pod: Any) -> None:
     """Pods that share a claim."""
-    stand.put(a_claim(*uids), *(a_pod(uid, **pod) for uid in uids))
+    harness.update(a_claim(*uids), *(a_pod(uid, **pod) for uid in uids))
 
 
-# -- when ------------------------------------------------------------------------------------------
-@case("EVCT-04")
+def tainted(*uids: str, **limits: Any) -> Harness:
+    """With pods that share a claim, whose device has a taint."""
+    harness = Harness(**limits)
+    shared(harness, *uids)
+    harness.update(a_rule())
+    return harness
+
+
+# -- times
+@pytest.mark.case("EVCT-04")
 @pytest.mark.parametrize(
     ("toleration", "since", "at"),
     [
@@ -193,450 +220,591 @@ def shared(stand: Stand, *uids: str, **pod: Any) -> None:
         (for_seconds(-5), 0.0, [0.0]),
     ],
 )
-def test_a_pod_goes_at_its_moment_whenever_the_operator_was_started(
+def test_a_pod_is_evicted_on_time_whenever_the_operator_was_started(
     toleration: DeviceToleration | None, since: float, at: list[float]
 ) -> None:
-    stand = Stand()
-    stand.put(a_pod(), a_claim("u1", toleration=toleration), a_rule(since=since))
-    stand.run(500)
-    assert stand.times() == at
-    assert stand.told == [("u1", EVICTED)] * len(at)
+    harness = Harness()
+    harness.update(a_pod(), a_claim("u1", toleration=toleration), a_rule(since=since))
+    harness.run(500)
+    assert harness.times() == at
+    assert harness.events == [("u1", EVICTED)] * len(at)
 
 
-@case("EVCT-04")
-def test_a_rule_removed_before_the_moment_cancels_with_an_event() -> None:
-    stand = Stand()
-    stand.put(a_pod(), a_claim("u1", toleration=for_seconds(60)), a_rule())
-    stand.run(59)
-    stand.evictions.forget(RULES, ["r1"])
-    stand.run(500)
-    assert stand.evicted == []
-    assert stand.told == [("u1", CANCELLED)]
+@pytest.mark.parametrize("since", [times.LAST, times.LAST - timedelta(days=9), times.FIRST])
+@pytest.mark.parametrize("seconds", [None, -(2**63), 60, 10**9, 2**63 - 1])
+def test_extreme_times_are_handled(since: datetime, seconds: int | None) -> None:
+    """They affect no other pod."""
+    harness = Harness()
+    harness.update(
+        another_claim("far", for_seconds(seconds)), a_pod("far", claims=(PodClaim("x"),))
+    )
+    shared(harness, "near")
+    taint = DeviceTaint("k", "NoExecute", "", since)
+    extreme = DeviceTaintRule(Metadata(name="r2", uid="r2"), RuleSpec(taint, DeviceTaintSelector()))
+    harness.update(extreme, a_rule(device="d"))
+    harness.run(100)
+    past = since == times.FIRST and seconds in (-(2**63), 60, 10**9)
+    assert sorted(harness.evicted) == (["far", "near"] if past else ["near"])
 
 
-def test_a_second_taint_brings_the_moment_forward() -> None:
-    stand = Stand()
-    stand.put(a_pod(), a_claim("u1", toleration=for_seconds(60)), a_rule())
-    stand.run(10)
+@pytest.mark.case("EVCT-04")
+def test_deleting_a_rule_in_time_cancels_the_eviction_with_an_event() -> None:
+    harness = Harness()
+    harness.update(a_pod(), a_claim("u1", toleration=for_seconds(60)), a_rule())
+    harness.run(59)
+    harness.controller.remove(RULES, ["r1"])
+    harness.run(500)
+    assert harness.evicted == []
+    assert harness.events == [("u1", CANCELLED)]
+
+
+def test_a_second_taint_can_evict_earlier() -> None:
+    harness = Harness()
+    harness.update(a_pod(), a_claim("u1", toleration=for_seconds(60)), a_rule())
+    harness.run(10)
     other = DeviceTaintRule(
         Metadata(name="r2", uid="r2"),
-        RuleSpec(DeviceTaint("other", "NoExecute", "", stand.now()), DeviceTaintSelector()),
+        RuleSpec(DeviceTaint("other", "NoExecute", "", harness.now()), DeviceTaintSelector()),
     )
-    stand.put(other)
-    stand.run(100)
-    assert stand.times() == [10.0]
+    harness.update(other)
+    harness.run(100)
+    assert harness.times() == [10.0]
 
 
-def test_listing_again_forgets_no_deadline_and_repeats_nothing() -> None:
-    stand = Stand()
+def test_a_repeated_list_neither_delays_nor_repeats_an_eviction() -> None:
+    harness = Harness()
     items = [a_pod(), a_claim("u1", toleration=for_seconds(60)), a_rule()]
-    stand.put(*items)
+    harness.update(*items)
     for _ in range(6):
-        stand.run(9)
-        stand.put(*items)
-    stand.run(100)
-    assert stand.times() == [60.0]
+        harness.run(9)
+        harness.update(*items)
+    harness.run(100)
+    assert harness.times() == [60.0]
 
 
-# -- who -------------------------------------------------------------------------------------------
-@case("EVCT-05")
-def test_a_pod_that_goes_by_itself_is_left_alone() -> None:
-    stand = Stand()
-    shared(stand, "u1", "u2", "u3")
-    stand.put(a_rule(since=10.0))
-    stand.put(a_pod("u1", deleting=True))
-    stand.gone("u2")
-    stand.run(100)
-    assert stand.evicted == ["u3"]
-    assert stand.told == [("u3", EVICTED)]
+# -- pods
+@pytest.mark.case("EVCT-05")
+def test_a_pod_that_terminates_anyway_is_not_evicted() -> None:
+    harness = Harness()
+    shared(harness, "u1", "u2", "u3")
+    harness.update(a_rule(since=10.0))
+    harness.update(a_pod("u1", deleting=True))
+    harness.remove_pods("u2")
+    harness.run(100)
+    assert harness.evicted == ["u3"]
+    assert harness.events == [("u3", EVICTED)]
 
 
-@case("EVCT-05")
+@pytest.mark.case("EVCT-05")
 @pytest.mark.parametrize("error", [ApiNotFound("no pod"), ApiConflict("another UID")])
-def test_a_pod_that_is_gone_or_replaced_is_not_tried_again(error: ApiError) -> None:
-    stand = Stand()
-    stand.wrong["evict"] = lambda: error
-    shared(stand, "u1")
-    stand.put(a_rule())
-    stand.run(500)
-    assert stand.evicted == ["u1"]
-    assert stand.told == []
-    assert stand.doubts == 1
+def test_a_pod_that_is_gone_or_replaced_is_not_evicted_again(error: ApiError) -> None:
+    harness = tainted("u1")
+    harness.errors["evict"] = lambda: error
+    harness.run(10)
+    assert harness.resyncs == 1
+    harness.remove_pods("u1")  # by the resync
+    harness.run(500)
+    assert harness.evicted == ["u1"]
+    assert harness.events == []
 
 
-def test_the_least_important_and_youngest_go_first() -> None:
-    stand = Stand(pods_per_second=1.0)
-    stand.put(a_claim("old", "young", "vip", "poor"))
-    stand.put(
+def test_the_youngest_pods_with_the_lowest_priority_are_evicted_first() -> None:
+    harness = Harness(pods_per_second=1.0)
+    harness.update(a_claim("old", "young", "vip", "poor"))
+    harness.update(
         a_pod("vip", priority=1000, created=T0),
         a_pod("old", created=T0 - timedelta(days=2)),
         a_pod("young", created=T0 - timedelta(days=1)),
         a_pod("poor", priority=-5, created=T0 - timedelta(days=9)),
     )
-    stand.put(a_rule())
-    stand.run(10)
-    assert stand.evicted == ["poor", "young", "old", "vip"]
+    harness.update(a_rule())
+    harness.run(10)
+    assert harness.evicted == ["poor", "young", "old", "vip"]
 
 
-def test_observing_evicts_and_tells_nobody() -> None:
-    stand = Stand()
-    stand.mode = Mode.OBSERVE
-    shared(stand, "u1", "u2")
-    stand.put(a_rule())
-    stand.run(500)
-    stand.evictions.forget(RULES, ["r1"])
-    stand.run(500)
-    assert (stand.calls, stand.told) == ([], [])
-    assert stand.counted["observed_total"] == 2
+def test_mode_observe_evicts_no_pod_and_writes_no_event() -> None:
+    harness = tainted("u1", "u2")
+    harness.mode = Mode.OBSERVE
+    harness.run(500)
+    harness.controller.remove(RULES, ["r1"])
+    harness.run(500)
+    assert (harness.calls, harness.events) == ([], [])
+    assert harness.metrics["evictions_observed_total"] == 2
 
 
-def test_only_the_leader_evicts_and_a_new_one_goes_on_where_the_old_one_was() -> None:
-    stand = Stand()
-    stand.leads = False
-    shared(stand, "u1")
-    stand.put(a_rule())
-    stand.run(100)
-    assert stand.calls == []
-    stand.leads = True
-    stand.run(1)
-    assert stand.evicted == ["u1"]
+def test_only_the_leader_evicts_and_a_new_leader_continues() -> None:
+    harness = tainted("u1")
+    harness.leading = False
+    harness.run(100)
+    assert harness.calls == []
+    harness.leading = True
+    harness.run(1)
+    assert harness.evicted == ["u1"]
 
 
-def test_a_taint_that_the_server_does_not_confirm_evicts_nobody() -> None:
-    stand = Stand()
-    stand.confirmed = False
-    shared(stand, "u1")
-    stand.put(a_rule())
-    stand.run(20)
-    assert stand.evicted == []
-    assert stand.doubts > 0
-    stand.confirmed = True
-    stand.run(60)
-    assert stand.evicted == ["u1"]
+def test_a_taint_that_no_longer_exists_on_the_server_evicts_no_pod() -> None:
+    harness = tainted("u1")
+    harness.taint_exists = False
+    harness.run(20)
+    assert harness.evicted == []
+    assert harness.resyncs > 0
+    harness.taint_exists = True
+    harness.run(60)
+    assert harness.evicted == ["u1"]
 
 
-# -- how fast --------------------------------------------------------------------------------------
+# -- limits
 def most_within(times: list[float], seconds: float) -> int:
     return max(sum(1 for t in times if start <= t < start + seconds) for start in times)
 
 
 @pytest.mark.parametrize(("rate", "window", "most"), [(20.0, 1.0, 20), (0.5, 2.0, 1)])
-def test_the_rate_holds_within_any_window(rate: float, window: float, most: int) -> None:
-    stand = Stand(pods_per_second=rate)
+def test_the_rate_is_not_exceeded_within_any_window(rate: float, window: float, most: int) -> None:
     uids = [f"u{n:03}" for n in range(100)]
-    shared(stand, *uids)
-    stand.put(a_rule())
-    stand.run(400)
-    assert sorted(stand.evicted) == uids
-    assert most_within(stand.times(), window) == most
-    assert stand.times()[0] == 0.0
+    harness = tainted(*uids, pods_per_second=rate)
+    harness.run(400)
+    assert sorted(harness.evicted) == uids
+    assert most_within(harness.times(), window) == most
+    assert harness.times()[0] == 0.0
 
 
-def test_a_rate_takes_what_it_is_given() -> None:
-    rate = Rate(2.5)
-    assert rate.next_at(5.0) == 5.0
-    rate.start(5.0)
-    rate.start(5.5)
-    assert rate.next_at(5.5) == 6.0
+def test_the_rate_need_not_be_a_whole_number() -> None:
+    rate = RateLimiter(2.5)
+    assert rate.next_start(5.0) == 5.0
+    rate.record_start(5.0)
+    rate.record_start(5.5)
+    assert rate.next_start(5.5) == 6.0
 
 
 @pytest.mark.parametrize(("pods", "share", "most"), [(40, 0.25, 10), (3, 0.25, 1), (8, 1.0, 8)])
-def test_only_a_share_of_a_pool_is_on_its_way_out(pods: int, share: float, most: int) -> None:
-    stand = Stand(pool_share=share)
+def test_only_a_share_of_a_pool_terminates_at_a_time(pods: int, share: float, most: int) -> None:
     uids = [f"u{n:02}" for n in range(pods)]
-    shared(stand, *uids)
-    stand.put(a_rule())
-    stand.run(30)
-    assert len(stand.evicted) == most, "nobody is gone yet"
-    stand.put(*(a_pod(uid, deleting=True) for uid in stand.evicted))
-    stand.run(30)
-    assert len(stand.evicted) == most, "terminating is not gone"
-    left, waiting = pods, stand.evicted
-    while len(stand.evicted) < pods:
-        stand.gone(waiting.pop(0))
+    harness = tainted(*uids, pool_share=share)
+    harness.run(30)
+    assert len(harness.evicted) == most, "no pod has terminated yet"
+    harness.update(*(shutting_down(uid, grace_seconds=280) for uid in harness.evicted))
+    harness.run(30)
+    assert len(harness.evicted) == most, "terminating pods count"
+    left, waiting = pods, harness.evicted
+    while len(harness.evicted) < pods:
+        harness.remove_pods(waiting.pop(0))
         left -= 1
-        before = len(stand.evicted)
-        stand.run(3)
-        waiting += stand.evicted[before:]
+        before = len(harness.evicted)
+        harness.run(3)
+        waiting += harness.evicted[before:]
         assert len(waiting) <= max(1, share * left)
 
 
-def test_pods_that_an_earlier_leader_evicted_count_in_the_share() -> None:
-    stand = Stand(pool_share=0.25)
+def test_pods_that_an_earlier_leader_evicted_count_toward_the_share() -> None:
+    harness = Harness(pool_share=0.25)
     uids = [f"u{n}" for n in range(40)]
-    shared(stand, *uids)
-    stand.put(*(a_pod(uid, deleting=True) for uid in uids[:8]), a_rule())
-    stand.run(10)
-    assert len(stand.evicted) == 2, "ten are on their way"
-    stand.gone(*uids[:8])
-    stand.run(10)
-    assert len(stand.evicted) == 8, "a quarter of the 32 that are left"
+    shared(harness, *uids)
+    harness.update(*(shutting_down(uid) for uid in uids[:8]), a_rule())
+    harness.run(10)
+    assert len(harness.evicted) == 2, "ten pods are terminating"
+    harness.remove_pods(*uids[:8])
+    harness.run(10)
+    assert len(harness.evicted) == 8, "a quarter of the 32 that are left"
+
+
+def evicted_within(
+    harness: Harness, seconds: int, hanging: Collection[str], **pod: Any
+) -> list[str]:
+    """Evicted pods terminate after a second, except those in ``hanging``."""
+    for _ in range(seconds):
+        for uid in set(harness.evicted):
+            if uid in hanging:
+                harness.update(shutting_down(uid, **pod))
+            else:
+                harness.remove_pods(uid)
+        harness.run(1)
+    return harness.evicted
+
+
+@pytest.mark.parametrize(
+    ("pod", "seconds", "why"),
+    [
+        ({"finalizers": ("example.com/keep",)}, 15, "it has the finalizers example.com/keep"),
+        ({"grace_seconds": 30}, 45, "the kubelet of node n is running"),
+        ({"grace_seconds": 3600}, 300, "its grace period is 3600 s"),
+    ],
+    ids=["finalizer", "no kubelet", "an hour of grace"],
+)
+def test_a_pod_that_does_not_terminate_delays_others_for_a_limited_time_and_is_reported(
+    pod: dict[str, Any], seconds: int, why: str
+) -> None:
+    uids = [f"u{n}" for n in range(7)]
+    harness = tainted(*uids, pool_share=0.25)
+    assert evicted_within(harness, seconds, {"u0"}, **pod) == ["u0"]
+    assert sorted(evicted_within(harness, 15, {"u0"}, **pod)) == uids
+    assert [uid for uid, reason in harness.events if reason == STUCK] == ["u0"]
+    (note,) = [note for note in harness.notes if "pod ns/pod-u0 has not terminated" in note]
+    assert why in note
+    assert harness.metrics["pods_stuck"] == 1
+
+
+def test_pods_that_terminate_for_other_reasons_do_not_count_toward_the_share() -> None:
+    """Ten pods of the pool restart, also on the tainted device."""
+    harness = Harness(pool_share=0.25)
+    restarting = [f"u{n}" for n in range(10)]
+    harness.update(
+        a_claim(*restarting), *(a_pod(u, deleting=True, grace_seconds=600) for u in restarting)
+    )
+    harness.update(another_claim("broken"), a_pod("broken", claims=(PodClaim("x"),)))
+    harness.update(a_rule())
+    harness.run(1)
+    assert harness.evicted == ["broken"]
+    harness.run(600)
+    assert STUCK not in [reason for _, reason in harness.events], "they were not evicted"
 
 
 def test_each_rule_and_pool_has_a_share_of_its_own() -> None:
-    stand = Stand()
-    stand.evictions = Evictions(
-        Cluster(stand.now), stand.evictions._world, Limits(pods_per_second=1000.0)
+    harness = Harness()
+    harness.controller = EvictionController(
+        ClusterCache(harness.now), harness.controller._dependencies, Limits(pods_per_second=1000.0)
     )
     for number, pool in enumerate(["p", "q"]):
         result = AllocationResult("r", DRIVER, PoolName(pool), DeviceName("d"))
         uids = [f"{pool}{n}" for n in range(8)]
         consumers = tuple(Consumer("pods", uid, uid) for uid in uids)
-        stand.put(ClaimInUse("ns", pool, ClaimUID(pool), (result,), consumers))
-        stand.put(*(a_pod(uid, claims=(PodClaim(pool),)) for uid in uids))
-        stand.put(a_rule(f"r{number}", pool=pool))
-    stand.run(5)
-    assert sorted(uid[0] for uid in stand.evicted) == ["p", "p", "q", "q"]
+        harness.update(ClaimInUse("ns", pool, ClaimUID(pool), (result,), consumers))
+        harness.update(*(a_pod(uid, claims=(PodClaim(pool),)) for uid in uids))
+        harness.update(a_rule(f"r{number}", pool=pool))
+    harness.run(5)
+    assert sorted(uid[0] for uid in harness.evicted) == ["p", "p", "q", "q"]
 
 
-# -- when it does not work -------------------------------------------------------------------------
+# -- errors
 def blocked(retry_after: float = 0.0) -> Callable[[], ApiError]:
     return lambda: EvictionRefused("429: would violate the budget", retry_after)
 
 
-def test_a_budget_that_says_no_is_asked_again_with_growing_pauses_and_told_once() -> None:
-    stand = Stand()
-    stand.wrong["evict"] = blocked()
-    shared(stand, "u1")
-    stand.put(a_rule())
-    stand.run(200)
-    assert stand.times() == [0.0, 1.0, 3.0, 7.0, 15.0, 31.0, 63.0, 123.0, 183.0]
-    del stand.wrong["evict"]
-    stand.run(100)
-    assert stand.told == [("u1", BLOCKED), ("u1", EVICTED)]
-    assert stand.times("delete") == []
+def test_a_blocked_eviction_is_retried_with_growing_pauses_and_reported_once() -> None:
+    harness = tainted("u1")
+    harness.errors["evict"] = blocked()
+    harness.run(200)
+    assert harness.times() == [0.0, 1.0, 3.0, 7.0, 15.0, 31.0, 63.0, 123.0, 183.0]
+    del harness.errors["evict"]
+    harness.run(100)
+    assert harness.events == [("u1", BLOCKED), ("u1", EVICTED)]
+    assert harness.times("delete") == []
 
 
-def test_the_servers_wish_for_a_pause_is_followed() -> None:
-    stand = Stand()
-    stand.wrong["evict"] = blocked(10.0)
-    shared(stand, "u1")
-    stand.put(a_rule())
-    stand.run(35)
-    assert stand.times() == [0.0, 10.0, 20.0, 30.0]
+def test_retry_after_is_honored() -> None:
+    harness = tainted("u1")
+    harness.errors["evict"] = blocked(10.0)
+    harness.run(35)
+    assert harness.times() == [0.0, 10.0, 20.0, 30.0]
 
 
-def test_a_blocked_pod_takes_no_room_from_others() -> None:
-    stand = Stand(pool_share=0.25)
+def test_a_blocked_pod_does_not_count_toward_the_share() -> None:
+    harness = tainted("u1", "u2", pool_share=0.25)
     answers = iter([blocked()()])
-    stand.wrong["evict"] = lambda: next(answers, None)
-    shared(stand, "u1", "u2")
-    stand.put(a_rule())
-    stand.run(0.5)
-    assert stand.evicted == ["u1", "u2"]
+    harness.errors["evict"] = lambda: next(answers, None)
+    harness.run(0.5)
+    assert harness.evicted == ["u1", "u2"]
 
 
-def test_a_pod_is_deleted_once_its_time_for_eviction_is_over() -> None:
-    stand = Stand(delete_after=30.0)
-    stand.wrong["evict"] = blocked(7.0)
-    shared(stand, "u1")
-    stand.put(a_rule(since=5.0))
-    stand.run(200)
-    assert [(at, what) for at, what, _ in stand.calls[-3:]] == [
+def test_a_pod_that_cannot_be_evicted_in_time_is_deleted() -> None:
+    harness = Harness(delete_after=30.0)
+    harness.errors["evict"] = blocked(7.0)
+    shared(harness, "u1")
+    harness.update(a_rule(since=5.0))
+    harness.run(200)
+    assert [(at, what) for at, what, _ in harness.calls[-3:]] == [
         (35.0, "evict"),
-        (35.0, "mark"),
+        (35.0, "set condition"),
         (35.0, "delete"),
     ]
-    assert stand.times("delete") == [35.0]
-    because = "because k:NoExecute of DeviceTaintRule r1 on a.example.com/p/d (claim c) is not"
-    assert [note for note in stand.notes if because in note] == [
-        f"Warning is to go {because} tolerated; it cannot be evicted now: {blocked()()}",
-        f"deleted {because} tolerated",
-        f"Normal evicted {because} tolerated",
+    assert harness.times("delete") == [35.0]
+    cause = "k:NoExecute of DeviceTaintRule r1 on a.example.com/p/d (claim c) is not tolerated"
+    assert harness.notes == [
+        f"Warning {cause}, but the eviction failed: {blocked()()}",
+        f"deleted because {cause}",
+        f"Normal evicted because {cause}",
     ]
 
 
-def test_other_failures_are_tried_again_too() -> None:
-    stand = Stand()
+def test_other_errors_are_retried_too() -> None:
+    harness = tainted("u1")
     answers = iter([ApiForbidden("403"), ApiError("418"), ApiUnavailable("503"), None])
-    stand.wrong["evict"] = lambda: next(answers)
-    shared(stand, "u1")
-    stand.put(a_rule())
-    stand.run(100)
-    assert stand.times() == [0.0, 1.0, 3.0, 7.0]
-    assert stand.told == [("u1", EVICTED)]
+    harness.errors["evict"] = lambda: next(answers)
+    harness.run(100)
+    assert harness.times() == [0.0, 1.0, 3.0, 7.0]
+    assert harness.events == [("u1", EVICTED)]
 
 
-def test_after_a_long_outage_a_pod_goes_soon() -> None:
-    stand = Stand()
-    stand.wrong["evict"] = lambda: ApiUnavailable("no answer") if stand.seconds < 250 else None
-    shared(stand, "u1")
-    stand.put(a_rule())
-    stand.run(400)
-    assert 250.0 <= stand.times()[-1] <= 260.0
-    assert stand.told == [("u1", EVICTED)]
+@pytest.mark.parametrize(
+    "error",
+    [
+        ApiUnavailable("500: more than one PodDisruptionBudget"),
+        ApiUnavailable("no answer: a webhook hangs"),
+        ApiForbidden("403: denied by a webhook"),
+        ApiInvalid("422: invalid"),
+        ApiNotFound("404: denied by a webhook with this status"),
+        InvalidObject("DeviceTaintRule 'r1': spec is missing"),
+    ],
+)
+def test_a_lasting_error_is_reported_in_an_event_on_the_pod(error: DraError) -> None:
+    harness = tainted("u1")
+    harness.errors["evict"] = lambda: error
+    harness.run(120)
+    assert harness.events == [("u1", BLOCKED)]
+    assert [n for n in harness.notes if n.endswith(f", but the eviction failed: {error}")]
+    harness.run(3600)
+    assert len(harness.events) > 1, "API servers keep Events for an hour"
 
 
-def test_a_rule_removed_while_a_pod_is_blocked_cancels() -> None:
-    stand = Stand()
-    stand.wrong["evict"] = blocked()
-    shared(stand, "u1")
-    stand.put(a_rule())
-    stand.run(2)
-    stand.evictions.forget(RULES, ["r1"])
-    del stand.wrong["evict"]
-    stand.run(100)
-    assert stand.times() == [0.0, 1.0]
-    assert stand.told == [("u1", BLOCKED), ("u1", CANCELLED)]
+def test_an_error_right_after_an_outage_is_not_reported() -> None:
+    harness = tainted("u1")
+    answers = iter([*[ApiUnreachable("no connection")] * 9, ApiUnavailable("503: starting")])
+    harness.errors["evict"] = lambda: next(answers, None)
+    harness.run(200)
+    assert harness.events == [("u1", EVICTED)]
 
 
-def test_backoff_doubles_up_to_its_most() -> None:
+def test_each_type_of_error_is_reported() -> None:
+    harness = Harness()
+    harness.errors["evict"] = lambda: (
+        blocked()() if harness.seconds < 30 else ApiUnavailable("500: two budgets")
+    )
+    shared(harness, "u1")
+    harness.update(a_rule())
+    harness.run(100)
+    assert [note.rpartition(": ")[2] for note in harness.notes if "eviction failed" in note] == [
+        "would violate the budget",
+        "two budgets",
+    ]
+
+
+def test_a_pod_whose_eviction_is_forbidden_is_deleted_in_time_too() -> None:
+    harness = tainted("u1", delete_after=30.0)
+    harness.errors["evict"] = lambda: ApiForbidden("403: denied by a webhook")
+    harness.run(200)
+    assert harness.times("delete") == [30.0]
+
+
+def test_a_pod_is_evicted_soon_after_a_long_outage() -> None:
+    harness = tainted("u1")
+    harness.errors["evict"] = lambda: ApiUnreachable("no answer") if harness.seconds < 250 else None
+    harness.run(400)
+    assert 250.0 <= harness.times()[-1] <= 260.0
+    assert harness.events == [("u1", EVICTED)]
+
+
+def test_deleting_a_rule_cancels_a_blocked_eviction() -> None:
+    harness = tainted("u1")
+    harness.errors["evict"] = blocked()
+    harness.run(2)
+    harness.controller.remove(RULES, ["r1"])
+    del harness.errors["evict"]
+    harness.run(100)
+    assert harness.times() == [0.0, 1.0]
+    assert harness.events == [("u1", BLOCKED), ("u1", CANCELLED)]
+
+
+def test_backoff_doubles_up_to_its_maximum() -> None:
     backoff = Backoff(1.0, 60.0)
-    assert [backoff.pause(n) for n in (1, 2, 3, 7, 1000)] == [1.0, 2.0, 4.0, 60.0, 60.0]
-    assert backoff.pause(1, 10.0) == 10.0
+    assert [backoff.delay(n) for n in (1, 2, 3, 7, 1000)] == [1.0, 2.0, 4.0, 60.0, 60.0]
+    assert backoff.delay(1, 10.0) == 10.0
 
 
-def test_the_states_of_pods_are_measured() -> None:
-    stand = Stand(pool_share=0.5)
-    shared(stand, "u1", "u2")
-    stand.put(a_rule())
-    stand.run(2)
-    stand.evictions.run_due()
-    assert stand.counted["pods/in flight"] == 1
-    assert stand.counted["pods/ready"] == 1
-    stand.gone("u1")
-    stand.run(2)
-    assert stand.counted["pods_gone_total"] == 1
+def test_metrics_show_the_states_of_evictions() -> None:
+    harness = tainted("u1", "u2", pool_share=0.5)
+    harness.run(2)
+    harness.controller.run_due()
+    assert harness.metrics["evictions/terminating"] == 1
+    assert harness.metrics["evictions/due"] == 1
+    harness.remove_pods("u1")
+    harness.run(2)
+    assert harness.metrics["pods_terminated_total"] == 1
 
 
-@case("EVCT-03")
-def test_a_rule_for_too_many_pods_waits_for_a_confirmation() -> None:
-    stand = Stand(hold_share=0.2)
-    shared(stand, *(f"u{n}" for n in range(40)))
+@pytest.mark.case("EVCT-03")
+def test_a_rule_for_too_many_pods_is_held_until_it_is_confirmed() -> None:
+    harness = Harness(hold_share=0.2)
+    shared(harness, *(f"u{n}" for n in range(40)))
     others = [a_pod(f"o{n}", claims=(PodClaim("other"),)) for n in range(10)]
-    stand.put(*others, a_rule())
-    stand.run(60)
-    assert stand.evicted == []
-    assert stand.told == [("r1", HELD)], "once, on the rule"
-    assert "40 of the 50 pods that use devices would be evicted" in stand.notes[-1]
-    assert stand.evictions.progress("r1") == Progress(40, 0, 1, 0, held=True)
+    harness.update(*others, a_rule())
+    harness.run(60)
+    assert harness.evicted == []
+    assert harness.events == [("r1", HELD)], "once, about the rule"
+    assert "would evict 40 of the 50 pods that use devices" in harness.notes[-1]
+    assert harness.controller.progress("r1") == EvictionProgress(40, 0, 1, 0, held=True)
     rule = a_rule()
-    stand.put(replace(rule, metadata=replace(rule.metadata, annotations={CONFIRMED: "true"})))
-    stand.run(5)
-    assert len(stand.evicted) == 40
-    assert not stand.evictions.progress("r1").held
+    harness.update(replace(rule, metadata=replace(rule.metadata, annotations={CONFIRMED: "true"})))
+    harness.run(5)
+    assert len(harness.evicted) == 40
+    assert not harness.controller.progress("r1").held
 
 
-@case("EVCT-03")
-def test_few_pods_and_taints_of_slices_are_never_held() -> None:
-    stand = Stand(hold_share=0.0)
-    shared(stand, *(f"u{n}" for n in range(10)))
-    stand.put(a_rule())
-    stand.run(5)
-    assert len(stand.evicted) == 10
+@pytest.mark.case("EVCT-03")
+def test_a_rule_for_few_pods_is_never_held() -> None:
+    harness = tainted(*(f"u{n}" for n in range(10)), hold_share=0.0)
+    harness.run(5)
+    assert len(harness.evicted) == 10
 
 
-def test_other_rules_go_on_while_one_is_held() -> None:
-    stand = Stand(hold_share=0.5)
-    shared(stand, *(f"u{n}" for n in range(40)))
-    stand.put(another_claim("x"), a_pod("x", claims=(PodClaim("x"),)))
-    stand.put(a_rule(device="d"), a_rule("r2", device="e"))
-    stand.run(5)
-    assert stand.evicted == ["x"]
+def test_a_held_rule_does_not_affect_other_rules() -> None:
+    harness = Harness(hold_share=0.5)
+    shared(harness, *(f"u{n}" for n in range(40)))
+    harness.update(another_claim("x"), a_pod("x", claims=(PodClaim("x"),)))
+    harness.update(a_rule(device="d"), a_rule("r2", device="e"))
+    harness.run(5)
+    assert harness.evicted == ["x"]
 
 
-def test_a_rule_counts_as_held_no_longer_once_it_concerns_fewer() -> None:
-    stand = Stand(hold_share=0.5)
+def test_a_pod_of_a_held_rule_is_evicted_because_of_another_taint() -> None:
+    harness = Harness(hold_share=0.5)
     uids = [f"u{n}" for n in range(20)]
-    shared(stand, *uids)
-    stand.put(a_rule())
-    stand.run(5)
-    assert stand.evictions.progress("r1").held
-    stand.gone(*uids[:10])
-    stand.run(5)
-    assert stand.evicted == sorted(uids[10:])
+    shared(harness, *uids)
+    harness.update(another_claim("u1", for_seconds(30)))
+    harness.update(a_pod("u1", claims=(PodClaim("c"), PodClaim("x"))), a_rule(device="d"))
+    harness.run(5)
+    assert harness.controller.progress("r1").held
+    harness.update(a_rule("r2", since=0.0, device="e"))
+    harness.run(20)
+    assert harness.evicted == [], "still tolerated"
+    harness.run(20)
+    assert (harness.evicted, harness.times()) == (["u1"], [30.0])
+    assert "evicted because k:NoExecute of DeviceTaintRule r2" in harness.notes[-1]
+    assert harness.controller.progress("r1").held
 
 
-def test_the_mode_may_change_at_any_time() -> None:
-    stand = Stand()
-    stand.mode = None
-    shared(stand, "u1", "u2")
-    stand.put(a_rule())
-    stand.run(10)
-    assert (stand.evicted, stand.counted.get("observed_total")) == ([], None), "not decided"
-    stand.mode = Mode.OBSERVE
-    stand.run(10)
-    assert (stand.evicted, stand.counted["observed_total"]) == ([], 2.0)
-    stand.mode = Mode.EVICT
-    stand.run(70)
-    assert sorted(stand.evicted) == ["u1", "u2"]
+def changed(rule: DeviceTaintRule, **metadata: Any) -> DeviceTaintRule:
+    return replace(rule, metadata=replace(rule.metadata, **metadata))
+
+
+def test_a_rule_is_held_until_it_is_confirmed_or_changed() -> None:
+    harness = Harness(hold_share=0.5)
+    uids = [f"u{n}" for n in range(20)]
+    shared(harness, *uids)
+    rule = changed(a_rule(), generation=1)
+    harness.update(rule)
+    harness.run(5)
+    harness.update(*(a_pod(f"o{n}", claims=(PodClaim("other"),)) for n in range(100)))
+    harness.run(5)
+    harness.remove_pods(*uids[:10])
+    harness.run(5)
+    harness.update(changed(rule, annotations={CONFIRMED: "false"}))
+    harness.run(5)
+    assert harness.evicted == [], "neither confirmed nor changed"
+    assert harness.events == [("r1", HELD)]
+    harness.update(changed(rule, generation=2))
+    harness.run(5)
+    assert harness.evicted == sorted(uids[10:])
+
+
+@pytest.mark.parametrize(("observed", "held"), [(1, True), (0, False)])
+def test_a_new_leader_holds_what_the_last_one_held(observed: int, held: bool) -> None:
+    harness = Harness(hold_share=0.5)
+    uids = [f"u{n}" for n in range(20)]
+    shared(harness, *uids)
+    harness.update(*(a_pod(f"o{n}", claims=(PodClaim("other"),)) for n in range(100)))
+    condition = Condition("EvictionInProgress", "True", "Held", observed_generation=observed)
+    rule = replace(changed(a_rule(), generation=1), status=RuleStatus((condition,)))
+    for status in (rule.status, None):  # the condition is removed
+        harness.update(replace(rule, status=status))
+        harness.run(5)
+        assert harness.controller.progress("r1").held is held
+        assert len(harness.evicted) == (0 if held else 20)
+
+
+def test_a_rule_that_has_begun_to_evict_is_not_held_when_other_pods_terminate() -> None:
+    harness = Harness(hold_share=0.5, pods_per_second=1.0)
+    others = [f"o{n}" for n in range(20)]
+    shared(harness, *(f"u{n}" for n in range(15)))
+    harness.update(*(a_pod(uid, claims=(PodClaim("other"),)) for uid in others), a_rule())
+    harness.run(2.5)
+    harness.remove_pods(*others)
+    harness.run(20)
+    assert len(harness.evicted) == 15
+
+
+def test_the_mode_can_change_at_any_time() -> None:
+    harness = tainted("u1", "u2")
+    harness.mode = None
+    harness.run(10)
+    assert (harness.evicted, harness.metrics.get("evictions_observed_total")) == ([], None), (
+        "undecided"
+    )
+    harness.mode = Mode.OBSERVE
+    harness.run(10)
+    assert (harness.evicted, harness.metrics["evictions_observed_total"]) == ([], 2.0)
+    harness.mode = Mode.EVICT
+    harness.run(70)
+    assert sorted(harness.evicted) == ["u1", "u2"]
 
 
 def test_the_progress_of_a_rule_counts_each_pod_once() -> None:
-    stand = Stand()
-    shared(stand, "u1", "u2")
-    stand.put(a_rule(), a_rule("r2", since=100.0))
-    progress = stand.evictions.progress
-    assert progress("r1") == progress("r2") == Progress(pending=2, namespaces=1)
-    stand.run(5)
-    assert progress("r1") == progress("r2") == Progress(going=2, namespaces=1)
-    stand.gone("u1", "u2")
-    assert progress("r1") == progress("r2") == Progress(gone=2)
-    stand.evictions.forget(RULES, ["r1"])
-    assert progress("r1") == Progress()
+    harness = Harness()
+    shared(harness, "u1", "u2")
+    harness.update(a_rule(), a_rule("r2", since=100.0))
+    progress = harness.controller.progress
+    assert progress("r1") == progress("r2") == EvictionProgress(pending=2, namespaces=1)
+    harness.run(5)
+    assert progress("r1") == progress("r2") == EvictionProgress(terminating=2, namespaces=1)
+    harness.remove_pods("u1", "u2")
+    assert progress("r1") == progress("r2") == EvictionProgress(terminated=2)
+    harness.controller.remove(RULES, ["r1"])
+    assert progress("r1") == EvictionProgress()
 
 
-def test_a_rule_that_comes_second_counts_too_and_one_that_goes_does_not() -> None:
-    stand = Stand()
-    stand.mode = Mode.OBSERVE
-    shared(stand, "u1")
-    stand.put(a_rule())
-    stand.run(1)
-    stand.put(a_rule("r2", since=100.0))
-    assert stand.evictions.progress("r2").pending == 1
-    stand.evictions.forget(RULES, ["r2"])
-    assert stand.evictions.progress("r2").pending == 0
-    assert stand.evictions.progress("r1").pending == 1
+def test_the_progress_follows_when_rules_are_created_and_deleted() -> None:
+    harness = tainted("u1")
+    harness.mode = Mode.OBSERVE
+    harness.run(1)
+    harness.update(a_rule("r2", since=100.0))
+    assert harness.controller.progress("r2").pending == 1
+    harness.controller.remove(RULES, ["r2"])
+    assert harness.controller.progress("r2").pending == 0
+    assert harness.controller.progress("r1").pending == 1
 
 
-def test_what_a_rule_would_do_is_counted_without_doing_it() -> None:
-    stand = Stand()
-    shared(stand, "u1", "u2")
-    stand.put(another_claim("u3", for_seconds(None)), a_pod("u3", claims=(PodClaim("x"),)))
+def test_a_preview_evicts_no_pod() -> None:
+    harness = Harness()
+    shared(harness, "u1", "u2")
+    harness.update(another_claim("u3", for_seconds(None)), a_pod("u3", claims=(PodClaim("x"),)))
     rule = a_rule()
     taint = replace(rule.spec.taint, effect="None")
     none = replace(rule, spec=replace(rule.spec, taint=taint, selector=DeviceTaintSelector()))
-    stand.put(none)
-    stand.run(5)
-    assert stand.evicted == []
-    found = stand.evictions.preview(none)
-    assert found == Preview(published=0, allocated=2, pods=2, namespaces=1)
+    harness.update(none)
+    harness.run(5)
+    assert harness.evicted == []
+    found = harness.controller.preview(none)
+    assert found == RulePreview(published=0, allocated=2, pods=2, namespaces=1)
 
 
-def freed(stand: Stand) -> float:
-    return stand.counted.get("claims_deallocated_total", 0.0)
+def deallocated(harness: Harness) -> float:
+    return harness.metrics.get("claims_deallocated_total", 0.0)
 
 
-def test_a_claim_is_seen_deallocated() -> None:
-    stand = Stand()
-    shared(stand, "u1")
-    stand.put(a_rule())
-    stand.run(1)
-    stand.gone("u1")
-    stand.run(5)
-    assert (freed(stand), stand.counted["claims_to_deallocate"]) == (0.0, 1.0)
-    stand.put(replace(a_claim(), results=()))
-    stand.run(5)
-    assert (freed(stand), stand.counted["claims_to_deallocate"]) == (1.0, 0.0)
-    assert STILL_ALLOCATED not in [reason for _, reason in stand.told]
+def test_deallocated_claims_are_counted() -> None:
+    harness = tainted("u1")
+    harness.run(1)
+    harness.remove_pods("u1")
+    harness.run(5)
+    assert (deallocated(harness), harness.metrics["claims_to_deallocate"]) == (0.0, 1.0)
+    harness.update(replace(a_claim(), results=()))
+    harness.run(5)
+    assert (deallocated(harness), harness.metrics["claims_to_deallocate"]) == (1.0, 0.0)
+    assert STILL_ALLOCATED not in [reason for _, reason in harness.events]
 
 
-def test_a_claim_that_is_free_before_its_pod_is_seen_gone_counts() -> None:
+def test_a_claim_that_is_deallocated_before_its_pod_is_removed_counts() -> None:
     """Watches of two resources do not keep the order of events."""
-    stand = Stand()
-    shared(stand, "u1")
-    stand.put(a_rule())
-    stand.run(1)
-    stand.put(replace(a_claim(), results=()))
-    stand.gone("u1")
-    stand.run(5)
-    assert (freed(stand), stand.counted["claims_to_deallocate"]) == (1.0, 0.0)
+    harness = tainted("u1")
+    harness.run(1)
+    harness.update(replace(a_claim(), results=()))
+    harness.remove_pods("u1")
+    harness.run(5)
+    assert (deallocated(harness), harness.metrics["claims_to_deallocate"]) == (1.0, 0.0)
 
 
 @pytest.mark.parametrize(
     ("users", "why"),
     [
-        ((), "nobody has reserved it, so the resourceclaim controller"),
+        ((), "check that the resourceclaim controller"),
         (("a",), "reserved for pods/pod-a"),
         (tuple("abcde"), " and 2 more"),
     ],
@@ -644,111 +812,117 @@ def test_a_claim_that_is_free_before_its_pod_is_seen_gone_counts() -> None:
 def test_a_claim_that_stays_allocated_is_reported_once_with_the_reason(
     users: tuple[str, ...], why: str
 ) -> None:
-    stand = Stand()
-    shared(stand, "u1")
-    stand.put(a_rule())
-    stand.run(1)
-    stand.gone("u1")
-    stand.put(a_claim(*users))
-    stand.run(100)
-    told = [item for item in stand.told if item[1] == STILL_ALLOCATED]
-    assert len(told) == 1
-    assert any(why in note and "Warning still allocated" in note for note in stand.notes)
+    harness = tainted("u1")
+    harness.run(1)
+    harness.remove_pods("u1")
+    harness.update(a_claim(*users))
+    harness.run(100)
+    assert [reason for _, reason in harness.events].count(STILL_ALLOCATED) == 1
+    assert any(why in note and "Warning still allocated" in note for note in harness.notes)
 
 
-# -- who stays -------------------------------------------------------------------------------------
-def said(logs: list[Any]) -> list[tuple[str, str]]:
-    return [(entry["uid"], entry["reason"]) for entry in logs if entry["event"] == "pod stays"]
+# -- pods that are not evicted
+def logged_reasons(logs: list[Any]) -> list[tuple[str, str]]:
+    return [
+        (entry["uid"], entry["reason"]) for entry in logs if entry["event"] == "pod not evicted"
+    ]
 
 
-def test_why_a_pod_with_a_tainted_device_stays_is_said_once() -> None:
-    stand = Stand()
+def test_the_reason_why_a_pod_is_not_evicted_is_logged_once() -> None:
+    harness = Harness()
     tolerant = a_claim("u1", toleration=for_seconds(None))
     with structlog.testing.capture_logs() as logs:
-        stand.put(
+        harness.update(
             tolerant, a_pod("u1"), a_pod("u2"), a_pod("u3", node=""), a_pod("u4", finished=True)
         )
-        assert said(logs) == [], "nothing is tainted"
+        assert logged_reasons(logs) == [], "no device is tainted"
         for _ in range(3):
-            stand.put(a_rule())
-        stand.put(a_pod("u1", priority=1))
+            harness.update(a_rule())
+        harness.update(a_pod("u1", priority=1))
     taint = "k:NoExecute of DeviceTaintRule r1 on a.example.com/p/d (claim c)"
-    assert sorted(said(logs)) == [
+    assert sorted(logged_reasons(logs)) == [
         ("u1", f"{taint} is tolerated without limit"),
-        ("u2", "pod claim ns/c is not reserved for it"),
+        ("u2", "pod is not in status.reservedFor of claim ns/c"),
         ("u3", "pod is not on a node yet"),
     ]
-    assert stand.counted["spared_total"] == 3
-    assert stand.evicted == []
+    assert harness.metrics["pods_not_evicted_total"] == 3
+    assert harness.evicted == []
 
 
-def test_a_pod_that_stayed_and_has_to_go_after_all_is_said_to_stay_again() -> None:
-    stand = Stand()
-    stand.mode = None
+def test_the_reason_is_logged_again_after_the_eviction_was_scheduled_and_cancelled() -> None:
+    harness = Harness()
+    harness.mode = None
     with structlog.testing.capture_logs() as logs:
-        stand.put(a_claim("u1", toleration=for_seconds(None)), a_pod(), a_rule())
-        stand.put(a_claim("u1"))
-        stand.put(a_claim("u1", toleration=for_seconds(None)))
-        stand.put(a_pod(priority=1))
-    assert [uid for uid, _ in said(logs)] == ["u1", "u1"]
+        harness.update(a_claim("u1", toleration=for_seconds(None)), a_pod(), a_rule())
+        harness.update(a_claim("u1"))
+        harness.update(a_claim("u1", toleration=for_seconds(None)))
+        harness.update(a_pod(priority=1))
+    assert [uid for uid, _ in logged_reasons(logs)] == ["u1", "u1"]
 
 
-# -- drivers that are gone -------------------------------------------------------------------------
-def starting(seconds: float = 0.0, **other: Any) -> Pod:
-    return a_pod(starting=T0 + timedelta(seconds=seconds), **other)
+# -- missing drivers
+def pending(seconds: float = 0.0, **other: Any) -> Pod:
+    return a_pod(pending_since=T0 + timedelta(seconds=seconds), **other)
 
 
 def a_slice() -> SliceTaints:
     return SliceTaints("s", "s1", DRIVER, POOL, 1, 1, frozenset({DeviceName("d")}))
 
 
-def missing(stand: Stand) -> list[str]:
-    return [uid for uid, reason in stand.told if reason == DRIVER_MISSING]
+def without_driver(harness: Harness) -> list[str]:
+    return [uid for uid, reason in harness.events if reason == DRIVER_MISSING]
 
 
-@case("PUB-12")
-def test_a_pod_that_waits_for_a_driver_that_is_gone_is_told_once() -> None:
-    stand = Stand()
-    stand.mode = Mode.OBSERVE
-    stand.put(a_slice(), a_claim("u1"), starting())
-    stand.run(200)
-    assert missing(stand) == [], "it is published: whatever it waits for, it is not that"
-    stand.evictions.forget(SLICES, ["s1"])
-    stand.run(400)
-    assert missing(stand) == ["u1"]
-    assert stand.notes[-1] == (
-        "Warning still starting on node n after 120 s, and no ResourceSlice of a.example.com/p is "
-        "published (any more): see whether the plugin of driver a.example.com runs on that node, "
-        "or delete the pod to have it scheduled anew"
+@pytest.mark.case("PUB-12")
+def test_a_pod_without_a_driver_is_reported_once() -> None:
+    harness = Harness()
+    harness.mode = Mode.OBSERVE
+    harness.update(a_slice(), a_claim("u1"), pending())
+    harness.run(200)
+    assert without_driver(harness) == [], "the pool is published"
+    harness.controller.remove(SLICES, ["s1"])
+    harness.run(400)
+    assert without_driver(harness) == ["u1"]
+    assert harness.notes[-1] == (
+        "Warning still starting on node n after 120 s, and no ResourceSlice of pool "
+        "a.example.com/p exists: check that driver a.example.com runs on the node, or delete the "
+        "pod to have it rescheduled"
     )
-    assert stand.counted["pods_without_driver"] == 1
+    assert harness.metrics["pods_without_driver"] == 1
 
 
-@case("PUB-12")
+@pytest.mark.case("PUB-12")
 @pytest.mark.parametrize(
     ("pod", "users"),
     [
         (a_pod(), ("u1",)),
-        (starting(1000.0), ("u1",)),
-        (starting(deleting=True), ("u1",)),
-        (starting(), ("another",)),
+        (pending(1000.0), ("u1",)),
+        (pending(deleting=True), ("u1",)),
+        (a_pod(pending_since=times.LAST), ("u1",)),
+        (pending(), ("another",)),
     ],
-    ids=["runs", "has just begun", "goes", "has not reserved the claim"],
+    ids=[
+        "running",
+        "pending since later",
+        "terminating",
+        "pending since 9999",
+        "claim not reserved",
+    ],
 )
-def test_other_pods_are_not_told(pod: Pod, users: tuple[str, ...]) -> None:
-    stand = Stand()
-    stand.put(a_claim(*users), pod)
-    stand.run(600)
-    assert missing(stand) == []
+def test_other_pods_are_not_reported(pod: Pod, users: tuple[str, ...]) -> None:
+    harness = Harness()
+    harness.update(a_claim(*users), pod)
+    harness.run(600)
+    assert without_driver(harness) == []
 
 
-@case("PUB-12")
-def test_only_the_leader_tells_and_it_can_be_switched_off() -> None:
-    for stand in (Stand(report_unstarted=0.0), Stand()):
-        stand.leads = False
-        stand.put(a_claim("u1"), starting())
-        stand.run(600)
-        assert missing(stand) == []
-    stand.leads = True
-    stand.run(100)
-    assert missing(stand) == ["u1"]
+@pytest.mark.case("PUB-12")
+def test_only_the_leader_reports_and_the_report_can_be_disabled() -> None:
+    for harness in (Harness(report_pending_after=0.0), Harness()):
+        harness.leading = False
+        harness.update(a_claim("u1"), pending())
+        harness.run(600)
+        assert without_driver(harness) == []
+    harness.leading = True
+    harness.run(100)
+    assert without_driver(harness) == ["u1"]

@@ -1,4 +1,4 @@
-"""What the operator keeps of each object, in bytes: the rest of it must not stay in memory."""
+"""How much memory the cache uses for each object."""
 
 from __future__ import annotations
 
@@ -11,32 +11,36 @@ from typing import Any
 
 import pytest
 
-from dra_operator.cluster import CLAIMS, PODS, SLICES, Cluster, Object
-from dra_operator.handlers import Intake
-from dra_testing.crowd import DEVICES, claim_status, pod_body, pod_status, slice_body
+from dra_operator.cache.cluster import CachedObject, ClusterCache
+from dra_operator.cache.handlers import EventRouter
+from dra_operator.process.resources import CLAIMS, PODS, SLICES
+from dra_testing.load_harness import DEVICES, claim_status, pod_body, pod_status, slice_body
 
 COUNT = 500
 
 
-class Kept:
-    """The view in memory, without evictions."""
+class Cache:
+    """A cache without a controller."""
 
     def __init__(self) -> None:
-        self.cluster = Cluster(lambda: datetime(2026, 1, 1, tzinfo=UTC))
+        self.cluster = ClusterCache(lambda: datetime(2026, 1, 1, tzinfo=UTC))
 
-    def apply(self, item: Object) -> None:
-        self.cluster.put(item)
+    def update(self, item: CachedObject) -> None:
+        self.cluster.update(item)
 
-    def forget(self, kind: str, uids: Collection[str]) -> None:
+    def remove(self, plural: str, uids: Collection[str]) -> None:
         for uid in uids:
-            self.cluster.remove(kind, uid)
+            self.cluster.remove(plural, uid)
+
+    def uids(self, plural: str) -> frozenset[str]:
+        return self.cluster.uids(plural)
 
 
 def an_object(kind: str, number: int, body: dict[str, Any]) -> dict[str, Any]:
-    """As it comes from the wire: no string is shared with another object."""
+    """As parsed from a response: shares no string with other objects."""
     metadata = body.get("metadata", {}) | {
         "uid": f"{number:08d}-1111-2222-3333-444444444444",
-        "namespace": "crowd-0",
+        "namespace": "load-0",
         "creationTimestamp": "2026-01-01T00:00:00Z",
     }
     version = "v1" if kind == "Pod" else "resource.k8s.io/v1"
@@ -63,21 +67,21 @@ def a_slice(n: int) -> dict[str, Any]:
     ("plural", "make", "most"),
     [(PODS, a_pod, 1300), (CLAIMS, a_claim, 1800), (SLICES, a_slice, 2800)],
 )
-def test_little_is_kept_of_an_object(
+def test_the_cache_keeps_only_the_needed_fields(
     plural: str, make: Callable[[int], dict[str, Any]], most: int
 ) -> None:
-    kept = Kept()
-    intake = Intake(kept)
-    intake.take(plural, None, make(COUNT))
+    cache = Cache()
+    router = EventRouter(cache)
+    router.handle(plural, None, make(COUNT))
     tracemalloc.start()
     try:
         gc.collect()
         before, _ = tracemalloc.get_traced_memory()
         for number in range(COUNT):
-            intake.take(plural, None, make(number))
+            router.handle(plural, None, make(number))
         gc.collect()
         after, _ = tracemalloc.get_traced_memory()
     finally:
         tracemalloc.stop()
-    assert len(kept.cluster.known(plural)) == COUNT + 1
+    assert len(cache.uids(plural)) == COUNT + 1
     assert 200 < (after - before) / COUNT < most

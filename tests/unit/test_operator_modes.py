@@ -1,4 +1,4 @@
-"""modes: auto evicts only after the in-tree evictor was asked and kept silent, in virtual time."""
+"""Detection of the device taint eviction controller in mode auto, in virtual time."""
 
 from __future__ import annotations
 
@@ -8,32 +8,31 @@ import pytest
 import structlog.testing
 
 from dra_core.errors import ApiError, ApiForbidden, ApiNotFound, ApiUnavailable
-from dra_operator.modes import Choice, Detection, unasked
-from dra_operator.ports import Mode
+from dra_operator.eviction.mode import InTreeEvictorProbe, ModeSelector, find_obstacle
+from dra_operator.process.interfaces import Mode
 
 
 class Server:
-    """Rules with effect None; the in-tree evictor answers after so many seconds, or never."""
+    """kube-controller-manager sets a condition on a probe rule after ``responds_after`` seconds."""
 
     def __init__(self) -> None:
         self.seconds = 0.0
-        self.answers_after: float | None = None
+        self.responds_after: float | None = None
         self.rules: dict[str, float] = {}
-        self.made: list[str] = []
-        self.wrong: dict[str, ApiError] = {}
-        self.counted: dict[str, float] = {}
+        self.created: list[str] = []
+        self.errors: dict[str, ApiError] = {}
+        self.metrics: dict[str, float] = {}
         self.term: int | None = 1
         self.changes = 0
         self.during: Callable[[], None] = lambda: None
-        self.detection = Detection(self, self.monotonic, self)
+        self.probe = InTreeEvictorProbe(self, self.monotonic, self)
 
-    def choice(self, mode: Mode = Mode.AUTO) -> Choice:
-        return Choice(mode, self.detection, lambda: self.term, self.changed)
+    def selector(self, mode: Mode = Mode.AUTO) -> ModeSelector:
+        return ModeSelector(mode, self.probe, lambda: self.term, self.changed)
 
     def changed(self) -> None:
         self.changes += 1
 
-    # ports
     def monotonic(self) -> float:
         return self.seconds
 
@@ -43,19 +42,19 @@ class Server:
         return True
 
     def _check(self, what: str) -> None:
-        if what in self.wrong:
-            raise self.wrong[what]
+        if what in self.errors:
+            raise self.errors[what]
 
     def create(self) -> str:
         self._check("create")
-        name = f"probe-{len(self.made) + 1}"
-        self.made.append(name)
+        name = f"probe-{len(self.created) + 1}"
+        self.created.append(name)
         self.rules[name] = self.seconds
         return name
 
-    def answered(self, name: str) -> bool:
-        self._check("answered")
-        after = self.answers_after
+    def has_condition(self, name: str) -> bool:
+        self._check("has_condition")
+        after = self.responds_after
         return after is not None and self.seconds >= self.rules[name] + after
 
     def delete(self, name: str) -> None:
@@ -63,188 +62,200 @@ class Server:
         if self.rules.pop(name, None) is None:
             raise ApiNotFound(name)
 
-    def left_over(self) -> list[str]:
-        self._check("left_over")
+    def list_names(self) -> list[str]:
+        self._check("list_names")
         return list(self.rules)
 
     def add(self, name: str, amount: float = 1.0, **labels: str) -> None:
         key = "/".join([name, *labels.values()])
-        self.counted[key] = self.counted.get(key, 0.0) + amount
+        self.metrics[key] = self.metrics.get(key, 0.0) + amount
 
     def set(self, name: str, value: float, **labels: str) -> None:
-        self.counted["/".join([name, *labels.values()])] = value
+        self.metrics["/".join([name, *labels.values()])] = value
 
 
-def now(choice: Choice) -> Mode | None:
-    """Asked anew each time, as mypy would take the first answer for the last."""
-    return choice.mode
+def now(selector: ModeSelector) -> Mode | None:
+    """Keeps mypy from inferring that the mode cannot change."""
+    return selector.mode
 
 
 @pytest.fixture
 def server() -> Iterator[Server]:
-    made = Server()
-    yield made
-    assert made.rules == {} or "delete" in made.wrong, "each rule is taken away"
+    created = Server()
+    yield created
+    assert created.rules == {} or "delete" in created.errors, "all probe rules are deleted"
 
 
 @pytest.mark.parametrize("after", [0.0, 2.0, 29.0])
-def test_an_answer_means_observe_and_one_rule_is_enough(server: Server, after: float) -> None:
-    server.answers_after = after
-    choice = server.choice()
-    assert now(choice) is None, "nothing is decided yet"
-    choice.tick("", server.pause)
-    assert now(choice) is Mode.OBSERVE
-    assert not choice.sure
-    assert server.made == ["probe-1"]
+def test_a_condition_on_the_first_probe_rule_selects_observe(server: Server, after: float) -> None:
+    server.responds_after = after
+    selector = server.selector()
+    assert now(selector) is None, "undecided"
+    selector.update("", server.pause)
+    assert now(selector) is Mode.OBSERVE
+    assert not selector.in_tree_evictor_is_off
+    assert server.created == ["probe-1"]
     assert server.seconds == after
-    assert str(choice) == "auto: observe, since the in-tree evictor works: it answered a rule"
-    assert server.counted == {"probes_total/answered": 1, "mode/evict": 0, "mode/observe": 1}
+    assert str(selector) == (
+        "auto: observe, because the device taint eviction controller of kube-controller-manager is "
+        "running: it set a condition on a DeviceTaintRule that was created as a test"
+    )
+    assert server.metrics == {"probes_total/running": 1, "mode/evict": 0, "mode/observe": 1}
 
 
-def test_silence_is_heard_twice_before_anybody_is_evicted(server: Server) -> None:
-    choice = server.choice()
+def test_evict_is_selected_after_two_probe_rules_without_a_condition(server: Server) -> None:
+    selector = server.selector()
     seen = []
-    server.during = lambda: seen.append(choice.mode)
-    choice.tick("", server.pause)
+    server.during = lambda: seen.append(selector.mode)
+    selector.update("", server.pause)
     assert set(seen) == {None}
-    assert now(choice) is Mode.EVICT
-    assert choice.sure
-    assert server.made == ["probe-1", "probe-2"], "each try has a rule of its own"
+    assert now(selector) is Mode.EVICT
+    assert selector.in_tree_evictor_is_off
+    assert server.created == ["probe-1", "probe-2"], "each probe has its own rule"
     assert server.seconds == 60.0
-    assert "answered none of 2 rules within 60 s" in str(choice)
+    assert "within 60 s it set no condition on 2 DeviceTaintRules" in str(selector)
 
 
-def test_a_late_answer_to_the_second_rule_counts(server: Server) -> None:
+def test_a_condition_on_the_second_probe_rule_selects_observe(server: Server) -> None:
     def start_late() -> None:
-        if len(server.made) == 2:
-            server.answers_after = 3.0
+        if len(server.created) == 2:
+            server.responds_after = 3.0
 
     server.during = start_late
-    choice = server.choice()
-    choice.tick("", server.pause)
-    assert now(choice) is Mode.OBSERVE
+    selector = server.selector()
+    selector.update("", server.pause)
+    assert now(selector) is Mode.OBSERVE
 
 
 @pytest.mark.parametrize(
-    ("rules", "wrong", "reason"),
+    ("rules", "errors", "reason"),
     [
-        ("the API server does not serve devicetaintrules", None, "so the in-tree evictor cannot"),
-        ("", ApiForbidden("403: not you"), "may not be made: 403: not you"),
+        (
+            "rules are not served",
+            None,
+            "kube-controller-manager cannot be detected: rules are not served",
+        ),
+        (
+            "",
+            ApiForbidden("403: not you"),
+            "is not allowed to create a DeviceTaintRule as a test: 403: not you",
+        ),
     ],
 )
-def test_what_cannot_be_asked_is_observed_and_said_once_with_the_way_to_choose(
-    server: Server, rules: str, wrong: ApiError | None, reason: str
+def test_an_undetectable_in_tree_evictor_selects_observe_with_a_hint(
+    server: Server, rules: str, errors: ApiError | None, reason: str
 ) -> None:
-    if wrong is not None:
-        server.wrong["create"] = wrong
-    choice = server.choice()
+    if errors is not None:
+        server.errors["create"] = errors
+    selector = server.selector()
     with structlog.testing.capture_logs() as logs:
         for _ in range(200):
-            choice.tick(rules, server.pause)
+            selector.update(rules, server.pause)
             server.seconds += 1.0
-    assert now(choice) is Mode.OBSERVE
-    assert reason in str(choice)
-    (said,) = logs
-    assert said["log_level"] == "warning"
-    assert "--mode=evict" in said["hint"]
-    assert "-device-taint-eviction-controller" in said["hint"]
+    assert now(selector) is Mode.OBSERVE
+    assert reason in str(selector)
+    (record,) = logs
+    assert record["log_level"] == "warning"
+    assert "--mode=evict" in record["hint"]
+    assert "-device-taint-eviction-controller" in record["hint"]
 
 
-def test_rules_that_are_served_later_are_asked_then(server: Server) -> None:
-    choice = server.choice()
-    choice.tick("not served", server.pause)
-    assert now(choice) is Mode.OBSERVE
-    choice.tick("", server.pause)
-    assert now(choice) is Mode.EVICT
-    choice.tick("not served", server.pause)
-    assert now(choice) is Mode.OBSERVE, "and the other way round"
+def test_the_mode_is_detected_again_when_rules_become_available(server: Server) -> None:
+    selector = server.selector()
+    selector.update("not served", server.pause)
+    assert now(selector) is Mode.OBSERVE
+    selector.update("", server.pause)
+    assert now(selector) is Mode.EVICT
+    selector.update("not served", server.pause)
+    assert now(selector) is Mode.OBSERVE, "and vice versa"
 
 
-@pytest.mark.parametrize("call", ["left_over", "create", "answered"])
-def test_while_the_server_does_not_answer_nothing_is_decided(server: Server, call: str) -> None:
-    server.wrong[call] = ApiUnavailable("down")
-    choice = server.choice()
-    choice.tick("", server.pause)
-    assert now(choice) is None
-    del server.wrong[call]
-    choice.tick("", server.pause)
-    assert now(choice) is Mode.EVICT
+@pytest.mark.parametrize("call", ["list_names", "create", "has_condition"])
+def test_the_mode_is_undecided_during_an_outage(server: Server, call: str) -> None:
+    server.errors[call] = ApiUnavailable("down")
+    selector = server.selector()
+    selector.update("", server.pause)
+    assert now(selector) is None
+    del server.errors[call]
+    selector.update("", server.pause)
+    assert now(selector) is Mode.EVICT
 
 
-def test_a_new_leader_asks_anew_and_an_old_decision_is_none(server: Server) -> None:
-    choice = server.choice()
-    choice.tick("", server.pause)
-    assert now(choice) is Mode.EVICT
+def test_a_new_leader_detects_the_mode_again(server: Server) -> None:
+    selector = server.selector()
+    selector.update("", server.pause)
+    assert now(selector) is Mode.EVICT
     server.term = None
-    assert now(choice) is None
-    assert str(choice) == "auto: not decided, not leading"
-    choice.tick("", server.pause)
-    assert len(server.made) == 2, "who does not lead does not ask"
+    assert now(selector) is None
+    assert str(selector) == "auto: undecided, not leading"
+    selector.update("", server.pause)
+    assert len(server.created) == 2, "only the leader probes"
     server.term = 2
-    assert now(choice) is None
-    server.answers_after = 1.0
-    choice.tick("", server.pause)
-    assert now(choice) is Mode.OBSERVE
+    assert now(selector) is None
+    server.responds_after = 1.0
+    selector.update("", server.pause)
+    assert now(selector) is Mode.OBSERVE
 
 
-def test_losing_the_lease_while_asking_ends_it(server: Server) -> None:
-    choice = server.choice()
+def test_losing_the_lease_interrupts_the_detection(server: Server) -> None:
+    selector = server.selector()
 
     def lose() -> None:
         server.term = None if server.seconds > 5 else 1
 
     server.during = lose
-    choice.tick("", server.pause)
-    assert now(choice) is None
-    assert len(server.made) == 1
-    assert server.counted["probes_total/interrupted"] == 1
+    selector.update("", server.pause)
+    assert now(selector) is None
+    assert len(server.created) == 1
+    assert server.metrics["probes_total/interrupted"] == 1
 
 
-def test_a_decision_is_not_made_again_before_an_hour_or_a_doubt(server: Server) -> None:
-    choice = server.choice()
-    choice.tick("", server.pause)
+def test_the_mode_is_detected_again_after_an_hour_or_if_invalidated(server: Server) -> None:
+    selector = server.selector()
+    selector.update("", server.pause)
     for _ in range(10):
-        choice.tick("", server.pause)
-    assert len(server.made) == 2
+        selector.update("", server.pause)
+    assert len(server.created) == 2
     server.seconds += 3600.0
-    server.answers_after = 1.0
-    choice.tick("", server.pause)
-    assert now(choice) is Mode.OBSERVE, "somebody has switched it on"
-    server.answers_after = None
-    choice.doubt()
-    assert now(choice) is None, "nobody is evicted before that is settled"
-    choice.tick("", server.pause)
-    assert now(choice) is Mode.EVICT
+    server.responds_after = 1.0
+    selector.update("", server.pause)
+    assert now(selector) is Mode.OBSERVE, "the device taint eviction controller was enabled"
+    server.responds_after = None
+    selector.invalidate()
+    assert now(selector) is None, "undecided until the next detection"
+    selector.update("", server.pause)
+    assert now(selector) is Mode.EVICT
 
 
-def test_rules_left_by_an_instance_that_was_killed_are_taken_away(server: Server) -> None:
+def test_probe_rules_of_an_instance_that_was_killed_are_deleted(server: Server) -> None:
     server.rules["left"] = 0.0
-    server.choice().tick("", server.pause)
+    server.selector().update("", server.pause)
     assert server.rules == {}
 
 
-def test_a_rule_that_cannot_be_deleted_does_not_matter(server: Server) -> None:
-    server.answers_after = 0.0
-    server.wrong["delete"] = ApiUnavailable("down")
-    choice = server.choice()
-    choice.tick("", server.pause)
-    assert now(choice) is Mode.OBSERVE
+def test_a_probe_rule_that_cannot_be_deleted_does_not_affect_the_mode(server: Server) -> None:
+    server.responds_after = 0.0
+    server.errors["delete"] = ApiUnavailable("down")
+    selector = server.selector()
+    selector.update("", server.pause)
+    assert now(selector) is Mode.OBSERVE
 
 
 @pytest.mark.parametrize("mode", [Mode.EVICT, Mode.OBSERVE])
-def test_who_is_told_asks_nobody(server: Server, mode: Mode) -> None:
-    choice = server.choice(mode)
-    choice.tick("", server.pause)
-    choice.tick("", server.pause)
-    assert now(choice) is mode
-    assert not choice.sure
-    assert str(choice) == mode.value
-    assert server.made == []
-    assert server.changes == 1, "noted once"
-    assert server.counted[f"mode/{mode.value}"] == 1
+def test_a_configured_mode_is_not_detected(server: Server, mode: Mode) -> None:
+    selector = server.selector(mode)
+    selector.update("", server.pause)
+    selector.update("", server.pause)
+    assert now(selector) is mode
+    assert not selector.in_tree_evictor_is_off
+    assert str(selector) == mode.value
+    assert server.created == []
+    assert server.changes == 1, "reported once"
+    assert server.metrics[f"mode/{mode.value}"] == 1
 
 
-def test_before_1_37_silence_says_nothing_so_nothing_is_asked() -> None:
-    assert unasked(36, "") == "before Kubernetes 1.37 it may evict without answering rules"
-    assert unasked(37, "") == ""
-    assert unasked(37, "not served") == "not served"
+def test_the_in_tree_evictor_cannot_be_detected_before_1_37() -> None:
+    obstacle = "before Kubernetes 1.37 it can evict pods without handling rules"
+    assert find_obstacle(36, "") == obstacle
+    assert find_obstacle(37, "") == ""
+    assert find_obstacle(37, "not served") == "not served"

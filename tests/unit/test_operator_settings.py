@@ -1,4 +1,4 @@
-"""config: flags over environment over file over defaults, and one sentence for what is wrong."""
+"""Settings: precedence, values and errors."""
 
 from __future__ import annotations
 
@@ -7,9 +7,9 @@ from pathlib import Path
 import pytest
 
 from dra_core.errors import InvalidValue
-from dra_operator import config
-from dra_operator.config import Settings
-from dra_operator.ports import Mode
+from dra_operator.process import config
+from dra_operator.process.config import Settings
+from dra_operator.process.interfaces import Mode
 
 
 def parsed(*arguments: str) -> Settings:
@@ -18,17 +18,21 @@ def parsed(*arguments: str) -> Settings:
     return found
 
 
-def test_the_defaults_are_gentle_and_never_a_second_evictor() -> None:
-    s = parsed()
-    assert s.mode is Mode.AUTO
-    assert (s.pods_per_second, s.pool_share, s.hold_share) == (20.0, 0.25, 0.5)
-    assert s.delete_after is None
-    assert (s.leader_election, s.namespaces, s.empty_effect) == (True, (), "matches-all")
-    assert s.identity
-    assert parsed().identity != s.identity
+def test_defaults() -> None:
+    settings = parsed()
+    assert settings.mode is Mode.AUTO
+    assert (settings.pods_per_second, settings.pool_share, settings.hold_share) == (20.0, 0.25, 0.5)
+    assert settings.delete_after is None
+    assert (settings.leader_election, settings.namespaces, settings.empty_effect) == (
+        True,
+        (),
+        "matches-all",
+    )
+    assert settings.identity
+    assert parsed().identity != settings.identity
 
 
-def test_flags_win_over_the_environment_over_the_file(
+def test_flags_override_the_environment_which_overrides_the_file(
     tmp_path: Path, monkeypatch: pytest.MonkeyPatch
 ) -> None:
     file = tmp_path / "settings.yaml"
@@ -38,9 +42,9 @@ def test_flags_win_over_the_environment_over_the_file(
     )
     monkeypatch.setenv("DRA_OPERATOR_PODS_PER_SECOND", "2")
     monkeypatch.setenv("DRA_OPERATOR_POOL_SHARE", "0.2")
-    s = parsed("--config", str(file), "--pool-share", "0.3")
-    assert (s.mode, s.pods_per_second, s.pool_share) == (Mode.EVICT, 2.0, 0.3)
-    assert (s.namespaces, s.leader_election) == (("a", "b"), False)
+    settings = parsed("--config", str(file), "--pool-share", "0.3")
+    assert (settings.mode, settings.pods_per_second, settings.pool_share) == (Mode.EVICT, 2.0, 0.3)
+    assert (settings.namespaces, settings.leader_election) == (("a", "b"), False)
 
 
 def test_attachers_and_their_options_by_driver(tmp_path: Path) -> None:
@@ -49,22 +53,30 @@ def test_attachers_and_their_options_by_driver(tmp_path: Path) -> None:
         "attacher: [a.example.com=fabric]\n"
         "attacher-option: ['a.example.com:url=http://h:1/?x=y', 'a.example.com:pool=p']\n"
     )
-    s = parsed("--config", str(file))
-    assert s.attachers == {"a.example.com": "fabric"}
-    assert s.attacher_options == {"a.example.com": {"url": "http://h:1/?x=y", "pool": "p"}}
-    assert (s.attach_deadline, parsed().attachers) == (540.0, {})
+    settings = parsed("--config", str(file))
+    assert settings.attachers == {"a.example.com": "fabric"}
+    assert settings.attacher_options == {"a.example.com": {"url": "http://h:1/?x=y", "pool": "p"}}
+    assert (settings.attach_deadline, parsed().attachers) == (540.0, {})
 
 
 @pytest.mark.parametrize(
-    ("arguments", "sentence"),
+    ("value", "address"),
+    [("127.0.0.1:80", ("127.0.0.1", 80)), ("[::]:80", ("::", 80)), (":80", ("", 80)), ("", None)],
+)
+def test_the_address_of_probes(value: str, address: tuple[str, int] | None) -> None:
+    assert parsed(f"--http-address={value}").http_address == address
+
+
+@pytest.mark.parametrize(
+    ("arguments", "message"),
     [
         (["--mode=both"], "'both' is not one of 'auto', 'observe', 'evict'"),
         (["--pool-share=2"], "is not in the range 0.0<=x<=1.0"),
-        (["--pods-per-second=nan"], "no finite number"),
+        (["--pods-per-second=nan"], "is not a finite number"),
         (["--pods-per-second=0"], "is not in the range"),
         (["--delete-after=-1"], "is not in the range"),
         (["--namespace=Not_One"], "namespace 'Not_One' is not valid: use a DNS label"),
-        (["--http-address=8080"], "'8080' is not HOST:PORT"),
+        (["--http-address=8080"], "'8080' is not valid; use HOST:PORT"),
         (["--config=/does/not/exist"], "cannot read the settings file /does/not/exist"),
         (["--attacher=fabric"], "--attacher 'fabric' must be DRIVER=NAME"),
         (["--attacher=Bad_=fabric"], "'Bad_' is not valid"),
@@ -73,29 +85,29 @@ def test_attachers_and_their_options_by_driver(tmp_path: Path) -> None:
         (["--unheard"], "(see dra-operator --help)"),
     ],
 )
-def test_what_is_wrong_is_said_in_one_sentence(arguments: list[str], sentence: str) -> None:
+def test_an_invalid_flag_is_explained_on_one_line(arguments: list[str], message: str) -> None:
     with pytest.raises(InvalidValue) as error:
         config.parse(arguments)
-    assert sentence in str(error.value)
+    assert message in str(error.value)
     assert "\n" not in str(error.value)
 
 
 @pytest.mark.parametrize(
-    ("content", "sentence"),
+    ("content", "message"),
     [
         ("mode: [", "is not valid YAML"),
         ("- a", "must be a YAML mapping"),
-        ("modes: evict", "unknown setting 'modes'; known are: attach-deadline, "),
-        ("mode: [evict]", "mode must be one value"),
+        ("modes: evict", "unknown setting 'modes'; use one of: attach-deadline, "),
+        ("mode: [evict]", "mode must be a single value"),
         ("mode: often", "'often' is not one of"),
     ],
 )
-def test_what_is_wrong_in_the_file_is_named(tmp_path: Path, content: str, sentence: str) -> None:
+def test_an_invalid_file_is_explained(tmp_path: Path, content: str, message: str) -> None:
     file = tmp_path / "settings.yaml"
     file.write_text(content)
     with pytest.raises(InvalidValue) as error:
         config.parse(["--config", str(file)])
-    assert sentence in str(error.value)
+    assert message in str(error.value)
 
 
 def test_every_setting_is_documented() -> None:

@@ -1,161 +1,36 @@
-"""publisher: how often and how much it writes, with a cluster in memory and virtual time."""
+"""publisher: how often it writes, and how it recovers from writes without an answer."""
 
 from __future__ import annotations
 
-import json
 import threading
-from collections.abc import Iterator, Mapping
 from typing import Any
 
 import pytest
 
-from dra_core import layout, wire
+from dra_core import wire
 from dra_core.errors import ApiBusy, ApiForbidden, ApiUnavailable
-from dra_core.model.devices import Device
 from dra_core.model.slices import Pool, PublishedSlice
-from dra_core.names import DeviceName, DriverName, NodeName, PoolName
-from dra_driver.adapters import metrics
-from dra_driver.discovery import Found
-from dra_driver.news import News
-from dra_driver.offer import Offer
-from dra_driver.pacing import (
+from dra_core.publishing import layout
+from dra_driver.publishing.rate_limits import (
     BURST,
+    CORRECTION_DELAY,
+    CORRECTION_DELAY_MAX,
+    PAUSE_MAX,
     RATE,
-    REST_LONGEST,
-    RETRY_FIRST,
-    RETRY_LONGEST,
-    SETTLE,
-    SETTLE_LONGEST,
-    Pace,
-    Patience,
-    TooSoon,
+    RETRY_MAX,
+    RETRY_MIN,
+    ConflictBackoff,
+    PoolPacing,
+    WriteDelayed,
     WriteLimit,
 )
-from dra_driver.ports import Changed, Listed, Scope
-from dra_driver.publisher import Publisher
-from dra_driver.slice_watch import Relisted
+from dra_driver.publishing.retention import CHECK_INTERVAL
+from dra_driver.publishing.slice_client import Relisted
+from dra_driver.publishing.slice_store import Scope
+from dra_service.kube.watch import WatchEvent
+from dra_testing.publisher_harness import PublisherHarness, copied, device, pool
 
-DRIVER, NODE = DriverName("pace.example.com"), NodeName("n1")
-JSON = dict[str, Any]
-
-
-def _copy(body: JSON) -> JSON:
-    copied: JSON = json.loads(json.dumps(body))
-    return copied
-
-
-class Memory:
-    """A SliceApi over a dictionary; nothing is dropped, refused or changed by others."""
-
-    def __init__(self) -> None:
-        self.items: dict[str, JSON] = {}
-        self.writes = 0
-        self.broken = ""  # the pool whose writes fail
-        #: Raised by the next writes, which are made all the same.
-        self.after: list[Exception] = []
-        #: Raised by the n-th write from now, which is not made.
-        self.before: dict[int, Exception] = {}
-        self.lists = 0
-        self._version = 0
-
-    def owner(self) -> JSON:
-        return {"kind": "Node", "name": NODE, "uid": "u"}
-
-    def pools_of_nodes(self) -> Mapping[str, str]:
-        return {}
-
-    def minor_version(self) -> int:
-        return 37
-
-    def list(self, scope: Scope) -> Listed:
-        self.lists += 1
-        items = self.items.values() if scope is Scope.NODE else ()
-        return Listed(tuple(_copy(item) for item in items), str(self._version))
-
-    def watch(
-        self,
-        scope: Scope,  # noqa: ARG002 - a SliceApi
-        resource_version: str,  # noqa: ARG002
-    ) -> Iterator[Changed]:
-        yield from ()
-
-    def create(self, body: JSON) -> JSON:
-        return self._store(body, {"uid": body["metadata"]["name"]})
-
-    def update(self, body: JSON) -> JSON:
-        return self._store(body, {})
-
-    def try_out(self, body: JSON) -> JSON:
-        return body
-
-    def delete(self, name: str, uid: str) -> None:  # noqa: ARG002 - a SliceApi
-        self.writes += 1
-        del self.items[name]
-        if self.after:
-            raise self.after.pop()
-
-    def _store(self, body: JSON, more: JSON) -> JSON:
-        if body["spec"]["pool"]["name"] == self.broken:
-            raise ApiUnavailable("broken")
-        self.before = {number - 1: error for number, error in self.before.items()}
-        if 0 in self.before:
-            raise self.before.pop(0)
-        self.writes += 1
-        self._version += 1
-        stored = _copy(body)
-        stored["metadata"] |= {"resourceVersion": str(self._version), **more}
-        self.items[stored["metadata"]["name"]] = stored
-        if self.after:
-            raise self.after.pop()
-        return _copy(stored)
-
-    def serials(self, pool: str) -> set[int]:
-        """Attributes ``serial`` of the devices of a pool that is complete."""
-        items = [i for i in self.items.values() if i["spec"]["pool"]["name"] == pool]
-        pools = [item["spec"]["pool"] for item in items]
-        assert len({p["generation"] for p in pools}) == 1
-        assert {p["resourceSliceCount"] for p in pools} == {len(items)}
-        devices = [device for item in items for device in item["spec"]["devices"]]
-        return {device["attributes"]["serial"]["int"] for device in devices}
-
-
-class Quiet:
-    """Notices for nobody."""
-
-    def warn(
-        self,
-        owner: Mapping[str, Any] | None,  # noqa: ARG002 - Notices
-        reason: str,  # noqa: ARG002
-        note: str,
-    ) -> None:
-        raise AssertionError(note)
-
-
-class Stand:
-    def __init__(self) -> None:
-        self.now = 1000.0
-        self.api = Memory()
-        measures = metrics.registry()
-        offer = Offer(DRIVER, NODE, in_use=list, measures=measures)
-        self.publisher = Publisher(
-            DRIVER,
-            NODE,
-            self.api,
-            offer,
-            news=News(Quiet(), self.api.owner),
-            measures=measures,
-            clock=lambda: self.now,
-        )
-        for scope in Scope:
-            self.publisher._take(Relisted(scope, ()))
-
-    def publish(self, *pools: Pool) -> float | None:
-        """One round; in how many seconds there must be another one."""
-        self.publisher._take(Found(pools))
-        return self.publisher._converge()
-
-
-#: Devices in a slice, for less work.
+#: Devices in a slice, so that few devices need many slices.
 FULL = 2
 
 
@@ -164,210 +39,223 @@ def small_slices(monkeypatch: pytest.MonkeyPatch) -> None:
     monkeypatch.setattr(layout, "MAX_DEVICES", FULL)
 
 
-def pool(slices: int, serial: int, name: str = "n1") -> Pool:
-    """Full slices; all of their devices have this number."""
-    names = [DeviceName(f"d-{n}") for n in range(slices * FULL)]
-    return Pool(PoolName(name), tuple(Device(n, {"serial": serial}) for n in names))
+def full(slices: int, serial: int, name: str = "n1") -> Pool:
+    """A pool of full slices, whose devices have this attribute ``serial``."""
+    attributes = {"serial": serial}
+    return pool(name, *(device(f"d-{n}", attributes=attributes) for n in range(slices * FULL)))
+
+
+def serials(harness: PublisherHarness, name: str = "n1") -> set[int]:
+    """Attributes ``serial`` of the published devices of a pool."""
+    return {device["attributes"]["serial"]["int"] for device in harness.api.devices(name)}
 
 
 @pytest.fixture
-def stand() -> Stand:
-    return Stand()
+def harness() -> PublisherHarness:
+    return PublisherHarness()
 
 
-def test_a_change_that_has_to_wait_begins_once_it_can_be_made_in_one_go(stand: Stand) -> None:
+def test_a_delayed_change_starts_once_it_can_be_made_without_a_pause(
+    harness: PublisherHarness,
+) -> None:
     slices = 40
-    assert stand.publish(pool(slices, 0)) is None
-    assert stand.publish(pool(slices, 1)) is None
-    assert stand.api.writes == 2 * slices
-    wait = stand.publish(pool(slices, 2)) or 0.0
+    assert harness.publish(full(slices, 0)) is None
+    assert harness.publish(full(slices, 1)) is None
+    assert len(harness.api.writes) == 2 * slices
+    wait = harness.publish(full(slices, 2)) or 0.0
     assert wait is not None
     assert wait == pytest.approx((3 * slices - BURST) / RATE)
-    assert stand.api.writes == 2 * slices, "nothing of it has begun"
-    assert stand.api.serials("n1") == {1}
-    assert stand.publisher.trouble == ""
-    stand.now += wait / 2
-    assert stand.publish(pool(slices, 3)) == pytest.approx(wait / 2)
-    stand.now += wait / 2
-    assert stand.publisher._converge() is None
-    assert stand.api.serials("n1") == {3}, "the newest state, the one between is never written"
-    assert stand.api.writes == 3 * slices
+    assert len(harness.api.writes) == 2 * slices, "the change has not started"
+    assert serials(harness) == {1}
+    assert harness.publisher.last_error == ""
+    harness.now += wait / 2
+    assert harness.publish(full(slices, 3)) == pytest.approx(wait / 2)
+    harness.now += wait / 2
+    assert harness.publisher.reconcile() is None
+    assert serials(harness) == {3}, "the newest devices; the ones before were never written"
+    assert len(harness.api.writes) == 3 * slices
 
 
 @pytest.mark.parametrize("slices", [60, int(BURST)])
-def test_a_pool_that_waits_is_not_overtaken_for_ever(stand: Stand, slices: int) -> None:
+def test_a_delayed_pool_is_published_before_others(harness: PublisherHarness, slices: int) -> None:
     for serial in range(12):
-        stand.publish(pool(60, serial, "a"), pool(slices, serial, "b"))
-        stand.now += 60 / RATE
-    assert max(stand.api.serials("a")) >= 5
-    assert max(stand.api.serials("b")) >= 5
+        harness.publish(full(60, serial, "a"), full(slices, serial, "b"))
+        harness.now += 60 / RATE
+    assert max(serials(harness, "a")) >= 5
+    assert max(serials(harness, "b")) >= 5
 
 
-@pytest.mark.parametrize("error", [ApiUnavailable("the answer broke off"), KeyError("metadata")])
-def test_a_change_without_an_answer_that_is_taken_back_is_taken_back(
-    stand: Stand, error: Exception
+@pytest.mark.parametrize("error", [ApiUnavailable("connection lost"), KeyError("metadata")])
+def test_a_change_without_an_answer_can_be_reverted(
+    harness: PublisherHarness, error: Exception
 ) -> None:
-    """It was made, and the watch has not said so yet: nothing to do would be wrong."""
-    stand.publish(pool(1, 0))
-    stand.api.after = [error]
-    assert stand.publish(pool(1, 1)) is not None, "to be tried again"
-    assert stand.api.serials("n1") == {1}
-    assert stand.publish(pool(1, 0)) is None
-    assert stand.api.serials("n1") == {0}
-    assert stand.publisher.trouble == ""
+    """It was made, and the watch has not reported it yet."""
+    harness.publish(full(1, 0))
+    harness.api.lost_answers = [error]
+    assert harness.publish(full(1, 1)) is not None, "to be retried"
+    assert serials(harness) == {1}
+    assert harness.publish(full(1, 0)) is None
+    assert serials(harness) == {0}
+    assert harness.publisher.last_error == ""
 
 
-def test_a_deletion_without_an_answer_that_is_taken_back_is_taken_back(stand: Stand) -> None:
-    stand.publish(pool(1, 0))
-    stand.api.after = [ApiUnavailable("the answer broke off")]
-    assert stand.publish() is not None
-    assert stand.api.items == {}
-    assert stand.publish(pool(1, 0)) is None
-    assert stand.api.serials("n1") == {0}
+def test_a_deletion_without_an_answer_can_be_reverted(harness: PublisherHarness) -> None:
+    harness.publish(full(1, 0))
+    harness.api.lost_answers = [ApiUnavailable("connection lost")]
+    assert harness.publish() is not None
+    assert harness.api.items == {}
+    assert harness.publish(full(1, 0)) == CHECK_INTERVAL
+    assert serials(harness) == {0}
 
 
-def test_what_was_created_without_an_answer_is_withdrawn(stand: Stand) -> None:
-    stand.api.after = [ApiUnavailable("the answer broke off")]
-    assert stand.publish(pool(1, 0)) is not None
-    stand.publisher.withdraw()
-    assert stand.publisher._converge() is None
-    assert stand.api.items == {}
-    assert stand.publisher.withdrawn.is_set()
+def test_a_slice_that_was_created_without_an_answer_is_withdrawn(harness: PublisherHarness) -> None:
+    harness.api.lost_answers = [ApiUnavailable("connection lost")]
+    assert harness.publish(full(1, 0)) is not None
+    harness.publisher.withdraw()
+    assert harness.publisher.reconcile() is None
+    assert harness.api.items == {}
+    assert harness.publisher.withdrawn.is_set()
 
 
-def test_a_change_that_gets_on_is_continued_soon(stand: Stand) -> None:
-    """A pool that is half written is no pool: it must not wait for half a minute."""
-    stand.api.broken = "n1"
-    waits = [stand.publish(pool(3, 0)) or 0.0 for _ in range(8)]
-    assert waits[-1] >= RETRY_LONGEST / 2, "while nothing gets on"
-    stand.api.broken = ""
-    stand.api.before = {2: ApiUnavailable("the second write")}
-    assert 0.0 < (stand.publisher._converge() or 0.0) <= RETRY_FIRST
-    assert stand.publisher._converge() is None
-    assert stand.api.serials("n1") == {0}
+def test_a_change_that_makes_progress_is_continued_soon(harness: PublisherHarness) -> None:
+    """A half-written pool must not wait for the maximum delay."""
+    harness.api.faults["n1"] = [ApiUnavailable("broken")]
+    waits = [harness.publish(full(3, 0)) or 0.0 for _ in range(8)]
+    assert waits[-1] >= RETRY_MAX / 2, "without progress"
+    harness.api.faults.clear()
+    harness.api.faults_at = {2: ApiUnavailable("the second write")}
+    assert 0.0 < (harness.publisher.reconcile() or 0.0) <= RETRY_MIN
+    assert harness.publisher.reconcile() is None
+    assert serials(harness) == {0}
 
 
 @pytest.mark.parametrize(
     ("error", "lists"), [(ApiUnavailable("502"), 2), (ApiBusy("429"), 0), (ApiForbidden("403"), 0)]
 )
-def test_what_is_there_is_read_again_only_if_that_is_not_known(
-    stand: Stand, error: Exception, lists: int
+def test_slices_are_listed_again_only_if_a_write_may_have_been_made(
+    harness: PublisherHarness, error: Exception, lists: int
 ) -> None:
-    """A server that is busy is not asked for more."""
-    stand.publish(pool(1, 0))
-    stand.api.before = {1: error}
-    assert stand.publish(pool(1, 1)) is not None
-    assert stand.publisher._converge() is None
-    assert stand.api.serials("n1") == {1}
-    assert stand.api.lists == lists
-    assert stand.publisher._converge() is None
-    assert stand.api.lists == lists
+    """Not if a busy server has rejected the write."""
+    harness.publish(full(1, 0))
+    before = harness.api.lists
+    harness.api.faults_at = {1: error}
+    assert harness.publish(full(1, 1)) is not None
+    assert harness.publisher.reconcile() is None
+    assert serials(harness) == {1}
+    assert harness.api.lists == before + lists
+    assert harness.publisher.reconcile() is None
+    assert harness.api.lists == before + lists
 
 
-def test_an_error_is_told_while_another_pool_waits(stand: Stand) -> None:
-    stand.publish(pool(40, 0, "b"))
-    stand.publish(pool(40, 1, "b"))
-    stand.api.broken = "a"
-    assert stand.publish(pool(1, 0, "a"), pool(40, 2, "b")) is not None
-    assert "broken" in stand.publisher.trouble
+def test_an_error_is_reported_while_another_pool_is_delayed(harness: PublisherHarness) -> None:
+    harness.publish(full(40, 0, "b"))
+    harness.publish(full(40, 1, "b"))
+    harness.api.faults["a"] = [ApiUnavailable("broken")]
+    assert harness.publish(full(1, 0, "a"), full(40, 2, "b")) is not None
+    assert "broken" in harness.publisher.last_error
 
 
-def test_what_came_back_as_it_was_sent_is_not_read_again(
-    stand: Stand, monkeypatch: pytest.MonkeyPatch
+def test_unchanged_slices_are_not_parsed_again(
+    harness: PublisherHarness, monkeypatch: pytest.MonkeyPatch
 ) -> None:
     read: list[str] = []
     inner = wire.published_slice
 
-    def counted(item: JSON) -> PublishedSlice:
+    def counted(item: dict[str, Any]) -> PublishedSlice:
         read.append(item["metadata"]["name"])
         return inner(item)
 
     monkeypatch.setattr(wire, "published_slice", counted)
-    stand.publish(pool(3, 0))
-    stand.publish(pool(3, 1))
-    assert stand.publisher._converge() is None
+    harness.publish(full(3, 0))
+    harness.publish(full(3, 1))
+    assert harness.publisher.reconcile() is None
     assert read == []
-    listed = stand.api.list(Scope.NODE).items
-    stand.publisher._take(Relisted(Scope.NODE, listed))
-    assert stand.publisher._converge() is None
-    assert read == [], "a list that brings nothing new"
-    changed = listed[1]
+    listed = harness.api.list(Scope.NODE).items
+    harness.publisher.handle(Relisted(Scope.NODE, listed))
+    assert harness.publisher.reconcile() is None
+    assert read == [], "an unchanged list"
+    changed = harness.api.items[listed[1]["metadata"]["name"]]
     changed["metadata"]["resourceVersion"] = "1000"
     changed["spec"]["devices"][0]["attributes"]["serial"] = {"int": 7}
-    stand.publisher._take(Changed("MODIFIED", changed))
-    assert stand.publisher._converge() is None
+    harness.publisher.handle(WatchEvent("MODIFIED", copied(changed)))
+    assert harness.publisher.reconcile() is None
     assert set(read) == {changed["metadata"]["name"]}
-    assert stand.api.serials("n1") == {1}, "what somebody else changed is put right"
+    assert serials(harness) == {1}, "the change of another client is reverted"
 
 
-def test_a_limit_that_is_reached_says_how_long() -> None:
+def test_the_write_limit_delays_a_pool() -> None:
     now = 0.0
     stopped = threading.Event()
     stopped.set()  # nothing really waits
     limit = WriteLimit(lambda: now, stopped)
-    pace = Pace(limit, lambda: now)
-    pace.begin("a", int(BURST))
-    pace.begin("a", 10 * int(BURST))  # more than can be had at once: a burst of it
+    pacing = PoolPacing(limit, lambda: now)
+    pacing.begin("a", int(BURST))
+    pacing.begin("a", 10 * int(BURST))  # more than a burst: starts with a burst
     for _ in range(int(BURST) + 1):
         limit.wait()
-    pace.begin("a", 0)
-    with pytest.raises(TooSoon) as too_soon:
-        pace.begin("a", 1)
-    assert too_soon.value.seconds == pytest.approx(2 / RATE)
-    assert too_soon.value.others
-    assert pace.first == "a"
-    now += too_soon.value.seconds + 1e-9
-    pace.begin("a", 1)
-    assert pace.first == ""
+    pacing.begin("a", 0)
+    with pytest.raises(WriteDelayed) as delayed:
+        pacing.begin("a", 1)
+    assert delayed.value.seconds == pytest.approx(2 / RATE)
+    assert delayed.value.others
+    assert pacing.first == "a"
+    now += delayed.value.seconds + 1e-9
+    pacing.begin("a", 1)
+    assert pacing.first == ""
 
 
-def test_a_pool_rests_for_as_long_as_its_change_took() -> None:
+def test_a_pool_pauses_for_as_long_as_its_change_took() -> None:
     now = 0.0
-    pace = Pace(WriteLimit(lambda: now, threading.Event()), lambda: now)
-    pace.begin("a", 3)
+    pacing = PoolPacing(WriteLimit(lambda: now, threading.Event()), lambda: now)
+    pacing.begin("a", 3)
     now = 1.0
-    pace.end("a")
-    with pytest.raises(TooSoon) as too_soon:
-        pace.begin("a", 1)
-    assert (too_soon.value.seconds, too_soon.value.others) == (1.0, False)
-    pace.begin("b", 1)
-    pace.begin("a", 0)
+    pacing.end("a")
+    with pytest.raises(WriteDelayed) as delayed:
+        pacing.begin("a", 1)
+    assert (delayed.value.seconds, delayed.value.others) == (1.0, False)
+    pacing.begin("b", 1)
+    pacing.begin("a", 0)
     now = 2.0
-    pace.begin("a", 1)
+    pacing.begin("a", 1)
     now = 100.0
-    pace.end("a")
-    with pytest.raises(TooSoon) as too_soon:
-        pace.begin("a", 1)
-    assert too_soon.value.seconds == REST_LONGEST
+    pacing.end("a")
+    with pytest.raises(WriteDelayed) as delayed:
+        pacing.begin("a", 1)
+    assert delayed.value.seconds == PAUSE_MAX
 
 
-def test_a_pool_that_rests_does_not_hold_up_others(stand: Stand) -> None:
-    def slow(body: JSON) -> JSON:
-        stand.now += 1.0
-        return store(body, {})
+def test_a_paused_pool_does_not_delay_others(harness: PublisherHarness) -> None:
+    def slow(verb: str, body: dict[str, Any]) -> dict[str, Any]:
+        harness.now += verb == "update"
+        return store(verb, body)
 
-    store = stand.api._store
-    stand.api.update = slow  # type: ignore[method-assign]
-    stand.publish(pool(1, 0, "a"), pool(1, 0, "b"))
-    assert stand.publish(pool(1, 1, "a"), pool(1, 0, "b")) is None
-    assert stand.publish(pool(1, 2, "a"), pool(1, 1, "b")) == 1.0
-    assert stand.api.serials("a") == {1}
-    assert stand.api.serials("b") == {1}
-    stand.now += 1.0
-    stand.publisher._converge()
-    assert stand.api.serials("a") == {2}
+    store = harness.api._store
+    harness.api._store = slow  # type: ignore[method-assign]
+    harness.publish(full(1, 0, "a"), full(1, 0, "b"))
+    assert harness.publish(full(1, 1, "a"), full(1, 0, "b")) is None
+    assert harness.publish(full(1, 2, "a"), full(1, 1, "b")) == 1.0
+    assert serials(harness, "a") == {1}
+    assert serials(harness, "b") == {1}
+    harness.now += 1.0
+    harness.publisher.reconcile()
+    assert serials(harness, "a") == {2}
 
 
-def test_patience_grows_while_others_undo_and_comes_back() -> None:
+def test_corrections_are_delayed_while_another_client_keeps_changing_slices() -> None:
     now = 0.0
-    patience = Patience(lambda: now)
+    backoff = ConflictBackoff(lambda: now)
     waits = []
     for _ in range(7):
-        waits.append(patience.seconds)
-        patience.written()
+        waits.append(backoff.delay)
+        backoff.record_write()
         now += 1.0
-    assert waits == [SETTLE, SETTLE, *(SETTLE * 2**n for n in range(1, 5)), SETTLE_LONGEST]
-    now += 10 * SETTLE_LONGEST
-    assert patience.seconds == SETTLE, "who comes after a long time is not the one before"
-    patience.written()
-    assert patience.seconds == SETTLE
+    assert waits == [
+        CORRECTION_DELAY,
+        CORRECTION_DELAY,
+        *(CORRECTION_DELAY * 2**n for n in range(1, 5)),
+        CORRECTION_DELAY_MAX,
+    ]
+    now += 10 * CORRECTION_DELAY_MAX
+    assert backoff.delay == CORRECTION_DELAY, "after a long time"
+    backoff.record_write()
+    assert backoff.delay == CORRECTION_DELAY

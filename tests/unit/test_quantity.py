@@ -68,7 +68,7 @@ def test_a_decimal_beyond_the_suffixes_is_written_without_one_as_the_api_server_
 
 @pytest.mark.parametrize("text", ["+", "-", ".", "Gi", "k", "e5", ".Ki"])
 def test_a_missing_number_is_zero(text: str) -> None:
-    assert Q(text).is_zero()
+    assert Q(text) == Q("0")
 
 
 @pytest.mark.parametrize(
@@ -78,7 +78,7 @@ def test_a_missing_number_is_zero(text: str) -> None:
         *["80GB", "1e9223372036854775808", "inf", "1,5"],
     ],
 )
-def test_what_is_no_quantity_is_refused_with_a_hint(text: str) -> None:
+def test_invalid_quantities_are_refused_with_a_hint(text: str) -> None:
     with pytest.raises(InvalidQuantity, match="write a number with an optional suffix"):
         Q(text)
 
@@ -124,7 +124,7 @@ def test_products() -> None:
     assert str(Q("1500m").mul(2)) == "3"
     assert str(Q("3Gi").times(Q("0.5"))) == "1536Mi"
     assert str(Q("300m").times(Q("1.5"))) == "450m"
-    assert Q("5").mul(0).is_zero()
+    assert Q("5").mul(0) == Q("0")
 
 
 @pytest.mark.parametrize(
@@ -206,7 +206,7 @@ def test_huge_exponents_are_read_written_and_compared_without_being_written_out(
 )
 def test_numbers_of_more_than_4000_digits_are_refused(calculation: Callable[[], object]) -> None:
     started = time.process_time()
-    with pytest.raises(InvalidQuantity, match="has more than 4000 digits: write a smaller number"):
+    with pytest.raises(InvalidQuantity, match="has more than 4000 digits"):
         calculation()
     assert time.process_time() - started < 1
 
@@ -216,7 +216,7 @@ def test_numbers_of_more_than_4000_digits_are_refused(calculation: Callable[[], 
     ["0" * 3999 + "x", "1" * 3999 + "x", "1e" + "0" * 3990 + "x"],
     ids=["zeros", "ones", "exponent"],
 )
-def test_long_garbage_is_refused_in_no_time(text: str) -> None:
+def test_long_invalid_text_is_refused_quickly(text: str) -> None:
     started = time.process_time()
     with pytest.raises(InvalidQuantity) as caught:
         Q(text)

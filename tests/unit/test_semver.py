@@ -34,7 +34,7 @@ def test_the_parts() -> None:
         *["1.2.3-a..b", "1.2.3+a+b", " 1.2.3", "1.2.3\n", "1.\u0663.3", "1.2.3-\u00e9", "-1.0.0"],
     ],
 )
-def test_anything_looser_is_refused_with_the_form_to_write(text: str) -> None:
+def test_invalid_versions_are_refused_with_the_correct_form(text: str) -> None:
     assert not has_syntax(text)
     with pytest.raises(InvalidVersion, match=r"write MAJOR\.MINOR\.PATCH"):
         SemVer.parse(text)
@@ -75,7 +75,7 @@ def test_build_metadata_does_not_count() -> None:
 @pytest.mark.parametrize(
     "text", ["1.0.0-" + "1" * 10**5 + "!", "1.0.0-" + "a." * 10**5], ids=["digits", "parts"]
 )
-def test_long_garbage_is_refused_in_no_time(text: str) -> None:
+def test_long_invalid_text_is_refused_quickly(text: str) -> None:
     started = time.process_time()
     with pytest.raises(InvalidVersion):
         SemVer.parse(text)

@@ -1,4 +1,4 @@
-"""slice_store and pacing: what is known of our slices; how often they are written."""
+"""slice_store and rate_limits."""
 
 from __future__ import annotations
 
@@ -7,9 +7,9 @@ from typing import Any
 
 import pytest
 
-from dra_driver.pacing import BURST, RATE, RETRY_FIRST, RETRY_LONGEST, WriteLimit, backoff
-from dra_driver.ports import Changed, Scope
-from dra_driver.slice_store import SliceStore
+from dra_driver.publishing.rate_limits import BURST, RATE, RETRY_MAX, RETRY_MIN, WriteLimit, backoff
+from dra_driver.publishing.slice_store import Scope, SliceStore
+from dra_service.kube.watch import WatchEvent
 
 
 def item(name: str, version: int, uid: str = "", *, shared: bool = False) -> dict[str, Any]:
@@ -21,44 +21,44 @@ def item(name: str, version: int, uid: str = "", *, shared: bool = False) -> dic
 @pytest.fixture
 def store() -> SliceStore:
     made = SliceStore()
-    made.relist(Scope.NODE, (item("a", 1),))
-    made.relist(Scope.SHARED, (item("s", 1, shared=True),))
+    made.replace(Scope.NODE, (item("a", 1),))
+    made.replace(Scope.SHARED, (item("s", 1, shared=True),))
     return made
 
 
-def test_it_is_complete_once_every_scope_is_listed() -> None:
+def test_it_is_synced_once_every_scope_is_listed() -> None:
     store = SliceStore()
-    assert store.relist(Scope.NODE, ()), "the first list is news, empty or not"
-    assert not store.complete
-    store.relist(Scope.SHARED, ())
-    assert store.complete
+    assert store.replace(Scope.NODE, ()), "the first list, even if it is empty"
+    assert not store.synced
+    store.replace(Scope.SHARED, ())
+    assert store.synced
 
 
-def test_a_list_of_one_scope_leaves_the_other_alone(store: SliceStore) -> None:
-    assert store.relist(Scope.NODE, (item("b", 2),))
+def test_a_list_of_one_scope_does_not_change_the_other(store: SliceStore) -> None:
+    assert store.replace(Scope.NODE, (item("b", 2),))
     assert {i["metadata"]["name"] for i in store.items()} == {"b", "s"}
-    assert not store.relist(Scope.NODE, (item("b", 2),))
+    assert not store.replace(Scope.NODE, (item("b", 2),))
 
 
-def test_our_own_write_is_no_news(store: SliceStore) -> None:
-    store.written(item("a", 5))
-    assert not store.take(Changed("MODIFIED", item("a", 5)))
-    assert not store.take(Changed("MODIFIED", item("a", 3))), "an event from before the write"
-    assert store.take(Changed("MODIFIED", item("a", 6)))
-    assert store.take(Changed("ADDED", item("c", 7)))
+def test_an_own_write_is_not_a_change(store: SliceStore) -> None:
+    store.update(item("a", 5))
+    assert not store.apply(WatchEvent("MODIFIED", item("a", 5)))
+    assert not store.apply(WatchEvent("MODIFIED", item("a", 3))), "an older event"
+    assert store.apply(WatchEvent("MODIFIED", item("a", 6)))
+    assert store.apply(WatchEvent("ADDED", item("c", 7)))
 
 
-def test_our_own_deletion_is_no_news(store: SliceStore) -> None:
-    store.deleted("a")
-    assert not store.take(Changed("MODIFIED", item("a", 2))), "an event from before the deletion"
+def test_an_own_deletion_is_not_a_change(store: SliceStore) -> None:
+    store.delete("a")
+    assert not store.apply(WatchEvent("MODIFIED", item("a", 2))), "an older event"
     assert store.get("a") is None
-    assert not store.take(Changed("DELETED", item("a", 3)))
-    assert store.take(Changed("ADDED", item("a", 4, "another")))
-    assert not store.take(Changed("DELETED", item("a", 5))), "that was the one before"
-    assert store.take(Changed("DELETED", item("a", 6, "another")))
+    assert not store.apply(WatchEvent("DELETED", item("a", 3)))
+    assert store.apply(WatchEvent("ADDED", item("a", 4, "another")))
+    assert not store.apply(WatchEvent("DELETED", item("a", 5))), "the deleted one"
+    assert store.apply(WatchEvent("DELETED", item("a", 6, "another")))
 
 
-def test_a_burst_is_let_through_and_more_has_to_wait() -> None:
+def test_writes_wait_after_a_burst() -> None:
     waits: list[float] = []
 
     class Stopping(threading.Event):
@@ -83,5 +83,5 @@ def test_a_burst_is_let_through_and_more_has_to_wait() -> None:
 def test_retries_back_off_up_to_a_limit() -> None:
     for failures in range(1, 40):
         wait = backoff(failures)
-        doubled = min(RETRY_LONGEST, RETRY_FIRST * 2 ** (failures - 1))
+        doubled = min(RETRY_MAX, RETRY_MIN * 2 ** (failures - 1))
         assert doubled / 2 <= wait <= doubled

@@ -1,4 +1,4 @@
-"""Standard attributes and NUMA nodes, from a tree that looks like sysfs."""
+"""Standard attributes and NUMA nodes from sysfs."""
 
 from __future__ import annotations
 
@@ -7,7 +7,7 @@ from pathlib import Path
 import pytest
 
 from dra_core.errors import InvalidValue, PreparationFailed
-from dra_driver.sysfs import NumaNode, Sysfs, parse_ranges
+from dra_driver.linux.sysfs import NumaNode, Sysfs, parse_ranges
 
 BUS_ID = "0000:04:1f.0"
 
@@ -27,7 +27,7 @@ def cpus(root: Path, node: int, cpulist: str, socket: int, distance: str) -> Non
 
 @pytest.fixture
 def root(tmp_path: Path) -> Path:
-    """Two sockets with two nodes each, and a fifth node of memory alone."""
+    """Two sockets with two nodes each, and a fifth node that has only memory."""
     write(tmp_path, "devices/system/node/online", "0-4")
     cpus(tmp_path, 0, "0-1,8-9", 0, "10 12 32 32 12")
     cpus(tmp_path, 1, "2-3", 0, "12 10 32 32 32")
@@ -56,7 +56,7 @@ def test_without_affinity_there_is_no_numa_node(root: Path, text: str) -> None:
     assert "resource.kubernetes.io/numaNode" not in Sysfs(root).pci_attributes(BUS_ID)
 
 
-def test_a_list_has_the_nodes_that_are_as_near(root: Path) -> None:
+def test_a_list_has_the_nearest_nodes(root: Path) -> None:
     found = {
         node: Sysfs(root).numa_attribute(node, lists=True)["resource.kubernetes.io/numaNode"]
         for node in range(5)
@@ -80,24 +80,24 @@ def test_without_distances_a_list_is_the_node_itself(root: Path, text: str) -> N
 
 
 @pytest.mark.parametrize("bus_id", ["", "04:1f.0", "0000:04:1F.0", "../../../etc"])
-def test_a_bus_id_that_is_none_is_refused(root: Path, bus_id: str) -> None:
-    with pytest.raises(InvalidValue, match="PCI bus id"):
+def test_an_invalid_bus_id_is_rejected(root: Path, bus_id: str) -> None:
+    with pytest.raises(InvalidValue, match="PCI bus ID"):
         Sysfs(root).pci_attributes(bus_id)
 
 
-def test_a_device_that_is_not_there_is_named(root: Path) -> None:
-    with pytest.raises(PreparationFailed, match=r"no PCI device 0000:05:00\.0"):
+def test_an_unknown_device_is_named(root: Path) -> None:
+    with pytest.raises(PreparationFailed, match=r"PCI device 0000:05:00\.0 does not exist"):
         Sysfs(root).pci_attributes("0000:05:00.0")
 
 
-def test_a_link_to_elsewhere_is_not_followed(root: Path) -> None:
+def test_a_link_to_another_folder_is_rejected(root: Path) -> None:
     (root / "bus/pci/devices/0000:05:00.0").symlink_to("../../../devices/virtual/0000:05:00.0")
-    with pytest.raises(PreparationFailed, match="not to a device of a PCIe root"):
+    with pytest.raises(PreparationFailed, match="not a device below a PCIe root"):
         Sysfs(root).pci_attributes("0000:05:00.0")
 
 
 @pytest.mark.parametrize("node", [-1, 1024])
-def test_a_node_out_of_range_is_refused(root: Path, node: int) -> None:
+def test_a_node_out_of_range_is_rejected(root: Path, node: int) -> None:
     with pytest.raises(InvalidValue, match="NUMA node"):
         Sysfs(root).numa_attribute(node)
 
@@ -132,7 +132,7 @@ def test_lists_of_the_kernel(text: str, numbers: list[int]) -> None:
 @pytest.mark.parametrize(
     "target", ["../../../devices", "../../..", "/", BUS_ID, "../../../devices/pci0000:00"]
 )
-def test_a_link_that_leads_to_no_pci_device_is_named(root: Path, target: str) -> None:
+def test_a_link_to_anything_but_a_pci_device_is_named(root: Path, target: str) -> None:
     link = root / "bus" / "pci" / "devices" / BUS_ID
     link.unlink()
     link.symlink_to(target)

@@ -1,4 +1,4 @@
-"""taints: what is on a device, and for how long it is tolerated. Times are arguments."""
+"""The taints of a device, and how long they are tolerated."""
 
 from __future__ import annotations
 
@@ -8,6 +8,7 @@ from datetime import UTC, datetime, timedelta
 
 import pytest
 
+from dra_core.model.devices import DeviceId
 from dra_core.model.objects import Metadata
 from dra_core.model.taints import (
     DeviceTaint,
@@ -18,23 +19,22 @@ from dra_core.model.taints import (
 )
 from dra_core.model.usage import SliceTaints
 from dra_core.names import DeviceName, DriverName, PoolName
-from dra_core.taints import (
-    AS_WRITTEN,
-    DeviceId,
-    Reading,
-    evicts,
-    patience,
+from dra_core.pools.taints import (
+    API_SEMANTICS,
+    TolerationSemantics,
+    is_no_execute,
     pool_taints,
     rule_taint,
     selects,
     tolerates,
+    toleration_seconds,
+    unsupported_fields,
 )
-from dra_testing.cases import case
 
 T0 = datetime(2026, 1, 1, 12, 0, tzinfo=UTC)
 SEEN = T0 + timedelta(hours=1)
 TAINT = DeviceTaint("example.com/bad", "NoExecute", "yes", T0)
-IN_TREE = Reading(empty_effect=False)
+IN_TREE = TolerationSemantics(empty_effect=False)
 
 
 def a_slice(
@@ -58,37 +58,37 @@ def keys(found: object) -> dict[str, list[str]]:
     return {device: [p.taint.key for p in placed] for device, placed in found.items()}
 
 
-# -- slices ----------------------------------------------------------------------------------------
-def test_the_taints_of_the_newest_generation_count() -> None:
+# -- slices
+def test_only_taints_of_the_newest_generation_count() -> None:
     old, new = a_slice(1, d=TAINT), a_slice(2, d=replace(TAINT, key="new"))
     assert keys(pool_taints([new, old], None, SEEN)) == {"d": ["new"]}
     assert keys(pool_taints([old], None, SEEN)) == {"d": [TAINT.key]}
     assert pool_taints([], None, SEEN) == {}
 
 
-def test_a_complete_generation_that_lists_a_device_without_taints_has_none() -> None:
+def test_a_complete_generation_can_remove_taints() -> None:
     before = pool_taints([a_slice(1, d=TAINT)], None, SEEN)
     assert pool_taints([a_slice(1, d=TAINT), a_slice(2, d=None)], before, SEEN) == {}
 
 
-def test_a_complete_generation_without_the_device_has_none() -> None:
+def test_a_complete_generation_without_the_device_removes_its_taints() -> None:
     before = pool_taints([a_slice(1, d=TAINT)], None, SEEN)
     assert pool_taints([a_slice(1, d=TAINT), a_slice(2, e=None)], before, SEEN) == {}
 
 
-@pytest.mark.parametrize("old_slice_is_there", [True, False])
-def test_a_device_missing_from_an_unfinished_generation_keeps_its_taints(
-    old_slice_is_there: bool,
+@pytest.mark.parametrize("old_slice_exists", [True, False])
+def test_a_device_missing_in_an_incomplete_generation_keeps_its_taints(
+    old_slice_exists: bool,
 ) -> None:
     old = a_slice(1, d=TAINT, e=TAINT)
     before = pool_taints([old], None, SEEN)
     new = a_slice(2, 2, e=None)
-    found = pool_taints([old, new] if old_slice_is_there else [new], before, SEEN)
+    found = pool_taints([old, new] if old_slice_exists else [new], before, SEEN)
     assert keys(found) == {"d": [TAINT.key]}
     assert found[DeviceName("d")][0].source.name == "1-s"
 
 
-def test_at_first_sight_the_older_generation_says_what_a_missing_device_had() -> None:
+def test_without_a_previous_state_a_missing_device_has_the_taints_of_the_older_generation() -> None:
     oldest = a_slice(1, d=replace(TAINT, key="oldest"), e=TAINT)
     older, new = a_slice(2, d=TAINT, e=None), a_slice(3, 2, f=TAINT)
     assert keys(pool_taints([new, older, oldest], None, SEEN)) == {
@@ -97,19 +97,19 @@ def test_at_first_sight_the_older_generation_says_what_a_missing_device_had() ->
     }
 
 
-def test_an_older_slice_is_not_asked_again_once_the_pool_is_known() -> None:
+def test_changes_of_old_slices_are_ignored_once_the_pool_is_known() -> None:
     before = pool_taints([a_slice(1, d=None)], None, SEEN)
     late = a_slice(1, d=TAINT)  # changed after the first slice of the new generation came
     assert pool_taints([late, a_slice(2, 2, e=None)], before, SEEN) == {}
 
 
-def test_more_slices_than_said_are_not_unfinished() -> None:
+def test_a_pool_with_more_slices_than_expected_is_complete() -> None:
     before = {DeviceName("gone"): pool_taints([a_slice(1, d=TAINT)], None, SEEN)[DeviceName("d")]}
     current = [a_slice(1, 1, "s", d=None), a_slice(1, 1, "t", e=None)]
     assert pool_taints(current, before, SEEN) == {}
 
 
-def test_of_slices_that_list_the_same_device_the_last_name_counts_in_whichever_order() -> None:
+def test_of_slices_with_the_same_device_the_last_by_name_counts() -> None:
     slices = [
         a_slice(1, 9, name, d=replace(TAINT, key=key), **{f"own-{name}": None})
         for name, key in (("b", "second"), ("a", "first"))
@@ -119,7 +119,7 @@ def test_of_slices_that_list_the_same_device_the_last_name_counts_in_whichever_o
         assert keys(pool_taints(iter(order), None, SEEN)) == {"d": ["second"], "e": [TAINT.key]}
 
 
-@case("EVCT-04")
+@pytest.mark.case("EVCT-04")
 def test_a_taint_without_a_time_counts_from_when_it_was_first_seen() -> None:
     bare = replace(TAINT, time_added=None)
     first = pool_taints([a_slice(1, d=bare)], None, SEEN)
@@ -133,11 +133,11 @@ def test_a_taint_without_a_time_counts_from_when_it_was_first_seen() -> None:
     assert timed[DeviceName("d")][0].since == T0
 
 
-# -- rules -----------------------------------------------------------------------------------------
+# -- rules
 DEVICE = DeviceId(DriverName("a.example.com"), PoolName("p"), DeviceName("d"))
 
 
-@case("EVCT-03")
+@pytest.mark.case("EVCT-03")
 @pytest.mark.parametrize(
     ("selector", "selected"),
     [
@@ -151,17 +151,28 @@ DEVICE = DeviceId(DriverName("a.example.com"), PoolName("p"), DeviceName("d"))
         (DeviceTaintSelector(pool="q", device="d"), False),
         (DeviceTaintSelector("a.example.com", "p", "d"), True),
         (DeviceTaintSelector("b.example.com", "p", "d"), False),
+        (DeviceTaintSelector(unknown={"deviceClassName": "gpu"}), False),
+        (DeviceTaintSelector("a.example.com", "p", "d", unknown={"later": {}}), False),
     ],
 )
 def test_the_selector_of_a_rule(selector: DeviceTaintSelector | None, selected: bool) -> None:
-    assert selects(selector, DEVICE) is selected
+    assert selects(RuleSpec(TAINT, selector), DEVICE) is selected
+
+
+def test_a_rule_with_unknown_fields_selects_nothing() -> None:
+    selector = DeviceTaintSelector(unknown={"selectors": []})
+    spec = RuleSpec(TAINT, DeviceTaintSelector(), unknown={"nodeSelector": {}})
+    assert not selects(spec, DEVICE)
+    assert unsupported_fields(spec) == ["nodeSelector"]
+    assert unsupported_fields(RuleSpec(TAINT, selector)) == ["deviceSelector.selectors"]
+    assert unsupported_fields(RuleSpec(TAINT)) == []
 
 
 def a_rule(taint: DeviceTaint, created: datetime | None = None) -> DeviceTaintRule:
     return DeviceTaintRule(Metadata(name="r", uid="u", creation_timestamp=created), RuleSpec(taint))
 
 
-def test_the_time_of_a_rule_is_that_of_its_taint_then_that_of_its_creation() -> None:
+def test_a_rule_without_a_time_counts_from_its_creation() -> None:
     bare = replace(TAINT, time_added=None)
     created = T0 - timedelta(minutes=1)
     assert rule_taint(a_rule(TAINT, created), SEEN).since == T0
@@ -174,10 +185,10 @@ def test_the_time_of_a_rule_is_that_of_its_taint_then_that_of_its_creation() -> 
     [("NoExecute", True), ("NoSchedule", False), ("None", False), ("Later", False), ("", False)],
 )
 def test_only_no_execute_evicts(effect: str, evicting: bool) -> None:
-    assert evicts(rule_taint(a_rule(replace(TAINT, effect=effect)), SEEN)) is evicting
+    assert is_no_execute(rule_taint(a_rule(replace(TAINT, effect=effect)), SEEN)) is evicting
 
 
-# -- tolerations -----------------------------------------------------------------------------------
+# -- tolerations
 @pytest.mark.parametrize(
     ("toleration", "matches"),
     [
@@ -195,7 +206,7 @@ def test_only_no_execute_evicts(effect: str, evicting: bool) -> None:
         (DeviceToleration(TAINT.key, "Exists", effect="None"), False),
     ],
 )
-def test_which_toleration_matches(toleration: DeviceToleration, matches: bool) -> None:
+def test_which_tolerations_match(toleration: DeviceToleration, matches: bool) -> None:
     assert tolerates(toleration, TAINT) is matches
 
 
@@ -203,7 +214,7 @@ def for_seconds(seconds: int | None, effect: str = "NoExecute") -> DeviceTolerat
     return DeviceToleration(TAINT.key, "Exists", effect=effect, toleration_seconds=seconds)
 
 
-@case("EVCT-04")
+@pytest.mark.case("EVCT-04")
 @pytest.mark.parametrize(
     ("tolerations", "seconds"),
     [
@@ -223,12 +234,12 @@ def for_seconds(seconds: int | None, effect: str = "NoExecute") -> DeviceTolerat
     ],
 )
 def test_how_long_a_taint_is_tolerated(tolerations: list[DeviceToleration], seconds: float) -> None:
-    assert patience(tolerations, TAINT) == seconds
+    assert toleration_seconds(tolerations, TAINT) == seconds
 
 
-@case("EVCT-04")
+@pytest.mark.case("EVCT-04")
 @pytest.mark.parametrize(
-    ("tolerations", "as_written", "in_tree"),
+    ("tolerations", "api", "in_tree"),
     [
         ([for_seconds(None, effect="")], math.inf, 0.0),
         ([for_seconds(60, effect="")], 60.0, 0.0),
@@ -237,8 +248,8 @@ def test_how_long_a_taint_is_tolerated(tolerations: list[DeviceToleration], seco
         ([for_seconds(None)], math.inf, math.inf),
     ],
 )
-def test_a_toleration_without_an_effect_is_read_as_written_or_as_in_tree(
-    tolerations: list[DeviceToleration], as_written: float, in_tree: float
+def test_a_toleration_without_an_effect_depends_on_the_semantics(
+    tolerations: list[DeviceToleration], api: float, in_tree: float
 ) -> None:
-    assert patience(tolerations, TAINT, AS_WRITTEN) == as_written
-    assert patience(tolerations, TAINT, IN_TREE) == in_tree
+    assert toleration_seconds(tolerations, TAINT, API_SEMANTICS) == api
+    assert toleration_seconds(tolerations, TAINT, IN_TREE) == in_tree

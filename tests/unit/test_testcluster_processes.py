@@ -11,8 +11,8 @@ from pathlib import Path
 import pytest
 
 from testcluster import paths, processes
-from testcluster.deadline import DeadlineExceeded, wait_until
 from testcluster.errors import ClusterError
+from testcluster.polling import DeadlineExceeded, wait_for
 from testcluster.processes import Identity
 
 _STAT = "4711 (a b) c) S 1 4711 4711 0 -1 4194560 1 0 0 0 2 1 0 0 20 0 8 0 123456 999 77"
@@ -38,7 +38,8 @@ def test_a_name_with_spaces_and_parentheses_is_read() -> None:
 def test_a_started_process_is_recorded_marked_and_alive(sleeper: Identity, tmp_path: Path) -> None:
     assert processes.read_pid_file(tmp_path / "pid") == sleeper
     assert processes.alive(sleeper)
-    assert processes.marked(tmp_path) == [sleeper]
+    # The environment is empty during exec, and the launcher's mv has the mark, too.
+    wait_for("it alone has the mark", lambda: processes.marked(tmp_path) == [sleeper])
 
 
 def test_it_runs_in_a_session_of_its_own(sleeper: Identity) -> None:
@@ -85,7 +86,7 @@ def test_who_does_not_listen_is_killed(tmp_path: Path) -> None:
         log=tmp_path / "log",
         path=os.environ["PATH"],
     )
-    wait_until(lambda: "deaf" in (tmp_path / "log").read_text(), seconds=5, what="the trap is set")
+    wait_for("the trap is set", lambda: "deaf" in (tmp_path / "log").read_text())
 
     assert processes.stop([deaf], grace=0.1) == []
     assert not processes.alive(deaf)
@@ -100,7 +101,7 @@ def test_a_missing_program_is_in_the_log(tmp_path: Path) -> None:
         log=tmp_path / "log",
         path=os.environ["PATH"],
     )
-    wait_until(lambda: not processes.alive(identity), seconds=5, what="the shell ends")
+    wait_for("the shell ends", lambda: not processes.alive(identity))
 
     assert "no-such-program" in (tmp_path / "log").read_text()
 
@@ -109,8 +110,8 @@ def test_waiting_ends_with_what_was_waited_for_and_the_last_error() -> None:
     def probe() -> bool:
         raise OSError("refused")
 
-    with pytest.raises(DeadlineExceeded, match=r"not within 0\.05 s: the door \(last: refused\)"):
-        wait_until(probe, seconds=0.05, what="the door", ignore=(OSError,))
+    with pytest.raises(DeadlineExceeded, match=r"not within 0\.05 s: the door; last: .*refused"):
+        wait_for("the door", probe, 0.05, forgiving=(OSError,))
 
 
 def test_a_run_folder_of_somebody_else_is_not_used(

@@ -26,13 +26,16 @@ def test_an_unknown_version_is_refused_with_those_that_there_are() -> None:
         versions.find("1.35.4")
 
 
-@pytest.mark.parametrize("version", versions.VERSIONS.values(), ids=lambda v: v.number)
-def test_each_version_is_pinned_in_its_go_module(version: versions.Version) -> None:
-    module = (paths.SOURCES / version.module / "go.mod").read_text()
-    staging = "0." + version.number.split(".", 1)[1]
+@pytest.mark.parametrize(
+    ("module", "number"),
+    [*((v.module, v.number) for v in versions.VERSIONS.values()), ("kind", versions.DEFAULT)],
+)
+def test_each_version_is_pinned_in_its_go_modules(module: str, number: str) -> None:
+    text = (paths.SOURCES / module / "go.mod").read_text()
+    staging = "0." + number.split(".", 1)[1]
 
-    assert f"k8s.io/kubernetes v{version.number}\n" in module
-    replaced = re.findall(r"^\tk8s\.io/\S+ => k8s\.io/\S+ (\S+)$", module, re.MULTILINE)
+    assert re.search(rf"^\s*k8s\.io/kubernetes v{re.escape(number)}( |$)", text, re.MULTILINE)
+    replaced = re.findall(r"^\tk8s\.io/\S+ => k8s\.io/\S+ (\S+)$", text, re.MULTILINE)
     assert len(replaced) >= 30
     assert set(replaced) == {f"v{staging}"}
 
@@ -83,12 +86,7 @@ def _commands(options: Options) -> dict[str, list[str]]:
 def test_command_lines_carry_version_gates_and_ports() -> None:
     commands = _commands(Options("a", version="1.36.3", gates="A=true", controllers="*,-x"))
 
-    assert list(commands) == [
-        "etcd",
-        "kube-apiserver",
-        "kube-controller-manager",
-        "kube-scheduler",
-    ]
+    assert list(commands) == ["etcd", "kube-apiserver", "kube-controller-manager", "kube-scheduler"]
     assert commands["etcd"][0] == "/t/etcd"
     assert commands["kube-apiserver"][0] == "/old/kube-apiserver"
     assert "--secure-port=20002" in commands["kube-apiserver"]
@@ -115,9 +113,9 @@ def test_components_can_be_left_out_and_given_more_flags() -> None:
 @pytest.mark.parametrize(
     ("options", "reason"),
     [
-        (Options("a", without=("etcd",)), "cannot do without etcd"),
-        (Options("a", flags={"etcdd": ("--x",)}), "no such component"),
-        (Options("a", version="1.36", node=True), "no node with 1.36.3"),
+        (Options("a", without=("etcd",)), "etcd is required"),
+        (Options("a", flags={"etcdd": ("--x",)}), "unknown component etcdd"),
+        (Options("a", version="1.36", node=True), "1.36.3 does not support a node"),
         (Options("A b"), "cluster name 'A b'"),
         (Options("a" * 17), "1 to 16 characters"),
     ],

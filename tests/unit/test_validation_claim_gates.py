@@ -1,4 +1,4 @@
-"""What a server stores of claims, classes and rules: dropped fields, defaults, canonical values."""
+"""How a server stores claims, classes and rules: dropped fields, defaults, canonical values."""
 
 from __future__ import annotations
 
@@ -6,8 +6,9 @@ from typing import Any
 
 import pytest
 
-from dra_core.validation.claim_gates import drop_disabled, on
+from dra_core.validation.gates import drop_disabled, is_on
 from dra_core.validation.servers import Server
+from dra_core.validation.unknown_fields import without_unknown
 
 JSON = dict[str, Any]
 DERIVED = {"DRADerivedAttributes": True}
@@ -45,7 +46,7 @@ FIELDS: dict[str, Any] = {
 
 
 @pytest.mark.parametrize("field", FIELDS)
-def test_a_field_goes_with_its_gate_unless_it_is_used(field: str) -> None:
+def test_a_field_is_dropped_with_its_gate_unless_it_is_in_use(field: str) -> None:
     plain = claim({"name": "r", "exactly": {"deviceClassName": "c"}})
     using = claim({"name": "r", "exactly": {"deviceClassName": "c", field: FIELDS[field]}})
     assert field in stored(using, Server(37, DERIVED))["exactly"]
@@ -60,16 +61,34 @@ def test_a_gate_is_used_wherever_one_of_its_fields_is() -> None:
     assert "capacity" in stored(asking, Server(37, OFF), using)["exactly"]
 
 
-def test_a_field_of_a_later_version_goes() -> None:
+def test_a_field_of_a_later_version_is_dropped() -> None:
     using = claim({"name": "r", "exactly": {"derivedAttributes": FIELDS["derivedAttributes"]}})
     assert "derivedAttributes" not in stored(using, Server(36, DERIVED), using)["exactly"]
 
 
-def test_unknown_fields_go() -> None:
+def test_unknown_fields_are_dropped() -> None:
     assert stored(claim({"name": "r", "surprise": 1}), Server()) == {"name": "r"}
+    sub = {"name": "s", "deviceClassName": "c", "adminAccess": True}
+    (kept,) = stored(claim({"name": "r", "firstAvailable": [sub]}), Server())["firstAvailable"]
+    assert "adminAccess" not in kept, "only below exactly"
 
 
-def test_alternatives_go_with_their_gate() -> None:
+@pytest.mark.parametrize(
+    ("field", "detail"),
+    [("derivedAttributes", "exists in"), ("selector", "mean 'selectors'?")],
+)
+def test_unknown_fields_are_reported_with_a_hint(field: str, detail: str) -> None:
+    obj = {
+        **claim({"name": "r", "exactly": {"deviceClassName": "c", field: []}}),
+        "apiVersion": "resource.k8s.io/v1",
+        "kind": "ResourceClaim",
+    }
+    (problem,) = without_unknown(obj, Server(36))[1]
+    assert problem.field == f"spec.devices.requests[0].exactly.{field}"
+    assert detail in problem.detail
+
+
+def test_subrequests_are_dropped_with_their_gate() -> None:
     using = claim({"name": "r", "firstAvailable": [{"name": "s", "deviceClassName": "c"}]})
     assert stored(using, Server(36, OFF)) == {"name": "r"}
 
@@ -134,14 +153,14 @@ def status(result: JSON, devices: list[JSON]) -> JSON:
 
 
 @pytest.mark.parametrize("field", USED)
-def test_fields_of_results_go_with_their_gate_unless_used(field: str) -> None:
+def test_fields_of_results_are_dropped_with_their_gate_unless_in_use(field: str) -> None:
     plain, using = status(RESULT, []), status({**RESULT, field: USED[field]}, [])
     for old, kept in ((plain, False), (using, True)):
         made = drop_disabled("ResourceClaim", using, old, Server(37, OFF), subresource="status")
         assert (field in made["status"]["allocation"]["devices"]["results"][0]) is kept
 
 
-def test_tolerations_of_results_stay_whatever_the_gate() -> None:
+def test_tolerations_of_results_do_not_depend_on_the_gate() -> None:
     using = status({**RESULT, "tolerations": [{}]}, [])
     made = drop_disabled(
         "ResourceClaim", using, claim({"name": "r"}), Server(37, OFF), subresource="status"
@@ -150,7 +169,7 @@ def test_tolerations_of_results_stay_whatever_the_gate() -> None:
     assert result["tolerations"] == [{"operator": "Equal"}]
 
 
-def test_reports_of_devices_go_with_their_gate_and_with_the_device() -> None:
+def test_device_status_is_dropped_with_its_gate_or_its_device() -> None:
     device = {k: RESULT[k] for k in ("driver", "pool", "device")}
     old, new = status(RESULT, []), status(RESULT, [device])
     off, gone = Server(36, OFF), {**new, "status": {"devices": [device]}}
@@ -164,7 +183,7 @@ def test_reports_of_devices_go_with_their_gate_and_with_the_device() -> None:
         assert ("devices" in made["status"]) is kept
 
 
-def test_extended_resource_names_go_with_their_gate() -> None:
+def test_extended_resource_names_are_dropped_with_their_gate() -> None:
     made = {"spec": {"extendedResourceName": "a.b/c"}}
     for server, old, kept in (
         (Server(36), None, True),
@@ -175,6 +194,6 @@ def test_extended_resource_names_go_with_their_gate() -> None:
         assert ("extendedResourceName" in spec) is kept
 
 
-def test_gates_that_a_version_does_not_list_are_on_there() -> None:
-    assert on(Server(37), "DRAExtendedResource")
-    assert not on(Server(37), "DRADerivedAttributes")
+def test_gates_that_a_version_does_not_list_are_on() -> None:
+    assert is_on(Server(37), "DRAExtendedResource")
+    assert not is_on(Server(37), "DRADerivedAttributes")

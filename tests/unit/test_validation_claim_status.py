@@ -2,14 +2,14 @@
 
 from __future__ import annotations
 
-import copy
 from typing import Any
 
 import pytest
 
 from dra_core.validation import claim_status
-from dra_core.validation.problems import ErrorType, Problem
+from dra_core.validation.problems import ErrorType
 from dra_core.validation.servers import Server
+from dra_testing.claim_objects import found, put
 
 JSON = dict[str, Any]
 V137, V136 = Server(37, {"DRAOptionalNodeOperations": True}), Server(36)
@@ -37,9 +37,7 @@ NODES = {
 }
 OLD: JSON = {
     "metadata": {"name": "c", "namespace": "default"},
-    "spec": {
-        "devices": {"requests": [{"name": "r0", "exactly": {"deviceClassName": "gpu"}}]},
-    },
+    "spec": {"devices": {"requests": [{"name": "r0", "exactly": {"deviceClassName": "gpu"}}]}},
 }
 ALLOCATED: JSON = {
     **OLD,
@@ -62,21 +60,6 @@ ALLOCATED: JSON = {
         ],
     },
 }
-
-
-def put(obj: JSON, path: str, value: Any) -> JSON:
-    """A copy with one value set; numbers in the path are indexes."""
-    changed = copy.deepcopy(obj)
-    *steps, last = path.split("/")
-    place: Any = changed
-    for step in steps:
-        place = place[int(step)] if isinstance(place, list) else place[step]
-    place[int(last) if isinstance(place, list) else last] = value
-    return changed
-
-
-def found(problems: list[Problem]) -> Found:
-    return {(p.field, p.type) for p in problems}
 
 
 A = "status.allocation"
@@ -102,10 +85,15 @@ def consumers(count: int) -> list[JSON]:
 
 
 IPS = [f"10.0.0.{n}/8" for n in range(17)]
-#: Where, a value that passes, one that does not, and what is said of it.
+#: Path, a valid value, an invalid one, and the problems of that.
 RULES: list[tuple[str, Any, Any, Found]] = [
     (RESULTS, [RESULT] * 32, [RESULT] * 33, {(f"{A}.devices.results", TOO_MANY)}),
     (f"{RES}/request", "r0", "r1", {(f"{R}.request", INVALID)}),
+    *(
+        (f"{path}/{field}", RESULT[field], "A b", {(f"{at}.{field}", INVALID), (S, INVALID)})
+        for path, at in ((RES, R), (DEV, S))
+        for field in ("driver", "pool", "device")
+    ),
     (f"{RES}/request", "r0", "r0/s", {(f"{R}.request", INVALID)}),
     (
         RES,
@@ -233,11 +221,11 @@ RULES: list[tuple[str, Any, Any, Found]] = [
 ]
 
 
-@pytest.mark.parametrize(("path", "good", "bad", "said"), RULES)
-def test_rules_of_a_new_status(path: str, good: Any, bad: Any, said: Found) -> None:
+@pytest.mark.parametrize(("path", "good", "bad", "expected"), RULES)
+def test_rules_of_a_new_status(path: str, good: Any, bad: Any, expected: Found) -> None:
     assert claim_status.validate_status_update(put(ALLOCATED, path, good), OLD, V137) == []
     problems = claim_status.validate_status_update(put(ALLOCATED, path, bad), OLD, V137)
-    assert found(problems) == said
+    assert found(problems) == expected
 
 
 @pytest.mark.parametrize(
@@ -260,37 +248,37 @@ def test_rules_of_a_new_status(path: str, good: Any, bad: Any, said: Found) -> N
 )
 def test_addresses_are_in_canonical_form(address: str, good: bool) -> None:
     new = put(ALLOCATED, f"{NET}/ips", [address])
-    said = set() if good else {(f"{S}.networkData.ips[0]", INVALID)}
-    assert found(claim_status.validate_status_update(new, OLD, V137)) == said
+    expected = set() if good else {(f"{S}.networkData.ips[0]", INVALID)}
+    assert found(claim_status.validate_status_update(new, OLD, V137)) == expected
 
 
 @pytest.mark.parametrize(("share", "good"), [(UUID, True), (UUID.upper(), False), ("", False)])
 def test_share_ids(share: str, good: bool) -> None:
     new = put(put(ALLOCATED, f"{RES}/shareID", share), f"{DEV}/shareID", share)
-    said = set() if good else {(f"{R}.shareID", INVALID), (f"{S}.shareID", INVALID)}
-    assert found(claim_status.validate_status_update(new, OLD, V137)) == said
+    expected = set() if good else {(f"{R}.shareID", INVALID), (f"{S}.shareID", INVALID)}
+    assert found(claim_status.validate_status_update(new, OLD, V137)) == expected
 
 
-def test_a_share_is_another_device() -> None:
+def test_the_status_of_a_share_needs_its_share_id() -> None:
     new = put(ALLOCATED, f"{RES}/shareID", UUID)
     assert found(claim_status.validate_status_update(new, OLD, V137)) == {(S, INVALID)}
 
 
-def test_a_device_reports_once() -> None:
+def test_a_device_has_one_status() -> None:
     new = put(ALLOCATED, "status/devices", ALLOCATED["status"]["devices"] * 2)
-    said = {("status.devices[1]", DUPLICATE)}
-    assert found(claim_status.validate_status_update(new, OLD, V137)) == said
+    expected = {("status.devices[1]", DUPLICATE)}
+    assert found(claim_status.validate_status_update(new, OLD, V137)) == expected
 
 
-def test_conditions_said_otherwise_before_137() -> None:
+def test_problems_of_conditions_differ_before_137() -> None:
     at = f"{S}.conditions[0]"
     twice = put(ALLOCATED, CON, [CONDITION, CONDITION])
     new = put(ALLOCATED, CON, [{**CONDITION, "type": "", "status": ""}])
-    for server, said in (
+    for server, expected in (
         (V137, {(f"{at}.type", REQUIRED), (f"{at}.status", REQUIRED)}),
         (V136, {(f"{at}.type", INVALID), (f"{at}.status", NOT_SUPPORTED)}),
     ):
-        assert found(claim_status.validate_status_update(new, OLD, server)) == said
+        assert found(claim_status.validate_status_update(new, OLD, server)) == expected
     for server, where in ((V137, f"{S}.conditions[1]"), (V136, f"{S}.conditions[1].type")):
         problems = claim_status.validate_status_update(twice, OLD, server)
         assert found(problems) == {(where, DUPLICATE)}
@@ -298,12 +286,12 @@ def test_conditions_said_otherwise_before_137() -> None:
 
 def test_tolerations_of_results_are_checked_since_137() -> None:
     new = put(ALLOCATED, f"{RES}/tolerations", [{"operator": "In"}])
-    said = {(f"{R}.tolerations[0].operator", NOT_SUPPORTED)}
-    assert found(claim_status.validate_status_update(new, OLD, V137)) == said
+    expected = {(f"{R}.tolerations[0].operator", NOT_SUPPORTED)}
+    assert found(claim_status.validate_status_update(new, OLD, V137)) == expected
     assert claim_status.validate_status_update(new, OLD, V136) == []
 
 
-def test_an_allocation_stays_until_it_goes() -> None:
+def test_an_allocation_can_only_be_removed() -> None:
     assert claim_status.validate_status_update(ALLOCATED, ALLOCATED, V137) == []
     changed = put(ALLOCATED, f"{RES}/pool", "q")
     changed = put(changed, "status/devices", [])
@@ -317,7 +305,7 @@ def test_a_stored_allocation_is_not_checked_again() -> None:
     assert claim_status.validate_status_update(old, old, V137) == []
 
 
-def test_reports_go_with_the_device() -> None:
+def test_device_status_is_removed_with_the_allocation() -> None:
     gone = put(ALLOCATED, "status/reservedFor", [])
     del gone["status"]["allocation"]
     assert claim_status.validate_status_update(gone, ALLOCATED, V137) == []
@@ -326,17 +314,23 @@ def test_reports_go_with_the_device() -> None:
 
 def test_reservations_need_an_allocation() -> None:
     new = {**ALLOCATED, "status": {"reservedFor": consumers(1)}}
-    said = {("status.reservedFor", FORBIDDEN)}
-    assert found(claim_status.validate_status_update(new, OLD, V137)) == said
+    expected = {("status.reservedFor", FORBIDDEN)}
+    assert found(claim_status.validate_status_update(new, OLD, V137)) == expected
 
 
 def test_a_claim_that_is_deleted_takes_no_new_consumers() -> None:
     old = put(ALLOCATED, "metadata/deletionTimestamp", "2026-01-01T00:00:00Z")
     more = put(old, "status/reservedFor", [*old["status"]["reservedFor"], *consumers(1)])
-    said = {("status.reservedFor", FORBIDDEN)}
-    assert found(claim_status.validate_status_update(more, old, V137)) == said
+    expected = {("status.reservedFor", FORBIDDEN)}
+    assert found(claim_status.validate_status_update(more, old, V137)) == expected
     fewer = put(old, "status/reservedFor", [])
     assert claim_status.validate_status_update(fewer, old, V137) == []
+
+
+def test_text_that_is_no_quantity_is_refused() -> None:
+    new = put(ALLOCATED, f"{RES}/consumedCapacity", {"memory": "much"})
+    expected = {(f"{R}.consumedCapacity[memory]", ErrorType.TYPE_INVALID)}
+    assert found(claim_status.validate_status_update(new, OLD, V137)) == expected
 
 
 def test_admin_access_needs_a_namespace_for_it() -> None:

@@ -1,15 +1,15 @@
-"""Rules for ResourceClaim and ResourceClaimTemplate: both sides of each boundary, by table."""
+"""Rules for ResourceClaim, ResourceClaimTemplate and claims of pods: both sides of each limit."""
 
 from __future__ import annotations
 
-import copy
 from typing import Any
 
 import pytest
 
-from dra_core.validation import claims
-from dra_core.validation.problems import ErrorType, Problem
+from dra_core.validation import claims, gates, pods
+from dra_core.validation.problems import ErrorType
 from dra_core.validation.servers import Server
+from dra_testing.claim_objects import found, put
 
 JSON = dict[str, Any]
 ON = {"DRADerivedAttributes": True, "DRAOptionalNodeOperations": True}
@@ -51,21 +51,6 @@ CLAIM: JSON = {
 }
 
 
-def put(obj: JSON, path: str, value: Any) -> JSON:
-    """A copy with one value set; numbers in the path are indexes."""
-    changed = copy.deepcopy(obj)
-    *steps, last = path.split("/")
-    place: Any = changed
-    for step in steps:
-        place = place[int(step)] if isinstance(place, list) else place[step]
-    place[int(last) if isinstance(place, list) else last] = value
-    return changed
-
-
-def found(problems: list[Problem]) -> Found:
-    return {(p.field, p.type) for p in problems}
-
-
 D = "spec.devices"
 R0, R1, C0, G0 = f"{D}.requests[0]", f"{D}.requests[1]", f"{D}.constraints[0]", f"{D}.config[0]"
 E0 = f"{R0}.exactly"
@@ -80,11 +65,34 @@ def named(count: int) -> list[JSON]:
     return [{"name": f"r{n}", "exactly": {"deviceClassName": "gpu"}} for n in range(count)]
 
 
-#: Where, a value that passes, one that does not, and what is said of it.
+OWNER = {"apiVersion": "v1", "kind": "Pod", "name": "p", "uid": "u", "controller": True}
+#: Path, a valid value, an invalid one, and the problems of that.
 RULES: list[tuple[str, Any, Any, Found]] = [
     ("metadata/name", "n" * 253, "n" * 254, {("metadata.name", INVALID)}),
     ("metadata/name", "a.b", "", {("metadata.name", REQUIRED)}),
     ("metadata/labels", {"a/b": "c"}, {"a": "b c"}, {("metadata.labels", INVALID)}),
+    ("metadata/generateName", "gpu-", "GPU-", {("metadata.generateName", INVALID)}),
+    ("metadata/annotations", {"A/b": " "}, {"a b": ""}, {("metadata.annotations", INVALID)}),
+    (
+        "metadata/annotations",
+        {"a": "x" * (2**18 - 1)},
+        {"a": "x" * 2**18},
+        {("metadata.annotations", TOO_LONG)},
+    ),
+    ("metadata/finalizers", ["a.b/c"], ["a b/c"], {("metadata.finalizers", INVALID)}),
+    ("metadata/finalizers", ["kubernetes"], ["c"], {("metadata.finalizers[0]", INVALID)}),
+    (
+        "metadata/finalizers",
+        ["orphan"],
+        ["orphan", "foregroundDeletion"],
+        {("metadata.finalizers", INVALID)},
+    ),
+    (
+        "metadata/ownerReferences",
+        [OWNER, OWNER],
+        [OWNER, {**OWNER, "uid": "v"}],
+        {("metadata.ownerReferences", INVALID)},
+    ),
     (
         f"{DEVICES}/requests/1/name",
         "r1",
@@ -240,26 +248,76 @@ RULES: list[tuple[str, Any, Any, Found]] = [
 ]
 
 
-@pytest.mark.parametrize(("path", "good", "bad", "said"), RULES)
-def test_rules_of_a_new_claim(path: str, good: Any, bad: Any, said: Found) -> None:
-    assert claims.validate_create(put(CLAIM, path, good), V137) == []
-    assert found(claims.validate_create(put(CLAIM, path, bad), V137)) == said
+@pytest.mark.parametrize(("path", "good", "bad", "expected"), RULES)
+def test_rules_of_a_new_claim(path: str, good: Any, bad: Any, expected: Found) -> None:
+    for server in (V137,) if "derivedAttributes" in path else (V136, V137):
+        assert claims.validate_create(put(CLAIM, path, good), server) == []
+        assert found(claims.validate_create(put(CLAIM, path, bad), server)) == expected
 
 
-@pytest.mark.parametrize(("path", "good", "bad", "said"), RULES)
-def test_rules_of_a_new_template(path: str, good: Any, bad: Any, said: Found) -> None:
+@pytest.mark.parametrize(("path", "good", "bad", "expected"), RULES)
+def test_rules_of_a_new_template(path: str, good: Any, bad: Any, expected: Found) -> None:
     metadata, spec = CLAIM["metadata"], CLAIM["spec"]
     template = {"kind": "ResourceClaimTemplate", "metadata": metadata, "spec": {"spec": spec}}
     where = path.replace("spec/", "spec/spec/")
-    there = {(f.replace("spec.devices", "spec.spec.devices"), t) for f, t in said}
+    there = {(f.replace("spec.devices", "spec.spec.devices"), t) for f, t in expected}
     assert claims.validate_template_create(put(template, where, good), V137) == []
     assert found(claims.validate_template_create(put(template, where, bad), V137)) == there
 
 
+@pytest.mark.parametrize(
+    ("wrong", "field", "kind"),
+    [
+        ({"uid": ""}, ".uid", REQUIRED),
+        ({"apiVersion": "a/b/c"}, ".apiVersion", INVALID),
+        ({"kind": "Event"}, "", INVALID),
+    ],
+)
+def test_owners_have_no_index_before_137(wrong: JSON, field: str, kind: ErrorType) -> None:
+    claim = put(CLAIM, "metadata/ownerReferences", [{**OWNER, **wrong}])
+    at = "metadata.ownerReferences"
+    assert found(claims.validate_create(claim, V137)) == {(f"{at}[0]{field}", kind)}
+    assert found(claims.validate_create(claim, V136)) == {(f"{at}{field}", INVALID)}
+
+
+POD: JSON = {
+    "apiVersion": "v1",
+    "kind": "Pod",
+    "spec": {
+        "resourceClaims": [{"name": "a", "resourceClaimName": "c"}],
+        "containers": [{"name": "c", "resources": {"claims": [{"name": "a"}]}}],
+    },
+}
+
+
+@pytest.mark.parametrize(
+    ("path", "bad", "field", "kind"),
+    [
+        ("resourceClaims", [{"resourceClaimName": "c"}], "resourceClaims[0].name", REQUIRED),
+        ("resourceClaims", [{"name": "a"}], "resourceClaims[0]", INVALID),
+        ("resourceClaims", POD["spec"]["resourceClaims"] * 2, "resourceClaims[1]", DUPLICATE),
+        ("resources", {"claims": [{"name": "a"}]}, "resources.claims", FORBIDDEN),
+        (
+            "initContainers",
+            [{"resources": {"claims": [{"name": "b"}]}}],
+            "initContainers[0].resources.claims[0].name",
+            ErrorType.NOT_FOUND,
+        ),
+        ("resourceClaims", "a", "resourceClaims", ErrorType.TYPE_INVALID),
+    ],
+)
+def test_claims_of_pods_and_workloads(path: str, bad: Any, field: str, kind: ErrorType) -> None:
+    deployment = {"apiVersion": "apps/v1", "kind": "Deployment", "spec": {"template": POD}}
+    for obj, spec in ((POD, "spec"), (deployment, "spec/template/spec")):
+        assert pods.validate(obj) == []
+        there = (f"{spec.replace('/', '.')}.{field}", kind)
+        assert there in found(pods.validate(put(obj, f"{spec}/{path}", bad)))
+
+
 def test_a_claim_has_at_most_32_requests() -> None:
-    for count, said in ((32, set()), (33, {(f"{D}.requests", TOO_MANY)})):
+    for count, expected in ((32, set()), (33, {(f"{D}.requests", TOO_MANY)})):
         claim = put(CLAIM, DEVICES, {"requests": named(count)})
-        assert found(claims.validate_create(claim, V137)) == said
+        assert found(claims.validate_create(claim, V137)) == expected
 
 
 def test_derived_attributes_are_at_most_32_and_have_one_name_each() -> None:
@@ -277,7 +335,7 @@ def test_derived_attributes_are_at_most_32_and_have_one_name_each() -> None:
 
 
 @pytest.mark.parametrize(
-    ("name", "said"),
+    ("name", "expected"),
     [
         ("a.b/c", []),
         ("d" * 63 + "/" + "i" * 32, []),
@@ -293,11 +351,18 @@ def test_derived_attributes_are_at_most_32_and_have_one_name_each() -> None:
 )
 @pytest.mark.parametrize("field", ["matchAttribute", "distinctAttribute"])
 @pytest.mark.parametrize("server", [V136, V137])
-def test_attribute_names(server: Server, field: str, name: str, said: list[ErrorType]) -> None:
+def test_attribute_names(server: Server, field: str, name: str, expected: list[ErrorType]) -> None:
     claim = put(CLAIM, f"{DEVICES}/constraints", [{field: name}])
     claim = put(claim, DERIVED, [])
-    expected = {(f"{C0}.{field}", kind) for kind in said}
-    assert found(claims.validate_create(claim, server)) == expected
+    problems = {(f"{C0}.{field}", kind) for kind in expected}
+    assert found(claims.validate_create(claim, server)) == problems
+
+
+@pytest.mark.parametrize(("name", "expected"), [("x", INVALID), ("a.b/" + "x" * 33, TOO_LONG)])
+def test_names_of_derived_attributes(name: str, expected: ErrorType) -> None:
+    claim = put(put(CLAIM, ATTRIBUTE, name), f"{DERIVED}/0/name", name)
+    problems = {(f"{E0}.derivedAttributes[0].name", expected), (f"{C0}.matchAttribute", expected)}
+    assert found(claims.validate_create(claim, V137)) == problems
 
 
 def test_attribute_domains_are_in_lower_case_since_137() -> None:
@@ -312,10 +377,23 @@ def test_two_attributes_in_a_constraint_are_both_checked_since_137() -> None:
     assert found(claims.validate_create(claim, V137)) == {(f"{C0}.distinctAttribute", INVALID)}
 
 
-def test_both_request_kinds_are_looked_into_since_137() -> None:
-    claim = put(CLAIM, f"{DEVICES}/requests/0/firstAvailable", [{"name": "s"}])
+@pytest.mark.parametrize(
+    ("subs", "field", "kind"),
+    [
+        ([{"name": "s"}], "[0].deviceClassName", REQUIRED),
+        ([sub(f"s{n}") for n in range(9)], "", TOO_MANY),
+        ([sub("s"), sub("s")], "[1]", DUPLICATE),
+        ([sub("s", allocationMode="Some")], "[0].allocationMode", NOT_SUPPORTED),
+        ([sub("s", selectors=[{}] * 33)], "[0].selectors", TOO_MANY),
+        ([sub("s", tolerations=[{"key": "a b"}])], "[0].tolerations[0].key", INVALID),
+    ],
+)
+def test_both_request_kinds_are_checked_since_137(
+    subs: list[JSON], field: str, kind: ErrorType
+) -> None:
+    claim = put(CLAIM, f"{DEVICES}/requests/0/firstAvailable", subs)
     assert found(claims.validate_create(claim, V136)) == {(R0, INVALID)}
-    there = {(R0, INVALID), (f"{R0}.firstAvailable[0].deviceClassName", REQUIRED)}
+    there = {(R0, INVALID), (f"{R0}.firstAvailable{field}", kind)}
     assert found(claims.validate_create(claim, V137)) == there
 
 
@@ -329,18 +407,18 @@ def test_a_constraint_needs_an_attribute_and_the_gate_says_where() -> None:
 def test_a_derived_attribute_is_constrained_for_its_own_request() -> None:
     at = f"{DEVICES}/requests/1/firstAvailable/1/derivedAttributes"
     claim = put(CLAIM, at, [{"name": "a.b/x", "expression": "1"}])
-    said = {(f"{R1}.firstAvailable[1].derivedAttributes[0].name", INVALID)}
-    assert found(claims.validate_create(claim, V137)) == said
+    expected = {(f"{R1}.firstAvailable[1].derivedAttributes[0].name", INVALID)}
+    assert found(claims.validate_create(claim, V137)) == expected
     for targets in (["r0", "r1"], ["r0", "r1/s1"], []):
         constrained = put(claim, f"{DEVICES}/constraints/0/requests", targets)
         assert claims.validate_create(constrained, V137) == []
 
 
-def test_counts_go_with_exact_count() -> None:
+def test_a_count_needs_allocation_mode_exact_count() -> None:
     claim = put(CLAIM, f"{EXACT}/allocationMode", "All")
     assert claims.validate_create(claim, V137) == []
-    said = {(f"{E0}.count", INVALID)}
-    assert found(claims.validate_create(put(claim, f"{EXACT}/count", 1), V137)) == said
+    expected = {(f"{E0}.count", INVALID)}
+    assert found(claims.validate_create(put(claim, f"{EXACT}/count", 1), V137)) == expected
 
 
 def test_admin_access_needs_a_namespace_for_it() -> None:
@@ -349,16 +427,18 @@ def test_admin_access_needs_a_namespace_for_it() -> None:
     assert found(claims.validate_create(claim, V137)) == {(f"{R0}.adminAccess", FORBIDDEN)}
 
 
-def test_wrong_types_are_said_alone() -> None:
+def test_wrong_types_are_reported_alone() -> None:
     claim = put(put(CLAIM, f"{EXACT}/count", "1"), f"{EXACT}/deviceClassName", "")
-    assert found(claims.validate_create(claim, V137)) == {(f"{E0}.count", ErrorType.TYPE_INVALID)}
+    wrong_count = {(f"{E0}.count", ErrorType.TYPE_INVALID)}
+    assert found(claims.validate_create(claim, V137)) == wrong_count
+    assert found(gates.wrong_types("ResourceClaim", claim, server=V137)) == wrong_count
     wrongs: list[Any] = [3, "x", [1], {"devices": []}, {"devices": {"requests": {}}}]
     for wrong in wrongs:
         problems = claims.validate_create(put(CLAIM, "spec", wrong), V137)
         assert {p.type for p in problems} == {ErrorType.TYPE_INVALID}
     capacity = put(CLAIM, f"{EXACT}/capacity", {"requests": {"m": "1 GB"}})
-    said = {(f"{E0}.capacity.requests[m]", ErrorType.TYPE_INVALID)}
-    assert found(claims.validate_create(capacity, V137)) == said
+    expected = {(f"{E0}.capacity.requests[m]", ErrorType.TYPE_INVALID)}
+    assert found(claims.validate_create(capacity, V137)) == expected
 
 
 @pytest.mark.parametrize(
@@ -377,12 +457,12 @@ def test_wrong_types_are_said_alone() -> None:
         (f"{DEVICES}/requests", [[]]),
     ],
 )
-def test_what_the_server_could_not_decode(path: str, value: Any) -> None:
+def test_values_that_the_server_cannot_decode(path: str, value: Any) -> None:
     problems = claims.validate_create(put(CLAIM, path, value), V137)
     assert {p.type for p in problems} == {ErrorType.TYPE_INVALID}
 
 
-def test_the_spec_of_a_claim_stays() -> None:
+def test_the_spec_of_a_claim_is_immutable() -> None:
     asked = put(CLAIM, f"{EXACT}/capacity", {"requests": {"m": "1Gi"}})
     same = put(asked, f"{EXACT}/capacity", {"requests": {"m": "1024Mi"}})
     same = put(put(same, f"{EXACT}/allocationMode", "ExactCount"), f"{EXACT}/count", 1)
@@ -398,7 +478,7 @@ def test_an_invalid_claim_that_is_stored_may_get_labels() -> None:
     assert claims.validate_update(put(old, "metadata/labels", {"a": "b"}), old, V137) == []
 
 
-def test_the_spec_of_a_template_stays_and_is_checked() -> None:
+def test_the_spec_of_a_template_is_immutable_and_validated() -> None:
     old = {"metadata": {"name": "t"}, "spec": {"spec": CLAIM["spec"]}}
     assert claims.validate_template_update(put(old, "metadata/labels", {"a": "b"}), old, V137) == []
     bad = put(old, f"spec/{EXACT}/count", -1)
@@ -410,19 +490,19 @@ def test_the_spec_of_a_template_stays_and_is_checked() -> None:
     assert found(claims.validate_template_update(bad, bad, V137)) == {(where, INVALID)}
 
 
-def test_declared_rules_skip_what_an_update_leaves_alone() -> None:
+def test_declarative_rules_skip_unchanged_fields() -> None:
     """The domain in upper case was good when it was stored."""
     spec = put(put(CLAIM, ATTRIBUTE, "A.b/x"), DERIVED, [])["spec"]
     old = {"metadata": {"name": "t"}, "spec": {"spec": spec}}
     assert claims.validate_template_update(old, old, V137) == []
     new = put(old, "spec/spec/devices/constraints/0/requests", ["r0"])
     where = "spec.spec.devices.constraints[0].matchAttribute"
-    said = {("spec", INVALID), (where, INVALID)}
-    assert found(claims.validate_template_update(new, old, V137)) == said
+    expected = {("spec", INVALID), (where, INVALID)}
+    assert found(claims.validate_template_update(new, old, V137)) == expected
 
 
 @pytest.mark.parametrize(
-    ("metadata", "said"),
+    ("metadata", "expected"),
     [
         ({"labels": {"a": "b"}, "annotations": {"A": "b c"}}, set()),
         ({"labels": {"": ""}}, {("spec.metadata.labels", INVALID)}),
@@ -431,15 +511,15 @@ def test_declared_rules_skip_what_an_update_leaves_alone() -> None:
         ({"finalizers": []}, {("spec.metadata.finalizers", FORBIDDEN)}),
     ],
 )
-def test_the_metadata_of_claims_of_a_template(metadata: JSON, said: Found) -> None:
+def test_the_metadata_of_claims_of_a_template(metadata: JSON, expected: Found) -> None:
     template = {"metadata": {"name": "t"}, "spec": {"metadata": metadata, "spec": CLAIM["spec"]}}
-    assert found(claims.validate_template_create(template, V137)) == said
+    assert found(claims.validate_template_create(template, V137)) == expected
 
 
-def test_sentences_name_value_limit_and_fix() -> None:
+def test_messages_have_value_limit_and_fix() -> None:
     claim = put(CLAIM, f"{DEVICES}/constraints/0/requests", ["r0", "nobody"])
     (problem,) = claims.validate_create(claim, V137)
     assert str(problem) == (
         "spec.devices.constraints[0].requests[1]: "
-        "'nobody' is not a request of this claim; its requests: r0, r1"
+        "'nobody' is not one of the claim's requests: r0, r1"
     )

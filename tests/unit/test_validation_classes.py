@@ -7,8 +7,9 @@ from typing import Any
 import pytest
 
 from dra_core.validation import classes, taint_rules
-from dra_core.validation.problems import ErrorType, Problem
+from dra_core.validation.problems import ErrorType
 from dra_core.validation.servers import Server
+from dra_testing.claim_objects import found
 
 JSON = dict[str, Any]
 V137, V136 = Server(37), Server(36)
@@ -18,10 +19,6 @@ REQUIRED, INVALID = ErrorType.REQUIRED, ErrorType.INVALID
 TOO_MANY, TOO_LONG = ErrorType.TOO_MANY, ErrorType.TOO_LONG
 NOT_SUPPORTED, DUPLICATE = ErrorType.NOT_SUPPORTED, ErrorType.DUPLICATE
 Found = set[tuple[str, ErrorType]]
-
-
-def found(problems: list[Problem]) -> Found:
-    return {(p.field, p.type) for p in problems}
 
 
 def device_class(**spec: Any) -> JSON:
@@ -70,14 +67,14 @@ CLASSES: list[tuple[str, Any, Any, Found]] = [
 ]
 
 
-@pytest.mark.parametrize(("field", "good", "bad", "said"), CLASSES)
-def test_rules_of_classes(field: str, good: Any, bad: Any, said: Found) -> None:
+@pytest.mark.parametrize(("field", "good", "bad", "expected"), CLASSES)
+def test_rules_of_classes(field: str, good: Any, bad: Any, expected: Found) -> None:
     old = device_class()
     for server in (V136, V137):
         assert classes.validate_create(device_class(**{field: good}), server) == []
         assert classes.validate_update(device_class(**{field: good}), old, server) == []
-        assert found(classes.validate_create(device_class(**{field: bad}), server)) == said
-        assert found(classes.validate_update(device_class(**{field: bad}), old, server)) == said
+        assert found(classes.validate_create(device_class(**{field: bad}), server)) == expected
+        assert found(classes.validate_update(device_class(**{field: bad}), old, server)) == expected
 
 
 def test_names_of_classes() -> None:
@@ -101,16 +98,16 @@ def test_stored_parameters_may_be_too_large() -> None:
         == []
     )
     more = device_class(config=[*old["spec"]["config"], *configs(1)])
-    said = {("spec.config[0].opaque.parameters", TOO_LONG)}
-    assert found(classes.validate_update(more, old, V137)) == said
+    expected = {("spec.config[0].opaque.parameters", TOO_LONG)}
+    assert found(classes.validate_update(more, old, V137)) == expected
 
 
 def test_stored_expressions_are_trusted_since_137() -> None:
     old = device_class(selectors=selectors(1, "1" * (LIMIT + 1)))
     new = {**old, "metadata": {"name": "c", "labels": {"a": "b"}}}
     assert classes.validate_update(new, old, V137) == []
-    said = {("spec.selectors[0].cel.expression", TOO_LONG)}
-    assert found(classes.validate_update(new, old, V136)) == said
+    expected = {("spec.selectors[0].cel.expression", TOO_LONG)}
+    assert found(classes.validate_update(new, old, V136)) == expected
 
 
 def rule(effect: str = "None", key: str = "k", value: str = "", **selector: Any) -> JSON:
@@ -128,7 +125,7 @@ BY = "spec.deviceSelector"
 
 
 @pytest.mark.parametrize(
-    ("good", "bad", "said"),
+    ("good", "bad", "expected"),
     [
         (rule(driver="D" * 63), rule(driver="d" * 64), {(f"{BY}.driver", TOO_LONG)}),
         (rule(driver=None), rule(driver=""), {(f"{BY}.driver", REQUIRED)}),
@@ -149,23 +146,30 @@ BY = "spec.deviceSelector"
         (rule("NoSchedule"), rule(""), {(f"{AT}.effect", REQUIRED)}),
     ],
 )
-def test_rules_of_rules(good: JSON, bad: JSON, said: Found) -> None:
+def test_rules_for_device_taint_rules(good: JSON, bad: JSON, expected: Found) -> None:
     for server in (V136, V137):
         assert taint_rules.validate_create(good, server) == []
         assert taint_rules.validate_update(good, rule(), server) == []
-        assert found(taint_rules.validate_create(bad, server)) == said
-        assert found(taint_rules.validate_update(bad, rule(), server)) == said
+        assert found(taint_rules.validate_create(bad, server)) == expected
+        assert found(taint_rules.validate_update(bad, rule(), server)) == expected
 
 
-def test_a_stored_effect_may_stay() -> None:
+def test_text_that_is_no_time_is_refused() -> None:
+    new = rule()
+    new["spec"]["taint"]["timeAdded"] = "yesterday"
+    expected = {("spec.taint.timeAdded", ErrorType.TYPE_INVALID)}
+    assert found(taint_rules.validate_create(new, V137)) == expected
+
+
+def test_an_unknown_stored_effect_can_be_kept() -> None:
     assert taint_rules.validate_update(rule("Later", value="v"), rule("Later"), V137) == []
 
 
-def test_in_v1_an_update_names_its_resource_version() -> None:
+def test_in_v1_an_update_needs_a_resource_version() -> None:
     new = {**rule(), "apiVersion": "resource.k8s.io/v1"}
-    said = {("metadata.resourceVersion", INVALID)}
-    assert found(taint_rules.validate_update(new, rule(), V137)) == said
-    assert found(taint_rules.validate_status_update(new, rule(), V137)) == said
+    expected = {("metadata.resourceVersion", INVALID)}
+    assert found(taint_rules.validate_update(new, rule(), V137)) == expected
+    assert found(taint_rules.validate_status_update(new, rule(), V137)) == expected
     new["metadata"] = {"name": "r", "resourceVersion": "1"}
     assert taint_rules.validate_update(new, rule(), V137) == []
 
@@ -173,10 +177,10 @@ def test_in_v1_an_update_names_its_resource_version() -> None:
 def test_the_status_of_a_rule_has_at_most_8_conditions_each_once() -> None:
     condition = {"status": "True", "lastTransitionTime": "2026-01-01T00:00:00Z", "reason": "A"}
 
-    def said(*types: str) -> Found:
+    def expected(*types: str) -> Found:
         status = {"conditions": [{**condition, "type": t} for t in types]}
         return found(taint_rules.validate_status_update({**rule(), "status": status}, rule(), V137))
 
-    assert said(*"abcdefgh") == set()
-    assert said(*"abcdefghi") == {("status.conditions", TOO_MANY)}
-    assert said("a", "a") == {("status.conditions[1]", DUPLICATE)}
+    assert expected(*"abcdefgh") == set()
+    assert expected(*"abcdefghi") == {("status.conditions", TOO_MANY)}
+    assert expected("a", "a") == {("status.conditions[1]", DUPLICATE)}

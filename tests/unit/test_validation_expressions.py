@@ -1,4 +1,4 @@
-"""Expressions as an API server judges them: length, compilation, cost; by version and gates."""
+"""Validation of expressions: length, compilation and cost, by version and gates."""
 
 from __future__ import annotations
 
@@ -6,9 +6,9 @@ from typing import Any
 
 import pytest
 
-from dra_core.cel.program import MAX_BYTES, compile_derived, compile_selector
+from dra_core.cel import MAX_COST, MAX_LENGTH, compile_derived, compile_selector
 from dra_core.validation import expressions, objects
-from dra_core.validation.expressions import COST_MAX, DerivedCost
+from dra_core.validation.expressions import DerivedCost
 from dra_core.validation.problems import ErrorType, Path, Problem
 from dra_core.validation.servers import Server
 from dra_testing import cel_golden
@@ -27,7 +27,7 @@ def server(minor: int = 37, **gates: bool) -> Server:
 
 
 def loops(depth: int, body: str = "true") -> str:
-    """So many loops over ten items in one another: each is ten times as costly as the next."""
+    """Nested loops over ten items; each level costs ten times as much."""
     names = "abcdefgh"[:depth]
     over = "".join(f"[1,2,3,4,5,6,7,8,9,10].all({name}, " for name in names)
     return f"{over}{body}{')' * depth}"
@@ -52,15 +52,15 @@ class TestLength:
     def test_bytes_count_not_characters(self, filling: str) -> None:
         """An expression of the limit is taken, one byte more is not."""
         size = len(filling.encode())
-        rest = MAX_BYTES - len('"" != "x"')
+        rest = MAX_LENGTH - len('"" != "x"')
         text = f'"{filling * (rest // size)}{"a" * (rest % size)}" != "x"'
-        assert len(text.encode()) == MAX_BYTES
+        assert len(text.encode()) == MAX_LENGTH
         assert selector(text) == []
         assert types(selector(f"{text} ")) == [ErrorType.TOO_LONG]
 
-    def test_of_one_that_is_too_long_nothing_else_is_said(self) -> None:
+    def test_an_expression_that_is_too_long_has_one_problem(self) -> None:
         cost = DerivedCost()
-        long = "1 + " * MAX_BYTES
+        long = "1 + " * MAX_LENGTH
         assert types(selector(long)) == [ErrorType.TOO_LONG]
         assert types(list(expressions.derived(long, AT, server(), cost))) == [ErrorType.TOO_LONG]
         assert cost.total == 0
@@ -79,10 +79,13 @@ class TestCompilation:
             ('device.driver.matches("(")', "does not compile: 1:"),
         ],
     )
-    def test_where_and_why(self, text: str, detail: str) -> None:
+    def test_the_problem_has_position_and_reason(self, text: str, detail: str) -> None:
         (problem,) = selector(text)
         assert (problem.field, problem.type) == ("x", INVALID)
         assert detail in problem.detail
+
+    def test_constants_that_cannot_be_converted_are_internal_errors(self) -> None:
+        assert types(selector('int("x") == 1')) == [ErrorType.INTERNAL]
 
     @pytest.mark.parametrize(
         ("text", "good"),
@@ -107,26 +110,26 @@ class TestCost:
     def test_below_and_above_the_limit(self) -> None:
         """The estimate decides, whatever the expression would cost on a device."""
         below, above = loops(5), loops(6)
-        assert compile_selector(below).max_cost <= COST_MAX < compile_selector(above).max_cost
+        assert compile_selector(below).max_cost <= MAX_COST < compile_selector(above).max_cost
         assert selector(below) == []
         (problem,) = selector(above)
         assert problem.type == FORBIDDEN
         cost = compile_selector(above).max_cost
-        assert f"costs up to {cost} units, 1000000 are allowed" in problem.detail
+        assert f"costs up to {cost} units, but the limit is 1000000" in problem.detail
 
     def test_exactly_the_limit(self) -> None:
-        """Expressions of which the reference says that they cost one more, one less and that."""
-        asked = [line for line in cel_golden.read("near-limit") if COST_MAX in _near(line)]
+        """Expressions whose cost is the limit, one less and one more, according to cel-go."""
+        asked = [line for line in cel_golden.read("near-limit") if MAX_COST in _near(line)]
         for line in asked:
             found = types(selector(line["expression"], server(**LISTS)))
-            assert found == ([] if line["maxCost"] <= COST_MAX else [FORBIDDEN]), line
-        assert {line["maxCost"] for line in asked} == {COST_MAX - 1, COST_MAX, COST_MAX + 1}
+            assert found == ([] if line["maxCost"] <= MAX_COST else [FORBIDDEN]), line
+        assert {line["maxCost"] for line in asked} == {MAX_COST - 1, MAX_COST, MAX_COST + 1}
 
     def test_derived_attributes_alone_and_together(self) -> None:
         cost = DerivedCost()
         text = f"{loops(5)} ? 1 : 2"
         one = compile_derived(text).max_cost
-        assert one <= COST_MAX < 3 * one
+        assert one <= MAX_COST < 3 * one
         for _ in range(3):
             assert list(expressions.derived(text, AT, server(), cost)) == []
         assert cost.total == 3 * one
@@ -134,7 +137,7 @@ class TestCost:
         assert (problem.field, problem.type) == ("spec.devices", FORBIDDEN)
         assert f"cost up to {3 * one} units together" in problem.detail
 
-    def test_one_that_is_too_costly_is_said_of_it_and_of_the_sum(self) -> None:
+    def test_an_expression_that_is_too_costly_also_exceeds_the_sum(self) -> None:
         cost = DerivedCost()
         found = list(expressions.derived(f"{loops(6)} ? 1 : 2", AT, server(), cost))
         assert types(found) == [FORBIDDEN]
@@ -142,12 +145,12 @@ class TestCost:
 
     def test_a_sum_at_the_limit_is_taken(self) -> None:
         cost = DerivedCost()
-        cost.add(COST_MAX)
+        cost.add(MAX_COST)
         assert list(cost.problems(AT)) == []
         cost.add(1)
         assert len(list(cost.problems(AT))) == 1
 
-    def test_one_that_does_not_compile_costs_nothing(self) -> None:
+    def test_an_expression_that_does_not_compile_has_no_cost(self) -> None:
         cost = DerivedCost()
         assert types(list(expressions.derived("nope", AT, server(), cost))) == [INVALID]
         assert cost.total == 0
@@ -180,13 +183,13 @@ class TestVersionsAndGates:
         assert [types(selector(call, server(minor))) for minor in (36, 37)] == [[], [FORBIDDEN]]
         assert [types(selector(method, server(minor))) for minor in (36, 37)] == [[FORBIDDEN]] * 2
 
-    @pytest.mark.parametrize("text", ["nonsense(", loops(6), "1", "x" * (MAX_BYTES + 1)])
+    @pytest.mark.parametrize("text", ["nonsense(", loops(6), "1", "x" * (MAX_LENGTH + 1)])
     def test_unchanged_selectors_of_classes(self, text: str) -> None:
-        """1.37 does not look at them; 1.36 does, though with all there is."""
+        """1.37 does not validate them; 1.36 does, with all features on."""
         assert selector(text, server(37), unchanged=True) == []
         assert selector(text, server(36), unchanged=True) != []
 
-    def test_unchanged_selectors_of_136_may_use_what_is_off(self) -> None:
+    def test_unchanged_selectors_of_136_may_use_disabled_features(self) -> None:
         off = server(36, DRAConsumableCapacity=False)
         assert selector("device.allowMultipleAllocations", off) != []
         assert selector("device.allowMultipleAllocations", off, unchanged=True) == []
@@ -246,7 +249,7 @@ class TestObjects:
     def test_derived_attributes_of_all_requests_count_together(self) -> None:
         text = f"{loops(5)} ? 1 : 2"
         one = compile_derived(text).max_cost
-        fits = COST_MAX // one
+        fits = MAX_COST // one
         each: JSON = {"name": "a", "exactly": asked([], [text] * fits)}
         assert verdict(claim([each], fits), server(**DERIVED)) == set()
         other: JSON = {"name": "b", "exactly": asked([], [text])}

@@ -4,14 +4,15 @@ from __future__ import annotations
 
 import copy
 import random
+from collections.abc import Iterator
 from typing import Any
 
 import pytest
 
-from dra_core.errors import InvalidObject
+from dra_core.validation import api_fields, gates
 from dra_core.validation.problems import ErrorType, Problem
 from dra_core.validation.servers import GATES, Server, server
-from dra_core.validation.slice_gates import GATED, drop_disabled
+from dra_core.validation.shapes import Leaf, Struct
 from dra_core.validation.slices import validate_create, validate_update
 from dra_testing import slice_objects
 
@@ -105,6 +106,18 @@ VALID: dict[str, JSON] = {
     "a key of 63 and 32": device(attributes={f"{'d' * 63}/{'i' * 32}": {"int": 1}}),
     "a key with two slashes": device(attributes={"a/b/c": {"int": 1}}),
     "a string of 64": device(attributes={"a": {"string": "ä" * 32}}),
+    "a device name of 63": device("d" * 63),
+    "a taint with a value of 63": device(taints=taints(1, value="v" * 63)),
+    "texts of 64": device(
+        attributes={
+            "a": {"strings": ["x" * 64]},
+            "b": {"version": f"1.0.0-{'b' * 58}"},
+            "c": {"versions": [f"1.0.0-{'c' * 58}"]},
+        }
+    ),
+    "names of counters of 63": slice_(
+        sharedCounters=[{"name": "s" * 63, "counters": {"c" * 63: {"value": "1"}}}]
+    ),
     "a version": device(attributes={"a": {"version": "1.0.0-alpha.1+b"}}),
     "16 taints": device(taints=taints(16)),
     "4 conditions": device(bindingConditions=list("abcd"), bindingFailureConditions=list("efgh")),
@@ -149,10 +162,16 @@ VALID: dict[str, JSON] = {
 
 WRONG: dict[str, tuple[JSON, set[tuple[str, ErrorType]]]] = {
     "no name": ({"spec": slice_()["spec"]}, {("metadata.name", REQUIRED)}),
-    "a bad name": (
-        {**slice_(), "metadata": {"name": "S"}},
-        {("metadata.name", INVALID)},
+    "no spec": (
+        {"metadata": {"name": "s"}},
+        {
+            ("spec", REQUIRED),
+            ("spec.driver", REQUIRED),
+            ("spec.pool.name", REQUIRED),
+            ("spec.pool.resourceSliceCount", INVALID),
+        },
     ),
+    "a bad name": ({**slice_(), "metadata": {"name": "S"}}, {("metadata.name", INVALID)}),
     "no driver": (slice_(driver=""), {("spec.driver", REQUIRED)}),
     "a driver of 64": (slice_(driver="d" * 64), {("spec.driver", TOO_LONG)}),
     "a driver with a slash": (slice_(driver="a/b"), {("spec.driver", INVALID)}),
@@ -175,10 +194,7 @@ WRONG: dict[str, tuple[JSON, set[tuple[str, ErrorType]]]] = {
     "no node at all": (on_nodes(), {("spec", REQUIRED)}),
     "two ways": (slice_(allNodes=True), {("spec", INVALID)}),
     "allNodes false": (slice_(allNodes=False), {("spec.allNodes", INVALID)}),
-    "an empty node name": (
-        slice_(nodeName=""),
-        {("spec.nodeName", INVALID), ("spec", REQUIRED)},
-    ),
+    "an empty node name": (slice_(nodeName=""), {("spec.nodeName", INVALID), ("spec", REQUIRED)}),
     "devices and counters": (
         slice_(devices=[], sharedCounters=[{"name": "s", "counters": counters(1)}]),
         {("spec", INVALID)},
@@ -198,32 +214,47 @@ WRONG: dict[str, tuple[JSON, set[tuple[str, ErrorType]]]] = {
         slice_(devices=[{"name": "d"}, {"name": "d"}]),
         {("spec.devices[1]", DUPLICATE)},
     ),
+    "a device without name": (device(""), {(f"{D}.name", INVALID)}),
     "a device name of 64": (device("d" * 64), {(f"{D}.name", INVALID)}),
     "33 attributes": (device(attributes=ints(33)), {(D, INVALID)}),
     "33 attributes and capacities": (
         device(attributes=ints(32), capacity={"c": {"value": "1"}}),
         {(D, INVALID)},
     ),
-    "49 values": (
-        device(attributes={"l": {"ints": [1] * 48}, "m": {"int": 1}}),
-        {(D, INVALID)},
-    ),
+    "49 values": (device(attributes={"l": {"ints": [1] * 48}, "m": {"int": 1}}), {(D, INVALID)}),
     "no value": (device(attributes={"a": {}}), {(f"{D}.attributes[a]", INVALID)}),
     "two values": (
         device(attributes={"a": {"int": 1, "bool": True}}),
         {(f"{D}.attributes[a]", INVALID)},
     ),
-    "an empty list": (
-        device(attributes={"a": {"ints": []}}),
-        {(f"{D}.attributes[a].ints", INVALID), (f"{D}.attributes[a]", INVALID)},
-    ),
+    **{
+        name: (
+            device(attributes={"a": {name[3:]: []}}),
+            {(f"{D}.attributes[a].{name[3:]}", INVALID), (f"{D}.attributes[a]", INVALID)},
+        )
+        for name in ("no bools", "no ints", "no strings", "no versions")
+    },
     "a string of 65 bytes": (
         device(attributes={"a": {"string": "ä" * 33}}),
         {(f"{D}.attributes[a].string", TOO_LONG)},
     ),
     "no semver": (
-        device(attributes={"a": {"versions": ["1.0.0", "01.0.0"]}}),
-        {(f"{D}.attributes[a].versions[1]", INVALID)},
+        device(attributes={"a": {"versions": ["1.0.0", "01.0.0"]}, "b": {"version": "1.2"}}),
+        {(f"{D}.attributes[a].versions[1]", INVALID), (f"{D}.attributes[b].version", INVALID)},
+    ),
+    "texts of 65": (
+        device(
+            attributes={
+                "a": {"strings": ["x" * 65]},
+                "b": {"version": f"1.0.0-{'b' * 59}"},
+                "c": {"versions": [f"1.0.0-{'c' * 59}"]},
+            }
+        ),
+        {
+            (f"{D}.attributes[a].strings[0]", TOO_LONG),
+            (f"{D}.attributes[b].version", TOO_LONG),
+            (f"{D}.attributes[c].versions[0]", TOO_LONG),
+        },
     ),
     "an identifier of 33": (
         device(attributes={"a" * 33: {"int": 1}}),
@@ -249,10 +280,22 @@ WRONG: dict[str, tuple[JSON, set[tuple[str, ErrorType]]]] = {
         device(taints=taints(1, effect="no")),
         {(f"{D}.taints[0].effect", NOT_SUPPORTED)},
     ),
+    "a taint with a value of 64": (
+        device(taints=taints(1, value="v" * 64)),
+        {(f"{D}.taints[0].value", INVALID)},
+    ),
     "a taint without key": (device(taints=taints(1, key="")), {(f"{D}.taints[0].key", INVALID)}),
     "5 conditions": (
         device(bindingConditions=list("abcde"), bindingFailureConditions=["f"]),
         {(f"{D}.bindingConditions", TOO_MANY)},
+    ),
+    "5 failure conditions": (
+        device(bindingConditions=["f"], bindingFailureConditions=list("abcde")),
+        {(f"{D}.bindingFailureConditions", TOO_MANY)},
+    ),
+    "conditions with a space": (
+        device(bindingConditions=["a b"], bindingFailureConditions=["c d"]),
+        {(f"{D}.bindingConditions[0]", INVALID), (f"{D}.bindingFailureConditions[0]", INVALID)},
     ),
     "a condition twice": (
         device(bindingConditions=["a", "a"], bindingFailureConditions=["f"]),
@@ -270,6 +313,10 @@ WRONG: dict[str, tuple[JSON, set[tuple[str, ErrorType]]]] = {
         device(consumesCounters=[consumption(f"s{i}") for i in range(3)]),
         {(f"{D}.consumesCounters", TOO_MANY)},
     ),
+    "a consumption of no set": (
+        device(consumesCounters=[consumption("")]),
+        {(f"{D}.consumesCounters[0].counterSet", REQUIRED)},
+    ),
     "a set consumed twice": (
         device(consumesCounters=[consumption(), consumption()]),
         {(f"{D}.consumesCounters[1]", DUPLICATE)},
@@ -286,6 +333,26 @@ WRONG: dict[str, tuple[JSON, set[tuple[str, ErrorType]]]] = {
         device(consumesCounters=[consumption(compatibilityGroups=["a", "b", "c"])]),
         {(f"{D}.consumesCounters[0].compatibilityGroups", TOO_MANY)},
     ),
+    "a group twice": (
+        device(consumesCounters=[consumption(compatibilityGroups=["a", "a"])]),
+        {(f"{D}.consumesCounters[0].compatibilityGroups[1]", DUPLICATE)},
+    ),
+    "65 devices, one with too many of all": (
+        many(65, consumesCounters=[consumption()] * 3, bindingConditions=list("abcde")),
+        {
+            ("spec.devices", TOO_MANY),
+            ("spec.devices[64].consumesCounters", TOO_MANY),
+            ("spec.devices[64].bindingConditions", TOO_MANY),
+        },
+    ),
+    "33 consumed counters, one with a bad name": (
+        device(consumesCounters=[{"counterSet": "s", "counters": {**counters(32), "A": {}}}]),
+        {(f"{D}.consumesCounters[0].counters", kind) for kind in (TOO_MANY, INVALID)},
+    ),
+    "33 counters, one with a bad name": (
+        slice_(sharedCounters=[{"name": "s", "counters": {**counters(32), "A": {}}}]),
+        {("spec.sharedCounters[0].counters", kind) for kind in (TOO_MANY, INVALID)},
+    ),
     "9 counter sets": (
         slice_(sharedCounters=[{"name": f"s{i}", "counters": counters(1)} for i in range(9)]),
         {("spec.sharedCounters", TOO_MANY)},
@@ -294,12 +361,17 @@ WRONG: dict[str, tuple[JSON, set[tuple[str, ErrorType]]]] = {
         slice_(sharedCounters=[{"name": "s", "counters": counters(33)}]),
         {("spec.sharedCounters[0].counters", TOO_MANY)},
     ),
+    "an empty counter set": (
+        slice_(sharedCounters=[{}]),
+        {("spec.sharedCounters[0].name", REQUIRED), ("spec.sharedCounters[0].counters", REQUIRED)},
+    ),
+    "names of counters of 64": (
+        slice_(sharedCounters=[{"name": "s" * 64, "counters": {"c" * 64: {"value": "1"}}}]),
+        {("spec.sharedCounters[0].name", INVALID), ("spec.sharedCounters[0].counters", INVALID)},
+    ),
     "no terms": (selector(), {(S, REQUIRED), (S, INVALID)}),
     "two terms": (selector({}, {}), {(S, INVALID)}),
-    "In without values": (
-        expression("In"),
-        {(f"{S}[0].matchExpressions[0].values", REQUIRED)},
-    ),
+    "In without values": (expression("In"), {(f"{S}[0].matchExpressions[0].values", REQUIRED)}),
     "Exists with values": (
         expression("Exists", "a"),
         {(f"{S}[0].matchExpressions[0].values", FORBIDDEN)},
@@ -308,27 +380,37 @@ WRONG: dict[str, tuple[JSON, set[tuple[str, ErrorType]]]] = {
         expression("Lt", "1", "2"),
         {(f"{S}[0].matchExpressions[0].values", REQUIRED)},
     ),
+    "no label": (expression("Exists", key=""), {(f"{S}[0].matchExpressions[0].key", INVALID)}),
     "no operator": (expression(""), {(f"{S}[0].matchExpressions[0].operator", INVALID)}),
+    "a bad label value": (
+        expression("In", "a b"),
+        {(f"{S}[0].matchExpressions[0].values[0]", INVALID)},
+    ),
+    "any node name": (node_field("Exists"), {(f"{S}[0].matchFields[0].operator", INVALID)}),
+    "a bad node name": (node_field("In", "N"), {(f"{S}[0].matchFields[0].values[0]", INVALID)}),
     "another field": (
         node_field("In", "n", key="spec.x"),
         {(f"{S}[0].matchFields[0].key", INVALID)},
     ),
-    "two node names": (
-        node_field("In", "a", "b"),
-        {(f"{S}[0].matchFields[0].values", REQUIRED)},
-    ),
+    "two node names": (node_field("In", "a", "b"), {(f"{S}[0].matchFields[0].values", REQUIRED)}),
     "a device without node": (
         on_nodes(perDeviceNodeSelection=True, devices=[{"name": "d"}]),
         {(D, REQUIRED)},
     ),
     "a device with two ways": (
         on_nodes(
-            perDeviceNodeSelection=True,
-            devices=[{"name": "d", "nodeName": "n", "allNodes": True}],
+            perDeviceNodeSelection=True, devices=[{"name": "d", "nodeName": "n", "allNodes": True}]
         ),
         {(D, INVALID)},
     ),
-    "a node without perDeviceNodeSelection": (device(nodeName="n"), {(D, INVALID)}),
+    **{
+        name: (device(**choice), {(D, INVALID)})
+        for name, choice in (
+            ("a device with a node name", {"nodeName": "n"}),
+            ("a device on all nodes", {"allNodes": True}),
+            ("a device with a node selector", {"nodeSelector": {"nodeSelectorTerms": [{}]}}),
+        )
+    },
     "a policy of a device for one": (policy(shared=None, default="1"), {(P, FORBIDDEN)}),
     "values and range": (
         policy(default="1", validValues=["1"], validRange={"min": "1"}),
@@ -358,6 +440,35 @@ WRONG: dict[str, tuple[JSON, set[tuple[str, ErrorType]]]] = {
     "a range without min": (
         policy(default="2", validRange={"max": "3"}),
         {(f"{P}.validRange.min", REQUIRED)},
+    ),
+    "a range without default": (policy(validRange={"min": "2"}), {(f"{P}.default", REQUIRED)}),
+    "a min beyond the capacity": (
+        policy(default="21", validRange={"min": "21"}),
+        {(f"{P}.validRange.min", INVALID)},
+    ),
+    "a max beyond the capacity": (
+        policy(default="2", validRange={"min": "2", "max": "21"}),
+        {(f"{P}.validRange.max", INVALID)},
+    ),
+    "a max below min": (
+        policy(default="4", validRange={"min": "4", "max": "3"}),
+        {(f"{P}.validRange.max", INVALID), (f"{P}.validRange.default", INVALID)},
+    ),
+    "a default above max": (
+        policy(default="7", validRange={"min": "2", "max": "6"}),
+        {(f"{P}.validRange.default", INVALID)},
+    ),
+    "a default between steps": (
+        policy(default="4", validRange={"min": "2", "step": "3"}),
+        {(f"{P}.validRange.step", INVALID)},
+    ),
+    "a first step beyond the capacity": (
+        policy(default="2", validRange={"min": "2", "step": "19"}),
+        {(f"{P}.validRange.step", INVALID)},
+    ),
+    "a min below 0 with a step": (
+        policy(default="4", validRange={"min": "-1", "step": "1"}),
+        {(f"{P}.validRange.min", INVALID)},
     ),
     "a default below min": (
         policy(default="1", validRange={"min": "2"}),
@@ -405,6 +516,14 @@ WRONG: dict[str, tuple[JSON, set[tuple[str, ErrorType]]]] = {
         ),
         {(f"{D}.attributes[a/b]", REQUIRED)},
     ),
+    "a partition type that is no string": (
+        slice_(
+            partitionTypeAttribute="a/a0",
+            devices=[{"name": "d", "consumesCounters": [consumption()], "attributes": ints(1)}],
+            driver="a",
+        ),
+        {(f"{D}.attributes[a/a0]", INVALID)},
+    ),
     "a node resource of nothing": (
         device(nodeAllocatableResources={"cpu": {}}),
         {(f"{D}.nodeAllocatableResources[cpu]", REQUIRED)},
@@ -421,6 +540,27 @@ WRONG: dict[str, tuple[JSON, set[tuple[str, ErrorType]]]] = {
         ),
         {(f"{D}.nodeAllocatableResources[cpu].mapping.capacityKey", NOT_FOUND)},
     ),
+    "a capacity and a number of devices": (
+        device(
+            capacity={"c": {"value": "1"}},
+            nodeAllocatableResources={
+                "cpu": {
+                    "mapping": {
+                        "capacityKey": "c",
+                        "capacityMultiplier": "1",
+                        "deviceMultiplier": "1",
+                    }
+                },
+                "memory": {"mapping": {"capacityKey": "c"}},
+                "hugepages-2Mi": {"mapping": {"capacityKey": "", "capacityMultiplier": "1"}},
+            },
+        ),
+        {
+            (f"{D}.nodeAllocatableResources[cpu].mapping", INVALID),
+            (f"{D}.nodeAllocatableResources[memory].mapping.capacityMultiplier", REQUIRED),
+            (f"{D}.nodeAllocatableResources[hugepages-2Mi].mapping.capacityKey", INVALID),
+        },
+    ),
     "both multipliers and no key": (
         device(
             nodeAllocatableResources={
@@ -431,6 +571,19 @@ WRONG: dict[str, tuple[JSON, set[tuple[str, ErrorType]]]] = {
             (f"{D}.nodeAllocatableResources[cpu].mapping.capacityKey", REQUIRED),
             (f"{D}.nodeAllocatableResources[cpu].mapping.deviceMultiplier", INVALID),
         },
+    ),
+    "a capacity 0 times": (
+        device(
+            capacity={"c": {"value": "1"}},
+            nodeAllocatableResources={
+                "cpu": {"mapping": {"capacityKey": "c", "capacityMultiplier": "0"}}
+            },
+        ),
+        {(f"{D}.nodeAllocatableResources[cpu].mapping.capacityMultiplier", INVALID)},
+    ),
+    "no overhead": (
+        device(nodeAllocatableResources={"cpu": {"overhead": {}}}),
+        {(f"{D}.nodeAllocatableResources[cpu].overhead", INVALID)},
     ),
     "an overhead below 0": (
         device(nodeAllocatableResources={"cpu": {"overhead": {"perPod": "-1"}}}),
@@ -453,7 +606,7 @@ def test_refused(name: str) -> None:
 
 
 @pytest.mark.parametrize("minor", GATES)
-def test_the_generator_makes_valid_slices(minor: int) -> None:
+def test_random_valid_slices_are_valid(minor: int) -> None:
     every = Server(minor, dict.fromkeys(GATES[minor], True))
     for seed in range(200):
         made = slice_objects.valid_slice(random.Random(seed), minor)
@@ -463,12 +616,25 @@ def test_the_generator_makes_valid_slices(minor: int) -> None:
 # -- versions
 
 
-def test_1_36_blames_the_bound_for_the_default() -> None:
+@pytest.mark.parametrize("name", ["two values", "3 consumptions", "names of counters of 64"])
+def test_invalid_in_1_36_as_well(name: str) -> None:
+    obj, expected = WRONG[name]
+    assert found(validate_create(obj, ON_36)) == expected
+
+
+def test_1_36_takes_no_step_beyond_64_bits() -> None:
+    beyond = policy(total="20E", default="1", validRange={"min": "0", "step": "10E"})
+    assert found(validate_create(beyond, ON_36)) == {(f"{P}.validRange.step", INVALID)}
+
+
+def test_1_36_reports_the_bound_for_the_default() -> None:
     below = policy(default="1", validRange={"min": "2"})
     assert found(validate_create(below, ON_36)) == {(f"{P}.validRange.min", INVALID)}
+    above = policy(default="7", validRange={"min": "2", "max": "6"})
+    assert found(validate_create(above, ON_36)) == {(f"{P}.validRange.max", INVALID)}
 
 
-def test_1_36_maps_node_resources_in_its_own_way() -> None:
+def test_node_resource_mappings_of_1_36() -> None:
     def mapped(key: str, **mapping: str) -> set[tuple[str, ErrorType]]:
         made = device(
             capacity={"c": {"value": "1"}}, nodeAllocatableResourceMappings={key: mapping}
@@ -485,7 +651,7 @@ def test_1_36_maps_node_resources_in_its_own_way() -> None:
     }
 
 
-def test_1_36_knows_no_fields_of_1_37() -> None:
+def test_1_36_ignores_fields_of_1_37() -> None:
     made = slice_(skipNodeOperations=["x"], partitionTypeAttribute="")
     assert validate_create(made, ON_36) == []
     assert validate_create(device(nodeAllocatableResources={"x": {}}), ON_36) == []
@@ -505,7 +671,26 @@ def test_immutable_fields() -> None:
     assert validate_update(on_nodes(allNodes=True), selector({}), ON_37) == []
 
 
-def test_unchanged_taints_are_not_looked_at_again() -> None:
+@pytest.mark.parametrize(
+    ("old", "new", "field", "kind"),
+    [
+        ({"uid": "u"}, {"uid": "v"}, "uid", INVALID),
+        ({}, {"generateName": "a%"}, "generateName", INVALID),
+        (
+            {"deletionTimestamp": "2026-01-01T00:00:00Z", "finalizers": ["a.b/c"]},
+            {"finalizers": ["a.b/c", "a.b/d"]},
+            "finalizers",
+            FORBIDDEN,
+        ),
+    ],
+)
+def test_metadata_that_cannot_change(old: JSON, new: JSON, field: str, kind: ErrorType) -> None:
+    before, after = ({**slice_(), "metadata": {"name": "s", **more}} for more in (old, new))
+    assert validate_update(before, before, ON_37) == []
+    assert found(validate_update(after, before, ON_37)) == {(f"metadata.{field}", kind)}
+
+
+def test_unchanged_taints_are_not_validated_again() -> None:
     old = device(taints=taints(1, key=""))
     assert validate_update(device(taints=taints(1, key=""), bindsToNode=True), old, ON_37) == []
     assert found(validate_update(device(taints=taints(1, key="", value="v")), old, ON_37)) == {
@@ -513,7 +698,7 @@ def test_unchanged_taints_are_not_looked_at_again() -> None:
     }
 
 
-def test_an_unknown_effect_is_looked_at_again_by_1_37_if_any_device_changes() -> None:
+def test_1_37_validates_effects_again_if_any_device_changes() -> None:
     old = device(taints=taints(1, effect="x"))
     new = device(taints=taints(1, effect="x"), bindsToNode=True)
     assert validate_update(new, old, ON_36) == []
@@ -521,13 +706,13 @@ def test_an_unknown_effect_is_looked_at_again_by_1_37_if_any_device_changes() ->
     assert validate_update(copy.deepcopy(old), old, ON_37) == []
 
 
-def test_unchanged_capacity_is_looked_at_again_by_1_36_only() -> None:
+def test_only_1_36_validates_unchanged_capacity_again() -> None:
     old, new = policy(validValues=["1"]), policy(validValues=["1000m"])
     assert validate_update(new, old, ON_37) == [], "the same amounts"
     assert found(validate_update(new, old, ON_36)) == {(f"{P}.default", REQUIRED)}
 
 
-def test_a_stored_unknown_operation_stays() -> None:
+def test_a_stored_unknown_operation_can_be_kept() -> None:
     old = slice_(skipNodeOperations=["x"])
     new = slice_(skipNodeOperations=["x", "NodeUnprepareResources", "y"])
     assert found(validate_update(new, old, ON_37)) == {
@@ -557,8 +742,24 @@ def test_a_partition_type_cannot_change_while_its_gate_is_off() -> None:
 # -- gates and stored form
 
 
-@pytest.mark.parametrize("gated", GATED, ids=lambda g: "+".join(g.gates))
-def test_each_gate_drops_its_fields_unless_they_are_in_use(gated: Any) -> None:
+def gated(shape: Any, path: str = "") -> Iterator[tuple[str, str]]:
+    """Path and gate of each field that has a gate."""
+    while not isinstance(shape, Struct | Leaf):
+        shape, path = shape.item, f"{path}[]"
+    for name, field in getattr(shape, "fields", {}).items():
+        at = f"{path}.{name}".removeprefix(".")
+        if field.gate:
+            yield at, field.gate
+        yield from gated(field.shape, at)
+
+
+def stored(obj: JSON, old: JSON | None, server: Server) -> JSON:
+    spec: JSON = gates.drop_disabled("ResourceSlice", obj, old, server)["spec"]
+    return spec
+
+
+@pytest.mark.parametrize(("field", "gate"), list(gated(api_fields.SLICE_SPEC)))
+def test_each_gate_drops_its_fields_unless_they_are_in_use(field: str, gate: str) -> None:
     values: JSON = {
         "taints": taints(1),
         "sharedCounters": [{"name": "s", "counters": counters(1)}],
@@ -579,18 +780,18 @@ def test_each_gate_drops_its_fields_unless_they_are_in_use(gated: Any) -> None:
         "nodeName": "n",
         "nodeSelector": {"nodeSelectorTerms": [{}]},
     }
-    for field in gated.fields:
-        *_, name = field.split(".")
-        made, seen = _with(field, values.get(name, True)), 0
-        for minor in GATES:
-            every = Server(minor, dict.fromkeys(GATES[minor], True))
-            if name not in _inside(drop_disabled(made, None, every)["spec"], field):
-                continue  # a version that does not know the field
-            seen += 1
-            off = Server(minor, {**every.gates, gated.gates[-1]: False})
-            assert name not in _inside(drop_disabled(made, None, off)["spec"], field), field
-            assert name in _inside(drop_disabled(made, made, off)["spec"], field), field
-        assert seen, field
+    *_, name = field.split(".")
+    made, seen = _with(field, values.get(name, True)), 0
+    for minor in GATES:
+        every = Server(minor, dict.fromkeys(GATES[minor], True))
+        if name not in _inside(stored(made, None, every), field):
+            continue  # a version that does not know the field
+        seen += 1
+        for one in gate.split(" + "):
+            off = Server(minor, {**every.gates, one: False})
+            assert name not in _inside(stored(made, None, off), field)
+            assert name in _inside(stored(made, made, off), field)
+    assert seen
 
 
 def _with(field: str, value: Any) -> JSON:
@@ -629,13 +830,12 @@ def test_the_stored_form() -> None:
     made["spec"]["devices"][0]["taints"].append(
         {"key": "k", "effect": "None", "timeAdded": "2026-01-31T12:00:00.7+01:00"}
     )
-    stored = drop_disabled(made, None, ON_37, now="2026-11-30T00:00:00Z")["spec"]["devices"]
-    assert stored == [
+    assert stored(made, None, ON_37)["devices"] == [
         {
             "name": "d",
             "capacity": {"c": {"value": "1Gi"}, "d": {"value": "5"}, "e": {"value": "0"}},
             "taints": [
-                {"key": "k", "effect": "None", "timeAdded": "2026-11-30T00:00:00Z"},
+                {"key": "k", "effect": "None"},
                 {"key": "k", "effect": "None", "timeAdded": "2026-01-31T11:00:00Z"},
             ],
         }
@@ -645,6 +845,7 @@ def test_the_stored_form() -> None:
 @pytest.mark.parametrize(
     ("obj", "where"),
     [
+        ({**slice_(), "metadata": {"name": 5}}, "metadata.name"),
         (slice_(devices={}), "spec.devices"),
         (slice_(allNodes="yes"), "spec.allNodes"),
         (slice_(pool={"name": 5}), "spec.pool.name"),
@@ -654,18 +855,16 @@ def test_the_stored_form() -> None:
     ],
 )
 def test_json_of_the_wrong_type(obj: JSON, where: str) -> None:
-    with pytest.raises(InvalidObject, match=r"write|is not valid") as caught:
-        validate_create(obj, ON_37)
-    assert str(caught.value).startswith(f"{where}: ")
+    assert found(validate_create(obj, ON_37)) == {(where, ErrorType.TYPE_INVALID)}
 
 
-def test_a_dropped_field_may_be_wrong() -> None:
+def test_a_dropped_field_may_be_invalid() -> None:
     off = Server(37, {"DRADeviceTaints": False})
     assert validate_create(device(taints=taints(17)), off) == []
 
 
-def test_sentences_say_value_limit_and_fix() -> None:
+def test_messages_have_value_and_limit() -> None:
     (problem,) = validate_create(many(65, taints=taints(1)), ON_37)
-    assert str(problem) == "spec.devices: has 65 items, at most 64 are allowed"
+    assert str(problem) == "spec.devices: must have at most 64 items, not 65"
     (problem,) = validate_create(policy(shared=None, default="1"), ON_37)
     assert "set it or remove the policy" in problem.detail

@@ -3,6 +3,7 @@
 from __future__ import annotations
 
 import json
+from collections.abc import Iterator
 from pathlib import Path
 from typing import Any
 
@@ -15,6 +16,9 @@ from dra_core.model.requests import AllocationMode, ExactRequest
 from dra_core.model.slices import PublishedSlice
 from dra_core.model.taints import DeviceTaint, Effect
 from dra_core.names import DeviceName, DriverName, NodeName, PoolName
+from dra_core.wire import tables
+from dra_core.wire.codec import Field, ListOf, MapOf
+from dra_testing import supported_fields
 from dra_testing.wire_parts import unknown_parts
 
 DEVICE = Device(
@@ -53,7 +57,7 @@ def test_empty_maps_are_left_out() -> None:
         {"fieldOfTheFuture": {"x": [1, {"y": None}]}},
     ],
 )
-def test_fields_without_a_name_here_survive_and_count(extra: dict[str, Any]) -> None:
+def test_unknown_fields_are_kept_and_compared(extra: dict[str, Any]) -> None:
     data = {"name": "d", **extra}
     read = wire.device_from_json(data)
     assert wire.device_to_json(read) == data
@@ -113,7 +117,7 @@ def test_results_of_one_driver() -> None:
 
 
 @pytest.mark.parametrize("status", [{}, {"allocation": None}, {"devices": []}])
-def test_not_allocated_is_not_an_empty_allocation(status: dict[str, Any]) -> None:
+def test_an_unallocated_claim_has_no_results(status: dict[str, Any]) -> None:
     assert wire.claim_from_json(claim(status)).results is None
     assert wire.claim_from_json(claim({"allocation": {}})).results == ()
 
@@ -132,6 +136,32 @@ def test_objects_with_every_field_round_trip_and_nothing_is_unknown(name: str) -
     value = wire.read(data)
     assert wire.write(value) == data
     assert list(unknown_parts(value)) == []
+
+
+def fields_below(codec: Any, data: Any) -> Iterator[tuple[Field, bool]]:
+    """The fields of the tables from a codec on, and whether the data has them."""
+    if isinstance(codec, ListOf | MapOf):
+        for item in data.values() if isinstance(data, dict) else data:
+            yield from fields_below(codec.item, item)
+    for field in getattr(codec, "fields", ()):
+        yield field, field.json_name in data
+        if field.json_name in data:
+            yield from fields_below(field.codec, data[field.json_name])
+
+
+def test_the_objects_have_every_field() -> None:
+    found: dict[int, str] = {}
+    missing: dict[int, str] = {}
+    for path in OBJECTS.glob("*.json"):
+        data = json.loads(path.read_text())
+        for field, there in fields_below(tables.OBJECTS[data["kind"]], data):
+            (found if there else missing)[id(field)] = field.json_name
+    assert {name for key, name in missing.items() if key not in found} == set()
+    assert len(found) > 100
+
+
+def test_the_page_of_supported_fields_is_that_of_the_tables() -> None:
+    assert supported_fields.PAGE.read_text() == supported_fields.page(), "run `make fields`"
 
 
 @pytest.mark.parametrize("name", ["slice.json", "claim.json", "template.json", "class.json"])
@@ -161,7 +191,7 @@ def test_rules_of_older_versions(version: str) -> None:
         ("DeviceTaintRule", "resource.k8s.io/v1beta1", "apiVersion .* is not one of"),
     ],
 )
-def test_what_is_not_of_this_group_is_refused(kind: str, api: str, message: str) -> None:
+def test_other_kinds_and_versions_are_refused(kind: str, api: str, message: str) -> None:
     with pytest.raises(InvalidObject, match=message):
         wire.read({"kind": kind, "apiVersion": api, "metadata": {}, "spec": {}})
 
@@ -181,17 +211,19 @@ def test_what_is_not_of_this_group_is_refused(kind: str, api: str, message: str)
         (
             ("spec", "devices", 0, "attributes", "model"),
             {"string": 5},
-            r"spec\.devices\[0\]\.attributes\[model\]: 5 is not what 'string' stands for",
+            r"spec\.devices\[0\]\.attributes\[model\]: 5 is not a value of type 'string'",
         ),
         (
             ("spec", "devices", 0, "taints", 0, "timeAdded"),
             "yesterday",
             r"taints\[0\]\.timeAdded: 'yesterday' is not a time",
         ),
-        (("spec", "driver"), None, r"spec\.driver: is missing"),
+        (("spec", "driver"), None, r"spec\.driver is missing"),
     ],
 )
-def test_data_of_the_wrong_kind_is_named(path: tuple[Any, ...], value: Any, message: str) -> None:
+def test_values_of_the_wrong_type_are_refused_with_their_path(
+    path: tuple[Any, ...], value: Any, message: str
+) -> None:
     data = json.loads((OBJECTS / "slice.json").read_text())
     at = data
     for step in path[:-1]:
@@ -206,6 +238,30 @@ def test_an_unknown_effect_is_none_and_an_unknown_mode_is_refused() -> None:
     assert DeviceTaint("k", "PreferNoSchedule").known_effect is Effect.NONE
     assert ExactRequest("c").mode is AllocationMode.EXACT_COUNT
     assert ExactRequest("c", allocation_mode="All").mode is AllocationMode.ALL
-    with pytest.raises(InvalidValue, match="allocation mode 'Some' is not known here"):
+    with pytest.raises(InvalidValue, match="allocation mode 'Some' is unknown"):
         _ = ExactRequest("c", allocation_mode="Some").mode
     assert (ExactRequest("c").device_count, ExactRequest("c", count=3).device_count) == (1, 3)
+
+
+@pytest.mark.parametrize(
+    ("text", "kept"),
+    [
+        ("2026-01-02T03:04:05+01:00", "2026-01-02T02:04:05Z"),
+        ("0001-01-01T00:00:01Z", "0001-01-01T00:00:01Z"),
+        ("0000-12-31T23:00:00Z", "0001-01-01T00:00:00Z"),
+        ("0001-01-01T00:00:00+01:00", "0001-01-01T00:00:00Z"),
+        ("9999-12-31T23:59:59-01:00", "9999-12-31T23:59:59Z"),
+        ("10000-01-01T00:59:59Z", "9999-12-31T23:59:59Z"),
+    ],
+)
+def test_every_time_that_a_server_sends_can_be_read(text: str, kept: str) -> None:
+    taint = {"key": "k", "effect": "NoExecute", "timeAdded": text}
+    read = wire.device_from_json({"name": "d", "taints": [taint]})
+    assert wire.device_to_json(read)["taints"] == [{**taint, "timeAdded": kept}]
+
+
+@pytest.mark.parametrize("text", ["", "tomorrow", "2026-01-02T03:04:05", "2026-13-02T03:04:05Z"])
+def test_invalid_times_are_refused_with_their_path(text: str) -> None:
+    taint = {"key": "k", "effect": "NoExecute", "timeAdded": text}
+    with pytest.raises(InvalidObject, match=r"taints\[0\].timeAdded: .* is not a time"):
+        wire.device_from_json({"name": "d", "taints": [taint]})

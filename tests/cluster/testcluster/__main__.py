@@ -9,10 +9,22 @@ import signal
 import subprocess
 import sys
 from collections.abc import Sequence
+from pathlib import Path
 from types import FrameType
 from typing import Any
 
-from . import build, locks, packages, paths, processes, record, start, teardown, versions
+from . import (
+    build,
+    kind_images,
+    locks,
+    packages,
+    paths,
+    processes,
+    record,
+    start,
+    teardown,
+    versions,
+)
 from .cluster import Cluster
 from .errors import ClusterError
 from .progress import Progress
@@ -22,7 +34,7 @@ DEFAULT_NAME = "main"
 
 
 class Interrupted(BaseException):
-    """A signal asked us to end; like KeyboardInterrupt nothing but cleaning up catches it."""
+    """Signal handlers raise this. It is no Exception, so that only cleanup code catches it."""
 
     def __init__(self, number: int) -> None:
         super().__init__(f"interrupted by {signal.Signals(number).name}")
@@ -54,36 +66,34 @@ def _parser() -> argparse.ArgumentParser:
 
     one = commands.add_parser("build", help="build from Go modules into the cache")
     one.add_argument("target", nargs="?", default="all", choices=[*build.TARGETS, "all"])
-    one.add_argument("--background", action="store_true", help="return at once, write a log")
+    one.add_argument("--background", action="store_true", help="build in the background")
     one.set_defaults(run=_build)
 
     one = commands.add_parser("up", help="start a cluster")
     _add_name(one)
     one.add_argument("--version", default=versions.DEFAULT, help=", ".join(versions.VERSIONS))
     one.add_argument(
-        "--gates", default="all", help="A=true,B=false; all (of our table); none (the default ones)"
+        "--gates", default="all", help="A=true,B=false; all (those of DRA); none (the defaults)"
     )
-    one.add_argument(
-        "--controllers", default="*", help="as kube-controller-manager's --controllers"
-    )
+    one.add_argument("--controllers", default="*", help="the flag of kube-controller-manager")
     one.add_argument(
         "--without",
         action="append",
         default=[],
         choices=record.CAN_BE_LEFT_OUT,
-        help="leave one out",
+        help="do not start a component",
     )
     one.add_argument("--node", action="store_true", help="with a real node (root)")
     one.add_argument("--node-name", default="node-1")
     one.set_defaults(run=_up)
 
-    one = commands.add_parser("down", help="take a cluster down, and clear ruins")
+    one = commands.add_parser("down", help="remove a cluster, also one that is not running")
     _add_name(one)
     one.add_argument("--all", action="store_true", help="all clusters of this user")
     one.set_defaults(run=_down)
 
-    one = commands.add_parser("status", help="what runs; exit status 0 only if all of it is alive")
-    one.add_argument("--name", help="only this one")
+    one = commands.add_parser("status", help="show clusters; exit status 0 if all are running")
+    one.add_argument("--name", help="show only this cluster")
     one.add_argument("-o", "--output", choices=["table", "json"], default="table")
     one.set_defaults(run=_status)
 
@@ -92,7 +102,7 @@ def _parser() -> argparse.ArgumentParser:
     one.add_argument("arguments", nargs=argparse.REMAINDER)
     one.set_defaults(run=_kubectl)
 
-    one = commands.add_parser("watch", help="take a cluster down when a process ends")
+    one = commands.add_parser("watch", help="remove a cluster when a process ends")
     _add_name(one)
     one.add_argument("--pid", type=int, required=True)
     one.add_argument("--started", type=int, required=True)
@@ -110,12 +120,13 @@ def _build(given: argparse.Namespace) -> int:
         log = build.background_log(given.target)
         log.parent.mkdir(parents=True, exist_ok=True)
         with log.open("w") as stream:
+            # Not in a new session: Linux gives each session the same share, whatever nice says.
             subprocess.Popen(
-                [sys.executable, "-m", "testcluster", "build", given.target],
+                ["nice", sys.executable, "-m", "testcluster", "build", given.target],
                 stdin=subprocess.DEVNULL,
                 stdout=stream,
                 stderr=stream,
-                start_new_session=True,
+                process_group=0,
             )
         print(f"building {given.target} in the background, log {log}")
         return 0
@@ -125,8 +136,18 @@ def _build(given: argparse.Namespace) -> int:
     else:
         packages.ensure(packages.FOR_CONTROL_PLANE, progress)
     for name in names:
-        print(f"{name}: {build.ensure(name, progress)}")
+        try:
+            print(f"{name}: {_ensure(name, progress)}")
+        except ClusterError as error:
+            if name != "kind" or given.target != "all":
+                raise
+            # Only the tests with kind need it.
+            progress.say(f"kind cannot be built on this machine, the rest is complete: {error}")
     return 0
+
+
+def _ensure(name: str, progress: Progress) -> Path:
+    return kind_images.ensure(progress) if name == "kind" else build.ensure(name, progress)
 
 
 def _up(given: argparse.Namespace) -> int:
@@ -163,17 +184,17 @@ def _down(given: argparse.Namespace) -> int:
 
 
 def describe(name: str) -> dict[str, Any]:
-    """What ``status`` tells of one cluster, as JSON-able values."""
+    """The status of one cluster, as JSON-able values."""
     found = record.load(name)
     if found is None:
-        return {"name": name, "state": "ruins", "components": {}}
+        return {"name": name, "state": "stopped", "components": {}}
     cluster = Cluster(found)
     components = {
         component: {"pid": identity.pid if identity else None, "alive": identity is not None}
         for component, identity in cluster.components().items()
     }
     alive = [entry["alive"] for entry in components.values()]
-    state = "ruins" if not any(alive) else "ready" if found.ready and all(alive) else "incomplete"
+    state = "stopped" if not any(alive) else "ready" if found.ready and all(alive) else "incomplete"
     return {
         "name": name,
         "state": state,
@@ -216,7 +237,7 @@ def _watch(given: argparse.Namespace) -> int:
     owner = processes.Identity(given.pid, given.started)
     processes.wait_for_end(owner)
     progress = Progress()
-    progress.say(f"process {owner.pid} is gone")
+    progress.say(f"process {owner.pid} has ended")
     with locks.held(f"cluster-{paths.check_name(given.name)}", seconds=300):
         teardown.remove(given.name, progress)
     return 0

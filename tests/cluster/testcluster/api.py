@@ -1,35 +1,50 @@
-"""JSON calls to an API server, for checks that need no client library."""
+"""Requests to an API server, for tests that need no client library."""
 
 from __future__ import annotations
 
 import http.client
 import json
 import ssl
-import urllib.parse
-from pathlib import Path
-from typing import Any
+from collections.abc import Iterator, Mapping
+from contextlib import contextmanager
+from dataclasses import dataclass
+from typing import Any, NamedTuple
+from urllib.parse import urlencode, urlsplit
 
-from .errors import ApiError
+from .errors import ApiError, NotFound
 
-_PATCH = {
+#: Content types of a PATCH.
+PATCHES = {
     "apply": "application/apply-patch+yaml",
-    "merge": "application/merge-patch+json",
     "json": "application/json-patch+json",
+    "merge": "application/merge-patch+json",
     "strategic": "application/strategic-merge-patch+json",
 }
+#: For ``Accept``: objects without spec and status, which cost both sides less.
+METADATA = "application/json;as=PartialObjectMetadata;g=meta.k8s.io;v=v1"
 
 
-class Client:
-    """Speaks to the server at ``url`` with a client certificate.
+class Reply(NamedTuple):
+    """The response of the server. The body is decoded if it is JSON."""
 
-    A connection per call: the caller may be forked, threaded or paused for an hour in between.
-    """
+    code: int
+    body: Any
+    headers: Mapping[str, str]
 
-    def __init__(self, url: str, authority: Path, certificate: Path, key: Path) -> None:
-        parts = urllib.parse.urlsplit(url)
-        self._host, self._port = parts.hostname or "", parts.port or 443
-        self._tls = ssl.create_default_context(cafile=str(authority))
-        self._tls.load_cert_chain(certificate, key)
+
+@dataclass(frozen=True)
+class Api:
+    """Sends requests to the server at ``url``, each over a new connection."""
+
+    url: str
+    tls: ssl.SSLContext | None = None
+
+    def connect(self, timeout: float = 30) -> http.client.HTTPConnection:
+        """A new connection; ``timeout`` is in seconds and applies to each read."""
+        address = urlsplit(self.url).netloc
+        if self.tls is None:
+            return http.client.HTTPConnection(address, timeout=timeout)
+        return http.client.HTTPSConnection(address, context=self.tls, timeout=timeout)
 
     def call(
         self,
@@ -38,40 +53,48 @@ class Client:
         body: Any = None,
         *,
         patch: str = "merge",
-        timeout: float = 30,
-    ) -> Any:
-        """The decoded answer: JSON as a value, anything else as text.
+        headers: Mapping[str, str] | None = None,
+        **query: str,
+    ) -> Reply:
+        """Send a request; returns the reply, whatever its status is. Raises OSError without reply.
 
-        ``path`` begins with a slash and may have a query. ``patch`` is the kind of body of a PATCH:
-        merge, json, strategic or apply. ``timeout`` is in seconds and for one read. Raises
-        :class:`ApiError` for a status of 400 or more, :class:`OSError` if nobody answers.
+        ``patch`` is the kind of a PATCH. The body of a watch is the list of its events.
         """
-        headers = {"Accept": "application/json"}
-        data = None
-        if body is not None:
-            data = json.dumps(body).encode()
-            headers["Content-Type"] = _PATCH[patch] if method == "PATCH" else "application/json"
-        connection = http.client.HTTPSConnection(
-            self._host, self._port, context=self._tls, timeout=timeout
-        )
+        kind = PATCHES[patch] if method == "PATCH" else "application/json"
+        data = body if isinstance(body, bytes | None) else json.dumps(body).encode()
+        sent = {"Content-Type": kind, "User-Agent": "test/1", **(headers or {})}
+        connection = self.connect()
         try:
-            connection.request(method, path, data, headers)
-            answer = connection.getresponse()
-            text = answer.read().decode()
-            is_json = "json" in (answer.getheader("Content-Type") or "")
-            value = json.loads(text) if is_json and text else text
-            if answer.status >= 400:
-                raise ApiError(method, path, answer.status, value)
-            return value
+            connection.request(method, f"{path}?{urlencode(query)}" if query else path, data, sent)
+            response = connection.getresponse()
+            answer: Any = response.read().decode()
+            if "watch" in query and response.status == 200:
+                answer = [json.loads(line) for line in answer.splitlines()]
+            elif answer and response.headers.get_content_type() == "application/json":
+                answer = json.loads(answer)
+            return Reply(response.status, answer, dict(response.headers))
         finally:
             connection.close()
 
+    def ok(
+        self, method: str, path: str, body: Any = None, *, patch: str = "merge", **options: Any
+    ) -> Any:
+        """Send a request; returns the body, and raises ApiError if the status is 400 or more."""
+        reply = self.call(method, path, body, patch=patch, **options)
+        if reply.code >= 400:
+            raise (NotFound if reply.code == 404 else ApiError)(
+                method, path, reply.code, reply.body
+            )
+        return reply.body
 
-def plain_status(host: str, port: int, path: str) -> int:
-    """The HTTP status of an unencrypted GET; for health checks on loopback."""
-    connection = http.client.HTTPConnection(host, port, timeout=5)
-    try:
-        connection.request("GET", path)
-        return connection.getresponse().status
-    finally:
-        connection.close()
+    @contextmanager
+    def watch(self, path: str, **query: str) -> Iterator[Iterator[dict[str, Any]]]:
+        """The events of a watch."""
+        connection = self.connect()
+        try:
+            connection.request("GET", f"{path}?{urlencode({'watch': 'true', **query})}")
+            response = connection.getresponse()
+            assert response.status == 200, response.read()
+            yield (json.loads(line) for line in response)
+        finally:
+            connection.close()

@@ -1,14 +1,14 @@
-"""Building Kubernetes, etcd and containerd from Go modules.
+"""Builds Kubernetes, etcd and containerd from Go modules.
 
-A result is named after everything that it depends on (module files, source, flags, Go version), so
-a changed pin builds anew and an old result is never taken for a new one. It appears under its name
-in one rename, and a lock keeps two runs from building the same at once: the later one waits and
-tells how far the other is.
+The folder of a build has a hash of the inputs in its name (module files, source, flags, Go
+version), so every change leads to a new build. A lock prevents two runs from building the same
+target at the same time: the second run waits and reports the progress of the first.
 """
 
 from __future__ import annotations
 
 import hashlib
+import json
 import os
 import re
 import shutil
@@ -29,12 +29,12 @@ TICK = 10.0
 
 @dataclass(frozen=True)
 class Target:
-    """One Go module of ours and the programs that it gives.
+    """A Go module and the programs that are built from it.
 
-    ``stamps`` are ``-X`` settings of the linker, ``links`` extra names (link -> program), ``tools``
-    says that the programs are the module's ``tool`` lines and not a ``main`` of its own. ``takes``
-    is how long a build from nothing takes on 2 cores, ``folder`` where go.mod is if that is not
-    among the modules of this package.
+    ``stamps`` are ``-X`` flags of the linker, ``links`` other names of the programs. With ``tools``
+    the programs are the ``tool`` entries of go.mod, otherwise the ``main`` package. ``takes`` says
+    how long the first build takes on 2 cores. ``folder`` is the folder of go.mod, if it is not in
+    ``go/``.
     """
 
     name: str
@@ -50,9 +50,9 @@ class Target:
         return self.folder or paths.SOURCES / self.name
 
 
-def _kubernetes(version: versions.Version) -> Target:
+def _kubernetes_stamps(version: versions.Version) -> tuple[str, ...]:
     major, minor, _ = version.number.split(".")
-    stamps = [
+    return tuple(
         f"{package}.{key}={value}"
         for package in ("k8s.io/component-base/version", "k8s.io/client-go/pkg/version")
         for key, value in (
@@ -60,9 +60,12 @@ def _kubernetes(version: versions.Version) -> Target:
             ("gitMajor", major),
             ("gitMinor", minor),
         )
-    ]
+    )
+
+
+def _kubernetes(version: versions.Version) -> Target:
     links = tuple((component, "kube") for component in version.components)
-    return Target(version.module, tuple(stamps), links)
+    return Target(version.module, _kubernetes_stamps(version), links)
 
 
 TARGETS = {target.name: target for target in map(_kubernetes, versions.VERSIONS.values())}
@@ -76,13 +79,19 @@ TARGETS["tools"] = Target(
     tools=True,
     takes="about 4 minutes",
 )
+TARGETS["kind"] = Target(
+    "kind",
+    _kubernetes_stamps(versions.find(versions.DEFAULT)),
+    tools=True,
+    takes="about 1 minute after kube-1.37",
+)
 
 
 def key(target: Target, go_version: str) -> str:
-    """What a result depends on, as 16 hexadecimal digits."""
+    """A hash of everything that the programs of the target are built from."""
     digest = hashlib.sha256()
     parts = [target.name, go_version, *target.stamps, repr(target.links), repr(_FLAGS)]
-    files = sorted(p for p in target.source.iterdir() if p.suffix in {".mod", ".sum", ".go"})
+    files = sorted(p for p in target.source.rglob("*") if p.suffix in {".mod", ".sum", ".go"})
     for part in [part.encode() for part in parts] + [file.read_bytes() for file in files]:
         digest.update(len(part).to_bytes(8, "big") + part)
     return digest.hexdigest()[:16]
@@ -103,7 +112,7 @@ def command(target: Target, output: Path) -> list[str]:
 def go_version(target: Target) -> str:
     """The version of the installed Go.
 
-    Raises :class:`Unavailable` if there is none or it is older than the module wants.
+    Raises :class:`Unavailable` if it is missing or older than the version in go.mod.
     """
     needed = re.search(r"^go (\S+)$", (target.source / "go.mod").read_text(), re.MULTILINE)
     wanted = needed[1] if needed else "1.26"
@@ -119,8 +128,8 @@ def go_version(target: Target) -> str:
     )
     found = done.stdout.strip()
     if done.returncode != 0 or _numbers(found) < _numbers(wanted):
-        said = found or done.stderr.strip()
-        raise Unavailable(f"needs Go {wanted} or newer: go in PATH is {said}")
+        answer = found or done.stderr.strip()
+        raise Unavailable(f"needs Go {wanted} or newer: go in PATH is {answer}")
     return found
 
 
@@ -128,8 +137,23 @@ def _numbers(version: str) -> tuple[int, ...]:
     return tuple(int(number) for number in re.findall(r"\d+", version)[:3])
 
 
+def module_folder(name: str, module: str) -> Path:
+    """The folder with the source of ``module``, which the target ``name`` requires."""
+    done = subprocess.run(
+        ["go", "mod", "download", "-json", module],
+        cwd=find(name).source,
+        env=_environment(),
+        capture_output=True,
+        text=True,
+        check=False,
+    )
+    if done.returncode != 0:
+        raise BuildFailed(f"{name}: go mod download {module}{_reason(done.stderr.splitlines())}")
+    return Path(json.loads(done.stdout)["Dir"])
+
+
 def result(name: str) -> Path:
-    """Where the result of target ``name`` is or will be."""
+    """The folder for the programs of the target ``name``, which may not be built yet."""
     return _result(find(name))
 
 
@@ -146,12 +170,12 @@ def find(name: str) -> Target:
 
 
 def ensure(name: str, progress: Progress) -> Path:
-    """The folder with the programs of target ``name``, built first if need be."""
+    """The folder with the programs of target ``name``, which are built if they are missing."""
     return provide(find(name), progress)
 
 
 def provide(target: Target, progress: Progress) -> Path:
-    """The same for any target; a ``main`` of ours becomes the program ``kube``."""
+    """:func:`ensure` for any target; the program of a ``main`` package is called ``kube``."""
     name, folder = target.name, _result(target)
     if folder.exists():
         return folder
@@ -189,7 +213,7 @@ def _build(target: Target, folder: Path, note: Path, progress: Progress) -> None
 
 
 def _forget(old: Path, progress: Progress) -> None:
-    """Remove a result that nothing asks for any more, unless a program of it is running."""
+    """Remove an outdated result unless one of its programs is running."""
     for link in Path("/proc").glob("[0-9]*/exe"):
         try:
             if link.readlink().is_relative_to(old):
@@ -205,12 +229,12 @@ def _environment() -> dict[str, str]:
 
 
 def _run(target: Target, output: Path, note: Path, progress: Progress) -> None:
-    """Run ``go build``, telling how far it is; raises :class:`BuildFailed`."""
+    """Run ``go build`` and report its progress; raises :class:`BuildFailed`."""
     compiled: list[str] = []
     messages: list[str] = []
     total = 0
 
-    def tell() -> None:
+    def report() -> None:
         now = "downloading modules"
         if total:
             at = f", at {compiled[-1]}" if compiled else ""
@@ -219,7 +243,7 @@ def _run(target: Target, output: Path, note: Path, progress: Progress) -> None:
         progress.say(f"{target.name}: {now}")
 
     finished = threading.Event()
-    clock = threading.Thread(target=_every, args=(TICK, tell, finished), daemon=True)
+    clock = threading.Thread(target=_every, args=(TICK, report, finished), daemon=True)
     clock.start()
     try:
         total = _package_count(target)
@@ -232,7 +256,7 @@ def _run(target: Target, output: Path, note: Path, progress: Progress) -> None:
 
 
 def _go_build(target: Target, output: Path, compiled: list[str], messages: list[str]) -> int:
-    """The exit status of ``go build``; what it prints is added to the two lists meanwhile."""
+    """Run ``go build`` and add its output to the two lists; returns the exit status."""
     with subprocess.Popen(
         command(target, output),
         cwd=target.source,
@@ -245,7 +269,7 @@ def _go_build(target: Target, output: Path, compiled: list[str], messages: list[
         assert process.stderr is not None
         try:
             for line in process.stderr:
-                # -v prints the import path of each package; whatever has a space is a message.
+                # -v prints the import path of each package; lines with spaces are messages.
                 (messages if " " in line.strip() else compiled).append(line.strip())
         except BaseException:
             process.terminate()
@@ -253,9 +277,9 @@ def _go_build(target: Target, output: Path, compiled: list[str], messages: list[
     return process.returncode
 
 
-def _every(seconds: float, tell: Callable[[], None], finished: threading.Event) -> None:
+def _every(seconds: float, report: Callable[[], None], finished: threading.Event) -> None:
     while not finished.wait(seconds):
-        tell()
+        report()
 
 
 def _reason(messages: list[str]) -> str:
@@ -269,7 +293,7 @@ def _reason(messages: list[str]) -> str:
 
 
 def _package_count(target: Target) -> int:
-    """How many packages there are, compiled or cached; 0 if that cannot be told."""
+    """How many packages there are, compiled or cached; 0 if unknown."""
     packages = "tool" if target.tools else "."
     listed = subprocess.run(
         ["go", "list", "-mod=readonly", "-deps", packages],
@@ -288,7 +312,7 @@ def background_log(name: str) -> Path:
 
 
 def names(word: str) -> Iterator[str]:
-    """The targets that ``word`` stands for, the shorter builds first."""
+    """The targets for ``word``, a name or ``all``, the shortest builds first."""
     if word == "all":
         yield from ("tools", versions.find(versions.DEFAULT).module)
         yield from (

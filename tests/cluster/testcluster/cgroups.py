@@ -1,7 +1,7 @@
-"""A cgroup tree of our own, so that a node's pods are found, and only they.
+"""Creates a cgroup tree for each cluster, which contains the processes of the cluster's pods.
 
-The kubelet insists that its ``cgroupRoot`` is there before it starts, in every hierarchy. Works on
-cgroup v1 (a hierarchy per controller) and v2 (one for all).
+The kubelet requires that its ``cgroupRoot`` exists in every cgroup hierarchy: with cgroup v1 there
+is one hierarchy for each controller, with v2 one for all controllers.
 """
 
 from __future__ import annotations
@@ -11,7 +11,7 @@ import os
 from collections.abc import Iterator
 from pathlib import Path
 
-from .deadline import DeadlineExceeded, wait_until
+from .polling import DeadlineExceeded, wait_for
 from .processes import Identity, of_pid
 
 _MOUNTS = Path("/sys/fs/cgroup")
@@ -25,21 +25,21 @@ def root_name(name: str) -> str:
 def _hierarchies() -> list[Path]:
     if (_MOUNTS / "cgroup.controllers").exists():
         return [_MOUNTS]
-    # On v1 a controller that is mounted with another one has a symbolic link as well.
+    # On v1 controllers that are mounted together also have symbolic links.
     return sorted(p for p in _MOUNTS.iterdir() if p.is_dir() and not p.is_symlink())
 
 
 def create(name: str) -> None:
-    """Make the tree of the cluster ``name``."""
+    """Create the tree of the cluster ``name``."""
     if (_MOUNTS / "cgroup.controllers").exists():
-        # On v2 a folder has those controllers only that the one above it hands down.
+        # On v2 a folder has only the controllers that its parent enables for it.
         for controller in (_MOUNTS / "cgroup.controllers").read_text().split():
             with contextlib.suppress(OSError):
                 (_MOUNTS / "cgroup.subtree_control").write_text(f"+{controller}")
     for hierarchy in _hierarchies():
         folder = hierarchy / root_name(name).lstrip("/")
         folder.mkdir(exist_ok=True)
-        # A new v1 cpuset has no processors, and no process may enter it.
+        # A new v1 cpuset has no processors and thus accepts no processes.
         for setting in ("cpuset.mems", "cpuset.cpus"):
             own, above = folder / setting, hierarchy / setting
             if own.exists() and above.exists() and not own.read_text().strip():
@@ -47,7 +47,6 @@ def create(name: str) -> None:
 
 
 def processes(name: str) -> list[Identity]:
-    """Every process in the tree."""
     pids: set[int] = set()
     for folder in _folders(name):
         try:
@@ -58,7 +57,7 @@ def processes(name: str) -> list[Identity]:
 
 
 def remove(name: str) -> list[Path]:
-    """Remove the tree, whose processes must be gone; returns what could not be removed."""
+    """Remove the tree after its processes have ended; returns folders that cannot be removed."""
 
     def gone() -> bool:
         for folder in _folders(name):
@@ -69,8 +68,9 @@ def remove(name: str) -> list[Path]:
         return not any(True for _ in _folders(name))
 
     try:
-        # The kernel needs a moment to notice that the last process has gone.
-        wait_until(gone, seconds=3, what="removed cgroups", pause=0.05)
+        # The kernel removes ended processes from cgroups with a delay, and needs 2 ms for a cgroup:
+        # a killed kind cluster has more than a thousand.
+        wait_for("removed cgroups", gone, 20)
     except DeadlineExceeded:
         return list(_folders(name))
     return []
@@ -81,5 +81,5 @@ def _folders(name: str) -> Iterator[Path]:
     for hierarchy in _hierarchies():
         top = hierarchy / root_name(name).lstrip("/")
         if top.is_dir():
-            # What vanishes meanwhile does not matter to this walk.
+            # os.walk ignores folders that are removed meanwhile.
             yield from sorted((Path(place) for place, _, _ in os.walk(top)), reverse=True)

@@ -1,10 +1,12 @@
-"""A running cluster: starting it, speaking to it, taking it down."""
+"""A running cluster: its API and its components."""
 
 from __future__ import annotations
 
+import functools
 import json
 import os
 import re
+import ssl
 import subprocess
 import sys
 from collections.abc import Iterable
@@ -12,22 +14,18 @@ from pathlib import Path
 from typing import Any
 
 from . import control_plane, kubeconfig, network, node_setup, packages, processes, record, teardown
-from .api import Client, plain_status
-from .deadline import wait_until
+from .api import Api
 from .errors import ApiError, ClusterError, StartFailed
 from .node import Node
 from .pki import Authority
+from .polling import DeadlineExceeded, wait_for
 from .record import Layout, Record
 
 KUBECTL_SECONDS = 120.0
 
 
 class Cluster:
-    """One cluster, started here or by another process.
-
-    ``name`` and ``run`` (its folder) tell it from others, ``kubeconfig`` is the administrator's,
-    ``node`` is its real node if it has one.
-    """
+    """A cluster: its folder ``run``, an administrator's ``kubeconfig``, and its real ``node``."""
 
     def __init__(self, content: Record) -> None:
         self.record = content
@@ -40,7 +38,6 @@ class Cluster:
 
     @property
     def layout(self) -> Layout:
-        """Where its files are."""
         return self.record.layout
 
     @property
@@ -48,13 +45,23 @@ class Cluster:
         """The certificate authority of the cluster."""
         return Authority(self.layout.pki)
 
-    # -- speaking to it
+    # -- API
 
     def api(self, method: str, path: str, body: Any = None, *, patch: str = "merge") -> Any:
-        """One JSON call as administrator; see :meth:`.api.Client.call`."""
+        """One JSON call as administrator; see :meth:`.api.Api.ok`."""
+        return self.client.ok(method, path, body, patch=patch)
+
+    @functools.cached_property
+    def client(self) -> Api:
+        """Requests as administrator."""
         pki = self.layout.pki
-        client = Client(self.url, pki / "ca.crt", pki / "admin.crt", pki / "admin.key")
-        return client.call(method, path, body, patch=patch)
+        tls = ssl.create_default_context(cafile=str(pki / "ca.crt"))
+        tls.load_cert_chain(pki / "admin.crt", pki / "admin.key")
+        return Api(self.url, tls)
+
+    def apply(self, *files: Path) -> None:
+        """``kubectl apply`` of these files."""
+        self.kubectl("apply", *(f"--filename={file}" for file in files))
 
     def kubectl(
         self,
@@ -63,7 +70,7 @@ class Cluster:
         check: bool = True,
         kubeconfig: Path | None = None,
     ) -> str:
-        """What kubectl prints to standard output.
+        """Run kubectl and return its standard output.
 
         ``kubeconfig`` is another user's. With ``check`` a failure raises :class:`ClusterError` with
         the error output; without, what it printed to either stream is returned.
@@ -94,21 +101,11 @@ class Cluster:
         """What ``kubectl ARGUMENTS -o json`` prints, decoded."""
         return json.loads(self.kubectl(*arguments, "-o", "json", input=input))
 
-    def kubeconfig_for(
-        self, user: str, groups: Iterable[str] = (), path: Path | None = None
-    ) -> Path:
-        """A kubeconfig with a client certificate for any user, in any groups.
-
-        Such a user has only the rights that RBAC gives it. ``path`` defaults to a file in the run
-        folder, named after the user.
-        """
+    def kubeconfig_for(self, user: str, groups: Iterable[str] = ()) -> Path:
+        """A kubeconfig for any user, who has only the rights that RBAC gives it."""
         slug = re.sub(r"[^a-z0-9.-]+", "_", user.lower())
-        file = f"user-{slug}-{os.urandom(3).hex()}"
-        certificate, key = self.authority.issue(file, user=user, groups=tuple(groups))
-        content = kubeconfig.document(
-            self.url, self.authority.certificate, user, certificate=certificate, key=key
-        )
-        return kubeconfig.write(path or self.layout.kubeconfigs / file, content)
+        file = self.layout.kubeconfigs / f"user-{slug}-{os.urandom(3).hex()}"
+        return kubeconfig.issue(file, self.url, self.authority, user, groups)
 
     def service_account_token(
         self,
@@ -119,10 +116,10 @@ class Cluster:
         pod: str | None = None,
         seconds: int = 3600,
     ) -> str:
-        """A token of a service account, bound to a node or a pod if one is named.
+        """A token of a service account, bound to ``node`` or ``pod`` if one of them is given.
 
-        A token bound to a pod also carries the node on which that pod runs, as a mounted one does.
-        ``seconds`` is how long it is valid, at least 600.
+        Like a token that is mounted into a pod, a token for a pod also contains the pod's node. It
+        is valid for ``seconds``, at least 600.
         """
         if node and pod:
             raise ClusterError("a token is bound to a node or to a pod, not to both")
@@ -141,25 +138,18 @@ class Cluster:
         return str(self.api("POST", path, request)["status"]["token"])
 
     def service_account_kubeconfig(
-        self,
-        namespace: str,
-        name: str,
-        *,
-        node: str | None = None,
-        pod: str | None = None,
-        path: Path | None = None,
+        self, namespace: str, name: str, *, node: str | None = None
     ) -> Path:
-        """A kubeconfig with such a token (valid for an hour)."""
-        token = self.service_account_token(namespace, name, node=node, pod=pod)
+        """A kubeconfig with a :meth:`service_account_token` that is valid for an hour."""
+        token = self.service_account_token(namespace, name, node=node)
         user = f"{namespace}.{name}"
-        content = kubeconfig.document(self.url, self.authority.certificate, user, token=token)
-        file = f"account-{user}-{os.urandom(3).hex()}"
-        return kubeconfig.write(path or self.layout.kubeconfigs / file, content)
+        file = self.layout.kubeconfigs / f"account-{user}-{os.urandom(3).hex()}"
+        return kubeconfig.write(file, self.url, user, authority=self.authority, token=token)
 
-    # -- its components
+    # -- components
 
     def components(self) -> dict[str, processes.Identity | None]:
-        """Each component that belongs to the cluster, and its process if it is alive."""
+        """The process of each component; None if it is not running."""
         found: dict[str, processes.Identity | None] = {}
         for component in self.record.commands:
             identity = processes.read_pid_file(self.layout.pid_file(component))
@@ -167,22 +157,22 @@ class Cluster:
         return found
 
     def healthy(self) -> bool:
-        """Whether the start was finished and every component is alive."""
+        """Whether the cluster has started and all components are running."""
         return self.record.ready and all(self.components().values())
 
     def start_component(self, component: str, *, seconds: float = 120) -> None:
-        """Start a component and wait until it is ready; nothing if it is alive."""
+        """Start a component unless it is running, and wait until it is ready."""
         self.spawn(component)
         self.wait_ready(component, seconds=seconds)
 
     def stop_component(self, component: str, *, kill: bool = False) -> None:
-        """Stop a component: SIGTERM and, 10 s later or at once with ``kill``, SIGKILL."""
+        """Stop a component with SIGTERM, and after 10 s (immediately if ``kill``) with SIGKILL."""
         identity = self.components()[component]
         if identity and processes.stop([identity], grace=0 if kill else 10):
             raise ClusterError(f"{component} (pid {identity.pid}) does not end")
 
     def spawn(self, component: str) -> None:
-        """Start a component without waiting for it; nothing if it is alive."""
+        """Start a component unless it is running, without waiting for it."""
         if self.components()[component]:
             return
         processes.spawn(
@@ -203,12 +193,12 @@ class Cluster:
                 )
             return self._ready(component)
 
-        wait_until(
-            probe,
-            seconds=seconds,
-            what=lambda: f"{component} ready; the end of its log:\n{self.tail(component)}",
-            ignore=(OSError, ApiError),
-        )
+        what = f"{component} ready"
+        try:
+            wait_for(what, probe, seconds, forgiving=(OSError, ApiError))
+        except DeadlineExceeded as error:
+            log = self.tail(component)
+            raise StartFailed(f"{error}; the end of its log:\n{log}") from error
 
     def _ready(self, component: str) -> bool:
         ports = self.record.ports
@@ -217,18 +207,13 @@ class Cluster:
         if component == "kube-apiserver":
             return bool(self.api("GET", "/readyz") == "ok")
         if component in record.OPTIONAL:
-            client = self._loopback(ports[component])
+            server = Api(f"https://{network.LOOPBACK}:{ports[component]}", self.client.tls)
             path = "/readyz" if component == "kube-scheduler" else "/healthz"
-            return bool(client.call("GET", path) == "ok")
+            return bool(server.ok("GET", path) == "ok")
         if component == "containerd":
             return self.require_node().runtime_answers()
-        port = node_setup.HEALTH_PORTS[component]
-        return plain_status(self.record.node_address, port, "/healthz") == 200
-
-    def _loopback(self, port: int) -> Client:
-        pki = self.layout.pki
-        url = f"https://{network.LOOPBACK}:{port}"
-        return Client(url, pki / "ca.crt", pki / "admin.crt", pki / "admin.key")
+        address = f"{self.record.node_address}:{node_setup.HEALTH_PORTS[component]}"
+        return Api(f"http://{address}").call("GET", "/healthz").code == 200
 
     def tail(self, component: str, lines: int = 20) -> str:
         """The last lines of a component's log."""
@@ -245,7 +230,7 @@ class Cluster:
         return self.node
 
     def watch(self, pid: int) -> None:
-        """Take the cluster down when the process ``pid`` ends, however it ends."""
+        """Start a process that removes the cluster when the process ``pid`` ends."""
         owner = processes.of_pid(pid)
         if owner is None:
             raise ClusterError(f"no process {pid} to watch")

@@ -1,7 +1,4 @@
-"""etcd, API server, controller manager and scheduler: certificates, configuration, command lines.
-
-Everything here is prepared before the first process starts; :mod:`.cluster` runs it.
-"""
+"""Certificates, configuration files and command lines of the control plane."""
 
 from __future__ import annotations
 
@@ -29,20 +26,13 @@ def write_credentials(record: Record) -> Authority:
     addresses = dict.fromkeys((network.LOOPBACK, network.FIRST_SERVICE, record.address))
     services = ("kubernetes", "kubernetes.default", "kubernetes.default.svc")
     authority.issue(
-        "kube-apiserver",
-        user="kube-apiserver",
-        addresses=addresses,
-        hosts=("localhost", *services),
+        "kube-apiserver", user="kube-apiserver", addresses=addresses, hosts=("localhost", *services)
     )
-    # Shared by those that only tell their health, on loopback.
+    # For the health endpoints on loopback.
     authority.issue("local", user="local", addresses=[network.LOOPBACK])
     authority.issue("kubelet-client", user="kube-apiserver", groups=["system:masters"])
     for name, (user, groups) in USERS.items():
-        certificate, key = authority.issue(name, user=user, groups=groups)
-        content = kubeconfig.document(
-            record.url, authority.certificate, user, certificate=certificate, key=key
-        )
-        kubeconfig.write(layout.kubeconfigs / name, content)
+        kubeconfig.issue(layout.kubeconfigs / name, record.url, authority, user, groups)
     return authority
 
 
@@ -69,7 +59,7 @@ def _etcd(record: Record) -> list[str]:
     return [
         f"--name={record.options.name}",
         f"--data-dir={record.layout.run / 'etcd'}",
-        # The data goes with the cluster: nothing needs to survive a power cut.
+        # The data is deleted with the cluster, so it need not survive a power failure.
         "--unsafe-no-fsync",
         f"--listen-client-urls={client}",
         f"--advertise-client-urls={client}",
@@ -120,7 +110,7 @@ def _controllers(record: Record) -> list[str]:
         f"--cluster-signing-key-file={pki / 'ca.key'}",
         "--use-service-account-credentials=true",
         "--leader-elect=false",
-        # Each controller begins with a few calls; the default of 20 a second takes 5 s for that.
+        # With the default of 20 requests per second the controllers would need 5 s to start.
         "--kube-api-qps=500",
         "--kube-api-burst=1000",
         *_health(record, "kube-controller-manager"),
@@ -144,7 +134,7 @@ def write_configuration(record: Record) -> None:
         "kind": "KubeSchedulerConfiguration",
         "clientConnection": {"kubeconfig": str(kubeconfig_file), "qps": 500, "burst": 1000},
         "leaderElection": {"leaderElect": False},
-        # Tests wait for pods to be tried again; the default doubles up to 10 s.
+        # Tests wait for retries of pods; the default backoff is up to 10 s.
         "podInitialBackoffSeconds": 1,
         "podMaxBackoffSeconds": 2,
     }
@@ -162,10 +152,10 @@ def _health(record: Record, component: str) -> list[str]:
 
 
 def search_path(record: Record) -> str:
-    """``PATH`` of the components: containerd finds its shim there, runc and nft are system's."""
+    """``PATH`` of the components, which contains the shim of containerd, runc and nft."""
     return f"{record.binaries['tools']}:{packages.search_path()}"
 
 
 def modules(version: versions.Version) -> list[str]:
-    """The Go modules that a cluster of this version needs built, kubectl's among them."""
+    """The Go modules that a cluster of this version needs, including that of kubectl."""
     return list(dict.fromkeys(["tools", version.module, versions.find(versions.DEFAULT).module]))

@@ -1,12 +1,11 @@
-"""The container image of driver and operator, built without Docker and without a registry.
+"""Builds the container image of driver and operator without Docker and without a registry.
 
-The Dockerfile is the one that everybody uses; what is different here is its base: a Debian made by
-debootstrap. buildah builds on it with chroot isolation and a storage of its own in a folder that
-goes afterwards. Three results are cached, each named after all that it depends on: the base, the
-wheels of the dependencies, the image (an OCI archive).
+buildah runs the Dockerfile with a Debian base image from debootstrap. The base image, the wheels of
+the dependencies and the final image (an OCI archive) are cached, and built again when their inputs
+change.
 
-``python -m testcluster.driver_image build`` prints the archive's path, ``… wheels`` fills
-``dist/wheels`` for ``docker build``.
+``python -m testcluster.driver_image build`` prints the path of the archive; ``… wheels`` collects
+the wheels for ``docker build`` in ``dist/wheels``.
 """
 
 from __future__ import annotations
@@ -59,10 +58,10 @@ _KEEP = 3
 
 
 def ensure_driver_image(progress: Progress | None = None) -> Path:
-    """The OCI archive of :data:`IMAGE` for the current tree, built first if need be.
+    """The OCI archive of :data:`IMAGE` for the current source, which is built if it is missing.
 
-    Raises :class:`Unavailable` where that is not possible, :class:`BuildFailed` with the end of the
-    log of what failed.
+    Raises :class:`Unavailable` if this machine cannot build images, and :class:`BuildFailed` with
+    the end of the log if the build fails.
     """
     progress = progress or Progress()
     folder = paths.cache() / "images"
@@ -75,7 +74,7 @@ def ensure_driver_image(progress: Progress | None = None) -> Path:
         waiting = Ticker(TICK, lambda: progress.say("image: another run builds it"))
         with locks.held("driver-image", waiting=waiting.touch):
             if not archive.exists():
-                _remove(folder.glob(".build-*"))  # ruins of a run that was killed
+                _remove(folder.glob(".build-*"))  # of runs that were killed
                 _build(archive, progress)
     archive.touch()
     newest_first = sorted(folder.glob("dragoman-*.tar"), key=_age)
@@ -84,7 +83,7 @@ def ensure_driver_image(progress: Progress | None = None) -> Path:
 
 
 def collect_wheels(folder: Path, python: str, arch: str, progress: Progress) -> None:
-    """Fill ``folder`` with our wheel and all that it needs, and nothing else."""
+    """Replace the contents of ``folder`` by the wheels of dragoman and its dependencies."""
     collected = _dependencies(python, arch, progress)
     _remove([folder])
     folder.mkdir(parents=True)
@@ -93,13 +92,13 @@ def collect_wheels(folder: Path, python: str, arch: str, progress: Progress) -> 
     _own_wheel(folder, progress)
 
 
-def default_python() -> str:
-    """The Python version of the Dockerfile's default base image."""
+def default_base() -> tuple[str, str]:
+    """The Dockerfile's default base image and its Python version."""
     text = (ROOT / "Dockerfile").read_text()
-    found = re.search(r"^ARG BASE_IMAGE=\S*python:(\d+\.\d+)", text, re.MULTILINE)
+    found = re.search(r"^ARG BASE_IMAGE=(\S*python:(\d+\.\d+)\S*)", text, re.MULTILINE)
     if not found:
         raise ClusterError("Dockerfile: its default BASE_IMAGE names no Python version")
-    return found[1]
+    return found[1], found[2]
 
 
 # -- names of results
@@ -114,7 +113,7 @@ def _digest(parts: Iterable[bytes | str]) -> str:
 
 
 def _key() -> str:
-    """What the image depends on."""
+    """A hash of the inputs of the image."""
     parts: list[bytes | str] = [_REVISION, _base_key()]
     for file in _inputs():
         executable = bool(file.stat().st_mode & 0o100)
@@ -126,7 +125,7 @@ def _inputs() -> list[Path]:
     project = tomllib.loads((ROOT / "pyproject.toml").read_text())
     sources = project["tool"]["hatch"]["build"]["targets"]["wheel"]["packages"]
     names = ("Dockerfile", ".dockerignore", "pyproject.toml", "README.md", "LICENSE")
-    found = [ROOT / name for name in (*names, "image/pip.txt", "requirements/image.txt")]
+    found = [ROOT / name for name in (*names, "requirements/pip.txt", "requirements/image.txt")]
     for source in sources:
         found += [p for p in (ROOT / source).rglob("*") if p.is_file() and p.suffix != ".pyc"]
     return sorted(found)
@@ -161,7 +160,10 @@ def _build(archive: Path, progress: Progress) -> None:
         work = Path(temporary)
         base = _base(work, progress)
         context = work / "context"
-        for name in ("Dockerfile", ".dockerignore", "image/pip.txt", "requirements/image.txt"):
+        for name in (
+            *("Dockerfile", ".dockerignore"),
+            *("requirements/pip.txt", "requirements/image.txt"),
+        ):
             (context / name).parent.mkdir(parents=True, exist_ok=True)
             shutil.copy(ROOT / name, context / name)
         collect_wheels(context / "dist" / "wheels", SUITE_PYTHON, _arch(), progress)
@@ -181,30 +183,11 @@ def _build(archive: Path, progress: Progress) -> None:
 
 
 def _base(work: Path, progress: Progress) -> Path:
-    """The OCI archive of the base image; the lock is ours."""
+    """The OCI archive of the base image; the caller holds the lock."""
     archive = paths.cache() / "images" / f"base-{SUITE}-{_base_key()}.tar"
     if archive.exists():
         return archive
-    root, layer = work / "root", work / "root.tar"
-    # In a mount namespace of its own, whatever it mounts goes with it.
-    debootstrap = ["unshare", "--mount", "debootstrap", "--variant=minbase"]
-    if mirror := os.environ.get("DRAGOMAN_DEBIAN_MIRROR"):
-        where = [SUITE, str(root), mirror]
-    else:
-        where = [SUITE, str(root)]
-    included = f"--include={','.join(_INCLUDED)}"
-    _run(
-        [*debootstrap, included, *where],
-        f"base: Debian {SUITE} by debootstrap, about a minute",
-        progress,
-    )
-    for pattern in _TRIMMED:
-        _remove(path for path in root.glob(pattern) if path.name != _KEPT)
-    _run(
-        ["tar", "--numeric-owner", "--one-file-system", f"--directory={root}", "-cf", layer, "."],
-        "base: packing",
-        progress,
-    )
+    layer = pack_debian(_INCLUDED, work, progress)
     buildah = _Buildah(work, progress)
     buildah("from", "--name=base", "scratch", what="base: an empty image")
     buildah("add", "--quiet", "base", str(layer), "/", what="base: adding Debian")
@@ -215,12 +198,37 @@ def _base(work: Path, progress: Progress) -> Path:
     buildah.push(name, work / "base.tar")
     (work / "base.tar").replace(archive)
     layer.unlink()
-    _remove([root, *(p for p in archive.parent.glob(f"base-{SUITE}-*.tar") if p != archive)])
+    _remove(p for p in archive.parent.glob(f"base-{SUITE}-*.tar") if p != archive)
     return archive
 
 
+def pack_debian(included: Sequence[str], work: Path, progress: Progress) -> Path:
+    """A tar archive in ``work`` with a minimal Debian and the packages ``included``."""
+    root, layer = work / "root", work / "root.tar"
+    # Its mounts end with its mount namespace.
+    debootstrap = ["unshare", "--mount", "debootstrap", "--variant=minbase"]
+    if mirror := os.environ.get("DRAGOMAN_DEBIAN_MIRROR"):
+        where = [SUITE, str(root), mirror]
+    else:
+        where = [SUITE, str(root)]
+    _run(
+        [*debootstrap, f"--include={','.join(included)}", *where],
+        f"base: Debian {SUITE} by debootstrap, about a minute",
+        progress,
+    )
+    for pattern in _TRIMMED:
+        _remove(path for path in root.glob(pattern) if path.name != _KEPT)
+    _run(
+        ["tar", "--numeric-owner", "--one-file-system", f"--directory={root}", "-cf", layer, "."],
+        "base: packing",
+        progress,
+    )
+    _remove([root])
+    return layer
+
+
 class _Buildah:
-    """buildah with all that it keeps below ``work``; nothing of the machine's setup is read."""
+    """Runs buildah with its storage in ``work`` and without the configuration of the machine."""
 
     def __init__(self, work: Path, progress: Progress) -> None:
         self._progress = progress
@@ -254,7 +262,7 @@ _READ_POLICY = {"build", "commit", "from", "push"}
 
 def _dependencies(python: str, arch: str, progress: Progress) -> Path:
     """The folder with the wheels of requirements/image.txt and pip, downloaded if need be."""
-    lists = [ROOT / "requirements" / "image.txt", ROOT / "image" / "pip.txt"]
+    lists = [ROOT / "requirements" / "image.txt", ROOT / "requirements" / "pip.txt"]
     key = _digest([python, arch, *(file.read_bytes() for file in lists)])
     folder = paths.cache() / "wheels" / f"{python}-{arch}-{key}"
     if folder.exists():
@@ -295,7 +303,7 @@ def _run(
     progress: Progress,
     environment: dict[str, str] | None = None,
 ) -> None:
-    """Run a command in the repository's root, telling every 10 s how far it is.
+    """Run a command in the root of the repository and report its progress every 10 s.
 
     Raises :class:`BuildFailed` with the end of what it printed.
     """
@@ -317,7 +325,7 @@ def _run(
                     process.wait(TICK)
                 except subprocess.TimeoutExpired:
                     seconds = time.monotonic() - begun
-                    last = (_tail(log.fileno(), 1) or ["nothing said yet"])[0]
+                    last = (_tail(log.fileno(), 1) or ["no output yet"])[0]
                     progress.say(f"{what}: {seconds:.0f} s, {last[:120]}")
         finally:
             _end(process)
@@ -336,7 +344,7 @@ def _tail(descriptor: int, lines: int) -> list[str]:
 
 
 def _end(process: subprocess.Popen[bytes]) -> None:
-    """Stop a process of ours with its children if it runs (we were interrupted)."""
+    """Stop a process and its children if it is still running after an interruption."""
     if process.poll() is not None:
         return
     os.killpg(process.pid, signal.SIGTERM)
@@ -370,12 +378,12 @@ def main(arguments: Sequence[str] | None = None) -> int:
     one.set_defaults(run=lambda _: print(ensure_driver_image()))
     one = commands.add_parser("wheels", help="collect wheels for docker build")
     one.add_argument("--into", type=Path, default=ROOT / "dist" / "wheels", metavar="FOLDER")
-    one.add_argument("--python", default=default_python(), metavar="X.Y")
+    one.add_argument("--python", default=default_base()[1], metavar="X.Y")
     one.add_argument("--arch", default=_arch(), choices=["x86_64", "aarch64"])
     one.set_defaults(run=_wheels)
     given = parser.parse_args(arguments)
     run: Callable[[argparse.Namespace], None] = given.run
-    # As an exception, so that the builder is stopped and its folder removed.
+    # An exception, so that the builder is stopped and its folder removed.
     signal.signal(signal.SIGTERM, lambda number, _: sys.exit(128 + number))
     try:
         run(given)

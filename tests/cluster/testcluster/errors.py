@@ -1,12 +1,13 @@
-"""What can go wrong with a test cluster.
+"""Errors of test clusters.
 
 ::
 
     ClusterError            anything; the message names the object, the reason and the fix
-    ├── Unavailable         this machine cannot: a tool, a right or the system itself is missing
-    ├── BuildFailed         the Go toolchain refused
-    ├── StartFailed         a component died or never became ready; carries the end of its log
+    ├── Unavailable         this machine lacks a tool, a right or the right operating system
+    ├── BuildFailed         a build failed
+    ├── StartFailed         a component ended or was not ready in time; contains the end of its log
     └── ApiError            the API server answered with a status of 400 or more
+        └── NotFound        the API server answered with status 404
 """
 
 from __future__ import annotations
@@ -15,11 +16,11 @@ from typing import Any
 
 
 class ClusterError(Exception):
-    """Anything that a caller may want to show as one line instead of a traceback."""
+    """Base of all errors. Their messages are clear without a traceback."""
 
 
 class Unavailable(ClusterError):
-    """The machine lacks something that no retry brings; fixtures turn this into a skip."""
+    """The machine does not meet a requirement; fixtures skip the test."""
 
 
 class BuildFailed(ClusterError):
@@ -31,7 +32,7 @@ class StartFailed(ClusterError):
 
 
 class ApiError(ClusterError):
-    """An answer of the API server with an HTTP status of 400 or more.
+    """A response of the API server with an HTTP status of 400 or more.
 
     ``status`` is the HTTP status, ``body`` the decoded ``Status`` object (or text).
     """
@@ -39,10 +40,14 @@ class ApiError(ClusterError):
     def __init__(self, method: str, path: str, status: int, body: Any) -> None:
         self.status = status
         self.body = body
-        said = body.get("message", body) if isinstance(body, dict) else body
-        super().__init__(f"{method} {path}: HTTP {status}: {said}")
+        message = body.get("message", body) if isinstance(body, dict) else body
+        super().__init__(f"{method} {path}: HTTP {status}: {message}")
 
     @property
     def reason(self) -> str:
         """The machine-readable reason, such as ``NotFound``; empty when there is none."""
         return str(self.body.get("reason", "")) if isinstance(self.body, dict) else ""
+
+
+class NotFound(ApiError, LookupError):
+    """The object does not exist."""

@@ -1,11 +1,8 @@
-"""pytest fixtures: real clusters for tests.
+"""pytest fixtures for test clusters: ``pytest_plugins = ["testcluster.fixtures"]``.
 
-Load them with ``pytest_plugins = ["testcluster.fixtures"]``. Builds that are missing are made
-first, with progress on the terminal. Where the machine cannot have a cluster (not Linux, no Go, no
-root for a node) the test is skipped and says what it needs.
-
-Clusters belong to the pytest process: they go with their fixture's scope and, should pytest be
-killed, a watching process takes them down.
+The fixtures first build missing programs. If the machine does not meet a requirement (Linux, Go,
+root for a node), the test is skipped. Clusters are removed when the scope of their fixture ends. If
+pytest is killed, another process removes them.
 """
 
 from __future__ import annotations
@@ -20,7 +17,7 @@ from typing import Any
 import pytest
 
 from . import control_plane as control_plane_parts
-from . import node_setup, start, versions
+from . import node_setup, sandbox, start, versions
 from .build import result
 from .cluster import Cluster
 from .errors import Unavailable
@@ -31,6 +28,16 @@ _numbers = itertools.count(1)
 
 Factory = Callable[..., Cluster]
 """``make_control_plane(**options)``: options of :class:`record.Options` except ``name``."""
+
+
+def pytest_addoption(parser: pytest.Parser) -> None:
+    """Which clusters the fixtures give."""
+    parser.addoption(
+        "--cluster",
+        choices=["sandbox", "kubernetes"],
+        help="sandbox: only tests that need Python alone, control planes are sandboxes; "
+        "kubernetes: only tests that need Go, a real control plane or a real node",
+    )
 
 
 def unique_name(prefix: str = "t") -> str:
@@ -68,7 +75,12 @@ def _started(config: pytest.Config, options: Options) -> Cluster:
 
 @contextlib.contextmanager
 def _running(config: pytest.Config, **wanted: Any) -> Iterator[Cluster]:
-    cluster = _started(config, Options(name=unique_name(), **wanted))
+    options = Options(name=unique_name(), **wanted)
+    if config.getoption("--cluster") == "sandbox":
+        with sandbox.running(options.checked()) as cluster:
+            yield cluster
+        return
+    cluster = _started(config, options)
     try:
         yield cluster
     finally:
@@ -77,14 +89,14 @@ def _running(config: pytest.Config, **wanted: Any) -> Iterator[Cluster]:
 
 @pytest.fixture(scope="session")
 def control_plane(pytestconfig: pytest.Config) -> Iterator[Cluster]:
-    """A control plane of the newest version with all our feature gates."""
+    """A control plane of the newest version with all feature gates of DRA."""
     with _running(pytestconfig) as cluster:
         yield cluster
 
 
 @pytest.fixture(scope="session")
 def control_plane_136(pytestconfig: pytest.Config) -> Iterator[Cluster]:
-    """A 1.36 control plane with all the gates that it knows of ours."""
+    """A control plane of version 1.36 with all feature gates of DRA."""
     with _running(pytestconfig, version="1.36.3") as cluster:
         yield cluster
 
@@ -98,7 +110,7 @@ def cluster_node(pytestconfig: pytest.Config) -> Iterator[Cluster]:
 
 @pytest.fixture
 def make_control_plane(pytestconfig: pytest.Config) -> Iterator[Factory]:
-    """Make control planes as a test needs them; they go when the test ends."""
+    """Starts control planes, which are removed when the test ends."""
     with contextlib.ExitStack() as stack:
 
         def make(**options: Any) -> Cluster:

@@ -1,7 +1,7 @@
-"""Container images without a registry.
+"""Creates the container images for pods in tests, without a registry.
 
-Two are enough for tests: ``localhost/pause:1`` holds a pod's namespaces, ``localhost/busybox:1``
-has a shell and tools. An image is one layer in an OCI archive, the same bytes on each build.
+``localhost/pause:1`` holds a pod's namespaces, ``localhost/busybox:1`` has a shell and tools. Each
+image has one layer, in an OCI archive. Each build gives exactly the same bytes.
 """
 
 from __future__ import annotations
@@ -13,7 +13,7 @@ import platform
 import subprocess
 import tarfile
 import tempfile
-from collections.abc import Callable
+from collections.abc import Callable, Sequence
 from pathlib import Path
 from typing import Any
 
@@ -41,7 +41,7 @@ _REVISION = "1"  # changes the names of cached images when this module makes the
 
 
 def ensure() -> list[Path]:
-    """Archives of the two images, made first if need be."""
+    """The archives of the two images, which are created if they are missing."""
     folder = paths.cache() / "images"
     folder.mkdir(parents=True, exist_ok=True)
     busybox = packages.program("busybox")
@@ -101,7 +101,7 @@ def _make_busybox(busybox: Path, archive: Path) -> None:
 def write_archive(name: str, archive: Path, root: Path, command: list[str]) -> None:
     """Write the tree ``root`` as the image ``name`` into the OCI archive ``archive``.
 
-    All files belong to root and have no time, so that equal trees give equal bytes.
+    Files belong to root and have no modification time, so that archives are reproducible.
     """
     layer = io.BytesIO()
     with tarfile.open(fileobj=layer, mode="w", format=tarfile.PAX_FORMAT) as tar:
@@ -115,13 +115,7 @@ def write_archive(name: str, archive: Path, root: Path, command: list[str]) -> N
         return {"mediaType": kind, "digest": f"sha256:{digest}", "size": len(content)}
 
     stored_layer = store(layer.getvalue(), f"{_MEDIA}.layer.v1.tar")
-    machine = {"x86_64": "amd64", "aarch64": "arm64"}.get(platform.machine(), platform.machine())
-    config = {
-        "architecture": machine,
-        "os": "linux",
-        "config": {"Cmd": command, "Env": [_PATH]},
-        "rootfs": {"type": "layers", "diff_ids": [stored_layer["digest"]]},
-    }
+    config = _config([stored_layer["digest"]], Cmd=command)
     manifest = {
         "schemaVersion": 2,
         "mediaType": f"{_MEDIA}.manifest.v1+json",
@@ -142,6 +136,40 @@ def write_archive(name: str, archive: Path, root: Path, command: list[str]) -> N
             info.size = len(content)
             tar.addfile(info, io.BytesIO(content))
     archive.chmod(0o644)
+
+
+def write_docker_archive(
+    names: Sequence[str], archive: Path, layers: Sequence[Path], entrypoint: Sequence[str]
+) -> None:
+    """Write an image with several names and layers (tar archives) as ``docker save`` does."""
+    digests = []
+    for layer in layers:
+        with layer.open("rb") as file:
+            digests.append(hashlib.file_digest(file, "sha256").hexdigest())
+    config = _config([f"sha256:{digest}" for digest in digests], Entrypoint=entrypoint)
+    manifest = {
+        "Config": f"{hashlib.sha256(json.dumps(config).encode()).hexdigest()}.json",
+        "RepoTags": names,
+        "Layers": [f"{digest}/layer.tar" for digest in digests],
+    }
+    with tarfile.open(archive, "w") as tar:
+        for name, content in ((manifest["Config"], config), ("manifest.json", [manifest])):
+            text = json.dumps(content).encode()
+            info = tarfile.TarInfo(str(name))
+            info.size = len(text)
+            tar.addfile(info, io.BytesIO(text))
+        for name, layer in zip(manifest["Layers"], layers, strict=True):
+            tar.add(layer, name)
+
+
+def _config(layers: Sequence[str], **settings: Sequence[str]) -> dict[str, Any]:
+    machine = {"x86_64": "amd64", "aarch64": "arm64"}.get(platform.machine(), platform.machine())
+    return {
+        "architecture": machine,
+        "os": "linux",
+        "config": {**settings, "Env": [_PATH]},
+        "rootfs": {"type": "layers", "diff_ids": layers},
+    }
 
 
 def _anonymous(info: tarfile.TarInfo) -> tarfile.TarInfo:

@@ -1,8 +1,7 @@
-"""dragoman installed in a test cluster from ``manifests/``, as a user would.
+"""Installs dragoman in a test cluster from ``manifests/``.
 
-The one difference to a user's cluster are the paths: this node keeps everything in its run folder,
-so an overlay is written that says so (as ``manifests/overlays/other-paths`` shows) and that takes
-the test images.
+The real node of a test cluster has its files in the run folder of the cluster. So the kustomize
+overlay sets other paths (like ``manifests/overlays/other-paths``), and the test images.
 """
 
 from __future__ import annotations
@@ -24,29 +23,36 @@ OPERATOR = "dragoman-operator"
 ROLLOUT = ("-n", NAMESPACE, "rollout", "status", f"daemonset/{DAEMONSET}", "--timeout=90s")
 
 
-def overlay(cluster: Cluster) -> Path:
-    """A kustomization of the driver for the paths of this node."""
+def overlay(cluster: Cluster, device_sets: str | None = None) -> Path:
+    """A kustomization of the driver for the paths of this node.
+
+    With ``device_sets`` the driver offers devices of the host, as in ``overlays/default``.
+    """
     node = cluster.require_node()
-    folder = cluster.run / "overlay"
+    folder = cluster.run / ("overlay" if device_sets is None else "overlay-host")
     folder.mkdir(exist_ok=True)
     paths = {
         "apiVersion": "v1",
         "kind": "ConfigMap",
-        "metadata": {
-            "name": "paths",
-            "annotations": {"config.kubernetes.io/local-config": "true"},
-        },
+        "metadata": {"name": "paths", "annotations": {"config.kubernetes.io/local-config": "true"}},
         "data": {
             "kubeletRoot": str(node.kubelet_root).removeprefix("/"),
             "cdiDir": str(node.cdi_dir).removeprefix("/"),
         },
     }
     (folder / "paths.yaml").write_text(json.dumps(paths))
+    data = {"op": "replace", "path": "/data/sets.yaml", "value": device_sets}
+    patch = {
+        "target": {"kind": "ConfigMap", "name": "dragoman-device-sets"},
+        "patch": json.dumps([data]),
+    }
+    components = ["paths"] if device_sets is None else ["host", "paths"]
     _kustomization(
         folder,
         resources=[_relative(MANIFESTS / "base", folder), "paths.yaml"],
-        components=[_relative(MANIFESTS / "components" / "paths", folder)],
+        components=[_relative(MANIFESTS / "components" / name, folder) for name in components],
         images=[_image("dragoman", DRIVER_IMAGE)],
+        patches=[] if device_sets is None else [patch],
     )
     return folder
 
@@ -55,7 +61,7 @@ def operator_overlay(cluster: Cluster, mode: str | None = None) -> Path:
     """``manifests/overlays/operator`` with the test image and, if given, another ``--mode``."""
     folder = cluster.run / "operator"
     folder.mkdir(exist_ok=True)
-    # Of two flags the last one counts.
+    # The last of two flags takes precedence.
     argument = {"path": "/spec/template/spec/containers/0/args/-", "value": f"--mode={mode}"}
     patch = {
         "target": {"kind": "Deployment", "name": OPERATOR},
@@ -88,7 +94,7 @@ def _kustomization(folder: Path, **content: object) -> None:
 
 
 def _relative(path: Path, start: Path) -> str:
-    """kustomize takes relative paths only."""
+    """kustomize supports only relative paths."""
     return os.path.relpath(path, start.resolve())
 
 
@@ -97,15 +103,15 @@ def _image(name: str, reference: str) -> dict[str, str]:
     return {"name": name, "newName": repository, "newTag": tag}
 
 
-def apply(cluster: Cluster) -> str:
-    """``kubectl apply -k``; what it printed."""
-    return cluster.kubectl("apply", "-k", str(overlay(cluster)))
+def apply(cluster: Cluster, device_sets: str | None = None) -> str:
+    """``kubectl apply -k``; returns its output."""
+    return cluster.kubectl("apply", "-k", str(overlay(cluster, device_sets)))
 
 
-def delete(cluster: Cluster) -> str:
-    """``kubectl delete -k``, until everything is gone from the API; what it printed."""
+def delete(cluster: Cluster, device_sets: str | None = None) -> str:
+    """``kubectl delete -k``, waits until all objects are deleted; returns its output."""
     options = ("--wait=true", "--ignore-not-found=true")
-    return cluster.kubectl("delete", "-k", str(overlay(cluster)), *options)
+    return cluster.kubectl("delete", "-k", str(overlay(cluster, device_sets)), *options)
 
 
 def wait_ready(cluster: Cluster) -> None:

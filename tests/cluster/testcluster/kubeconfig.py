@@ -1,36 +1,29 @@
-"""Kubeconfig files.
-
-Written as JSON, which every reader of YAML takes, with certificates and keys inside, so that a file
-can be copied into a container or another folder and still works.
-"""
+"""Writes kubeconfig files, as JSON and with embedded certificates, so that they can be copied."""
 
 from __future__ import annotations
 
 import base64
 import json
 import os
+from collections.abc import Iterable
 from pathlib import Path
-from typing import Any
+
+from .pki import Authority
 
 
-def document(
-    server: str,
-    authority: Path,
-    user: str,
+def write(
+    path: Path,
+    server: str = "http://127.0.0.1:1",
+    user: str = "test",
     *,
-    certificate: Path | None = None,
-    key: Path | None = None,
-    token: str | None = None,
-) -> dict[str, Any]:
-    """A kubeconfig for ``user``, who shows a client certificate or a bearer token."""
-    credentials: dict[str, str] = {}
-    if certificate and key:
-        credentials["client-certificate-data"] = _encoded(certificate)
-        credentials["client-key-data"] = _encoded(key)
-    if token:
-        credentials["token"] = token
-    cluster = {"server": server, "certificate-authority-data": _encoded(authority)}
-    return {
+    authority: Authority | None = None,
+    **credentials: str,
+) -> Path:
+    """Write a kubeconfig that only its owner can read; the default server is unreachable."""
+    cluster = {"server": server}
+    if authority:
+        cluster["certificate-authority-data"] = _encoded(authority.certificate)
+    content = {
         "apiVersion": "v1",
         "kind": "Config",
         "clusters": [{"name": "testcluster", "cluster": cluster}],
@@ -38,17 +31,21 @@ def document(
         "contexts": [{"name": "default", "context": {"cluster": "testcluster", "user": user}}],
         "current-context": "default",
     }
-
-
-def write(path: Path, content: dict[str, Any]) -> Path:
-    """Write ``content`` to ``path``, readable by its owner only."""
     temporary = path.with_name(f".{path.name}.{os.getpid()}")
     descriptor = os.open(temporary, os.O_CREAT | os.O_WRONLY | os.O_TRUNC, 0o600)
     with os.fdopen(descriptor, "w") as file:
         json.dump(content, file, indent=2)
-        file.write("\n")
     temporary.replace(path)
     return path
+
+
+def issue(
+    path: Path, server: str, authority: Authority, user: str, groups: Iterable[str] = ()
+) -> Path:
+    """Write a kubeconfig with a new client certificate, which has the name of the file."""
+    certificate, key = authority.issue(path.name, user=user, groups=groups)
+    data = {"client-certificate-data": _encoded(certificate), "client-key-data": _encoded(key)}
+    return write(path, server, user, authority=authority, **data)
 
 
 def _encoded(path: Path) -> str:

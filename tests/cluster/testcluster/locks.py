@@ -1,7 +1,6 @@
 """Locks between processes.
 
-``flock`` on a file in the cache: the kernel lets go of it when its holder dies, however that
-happens, so that no lock is ever stale.
+A lock is a ``flock`` on a file in the cache. The kernel releases it when the process ends.
 """
 
 from __future__ import annotations
@@ -12,16 +11,16 @@ from collections.abc import Callable, Iterator
 from contextlib import contextmanager
 
 from . import paths
-from .deadline import wait_until
+from .polling import wait_for
 
 
 @contextmanager
 def held(
     name: str, *, seconds: float = 3600, waiting: Callable[[], None] = lambda: None
 ) -> Iterator[None]:
-    """Hold the lock ``name``; ``waiting`` is called again and again while another one has it.
+    """Hold the lock ``name``; ``waiting`` is called repeatedly while another process holds it.
 
-    Raises :class:`~.deadline.DeadlineExceeded` after ``seconds``.
+    Raises :class:`~.polling.DeadlineExceeded` after ``seconds``.
     """
     folder = paths.cache() / "locks"
     folder.mkdir(parents=True, exist_ok=True)
@@ -37,7 +36,7 @@ def held(
         return True
 
     try:
-        wait_until(take, seconds=seconds, what=f"another process holds {path}", pause=0.25)
+        wait_for(f"the lock {path}, which another process holds", take, seconds, interval=0.25)
         yield
     finally:
         os.close(descriptor)

@@ -1,13 +1,12 @@
 """Ports, addresses and the network of a node.
 
-Nothing listens beyond loopback and our own link. Ports come from below the range that the kernel
-hands out to clients, so that only another test cluster can be faster, and then the start is tried
-again with other ones.
+Servers listen only on loopback and on the link to the node. Their ports are below the range from
+which the kernel takes ports for clients, so that only another test cluster can take the same port.
+In this case the cluster is started again with other ports.
 
-A node has a network namespace of its own, like a machine: its pods' bridge, the rules of kube-proxy
-and the service network stay in there, several nodes do not meet, and all of it goes with the last
-process. One link joins it to the machine: the API server listens on the machine's end, the kubelet
-on the node's.
+A node has its own network namespace, which contains the bridge of its pods, the rules of kube-proxy
+and the service network. A link connects this namespace to the machine: the API server listens on
+the machine's end of the link, the kubelet on the node's end.
 """
 
 from __future__ import annotations
@@ -29,15 +28,14 @@ from .errors import ClusterError
 
 LOOPBACK = "127.0.0.1"
 NOWHERE = "198.51.100.1"
-"""What a control plane without nodes gives as its address (TEST-NET-2): it may not be loopback, and
-nobody dials it."""
+"""The advertised address of a control plane without nodes, which must not be loopback."""
 
 SERVICES = "10.96.0.0/16"
 FIRST_SERVICE = "10.96.0.1"
 
 _NAMESPACES = Path("/run/netns")
 _PORTS = range(20000, 30000)  # node ports begin at 30000, client ports at 32768
-# The kubelet sets these; they are put back when the last node goes.
+# The kubelet changes these; they are restored when the last node is removed.
 _KERNEL_SETTINGS = (
     "kernel/panic",
     "kernel/panic_on_oops",
@@ -50,7 +48,7 @@ _KERNEL_SETTINGS = (
 
 @dataclass(frozen=True)
 class NodeNetwork:
-    """The machine's end of the link, the node's end, and the network of its pods."""
+    """The addresses of both ends of the link between machine and node, and the pod network."""
 
     machine: str
     node: str
@@ -58,7 +56,7 @@ class NodeNetwork:
 
 
 def free_ports(count: int, taken: Iterable[int] = ()) -> list[int]:
-    """``count`` different ports on which nobody listens now, none of them in ``taken``."""
+    """``count`` free ports that are not in ``taken``."""
     found: list[int] = []
     for port in random.sample(_PORTS, len(_PORTS)):
         if len(found) == count:
@@ -74,7 +72,7 @@ def _is_free(port: int) -> bool:
     with socket.socket() as probe:
         probe.setsockopt(socket.SOL_SOCKET, socket.SO_REUSEADDR, 1)
         try:
-            # Any address: a listener on one address is enough for us to go elsewhere.
+            # All addresses, so that a listener on any of them excludes the port.
             probe.bind(("", port))
         except OSError:
             return False
@@ -87,7 +85,7 @@ def namespace(name: str) -> str:
 
 
 def inside(name: str) -> list[str]:
-    """What to put before a command line so that it runs in the node's network namespace."""
+    """The prefix of a command line that runs it in the node's network namespace."""
     return [packages.program("nsenter") or "nsenter", f"--net={_NAMESPACES / namespace(name)}"]
 
 
@@ -96,23 +94,28 @@ def link_name(name: str) -> str:
     return f"drg{hashlib.sha256(name.encode()).hexdigest()[:10]}"
 
 
+def add_namespace(name: str) -> None:
+    """Create the network namespace of a node, which has only a loopback interface."""
+    _ip("netns", "add", namespace(name))
+    _ip("-netns", namespace(name), "link", "set", "lo", "up")
+
+
 def add_node(name: str) -> NodeNetwork:
-    """Make the network namespace of a node and join it to the machine."""
+    """Create the network namespace of a node and link it to the machine."""
     link, pods = _free_networks()
     machine, node = (str(address) for address in itertools.islice(link.hosts(), 2))
     space = namespace(name)
-    _ip("netns", "add", space)
+    add_namespace(name)
     _ip("link", "add", link_name(name), "type", "veth", "peer", "name", "eth0", "netns", space)
     _ip("addr", "add", f"{machine}/{link.prefixlen}", "dev", link_name(name))
     _ip("link", "set", link_name(name), "up")
     for words in (
-        ("link", "set", "lo", "up"),
         ("addr", "add", f"{node}/{link.prefixlen}", "dev", "eth0"),
         ("link", "set", "eth0", "up"),
         ("route", "add", "default", "via", machine),
     ):
         _ip("-netns", space, *words)
-    # The way back for answers to pods; it goes with the link.
+    # For responses to pods; removed with the link.
     _ip("route", "add", str(pods), "via", node)
     return NodeNetwork(machine, node, str(pods))
 
@@ -133,13 +136,13 @@ def _free_networks() -> tuple[ipaddress.IPv4Network, ipaddress.IPv4Network]:
 
 
 def node_traces(name: str) -> list[str]:
-    """What there is of the network of a node."""
+    """The existing parts of the network of a node."""
     paths = (_NAMESPACES / namespace(name), Path("/sys/class/net") / link_name(name))
     return [str(path) for path in paths if path.exists()]
 
 
 def remove_node(name: str) -> list[str]:
-    """Remove the network of a node, whose processes must be gone; returns what stays."""
+    """Remove the network of a node after its processes have ended; returns what is left."""
     if node_traces(name):
         _ip("link", "delete", link_name(name), check=False)
         _ip("netns", "delete", namespace(name), check=False)
@@ -147,7 +150,7 @@ def remove_node(name: str) -> list[str]:
 
 
 def kernel_settings() -> dict[str, str]:
-    """The present values of the settings that a node changes."""
+    """The current values of the settings that a node changes."""
     values = {}
     for name in _KERNEL_SETTINGS:
         path = Path("/proc/sys") / name
@@ -157,7 +160,7 @@ def kernel_settings() -> dict[str, str]:
 
 
 def restore_kernel_settings(values: dict[str, str]) -> None:
-    """Put back what :func:`kernel_settings` told."""
+    """Restore what :func:`kernel_settings` returned."""
     for name, value in values.items():
         path = Path("/proc/sys") / name
         if name in _KERNEL_SETTINGS and path.exists() and path.read_text().strip() != value:

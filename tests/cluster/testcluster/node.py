@@ -1,27 +1,28 @@
-"""The real node of a running cluster: what tests of node plugins need to know and do."""
+"""The real node of a running cluster, for tests of node plugins."""
 
 from __future__ import annotations
 
+import shutil
 import subprocess
 from pathlib import Path
 from typing import TYPE_CHECKING
 
-from . import network
-from .deadline import wait_until
+from . import cgroups, network, processes, teardown
 from .errors import ApiError, ClusterError
+from .polling import wait_for
 
 if TYPE_CHECKING:
     from .cluster import Cluster
 
 SECONDS = 120.0
-"""How long a program may take."""
+"""The timeout of programs."""
 
 
 class Node:
     """The node of the cluster ``owner``.
 
-    ``name`` is the Node object's, ``address`` its InternalIP. Plugins put their sockets into
-    ``plugins`` and ``registry`` and their CDI specs into ``cdi_dir``.
+    Kubelet plugins create their sockets in ``plugins`` and ``registry``, and their CDI files in
+    ``cdi_dir``.
     """
 
     def __init__(self, owner: Cluster) -> None:
@@ -32,53 +33,77 @@ class Node:
         self.plugins = self.kubelet_root / "plugins"
         self.registry = self.kubelet_root / "plugins_registry"
         self.cdi_dir = owner.layout.cdi
-        self.pod_logs = owner.run / "pod-logs"
         self.containerd_socket = owner.layout.containerd_socket
 
     def stop_kubelet(self, *, kill: bool = False) -> None:
-        """Stop the kubelet; pods run on."""
+        """Stop the kubelet; pods keep running."""
         self._cluster.stop_component("kubelet", kill=kill)
 
     def start_kubelet(self) -> None:
-        """Start the kubelet again and wait until it is healthy and knows its pods.
+        """Start the kubelet and wait until it is healthy and has listed its pods.
 
-        Until then it answers questions about a pod (logs, exec) with "not found".
+        Until then requests for a pod (logs, exec) return "not found".
         """
         self._cluster.start_component("kubelet")
-        wait_until(
-            self._knows_its_pods,
-            seconds=60,
-            what="the kubelet knows its pods",
-            ignore=(OSError, ApiError),
+        wait_for(
+            "the kubelet knows its pods", self._knows_its_pods, 60, forgiving=(OSError, ApiError)
         )
 
     def _knows_its_pods(self) -> bool:
         call = self._cluster.api
         wanted = call("GET", f"/api/v1/pods?fieldSelector=spec.nodeName={self.name}")["items"]
-        # null, not an empty list, as long as it knows none
+        # null, not an empty list, before it has listed its pods
         known = call("GET", f"/api/v1/nodes/{self.name}/proxy/pods")["items"] or []
         uids = [{pod["metadata"]["uid"] for pod in pods} for pods in (wanted, known)]
         return uids[0] <= uids[1]
 
     def restart_kubelet(self, *, kill: bool = False) -> None:
-        """Stop and start the kubelet; its memory of prepared claims is gone then."""
+        """Stop and start the kubelet, which then reads prepared claims from its checkpoint."""
         self.stop_kubelet(kill=kill)
         self.start_kubelet()
 
+    def reboot(self) -> None:
+        """Do to the node what a reboot does.
+
+        All processes, mounts and files in /run are gone, among them containers and CDI files. Files
+        of the kubelet and of containerd on the disk are still there. Returns when the kubelet runs.
+        """
+        cluster, layout = self._cluster, self._cluster.layout
+        for component in ("kubelet", "kube-proxy", "containerd"):
+            cluster.stop_component(component, kill=True)
+        while left := [*cgroups.processes(cluster.name), *self._shims()]:
+            processes.stop(left, grace=0)
+        teardown.remove_shim_sockets(layout.run)
+        if mounts := teardown.unmount(layout.run):
+            raise ClusterError(f"could not unmount {', '.join(mounts)}")
+        for folder in (layout.containerd / "state", layout.run / "runc", self.cdi_dir):
+            shutil.rmtree(folder, ignore_errors=True)
+        for component in ("containerd", "kube-proxy"):
+            cluster.start_component(component)
+        self.start_kubelet()
+
+    def _shims(self) -> list[processes.Identity]:
+        """The parents of the containers; they are not in the cgroups of pods."""
+        return [
+            identity
+            for identity in processes.marked(self._cluster.layout.run)
+            if "containerd-shim" in Path(f"/proc/{identity.pid}/comm").read_text()
+        ]
+
     def crictl(self, *arguments: str, check: bool = True) -> str:
-        """What crictl prints."""
+        """Run crictl and return its output."""
         endpoint = f"unix://{self.containerd_socket}"
         # An empty configuration file: the machine's own, if any, names another runtime.
         options = ["--config=/dev/null", f"-r={endpoint}", f"-i={endpoint}"]
         return self._run("crictl", *options, *arguments, check=check)
 
     def ctr(self, *arguments: str, check: bool = True) -> str:
-        """What ctr prints, in the namespace of the kubelet's containers."""
+        """Run ctr in the namespace of the kubelet's containers and return its output."""
         options = [f"--address={self.containerd_socket}", "--namespace=k8s.io"]
         return self._run("ctr", *options, *arguments, check=check)
 
     def import_image(self, archive: Path) -> None:
-        """Make the images of an OCI (or docker) archive known to the kubelet."""
+        """Import the images of an OCI or Docker archive."""
         self.ctr("images", "import", str(archive))
 
     def runtime_answers(self) -> bool:
@@ -86,14 +111,14 @@ class Node:
         return "RuntimeVersion" in self.crictl("version", check=False)
 
     def ready(self) -> bool:
-        """Whether the Node object says that the node is ready."""
+        """Whether the condition ``Ready`` of the Node is true."""
         found = self._cluster.api("GET", f"/api/v1/nodes/{self.name}")
         conditions = found.get("status", {}).get("conditions", [])
         return any(c["type"] == "Ready" and c["status"] == "True" for c in conditions)
 
     def _run(self, program: str, *arguments: str, check: bool) -> str:
         done = subprocess.run(
-            # exec and port-forward go to a port that containerd opens in there.
+            # exec and port-forward use a port that containerd opens in the namespace.
             [
                 *network.inside(self._cluster.name),
                 self._cluster.record.program(program),

@@ -1,7 +1,8 @@
-"""One real node: containerd, kubelet, kube-proxy.
+"""Sets up the components of a real node: containerd, kubelet and kube-proxy.
 
-All that they keep lies in the run folder, and the kubelet's pods in a cgroup tree of their own.
-Times are short, for tests wait for them: a failed Prepare is tried again at the next sync.
+They keep all their files in the run folder of the cluster. The kubelet's pods have their own cgroup
+tree. Intervals are short, because tests wait for them: for example, the kubelet repeats a failed
+NodePrepareResources at its next sync of the pod.
 """
 
 from __future__ import annotations
@@ -15,12 +16,13 @@ from . import cgroups, images, kubeconfig, network, versions
 from .pki import Authority
 from .record import Record
 
-# The usual ports: a node has a network of its own, so nobody else can have them.
+# The default ports: they are free in the node's own network namespace.
 KUBELET_PORT = 10250
 HEALTH_PORTS = {"kubelet": 10248, "kube-proxy": 10256}
 _PROXY_METRICS_PORT = 10249
 
-# Folders that containerd, the kubelet or a CNI plugin make whatever they are told.
+# Folders that containerd, Docker, the kubelet, a CNI plugin or profile host make whatever their
+# settings are.
 HOST_FOLDERS = (
     "/var/lib/kubelet",
     "/var/lib/cni",
@@ -29,7 +31,10 @@ HOST_FOLDERS = (
     "/run/containerd",
     "/opt/cni",
     "/opt/containerd",
+    "/run/docker",
+    "/lib/modules",
     "/etc/cni",
+    "/etc/cdi",
 )
 
 
@@ -39,8 +44,12 @@ def prepare(record: Record, authority: Authority) -> dict[str, list[str]]:
     for folder in (layout.kubelet, layout.cdi, layout.containerd, layout.run / "pod-logs"):
         folder.mkdir(mode=0o755, exist_ok=True)
     name = options.node_name
-    _user(record, authority, "kubelet", f"system:node:{name}", ["system:nodes"])
-    _user(record, authority, "kube-proxy", "system:kube-proxy", [])
+    users = {
+        "kubelet": (f"system:node:{name}", ["system:nodes"]),
+        "kube-proxy": ("system:kube-proxy", []),
+    }
+    for file, (user, groups) in users.items():
+        kubeconfig.issue(layout.kubeconfigs / file, record.url, authority, user, groups)
     authority.issue(
         "kubelet-server", user=f"system:node:{name}", addresses=[record.node_address], hosts=[name]
     )
@@ -76,21 +85,13 @@ def prepare(record: Record, authority: Authority) -> dict[str, list[str]]:
 
 
 def absent_host_folders() -> list[str]:
-    """Those of the folders outside the run folder that are not there yet."""
+    """The folders outside the run folder that do not exist yet."""
     return [folder for folder in HOST_FOLDERS if not Path(folder).exists()]
 
 
 def image_archives() -> list[Path]:
     """The images that every node has."""
     return images.ensure()
-
-
-def _user(record: Record, authority: Authority, file: str, user: str, groups: list[str]) -> None:
-    certificate, key = authority.issue(file, user=user, groups=groups)
-    content = kubeconfig.document(
-        record.url, authority.certificate, user, certificate=certificate, key=key
-    )
-    kubeconfig.write(record.layout.kubeconfigs / file, content)
 
 
 def _write(path: Path, content: Any) -> None:
@@ -124,7 +125,7 @@ disabled_plugins = [
 [plugins."io.containerd.cri.v1.runtime"]
   cdi_spec_dirs = [{quoted(layout.cdi)}]
   netns_mounts_under_state_dir = true
-  # Without CAP_SYS_RESOURCE nobody may lower a score; each sandbox would die in runc.
+  # Without CAP_SYS_RESOURCE runc cannot lower a score, and no sandbox would start.
   restrict_oom_score_adj = true
   [plugins."io.containerd.cri.v1.runtime".cni]
     bin_dirs = ["/usr/lib/cni"]

@@ -1,7 +1,6 @@
-"""Debian packages.
+"""Installs Debian packages, for the programs that are not built from Go modules.
 
-What cannot come from Go modules comes from the distribution: runc (needs C), the CNI plugins, nft.
-On another distribution, or without root, nothing is installed and the error names the packages.
+On other distributions, or without root, it raises an error that names the missing packages.
 """
 
 from __future__ import annotations
@@ -9,15 +8,16 @@ from __future__ import annotations
 import os
 import shutil
 import subprocess
-from collections.abc import Iterable
+from collections.abc import Iterable, Sequence
 from pathlib import Path
+from tempfile import TemporaryDirectory
 
 from .errors import Unavailable
 from .progress import Progress
 
 SBIN = "/usr/local/sbin:/usr/sbin:/sbin"
 
-# Package -> what must be there if it is installed: a program, or a file.
+# A program or file of each package, which exists if the package is installed.
 _CONTROL_PLANE = {"openssl": "openssl"}
 _NODE = {
     "runc": "runc",
@@ -31,15 +31,17 @@ _NODE = {
     "gcc": "gcc",
     "libc6-dev": "/usr/include/stdio.h",
 }
+_BROWSER = {"chromium": "chromium"}
 _TOOLS = {"debootstrap": "debootstrap", "buildah": "buildah", "curl": "curl", "strace": "strace"}
 
 FOR_CONTROL_PLANE = _CONTROL_PLANE
 FOR_NODE = _CONTROL_PLANE | _NODE
-FOR_EVERYTHING = _CONTROL_PLANE | _NODE | _TOOLS
+FOR_PAGES = _BROWSER
+FOR_EVERYTHING = _CONTROL_PLANE | _NODE | _TOOLS | _BROWSER
 
 
 def search_path() -> str:
-    """``PATH`` with the folders for system programs, which a plain user's often lacks."""
+    """``PATH`` with the folders for system programs, which it often lacks for plain users."""
     return f"{os.environ.get('PATH', '/usr/bin:/bin')}:{SBIN}"
 
 
@@ -78,7 +80,7 @@ def ensure(wanted: dict[str, str], progress: Progress) -> None:
     if os.geteuid() != 0:
         raise Unavailable(f"needs {', '.join(lacking)} and root to install them: {fix}")
     with progress.step(f"installing {' '.join(lacking)}"):
-        # The package lists may be there and fresh: an update costs 10 s and is often needless.
+        # Try without "apt-get update" first, which takes 10 s.
         if _apt_get(["install", *lacking]).returncode != 0:
             _apt_get(["update"])
             done = _apt_get(["install", *lacking])
@@ -88,9 +90,24 @@ def ensure(wanted: dict[str, str], progress: Progress) -> None:
         raise Unavailable(f"apt-get installed {', '.join(still)}, yet they are not found")
 
 
-def _apt_get(arguments: Iterable[str]) -> subprocess.CompletedProcess[str]:
+def unpack(names: Sequence[str], folder: Path, progress: Progress) -> None:
+    """Download the packages ``names`` and unpack them into ``folder`` without installing them."""
+    with progress.step(f"downloading {' '.join(names)}"), TemporaryDirectory() as temporary:
+        if _apt_get(["download", *names], temporary).returncode != 0:
+            _apt_get(["update"])
+            done = _apt_get(["download", *names], temporary)
+            if done.returncode != 0:
+                raise Unavailable(f"apt-get download {' '.join(names)} failed: {_end(done)}")
+        for package in Path(temporary).glob("*.deb"):
+            subprocess.run(["dpkg-deb", "--extract", package, folder], check=True)
+
+
+def _apt_get(
+    arguments: Iterable[str], folder: str | None = None
+) -> subprocess.CompletedProcess[str]:
     return subprocess.run(
         ["apt-get", "-y", "-qq", "-o", "Dpkg::Use-Pty=0", "--no-install-recommends", *arguments],
+        cwd=folder,
         env={**os.environ, "DEBIAN_FRONTEND": "noninteractive"},
         stdin=subprocess.DEVNULL,
         capture_output=True,

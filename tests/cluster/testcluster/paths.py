@@ -1,4 +1,4 @@
-"""Where things lie: builds in a cache that stays, a running cluster in a folder that goes.
+"""Paths of the persistent cache for builds and of the temporary run folder of a cluster.
 
 The run folder's path is short, because unix sockets live below it: a driver's socket at
 ``<run>/kubelet/plugins/<driver>/<uid>.sock`` must fit into the 107 bytes that the kernel allows.
@@ -33,7 +33,7 @@ def cache() -> Path:
 
 
 def check_name(name: str) -> str:
-    """``name`` itself if it may name a cluster: 1 to 16 of a-z, 0-9 and inner hyphens."""
+    """Return a valid cluster name (1 to 16 of a-z, 0-9 and inner hyphens) or raise an error."""
     if not _NAME.fullmatch(name):
         raise ClusterError(
             f"cluster name {name!r}: use 1 to 16 characters of a-z, 0-9 and inner hyphens"
@@ -42,7 +42,7 @@ def check_name(name: str) -> str:
 
 
 def run_folder(name: str) -> Path:
-    """Where the cluster ``name`` runs; it need not exist."""
+    """The run folder of the cluster ``name``, which may not exist."""
     folder = Path(tempfile.gettempdir()) / f"{_PREFIX}{check_name(name)}"
     room = SOCKET_PATH_LIMIT - len(os.fsencode(folder))
     if room < _ROOM_FOR_SOCKETS:
@@ -54,10 +54,10 @@ def run_folder(name: str) -> Path:
 
 
 def make_run_folder(name: str) -> Path:
-    """Make the run folder, for this user only.
+    """Create the run folder with access for this user only.
 
-    The parent is world-writable, so a folder that is there already must be ours, a real folder,
-    and closed to others; raises :class:`ClusterError` otherwise.
+    Other users can write to its parent. Raises :class:`ClusterError` if the folder exists and
+    belongs to another user, is a link, or allows access to others.
     """
     folder = run_folder(name)
     folder.mkdir(mode=0o700, parents=False, exist_ok=True)
@@ -66,7 +66,7 @@ def make_run_folder(name: str) -> Path:
 
 
 def check_ours(folder: Path) -> None:
-    """Raise :class:`ClusterError` unless ``folder`` is a real folder that only we can enter."""
+    """Raise :class:`ClusterError` unless only this user has access to the folder."""
     found = folder.lstat()
     if not stat.S_ISDIR(found.st_mode) or found.st_uid != os.geteuid():
         raise ClusterError(f"{folder} is not a folder of this user: remove it or set TMPDIR")
@@ -75,7 +75,7 @@ def check_ours(folder: Path) -> None:
 
 
 def names() -> list[str]:
-    """The names of all clusters of this user that have a run folder, alive or in ruins."""
+    """The names of all clusters of this user that have a run folder, running or not."""
     found = []
     for folder in Path(tempfile.gettempdir()).glob(f"{_PREFIX}*"):
         name = folder.name.removeprefix(_PREFIX)

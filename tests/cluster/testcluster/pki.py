@@ -1,8 +1,4 @@
-"""Certificates of one cluster, made with the openssl command.
-
-One authority per cluster signs everything: the servers' certificates and each user's. Keys are on
-the curve P-256 (RSA keys take seconds on a busy machine) and readable by their owner only.
-"""
+"""Creates the certificates of a cluster with openssl. Keys use P-256, since RSA is slow."""
 
 from __future__ import annotations
 
@@ -20,7 +16,7 @@ DAYS = 30
 
 
 class Authority:
-    """A certificate authority in the folder ``folder``."""
+    """A certificate authority, which keeps its files in ``folder``."""
 
     def __init__(self, folder: Path) -> None:
         self.folder = folder
@@ -74,13 +70,13 @@ class Authority:
             _openssl(
                 ["x509", "-req", "-in", str(request), "-days", str(DAYS), "-out", certificate],
                 ["-CA", self.certificate, "-CAkey", self.key, "-extfile", extensions],
-                # A random number each: no file with a counter that two runs would share.
+                # Random numbers do not need a file with a counter.
                 ["-set_serial", f"0x{os.urandom(16).hex()}"],
             )
         return certificate, key
 
     def _key(self, path: Path) -> None:
-        # The file is there, closed to others, before openssl writes into it.
+        # Create the file with restricted permissions before openssl writes the key.
         path.unlink(missing_ok=True)
         os.close(os.open(path, os.O_CREAT | os.O_EXCL | os.O_WRONLY, 0o600))
         _openssl(

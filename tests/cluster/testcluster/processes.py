@@ -1,10 +1,9 @@
-"""Processes that outlive whoever started them, and can be told from all others.
+"""Starts, finds and stops the processes of clusters.
 
-Each component runs in a session of its own, so that neither a closed terminal nor Ctrl-C reaches
-it. It is known by two marks. A *pid file* is written by the process itself before it becomes the
-component: pid, start time and boot, so that a recycled pid is never taken for ours, and there is no
-moment in which it runs unrecorded. And an *environment variable* names the run folder: the children
-that a component starts by itself (containerd's shims, runc, plugins) inherit it.
+Each component runs in its own session, so that Ctrl-C and closed terminals do not affect it. Each
+component has a *pid file* with its pid, start time and boot ID: a later process with the same pid
+has another start time. All processes of a cluster have an *environment variable* with the run
+folder, which also identifies the children of components, such as containerd's shims.
 """
 
 from __future__ import annotations
@@ -18,13 +17,13 @@ from contextlib import contextmanager, suppress
 from dataclasses import dataclass
 from pathlib import Path
 
-from .deadline import wait_until
+from .polling import wait_for
 
 MARK = "TESTCLUSTER_RUN"
 """The environment variable that marks our processes with their run folder."""
 
 _BOOT = Path("/proc/sys/kernel/random/boot_id")
-# The shell records itself, then becomes the component: pid and start time stay the same.
+# The shell writes its own pid file and then executes the component, which keeps pid and start time.
 _LAUNCH = """
 read -r stat < /proc/$$/stat; read -r boot < /proc/sys/kernel/random/boot_id
 printf '%s\\n%s\\n' "$boot" "$stat" > "$1.new" && mv "$1.new" "$1" || exit 126
@@ -34,7 +33,7 @@ cd "$2" || exit 126; shift 2; exec "$@"
 
 @dataclass(frozen=True)
 class Identity:
-    """A process, not just a pid: ``started`` is in clock ticks since boot (``/proc/PID/stat``)."""
+    """A process; ``started`` is in clock ticks since boot and distinguishes reused pids."""
 
     pid: int
     started: int
@@ -60,7 +59,7 @@ def of_pid(pid: int) -> Identity | None:
 
 
 def read_pid_file(path: Path) -> Identity | None:
-    """Who the pid file names; None if there is none or it is from before the last boot."""
+    """The process in a pid file; None if there is none or it is older than the last boot."""
     try:
         boot, _, stat = path.read_text().partition("\n")
         identity, _, _ = parse_stat(stat)
@@ -70,7 +69,7 @@ def read_pid_file(path: Path) -> Identity | None:
 
 
 def alive(identity: Identity | None) -> bool:
-    """Whether exactly this process still runs. Reaps it if it is a dead child of ours."""
+    """Whether this process is running. Reaps it if it is an ended child."""
     if identity is None:
         return False
     if of_pid(identity.pid) == identity:
@@ -82,9 +81,9 @@ def alive(identity: Identity | None) -> bool:
 
 @contextmanager
 def signals_held() -> Iterator[None]:
-    """Keep SIGINT, SIGTERM and SIGHUP waiting, so that no exception comes in between.
+    """Delay SIGINT, SIGTERM and SIGHUP until the end of the block.
 
-    They come when the block ends: a second Ctrl-C must not stop the cleaning up after the first.
+    A second Ctrl-C must not interrupt the cleanup after the first one.
     """
     before = signal.pthread_sigmask(
         signal.SIG_BLOCK, {signal.SIGINT, signal.SIGTERM, signal.SIGHUP}
@@ -105,9 +104,9 @@ def spawn(
     extra: dict[str, str] | None = None,
     marked: bool = True,
 ) -> Identity:
-    """Start ``command`` in the folder ``run`` and return once its pid file is there.
+    """Start ``command`` in the folder ``run`` and wait for its pid file.
 
-    Output goes to ``log``, ``path`` is its ``PATH`` and ``extra`` more of its environment.
+    ``path`` is its ``PATH``, ``extra`` contains other environment variables.
     """
     keep = ("HOME", "LANG", "TMPDIR", "DRAGOMAN_CACHE", "XDG_CACHE_HOME")
     environment = {name: os.environ[name] for name in keep if name in os.environ}
@@ -134,14 +133,14 @@ def spawn(
             found = read_pid_file(pid_file)
             return found if found and found.pid == pid else None
 
-        return wait_until(recorded, seconds=10, what=f"{pid_file} of {command[0]}", pause=0.02)
+        return wait_for(f"{pid_file} of {command[0]}", recorded, 10, interval=0.02)
 
 
 def send(identity: Identity, number: int) -> bool:
-    """Send signal ``number`` to this very process; False if it is gone.
+    """Send a signal to this process; returns False if it has ended.
 
-    The pid is pinned by a descriptor before its start time is compared, so that it cannot be
-    recycled in between.
+    The pid descriptor is opened before the start time is compared, so that a new process with the
+    same pid never gets the signal.
     """
     try:
         descriptor = os.pidfd_open(identity.pid)
@@ -159,7 +158,7 @@ def send(identity: Identity, number: int) -> bool:
 
 
 def stop(identities: Iterable[Identity], *, grace: float) -> list[Identity]:
-    """Ask all to end, then, after ``grace`` seconds, kill them; returns who lives on."""
+    """Send SIGTERM, after ``grace`` seconds SIGKILL; returns the processes that still run."""
     left = [identity for identity in identities if alive(identity)]
     for number, seconds in ((signal.SIGTERM, grace), (signal.SIGKILL, 5.0)):
         if number == signal.SIGTERM and grace <= 0:
@@ -188,7 +187,7 @@ def _pause_until_one_ends(identities: list[Identity], seconds: float) -> None:
 
 
 def marked(run: Path) -> list[Identity]:
-    """Every process whose environment carries the mark of the run folder ``run``."""
+    """All processes whose environment contains the mark of the run folder ``run``."""
     wanted = f"{MARK}={run}".encode()
     found = []
     for folder in Path("/proc").glob("[0-9]*"):
@@ -202,7 +201,7 @@ def marked(run: Path) -> list[Identity]:
 
 
 def wait_for_end(identity: Identity) -> None:
-    """Return when the process is gone; it need not be a child of ours."""
+    """Wait until a process ends, which need not be a child of this one."""
     try:
         descriptor = os.pidfd_open(identity.pid)
     except ProcessLookupError:

@@ -1,9 +1,4 @@
-"""Lines for whoever waits.
-
-A step that takes long must be seen to move: silence for a minute looks like a hang. Lines go to
-standard error (standard output is for results) and are flushed one by one, for they are read
-through pipes as well.
-"""
+"""Reports the progress of long steps on standard error."""
 
 from __future__ import annotations
 
@@ -15,7 +10,7 @@ from typing import TextIO
 
 
 class Progress:
-    """Prints ``[  3.2 s] text``, counted from when the object was made."""
+    """Prints lines such as ``[  3.2 s] text`` with the time since the object was created."""
 
     def __init__(self, stream: TextIO | None = None) -> None:
         self._stream = stream
@@ -27,7 +22,7 @@ class Progress:
         return time.monotonic() - self._start
 
     def say(self, text: str) -> None:
-        """Print one line now. A closed stream is no reason to fail."""
+        """Print one line; ignores a closed stream."""
         stream = self._stream or sys.stderr
         try:
             stream.write(f"[{self.elapsed:6.1f} s] {text}\n")
@@ -37,7 +32,7 @@ class Progress:
 
     @contextmanager
     def step(self, text: str) -> Iterator[None]:
-        """Say ``text`` before and, if it took more than 2 s, how long it took after."""
+        """Print ``text`` and, if the block takes more than 2 s, its duration."""
         self.say(f"{text} …")
         begun = time.monotonic()
         yield
@@ -47,15 +42,15 @@ class Progress:
 
 
 class Ticker:
-    """Calls ``tell`` at most once every ``every`` seconds, however often it is touched."""
+    """Calls ``report`` at most once every ``every`` seconds."""
 
-    def __init__(self, every: float, tell: Callable[[], None]) -> None:
+    def __init__(self, every: float, report: Callable[[], None]) -> None:
         self._every = every
-        self._tell = tell
+        self._report = report
         self._next = time.monotonic() + every
 
     def touch(self) -> None:
-        """Tell if it is time."""
+        """Report if it is time."""
         if time.monotonic() >= self._next:
-            self._tell()
+            self._report()
             self._next = time.monotonic() + self._every

@@ -1,8 +1,8 @@
-"""What a cluster is: what was asked for, and what was made of it.
+"""The options and the state of a cluster.
 
-Both are kept in ``cluster.json`` in the run folder, written before the first effect, so that any
-later process can tell the state, restart a component, or clear the ruins of a start that was
-killed.
+Both are stored in ``cluster.json`` in the run folder. This file is written before the start changes
+anything else, so that later processes can read the state, restart a component, or clean up after a
+start that was killed.
 """
 
 from __future__ import annotations
@@ -28,11 +28,11 @@ CAN_BE_LEFT_OUT = (*OPTIONAL, "kube-proxy")
 
 @dataclass(frozen=True)
 class Options:
-    """What a cluster should be.
+    """The options of a cluster.
 
-    ``gates`` is read by :func:`versions.gates`, ``controllers`` is the value of the controller
-    manager's flag of that name (``*,-x``), ``without`` names components to leave out, ``flags``
-    adds flags per component (a later flag wins), ``node`` asks for one real node, ``node_name``.
+    For ``gates`` see :func:`versions.gates`. ``controllers`` is a flag of the controller manager
+    (``*,-x``). ``without`` lists components that are not started, ``flags`` additional flags of
+    components. ``node`` adds a real node.
     """
 
     name: str
@@ -45,31 +45,31 @@ class Options:
     node_name: str = "node-1"
 
     def checked(self) -> Options:
-        """The same with what can be known to be wrong refused (:class:`ClusterError`)."""
+        """Validate the options and complete the version; raises :class:`ClusterError`."""
         paths.check_name(self.name)
         version = versions.find(self.version)
         versions.gates(version, self.gates)
         for component in self.without:
             if component not in CAN_BE_LEFT_OUT:
                 raise ClusterError(
-                    f"cannot do without {component}: only without {', '.join(CAN_BE_LEFT_OUT)}"
+                    f"{component} is required; optional are {', '.join(CAN_BE_LEFT_OUT)}"
                 )
         for component in self.flags:
             if component not in REQUIRED + OPTIONAL + NODE:
-                raise ClusterError(f"flags for {component}: no such component")
+                raise ClusterError(f"flags for unknown component {component}")
         if self.node and "kubelet" not in version.components:
-            raise ClusterError(f"no node with {version.number}: only its control plane is built")
+            raise ClusterError(f"{version.number} does not support a node")
         return dataclasses.replace(self, version=version.number)
 
 
 @dataclass
 class Record:
-    """What became of the options.
+    """The options and the state of a cluster.
 
-    ``address`` is where the API server listens, ``node_address`` the node's, ``pods`` the network
-    of its pods. ``commands`` holds the command line of each component in starting order.
-    ``kernel_settings`` and ``host_folders`` (folders outside the run folder that were not there
-    before) are what taking down has to restore.
+    ``address`` is the address of the API server, ``pods`` the network of the pods. ``commands`` has
+    the command lines of all components in the order in which they start. When the cluster is
+    removed, ``kernel_settings`` are restored, and ``host_folders``, which the start has created,
+    are deleted.
     """
 
     options: Options
@@ -98,7 +98,7 @@ class Record:
         return str(Path(self.binaries[module]) / name)
 
     def save(self) -> None:
-        """Write the record in one step."""
+        """Write the record atomically."""
         document = {"document": DOCUMENT, **dataclasses.asdict(self)}
         path = self.layout.record
         temporary = path.with_suffix(".new")
@@ -107,7 +107,7 @@ class Record:
 
 
 def load(name: str) -> Record | None:
-    """The record of the cluster ``name``; None if there is none that can be read."""
+    """The record of the cluster ``name``; None if it does not exist or is invalid."""
     path = Layout(paths.run_folder(name)).record
     try:
         document: dict[str, Any] = json.loads(path.read_text())
@@ -122,76 +122,34 @@ def load(name: str) -> Record | None:
 
 
 def with_node(besides: str) -> list[Record]:
-    """The records of the other clusters of this user that have a node, alive or in ruins."""
+    """The records of the other clusters of this user that have a node, running or not."""
     found = [load(name) for name in paths.names() if name != besides]
     return [one for one in found if one is not None and one.options.node]
 
 
-@dataclass(frozen=True)
 class Layout:
-    """Where things lie in a run folder."""
+    """The files in the run folder ``run``."""
 
-    run: Path
-
-    @property
-    def record(self) -> Path:
-        """Options and state."""
-        return self.run / "cluster.json"
-
-    @property
-    def pki(self) -> Path:
-        """Keys and certificates."""
-        return self.run / "pki"
-
-    @property
-    def pids(self) -> Path:
-        """One pid file per component."""
-        return self.run / "pid"
-
-    @property
-    def logs(self) -> Path:
-        """One log per component."""
-        return self.run / "log"
-
-    @property
-    def kubeconfigs(self) -> Path:
-        """One kubeconfig per user."""
-        return self.run / "kubeconfig"
-
-    @property
-    def config(self) -> Path:
-        """Configuration files of the components."""
-        return self.run / "etc"
-
-    @property
-    def kubelet(self) -> Path:
-        """The kubelet's root folder."""
-        return self.run / "kubelet"
-
-    @property
-    def cdi(self) -> Path:
-        """The only folder in which containerd looks for CDI specs."""
-        return self.run / "cdi"
-
-    @property
-    def containerd(self) -> Path:
-        """Images, snapshots and state of containerd."""
-        return self.run / "containerd"
-
-    @property
-    def containerd_socket(self) -> Path:
-        """Where containerd listens."""
-        return self.containerd / "c.sock"
+    def __init__(self, run: Path) -> None:
+        self.run = run
+        self.record = run / "cluster.json"
+        self.pki = run / "pki"
+        self.pids = run / "pid"
+        self.logs = run / "log"
+        self.kubeconfigs = run / "kubeconfig"
+        self.config = run / "etc"
+        self.kubelet = run / "kubelet"
+        self.cdi = run / "cdi"
+        self.containerd = run / "containerd"
+        self.containerd_socket = self.containerd / "c.sock"
 
     def pid_file(self, component: str) -> Path:
-        """The pid file of a component."""
         return self.pids / component
 
     def log(self, component: str) -> Path:
-        """The log of a component."""
         return self.logs / f"{component}.log"
 
     def create(self) -> None:
-        """Make the folders that every cluster has."""
+        """Create the folders that every cluster has."""
         for folder in (self.pki, self.pids, self.logs, self.kubeconfigs, self.config):
             folder.mkdir(mode=0o700, exist_ok=True)

@@ -1,8 +1,7 @@
-"""Starting a cluster.
+"""Starts a cluster: record, certificates, etcd and API server, the other components, the node.
 
-The order follows what each part needs: record, certificates, etcd and API server, the rest of the
-control plane, then the node. Whatever goes wrong or interrupts, what was started so far is taken
-down again; only a kill leaves ruins, and the next start of that name (or ``down``) clears them.
+If the start fails or is interrupted, everything is removed. If the process is killed, its remains
+are removed by ``down``, or by the next start of a cluster with the same name.
 """
 
 from __future__ import annotations
@@ -23,20 +22,20 @@ from . import (
     versions,
 )
 from .cluster import Cluster
-from .deadline import DeadlineExceeded, wait_until
 from .errors import ApiError, ClusterError, StartFailed, Unavailable
+from .polling import DeadlineExceeded, wait_for
 from .progress import Progress
 from .record import Options, Record
 
 ATTEMPTS = 3
-"""How often a start is tried when somebody else took a port."""
+"""Attempts to start when another process takes a port."""
 
 
 def up(options: Options, progress: Progress, *, owner: int | None = None) -> Cluster:
-    """Start a cluster and return it ready.
+    """Start a cluster and return it when it is ready.
 
-    One that is up with the same options is returned as it is. With ``owner`` (a pid) a small
-    process watches over that one and takes the cluster down when it ends.
+    If a cluster with the same name and options is running, it is returned. The cluster is removed
+    when the process with the pid ``owner`` ends.
 
     Raises :class:`StartFailed` with the log of the component that failed, and any other
     :class:`ClusterError`.
@@ -53,7 +52,7 @@ def up(options: Options, progress: Progress, *, owner: int | None = None) -> Clu
                     f"cluster {options.name} is up with other options: take it down first"
                 )
         if paths.run_folder(options.name).exists():
-            progress.say(f"cluster {options.name}: clearing what an earlier run left")
+            progress.say(f"cluster {options.name}: removing the files of an earlier run")
             teardown.remove(options.name, progress)
         for attempt in range(1, ATTEMPTS + 1):
             try:
@@ -62,7 +61,7 @@ def up(options: Options, progress: Progress, *, owner: int | None = None) -> Clu
                 _clear(options.name, progress)
                 if attempt == ATTEMPTS or "address already in use" not in str(error):
                     raise
-                progress.say("somebody else took a port: once more with other ones")
+                progress.say("another process took a port, trying other ports")
             except BaseException:
                 _clear(options.name, progress)
                 raise
@@ -70,7 +69,7 @@ def up(options: Options, progress: Progress, *, owner: int | None = None) -> Clu
 
 
 def down(name: str, progress: Progress) -> None:
-    """Take the cluster ``name`` down, whatever state it is in; nothing if there is none."""
+    """Remove the cluster ``name``, whatever its state is; does nothing if there is none."""
     with _locked(name, progress):
         teardown.remove(name, progress)
 
@@ -86,18 +85,18 @@ def provide(options: Options, progress: Progress) -> dict[str, str]:
 
 def _locked(name: str, progress: Progress) -> AbstractContextManager[None]:
     paths.check_name(name)
-    said: list[bool] = []
+    reported: list[bool] = []
 
     def waiting() -> None:
-        if not said:
-            said.append(True)
+        if not reported:
+            reported.append(True)
             progress.say(f"cluster {name}: waiting for another run that starts or stops it")
 
     return locks.held(f"cluster-{name}", seconds=300, waiting=waiting)
 
 
 def _clear(name: str, progress: Progress) -> None:
-    """Take down after a failed start, without hiding why it failed."""
+    """Remove the cluster after a failed start, without hiding the first error."""
     try:
         teardown.remove(name, progress)
     except ClusterError as error:
@@ -129,17 +128,21 @@ def _start(
     return cluster
 
 
+def record_machine(content: Record) -> None:
+    """Record what the removal of the last node restores: the state before the first one."""
+    others = record.with_node(besides=content.options.name)
+    first = others[0] if others else None
+    content.kernel_settings = first.kernel_settings if first else network.kernel_settings()
+    content.host_folders = first.host_folders if first else node_setup.absent_host_folders()
+    content.save()
+
+
 def _reserve(content: Record) -> None:
-    """Ports and, for a node, its network; what has to be undone is recorded first."""
+    """Choose ports and create the network of a node; changes to undo are recorded first."""
     content.address = network.LOOPBACK
     if content.options.node:
-        # The last node to go restores what was there before the first one came.
-        others = record.with_node(besides=content.options.name)
-        first = others[0] if others else None
-        content.kernel_settings = first.kernel_settings if first else network.kernel_settings()
-        content.host_folders = first.host_folders if first else node_setup.absent_host_folders()
-        content.save()
-        # Between looking for a free network and taking it nobody else may look.
+        record_machine(content)
+        # Other starts must not choose the same network.
         with locks.held("network", seconds=60):
             made = network.add_node(content.options.name)
         content.address, content.node_address, content.pods = made.machine, made.node, made.pods
@@ -156,16 +159,16 @@ def _start_control_plane(cluster: Cluster, progress: Progress) -> None:
         cluster.spawn("kube-apiserver")
         if options.node:
             cluster.spawn("containerd")
-        _ready(cluster, "kube-apiserver")
+        cluster.wait_ready("kube-apiserver")
     rest = [name for name in record.OPTIONAL if name in cluster.record.commands]
     if rest:
         with progress.step(f"cluster {cluster.name}: {' and '.join(rest)}"):
             for component in rest:
                 cluster.spawn(component)
             for component in rest:
-                _ready(cluster, component)
+                cluster.wait_ready(component)
     if "kube-controller-manager" in rest and options.controllers == "*":
-        # Until it is there, every pod without a service account of its own is refused.
+        # Until it exists, pods without a service account of their own are rejected.
         _await(
             lambda: bool(cluster.api("GET", "/api/v1/namespaces/default/serviceaccounts/default")),
             "the service account of the default namespace",
@@ -175,7 +178,7 @@ def _start_control_plane(cluster: Cluster, progress: Progress) -> None:
 def _start_node(cluster: Cluster, progress: Progress) -> None:
     machine = cluster.require_node()
     with progress.step(f"cluster {cluster.name}: containerd and its images"):
-        _ready(cluster, "containerd")
+        cluster.wait_ready("containerd")
         for archive in node_setup.image_archives():
             machine.import_image(archive)
     with progress.step(f"cluster {cluster.name}: kubelet, node {machine.name}"):
@@ -183,19 +186,12 @@ def _start_node(cluster: Cluster, progress: Progress) -> None:
         for component in rest:
             cluster.spawn(component)
         for component in rest:
-            _ready(cluster, component)
+            cluster.wait_ready(component)
         try:
             _await(machine.ready, f"node {machine.name} ready")
         except DeadlineExceeded as error:
             raise StartFailed(f"{error}; the kubelet's log:\n{cluster.tail('kubelet')}") from error
 
 
-def _ready(cluster: Cluster, component: str) -> None:
-    try:
-        cluster.wait_ready(component)
-    except DeadlineExceeded as error:
-        raise StartFailed(str(error)) from error
-
-
 def _await(probe: Callable[[], bool], what: str) -> None:
-    wait_until(probe, seconds=90, what=what, ignore=(OSError, ApiError))
+    wait_for(what, probe, 90, forgiving=(OSError, ApiError))

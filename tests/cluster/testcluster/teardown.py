@@ -1,15 +1,13 @@
-"""Taking a cluster down, whole or in ruins.
+"""Removes a cluster, whatever its state is.
 
-There is one way down, and it does not rely on the cluster being well: it asks nobody, looks for
-what is there, and may be run again. Order: processes first (else they make new mounts and links),
-then what they held in the kernel, then the settings outside, the folder last, for it holds the
-record of what is left to do.
+First the processes are stopped, because they could create new mounts and network links. Then their
+mounts, links and cgroups are removed, and the settings of the machine are restored. The run folder
+is removed last: it contains the record of the cluster, which is needed if the removal is repeated.
 """
 
 from __future__ import annotations
 
 import contextlib
-import json
 import os
 import re
 import shutil
@@ -21,13 +19,13 @@ from .errors import ClusterError
 from .progress import Progress
 
 GRACE = 0.2
-"""Seconds for a component to end by itself; all data goes anyway."""
+"""Seconds between SIGTERM and SIGKILL; the data is deleted anyway."""
 
 WATCHER = "watcher"
 
 
 def remove(name: str, progress: Progress) -> None:
-    """Leave nothing of the cluster ``name``; raises :class:`ClusterError` naming what stays."""
+    """Remove the cluster ``name``; raises :class:`ClusterError` if anything is left."""
     run = paths.run_folder(name)
     was_there = run.exists()
     if was_there:
@@ -37,11 +35,11 @@ def remove(name: str, progress: Progress) -> None:
     left: list[str] = []
     with processes.signals_held():
         left += [f"process {identity.pid}" for identity in _stop_processes(name, run)]
-        left += [f"mount {path}" for path in _unmount(run)]
+        left += [f"mount {path}" for path in unmount(run)]
         left += network.remove_node(name)
         left += [f"cgroup {path}" for path in cgroups.remove(name)]
         if found is not None and has_node:
-            _remove_shim_sockets(run)
+            remove_shim_sockets(run)
             _remove_log_links(run)
             _remove_pod_results(name)
             if not record.with_node(besides=name):
@@ -63,7 +61,7 @@ def _stop_processes(name: str, run: Path) -> list[processes.Identity]:
         files = [f for f in layout.pids.glob("*") if f.name != WATCHER and f.suffix != ".new"]
         known = [identity for file in files if (identity := processes.read_pid_file(file))]
         processes.stop(known, grace=GRACE)
-    # Whoever started while we looked is caught by the next round.
+    # The next round finds processes that started meanwhile.
     left: list[processes.Identity] = []
     for _ in range(5):
         left = [*processes.marked(run), *cgroups.processes(name)]
@@ -83,7 +81,7 @@ def mounts_below(run: Path) -> list[str]:
     return found[::-1]
 
 
-def _unmount(run: Path) -> list[str]:
+def unmount(run: Path) -> list[str]:
     for option in ((), ("-l",)):
         points = mounts_below(run)
         if points:
@@ -91,15 +89,12 @@ def _unmount(run: Path) -> list[str]:
     return mounts_below(run)
 
 
-def _remove_shim_sockets(run: Path) -> None:
-    """Remove the sockets of shims that were killed: containerd puts them into /run, always."""
-    states = run / "containerd" / "state" / "io.containerd.runtime.v2.task"
-    for file in states.glob("*/*/bootstrap.json"):
-        with contextlib.suppress(OSError, ValueError, TypeError):
-            address = str(json.loads(file.read_text()).get("address", ""))
-            socket = Path(address.removeprefix("unix://"))
-            if socket.parent == Path("/run/containerd/s"):
-                socket.unlink(missing_ok=True)
+def remove_shim_sockets(run: Path) -> None:
+    """Remove the sockets of killed shims, which containerd always creates in /run."""
+    for file in run.glob("containerd/*/io.containerd.runtime.v2.task/*/*/*"):
+        if file.name in {"address", "bootstrap.json"}:  # containerd 1 and 2
+            for socket in re.findall(r"/run/containerd/s/\w+", file.read_text()):
+                Path(socket).unlink(missing_ok=True)
 
 
 def _remove_log_links(run: Path) -> None:
@@ -116,7 +111,7 @@ def _remove_pod_results(name: str) -> None:
 
 
 def _remove_host_folders(folders: list[str]) -> None:
-    """Remove folders that came with our node, unless something of others lies in them."""
+    """Remove folders that did not exist before the node, unless they contain other files."""
     for folder in folders:
         top = Path(folder)
         if not top.is_dir() or top.is_symlink():

@@ -1,8 +1,6 @@
-"""Kubernetes versions and their feature gates.
+"""Kubernetes versions and the feature gates of DRA that test clusters enable by default.
 
-Gates are on by default here, since the project is about them; a server that should look like one
-out of the box gets the word ``none``. The table is per minor version: a server refuses to start
-with a gate that it does not know.
+Each minor version has its own table, because components do not start with unknown feature gates.
 """
 
 from __future__ import annotations
@@ -13,7 +11,7 @@ from .errors import ClusterError
 
 CONTROL_PLANE = ("kube-apiserver", "kube-controller-manager", "kube-scheduler")
 
-# Alpha or off-by-default gates of dynamic resource allocation, with what they depend on.
+# Feature gates of DRA that are disabled by default, and the gates that they depend on.
 _GATES_136 = (
     "DRADeviceTaintRules",
     "DRAListTypeAttributes",
@@ -27,7 +25,7 @@ _GATES_136 = (
 _GATES_137 = (
     "DRADerivedAttributes",
     "DRADeviceCompatibilityGroups",
-    # Beta, yet off unless set or with --min-compatibility-version=1.37.
+    # Beta, but disabled unless --min-compatibility-version is 1.37.
     "DRAFractionalCapacityRange",
     "DRAListTypeAttributes",
     "DRANodeAllocatableResources",
@@ -43,10 +41,10 @@ _GATES_137 = (
 
 @dataclass(frozen=True)
 class Version:
-    """One Kubernetes release that can be built here.
+    """A supported Kubernetes release.
 
-    ``module`` is the folder with its Go module, ``components`` what its binary contains, ``gates``
-    what is switched on unless the caller says otherwise.
+    ``module`` is the folder of the Go module from which it is built, ``components`` are the
+    components in the built program, ``gates`` the feature gates that test clusters enable.
     """
 
     number: str
@@ -56,7 +54,7 @@ class Version:
 
     @property
     def minor(self) -> int:
-        """The second number: 37 for 1.37.2."""
+        """37 for 1.37.2."""
         return int(self.number.split(".")[1])
 
 
@@ -87,9 +85,9 @@ def find(number: str) -> Version:
 def gates(version: Version, wanted: str | None = None) -> dict[str, bool]:
     """The feature gates to set, by name.
 
-    ``wanted`` is a comma-separated list in which a later word wins: ``A=true`` or ``B=false``,
-    ``all`` for every gate in the table of the version, ``none`` for what the server does by itself.
-    Nothing at all means ``all``. Raises :class:`ClusterError` for anything else.
+    ``wanted`` is a comma-separated list of ``A=true``, ``B=false``, ``all`` (the default: all gates
+    in the table of the version) and ``none`` (the defaults of Kubernetes). Later entries take
+    precedence. Raises :class:`ClusterError` for anything else.
     """
     chosen: dict[str, bool] = {}
     for word in (wanted or "all").split(","):
@@ -108,7 +106,7 @@ def gates(version: Version, wanted: str | None = None) -> dict[str, bool]:
 
 
 def gates_flag(chosen: dict[str, bool]) -> list[str]:
-    """The flag that sets them; none when there is nothing to set."""
+    """The flag ``--feature-gates``; empty without gates."""
     if not chosen:
         return []
     return ["--feature-gates=" + ",".join(f"{n}={str(v).lower()}" for n, v in chosen.items())]

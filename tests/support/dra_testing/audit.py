@@ -1,4 +1,4 @@
-"""What users have asked an API server for, from its audit log."""
+"""Reads from the audit log of an API server which requests users have sent."""
 
 from __future__ import annotations
 
@@ -12,7 +12,7 @@ from typing import Any
 
 @dataclass(frozen=True)
 class Audit:
-    """Of some users, written into a folder, which is there before the API server starts."""
+    """The audit log for ``users``. ``folder`` must exist before the API server starts."""
 
     folder: Path
     users: Sequence[str]
@@ -22,7 +22,7 @@ class Audit:
         return self.folder / "audit.log"
 
     def flags(self) -> tuple[str, ...]:
-        """Of the API server; writes the policy that they name."""
+        """Flags for the API server; also writes the audit policy that they refer to."""
         rule = {"level": "Metadata", "users": list(self.users)}
         content = {
             "apiVersion": "audit.k8s.io/v1",
@@ -35,7 +35,7 @@ class Audit:
         return f"--audit-policy-file={policy}", f"--audit-log-path={self._log}"
 
     def position(self) -> int:
-        """Where the log ends now."""
+        """The current size of the log in bytes."""
         return self._log.stat().st_size if self._log.exists() else 0
 
     def events(self, user: str, since: int = 0) -> list[dict[str, Any]]:
@@ -46,7 +46,7 @@ class Audit:
         return [event for event in found if event["user"]["username"] == user]
 
     def asked(self, user: str, since: int = 0) -> Counter[str]:
-        """Requests but for watches, as "get pods" or "create pods/eviction"."""
+        """How often each request was sent, by names such as "get pods"; without watches."""
         return Counter(
             kind(event) for event in self.events(user, since) if event["verb"] != "watch"
         )

@@ -1,72 +1,87 @@
-"""Our answers about CEL beside those of the reference, question by question.
+"""Compares our answers to questions about CEL expressions with the answers of cel-go.
 
-A question has the form of ``tests/oracle/README.md`` and of ``dra cel --batch``. What is compared
-is the value, or whether the error came while compiling or while evaluating (not its words), the
-type, the static estimate, and the cost of the evaluation.
+``tests/oracle/README.md`` describes questions and answers; ``dra cel --batch`` uses the same form.
+An answer has a value or an error, the type, the estimated cost and the cost of the evaluation. Of
+an error only the kind is compared: while compiling, or while evaluating.
 """
 
 from __future__ import annotations
 
 import json
 from collections import Counter
-from collections.abc import Iterable, Mapping
+from collections.abc import Mapping
 from dataclasses import dataclass, field
 from typing import Any
 
-from dra_cli.cel_devices import from_data, short
-from dra_core.cel.environment import SCHEDULER_1_37, Environment
-from dra_core.cel.faults import CompileError, EvaluationFailed, PlanError
-from dra_core.cel.program import Kind, compile_derived, compile_selector
+from dra_cli.inputs.devices import attribute_to_json, from_data
+from dra_core.cel import (
+    CompileError,
+    Environment,
+    EvaluationFailed,
+    ExpressionKind,
+    InvalidConstant,
+    Program,
+    compile_derived,
+    compile_selector,
+)
+from dra_core.cel.check.environment import SCHEDULER_1_37
+from dra_core.model.devices import AttributeValue
 
 JSON = dict[str, Any]
 _KINDS = ("match", "attribute", "compileError", "evalError")
 
 
 def our_answer(question: Mapping[str, Any], environment: Environment = SCHEDULER_1_37) -> JSON:
-    """What we say, in the reference's form."""
-    kind = Kind(question.get("kind", "selector"))
-    make = compile_selector if kind is Kind.SELECTOR else compile_derived
+    """Our answer in the form of the oracle, evaluated with cost accounting."""
     try:
-        program = make(question["expression"], environment)
+        program = _compiled(question, environment)
     except CompileError as error:
-        kind_of_error = "InternalError" if isinstance(error, PlanError) else "RuleInvalid"
-        return {"compileError": str(error), "errorType": kind_of_error}
-    facts = {"outputType": str(program.output_type), "maxCost": program.max_cost}
-    subject = from_data(question.get("device") or {})
-    outcome = program.evaluate(subject.input)
-    try:
-        value = program.answer(outcome)
-    except EvaluationFailed as error:
-        return {"evalError": error.text, "cost": outcome.cost} | facts
-    answer = {"match": value} if kind is Kind.SELECTOR else {"attribute": short(value)}
-    return answer | {"cost": outcome.cost} | facts
+        error_type = "InternalError" if isinstance(error, InvalidConstant) else "RuleInvalid"
+        return {"compileError": str(error), "errorType": error_type}
+    outcome = program.evaluate(from_data(question.get("device") or {}).input)
+    answer = {
+        "cost": outcome.cost,
+        "outputType": str(program.output_type),
+        "maxCost": program.max_cost,
+    }
+    if outcome.error is not None:
+        return {"evalError": outcome.error.text} | answer
+    return _value(program, outcome.value) | answer
 
 
-def fast_answer(question: Mapping[str, Any], environment: Environment = SCHEDULER_1_37) -> JSON:
-    """The same from the evaluator that does not count."""
-    kind = Kind(question.get("kind", "selector"))
-    make = compile_selector if kind is Kind.SELECTOR else compile_derived
+def plain_answer(question: Mapping[str, Any], environment: Environment = SCHEDULER_1_37) -> JSON:
+    """The value or error, evaluated without cost accounting."""
     try:
-        program = make(question["expression"], environment)
+        program = _compiled(question, environment)
+        device = from_data(question.get("device") or {}).input
+        selects = program.kind is ExpressionKind.SELECTOR
+        return _value(program, (program.matches if selects else program.attribute)(device))
     except CompileError as error:
         return {"compileError": str(error)}
-    device = from_data(question.get("device") or {}).input
-    try:
-        if kind is Kind.SELECTOR:
-            return {"match": program.matches(device)}
-        return {"attribute": short(program.attribute(device))}
     except EvaluationFailed as error:
         return {"evalError": error.text}
 
 
+def _compiled(question: Mapping[str, Any], environment: Environment) -> Program:
+    kind = ExpressionKind(question.get("kind", "selector"))
+    make = compile_selector if kind is ExpressionKind.SELECTOR else compile_derived
+    return make(question["expression"], environment)
+
+
+def _value(program: Program, value: AttributeValue) -> JSON:
+    if program.kind is ExpressionKind.SELECTOR:
+        return {"match": value}
+    return {"attribute": attribute_to_json(value)}
+
+
 def verdict(answer: Mapping[str, Any]) -> tuple[str, Any]:
-    """What an answer says: its kind, and the value unless it is an error."""
+    """The kind of an answer, and its value unless it is an error."""
     kind = next(kind for kind in _KINDS if kind in answer)
     return kind, None if kind.endswith("Error") else answer[kind]
 
 
 def other_error(theirs: Mapping[str, Any], ours: Mapping[str, Any]) -> bool:
-    """Whether both do not compile, but one is invalid and the other an internal error."""
+    """Whether both do not compile, but one is an invalid value and the other an internal error."""
     known = ("RuleInvalid", "InternalError")
     kind = theirs.get("errorType")
     return kind in known and kind != ours.get("errorType", kind)
@@ -74,8 +89,6 @@ def other_error(theirs: Mapping[str, Any], ours: Mapping[str, Any]) -> bool:
 
 @dataclass
 class Comparison:
-    """How a number of answers compare."""
-
     asked: int = 0
     kinds: Counter[str] = field(default_factory=Counter)
     #: Where value or kind of error differ: question, theirs, ours.
@@ -87,7 +100,6 @@ class Comparison:
     other_type: list[tuple[JSON, str, str]] = field(default_factory=list)
 
     def add(self, question: JSON, theirs: Mapping[str, Any], ours: Mapping[str, Any]) -> None:
-        """Compare one pair of answers."""
         self.asked += 1
         kind, _ = verdict(theirs)
         self.kinds[kind] += 1
@@ -111,7 +123,7 @@ class Comparison:
         )
 
     def report(self, examples: int = 10) -> str:
-        """Counts, and the first of each sort of difference."""
+        """Counts, and the first differences of each kind."""
         lines = [
             f"{self.asked} asked: {dict(self.kinds)}",
             (
@@ -134,16 +146,3 @@ class Comparison:
 
 def _brief(answer: Mapping[str, Any]) -> str:
     return json.dumps(answer, ensure_ascii=False)[:300]
-
-
-def compared(
-    questions: Iterable[JSON], answers: Iterable[Mapping[str, Any]], *, fast: bool = True
-) -> Comparison:
-    """Compare our answers with those of the reference; ``fast`` also asks the other evaluator."""
-    found = Comparison()
-    for question, theirs in zip(questions, answers, strict=True):
-        ours = our_answer(question)
-        found.add(question, theirs, ours)
-        if fast and verdict(ours) != verdict(fast_answer(question)):
-            found.different.append((question, dict(ours), fast_answer(question)))
-    return found

@@ -1,8 +1,8 @@
-"""Expressions near the cost limit of 1,000,000: by the static estimate, and when they run.
+"""Expressions near the cost limit of 1,000,000: by the estimated cost, and by the actual cost.
 
-The estimate is a product and sum of sizes, so that only the oracle knows it. :func:`near_limit`
-asks for the estimates of random units, repeats each unit as often as it takes in a macro around it,
-and keeps what then lies between half and twice the limit, about half on each side.
+:func:`near_limit` asks the oracle (cel-go) for the estimated costs of short random expressions. It
+repeats each of them in a macro so that the cost is between half and twice the limit. About half of
+the results are above the limit.
 """
 
 from __future__ import annotations
@@ -36,7 +36,7 @@ def _numbers(rng: random.Random, count: int) -> str:
 
 
 def _body(rng: random.Random, names: list[str]) -> str:
-    """True or false, about the variables ``names`` of unknown types."""
+    """A condition on the variables ``names`` of unknown types."""
     x, y = rng.choice(names), rng.choice(names)
     return rng.choice(
         [
@@ -226,7 +226,7 @@ def _runtime_costs(oracle: Oracle, expressions: list[str]) -> list[int]:
 
 
 def repeated(rng: random.Random, unit: str, times: int) -> str:
-    """``unit`` evaluated about ``times`` times by one or two macros around it."""
+    """``unit``, evaluated about ``times`` times by one or two macros around it."""
     if times <= 1:
         return unit
     if times <= 40:
@@ -239,7 +239,9 @@ def repeated(rng: random.Random, unit: str, times: int) -> str:
 
 
 def near_limit(oracle: Oracle, rng: random.Random, count: int) -> Iterator[tuple[str, str, int]]:
-    """(shape, expression, estimate) for ``count`` expressions, shapes and sides in turn."""
+    """(shape, expression, estimate) of ``count`` expressions; shapes and sides of the limit
+    alternate.
+    """
     sides: dict[bool, list[tuple[str, str, int]]] = {True: [], False: []}
     names = list(SHAPES)
     while min(map(len, sides.values())) < (count + 1) // 2:
@@ -265,7 +267,7 @@ def near_limit(oracle: Oracle, rng: random.Random, count: int) -> Iterator[tuple
 
 
 def padded(text: str, missing: int) -> str:
-    """``text`` and an addition after it that costs ``missing`` more and is true."""
+    """``text`` and a true condition after it that costs ``missing`` more."""
     while missing > 0:
         now = min(missing, 200)
         missing -= now
@@ -299,7 +301,9 @@ def exactly(measure: Measure, text: str) -> Iterator[tuple[str, int]]:
 def estimated_exactly(
     oracle: Oracle, found: list[tuple[str, str, int]]
 ) -> Iterator[tuple[str, str, int]]:
-    """(shape, expression, estimate) around the limit, made from one expression of each shape."""
+    """(shape, expression, estimate) directly around the limit, from one expression of each
+    shape.
+    """
     for shape in SHAPES:
         fitting = [text for name, text, cost in found if name == shape and cost < LIMIT - 1000]
         for text in fitting[:1]:
@@ -308,7 +312,7 @@ def estimated_exactly(
 
 
 def running_exactly(oracle: Oracle) -> Iterator[tuple[str, str, int]]:
-    """The same for the cost of running without any device: the last of each is cut off."""
+    """The same for the cost of running without a device; the last one of each exceeds the limit."""
     ten = "[1,2,3,4,5,6,7,8,9,10]"
     for number, body in enumerate(
         ("a+b+c > 0", "a < 11 && b < 11 && c < 11", "[a, b].exists(e, e > 0)", "dyn(a) != 'x'")

@@ -1,4 +1,4 @@
-"""Texts about one device: paths to its attributes and capacities, its domains and names."""
+"""Texts about a device for random expressions: its domains, attributes and capacities."""
 
 from __future__ import annotations
 
@@ -12,7 +12,7 @@ _ALL_NAMES = [name for names in NAMES.values() for name in names]
 
 
 class DeviceWords:
-    """What the words of templates that are about the device become."""
+    """Replaces the placeholders in templates that stand for a part of ``device``."""
 
     def __init__(self, rng: random.Random, device: Device) -> None:
         self._rng = rng
@@ -23,7 +23,7 @@ class DeviceWords:
         """That of the last ``{#attrs}`` or ``{#caps}``."""
 
     def word(self, word: str) -> str | None:
-        """The text for ``word``, None if it is not about devices."""
+        """The text for ``word``, None if it does not refer to devices."""
         makers: dict[str, Callable[[], str]] = {
             "attrs": lambda: self._map("attributes"),
             "caps": lambda: self._map("capacity"),
@@ -63,7 +63,7 @@ class DeviceWords:
         return f"{text}.{name}"
 
     def capacity(self) -> str:
-        """A path to a capacity; now and then to one that is not there."""
+        """A path to a capacity, sometimes to a missing one."""
         if not self._capacities and self._rng.random() < 0.9:
             return f'quantity("{self._rng.choice(["1Gi", "3", "500m"])}")'
         if self._capacities and self._rng.random() < 0.97:

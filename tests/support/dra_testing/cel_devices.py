@@ -1,7 +1,7 @@
-"""Random devices in the short form of the oracle, for CEL expressions.
+"""Random devices for CEL expressions, in the short form of ``tests/oracle/README.md``.
 
-Names and values are drawn from small pools, so that expressions about one device say something
-about another as well.
+There are only a few different names and values, so that an expression that was written for one
+device is meaningful for other devices, too.
 """
 
 from __future__ import annotations

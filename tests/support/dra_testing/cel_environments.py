@@ -1,7 +1,8 @@
-"""Expressions that the environments of an API server see differently.
+"""Expressions whose result depends on the version and the feature gates of the API server.
 
-With ``new`` the features decide what is declared: ``device.allowMultipleAllocations``, ``includes``
-(as of 1.36), and whether an attribute is of the type any (a scalar) or dyn (perhaps a list).
+In a new object, an expression may use ``device.allowMultipleAllocations`` and (since 1.36)
+``includes`` only if their feature gates are on. A gate also decides whether an attribute has the
+type any (a scalar) or dyn (a scalar or a list).
 """
 
 from __future__ import annotations

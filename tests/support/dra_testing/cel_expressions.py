@@ -1,15 +1,9 @@
-"""Random CEL expressions over every library that device selectors may use, as questions.
+"""Random CEL expressions for every library that device selectors can use.
 
-::
-
-    devices = [a_device(rng) for _ in range(10)]
-    for sample in selectors(random.Random(seed), devices, count):
-        oracle.ask([sample.question])
-
-:mod:`dra_testing.cel_writer` writes what is well typed, :mod:`dra_testing.cel_wrong` what is not,
-:mod:`dra_testing.cel_hostile` has what tries limits and edges, :mod:`dra_testing.cel_costly` what
-is near the cost limit. :mod:`dra_testing.cel_report` tells with the oracle how many are of which
-kind.
+:mod:`dra_testing.cel_writer` writes well-typed expressions, :mod:`dra_testing.cel_wrong` invalid
+expressions. :mod:`dra_testing.cel_hostile` has expressions for limits and edge cases,
+:mod:`dra_testing.cel_costly` expressions near the cost limit. :mod:`dra_testing.cel_report` counts
+the kinds of answers that the oracle (cel-go) gives.
 """
 
 from __future__ import annotations
@@ -27,7 +21,7 @@ from dra_testing.cel_wrong import a_wrong_selector
 
 
 class Sample(NamedTuple):
-    """A question as the oracle takes it, and the libraries that it was written from."""
+    """A question for the oracle, and the CEL libraries that its expression uses."""
 
     question: dict[str, Any]
     libraries: frozenset[str]
@@ -36,7 +30,7 @@ class Sample(NamedTuple):
 def selectors(
     rng: random.Random, devices: Sequence[Device], count: int, *, wrong: float = 0.2
 ) -> Iterator[Sample]:
-    """Selectors about every library in turn; a share of them is wrong on purpose."""
+    """Selectors for each library in turn; a share of them is invalid on purpose."""
     for number in range(count):
         library = LIBRARIES[number % len(LIBRARIES)]
         device = rng.choice(devices)
@@ -51,14 +45,7 @@ def selectors(
 
 #: What a derived attribute may be, and what not.
 _DERIVED = (
-    "string",
-    "int",
-    "bool",
-    "semver",
-    "list(string)",
-    "list(int)",
-    "list(bool)",
-    "list(semver)",
+    *["string", "int", "bool", "semver", "list(string)", "list(int)", "list(bool)", "list(semver)"],
 )
 _FORBIDDEN = (
     "double", "uint", "bytes", "quantity", "duration", "timestamp", "ip", "url", "list(double)",
@@ -69,7 +56,7 @@ _FORBIDDEN = (
 def derived(
     rng: random.Random, devices: Sequence[Device], count: int, *, forbidden: float = 0.1
 ) -> Iterator[Sample]:
-    """Derived attributes of every allowed type, and some of forbidden ones."""
+    """Derived attributes of every valid type, and some of invalid ones."""
     for number in range(count):
         device = rng.choice(devices)
         writer = Writer(rng, device)

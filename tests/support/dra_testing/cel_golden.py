@@ -1,22 +1,23 @@
-"""Golden answers: expressions with what the reference says, in ``tests/data/cel``.
+"""Golden answers: expressions with the answers of cel-go, in ``tests/data/cel``.
 
 ::
 
-    python -m dra_testing.cel_golden           # make them anew (needs Go)
-    python -m dra_testing.cel_golden --check   # only say what would change
+    python -m dra_testing.cel_golden           # update the files (needs Go)
+    python -m dra_testing.cel_golden --check   # only print what would change
 
 Every line of the ``.jsonl`` files is a question and its answer::
 
     {"id": "s-1", "kind": "selector", "expression": "true", "device": "device-3",
      "expect": {"match": true}, "cost": 0, "maxCost": 0, "outputType": "bool"}
 
-:func:`read` gives them with devices in place of names. In the files ``kind`` is left out for
-selectors and ``device``, a name in ``devices.json``, for ``full``. ``expect`` has one of ``match``,
-``attribute``, ``evalError``, ``compileError`` (every error as ``line:column: text``, or the text)
-and ``panic``; it is left out where the evaluation takes the reference more than 3 s.
-``costs`` stands for ``cost`` where that varies, because maps are visited in random order: the
-least and the most that were seen. ``env`` is that of the question. ``estimateError`` stands for
-``maxCost`` where the estimate failed.
+``device`` is a name in ``devices.json``; :func:`read` replaces the name by the device. A line
+without ``kind`` is a selector, a line without ``device`` is about the device ``full``.
+
+``expect`` has one of ``match``, ``attribute``, ``evalError``, ``compileError`` (every error as
+``line:column: text``, or the text) and ``panic``. There is no ``expect`` if cel-go needs more than
+3 s for the evaluation. If the cost varies, because cel-go visits maps in random order, the line has
+``costs`` instead of ``cost``: the lowest and the highest cost that were seen. If the estimate
+failed, the line has ``estimateError`` instead of ``maxCost``. ``env`` belongs to the question.
 """
 
 from __future__ import annotations
@@ -43,6 +44,8 @@ SEED = 1037
 LONGEST = 1200
 """Characters of an expression; the deeply nested ones are made when they are needed."""
 REPEAT = 200
+#: Cases of ``cases.json`` whose cost varies, because cel-go iterates over a map in random order.
+RANDOM_ORDER = frozenset(("x-domain-macro", "x-exists-on-map-values", "x-transformlist-over-attrs"))
 
 
 def devices(rng: random.Random) -> dict[str, Device]:
@@ -50,7 +53,7 @@ def devices(rng: random.Random) -> dict[str, Device]:
 
 
 def _questions(samples: Iterable[Sample], prefix: str, named: dict[str, Device]) -> Iterator[JSON]:
-    """As lines of a file, each expression once."""
+    """Lines of a file, each expression once."""
     names = {id(device): name for name, device in named.items()}
     seen: set[str] = set()
     for sample in samples:
@@ -97,7 +100,7 @@ def files(oracle: Oracle) -> dict[str, list[JSON]]:
 def answered(
     oracle: Oracle, asked: Sequence[JSON], named: dict[str, Device], *, deadline: float = 10
 ) -> list[JSON]:
-    """The lines with their answers; those whose value is not always the same are left out."""
+    """The lines with their answers, without those whose value varies."""
     full = [{**line, "device": named[line["device"]]} for line in asked]
     answers = oracle.ask(full, repeat=REPEAT, deadline=deadline)
     found = []
@@ -135,7 +138,7 @@ def _outcome(answer: JSON, outcomes: list[JSON]) -> JSON:
 
 
 def make(oracle: Oracle, *, deadline: float) -> dict[str, str]:
-    """The text of every file; what takes longer than ``deadline`` seconds gets no answer."""
+    """The text of every file. An evaluation longer than ``deadline`` seconds gets no answer."""
     named = devices(random.Random(SEED))
     rows = (f"{json.dumps(name)}: {_text(device)}" for name, device in named.items())
     texts = {"devices.json": "{\n" + ",\n".join(rows) + "\n}\n"}
@@ -149,35 +152,36 @@ _USUAL = {"kind": "selector", "device": "full"}
 
 
 def _short(line: JSON) -> JSON:
-    """Without what is as usual."""
+    """Without default values."""
     return {key: value for key, value in line.items() if _USUAL.get(key) != value}
 
 
 def _text(value: object) -> str:
-    """One line; only what could break it or cannot be seen is escaped."""
+    """One line; characters that cannot be printed are escaped."""
     text = json.dumps(value, ensure_ascii=False, separators=(",", ":"))
     return "".join(c if c.isprintable() else json.dumps(c)[1:-1] for c in text)
 
 
 def lines(text: str) -> list[JSON]:
-    """The lines of a file of golden answers, in full."""
+    """The lines of a file with their default values."""
     return [_USUAL | json.loads(line) for line in text.split("\n") if line]
 
 
 def read(name: str) -> Iterator[JSON]:
-    """The lines of the file ``name`` with their devices, not only the names of those."""
+    """The lines of a file with their devices."""
     named = json.loads((FOLDER / "devices.json").read_text("utf-8"))
     for line in lines((FOLDER / f"{name}.jsonl").read_text("utf-8")):
         yield line | {"device": named[line["device"]]}
 
 
 def names() -> list[str]:
-    """The names that :func:`read` takes."""
     return sorted(path.stem for path in FOLDER.glob("*.jsonl"))
 
 
 def shared_cases(oracle: Oracle) -> list[str]:
-    """Cases of ``cases.json`` answered differently; a cost may be any that the oracle sees."""
+    """Cases of ``cases.json`` with a different answer. A cost can be any that the oracle
+    returns.
+    """
     content = json.loads((FOLDER / "cases.json").read_text("utf-8"))
     asked = [
         {
@@ -201,7 +205,7 @@ def shared_cases(oracle: Oracle) -> list[str]:
 
 
 def differences(texts: dict[str, str]) -> list[str]:
-    """What is not as committed, but for costs that depend on chance."""
+    """Differences from the committed files, except for costs that vary."""
     found = []
     for name, text in texts.items():
         path = FOLDER / name
@@ -220,7 +224,7 @@ def differences(texts: dict[str, str]) -> list[str]:
 
 
 def _fixed(line: JSON | None, old: JSON | None) -> JSON | None:
-    """What must be the same: no costs that vary, no answers that took too long for the old one."""
+    """The parts that must not change: without costs that vary, and answers that took too long."""
     if line is None or old is None:
         return line
     left_out = {"costs"} if "expect" in old else {"costs", "cost", "expect"}

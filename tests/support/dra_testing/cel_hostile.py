@@ -1,7 +1,7 @@
-"""Expressions that try an evaluator's limits: size, depth, growth, odd texts, odd values.
+"""Expressions at the limits of an evaluator: size, depth, growth, unusual texts and values.
 
-Every one is answered by the reference within its deadline and some hundred megabytes. What is worse
-is left out on purpose, see :data:`NOT_ASKED`.
+For all of them cel-go stays within its deadline and a few hundred megabytes of memory.
+:data:`NOT_ASKED` has expressions for which it does not.
 """
 
 from __future__ import annotations
@@ -13,15 +13,11 @@ from pathlib import Path
 DOMAIN = "gpu.example.com"
 _DEVICE = f'device.attributes["{DOMAIN}"]'
 
-#: What nobody should ask the reference: it allocates gigabytes before it counts the cost.
-NOT_ASKED = (
-    "lists.range(1000000000).size() > 0",
-    "'%.1000000000f'.format([1.0]) == ''",
-)
+#: Expressions for which cel-go allocates gigabytes before it counts the cost.
+NOT_ASKED = ("lists.range(1000000000).size() > 0", "'%.1000000000f'.format([1.0]) == ''")
 
 
 def hostile() -> Iterator[tuple[str, str]]:
-    """(name, expression)."""
     for name, source in _SOURCES.items():
         for number, expression in enumerate(source()):
             yield f"{name}-{number}", expression
@@ -36,7 +32,7 @@ def _deep() -> Iterator[str]:
         yield "{1: " * n + "1" + "}" * n + ".size() == 1"
         yield "dyn(" * n + "true" + ")" * n
         yield "!(" * n + "true" + ")" * n
-    yield "[" * 180 + "]" * 180 + " == []"  # the reference takes seconds for 250
+    yield "[" * 180 + "]" * 180 + " == []"  # cel-go takes seconds for 250
     for n in (200, 249, 250, 251, 2000, 9000):
         yield "!" * n + "true"
         yield "-" * n + "1 == 1"
@@ -160,7 +156,7 @@ def edges() -> Iterator[str]:
 
 
 def _lines(text: str) -> Iterator[str]:
-    """Lines; a triple quote goes on to the next."""
+    """Lines; a triple quote continues on the next one."""
     pending = ""
     for line in text.removesuffix("\n").split("\n"):
         pending += line
@@ -179,7 +175,7 @@ _PAIRS = (
 
 
 def pairs() -> Iterator[str]:
-    """Every operator over values of every two types, without a checker in the way."""
+    """Every operator with values of every two types that the checker does not know."""
     for left, right in itertools.product(_PAIRS, repeat=2):
         yield f"dyn({left}) == dyn({right})"
         yield f"dyn({left}) in [dyn({right})]"
@@ -188,15 +184,7 @@ def pairs() -> Iterator[str]:
         yield f"type(dyn({left}) + dyn({right})) == int"
     for value in _PAIRS:
         for function in (
-            "int",
-            "uint",
-            "double",
-            "string",
-            "bytes",
-            "bool",
-            "duration",
-            "timestamp",
-            "type",
+            *["int", "uint", "double", "string", "bytes", "bool", "duration", "timestamp", "type"],
         ):
             yield f"type({function}(dyn({value}))) == {function}"
         for call in ("size()", "trim()", "major()", "ip()", "hasValue()", "getHours()", "max()"):

@@ -1,13 +1,13 @@
-"""What an expression can name besides ``device``: objects by their type, and all functions.
+"""Names that a CEL expression can use besides ``device``: object types and functions.
 
 ::
 
-    python -m dra_testing.cel_named           # make tests/data/cel/{objects,declarations}.json anew
+    python -m dra_testing.cel_named           # update tests/data/cel/{objects,declarations}.json
 
-``objects.json`` has a list for each expression: the expression, what came of it (``true``,
-``false``, ``"eval"`` or ``"compile"`` for errors), its cost, and its static estimate. The
-expressions are those of the file itself; a new one is a line with nothing else in its list.
-``declarations.json`` is what the oracle says to ``-declarations``.
+``objects.json`` has a list for each expression: the expression, its result (``true``, ``false``, or
+``"eval"`` or ``"compile"`` for errors), its cost, and its estimated cost. To add an expression, add
+a list that contains only the expression, and update the file. ``declarations.json`` is the output
+of the oracle with ``-declarations``.
 """
 
 from __future__ import annotations
@@ -35,7 +35,7 @@ def question(expression: str) -> dict[str, Any]:
 
 
 def row(expression: str, answer: Mapping[str, Any]) -> list[Any]:
-    """A line of the table."""
+    """A line of ``objects.json``."""
     if "compileError" in answer:
         return [expression, "compile"]
     outcome = "eval" if "evalError" in answer else answer["match"]

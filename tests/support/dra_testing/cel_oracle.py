@@ -1,18 +1,9 @@
-"""The reference for CEL: the Go program of ``tests/oracle``, built when it is missing.
+"""Runs the oracle: the Go program in ``tests/oracle``, which evaluates CEL as Kubernetes does.
 
-Typical use::
-
-    oracle = Oracle.build()                       # raises testcluster.errors.Unavailable without Go
-    for answer in oracle.ask([{"kind": "selector", "expression": "true", "device": {}}]):
-        answer["match"], answer["cost"], answer["outputType"], answer["maxCost"]
-    oracle.trees(["1 + 1 == 2"])                  # checked trees, node by node
-
-Tests, marked ``go``, take the fixture ``oracle`` of :mod:`dra_testing.cel_fixtures`.
-``tests/oracle/README.md`` describes questions, answers and trees.
-
-The program lies in the cache beside the builds of the test cluster, under a name made of its
-sources, module files, flags and the Go version. ``python -m dra_testing.cel_oracle`` builds it if
-need be and prints its path.
+``tests/oracle/README.md`` describes questions, answers and trees. Tests use the fixture ``oracle``
+and have the mark ``go``. The program is built when a test first needs it, and again after a change
+of its sources, module files, flags or Go version. It is cached beside the builds of the test
+cluster. ``python -m dra_testing.cel_oracle`` builds it if necessary and prints its path.
 """
 
 from __future__ import annotations
@@ -27,8 +18,10 @@ from dataclasses import dataclass
 from pathlib import Path
 from typing import Any
 
+import pytest
+
 from testcluster import build, locks, paths
-from testcluster.errors import BuildFailed, ClusterError
+from testcluster.errors import BuildFailed, ClusterError, Unavailable
 from testcluster.progress import Progress
 
 SOURCE = Path(__file__).resolve().parents[2] / "oracle"
@@ -50,17 +43,19 @@ _PROGRAM = "kube"
 
 
 class OracleFailed(ClusterError):
-    """The program ended with an error or left questions without an answer."""
+    """The oracle failed or did not answer all questions."""
 
 
 def path() -> Path:
-    """Where the program is or will be; raises ``Unavailable`` without a fitting Go."""
+    """The path of the program, built or not; raises ``Unavailable`` without a suitable Go."""
     key = build.key(_TARGET, build.go_version(_TARGET))
     return paths.cache() / "bin" / f"{_TARGET.name}-{key}" / "oracle"
 
 
 def provide(progress: Progress | None = None) -> Path:
-    """The program, built first if need be. Raises ``Unavailable`` or ``BuildFailed``."""
+    """The path of the program, which is built if necessary. Raises ``Unavailable`` or
+    ``BuildFailed``.
+    """
     program = path()
     if program.exists():
         return program
@@ -106,8 +101,6 @@ def _build(program: Path, progress: Progress) -> None:
 
 @dataclass(frozen=True, slots=True)
 class Oracle:
-    """The built program."""
-
     program: Path
 
     @classmethod
@@ -122,7 +115,7 @@ class Oracle:
         deadline: float = 10,
         seconds: float = 600,
     ) -> list[JSON]:
-        """The answers, in order. With ``repeat`` an answer lists what else came out in ``others``.
+        """The answers, in order. With ``repeat`` an answer lists other results in ``others``.
 
         ``deadline`` is for one evaluation, ``seconds`` for all.
         """
@@ -132,7 +125,7 @@ class Oracle:
     def estimates(
         self, questions: Iterable[Mapping[str, Any]], *, seconds: float = 600
     ) -> list[JSON]:
-        """As :meth:`ask`, but nothing is evaluated."""
+        """The same without evaluation."""
         return self._run(["-estimate"], list(questions), seconds)
 
     def trees(
@@ -142,7 +135,7 @@ class Oracle:
         env: Mapping[str, Any] | None = None,
         seconds: float = 600,
     ) -> list[JSON]:
-        """The checked tree of each expression, or its error and what was parsed."""
+        """The checked tree of each expression, or its error and the parsed tree."""
         common = {} if env is None else {"env": env}
         return self._run(["-ast"], [{"expression": e, **common} for e in expressions], seconds)
 
@@ -154,7 +147,7 @@ class Oracle:
         rounds: int = 10,
         seconds: float = 600,
     ) -> JSON:
-        """Time to compile and evaluations a second, one thread."""
+        """The time to compile, and evaluations per second on one thread."""
         with tempfile.NamedTemporaryFile("w", suffix=".json", encoding="utf-8") as file:
             json.dump({"devices": list(devices), "expressions": list(expressions)}, file)
             file.flush()
@@ -186,6 +179,15 @@ class Oracle:
                 f"{self.program} ended with {done.returncode}: {done.stderr[-2000:]}"
             )
         return done.stdout
+
+
+@pytest.fixture(scope="session")
+def oracle() -> Oracle:
+    """Tests that use it are skipped without Go."""
+    try:
+        return Oracle.build()
+    except Unavailable as reason:
+        pytest.skip(str(reason))
 
 
 def main() -> int:

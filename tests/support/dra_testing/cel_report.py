@@ -1,4 +1,4 @@
-"""What generated expressions turn out to be, as the oracle sees them.
+"""Counts the kinds of answers to generated expressions.
 
 ::
 
@@ -26,14 +26,11 @@ KINDS = ("match", "attribute", "compileError", "evalError", "panic", "error")
 
 
 def kind_of(answer: JSON) -> str:
-    """Which of :data:`KINDS` an answer is."""
     return next(kind for kind in KINDS if kind in answer)
 
 
 @dataclass
 class Mix:
-    """Counts over questions and their answers."""
-
     count: int = 0
     kinds: collections.Counter[str] = field(default_factory=collections.Counter)
     values: collections.Counter[str] = field(default_factory=collections.Counter)
@@ -71,7 +68,6 @@ class Mix:
 
 
 def mix(oracle: Oracle, samples: Iterable[Sample], *, repeat: int = 1) -> Mix:
-    """What the samples are."""
     asked = list(samples)
     result = Mix()
     for sample, answer in zip(

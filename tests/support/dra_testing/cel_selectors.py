@@ -1,4 +1,4 @@
-"""Whole boolean expressions about one library, built from the inside out."""
+"""Random boolean expressions that use a given CEL library."""
 
 from __future__ import annotations
 
@@ -14,7 +14,7 @@ SELDOM = (
 
 
 def about(writer: Writer, library: str, depth: int) -> tuple[Written, Type]:
-    """An expression that is about ``library``, of any type."""
+    """An expression that uses ``library``, of any type."""
     template = writer.rng.choice(BY_LIBRARY[library])
     bound = writer.complete(template, {})
     place = Place(depth)
@@ -24,7 +24,7 @@ def about(writer: Writer, library: str, depth: int) -> tuple[Written, Type]:
 def wrapped(
     writer: Writer, inner: Written, kind: Type, result: Type | None
 ) -> tuple[Written, Type]:
-    """``inner`` as a part of something; of the type ``result`` if one is asked for."""
+    """An expression with ``inner`` as a part, of the type ``result`` if given."""
     template, number, bound = writer.rng.choice(consumers(kind, result))
     bound = writer.complete(template, bound)
     outer = writer.fill(template, bound, Place(1), (number, inner))
@@ -32,7 +32,7 @@ def wrapped(
 
 
 def a_selector(writer: Writer, library: str | None = None) -> str:
-    """An expression that gives true or false, and is about ``library``."""
+    """A boolean expression that uses ``library``."""
     rng = writer.rng
     inner, kind = about(writer, library or rng.choice(LIBRARIES), rng.choice([1, 1, 2]))
     for _ in range(rng.choice([0, 0, 0, 1, 1, 2])):

@@ -1,8 +1,8 @@
-"""Random texts for a parser: expressions of every form, mutilated ones, and heaps of words.
+"""Random texts for a parser: expressions of every form, damaged ones, and random tokens.
 
-Unlike :mod:`dra_testing.cel_expressions` nothing is declared or well typed here; what counts is the
-form. About half of :func:`expression` has a fault that is found after the syntax (reserved names,
-literals without a value, macros whose variable is none).
+Names need not be declared and types need not match, unlike in :mod:`dra_testing.cel_expressions`.
+About half of the texts of :func:`expression` have an error that a parser finds only after the
+syntax check: a reserved identifier, an invalid literal, or an invalid macro variable.
 """
 
 from __future__ import annotations
@@ -11,14 +11,14 @@ import random
 from collections.abc import Callable
 from typing import Final
 
-_WORDS = """
+_TOKENS = """
     a b x for in true null 1 -1 1u 0x1F 0xu 1.5 .5 1. 1e5 99999999999999999999 1e999 ( ) [ ] { } . .
     , : ? ! - + * / % < == && || & # ' " \\ ` `x-y` `x has( .all( .map( cel.bind( .optMap( .sortBy(
     .transformMap( x, T{ a.b{ f( .f( .? [? {? __result__ \u00e9 r'\\z' 's' "q" b'\\xff' b'\\u0041'
     '\\ud800' '\\q' '''t'''
 """
 _SPACES = (" ", "\n", "\r", "\t", "\f", "\v", "\u00a0", "// c\n")
-WORDS: Final = (*_WORDS.split(), *_SPACES, "i, v,", '"""', '"""m\nn"""')
+TOKENS: Final = (*_TOKENS.split(), *_SPACES, "i, v,", '"""', '"""m\nn"""')
 _VALUES = """
     a b x 1 -1 --3 1u 0x10 1.5 -.5 's' "t" b'x' r'\\d' true null .a [] {} [,] {,} T{} .T{,} a.b.T{}
     for 99999999999999999999
@@ -33,23 +33,22 @@ _LOGICAL: Final = ("&&", "||")
 _VARIABLES: Final = ("x", "x", "y", ".x", "a.b", "__result__")
 
 
-def heap(rng: random.Random) -> str:
-    """Some words, mostly nonsense."""
+def random_tokens(rng: random.Random) -> str:
     count = rng.randint(1, rng.choice([3, 6, 12]))
-    return "".join(rng.choice(WORDS) + rng.choice(["", "", " "]) for _ in range(count))
+    return "".join(rng.choice(TOKENS) + rng.choice(["", "", " "]) for _ in range(count))
 
 
-def mutilated(rng: random.Random, text: str) -> str:
-    """One or two pieces of a text cut out or replaced by words."""
+def damaged(rng: random.Random, text: str) -> str:
+    """``text`` with one or two pieces removed or replaced by tokens."""
     for _ in range(rng.randint(1, 2)):
         begin = rng.randint(0, len(text))
         end = min(len(text), begin + rng.choice([0, 0, 1, 1, 2, 4]))
-        text = text[:begin] + rng.choice(("", *WORDS)) + text[end:]
+        text = text[:begin] + rng.choice(("", *TOKENS)) + text[end:]
     return text
 
 
 def expression(rng: random.Random, depth: int) -> str:
-    """An expression that has the form of one."""
+    """A syntactically valid expression."""
     if depth <= 0:
         return rng.choice(_LEAVES)
     return rng.choice(_FORMS)(rng, lambda: expression(rng, depth - 1))

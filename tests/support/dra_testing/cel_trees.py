@@ -1,9 +1,8 @@
-"""Trees of expressions in a form in which ours and the reference's can be compared.
+"""Syntax trees in a form in which ours can be compared with those of cel-go.
 
-A tree is the list of its nodes in pre-order, each with its offset, what it is and the number of
-nodes below it. Identifiers differ, but nodes that share one must be the same ones::
-
-    agree(parsed(expression), reference(oracle, [expression])[0])
+A tree is the list of its nodes in pre-order, each with its offset, kind, content and number of
+children. The IDs of nodes can differ between the trees. But if two nodes of one tree have the same
+ID, the corresponding nodes of the other tree must have the same ID, too.
 """
 
 from __future__ import annotations
@@ -13,9 +12,9 @@ from collections.abc import Callable, Sequence
 from dataclasses import dataclass
 from typing import Any
 
-from dra_core.cel.faults import CompileError
-from dra_core.cel.parser import parse
-from dra_core.cel.syntax import (
+from dra_core.cel.errors import CompileError
+from dra_core.cel.syntax.parser import parse
+from dra_core.cel.syntax.tree import (
     Call,
     Const,
     Fold,
@@ -37,51 +36,49 @@ Shape = tuple[int, int | None, str, Any, int]
 
 @dataclass(frozen=True, slots=True)
 class Outcome:
-    """What a parser makes of an expression."""
+    """The result of a parser for an expression."""
 
-    #: Empty after a fault, or when the reference has a tree but could not be made to show it.
+    #: Empty after an error, or if cel-go has a tree that it cannot print.
     tree: tuple[Shape, ...] = ()
-    #: Offsets of the faults in order; -1 where the reference has no place.
-    faults: tuple[int, ...] = ()
-    #: The first of them that is a fault of the syntax; only of the reference.
+    #: Offsets of the issues in order; -1 where cel-go has no place.
+    issues: tuple[int, ...] = ()
+    #: The first syntax error; only for cel-go.
     syntax: int | None = None
-    #: The reference panicked while it went on after a fault.
+    #: cel-go panicked after an error.
     unknown: bool = False
 
 
-#: The checker renames calls of functions with a dot; with this the reference stops before it does.
+#: The checker renames calls of functions with a dot; with this cel-go stops before it does.
 _BEFORE = "["
 _AFTER = "\n, nobody_has_declared_this]"
 
 
 def parsed(expression: str) -> Outcome:
-    """What our parser makes of an expression."""
     try:
         return Outcome(tree=tuple(flat(parse(expression))))
     except CompileError as error:
-        return Outcome(faults=tuple(fault.offset for fault in error.faults))
+        return Outcome(issues=tuple(issue.offset for issue in error.issues))
 
 
 def agree(ours: Outcome, theirs: Outcome) -> bool:
-    """Whether the trees are equal, or the faults are in the same places.
+    """Whether the trees are equal, or the issues have the same offsets.
 
-    After a fault of the syntax the reference goes on, finds others that come of it, and does not
-    look into what it gave up; so only that fault has to be the same. It does not look into the
-    arguments of a reserved name either. Where it has no place, any will do.
+    After a syntax error cel-go continues, reports others that follow from it, and skips parts of
+    the text; so only the first one has to be the same. It does not check the arguments of a
+    reserved identifier either. An issue without an offset matches any.
     """
     if theirs.unknown:
         return True
-    if not ours.faults or not theirs.faults:
-        return bool(ours.faults) == bool(theirs.faults) and theirs.tree in ((), ours.tree)
-    if -1 in theirs.faults:
+    if not ours.issues or not theirs.issues:
+        return bool(ours.issues) == bool(theirs.issues) and theirs.tree in ((), ours.tree)
+    if -1 in theirs.issues:
         return True
     if theirs.syntax is not None:
-        return theirs.syntax in ours.faults
-    return ours.faults[0] == theirs.faults[0] and set(theirs.faults) <= set(ours.faults)
+        return theirs.syntax in ours.issues
+    return ours.issues[0] == theirs.issues[0] and set(theirs.issues) <= set(ours.issues)
 
 
 def flat(tree: Parsed) -> list[Shape]:
-    """The nodes of a tree."""
     shapes: list[Shape] = []
     first: dict[int, int] = {}
     pending = [tree.root]
@@ -122,22 +119,22 @@ def _constant(value: Any) -> tuple[str, Any]:
 
 
 def reference(oracle: Oracle, expressions: Sequence[str]) -> list[Outcome]:
-    """What the reference's parser makes of expressions."""
+    """The results of cel-go's parser."""
     asked = oracle.trees(expressions)
     fine = [e for e, answer in zip(expressions, asked, strict=True) if _is_parsed(answer)]
     trees = iter(oracle.trees([f"{_BEFORE}{expression}{_AFTER}" for expression in fine]))
     return [
-        _first_item(answer, next(trees)) if _is_parsed(answer) else _faults(expression, answer)
+        _first_item(answer, next(trees)) if _is_parsed(answer) else _issues(expression, answer)
         for expression, answer in zip(expressions, asked, strict=True)
     ]
 
 
 def _is_parsed(answer: JSON) -> bool:
-    """A panic is mostly one of the checks after the parser: that of ``[?dyn(1)]``, for example."""
+    """Most panics occur in checks after the parser, for example for ``[?dyn(1)]``."""
     return not answer.keys().isdisjoint(("nodes", "parsed", "panic"))
 
 
-def _faults(expression: str, answer: JSON) -> Outcome:
+def _issues(expression: str, answer: JSON) -> Outcome:
     starts = [0, *(found.end() for found in re.finditer("\n", expression))]
     places = []
     syntax = None
@@ -148,11 +145,11 @@ def _faults(expression: str, answer: JSON) -> Outcome:
         places.append(place)
         if syntax is None and text.startswith("Syntax error"):
             syntax = place
-    return Outcome(faults=tuple(places), syntax=syntax)
+    return Outcome(issues=tuple(places), syntax=syntax)
 
 
 def _first_item(alone: JSON, answer: JSON) -> Outcome:
-    """The tree of the expression within the list that was asked for."""
+    """The tree of the expression inside of the list that was parsed."""
     if "parsed" not in answer:  # it was as deep as can be, and the list is one level more
         return Outcome(unknown="panic" in alone)
     shift = len(_BEFORE)
@@ -170,7 +167,7 @@ def _first_item(alone: JSON, answer: JSON) -> Outcome:
     return Outcome(tree=tuple(shapes))
 
 
-#: The same, from the reference's answers.
+#: The same, from cel-go's answers.
 _STATED: dict[str, Callable[[JSON], Any]] = {
     "constant": lambda node: (node["constant"], _value(node)),
     "ident": lambda node: node["name"],
@@ -198,7 +195,7 @@ def _entries(node: JSON) -> tuple[tuple[str, bool], ...]:
 
 
 def _below(node: JSON) -> int:
-    """The number of nodes directly below one."""
+    """The number of children."""
     each = 2 if node["kind"] == "map" else 1
     return (
         len(node.get("args", ()))

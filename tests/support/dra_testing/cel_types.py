@@ -1,15 +1,18 @@
-"""Types of CEL and templates of expressions with typed slots, for the generators.
+"""Types of CEL, and templates from which random expressions are made.
 
 A template is one line of text::
 
     quantity: quantity = {quantity}.add({int})
 
-The word before the colon is the library, then come the type of the result, ``=`` and the
-expression. ``{type}`` is a slot for an expression of that type, ``{#word}`` one for a literal of a
-special form (:mod:`dra_testing.cel_literals`), ``{@x:list(A)}`` is the range of a macro that
-binds ``$x`` to its elements (``{@x=A}`` to itself), ``{x|bool}`` a slot in which that variable may
-be used, and ``{=A}`` one whose static type must be the one asked for, never dyn. Capital letters
-are type variables.
+The word before the colon is the library. Then come the type of the result, ``=`` and the
+expression. Capital letters are type variables. The expression contains slots:
+
+* ``{type}``: any expression of this type;
+* ``{=A}``: an expression whose static type is A, and not dyn;
+* ``{#word}``: a literal of a special form (:mod:`dra_testing.cel_literals`);
+* ``{@x:list(A)}``: the range of a macro, which binds ``$x`` to the elements of the range;
+* ``{@x=A}``: a value to which a macro binds ``$x``;
+* ``{x|bool}``: an expression that may use the variable ``$x``.
 """
 
 from __future__ import annotations
@@ -39,7 +42,6 @@ class Type(NamedTuple):
 
 
 def parse_type(text: str) -> Type:
-    """``map(string, list(A))`` as a :class:`Type`."""
     found, rest = _parse(text.replace(" ", ""))
     if rest:
         raise ValueError(f"type {text!r}: {rest!r} is left over")
@@ -66,7 +68,9 @@ Binding = dict[str, Type]
 
 
 def unify(pattern: Type, concrete: Type, bound: Binding) -> Binding | None:
-    """``bound`` and what makes ``pattern`` the type ``concrete``; None if nothing does."""
+    """``bound`` with the variables that make ``pattern`` the type ``concrete``; None if that is
+    impossible.
+    """
     if pattern.variable:
         known = bound.get(pattern.name)
         if known is None:
@@ -83,14 +87,12 @@ def unify(pattern: Type, concrete: Type, bound: Binding) -> Binding | None:
 
 
 def substitute(pattern: Type, bound: Binding) -> Type:
-    """``pattern`` with its bound variables replaced."""
     if pattern.variable:
         return bound.get(pattern.name, pattern)
     return Type(pattern.name, tuple(substitute(arg, bound) for arg in pattern.args))
 
 
 def variables(pattern: Type) -> list[str]:
-    """The names of the type variables in ``pattern``, each once."""
     if pattern.variable:
         return [pattern.name]
     return list(dict.fromkeys(name for arg in pattern.args for name in variables(arg)))
@@ -107,8 +109,6 @@ _OPERATORS = {
 
 @dataclass(frozen=True, slots=True)
 class Slot:
-    """A hole of a template."""
-
     type: Type
     needs: int = TERNARY
     word: str = ""
@@ -124,8 +124,6 @@ class Slot:
 
 @dataclass(frozen=True, slots=True)
 class Template:
-    """A parsed line of a table."""
-
     library: str
     result: Type
     parts: tuple[str | Slot, ...]
@@ -144,7 +142,6 @@ _SLOT = re.compile(r"(?<![A-Za-z])\{([A-Za-z#@=][^{}]*)\}")
 
 
 def parse_template(line: str) -> Template:
-    """One line of a table."""
     library, rest = line.split(":", 1)
     result, text = rest.split("=", 1)
     pieces = _SLOT.split(text.strip())  # text, slot, text, slot, ..., text
@@ -166,7 +163,7 @@ def parse_template(line: str) -> Template:
 
 
 def _precedence(texts: list[str]) -> int:
-    """That of the loosest operator outside brackets."""
+    """That of the weakest operator outside of brackets."""
     if texts[0].startswith(("!", "-")):
         return UNARY
     depth = 0
@@ -179,7 +176,7 @@ def _precedence(texts: list[str]) -> int:
 
 
 def _needs(before: str, after: str) -> int:
-    """How tightly a slot between these two texts must bind."""
+    """The precedence that a slot between these two texts needs."""
     if after.startswith((".", "[")):
         return PRIMARY
     if before.endswith(("!", "-")):

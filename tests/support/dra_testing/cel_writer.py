@@ -1,11 +1,7 @@
 """Writes typed CEL expressions from the templates of :mod:`dra_testing.cel_tables`.
 
-::
-
-    Writer(rng, device).make(parse_type("list(int)"), depth=3).text   # one expression of a type
-
-Expressions are well typed for the checker of the reference, but nothing keeps them from failing
-when they run: indexes out of range, texts that do not parse, attributes that are not there.
+The expressions compile in cel-go. Their evaluation can fail, for example because of an index that
+is out of range, an invalid text or a missing attribute.
 """
 
 from __future__ import annotations
@@ -50,7 +46,7 @@ NAMES_OF_VARIABLES = (
 
 
 class Written(NamedTuple):
-    """An expression, how tightly it binds, and whether the checker calls it dyn."""
+    """An expression, its precedence, and whether its static type in cel-go is dyn."""
 
     text: str
     precedence: int = PRIMARY
@@ -62,7 +58,7 @@ class Written(NamedTuple):
 
 @dataclass(frozen=True, slots=True)
 class Variable:
-    """A variable of a macro around the expression."""
+    """A variable of an enclosing macro."""
 
     name: str
     type: Type
@@ -71,7 +67,7 @@ class Variable:
 
 @dataclass(frozen=True, slots=True)
 class Place:
-    """Where an expression stands."""
+    """Where an expression stands: how deep, and which variables it may use."""
 
     depth: int
     strict: bool = False
@@ -84,7 +80,7 @@ class Place:
 
 @functools.cache
 def producers(wanted: Type) -> dict[str, tuple[Template, ...]]:
-    """By library, the templates whose result can be ``wanted``."""
+    """The templates whose result can be ``wanted``, by library."""
     found: dict[str, list[Template]] = {}
     for template in TEMPLATES:
         bound = unify(template.result, wanted, {})
@@ -127,7 +123,7 @@ class Writer:
     # --- an expression of a type ---
 
     def make(self, wanted: Type, depth: int, place: Place | None = None) -> Written:
-        """An expression of the type ``wanted``."""
+        """An expression of a type."""
         place = replace(place, depth=depth) if place else Place(depth)
         if place.depth <= 0 or self.rng.random() < 0.25:
             return self._leaf(wanted, place)
@@ -148,7 +144,7 @@ class Writer:
         place: Place,
         given: tuple[int, Written] | None = None,
     ) -> Written:
-        """The template with every slot filled, one of them perhaps with what is given."""
+        """The template with every slot filled; ``given`` is the expression for one of them."""
         self.libraries.add(template.library)
         bound = self.complete(template, bound)
         names = self._names(template, place)
@@ -173,7 +169,7 @@ class Writer:
         return Written("".join(texts), template.precedence, dynamic)
 
     def complete(self, template: Template, bound: Binding) -> Binding:
-        """``bound`` with types for the variables that are still open."""
+        """``bound`` with types for the variables that have none."""
         bound = dict(bound)
         kinds = [template.result, *(slot.type for slot in template.slots)]
         keys = _key_variables(template)
@@ -303,7 +299,7 @@ class Writer:
             own[placeholder] = Variable(names[placeholder], its, inner.dynamic)
 
     def _dressed(self, text: str) -> str:
-        """Now and then brackets, spaces or a comment that change nothing."""
+        """Sometimes with brackets, spaces or a comment that change nothing."""
         roll = self.rng.random()
         if roll < 0.02:
             return f"({text})"
@@ -320,7 +316,7 @@ _SCALAR_NAMES = [name for name in NAMES if not name.startswith("list")]
 
 
 def _keys(kind: Type) -> set[str]:
-    """Variables that stand for the key of a map somewhere in ``kind``."""
+    """Variables for keys of maps in ``kind``."""
     found = {kind.args[0].name} if kind.name == "map" and kind.args[0].variable else set()
     return found.union(*(_keys(arg) for arg in kind.args))
 
@@ -331,7 +327,7 @@ def _key_variables(template: Template) -> set[str]:
 
 
 def _possible(template: Template, bound: Binding) -> bool:
-    """Whether keys of maps are of types that may be keys."""
+    """Whether the keys of maps have valid types."""
     return all(bound[n].name in KEYS for n in _key_variables(template) if n in bound)
 
 

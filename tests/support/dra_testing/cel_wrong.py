@@ -1,4 +1,4 @@
-"""Expressions that are wrong on purpose: for the checker, for the parser, or when they run."""
+"""Expressions with an error on purpose, which the parser, the type checker or evaluation finds."""
 
 from __future__ import annotations
 
@@ -246,7 +246,7 @@ _BETWEEN = [" in ", "null", "?", "!", "-", ",", ".", "1", "&&", "\u00e9", "{"]
 
 
 def damaged(rng: random.Random, text: str) -> str:
-    """``text`` with one token gone, doubled, exchanged or put in."""
+    """``text`` with one token removed, doubled, replaced or inserted."""
     tokens = re.findall(r'"[^"]*"|\w+|\s+|[^\w\s]', text) or [text]
     at = rng.randrange(len(tokens))
     match rng.randrange(6):
@@ -279,7 +279,7 @@ _LITERALS = [
 
 
 def nested(rng: random.Random) -> str:
-    """Deeply nested, on both sides of the parser's limit."""
+    """Nested expressions on both sides of the parser's limit."""
     depth = rng.choice([40, 60, 100, 120, 200, 240, 250, 260])
     inner = rng.choice(["true", "1 == 1", "device.driver == 'a'"])
     match rng.randrange(6):
@@ -312,7 +312,7 @@ def failing(rng: random.Random, writer: Writer) -> str:
 
 
 def a_wrong_selector(rng: random.Random, device: Device, library: str) -> tuple[str, Writer]:
-    """An expression that is wrong, and its writer."""
+    """An invalid expression and its writer."""
     kind = rng.choices(
         ["refused", "failing", "damaged", "misfit", "part", "literal", "nested"],
         [36, 20, 16, 10, 8, 8, 2],

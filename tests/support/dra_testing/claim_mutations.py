@@ -1,7 +1,7 @@
-"""One change to a claim, template, class or rule, of which about half leave it valid.
+"""Random changes of claims, templates, classes and rules; about half of them are valid.
 
-The catalogue is data: at places (``requests[]`` stands for any item) the values that may be put
-there. A change that finds no place in an object is not taken.
+Tables list, for each path in an object, values that a change can set there. ``requests[]`` in a
+path means any item of the list. Changes whose path does not exist in an object are not used.
 """
 
 from __future__ import annotations
@@ -19,46 +19,24 @@ Place = tuple[Any, Any]
 
 @dataclass(frozen=True)
 class Repeat:
-    """As many items, copied from the first; names and the like are numbered."""
+    """``count`` copies of the first item, with unique names."""
 
     count: int
 
 
 DELETE: Final = object()
 TWICE: Final = object()
-"""A list with its last item once more."""
+"""Repeat the last item of a list."""
 
 LONG: Final = 10 * 1024
 _NAMES: Final = ["b", "c-9", "a", "0-a", "x" * 63, "x" * 64, "", "A", "a.b", "-a", "ä"]
 _CLASSES: Final = ["b", "c.d", "a", "a.b", "x" * 253, "x" * 254, "", "A", "a_b", "a..b", None]
 _DRIVERS: Final = [
-    "b",
-    "c-1.d",
-    "E",
-    "a",
-    "A.b",
-    "d" * 63,
-    "d" * 64,
-    "ä" * 40,
-    "",
-    "a_b",
-    "a/b",
-    None,
+    *("b", "c-1.d", "E", "a", "A.b", "d" * 63, "d" * 64, "ä" * 40, "", "a_b", "a/b", None)
 ]
 _POOLS: Final = [
-    "b",
-    "1.2/3",
-    "c-d",
-    "a",
-    "a/b.c/d",
-    "p" * 253,
-    "p" * 254,
-    "",
-    "/a",
-    "a//b",
-    "A",
-    "a/",
-    None,
+    *("b", "1.2/3", "c-d", "a", "a/b.c/d", "p" * 253, "p" * 254, "", "/a", "a//b", "A"),
+    *("a/", None),
 ]
 _FULL: Final = "d" * 63 + "/" + "i" * 32
 _ATTRIBUTES: Final = [
@@ -67,47 +45,22 @@ _ATTRIBUTES: Final = [
     *("a_b/c", "ä/c", None),
 ]
 _KEYS: Final = [
-    "b",
-    "C_d.e",
-    "f/g",
-    "",
-    "a",
-    "a.b/c",
-    "k" * 63,
-    "k" * 64,
-    "a/b/c",
-    "/a",
-    "a/",
-    "a b",
-    "A.b/c",
-    None,
+    *("b", "C_d.e", "f/g", "", "a", "a.b/c", "k" * 63, "k" * 64, "a/b/c", "/a", "a/", "a b"),
+    *("A.b/c", None),
 ]
 _VALUES: Final = ["b", "C.d_e", "", "a", "v" * 63, "v" * 64, "a b", "-", None]
 _EFFECTS: Final = [
-    "None",
-    "NoSchedule",
-    "",
-    "NoSchedule",
-    "NoExecute",
-    "None",
-    "PreferNoSchedule",
-    "none",
-    None,
+    *("None", "NoSchedule", "", "NoSchedule", "NoExecute", "None", "PreferNoSchedule"),
+    *("none", None),
 ]
 _OPERATORS: Final = ["Exists", "Equal", "Equal", "Exists", "", "exists", "In", None]
 _MODES: Final = ["All", "ExactCount", "All", "ExactCount", "", "Some", "all", None]
 _COUNTS: Final = [2, 3, 0, 1, 2**62, -1, None, DELETE]
 _EXPRESSIONS: Final = [
-    "false",
-    "1 == 1",
-    "true",
-    "true" + " " * (LONG - 4),
-    "true" + " " * (LONG - 3),
-    "",
-    " ",
+    *("false", "1 == 1", "true", "true" + " " * (LONG - 4), "true" + " " * (LONG - 3), "", " ")
 ]
 _DERIVED: Final = ["2", "true", "1", "1" + " " * (LONG - 1), "1" + " " * LONG, "", DELETE]
-# The server measures what it is sent; the blank that a client may put behind ':' is left room for.
+# Clients may add a space after ':', which the server counts.
 _DOCUMENTS: Final = [
     *({}, {"a": None}, {"a": "x" * (LONG - 11)}, {"a": "x" * (LONG - 7)}, None, DELETE),
     *("text", [], 3, True),
@@ -194,13 +147,8 @@ _META: Final[Mapping[str, list[Any]]] = {
     "metadata.name": [*_CLASSES, "x.y-z", "9", DELETE],
     "metadata.generateName": ["b", "c.d-", "a-", "a.", "A-", "n" * 60 + "-", "n" * 254],
     "metadata.labels": [
-        {},
-        {"a": "", "b": "C"},
-        {"a.b/c": "v"},
-        {"": ""},
-        {"a": "b c"},
-        {"A b": ""},
-        {"k" * 64: "v"},
+        *({}, {"a": "", "b": "C"}, {"a.b/c": "v"}, {"": ""}, {"a": "b c"}),
+        *({"A b": ""}, {"k" * 64: "v"}),
     ],
     "metadata.annotations": [{"A.b/C": "any thing"}, {"a b": ""}, {"a": "x" * 262144}],
     "metadata.finalizers": [["c.d/e", "f/g"], ["a/b"], ["b"], ["kubernetes"], ["A b/c"]],
@@ -319,7 +267,7 @@ CATALOGUE: Final[Mapping[str, Mapping[str, list[Any]]]] = {
 def mutated(
     rng: random.Random, obj: JSON, part: str = "", without: tuple[str, ...] = ()
 ) -> tuple[JSON, str]:
-    """A copy with one change, and what it was.
+    """A copy with one change, and a description of it.
 
     ``part`` is ``status`` for changes of the status; fields in ``without`` are left alone.
     """

@@ -1,14 +1,17 @@
-"""Random claims, claim templates, device classes and device taint rules: valid ones.
+"""Random valid claims, claim templates, device classes and device taint rules.
 
-:class:`Maker` draws from one ``random.Random``, so that a seed and a number make an object again.
-What is one change away from them is made in :mod:`dra_testing.claim_mutations`.
+The same ``random.Random`` seed always gives the same objects. :mod:`dra_testing.claim_mutations`
+makes random changes of these objects.
 """
 
 from __future__ import annotations
 
+import copy
 import random
-from collections.abc import Callable
+from collections.abc import Callable, Iterable
 from typing import Any, Final, TypeVar
+
+from dra_core.validation.problems import ErrorType, Problem
 
 JSON = dict[str, Any]
 T = TypeVar("T")
@@ -30,8 +33,6 @@ ADMIN_NAMESPACE: Final = "admins"
 
 
 class Maker:
-    """Makes valid objects."""
-
     def __init__(self, rng: random.Random) -> None:
         self.rng = rng
 
@@ -247,14 +248,14 @@ class Maker:
         return made
 
     def consumer(self, number: int) -> JSON:
-        """Not a pod: a controller would at once remove pods that are not there."""
+        """Not a pod: a controller would remove pods that do not exist."""
         made: JSON = {"resource": "jobs", "name": f"j{number}", "uid": f"uid-{number}"}
         if self.maybe():
             made["apiGroup"] = "batch"
         return made
 
     def status(self, claim: JSON) -> JSON:
-        """The status of an allocated claim, in use, with reports from drivers."""
+        """The status of an allocated claim that is in use, with device status."""
         made: JSON = {"allocation": self.allocation(claim)}
         if self.maybe(0.7):
             made["reservedFor"] = [self.consumer(n) for n in range(self.rng.randint(0, 3))]
@@ -264,16 +265,27 @@ class Maker:
         return made
 
 
+def put(obj: JSON, path: str, value: Any) -> JSON:
+    """A copy with the value at a path such as ``spec/devices/requests/0/name``."""
+    changed = copy.deepcopy(obj)
+    *steps, last = path.split("/")
+    place: Any = changed
+    for step in steps:
+        place = place[int(step)] if isinstance(place, list) else place[step]
+    place[int(last) if isinstance(place, list) else last] = value
+    return changed
+
+
+def found(problems: Iterable[Problem]) -> set[tuple[str, ErrorType]]:
+    """Field and type of each problem."""
+    return {(p.field, p.type) for p in problems}
+
+
 def names_of(requests: list[JSON]) -> list[str]:
-    """What constraints may name: requests and subrequests."""
+    """Names of requests and subrequests, for constraints."""
     subs = [f"{r['name']}/{s['name']}" for r in requests for s in r.get("firstAvailable", [])]
     return [r["name"] for r in requests] + subs
 
 
 def _object(kind: str, metadata: JSON, spec: JSON) -> JSON:
-    return {
-        "apiVersion": "resource.k8s.io/v1",
-        "kind": kind,
-        "metadata": metadata,
-        "spec": spec,
-    }
+    return {"apiVersion": "resource.k8s.io/v1", "kind": kind, "metadata": metadata, "spec": spec}

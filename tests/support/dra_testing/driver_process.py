@@ -1,49 +1,79 @@
-"""The driver as a process of its own, as a DaemonSet or an admin would start it."""
+"""Runs the driver as a separate process, as a DaemonSet does."""
 
 from __future__ import annotations
 
 import contextlib
+import functools
 import json
 import os
 import signal
 import subprocess
 import sys
+import urllib.error
+import urllib.request
 from collections.abc import Iterator, Mapping, Sequence
 from pathlib import Path
 from typing import Any
 
-from dra_testing.polling import until
+from testcluster.polling import wait_for
 
-#: Environment of the test run that must not leak into the driver.
+PROGRAM = (sys.executable, "-m", "dra_driver")
+#: Variables of the test run that must not reach the driver.
 _STRIPPED = ("KUBECONFIG", "KUBERNETES_SERVICE_HOST", "DRA_DRIVER_")
 
 
+def plain_environment(more: Mapping[str, str] | None = None) -> dict[str, str]:
+    """The environment of the test run without settings of drivers."""
+    base = {k: v for k, v in os.environ.items() if not k.startswith(_STRIPPED)}
+    return base | {"PYTHONWARNINGS": "error"} | dict(more or {})
+
+
 class DriverProcess:
-    """A running ``dra-driver``. Its log is JSON, one object a line."""
+    """A running ``dra-driver``, or another program of dragoman that logs one JSON object a line."""
 
     def __init__(
         self,
         arguments: Sequence[str],
         log: Path,
         environment: Mapping[str, str] | None = None,
-        program: Sequence[str] = (sys.executable, "-m", "dra_driver"),
+        program: Sequence[str] = PROGRAM,
     ) -> None:
         self._log = log
-        base = {k: v for k, v in os.environ.items() if not k.startswith(_STRIPPED)}
-        # Of a process that is killed, what it keeps in temporary files stays there.
-        own = {"PYTHONWARNINGS": "error", "TMPDIR": str(log.parent)}
+        # A process that is killed leaves its temporary files.
+        own = {"TMPDIR": str(log.parent), **(environment or {})}
         with log.open("ab") as file:
             self.process = subprocess.Popen(
                 [*program, *arguments],
                 stdin=subprocess.DEVNULL,
                 stdout=file,
                 stderr=file,
-                env=base | own | dict(environment or {}),
+                env=plain_environment(own),
             )
 
     @property
     def pid(self) -> int:
         return self.process.pid
+
+    @functools.cached_property
+    def port(self) -> int:
+        """Where it answers probes; with ``--http-address`` and ``--log-level=debug``."""
+        return int(self.wait_for("probe server started", timeout=60.0)["port"])
+
+    def get(self, path: str) -> tuple[int, str]:
+        """Status and body of a probe or of the metrics; status 0 if there is no answer."""
+        try:
+            with urllib.request.urlopen(f"http://127.0.0.1:{self.port}{path}", timeout=5) as answer:
+                return answer.status, answer.read().decode()
+        except urllib.error.HTTPError as error:
+            with error:
+                return error.code, error.read().decode()
+        except OSError:
+            return 0, "{}"
+
+    def conditions(self, probe: str = "/readyz") -> dict[str, tuple[bool, str]]:
+        """Whether each condition of a probe is met, and its message."""
+        conditions = json.loads(self.get(probe)[1])["conditions"]
+        return {c["name"]: (c["ok"], c["message"]) for c in conditions}
 
     def records(self) -> list[dict[str, Any]]:
         """What it has logged; a line that is no JSON becomes {"event": line, "raw": True}.
@@ -75,7 +105,7 @@ class DriverProcess:
                 raise RuntimeError(f"the driver ended: {self._log.read_text()[-2000:]}")
             return found[count - 1 :]
 
-        return until(f"driver logs {event!r}", probe, timeout)[0]
+        return wait_for(f"driver logs {event!r}", probe, timeout)[0]
 
     def signal(self, number: signal.Signals) -> None:
         self.process.send_signal(number)
@@ -92,7 +122,7 @@ class DriverProcess:
         self.process.wait(10)
 
     def finish(self) -> None:
-        """Whatever happened: no process stays."""
+        """End the process if it runs, by SIGKILL if need be."""
         with contextlib.suppress(subprocess.TimeoutExpired):
             self.stop(10)
         if self.process.poll() is None:

@@ -1,7 +1,7 @@
-"""A TLS proxy in front of an API server, with faults: codes, delays, silence, cuts, lost fields.
+"""A proxy in front of an API server that injects faults: errors, delays, lost answers and fields.
 
-It hands requests on with the caller's own credentials (a bearer token), so rights stay what they
-are. Rules are asked in order; the first that matches and is not used up acts.
+The proxy forwards the client's bearer token, so that the client keeps its RBAC rights. Each request
+gets the fault of the first :class:`Rule` that matches and has not yet been used ``times`` times.
 """
 
 from __future__ import annotations
@@ -32,10 +32,7 @@ _HOP: Final = {"connection", "keep-alive", "transfer-encoding", "host", "content
 
 @dataclass
 class Call:
-    """A request that has arrived, ``at`` a moment of the monotonic clock.
-
-    ``sent`` is its body as an object, if it has one; ``took`` are the seconds until its status.
-    """
+    """A request to the proxy. ``sent`` is its body, ``took`` the seconds until the answer."""
 
     method: str
     path: str
@@ -51,7 +48,6 @@ class Call:
         return f"{self.at:.2f} {self.method} {self.path}{dry}: {answer}"
 
     def answered(self, status: int) -> None:
-        """By the server, or in its place."""
         self.status, self.took = status, time.monotonic() - self.at
 
     @property
@@ -64,7 +60,6 @@ class Call:
 
     @property
     def write(self) -> bool:
-        """Whether it changes something."""
         return self.method in WRITES and not self.dry_run
 
     @property
@@ -74,11 +69,13 @@ class Call:
 
 @dataclass
 class Rule:
-    """What to do to the calls that ``match``, ``times`` of them (None: all).
+    """A fault for the first ``times`` requests for which ``match`` returns true (None: for all).
 
-    ``status`` answers so without asking the server. ``seconds`` waits first. ``silent`` never
-    answers. ``cut`` hands the request on and hangs up instead of answering. ``strip`` takes fields
-    of these names out of what is sent, as a server does whose gate is off. ``act`` is called first.
+    For such a request the proxy first calls ``act`` and waits for ``seconds``. With ``status`` it
+    answers with this HTTP status and does not ask the server. With ``silent`` it never answers.
+    With ``cut`` it forwards the request, and closes the connection without an answer. With
+    ``strip`` it removes the fields with these names from the body, like a server whose feature gate
+    is off.
     """
 
     match: Callable[[Call], bool]
@@ -94,16 +91,13 @@ class Rule:
 
 
 class FaultProxy:
-    """Listens on loopback; ``kubeconfig`` leads clients here instead of to the server."""
+    """``kubeconfig`` leads clients to the proxy. The proxy uses TLS if the server does."""
 
     def __init__(self, original: Path, folder: Path) -> None:
         data = yaml.safe_load(original.read_text())
         cluster = data["clusters"][0]["cluster"]
         self.upstream = urlsplit(cluster["server"])
-        authority = Authority(folder / "proxy-pki")
-        authority.create()
-        certificate, key = authority.issue("proxy", user="proxy", addresses=["127.0.0.1"])
-        self._trust = _trust(cluster)
+        self._trust = _trust(cluster) if self.upstream.scheme == "https" else None
         self._lock = threading.Lock()
         self._rules: list[Rule] = []
         self._streams: set[socket.socket] = set()
@@ -111,29 +105,34 @@ class FaultProxy:
         self.closed = threading.Event()
         handler = type("_Handler", (_Handler,), {"proxy": self})
         self._server = _Server(("127.0.0.1", 0), handler)
-        self._server.context = ssl.SSLContext(ssl.PROTOCOL_TLS_SERVER)
-        self._server.context.load_cert_chain(certificate, key)
+        if self._trust is not None:
+            authority = Authority(folder / "proxy-pki")
+            authority.create()
+            certificate, key = authority.issue("proxy", user="proxy", addresses=["127.0.0.1"])
+            self._server.context = ssl.SSLContext(ssl.PROTOCOL_TLS_SERVER)
+            self._server.context.load_cert_chain(certificate, key)
+            cluster.pop("certificate-authority-data")
+            cluster["certificate-authority"] = str(authority.certificate)
         threading.Thread(target=self._server.serve_forever, daemon=True).start()
-        cluster["server"] = f"https://127.0.0.1:{self._server.server_address[1]}"
-        cluster.pop("certificate-authority-data")
-        cluster["certificate-authority"] = str(authority.certificate)
+        port = self._server.server_address[1]
+        cluster["server"] = f"{self.upstream.scheme}://127.0.0.1:{port}"
         self.kubeconfig = folder / f"{original.name}-proxied"
         self.kubeconfig.write_text(json.dumps(data))
 
     def add(self, match: Callable[[Call], bool], **action: Any) -> Rule:
-        """Do something to calls from now on."""
+        """Add a rule with these fields."""
         rule = Rule(match, **action)
         with self._lock:
             self._rules.append(rule)
         return rule
 
     def clear(self) -> None:
-        """No faults from now on; what hangs goes on hanging."""
+        """No faults from now on; requests that hang continue to hang."""
         with self._lock:
             self._rules.clear()
 
     def cut_watches(self) -> int:
-        """Break every open watch off; how many there were."""
+        """Close all open watches; returns how many there were."""
         with self._lock:
             streams = list(self._streams)
         for stream in streams:
@@ -141,12 +140,12 @@ class FaultProxy:
         return len(streams)
 
     def watches(self) -> int:
-        """How many watches are open."""
+        """The number of open watches."""
         with self._lock:
             return len(self._streams)
 
     def writes(self) -> list[Call]:
-        """Calls that change slices, as they arrived."""
+        """Requests that write slices."""
         return [c for c in list(self.calls) if c.write and c.about_slices]
 
     def close(self) -> None:
@@ -166,9 +165,11 @@ class FaultProxy:
                     return rule
         return None
 
-    def connect(self) -> http.client.HTTPSConnection:
+    def connect(self) -> http.client.HTTPConnection:
         host, port = self.upstream.hostname, self.upstream.port
         assert host is not None
+        if self._trust is None:
+            return http.client.HTTPConnection(host, port, timeout=180)
         return http.client.HTTPSConnection(host, port, timeout=180, context=self._trust)
 
     def streaming(self, connection: socket.socket, *, on: bool) -> None:
@@ -184,13 +185,15 @@ def _trust(cluster: dict[str, Any]) -> ssl.SSLContext:
 class _Server(http.server.ThreadingHTTPServer):
     daemon_threads = True
     request_queue_size = 128
-    context: ssl.SSLContext
+    context: ssl.SSLContext | None = None
 
     def finish_request(self, request: Any, client_address: Any) -> None:
-        """TLS in the connection's own thread: a client that says nothing delays nobody."""
+        """TLS in the connection's own thread: a silent client delays no other."""
         request.settimeout(180)
         try:
-            wrapped = self.context.wrap_socket(request, server_side=True)
+            wrapped = request
+            if self.context is not None:
+                wrapped = self.context.wrap_socket(request, server_side=True)
         except (OSError, ssl.SSLError):
             return
         try:
@@ -199,7 +202,7 @@ class _Server(http.server.ThreadingHTTPServer):
             _hang_up(wrapped)
 
     def handle_error(self, request: Any, client_address: Any) -> None:
-        """Clients are killed on purpose."""
+        """Ignore closed connections: clients are killed on purpose."""
 
 
 class _Handler(http.server.BaseHTTPRequestHandler):
@@ -279,7 +282,7 @@ class _Handler(http.server.BaseHTTPRequestHandler):
             self.close_connection = True
 
     def log_message(self, format: str, *args: Any) -> None:  # noqa: A002 - its names
-        """Quiet: see ``calls``."""
+        """Do not log; see ``calls``."""
 
 
 def _parts(answer: http.client.HTTPResponse) -> Iterator[bytes]:

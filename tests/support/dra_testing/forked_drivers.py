@@ -1,7 +1,7 @@
-"""Drivers that end at once, started in a row without importing everything each time.
+"""Runs ``dra-driver`` many times for tests in which it ends immediately.
 
-The helper process (``python -m dra_testing.forked_drivers``) imports the driver and starts nothing;
-each run is a fork of it with arguments, output and an end of its own.
+To save the time for imports, a helper process (``python -m dra_testing.forked_drivers``) imports
+the driver once, and forks for each run.
 """
 
 from __future__ import annotations
@@ -22,8 +22,6 @@ LIMIT = 8
 
 
 class ForkedDrivers:
-    """The helper process; close it in the end."""
-
     def __init__(self, environment: dict[str, str]) -> None:
         self._process = subprocess.Popen(
             [sys.executable, "-m", "dra_testing.forked_drivers"],
@@ -38,7 +36,7 @@ class ForkedDrivers:
         self._process.communicate(timeout=LIMIT)
 
     def run(self, arguments: Sequence[str]) -> subprocess.CompletedProcess[str]:
-        """One run to its end; it has 8 seconds."""
+        """Run a driver until it ends, at most 8 seconds."""
         assert self._process.stdin
         assert self._process.stdout
         self._process.stdin.write(json.dumps(list(arguments)) + "\n")

@@ -1,4 +1,4 @@
-"""The kubelet's side of the gRPC services, for tests that need to say things no kubelet says."""
+"""Calls the driver's gRPC services in place of a kubelet."""
 
 from __future__ import annotations
 
@@ -27,7 +27,7 @@ def channel(path: Path) -> Iterator[grpc.Channel]:
 
 
 class Kubelet:
-    """Calls a driver. Claims are (namespace, name, uid)."""
+    """Calls a driver on its two sockets. A claim is a tuple of namespace, name and UID."""
 
     def __init__(self, service: Path, registration: Path) -> None:
         self.service = service

@@ -1,4 +1,4 @@
-"""What the kernel grants a pod and its containers, read from cgroup files (v1 and v2)."""
+"""Reads the CPU and memory limits of pods and containers from cgroup files (v1 and v2)."""
 
 from __future__ import annotations
 
@@ -15,7 +15,7 @@ _UNLIMITED = 2**62
 
 @dataclass(frozen=True)
 class Granted:
-    """Limits, None where there is none, and the weight that follows from requests, as written."""
+    """The limits in a cgroup (None: no limit), and the CPU weight as text."""
 
     cpu: int | None  # microseconds in 100 ms
     memory: int | None  # bytes
@@ -45,17 +45,14 @@ def _granted(folder: str) -> Granted:
 
 
 def files(folder: str, name: str) -> Iterator[Path]:
-    """Files of this name in the folder, in every hierarchy, and in the folders below it.
-
-    Cgroups of other pods that vanish meanwhile do not matter.
-    """
+    """Files with this name in the folder and below it, in every hierarchy."""
     for place, _, names in os.walk(_ROOT):
         if name in names and f"/{folder}/" in f"{place}/":
             yield Path(place, name)
 
 
 def _read(folder: str, *names: str) -> str:
-    """The one of these files that there is."""
+    """The content of the file that exists."""
     found = [p for name in names for p in files(folder, name) if str(p.parent).endswith(folder)]
     assert len(found) == 1, found
     return found[0].read_text().strip()

@@ -6,14 +6,14 @@ import json
 from collections.abc import Sequence
 from typing import Any, Protocol
 
-from dra_testing.polling import until
+from testcluster.polling import wait_for
 
 IMAGE = "localhost/busybox:1"
 _API = "resource.k8s.io/v1"
 
 
 class Cluster(Protocol):
-    """The part of a test cluster that is used here."""
+    """The methods of a test cluster that this module calls."""
 
     def kubectl(
         self,
@@ -100,8 +100,6 @@ def pod(
 
 
 class Namespace:
-    """A namespace of one test."""
-
     def __init__(self, cluster: Cluster, name: str) -> None:
         self.cluster = cluster
         self.name = name
@@ -117,7 +115,7 @@ class Namespace:
     def running(self, *names: str, timeout: float = 30.0) -> list[dict[str, Any]]:
         """The pods, once all of their containers run."""
         return [
-            until(f"pod {name} runs", lambda name=name: self._running(name), timeout)  # type: ignore[misc]
+            wait_for(f"pod {name} runs", lambda name=name: self._running(name), timeout)  # type: ignore[misc]
             for name in names
         ]
 

@@ -1,14 +1,17 @@
-"""A vendor's program whose pools stand in a file: for tests of publishing.
+"""A driver for tests that publishes the pools in a file.
 
-The file holds ``{"pools": [...]}``, each ``{"name", "nodes", "devices", "sharedCounters",
-"partitionTypeAttribute", "skipNodeOperations", "fallbacks"}`` with the shapes of the API (``name``
-"" is the node's), or ``{"fail": "why"}``. ``nodes`` is ``this``, ``all``, ``each`` or a selector.
+The file contains ``{"pools": [...]}``. Each pool has ``name`` (default: the name of the node),
+``nodes`` (``this``, ``all``, ``each`` or a node selector), ``fallbacks``, and the API fields
+``devices``, ``sharedCounters``, ``partitionTypeAttribute`` and ``skipNodeOperations``. ``"invalid":
+true`` adds invalid devices to a pool. If the file contains ``{"error": "message"}`` the driver's
+``pools()`` fails, with ``{"hang": true}`` it never returns.
 """
 
 from __future__ import annotations
 
 import json
 import sys
+import threading
 from collections.abc import Sequence
 from pathlib import Path
 from typing import Any, ClassVar
@@ -31,8 +34,10 @@ class PoolsDriver:
 
     def pools(self) -> Sequence[api.Pool]:
         content = json.loads(Path(self._context.options()["pools"]).read_text())
-        if "fail" in content:
-            raise RuntimeError(content["fail"])
+        if "hang" in content:
+            threading.Event().wait()
+        if "error" in content:
+            raise RuntimeError(content["error"])
         return [self._pool(data) for data in content["pools"]]
 
     def _pool(self, data: dict[str, Any]) -> api.Pool:
@@ -46,7 +51,10 @@ class PoolsDriver:
         sets = tables.OBJECTS["ResourceSlice"].read({"metadata": {}, "spec": spec}, "").spec
         return api.Pool(
             api.PoolName(data.get("name") or self._context.node_name),
-            tuple(wire.device_from_json(d) for d in data["devices"]),
+            (
+                *(wire.device_from_json(d) for d in data["devices"]),
+                *(_INVALID if data.get("invalid") else ()),
+            ),
             sets.shared_counters,
             _NODES[nodes] if isinstance(nodes, str) else tables.NODE_SELECTOR.read(nodes, "nodes"),
             data.get("partitionTypeAttribute"),
@@ -64,6 +72,20 @@ class PoolsDriver:
     def unprepare(self, claim: api.ClaimReference) -> None:
         """Nothing to undo."""
 
+
+def _device(name: str, **attributes: api.AttributeValue) -> api.Device:
+    return api.Device(api.DeviceName(name), attributes)
+
+
+_INVALID = (
+    _device("bytes", model=b"x\n"),  # type: ignore[arg-type]
+    _device("float", speed=1.5),  # type: ignore[arg-type]
+    _device("nothing", model=None),  # type: ignore[arg-type]
+    _device("loose-version", version=api.Version("535.104")),
+    _device("long", model="x" * 65),
+    _device("Capital_"),
+    api.Device(api.DeviceName("text"), {}, {"memory": "80Gi"}),  # type: ignore[dict-item]
+)
 
 if __name__ == "__main__":
     sys.exit(main(profiles={"pools": PoolsDriver}))

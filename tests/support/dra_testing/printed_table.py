@@ -1,4 +1,4 @@
-"""What benchmarks print."""
+"""Prints the results of benchmarks as a table."""
 
 from __future__ import annotations
 

@@ -1,4 +1,4 @@
-"""What the kernel counts of a process."""
+"""Reads from ``/proc`` how many resources a process uses."""
 
 from __future__ import annotations
 
@@ -20,6 +20,11 @@ def processor(pid: int) -> float:
     """Seconds of processor time so far, all of its threads."""
     fields = Path(f"/proc/{pid}/stat").read_text().rpartition(")")[2].split()
     return (int(fields[11]) + int(fields[12])) / os.sysconf("SC_CLK_TCK")
+
+
+def children_processor() -> float:
+    """Seconds of processor time of ended child processes. Other load does not add to them."""
+    return os.times().children_user + os.times().children_system
 
 
 def _status(pid: int, name: str) -> float:

@@ -1,12 +1,13 @@
-"""Rules for a run of the tests, as a pytest plugin.
+"""A pytest plugin that checks that a run of the whole suite leaves out no test.
 
-``--whole`` says: this is the whole suite. On a machine that can run everything (Linux, root, Go) a
-test that is skipped, deselected or expected to fail then fails the run, and so does a test of
-``tests/required.txt`` that did not pass. Elsewhere skipped tests are listed with their reasons.
-Every run reports which failure cases have tests and where the time went.
+``--whole`` means that this run is the whole suite. On a machine that can run everything (Linux,
+root, Go) the run then fails if a test is skipped, deselected or expected to fail, or if fewer tests
+of a file have passed than ``tests/required.txt`` requires. On other machines the skipped tests are
+listed with their reasons. Every run reports which failure cases have tests, and which tests took
+the most time.
 
-With several workers (pytest-xdist) a file stays with one of them, and so do all tests on the node.
-Reports of tests carry what is needed to where the results are put together.
+With several workers (pytest-xdist), one worker runs all tests of a file, and one worker runs all
+tests on the real node. The workers send what the plugin needs as part of their test reports.
 """
 
 from __future__ import annotations
@@ -22,15 +23,18 @@ from typing import Any
 import pytest
 
 _WHOLE = pytest.StashKey["_Run"]()
-_NAME = pytest.StashKey[str]()
+#: Fixtures that start a control plane.
+_CLUSTERS = {"control_plane", "control_plane_136", "make_control_plane", "cluster_node"}
 
 
 class _Run:
-    """The results. Also a plugin of its own, as reports come without the configuration."""
+    """The results of the run. A separate plugin object, because pytest passes it only reports."""
 
     def __init__(self) -> None:
         self.passed: set[str] = set()
         self.not_run: dict[str, str] = {}
+        #: Tests that only the run with the other kind of cluster has.
+        self.elsewhere: set[str] = set()
         self.cases: dict[str, set[str]] = collections.defaultdict(set)
         self.seconds: dict[str, float] = collections.defaultdict(float)
         self.problems: list[str] = []
@@ -75,6 +79,9 @@ def pytest_report_header() -> str:
 
 def pytest_collection_modifyitems(config: pytest.Config, items: list[pytest.Item]) -> None:
     """Cheap tests first, those on the node last; the other way round with several workers."""
+    here = [item for item in items if _belongs(item, config.getoption("--cluster"))]
+    config.stash[_WHOLE].elsewhere |= {i.nodeid for i in items} - {i.nodeid for i in here}
+    items[:] = here
     order = ["unit", "contract", "e2e"]
     shared = hasattr(config, "workerinput")
 
@@ -86,10 +93,16 @@ def pytest_collection_modifyitems(config: pytest.Config, items: list[pytest.Item
         return -folder if shared else folder, on_node is not shared
 
     items.sort(key=rank)
-    for item in items:
-        item.stash[_NAME] = item.nodeid
-        on_node = item.get_closest_marker("node") is not None
-        item.add_marker(pytest.mark.xdist_group("node" if on_node else item.path.name))
+
+
+def _belongs(item: pytest.Item, cluster: str | None) -> bool:
+    """Whether a run of this kind has the test."""
+    marks = {mark.name for mark in item.iter_markers()}
+    fixtures = set(getattr(item, "fixturenames", ()))
+    needs_more = bool(marks & {"control_plane", "node", "go", "slow"} or fixtures & _CLUSTERS)
+    if cluster == "sandbox":
+        return not needs_more or "sandbox" in marks
+    return needs_more or cluster is None
 
 
 def pytest_deselected(items: list[pytest.Item]) -> None:
@@ -102,14 +115,28 @@ def pytest_runtest_makereport(item: pytest.Item):  # type: ignore[no-untyped-def
     outcome = yield
     file = str(item.path.relative_to(item.config.rootpath))
     cases = [marker.args[0] for marker in item.iter_markers("case")]
-    # The node id ends in the group if there are several workers.
-    outcome.get_result().about = item.stash[_NAME], file, cases
+    outcome.get_result().about = item.nodeid, file, cases
+
+
+@pytest.hookimpl(optionalhook=True)
+def pytest_xdist_make_scheduler(config: pytest.Config, log: Any) -> object:
+    """Not ``--dist=loadgroup``, which pytest-xdist 3.8 ignores with pytest 9.2."""
+    from xdist.scheduler import LoadScopeScheduling  # noqa: PLC0415 (it may not be installed)
+
+    class ByFile(LoadScopeScheduling):  # type: ignore[misc]
+        def _split_scope(self, nodeid: str) -> str:
+            file = nodeid.partition("::")[0]
+            return "node" if file.startswith("tests/e2e/") else file
+
+    return ByFile(config, log)
 
 
 @pytest.hookimpl(optionalhook=True)
 def pytest_testnodedown(node: Any, error: object) -> None:
     """A worker has ended: what it left out."""
-    node.config.stash[_WHOLE].not_run.update(getattr(node, "workeroutput", {}).get("not_run", {}))
+    run, output = node.config.stash[_WHOLE], getattr(node, "workeroutput", {})
+    run.not_run.update(output.get("not_run", {}))
+    run.elsewhere.update(output.get("elsewhere", ()))
 
 
 @pytest.hookimpl(trylast=True)
@@ -117,25 +144,34 @@ def pytest_sessionfinish(session: pytest.Session, exitstatus: int) -> None:
     run = session.config.stash[_WHOLE]
     if hasattr(session.config, "workeroutput"):
         session.config.workeroutput["not_run"] = run.not_run
+        session.config.workeroutput["elsewhere"] = sorted(run.elsewhere)
         return
     if not session.config.getoption("--whole") or not full_machine():
         return
     run.problems += [f"{name} did not run: {why}" for name, why in sorted(run.not_run.items())]
-    required = (session.config.rootpath / "tests" / "required.txt").read_text().split()
-    run.problems += [f"{name} is required and did not pass" for name in _missing(run, required)]
+    required = (session.config.rootpath / "tests" / "required.txt").read_text()
+    run.problems += _lost(run, required.splitlines())
     if run.problems and exitstatus == pytest.ExitCode.OK:
         session.exitstatus = pytest.ExitCode.TESTS_FAILED
 
 
-def _missing(run: _Run, required: list[str]) -> list[str]:
-    """Required ids (a parametrised test by its name without brackets) of which none passed."""
-    passed = run.passed | {name.partition("[")[0] for name in run.passed}
-    return [name for name in required if name not in passed]
+def _lost(run: _Run, required: list[str]) -> list[str]:
+    """Files of which fewer tests passed than required. Those of the other run count as passed."""
+    names = {name.partition("[")[0] for name in run.passed | run.elsewhere}
+    passed = collections.Counter(name.partition("::")[0] for name in names)
+    return [
+        f"{file}: {passed[file]} tests passed, tests/required.txt requires {number}"
+        for number, file in map(str.split, required)
+        if passed[file] < int(number)
+    ]
 
 
 def pytest_terminal_summary(terminalreporter: pytest.TerminalReporter) -> None:
     config = terminalreporter.config
     run = config.stash[_WHOLE]
+    if run.elsewhere:
+        other = "test" if config.getoption("--cluster") == "kubernetes" else "test-kubernetes"
+        terminalreporter.line(f"{len(run.elsewhere)} more tests: make {other}")
     if run.not_run:
         terminalreporter.section(f"not run: {len(run.not_run)}")
         for name, why in sorted(run.not_run.items()):

@@ -1,7 +1,7 @@
-"""Random ResourceSlices: valid ones of many kinds, and each exactly one change away from one.
+"""Random valid ResourceSlices, and copies of them with exactly one change.
 
-All of it follows from a ``random.Random``: the same seed gives the same objects. Every change has a
-name, so that a failing test can say how to get its object again.
+The same ``random.Random`` seed always gives the same objects. Every change has a name, so that a
+failing test can say how its object was made.
 """
 
 from __future__ import annotations
@@ -73,7 +73,7 @@ class Changed:
 
 
 def valid_slice(rng: random.Random, minor: int, name: str = "s") -> JSON:
-    """A slice that a server of that minor version takes with all gates on."""
+    """A slice that is valid on a server of that minor version with all gates on."""
     spec: JSON = {"driver": DRIVER, "pool": _pool(rng)}
     place = rng.choice(["nodeName", "nodeName", "nodeSelector", "allNodes", "perDevice"])
     if place == "nodeName":
@@ -148,12 +148,8 @@ def _device(rng: random.Random, minor: int, index: int, placed: bool) -> JSON:
             [{"nodeName": NODES[1]}, {"allNodes": True}, {"nodeSelector": _selector(rng)}]
         )
     parts: list[tuple[float, Callable[[random.Random, JSON, int], None]]] = [
-        (0.7, _add_attributes),
-        (0.6, _add_capacity),
-        (0.25, _add_taints),
-        (0.25, _add_consumption),
-        (0.2, _add_conditions),
-        (0.25, _add_node_resources),
+        *((0.7, _add_attributes), (0.6, _add_capacity), (0.25, _add_taints)),
+        *((0.25, _add_consumption), (0.2, _add_conditions), (0.25, _add_node_resources)),
     ]
     for chance, add in parts:
         if rng.random() < chance:
@@ -280,8 +276,18 @@ def _some_device(rng: random.Random, obj: JSON) -> JSON | None:
     return rng.choice(devices) if devices else None
 
 
+def _of_device(change: Callable[[random.Random, JSON], str]) -> Change:
+    """A change of a random device."""
+
+    def change_obj(rng: random.Random, obj: JSON) -> str | None:
+        device = _some_device(rng, obj)
+        return None if device is None else change(rng, device)
+
+    return change_obj
+
+
 def _map(device: JSON, field: str) -> JSON:
-    """A map of the device, made if it is not there."""
+    """A map of the device, created if necessary."""
     device[field] = device.get(field) or {}
     made: JSON = device[field]
     return made
@@ -307,7 +313,7 @@ def _shown(value: Any) -> str:
 
 
 def _part(*path: str) -> Callable[[random.Random, JSON], JSON | None]:
-    """Something inside a random device; lists and maps are stepped into at random."""
+    """Part of a random device; ``path`` leads to random items of lists and maps."""
 
     def get(rng: random.Random, obj: JSON) -> JSON | None:
         here: Any = _some_device(rng, obj)
@@ -465,10 +471,7 @@ def _many_devices(rng: random.Random, obj: JSON) -> str | None:
     return f"{count} devices, the last with {kind}"
 
 
-def _many_entries(rng: random.Random, obj: JSON) -> str | None:
-    device = _some_device(rng, obj)
-    if device is None:
-        return None
+def _many_entries(rng: random.Random, device: JSON) -> str:
     attributes = rng.randint(0, 33)
     total = rng.choice([31, 32, 32, 33])
     device.pop("nodeAllocatableResources", None)
@@ -478,10 +481,7 @@ def _many_entries(rng: random.Random, obj: JSON) -> str | None:
     return f"{total} attributes and capacities, {attributes} of them attributes"
 
 
-def _many_values(rng: random.Random, obj: JSON) -> str | None:
-    device = _some_device(rng, obj)
-    if device is None:
-        return None
+def _many_values(rng: random.Random, device: JSON) -> str:
     count = rng.choice([47, 48, 48, 49])
     first = rng.randint(1, 40)
     device["attributes"] = {"m": {"ints": list(range(first))}}
@@ -489,10 +489,7 @@ def _many_values(rng: random.Random, obj: JSON) -> str | None:
     return f"{count} attribute values"
 
 
-def _attribute(rng: random.Random, obj: JSON) -> str | None:
-    device = _some_device(rng, obj)
-    if device is None:
-        return None
+def _attribute(rng: random.Random, device: JSON) -> str:
     key = _pick(rng, QUALIFIED) if rng.random() < 0.5 else "m"
     kinds: list[JSON] = [
         *({"string": s} for s in STRINGS),
@@ -512,20 +509,14 @@ def _attribute(rng: random.Random, obj: JSON) -> str | None:
     return f"attribute {_shown(key)}: {_shown(value)}"
 
 
-def _capacity(rng: random.Random, obj: JSON) -> str | None:
-    device = _some_device(rng, obj)
-    if device is None:
-        return None
+def _capacity(rng: random.Random, device: JSON) -> str:
     key = _pick(rng, QUALIFIED if rng.random() < 0.6 else QUALIFIED[:6])
     value: JSON = {"value": _pick(rng, QUANTITIES)}
     _map(device, "capacity")[key] = value
     return f"capacity {_shown(key)}: {value}"
 
 
-def _policy(rng: random.Random, obj: JSON) -> str | None:
-    device = _some_device(rng, obj)
-    if device is None:
-        return None
+def _policy(rng: random.Random, device: JSON) -> str:
     device["allowMultipleAllocations"] = rng.choice([True, True, True, True, False, None])
     if rng.random() < 0.25:
         policy = valid_policy(rng, 36)
@@ -561,11 +552,8 @@ def _size(quantity: str) -> int:
     return Quantity.parse(quantity).nanos
 
 
-def _zero_step(rng: random.Random, obj: JSON) -> str | None:
-    """Steps that 1.36 cannot stand; used for 1.37 only."""
-    device = _some_device(rng, obj)
-    if device is None:
-        return None
+def _zero_step(rng: random.Random, device: JSON) -> str:
+    """Steps that make 1.36 panic."""
     device["allowMultipleAllocations"] = True
     limits = {"min": _pick(rng, ["0", "1", "-1"]), "step": _pick(rng, ["0", "-1", "0.0", "-1m"])}
     policy = {"default": _pick(rng, ["1", "-1", "500m"]), "validRange": limits}
@@ -573,20 +561,14 @@ def _zero_step(rng: random.Random, obj: JSON) -> str | None:
     return f"policy {policy}"
 
 
-def _many_taints(rng: random.Random, obj: JSON) -> str | None:
-    device = _some_device(rng, obj)
-    if device is None:
-        return None
+def _many_taints(rng: random.Random, device: JSON) -> str:
     count, last = rng.choice([16, 16, 17]), rng.choice(["None", "None", "None", "", "Bad"])
     device["taints"] = [{"key": "k", "effect": "None"} for _ in range(count - 1)]
     device["taints"].append({"key": "k", "effect": last})
     return f"{count} taints, the last {last!r}"
 
 
-def _conditions(rng: random.Random, obj: JSON) -> str | None:
-    device = _some_device(rng, obj)
-    if device is None:
-        return None
+def _conditions(rng: random.Random, device: JSON) -> str:
     names = ["a", "b", "c", "d", "e", "f", "g", "h", *LABEL_KEYS]
     for field, first in (("bindingConditions", 0), ("bindingFailureConditions", 1)):
         count = rng.choice([0, 1, 2, 3, 4, 4, 5])
@@ -620,10 +602,7 @@ def _counter_sets(rng: random.Random, obj: JSON) -> str:
     return f"{count} counter sets, devices {'devices' in spec}"
 
 
-def _consumptions(rng: random.Random, obj: JSON) -> str | None:
-    device = _some_device(rng, obj)
-    if device is None:
-        return None
+def _consumptions(rng: random.Random, device: JSON) -> str:
     count = rng.choice([1, 2, 3])
     device["consumesCounters"] = [_counter_set(rng, "") for _ in range(count)]
     for i, consumption in enumerate(device["consumesCounters"]):
@@ -654,7 +633,7 @@ def _terms(rng: random.Random, obj: JSON) -> str | None:
 
 
 def _place(rng: random.Random, obj: JSON) -> str:
-    """Another way, a second way or no way to say on which nodes."""
+    """Other, several or no fields that select nodes."""
     holder = obj["spec"] if rng.random() < 0.6 else (_some_device(rng, obj) or obj["spec"])
     ways: JSON = {
         "nodeName": _pick(rng, SUBDOMAINS if rng.random() < 0.5 else SUBDOMAINS[:3]),
@@ -670,10 +649,7 @@ def _place(rng: random.Random, obj: JSON) -> str:
     return f"{way}={_shown(ways[way])}"
 
 
-def _node_resource(rng: random.Random, obj: JSON) -> str | None:
-    device = _some_device(rng, obj)
-    if device is None:
-        return None
+def _node_resource(rng: random.Random, device: JSON) -> str:
     key = rng.choice(
         ["cpu", "memory", "hugepages-2Mi", "storage", "example.com/x", "hugepages-", ""]
     )
@@ -719,7 +695,7 @@ def _partition_type(rng: random.Random, obj: JSON) -> str:
     return f"partitionTypeAttribute={_shown(name)}"
 
 
-#: Changes of the spec, by name, each as often as its number says.
+#: Changes of the spec by name, with their relative frequency.
 SPEC_CHANGES: dict[str, tuple[int, Change]] = {
     "remove": (5, _remove),
     "null": (2, _null),
@@ -741,29 +717,29 @@ SPEC_CHANGES: dict[str, tuple[int, Change]] = {
     "field key": (1, _setting(_requirement_of("matchFields"), "key", ["metadata.name", "x", ""])),
     "device name": (2, _setting(_part(), "name", LABELS)),
     "many devices": (3, _many_devices),
-    "many entries": (2, _many_entries),
-    "many values": (2, _many_values),
-    "attribute": (6, _attribute),
-    "capacity": (3, _capacity),
-    "policy": (8, _policy),
+    "many entries": (2, _of_device(_many_entries)),
+    "many values": (2, _of_device(_many_values)),
+    "attribute": (6, _of_device(_attribute)),
+    "capacity": (3, _of_device(_capacity)),
+    "policy": (8, _of_device(_policy)),
     "taint key": (2, _setting(_part("taints"), "key", LABEL_KEYS)),
     "taint value": (2, _setting(_part("taints"), "value", LABEL_VALUES)),
     "taint effect": (2, _setting(_part("taints"), "effect", EFFECTS)),
     "taint time": (1, _setting(_part("taints"), "timeAdded", TIMES)),
-    "many taints": (2, _many_taints),
-    "conditions": (3, _conditions),
+    "many taints": (2, _of_device(_many_taints)),
+    "conditions": (3, _of_device(_conditions)),
     "binds to node": (1, _setting(_part(), "bindsToNode", [True, False, None])),
     "shared": (2, _setting(_part(), "allowMultipleAllocations", [True, False, None])),
     "counter names": (3, _counter_names),
     "counter sets": (3, _counter_sets),
-    "consumptions": (3, _consumptions),
+    "consumptions": (3, _of_device(_consumptions)),
     "groups": (3, _groups),
-    "node resource": (5, _node_resource),
+    "node resource": (5, _of_device(_node_resource)),
     "partition type": (3, _partition_type),
     "skipped": (2, _setting(_spec_of, "skipNodeOperations", SKIPPED)),
 }
 
-#: Changes of metadata: for creates only, and for both.
+#: Changes of metadata for creates only, and for creates and updates.
 NAME_CHANGES: dict[str, tuple[int, Change]] = {
     "name": (2, _setting(_metadata_of, "name", SUBDOMAINS)),
     "generate name": (1, _setting(_metadata_of, "generateName", [*SUBDOMAINS, "a-", "a.", "-"])),
@@ -792,7 +768,7 @@ METADATA_CHANGES: dict[str, tuple[int, Change]] = {
     ),
 }
 #: What 1.36 answers with a panic.
-CHANGES_37: dict[str, tuple[int, Change]] = {"zero step": (2, _zero_step)}
+CHANGES_37: dict[str, tuple[int, Change]] = {"zero step": (2, _of_device(_zero_step))}
 
 
 def changed(
@@ -826,7 +802,7 @@ def random_create(seed: str, minor: int) -> Changed:
 
 @dataclass(frozen=True, slots=True)
 class Update:
-    """An update: what is stored, what is to replace it, and how both came about."""
+    """An update of the object ``old`` to ``new``; ``change`` describes how both were made."""
 
     old: JSON
     new: JSON
@@ -869,14 +845,14 @@ def _harmless(rng: random.Random, obj: JSON) -> str:
 
 
 def _date_taints(obj: JSON) -> None:
-    """A stored taint always has its time; without one the server makes up a new one each read."""
+    """Stored taints need a time; otherwise the server sets the present one at each read."""
     for device in obj["spec"].get("devices") or []:
         for taint in (device or {}).get("taints") or []:
             if taint is not None and taint.get("timeAdded") is None:
                 taint["timeAdded"] = TIMES[0]
 
 
-# -- corners that chance rarely meets
+# -- corner cases that random changes rarely produce
 
 
 def _policy_slice(total: str, **policy: Any) -> JSON:
@@ -906,7 +882,7 @@ def _with_metadata(**metadata: Any) -> JSON:
 
 
 def corner_creates(minor: int) -> dict[str, JSON]:
-    """Creates at limits that need several things at once, by name."""
+    """Creates by name, at limits that involve several fields."""
     most, fine = 2**63 - 1, "9223372036854775.807"
     owner = {"apiVersion": "v1", "kind": "Node", "name": "n", "uid": "u"}
     made = {
@@ -981,7 +957,7 @@ def corner_creates(minor: int) -> dict[str, JSON]:
 
 
 def _corner_counts() -> dict[str, JSON]:
-    """As many devices as a slice may have and one more, the last of them plain or not."""
+    """As many devices as a slice may have, and one more."""
     lasts: dict[str, tuple[int, JSON]] = {
         "plain ones": (128, {}),
         "a taint": (64, {"taints": [{"key": "k", "effect": "None"}]}),
@@ -1009,7 +985,7 @@ def _corner_counts() -> dict[str, JSON]:
 
 
 def corner_updates() -> dict[str, tuple[JSON, JSON]]:
-    """Updates (stored, new) of the same sort."""
+    """Updates (stored, new) by name, for the same reason."""
     going = {"deletionTimestamp": "2026-01-01T00:00:00Z", "deletionGracePeriodSeconds": 0}
     kept = {"finalizers": ["example.com/a"], **going}
     return {

@@ -1,4 +1,4 @@
-"""What consumers see of a driver's ResourceSlices, moment by moment."""
+"""The ResourceSlices of a driver as a scheduler sees them, after each watch event."""
 
 from __future__ import annotations
 
@@ -10,8 +10,9 @@ from typing import Any, Protocol
 
 from dra_core import wire
 from dra_core.errors import ApiError
-from dra_driver.adapters.kube import KubeApi
-from dra_testing.polling import until
+from dra_service.kube.client import ApiClient
+from dra_service.kube.watch import list_all, watch
+from testcluster.polling import wait_for
 
 _PATH = f"/apis/{wire.API_VERSION}/resourceslices"
 _ROLE = Path(__file__).parents[3] / "manifests" / "base" / "driver-rbac.yaml"
@@ -19,13 +20,13 @@ _NAMESPACE = _ROLE.with_name("namespace.yaml")
 
 
 class Cluster(Protocol):
-    """The part of a test cluster that is used here."""
+    """The methods of a test cluster that this module calls."""
 
     kubeconfig: Path
 
     def api(self, method: str, path: str, body: Any = None, *, patch: str = ...) -> Any: ...
 
-    def kubectl(self, *arguments: str, input: str | None = None) -> str: ...  # noqa: A002
+    def apply(self, *files: Path) -> None: ...
 
     def service_account_kubeconfig(
         self, namespace: str, name: str, *, node: str | None = None
@@ -34,7 +35,7 @@ class Cluster(Protocol):
 
 def driver_kubeconfig(cluster: Cluster, node: str) -> Path:
     """Credentials of the driver's service account with its shipped rights, bound to a node."""
-    cluster.kubectl("apply", "-f", str(_NAMESPACE), "-f", str(_ROLE))
+    cluster.apply(_NAMESPACE, _ROLE)
     return cluster.service_account_kubeconfig("dragoman-system", "dragoman-driver", node=node)
 
 
@@ -45,7 +46,7 @@ def make_node(cluster: Cluster, name: str) -> None:
 
 @dataclass(frozen=True)
 class Moment:
-    """What was there after one event. ``devices`` is None while the pool looks incomplete."""
+    """The slices after a watch event. ``devices`` is None while the pool is incomplete."""
 
     at: float
     event: str
@@ -56,19 +57,20 @@ class Moment:
 
 
 class Watcher:
-    """Follows the slices of one node, as the scheduler does, and keeps every moment.
+    """Watches the slices of ``node``, and records their state after each event in ``moments``.
 
-    With ``driver`` only those of that driver; the ``node`` "" is that of slices of no node.
+    If ``node`` is empty, it watches the slices that have no ``nodeName``. With ``driver`` it
+    watches only the slices of this driver.
     """
 
     def __init__(self, cluster: Cluster, node: str, driver: str = "") -> None:
-        self._api = KubeApi.connect(cluster.kubeconfig)
+        self._api = ApiClient.connect(cluster.kubeconfig)
         selector = f"spec.nodeName={node}" + (f",spec.driver={driver}" if driver else "")
         self._query = {"fieldSelector": selector}
         self._slices: dict[str, dict[str, Any]] = {}
         self._stop = threading.Event()
         self.moments: list[Moment] = []
-        listed = self._api.list_all(_PATH, self._query)
+        listed = list_all(self._api, _PATH, self._query)
         for item in listed.items:
             self._take("ADDED", item)
         self._thread = threading.Thread(
@@ -79,7 +81,7 @@ class Watcher:
     def _follow(self, version: str) -> None:
         while not self._stop.is_set():
             try:
-                for event in self._api.watch(_PATH, self._query, version):
+                for event in watch(self._api, _PATH, self._query, version):
                     version = event.object["metadata"]["resourceVersion"]
                     if event.kind != "BOOKMARK":
                         self._take(event.kind, event.object)
@@ -113,7 +115,7 @@ class Watcher:
 
     @property
     def now(self) -> Moment:
-        """The last moment."""
+        """The current state."""
         return self.moments[-1]
 
     def age(self) -> float:
@@ -121,8 +123,8 @@ class Watcher:
         return time.monotonic() - self.now.at
 
     def wait_for(self, devices: tuple[str, ...], timeout: float = 20.0) -> Moment:
-        """The moment at which exactly these devices are offered, complete and in this order."""
-        until(
+        """Wait until exactly these devices are published, complete and in this order."""
+        wait_for(
             f"{len(devices)} devices published",
             lambda: bool(self.moments) and self.now.devices == devices,
             timeout,
@@ -130,12 +132,12 @@ class Watcher:
         return self.now
 
     def saw(self, devices: tuple[str, ...] | None, since: int) -> None:
-        """Wait until a moment from ``since`` on has been so, however short it was."""
+        """Wait for a moment, from number ``since`` on, with these devices."""
         wanted = "an incomplete pool" if devices is None else f"{len(devices)} devices"
-        until(f"{wanted} seen", lambda: devices in [m.devices for m in self.moments[since:]])
+        wait_for(f"{wanted} seen", lambda: devices in [m.devices for m in self.moments[since:]])
 
     def longest_incomplete(self, since: int = 0) -> float:
-        """Seconds that a pool which had been complete stayed incomplete, at most."""
+        """The longest time in seconds for which the pool was incomplete."""
         longest, began = 0.0, None
         for moment in self.moments[since:]:
             if moment.devices is None:

@@ -1,23 +1,18 @@
-"""What a real API server says about an object: the reference for offline validation.
+"""Asks a real API server whether objects are valid, to compare the answers with our validation::
 
-Typical use, a few thousand times in a test::
+    api = ApiServer(cluster)
+    verdict = api.create("/apis/resource.k8s.io/v1/resourceslices", slice_)
+    difference(problems, verdict)      # "" if the verdicts are equal
 
-    judge = Judge(cluster)                       # from testcluster; one TLS connection, kept open
-    verdict = judge.create("/apis/resource.k8s.io/v1/resourceslices", slice_)
-    verdict.accepted, verdict.causes, verdict.stored
+    api.store(old)                     # directly into etcd
+    api.update(path_of(old), new)
+    api.delete(old)
 
-    judge.plant(old)                             # straight into etcd: no validation, no gates
-    judge.update(path_of(old), new)              # what the server says about old -> new
-    judge.uproot(old)
+By default requests are dry runs, which include admission, defaults and validation, and take about
+3 ms.
 
-    difference(problems, verdict)                # "" or what is missing and what is too much
-
-Requests are dry runs unless asked otherwise: admission, dropping of fields, defaults and validation
-all happen, nothing is stored, and one costs about 3 ms.
-
-:meth:`Judge.plant` writes an object into etcd itself, behind the API server's back. That is the
-only way to get one that today's rules refuse, or one with fields whose gate is off now (as after a
-downgrade), and so the only way to see what an update of such an object may do.
+To test updates of objects that are no longer valid, or that have fields whose feature gate is off
+(as after a downgrade), create these objects with :meth:`ApiServer.store`: it does not validate.
 """
 
 from __future__ import annotations
@@ -40,7 +35,7 @@ from testcluster.cluster import Cluster
 
 JSON = dict[str, Any]
 
-#: Plural and whether namespaced, of the kinds that can be planted.
+#: Plural of each kind, and whether it has a namespace.
 KINDS = {
     "ResourceSlice": ("resourceslices", False),
     "DeviceClass": ("deviceclasses", False),
@@ -51,19 +46,16 @@ KINDS = {
 #: The ``status`` where the server closed the connection twice without an answer, as it does after a
 #: panic in its own rules.
 PANIC = 0
-#: A UID for planted objects: an update needs one, which one does not matter.
+#: A UID for stored objects: an update needs one, which one does not matter.
 UID = "6c1c8dd4-7f0e-4a6c-9c51-000000000001"
 
 
 @dataclass(frozen=True, slots=True)
 class Verdict:
-    """The answer to one write.
+    """The server's response to a write.
 
-    ``causes`` are (field, reason) as in ``status.details.causes``, with reasons such as
-    ``FieldValueInvalid`` (the values of ``problems.ErrorType``); empty when accepted, and for
-    refusals that are not about fields: 400 for JSON of the wrong type, 409, 404. ``message`` is
-    the server's own text, for the report of a difference. ``stored`` is the object as it would
-    have been stored, None when refused. ``warnings`` are the texts of Warning headers.
+    ``causes`` are the pairs (field, reason) of ``status.details.causes``, empty for other errors
+    such as 400 and 409. ``stored`` is the object as the server would store it.
     """
 
     accepted: bool
@@ -75,7 +67,7 @@ class Verdict:
 
 
 def server_of(cluster: Cluster) -> Server:
-    """The offline description of a running cluster: its minor version and its gates."""
+    """Version and gates of a cluster, for offline validation."""
     version = versions.find(cluster.version)
     chosen = versions.gates(version, cluster.record.options.gates)
     return Server(version.minor, {g: on for g, on in chosen.items() if g in GATES[version.minor]})
@@ -90,7 +82,7 @@ def path_of(obj: Mapping[str, Any], *, collection: bool = False) -> str:
 
 
 def difference(problems: Iterable[Problem], verdict: Verdict) -> str:
-    """Empty where our problems equal the server's causes, else one line per difference."""
+    """Empty if ``problems`` equal the server's causes, otherwise one line per difference."""
     if verdict.status not in {200, 201, 422}:
         return f"the server answered {verdict.status}: {verdict.message}"
     ours = {(p.field, p.type.value): p.detail for p in problems}
@@ -102,11 +94,8 @@ def difference(problems: Iterable[Problem], verdict: Verdict) -> str:
     return f"{text}\nthe server: {verdict.message}" if text else ""
 
 
-class Judge:
-    """Asks one API server, as administrator, over one connection that stays open.
-
-    Not for several threads. Close it, or use it as a context manager, before the cluster goes.
-    """
+class ApiServer:
+    """One connection to an API server as administrator; not thread-safe."""
 
     def __init__(self, cluster: Cluster) -> None:
         self.cluster = cluster
@@ -131,29 +120,19 @@ class Judge:
         self.close()
 
     def close(self) -> None:
-        """Close the connections."""
         self._api.close()
         self._etcd.close()
 
     def create(self, path: str, obj: Any, *, dry_run: bool = True) -> Verdict:
-        """POST to a collection."""
-        return self.ask("POST", path, obj, dry_run=dry_run)
+        return self.request("POST", path, obj, dry_run=dry_run)
 
     def update(self, path: str, obj: Any, *, dry_run: bool = True) -> Verdict:
-        """PUT to an object, or to ``path + "/status"``.
+        return self.request("PUT", path, obj, dry_run=dry_run)
 
-        Without a resourceVersion the update is unconditional where the kind allows that; of
-        ResourceSlices, claims, templates, classes and rules all do.
-        """
-        return self.ask("PUT", path, obj, dry_run=dry_run)
-
-    def ask(
+    def request(
         self, method: str, path: str, obj: Any, *, dry_run: bool = True, strict: bool = False
     ) -> Verdict:
-        """Any write; ``obj`` is JSON data, or bytes to be sent as they are.
-
-        ``strict`` asks as kubectl does: unknown fields and keys that stand twice are refused.
-        """
+        """``obj`` is JSON data or bytes; ``strict`` refuses unknown and duplicate fields."""
         options = {"dryRun": "All"} if dry_run else {}
         options |= {"fieldValidation": "Strict"} if strict else {}
         query = f"?{urllib.parse.urlencode(options)}" if options else ""
@@ -173,12 +152,8 @@ class Judge:
         )
         return Verdict(False, causes, None, warnings, status, str(answer.get("message", answer)))
 
-    def plant(self, obj: JSON) -> JSON:
-        """Put an object into etcd as it is; returns it with what a stored one always has.
-
-        ``obj`` needs apiVersion (one that the server can read: resource.k8s.io/v1 for most), kind
-        and metadata.name. uid and creationTimestamp are added where they lack.
-        """
+    def store(self, obj: JSON) -> JSON:
+        """Write an object into etcd; returns it with uid, creationTimestamp and namespace."""
         metadata = {"uid": UID, "creationTimestamp": "2026-01-01T00:00:00Z", **obj["metadata"]}
         if KINDS[obj["kind"]][1]:
             metadata["namespace"] = _namespace(obj)
@@ -186,8 +161,8 @@ class Judge:
         self._kv("put", {"key": _encoded(_key(obj)), "value": _encoded(json.dumps(stored))})
         return stored
 
-    def uproot(self, obj: JSON) -> None:
-        """Remove an object from etcd, whatever it is like."""
+    def delete(self, obj: JSON) -> None:
+        """Delete an object from etcd."""
         self._kv("deleterange", {"key": _encoded(_key(obj))})
 
     def _kv(self, action: str, body: JSON) -> None:
@@ -198,7 +173,7 @@ class Judge:
 
 @contextlib.contextmanager
 def nodes(cluster: Cluster, *names: str) -> Iterator[None]:
-    """Nodes for devices with nodeAllocatableResources; admission of 1.37 wants such nodes."""
+    """Nodes that support nodeAllocatableResources, which admission of 1.37 requires."""
     status = {"declaredFeatures": ["DRANodeAllocatableResources"]}
     for name in names:
         cluster.api("POST", "/api/v1/nodes", {"metadata": {"name": name}, "status": status})
@@ -209,23 +184,15 @@ def nodes(cluster: Cluster, *names: str) -> Iterator[None]:
             cluster.api("DELETE", f"/api/v1/nodes/{name}")
 
 
-def create_verdict(judge: Judge, path: str, obj: Any, *, dry_run: bool = True) -> Verdict:
-    """:meth:`Judge.create` as a function."""
-    return judge.create(path, obj, dry_run=dry_run)
-
-
-def update_verdict(judge: Judge, old: JSON, new: JSON, *, subresource: str = "") -> Verdict:
-    """What the server says to an update from ``old`` to ``new`` (same name): plants and uproots.
-
-    ``old`` need not be valid. ``new`` gets the planted uid where it has none.
-    """
-    planted = judge.plant(old)
+def update_verdict(api: ApiServer, old: JSON, new: JSON, *, subresource: str = "") -> Verdict:
+    """The verdict on an update from ``old``, which may be invalid, to ``new`` of the same name."""
+    before = api.store(old)
     try:
-        body = {**new, "metadata": {"uid": planted["metadata"]["uid"], **new["metadata"]}}
+        body = {**new, "metadata": {"uid": before["metadata"]["uid"], **new["metadata"]}}
         tail = f"/{subresource}" if subresource else ""
-        return judge.update(path_of(old) + tail, body)
+        return api.update(path_of(old) + tail, body)
     finally:
-        judge.uproot(old)
+        api.delete(old)
 
 
 def _exchange(

@@ -1,4 +1,4 @@
-"""What reading an object did not understand."""
+"""Finds unknown fields in objects of the model."""
 
 from __future__ import annotations
 
@@ -9,7 +9,7 @@ from dra_core.model.devices import RawAttribute
 
 
 def unknown_parts(value: object, where: str = "") -> Iterator[str]:
-    """Places of the value where something was not understood."""
+    """Paths of unknown fields and attributes in a value of the model."""
     if isinstance(value, RawAttribute):
         yield where
     if dataclasses.is_dataclass(value):

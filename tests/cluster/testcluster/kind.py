@@ -1,0 +1,55 @@
+"""Runs kind on machines with and without Docker."""
+
+from __future__ import annotations
+
+import re
+import subprocess
+from collections.abc import Iterator
+from contextlib import contextmanager
+
+from . import build, docker_engine, driver_image, kind_images, packages
+from .progress import Progress
+
+CONFIGURATION = driver_image.ROOT / "manifests" / "kind" / "cluster.yaml"
+
+
+@contextmanager
+def variables(name: str, progress: Progress) -> Iterator[dict[str, str]]:
+    """The variables with which ``make kind-up`` and ``kubectl`` work; ``name`` is the cluster's.
+
+    If Docker is running and has the node image of ``cluster.yaml``, both are used. Otherwise a
+    Docker engine runs until the end of the block, with a node image from our builds.
+    """
+    programs = f"{build.ensure('kind', progress)}:{build.ensure('kube-1.37', progress)}"
+    if _installed():
+        yield {"KIND_CLUSTER": name, "PATH": f"{programs}:{packages.search_path()}"}
+        return
+    images = kind_images.ensure(progress)
+    with docker_engine.running(name, progress) as engine:
+        with progress.step("kind: loading its images"):
+            engine("docker", "load", f"--input={images}")
+        kubectl = engine.run / "bin" / "kubectl"
+        kubectl.parent.mkdir()
+        inside = " ".join(engine.inside)
+        program = build.result("kube-1.37") / "kubectl"
+        kubectl.write_text(f'#!/bin/sh\nexec {inside} {program} "$@"\n')
+        kubectl.chmod(0o755)
+        yield {
+            **engine.environment,
+            "PATH": f"{kubectl.parent}:{programs}:{engine.environment['PATH']}",
+            "KIND_CLUSTER": name,
+            "KIND_IMAGE": kind_images.NODE_IMAGE,
+            "KUBECONFIG": str(engine.run / "kubeconfig" / "kind"),
+            "KUBECACHEDIR": str(engine.run / "kubectl-cache"),
+            "PYTHON_VERSION": driver_image.SUITE_PYTHON,
+        }
+
+
+def _installed() -> bool:
+    """Whether Docker is running and has the node image of ``cluster.yaml``."""
+    image = re.search(r"image: (\S+)", CONFIGURATION.read_text())
+    assert image is not None
+    if not packages.program("docker"):
+        return False
+    command = ["docker", "image", "inspect", image[1]]
+    return subprocess.run(command, capture_output=True, check=False).returncode == 0

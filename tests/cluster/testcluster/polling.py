@@ -1,0 +1,45 @@
+"""Waits for changes by other processes: a port, a file, an API object."""
+
+from __future__ import annotations
+
+import time
+from collections.abc import Callable
+from typing import TypeVar
+
+from .errors import ClusterError
+
+T = TypeVar("T")
+
+
+class DeadlineExceeded(ClusterError, AssertionError):
+    """A condition was not met within the timeout."""
+
+
+def wait_for(
+    what: str,
+    condition: Callable[[], T | None],
+    timeout: float = 20.0,
+    *,
+    forgiving: tuple[type[Exception], ...] = (),
+    interval: float = 0.05,
+) -> T:
+    """Wait until ``condition`` returns a true value, and return it; times are in seconds.
+
+    Assertion and lookup errors and the types in ``forgiving`` lead to a retry, all other errors are
+    raised. Raises DeadlineExceeded with ``what`` and the last value or error.
+    """
+    not_yet: tuple[type[Exception], ...] = (AssertionError, LookupError, *forgiving)
+    end = time.monotonic() + timeout
+    pause = min(0.01, interval)
+    last: object = None
+    while True:
+        try:
+            if answer := condition():
+                return answer
+            last = answer
+        except not_yet as error:
+            last = error
+        if time.monotonic() >= end:
+            raise DeadlineExceeded(f"not within {timeout:g} s: {what}; last: {last!r}")
+        time.sleep(pause)
+        pause = min(pause * 1.5, interval)

@@ -1,0 +1,98 @@
+"""``dra demo``: as it is, without each component in turn, and with components of Kubernetes."""
+
+from __future__ import annotations
+
+import contextlib
+import os
+import subprocess
+import sys
+from collections.abc import Iterator
+from pathlib import Path
+
+import pytest
+
+from testcluster import build, fixtures
+from testcluster.polling import wait_for
+from testcluster.progress import Progress
+
+pytestmark = pytest.mark.control_plane
+
+#: The title of the step that fails without a component.
+STEPS = {
+    "kubelet": "Start a DRA driver on each node",
+    "driver": "Start a DRA driver on each node",
+    "controllers": "Create two pods",
+    "scheduler": "Create two pods",
+    "operator": "The operator evicts",
+    "fabric": "must first be attached",
+}
+
+
+@contextlib.contextmanager
+def demo(folder: Path, *options: str) -> Iterator[subprocess.Popen[str]]:
+    """A running demo with its files in ``folder``."""
+    with subprocess.Popen(
+        [sys.executable, "-m", "dra_cli", "demo", *options],
+        env={**os.environ, "TMPDIR": str(folder)},
+        stdout=subprocess.PIPE,
+        stderr=subprocess.STDOUT,
+        text=True,
+    ) as process:
+        try:
+            yield process
+        finally:
+            process.terminate()
+
+
+def finish(process: subprocess.Popen[str]) -> str:
+    output, _ = process.communicate(timeout=150)
+    return output
+
+
+def test_it_completes_all_steps_and_removes_its_files(short_path: Path) -> None:
+    with demo(short_path) as process:
+        output = finish(process)
+    assert process.returncode == 0, output
+    assert "Demo completed" in output
+    assert not list(short_path.iterdir())
+
+
+@pytest.mark.parametrize("component", STEPS)
+def test_it_fails_in_the_step_that_needs_a_missing_component(
+    component: str, short_path: Path
+) -> None:
+    with demo(short_path, f"--without={component}") as process:
+        output = finish(process)
+    assert process.returncode == 1, output
+    assert STEPS[component] in output.partition("Demo failed in")[2]
+
+
+def test_with_the_scheduler_and_the_controllers_of_kubernetes(short_path: Path) -> None:
+    programs = build.ensure("kube-1.37", Progress())
+    options = ["--without=scheduler", "--without=controllers"]
+    with demo(short_path, *options) as process, contextlib.ExitStack() as running:
+        credentials = short_path / f"dragoman-{os.getuid()}" / "demo" / "kubeconfig"
+        wait_for("the sandbox has started", credentials.exists, timeout=30)
+        for name, more in (
+            ("kube-controller-manager", "--controllers=*,-device-taint-eviction-controller"),
+            ("kube-scheduler", "--v=1"),
+        ):
+            log = running.enter_context((short_path / name).open("w"))
+            command = [str(programs / name), f"--kubeconfig={credentials}", "--leader-elect=false"]
+            started = subprocess.Popen([*command, "--secure-port=0", more], stderr=log)
+            running.enter_context(started)
+            running.callback(started.kill)
+        output = finish(process)
+    assert process.returncode == 0, output
+
+
+def test_with_the_api_server_of_kubernetes(short_path: Path, pytestconfig: pytest.Config) -> None:
+    without = ("kube-scheduler", "kube-controller-manager")
+    with fixtures._running(pytestconfig, without=without) as cluster:
+        certificate, key = cluster.authority.issue("kubelet", user="k", addresses=["127.0.0.1"])
+        both = short_path / "kubelet.pem"
+        both.write_text(certificate.read_text() + key.read_text())
+        options = [f"--kubeconfig={cluster.kubeconfig}", f"--kubelet-certificate={both}"]
+        with demo(short_path, *options) as process:
+            output = finish(process)
+    assert process.returncode == 0, output

@@ -1,0 +1,95 @@
+"""``dra devices --html`` writes a page with the data of ``-o json``, whatever its values are."""
+
+from __future__ import annotations
+
+import json
+import os
+import re
+import subprocess
+import sys
+from html.parser import HTMLParser
+from pathlib import Path
+from typing import Any
+
+import pytest
+
+from testcluster import packages
+from testcluster.errors import Unavailable
+from testcluster.progress import Progress
+
+HOSTILE = "</script><img src=x onerror=document.title='broken'><!-- $HASH \u2028 &lt;"
+#: Without them, the browser tries to reach services of its vendor.
+OFFLINE = ("--no-first-run", "--disable-background-networking", "--disable-component-update")
+
+
+class Elements(HTMLParser):
+    """The names of all elements, and the content of each script."""
+
+    def __init__(self, page: str) -> None:
+        super().__init__()
+        self.names: list[str] = []
+        self.scripts: list[str] = []
+        self.feed(page)
+
+    def handle_starttag(self, tag: str, attrs: Any) -> None:  # noqa: ARG002
+        self.names.append(tag)
+
+    def handle_data(self, data: str) -> None:
+        if self.names[-1:] == ["script"] and data.strip():
+            self.scripts.append(data)
+
+
+def devices(*arguments: str) -> str:
+    command = [sys.executable, "-m", "dra_cli", "devices", *arguments]
+    return subprocess.run(command, capture_output=True, text=True, check=True).stdout
+
+
+@pytest.fixture
+def slices(tmp_path: Path) -> Path:
+    """Two nodes; a device has an attribute with HTML."""
+    items = []
+    for node, model in (("node-1", "A100"), ("node-2", HOSTILE)):
+        pool = {"name": node, "generation": 1, "resourceSliceCount": 1}
+        device = {"name": f"gpu-{node}", "attributes": {"model": {"string": model}}}
+        spec = {"driver": "gpu.example.com", "pool": pool, "nodeName": node, "devices": [device]}
+        kind = {"apiVersion": "resource.k8s.io/v1", "kind": "ResourceSlice"}
+        items.append({**kind, "metadata": {"name": node}, "spec": spec})
+    file = tmp_path / "slices.json"
+    file.write_text(json.dumps({"apiVersion": "v1", "kind": "List", "items": items}))
+    return file
+
+
+def test_the_page_has_the_data_of_json(slices: Path, tmp_path: Path) -> None:
+    page = tmp_path / "page.html"
+    assert devices("-f", str(slices), f"--html={page}") == ""
+    elements = Elements(page.read_text())
+    data, _ = elements.scripts
+    assert json.loads(data) == json.loads(devices("-f", str(slices), "-ojson"))
+    assert json.loads(data)["devices"][1]["attributes"]["model"] == HOSTILE
+    assert "img" not in elements.names
+
+
+@pytest.mark.slow
+def test_a_browser_shows_and_searches_the_page(slices: Path, tmp_path: Path) -> None:
+    try:
+        packages.ensure(packages.FOR_PAGES, Progress())
+    except Unavailable as reason:
+        pytest.skip(str(reason))
+    page = tmp_path / "page.html"
+    devices("-f", str(slices), f"--html={page}")
+    command = ["chromium", "--headless", "--disable-gpu", *OFFLINE, f"--user-data-dir={tmp_path}"]
+    command += ["--no-sandbox"] if os.geteuid() == 0 else []
+
+    def shown(search: str) -> tuple[list[str], str]:
+        """The nodes that the page shows, and its title."""
+        url = f"{page.as_uri()}#{search}"
+        done = subprocess.run(
+            [*command, "--dump-dom", url], capture_output=True, text=True, timeout=120, check=True
+        )
+        nodes = re.findall(r'<button class="node" title="([^"]*)">', done.stdout)
+        return nodes, re.findall("<title>(.*)</title>", done.stdout)[0]
+
+    title = "Devices of the cluster"
+    assert shown("") == (["node-1", "node-2"], title)
+    assert shown("A100%20free") == (["node-1"], title)
+    assert shown("onerror") == (["node-2"], title)

@@ -1,0 +1,193 @@
+"""``dra devices`` lists as free what the scheduler still allocates."""
+
+from __future__ import annotations
+
+import json
+import re
+import signal
+import subprocess
+import sys
+from pathlib import Path
+from typing import Any
+
+import pytest
+
+from dra_testing import operator_harness
+from dra_testing.scheduling_harness import RESOURCES, Harness, from_template
+from testcluster.cluster import Cluster
+from testcluster.polling import wait_for
+
+pytestmark = [pytest.mark.control_plane, pytest.mark.sandbox]
+
+ANYWHERE: dict[str, Any] = {"tolerations": [{"operator": "Exists"}]}
+
+
+def device(name: str, gpu_memory: str = "", **fields: Any) -> dict[str, Any]:
+    """A device; with ``gpu_memory`` it is a part of a GPU."""
+    counters = {"counterSet": "gpu", "counters": {"memory": {"value": gpu_memory}}}
+    consumed = {"consumesCounters": [counters]} if gpu_memory else {}
+    return {"name": name, "attributes": {"id": {"string": name}}, **consumed, **fields}
+
+
+def publish(harness: Harness, node: str) -> None:
+    pool = {"name": node, "generation": 1, "resourceSliceCount": 2}
+    counters = {"name": "gpu", "counters": {"memory": {"value": "80Gi"}}}
+    spec = {"driver": harness.driver, "pool": pool, "nodeName": node, "sharedCounters": [counters]}
+    body = {"metadata": {"name": f"{node}-counters"}, "spec": spec}
+    harness.api("POST", f"{RESOURCES}/resourceslices", body)
+    harness.slice(
+        node,
+        device("plain"),
+        device("spare"),
+        device("broken", taints=[{"key": "failed", "effect": "NoSchedule"}]),
+        device("nic", allowMultipleAllocations=True, capacity={"ports": {"value": "8"}}),
+        device("whole", "80Gi"),
+        device("half-1", "40Gi"),
+        device("half-2", "40Gi"),
+        pool=pool,
+    )
+
+
+def run(cluster: Cluster, *arguments: str) -> str:
+    command = [sys.executable, "-m", "dra_cli", "devices", f"--kubeconfig={cluster.kubeconfig}"]
+    return subprocess.run([*command, *arguments], capture_output=True, text=True, check=True).stdout
+
+
+def test_free_devices_are_those_that_the_scheduler_allocates(control_plane: Cluster) -> None:
+    harness = Harness(control_plane.api)
+    publish(harness, harness.node())
+
+    driver = f"--driver={harness.driver}"
+
+    def in_state(state: str) -> set[str]:
+        found = json.loads(run(control_plane, driver, "-o", "json"))["devices"]
+        return {item["device"] for item in found if item["state"] == state}
+
+    def create(pod: str, expression: str = "true", **exactly: Any) -> None:
+        request = harness.request(selectors=[{"cel": {"expression": expression}}], **exactly)
+        harness.template(pod, request)
+        harness.pod(pod, from_template(pod), **ANYWHERE)
+
+    for name, exactly in {
+        "plain": {},
+        "half-1": {},
+        "nic": {"capacity": {"requests": {"ports": "3"}}},
+    }.items():
+        create(name, f"device.attributes['{harness.driver}'].id == '{name}'", **exactly)
+        harness.wait_scheduled(name)
+    wait_for("all are in use", lambda: in_state("used") == {"plain", "half-1"})
+    assert [" ".join(line.split()[2:]) for line in run(control_plane, driver).splitlines()[1:]] == [
+        f"plain used {harness.name}/plain",
+        "spare free",
+        "broken tainted failed:NoSchedule",
+        f"nic shared {harness.name}/nic ports 5 of 8 left",
+        f"whole blocked memory of gpu is used up by pod {harness.name}/half-1",
+        f"half-1 used {harness.name}/half-1",
+        "half-2 free",
+        "2 free, 1 shared, 2 used, 1 tainted, 1 blocked",
+    ]
+
+    assert in_state("free") == {"spare", "half-2"}
+    for number in (1, 2):
+        create(f"more-{number}")
+        harness.wait_scheduled(f"more-{number}")
+    create("too-many")
+    harness.wait_unschedulable("too-many")
+    assert in_state("free") == set()
+
+
+def test_a_device_is_attached_when_its_binding_conditions_are_true(control_plane: Cluster) -> None:
+    harness = Harness(control_plane.api)
+    node, driver = harness.node(), f"--driver={harness.driver}"
+    harness.slice(node, device("far", bindingConditions=["Up"], bindingFailureConditions=["Down"]))
+    harness.claim("c", harness.request())
+    harness.pod("p", {"name": "c", "resourceClaimName": "c"}, **ANYWHERE)
+    wait_for("it is allocated", lambda: "/p  not attached yet" in run(control_plane, driver))
+    up = {
+        "type": "Up",
+        "status": "True",
+        "reason": "Up",
+        "lastTransitionTime": "2026-01-01T00:00:00Z",
+    }
+    entry = {"driver": harness.driver, "pool": node, "device": "far", "conditions": [up]}
+    path = f"{RESOURCES}/namespaces/{harness.name}/resourceclaims/c/status"
+    harness.api("PATCH", path, {"status": {"devices": [entry]}})
+    assert "/p  attached" in run(control_plane, driver)
+
+
+def test_changes_are_printed_until_it_is_interrupted(control_plane: Cluster) -> None:
+    harness = Harness(control_plane.api)
+    node = harness.node()
+    harness.slice(node, "gpu-0", "gpu-1")
+    harness.template("one", harness.request())
+    # Programs that a shell starts in the background ignore SIGINT, and so do those they start.
+    command = ["env", "--default-signal=INT", sys.executable, "-m", "dra_cli", "devices", "--watch"]
+    command += [f"--driver={harness.driver}", f"--kubeconfig={control_plane.kubeconfig}"]
+    with subprocess.Popen(command, stdout=subprocess.PIPE, text=True) as process:
+        output = iter(process.stdout or ())
+
+        def line() -> list[str]:
+            return next(output).split()[2:]
+
+        assert [line() for _ in range(3)][1:] == [["gpu-0", "free"], ["gpu-1", "free"]]
+        harness.pod("train", from_template("one"), **ANYWHERE)
+        device, *rest = line()
+        assert rest == ["used", f"{harness.name}/train"]
+        harness.delete_pod("train")
+        assert line() == [device, "free"]
+        harness.api("DELETE", f"{RESOURCES}/resourceslices/{node}-slice")
+        assert sorted([line(), line()]) == [["gpu-0", "removed"], ["gpu-1", "removed"]]
+        process.send_signal(signal.SIGINT)
+        assert process.wait(10) == 130
+
+
+def test_the_operator_exports_the_same_numbers(control_plane: Cluster, tmp_path: Path) -> None:
+    harness = Harness(control_plane.api)
+    driver, namespace = harness.driver, harness.name
+    publish(harness, harness.node())
+
+    def create(pod: str, device: str, capacity: Any = None, **spec: Any) -> None:
+        selector = {"cel": {"expression": f"device.attributes['{driver}'].id == '{device}'"}}
+        harness.template(pod, harness.request(selectors=[selector], capacity=capacity))
+        harness.pod(pod, from_template(pod), **ANYWHERE, **spec)
+
+    flags = ("--mode=observe", "--no-leader-election")
+    account = control_plane.kubeconfig
+    with operator_harness.running(None, tmp_path / "log", *flags, account=account) as operator:
+
+        def exported(metric: str, labels: str) -> dict[str, int]:
+            """The values of a metric by the one label that is not in ``labels``."""
+            text = operator.get("/metrics")[1].replace(labels, "").replace(",", "")
+            found = re.findall(
+                rf'^dra_operator_{metric}{{\w+="([^"]*)"}} (\d+)$', text, re.MULTILINE
+            )
+            return {label: int(value) for label, value in found}
+
+        def agrees(**expected: int) -> bool:
+            listed = json.loads(run(control_plane, f"--driver={driver}", "-o", "json"))
+            assert {name: count for name, count in listed["totals"].items() if count} == expected
+            assert exported("devices", f'driver="{driver}"') == listed["totals"]
+            used = sum(bool(item["claims"]) for item in listed["devices"])
+            in_use = exported("devices_in_use", f'namespace="{namespace}"')
+            assert in_use == ({driver: used} if used else {})
+            return True
+
+        def pending() -> dict[str, int]:
+            return exported("claims_pending", f'namespace="{namespace}"')
+
+        wait_for("nothing is in use", lambda: agrees(free=6, tainted=1))
+        create("nic", "nic", {"requests": {"ports": "3"}})
+        for device in ("plain", "half-1"):
+            create(device, device)
+            harness.wait_scheduled(device)
+        wait_for("some are in use", lambda: agrees(free=2, shared=1, used=2, tainted=1, blocked=1))
+        create("gated", "plain", schedulingGates=[{"name": "example.com/later"}])
+        create("waits", "plain")
+        wait_for("one claim is pending", lambda: pending() == {driver: 1})
+        harness.delete_pod("plain")
+        harness.delete_pod("half-1")
+        wait_for("none is pending", lambda: pending() == {})
+        wait_for("a device is free again", lambda: agrees(free=4, shared=1, used=1, tainted=1))
+        assert operator.stop() == 0
+        records = operator.records()
+        assert not [r for r in records if r.get("level") == "error" or "invalid" in r["event"]]

@@ -1,0 +1,131 @@
+"""``dra lint`` on the files of a repository: unreadable files do not hide errors in others."""
+
+from __future__ import annotations
+
+import json
+import os
+import subprocess
+import sys
+from pathlib import Path
+from typing import Any
+
+import pytest
+
+BAD_NAME = """\
+apiVersion: resource.k8s.io/v1
+kind: DeviceClass
+metadata: {name: Gpu_1}
+spec: {}
+"""
+WORKFLOW = "name: test\non: {push: {branches: [main]}}\njobs: {}\n"
+HELM = "{{- if .Values.gpu }}\nkind: DeviceClass\nmetadata: {name: {{ .Values.gpu }}}\n{{- end }}\n"
+
+
+def lint(folder: Path, *arguments: str) -> subprocess.CompletedProcess[str]:
+    command = [sys.executable, "-m", "dra_cli", "lint", "-f", ".", *arguments]
+    return subprocess.run(
+        command, cwd=folder, capture_output=True, text=True, timeout=60, check=False
+    )
+
+
+def write(folder: Path, **files: str | bytes) -> None:
+    for name, content in files.items():
+        data = content.encode() if isinstance(content, str) else content
+        (folder / f"{name}.yaml").write_bytes(data)
+
+
+def test_a_repository_with_workflows_and_charts(tmp_path: Path) -> None:
+    for name in (".github/workflows", "charts/gpu/templates", "deploy"):
+        (tmp_path / name).mkdir(parents=True)
+    write(tmp_path / ".github" / "workflows", ci=WORKFLOW)
+    write(tmp_path / "charts" / "gpu" / "templates", gpu=HELM)
+    write(tmp_path / "deploy", patch="- {op: remove, path: /spec}", empty="", gpu=BAD_NAME)
+    done = lint(tmp_path)
+    assert done.returncode == 2
+    assert "deploy/gpu.yaml:3: error: DeviceClass Gpu_1: metadata.name: " in done.stdout
+    (unreadable,) = [line for line in done.stderr.splitlines() if line.startswith("dra: ")]
+    assert unreadable.startswith("dra: charts/gpu/templates/gpu.yaml: ")
+    assert "it looks like a template: render it first" in unreadable
+    report = json.loads(lint(tmp_path, "-o", "json").stdout)
+    assert (report["unreadable"], len(report["findings"])) == (
+        [unreadable.removeprefix("dra: ")],
+        1,
+    )
+
+
+@pytest.mark.parametrize(
+    "pattern", ["templates", "charts/*/templates/", "**/templates/**", "charts", "bad.yaml"]
+)
+def test_excluded_files_are_not_read(tmp_path: Path, pattern: str) -> None:
+    (tmp_path / "charts" / "gpu" / "templates").mkdir(parents=True)
+    write(tmp_path / "charts" / "gpu" / "templates", bad=HELM)
+    write(tmp_path, gpu=BAD_NAME)
+    assert lint(tmp_path).returncode == 2
+    done = lint(tmp_path, "--exclude", pattern)
+    assert (done.returncode, done.stdout.count("Gpu_1: metadata.name")) == (1, 1)
+
+
+UNREADABLE: dict[str, Any] = {
+    "no YAML": lambda path: path.write_text("a: ["),
+    "Latin-1": lambda path: path.write_bytes("a: ü".encode("latin-1")),
+    "too large": lambda path: os.truncate(path, 2**40) if path.touch() is None else None,
+    "a link to itself": lambda path: path.symlink_to(path),
+    "a link to nothing": lambda path: path.symlink_to("/nowhere"),
+}
+
+
+@pytest.mark.parametrize("kind", UNREADABLE)
+def test_errors_name_unreadable_files(tmp_path: Path, kind: str) -> None:
+    UNREADABLE[kind](tmp_path / "a.yaml")
+    write(tmp_path, b=BAD_NAME)
+    done = lint(tmp_path)
+    assert done.returncode == 2
+    assert done.stderr.startswith("dra: a.yaml: ")
+    assert "b.yaml:3: error: DeviceClass Gpu_1: metadata.name" in done.stdout
+
+
+def test_pipes_and_links_to_folders_are_ignored(tmp_path: Path) -> None:
+    os.mkfifo(tmp_path / "pipe.yaml")
+    (tmp_path / "again").symlink_to(tmp_path)
+    (tmp_path / "folder.yaml").mkdir()
+    write(tmp_path, b=BAD_NAME)
+    done = lint(tmp_path)
+    assert (done.returncode, done.stdout.count("\n")) == (1, 1)
+
+
+@pytest.mark.parametrize("broken", ["a: [", "a: {{ .Values.x }}", "a: 1\na: 2", "a: \0", "\tb: 1"])
+def test_documents_around_an_invalid_one_are_checked(tmp_path: Path, broken: str) -> None:
+    write(tmp_path, a="---\n".join([BAD_NAME, f"{broken}\n", BAD_NAME.replace("Gpu_1", "Gpu_2")]))
+    done = lint(tmp_path)
+    assert done.returncode == 2
+    lines = (tmp_path / "a.yaml").read_text().splitlines()
+    last = next(number for number, line in enumerate(lines, start=1) if "Gpu_2" in line)
+    assert "a.yaml:3: error: DeviceClass Gpu_1: metadata.name" in done.stdout
+    assert f"a.yaml:{last}: error: DeviceClass Gpu_2: metadata.name" in done.stdout
+    assert done.stderr.startswith("dra: a.yaml, document 2: ")
+
+
+@pytest.mark.parametrize("encoding", ["utf-8-sig", "utf-16"])
+def test_byte_order_marks_and_windows_line_ends(tmp_path: Path, encoding: str) -> None:
+    """kubectl reads them as well."""
+    write(tmp_path, a=BAD_NAME.replace("\n", "\r\n").encode(encoding))
+    assert "DeviceClass Gpu_1: metadata.name" in lint(tmp_path).stdout
+
+
+def test_json_with_tabs_and_escapes_and_several_objects(tmp_path: Path) -> None:
+    data = {"apiVersion": "resource.k8s.io/v1", "kind": "DeviceClass"}
+    objects = [{**data, "metadata": {"name": f"{name}_😀"}, "spec": {}} for name in "ab"]
+    (tmp_path / "a.json").write_text("\n".join(json.dumps(o, indent="\t") for o in objects))
+    done = lint(tmp_path)
+    assert done.returncode == 1
+    assert done.stdout.count("DeviceClass") == 2
+    assert "error: DeviceClass b_😀: metadata.name" in done.stdout
+
+
+def test_other_paths_are_checked_if_one_does_not_exist(tmp_path: Path) -> None:
+    write(tmp_path, a=BAD_NAME)
+    (tmp_path / "empty").mkdir()
+    done = lint(tmp_path, "-f", "nowhere", "-f", "empty")
+    assert (done.returncode, done.stdout.count("Gpu_1: metadata.name")) == (2, 1)
+    assert "dra: nowhere: No such file or directory\n" in done.stderr
+    assert "dra: empty: contains no files with suffix .yaml" in done.stderr

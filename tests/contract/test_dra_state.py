@@ -1,0 +1,149 @@
+"""``dra state`` reads and repairs what a driver has left on its node."""
+
+from __future__ import annotations
+
+from collections.abc import Callable, Iterator, Mapping
+from pathlib import Path
+from typing import TYPE_CHECKING
+
+import pytest
+
+from dra_cli import app
+from dra_testing.driver_process import DriverProcess
+from dra_testing.prepared_claims import Claim, Node
+from testcluster.polling import wait_for
+
+if TYPE_CHECKING:
+    from testcluster.cluster import Cluster
+
+pytestmark = pytest.mark.sandbox
+
+Run = Callable[..., tuple[int, list[str]]]
+
+
+@pytest.fixture
+def node(
+    short_path: Path, control_plane: Cluster, start_driver: Callable[..., DriverProcess]
+) -> Iterator[Node]:
+    made = Node(short_path, control_plane, start_driver)
+    yield made
+    made.claims.delete_all()
+
+
+@pytest.fixture
+def run(node: Node, capsys: pytest.CaptureFixture[str]) -> Run:
+    """Runs a command of ``dra state``; returns its exit status and the lines of its output."""
+
+    def run(command: str, *arguments: str) -> tuple[int, list[str]]:
+        folders = [str(node.harness.plugin_dir), f"--cdi-dir={node.harness.cdi}"]
+        status = app.main(["state", command, *folders, *arguments])
+        output, errors = capsys.readouterr()
+        return status, (output + errors).splitlines()
+
+    return run
+
+
+def contents(node: Node) -> Mapping[Path, bytes]:
+    folders = (node.harness.plugin_dir, node.harness.cdi)
+    return {p: p.read_bytes() for folder in folders for p in folder.rglob("*") if p.is_file()}
+
+
+def title(claim: Claim) -> str:
+    return f"claim default/{claim[1]} (UID {claim[2]})"
+
+
+@pytest.mark.case("CKPT-04")
+def test_damaged_files_are_reported_and_repaired_as_by_the_driver(node: Node, run: Run) -> None:
+    intact, without_cdi_file, damaged = claims = [node.claim(f"plain-{n}") for n in range(3)]
+    driver = node.start()
+    names = [node.device_ids(claim) for claim in claims]
+    assert run("verify") == (0, ["3 claims, 0 with a problem"])
+    driver.stop()
+    node.harness.cdi_file(without_cdi_file[2]).unlink()
+    record = node.harness.record(damaged[2])
+    record.write_bytes(record.read_bytes()[:-9])
+    before = contents(node)
+
+    status, listed = run("inspect")
+    assert status == 0
+    assert [f"default/{intact[1]}", intact[2], "prepared", f"{node.harness.node}/plain-0"] in [
+        line.split() for line in listed
+    ]
+    status, problems = run("verify")
+    assert status == 1
+    assert f"{title(without_cdi_file)}: its CDI file is missing or damaged" in str(problems)
+    assert f"{damaged[2]}.json cannot be used: its checksum is wrong" in str(problems)
+    assert problems[-1] == "3 claims, 2 with a problem"
+    assert run("repair")[1][-1] == "nothing was changed; to do this, add --yes"
+    assert contents(node) == before
+
+    assert run("repair", "--yes")[1][-1] == "done"
+
+    assert node.harness.cdi_file(without_cdi_file[2]).exists()
+    (problem, _) = run("verify")[1]
+    assert problem.startswith(f"claim with UID {damaged[2]}: its record is lost; the driver reads")
+    node.start()
+    wait_for("the driver repairs the rest", lambda: run("verify")[0] == 0)
+    assert [node.device_ids(claim) for claim in claims] == names
+    assert node.harness.calls().count(f"prepare {without_cdi_file[2]}") == 1
+
+
+def test_the_devices_of_a_forgotten_claim_become_free_beside_a_running_driver(
+    node: Node, run: Run
+) -> None:
+    forgotten, other, waiting = node.claim("plain-0"), node.claim("plain-1"), node.claim("plain-0")
+    node.start()
+    assert [node.prepare(claim) for claim in (forgotten, other)] == ["", ""]
+    assert "is in use on this node" in node.prepare(waiting)
+    before = contents(node)
+    assert title(forgotten) in run("repair", f"--forget={forgotten[2]}")[1][0]
+    assert contents(node) == before
+    assert run("repair", "--forget=unknown", "--yes")[0] == 2
+
+    assert run("repair", f"--forget={forgotten[2]}", "--yes")[1][-1] == "done"
+
+    wait_for("the device is free", lambda: node.prepare(waiting) == "")
+    assert not [name for name in node.files() if forgotten[2] in name]
+
+
+def test_no_cdi_file_is_written_with_device_numbers_from_before_a_reboot(
+    node: Node, run: Run
+) -> None:
+    claim = node.claim("plain-0")
+    driver = node.start()
+    assert node.prepare(claim) == ""
+    driver.stop()
+    node.reboot()
+
+    assert run("repair", "--yes") == (0, ["nothing to repair"])
+
+    assert not node.harness.cdi_file(claim[2]).exists()
+    assert "the driver prepares it again" in run("verify")[1][0]
+
+
+def test_two_claims_with_the_same_device_are_reported(node: Node, run: Run) -> None:
+    first, second = node.claim("plain-0"), node.claim("plain-0")
+    driver = node.start()
+    assert node.prepare(first) == ""
+    driver.stop()
+    kept = contents(node)
+    driver = node.start()
+    assert node.unprepare(first) == ""
+    assert node.prepare(second) == ""
+    driver.stop()
+    for path in (node.harness.record(first[2]), node.harness.cdi_file(first[2])):
+        path.write_bytes(kept[path])  # as from a backup
+
+    status, problems = run("verify")
+
+    assert status == 1
+    shared = f"default/{second[1]} has device {node.harness.node}/plain-0, too"
+    assert any(line.startswith(f"{title(first)}: claim {shared}") for line in problems)
+
+
+def test_another_folder_is_refused(tmp_path: Path, capsys: pytest.CaptureFixture[str]) -> None:
+    folder = tmp_path / "gpu.example.com"
+    folder.mkdir()
+    assert app.main(["state", "verify", str(folder)]) == 2
+    assert "has no folder 'claims'; use the folder of a driver" in capsys.readouterr().err
+    assert list(folder.iterdir()) == []

@@ -1,0 +1,339 @@
+"""``dra drain`` and DeviceMaintenances, with the operator's own permissions and mode observe.
+
+Scheduler and controllers are those of the control plane, with its device taint eviction controller.
+The kubelets are those of the sandbox.
+"""
+
+from __future__ import annotations
+
+import contextlib
+import subprocess
+import sys
+from collections.abc import Iterator
+from pathlib import Path
+from typing import Any
+
+import pytest
+
+from dra_core.claims.maintenance import KIND, PATH, TAINT_KEY
+from dra_sandbox.sandbox import Sandbox
+from dra_testing import operator_harness
+from dra_testing.scheduling_harness import RESOURCES, Harness, from_template, pod_spec
+from testcluster import fixtures
+from testcluster.cluster import Cluster
+from testcluster.errors import ApiError
+from testcluster.polling import wait_for
+
+pytestmark = pytest.mark.control_plane
+
+JSON = dict[str, Any]
+GPUS = 20
+#: Seconds. The garbage collector of Kubernetes looks for new resources twice a minute.
+LONG = 120.0
+
+
+@contextlib.contextmanager
+def installed(config: pytest.Config, folder: Path, **options: Any) -> Iterator[Cluster]:
+    with fixtures._running(config, **options) as cluster:
+        operator_harness.install(cluster)
+        with Sandbox.start(
+            fixtures.unique_name("m"),
+            without=("scheduler", "controllers"),
+            kubeconfig=cluster.kubeconfig,
+        ) as nodes:
+            for node in nodes.nodes:
+                nodes.run_driver(node, "gpu", {"count": str(GPUS)})
+            flags = "--mode=observe", "--no-leader-election"
+            with operator_harness.running(cluster, folder / "operator.log", *flags) as operator:
+                operator.wait_for("caches synced", timeout=LONG)
+                slices = f"{RESOURCES}/resourceslices"
+                wait_for("slices", lambda: len(cluster.api("GET", slices)["items"]) == 2, LONG)
+                yield cluster
+                assert not operator.events("unexpected error")
+
+
+@pytest.fixture(scope="module")
+def cluster(
+    pytestconfig: pytest.Config, tmp_path_factory: pytest.TempPathFactory
+) -> Iterator[Cluster]:
+    with installed(pytestconfig, tmp_path_factory.mktemp("maintenance")) as made:
+        yield made
+
+
+class Admin(Harness):
+    """Runs pods on node-1 in a new namespace, and drains their devices."""
+
+    def __init__(self, cluster: Cluster) -> None:
+        super().__init__(cluster.api)
+        self.cluster = cluster
+        self.pods_path = f"/api/v1/namespaces/{self.name}/pods"
+        self.deployment = f"/apis/apps/v1/namespaces/{self.name}/deployments"
+        self.budgets = f"/apis/policy/v1/namespaces/{self.name}/poddisruptionbudgets"
+        gpus = [{"cel": {"expression": "device.driver == 'gpu.example.com'"}}]
+        self.api("PATCH", f"{RESOURCES}/deviceclasses/{self.driver}", {"spec": {"selectors": gpus}})
+
+    def deploy(self, replicas: int, claim: dict[str, str] | None = None) -> set[str]:
+        self.api("PATCH", "/api/v1/nodes/node-2", {"spec": {"unschedulable": True}})
+        spec = pod_spec(claim or from_template(self.template("gpu", self.request())))
+        spec["nodeSelector"] = {"kubernetes.io/hostname": "node-1"} if claim else {}
+        template = {"metadata": {"labels": {"app": "a"}}, "spec": spec}
+        spec = {"replicas": replicas, "selector": {"matchLabels": {"app": "a"}}}
+        body = {"metadata": {"name": "a"}, "spec": spec | {"template": template}}
+        self.api("POST", self.deployment, body)
+        self.wait_running(replicas)
+        self.api("PATCH", "/api/v1/nodes/node-2", {"spec": {"unschedulable": False}})
+        return self.running_on("node-1")
+
+    def wait_running(self, count: int) -> None:
+        wait_for(f"{count} pods run", lambda: sum(map(is_available, self.pods())) == count, LONG)
+
+    def running_on(self, node: str) -> set[str]:
+        pods = filter(is_available, self.pods())
+        return {pod["metadata"]["name"] for pod in pods if pod["spec"]["nodeName"] == node}
+
+    def budget(self, unavailable: int) -> None:
+        selector = {"matchExpressions": [{"key": "app", "operator": "In", "values": ["a", "b"]}]}
+        body = {
+            "apiVersion": "policy/v1",
+            "kind": "PodDisruptionBudget",
+            "metadata": {"name": "keep"},
+            "spec": {"maxUnavailable": unavailable, "selector": selector},
+        }
+        self.api("PATCH", f"{self.budgets}/keep?fieldManager=tests", body, patch="apply")
+
+    def maintain(self, name: str, *devices: dict[str, str], **spec: Any) -> None:
+        body = {**KIND, "metadata": {"name": name}, "spec": {"devices": devices, **spec}}
+        self.api("POST", PATH, body)
+
+    def wait_status(self, name: str, *texts: str, **fields: Any) -> None:
+        def probe() -> bool:
+            status = self.api("GET", f"{PATH}/{name}")["status"]
+            assert fields.items() <= status.items(), status
+            assert all(text in str(status) for text in texts), status
+            return True
+
+        wait_for(f"{name} reports {texts} {fields}", probe, LONG, interval=0.2)
+
+    def tainted(self) -> list[str]:
+        rules = self.api("GET", f"{RESOURCES}/devicetaintrules")["items"]
+        own = (rule["spec"] for rule in rules if rule["spec"]["taint"]["key"] == TAINT_KEY)
+        return sorted(spec["deviceSelector"]["device"] for spec in own)
+
+    def dra(self, *arguments: str, status: int = 0) -> str:
+        command = [sys.executable, "-m", "dra_cli", *arguments]
+        command.append(f"--kubeconfig={self.cluster.kubeconfig}")
+        done = subprocess.run(command, capture_output=True, text=True, timeout=240, check=False)
+        assert done.returncode == status, done.stdout + done.stderr
+        return done.stdout + done.stderr
+
+    def close(self) -> None:
+        self.api("DELETE", PATH)
+        self.api("DELETE", self.deployment)
+        self.api("DELETE", f"{RESOURCES}/resourceslices?fieldSelector=spec.driver={self.driver}")
+
+        def is_clean() -> bool:
+            claims = self.api("GET", f"{RESOURCES}/resourceclaims")["items"]
+            return not self.tainted() and not any(c["status"].get("allocation") for c in claims)
+
+        wait_for("all devices are free", is_clean, LONG, interval=0.2)
+
+
+def is_available(pod: JSON) -> bool:
+    return pod["status"]["phase"] == "Running" and "deletionTimestamp" not in pod["metadata"]
+
+
+@pytest.fixture
+def admin(cluster: Cluster) -> Iterator[Admin]:
+    with contextlib.closing(Admin(cluster)) as made:
+        yield made
+
+
+def drain_within_budget(admin: Admin, pods: int) -> None:
+    admin.deploy(pods)
+    admin.budget(2)
+    before = admin.api("GET", admin.pods_path)
+    available = {pod["metadata"]["name"]: is_available(pod) for pod in before["items"]}
+    version = before["metadata"]["resourceVersion"]
+    printed = admin.dra("drain", "--node=node-1")
+    assert printed.endswith(f"Done: {GPUS} devices drained\n")
+    admin.wait_running(pods)
+    assert len(admin.running_on("node-2")) == pods
+    query = {"watch": "1", "resourceVersion": version, "timeoutSeconds": "2"}
+    counts = []
+    for event in admin.cluster.client.ok("GET", admin.pods_path, **query):
+        pod = event["object"]
+        available[pod["metadata"]["name"]] = event["type"] != "DELETED" and is_available(pod)
+        counts.append(sum(available.values()))
+    assert pods - 2 <= min(counts) < counts[-1] == pods
+    assert admin.events("DeviceMaintenanceEviction")
+
+
+def test_twenty_pods_move_without_exceeding_their_budget(admin: Admin) -> None:
+    drain_within_budget(admin, GPUS)
+    assert f"{GPUS} free, {GPUS} used" not in admin.dra("devices")
+    admin.dra("undrain", "--node=node-1")
+    assert f"{GPUS} free, {GPUS} used" in admin.dra("devices")
+
+
+@pytest.mark.sandbox
+def test_a_dry_run_changes_nothing_and_a_drain_can_be_cancelled(admin: Admin) -> None:
+    pods = admin.deploy(4)
+    printed = admin.dra("drain", "--node=node-1", "--dry-run")
+    assert f"would drain {GPUS} devices with 4 pods" in printed
+    assert all(f"{name}: would be evicted" in printed for name in pods)
+    assert (admin.tainted(), admin.api("GET", PATH)["items"]) == ([], [])
+    assert admin.running_on("node-1") == pods
+
+    admin.budget(2)
+    admin.maintain("all", {"driver": "gpu.example.com"})  # no device is left for new pods
+    admin.wait_status("all", "disruption budget keep needs 2 healthy pods", pods=2)
+    admin.dra("undrain", "--name=all")
+    assert admin.tainted() == []
+    admin.wait_running(4)
+    assert len(admin.running_on("node-1") & pods) == 2
+
+
+def test_kubernetes_deletes_the_remaining_pods_at_the_deadline(admin: Admin) -> None:
+    (pod,) = admin.deploy(1)
+    admin.budget(0)
+    device = admin.devices(pod)["gpu"]
+    assert f"2 devices are named '{device}'" in admin.dra("drain", device, status=2)
+    admin.dra("drain", device, "--node=node-1", "--timeout=1s", status=1)
+    (created,) = admin.api("GET", PATH)["items"]
+    admin.wait_status(created["metadata"]["name"], "disruption budget keep", phase="Draining")
+    assert "configured" in admin.dra("drain", f"node-1/{device}", "--deadline=2s")
+    assert pod not in admin.running_on("node-1")
+    wait_for("only NoSchedule is left", lambda: admin.tainted() == [device])
+
+
+def test_pods_that_share_a_claim_are_evicted_together_and_only_once(admin: Admin) -> None:
+    admin.claim("shared", admin.request())
+    pods = admin.deploy(3, {"name": "gpu", "resourceClaimName": "shared"})
+    admin.budget(2)
+    admin.maintain("m", {"pool": "node-1"}, maxTerminating=2)
+    admin.wait_status("m", "3 pods of claim", "raise it to 3")
+    admin.api("PATCH", f"{PATH}/m", {"spec": {"maxTerminating": 3}})
+    admin.wait_status("m", "PodDisruptionBudget keep allows 2 of 3 evictions")
+    assert admin.running_on("node-1") == pods
+
+    # Keeps the claim allocated until the new pods have it, as a slow shutdown would.
+    claim = f"{RESOURCES}/namespaces/{admin.name}/resourceclaims/shared/status"
+    other = {"apiGroup": "example.com", "resource": "others", "name": "other", "uid": "other"}
+    admin.api("PATCH", claim, {"status": {"reservedFor": [other]}}, patch="strategic")
+    admin.budget(3)
+    admin.wait_status("m", "scale the workload to zero", pods=3, evicting=[])
+    assert not admin.running_on("node-1") & pods
+    removed = {"uid": "other", "$patch": "delete"}
+    admin.api("PATCH", claim, {"status": {"reservedFor": [removed]}}, patch="strategic")
+    admin.api("PATCH", f"{admin.deployment}/a", {"spec": {"replicas": 0}})
+    admin.wait_status("m", phase="Done")
+
+
+def test_a_pod_that_tolerates_the_taint_is_reported(admin: Admin) -> None:
+    request = admin.request(tolerations=[{"operator": "Exists"}])
+    pods = admin.deploy(1, from_template(admin.template("any", request)))
+    admin.maintain("m", {"node": "node-1"})
+    admin.wait_status("m", "tolerates the taint", phase="Draining")
+    assert admin.running_on("node-1") == pods
+
+
+@pytest.mark.sandbox
+def test_devices_come_and_go_under_two_maintenances(admin: Admin) -> None:
+    admin.maintain("typo", {"expression": "device.drivr == 'a'"})
+    old = f"device.attributes['{admin.driver}'].firmware == 1"
+    admin.maintain("old", {"driver": admin.driver, "expression": old})
+    admin.wait_status("typo", "spec.devices[0].expression", phase="Refused")
+    admin.wait_status("old", "no device matches", phase="Pending")
+    devices = [{"name": f"v{n}", "attributes": {"firmware": {"int": n}}} for n in (1, 2)]
+    admin.slice("node-1", *devices, "unknown")
+    admin.wait_status("old", "no such key: firmware", "1 device drained", phase="Pending")
+    admin.api("PATCH", f"{RESOURCES}/resourceslices/node-1-slice", {"spec": {"devices": devices}})
+    admin.wait_status("old", phase="Done", devices=1)
+    admin.dra("drain", "v1")
+    assert "1 maintenance" in admin.dra("devices")
+    admin.api("DELETE", f"{RESOURCES}/resourceslices/node-1-slice")
+    assert "dra undrain --name old" in admin.dra("undrain", "v1", status=1)
+    assert admin.tainted() == ["v1"]
+
+
+def test_a_device_in_use_is_drained_although_it_is_not_published(admin: Admin) -> None:
+    own = [{"cel": {"expression": f"device.driver == '{admin.driver}'"}}]
+    admin.api("PATCH", f"{RESOURCES}/deviceclasses/{admin.driver}", {"spec": {"selectors": own}})
+    admin.slice("node-1", "failed")
+    admin.pod(
+        "p", from_template(admin.template("t", admin.request())), terminationGracePeriodSeconds=0
+    )
+    admin.wait_scheduled("p")
+    parts = [{"counterSet": "gpu", "counters": {"memory": {"value": "1"}}}]
+    devices = [{"name": name, "consumesCounters": parts} for name in ("whole", "half")]
+    admin.api("PATCH", f"{RESOURCES}/resourceslices/node-1-slice", {"spec": {"devices": devices}})
+    printed = admin.dra("drain", "failed", "whole", "--dry-run")
+    assert "/p: would be evicted" in printed
+    assert "other partitions of the same hardware stay in service" in printed
+    assert "3 devices drained" in admin.dra("drain", "--node=node-1", f"--driver={admin.driver}")
+    assert admin.pods() == []
+
+
+@pytest.mark.sandbox
+@pytest.mark.parametrize(
+    ("spec", "field"),
+    [
+        ({}, "spec.devices"),
+        ({"devices": [{"drvier": "a"}]}, "spec.devices[0]"),
+        ({"devices": [{"node": ""}]}, "spec.devices[0].node"),
+        ({"devices": [{"node": "a"}], "deadline": "30m"}, "spec.deadline"),
+        ({"devices": [{"node": "a"}], "maxTerminating": 0}, "spec.maxTerminating"),
+    ],
+)
+def test_mistakes_are_rejected(cluster: Cluster, spec: JSON, field: str) -> None:
+    reply = cluster.client.call("POST", PATH, {**KIND, "metadata": {"name": "m"}, "spec": spec})
+    assert reply.code == 422
+    assert field in [cause["field"] for cause in reply.body["details"]["causes"]]
+
+
+def test_no_change_puts_devices_back_into_service(admin: Admin) -> None:
+    admin.maintain("m", {"node": "a"})
+    with pytest.raises(ApiError, match="create another DeviceMaintenance"):
+        admin.api("PATCH", f"{PATH}/m", {"spec": {"devices": [{"node": "b"}]}})
+    with pytest.raises(ApiError, match="the drain has begun"):
+        admin.api("PATCH", f"{PATH}/m", {"spec": {"dryRun": True}})
+
+
+def test_uninstalling_during_a_drain_leaves_no_rule(cluster: Cluster) -> None:
+    """Must be the last test with this cluster."""
+    admin = Admin(cluster)
+    admin.deploy(1)
+    admin.budget(0)
+    admin.maintain("m", {"node": "node-1"})
+    admin.wait_status("m", phase="Draining")
+    overlay = operator_harness.MANIFESTS.parents[1] / "overlays" / "operator"
+    cluster.kubectl("delete", "--ignore-not-found", "-k", str(overlay))
+    wait_for("the rules are deleted", lambda: not admin.tainted(), LONG)
+    assert "install the operator" in admin.dra("drain", "--node=node-1", status=1)
+
+
+def test_kubernetes_136_with_rules(pytestconfig: pytest.Config, tmp_path: Path) -> None:
+    with installed(pytestconfig, tmp_path, version="1.36.3") as cluster:
+        drain_within_budget(Admin(cluster), 6)
+
+
+def test_without_rules_no_pod_is_evicted(pytestconfig: pytest.Config, tmp_path: Path) -> None:
+    off = "--runtime-config=resource.k8s.io/v1beta2=false,resource.k8s.io/v1alpha3=false"
+    options = {"version": "1.36.3", "gates": "none", "flags": {"kube-apiserver": (off,)}}
+    with installed(pytestconfig, tmp_path, **options) as cluster:
+        admin = Admin(cluster)
+        pods = admin.deploy(1)
+        printed = admin.dra("drain", "--node=node-1", status=1)
+        assert "Refused: no pod is evicted" in printed
+        assert "DRADeviceTaintRules=true" in printed
+        assert admin.running_on("node-1") == pods
+
+
+def test_if_the_scheduler_ignores_rules_evictions_stop(
+    pytestconfig: pytest.Config, tmp_path: Path
+) -> None:
+    with installed(pytestconfig, tmp_path, version="1.36.3", gates="none") as cluster:
+        admin = Admin(cluster)
+        admin.deploy(1)
+        admin.maintain("m", {"driver": "gpu.example.com"})
+        admin.wait_status("m", "in spite of the taint", phase="Draining")

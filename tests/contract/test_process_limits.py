@@ -1,0 +1,82 @@
+"""The limits of a pod or node for processes, threads and open files."""
+
+from __future__ import annotations
+
+import concurrent.futures
+import signal
+from collections.abc import Callable, Iterator
+from pathlib import Path
+
+import grpc
+import pytest
+
+from dra_testing.driver_harness import DriverHarness, run_to_end
+from dra_testing.driver_process import PROGRAM, DriverProcess
+from dra_testing.limited_user import User
+from testcluster.polling import wait_for
+
+Start = Callable[..., DriverProcess]
+
+
+@pytest.fixture
+def harness(short_path: Path) -> DriverHarness:
+    return DriverHarness(short_path)
+
+
+@pytest.fixture
+def user(harness: DriverHarness) -> User:
+    return User(harness.folder, harness.credentials)
+
+
+@pytest.fixture
+def driver(harness: DriverHarness, user: User, start_driver: Start) -> Iterator[DriverProcess]:
+    started = start_driver(*harness.arguments(), program=(*user.prefix, *PROGRAM))
+    started.wait_for("serving", timeout=60.0)
+    yield started
+    assert started.events("thread failed") == []
+
+
+def unprepare(harness: DriverHarness, uid: str) -> str:
+    """Unprepare an unknown claim; returns the error."""
+    return str(harness.kubelet().unprepare(("default", "c", uid), timeout=10)[uid].error)
+
+
+def test_a_call_without_a_thread_fails_and_later_ones_succeed(
+    harness: DriverHarness, user: User, driver: DriverProcess
+) -> None:
+    user.limit(driver.pid, nproc=1)
+    with concurrent.futures.ThreadPoolExecutor(3) as pool:
+        refused = list(pool.map(lambda n: unprepare(harness, f"uid-{n}"), range(3)))
+    assert all("pids.max" in answer for answer in refused), refused
+
+    user.limit(driver.pid, nproc=10_000)
+    assert unprepare(harness, "uid-0") == ""
+
+    user.limit(driver.pid, nproc=1)
+    assert driver.stop() == 0
+    assert [path.name for path in harness.plugin_dir.iterdir()] == ["claims"]
+
+
+def test_a_driver_that_cannot_start_its_threads_reports_the_limit(
+    harness: DriverHarness, user: User
+) -> None:
+    program = (*user.prefix, "prlimit", "--nproc=20:", *PROGRAM)
+    result = run_to_end(harness.arguments(), program=program)
+    assert result.returncode == 1
+    assert "pids.max" in result.stdout + result.stderr
+
+
+def test_too_many_open_files_do_not_stop_the_driver(
+    harness: DriverHarness, user: User, driver: DriverProcess
+) -> None:
+    user.limit(driver.pid, nofile=3)
+    with pytest.raises(grpc.RpcError):
+        harness.kubelet().unprepare(("default", "c", "some-uid"), timeout=1)
+    harness.registration().unlink()
+    driver.signal(signal.SIGHUP)
+    driver.wait_for("failed to reload settings")
+
+    user.limit(driver.pid, nofile=1000)
+    assert unprepare(harness, "some-uid") == ""
+    wait_for("the socket is created again", harness.registration().is_socket)
+    assert driver.stop() == 0

@@ -1,0 +1,251 @@
+"""Removed devices stay published with a taint while claims use them.
+
+The driver is a process with the rights of its service account on a real control plane.
+"""
+
+from __future__ import annotations
+
+import threading
+from collections.abc import Callable, Iterator
+from pathlib import Path
+from typing import Any
+
+import pytest
+
+from dra_testing.driver_harness import Claims, Result
+from dra_testing.driver_process import DriverProcess
+from dra_testing.kubelet import Kubelet
+from dra_testing.publishing_harness import DRIVER, PublishingHarness, devices, numbered
+from dra_testing.slices import Cluster
+from testcluster.polling import wait_for
+
+pytestmark = pytest.mark.control_plane
+
+JSON = dict[str, Any]
+
+
+@pytest.fixture
+def harness(
+    control_plane: Cluster, short_path: Path, start_driver: Callable[..., DriverProcess]
+) -> Iterator[PublishingHarness]:
+    made = PublishingHarness(control_plane, short_path, start_driver)
+    yield made
+    made.close()
+
+
+@pytest.fixture
+def claims(harness: PublishingHarness) -> Iterator[Claims]:
+    made = Claims(harness.cluster, harness.node)
+    yield made
+    made.delete_all()
+
+
+def allocate(claims: Claims, device: str, pool: str = "") -> tuple[str, str, str]:
+    """An allocated claim that is not prepared."""
+    return claims.make([Result(device, DRIVER, pool=pool)])
+
+
+def kubelet(harness: PublishingHarness) -> Kubelet:
+    root = harness.folder / "k"
+    registration = root / "plugins_registry" / f"{DRIVER}-reg.sock"
+    return Kubelet(root / "plugins" / DRIVER / "dra.sock", registration)
+
+
+def tainted(harness: PublishingHarness) -> set[str]:
+    """Names of the removed devices that are published."""
+    key = f"{DRIVER}/removed"
+    published = harness.published().items()
+    return {n for n, d in published if key in [t["key"] for t in d.get("taints", ())]}
+
+
+def test_a_removed_device_stays_until_its_claim_is_deleted(
+    harness: PublishingHarness, claims: Claims
+) -> None:
+    harness.start(numbered(3), rescan=0.2)
+    harness.wait_for("d-0", "d-1", "d-2")
+    _, name, _ = allocate(claims, "d-1")
+    at = len(harness.watcher.moments)
+    harness.set_pools(devices("d-0"))
+    harness.wait_for("d-0", "d-1")
+    assert tainted(harness) == {"d-1"}
+    wait_for("an Event", lambda: "RemovedDevicesInUse" in [e["reason"] for e in harness.events()])
+    claims.delete(name)
+    harness.wait_for("d-0")
+    assert len(harness.watcher.moments) == at + 2, "one write to taint it, one to remove it"
+
+
+def test_a_removed_device_stays_until_its_deleted_claim_is_unprepared(
+    harness: PublishingHarness, claims: Claims
+) -> None:
+    """Containers can still use the device; the driver knows that from its record of the claim."""
+    harness.start(numbered(3), rescan=0.2)
+    harness.wait_for("d-0", "d-1", "d-2")
+    claim = allocate(claims, "d-1")
+    answers = kubelet(harness).prepare(claim)
+    assert [a.error for a in answers.values()] == [""]
+    claims.delete(claim[1])
+    harness.set_pools(devices("d-0"))
+    harness.wait_for("d-0", "d-1")
+    harness.driver.stop()
+    harness.run(rescan=0.2)
+    harness.driver.wait_for("connected to API server")
+    harness.wait_until_published()
+    assert tainted(harness) == {"d-1"}, "after a restart"
+    kubelet(harness).unprepare(claim)
+    harness.wait_for("d-0")
+
+
+def test_a_removed_pool_stays_with_its_devices_in_use(
+    harness: PublishingHarness, claims: Claims
+) -> None:
+    harness.start(
+        {"devices": devices("x")}, {"name": "b", "devices": devices("x", "y")}, rescan=0.2
+    )
+    wait_for("both pools", lambda: len(harness.slices()) == 2)
+    answers = kubelet(harness).prepare(allocate(claims, "x"))
+    assert [a.error for a in answers.values()] == [""]
+    harness.set_pools()
+    wait_for("the other pool is deleted", lambda: len(harness.slices()) == 1)
+    (item,) = harness.slices()
+    assert item["spec"]["pool"]["name"] == harness.node
+    assert tainted(harness) == {"x"}
+
+
+@pytest.mark.parametrize("running", [True, False], ids=["running", "stopped"])
+def test_deleted_slices_are_restored_with_removed_devices_in_use(
+    harness: PublishingHarness, claims: Claims, running: bool
+) -> None:
+    """The kubelet deletes them 30 seconds after a driver has stopped."""
+    harness.start(numbered(3), rescan=0.2)
+    harness.wait_for("d-0", "d-1", "d-2")
+    allocate(claims, "d-1")
+    if not running:
+        harness.driver.stop()
+    harness.set_pools(devices("d-0"))
+    if running:
+        harness.wait_for("d-0", "d-1")
+    at = len(harness.watcher.moments)
+    harness.delete_slices()
+    harness.watcher.saw(None, at)
+    if not running:
+        harness.run(rescan=0.2)
+    harness.wait_for("d-0", "d-1")
+    assert tainted(harness) == {"d-1"}
+
+
+def test_a_failed_write_loses_no_device_in_use(harness: PublishingHarness, claims: Claims) -> None:
+    """After the first of three slices is written, writes fail for a while."""
+    harness.start(numbered(300), rescan=0.2)
+    harness.wait_for(*(f"d-{n}" for n in range(300)))
+    allocate(claims, "d-1")
+    allocate(claims, "d-299")
+    writes = iter(range(10_000))
+    harness.proxy.add(
+        lambda c: c.write and c.about_slices and next(writes) in range(1, 4), status=503
+    )
+    others = [f"e-{n}" for n in range(200)]
+    harness.set_pools(devices(*others))
+    harness.wait_for(*others, "d-1", "d-299", timeout=40.0)
+    assert tainted(harness) == {"d-1", "d-299"}
+
+
+def test_a_device_that_is_removed_while_it_is_prepared_stays(
+    harness: PublishingHarness, claims: Claims
+) -> None:
+    harness.start(numbered(2), rescan=0.2)
+    harness.wait_for("d-0", "d-1")
+    claim = allocate(claims, "d-1")
+    asked = threading.Event()
+    harness.proxy.add(lambda c: c.path.endswith(claim[1]), act=lambda _: asked.set(), seconds=3.0)
+    call = threading.Thread(target=lambda: kubelet(harness).prepare(claim))
+    call.start()
+    try:
+        assert asked.wait(20.0)
+        harness.set_pools(devices("d-0"))
+        wait_for("it is tainted", lambda: tainted(harness) == {"d-1"})
+    finally:
+        call.join()
+    assert set(harness.published()) == {"d-0", "d-1"}
+
+
+def test_a_device_in_use_keeps_its_last_valid_attributes(
+    harness: PublishingHarness, claims: Claims
+) -> None:
+    old = {"model": {"string": "a"}}
+    harness.start([*devices("x", attributes=old), *devices("y")], rescan=0.2)
+    harness.wait_for("x", "y")
+    allocate(claims, "x")
+    harness.set_pools([*devices("x", attributes={"model": {"string": "a" * 65}}), *devices("y")])
+    wait_for("it is tainted", lambda: tainted(harness) == {"x"})
+    assert harness.published()["x"]["attributes"] == old
+    harness.set_pools([*devices("x", attributes={"model": {"string": "b"}}), *devices("y")])
+    wait_for("the taint is removed", lambda: tainted(harness) == set())
+    assert set(harness.published()) == {"x", "y"}
+
+
+def test_without_taints_a_removed_device_in_use_stays(
+    harness: PublishingHarness, claims: Claims
+) -> None:
+    harness.proxy.add(lambda _: True, strip=("taints",))
+    harness.start(numbered(3), rescan=0.2)
+    harness.wait_for("d-0", "d-1", "d-2")
+    allocate(claims, "d-1")
+    harness.set_pools(devices("d-0"))
+    harness.wait_for("d-0", "d-1")
+    assert harness.published()["d-1"] == {"name": "d-1"}
+
+
+def test_the_scheduler_counts_what_a_removed_device_consumes(
+    harness: PublishingHarness, claims: Claims
+) -> None:
+    """Of a counter of 4, a removed device uses 2."""
+    cluster = harness.cluster
+
+    def slot(name: str, value: int) -> JSON:
+        counters = {"slots": {"value": str(value)}}
+        return {"name": name, "consumesCounters": [{"counterSet": "gpu", "counters": counters}]}
+
+    sets = [{"name": "gpu", "counters": {"slots": {"value": "4"}}}]
+    harness.start({"devices": [slot("old", 2)], "sharedCounters": sets}, rescan=0.2)
+    wait_for("it is published", lambda: set(harness.published()) == {"old"})
+    allocate(claims, "old")
+    new = [slot("whole", 4), slot("half", 2)]
+    harness.set_pools({"devices": new, "sharedCounters": sets})
+    wait_for(
+        "the new devices are published",
+        lambda: set(harness.published()) == {"old", "whole", "half"},
+    )
+
+    capacity = {"cpu": "4", "memory": "8Gi", "pods": "10"}
+    status = {"status": {"capacity": capacity, "allocatable": capacity}}
+    cluster.api("PATCH", f"/api/v1/nodes/{harness.node}/status", status, patch="merge")
+    group, namespace = "/apis/resource.k8s.io/v1", "/api/v1/namespaces/default"
+    selector = {"cel": {"expression": f"device.driver == '{DRIVER}'"}}
+    name = f"counted-{harness.node}"
+    cluster.api(
+        "POST",
+        f"{group}/deviceclasses",
+        {"metadata": {"name": name}, "spec": {"selectors": [selector]}},
+    )
+    path = f"{group}/namespaces/default/resourceclaims"
+    request = {"name": "r", "exactly": {"deviceClassName": name}}
+    spec: JSON = {"devices": {"requests": [request]}}
+    cluster.api("POST", path, {"metadata": {"name": name}, "spec": spec})
+    pod: JSON = {
+        "nodeSelector": {},
+        "containers": [{"name": "c", "image": "none", "resources": {"claims": [{"name": "r"}]}}],
+        "tolerations": [{"operator": "Exists"}],
+        "resourceClaims": [{"name": "r", "resourceClaimName": name}],
+        "terminationGracePeriodSeconds": 0,
+    }
+    cluster.api("POST", f"{namespace}/pods", {"metadata": {"name": name}, "spec": pod})
+    try:
+        found = wait_for(
+            "a device", lambda: cluster.api("GET", f"{path}/{name}").get("status"), timeout=60.0
+        )
+        (result,) = found["allocation"]["devices"]["results"]
+        assert result["device"] == "half", "the other one needs all counters"
+    finally:
+        cluster.api("DELETE", f"{namespace}/pods/{name}?gracePeriodSeconds=0")
+        cluster.api("DELETE", f"{group}/deviceclasses/{name}")
+        cluster.api("DELETE", f"{path}/{name}")

@@ -1,0 +1,118 @@
+"""The sandbox's API server responds to random requests like kube-apiserver 1.37.2 and 1.36.3.
+
+A failure prints the seed; set it as ``DRAGOMAN_SEED`` to repeat the run. ``DRAGOMAN_SOAK=2000``
+sends that many requests for each kind of object. ``dra_testing/api_pair.py`` lists known
+differences.
+"""
+
+from __future__ import annotations
+
+import json
+import os
+import random
+import secrets
+from collections.abc import Iterator
+from contextlib import closing
+from typing import Final
+
+import pytest
+
+from dra_sandbox.apiserver.patches import merge
+from dra_testing.api_pair import ALLOWED, Allowed, Differences, Pair, Server, unexplained
+from dra_testing.api_requests import SELECTORS, Request, Requests, Resource, resources
+from dra_testing.claim_objects import Maker
+from dra_testing.embedded_api import serve
+from testcluster import start
+from testcluster.fixtures import unique_name
+from testcluster.progress import Progress
+from testcluster.record import Options
+
+pytestmark = pytest.mark.control_plane
+
+COUNT: Final = int(os.environ.get("DRAGOMAN_SOAK", "100"))
+SEED: Final = os.environ.get("DRAGOMAN_SEED") or secrets.token_hex(4)
+#: Requests until watches are compared and all objects are deleted.
+_ROUND: Final = 50
+#: They would change the objects of the real server only.
+_WITHOUT: Final = ("kube-scheduler", "kube-controller-manager")
+#: This plugin taints new nodes until the node lifecycle controller finds them ready. The sandbox
+#: has neither: its nodes are ready when their kubelet registers them.
+_FLAGS: Final = {"kube-apiserver": ("--disable-admission-plugins=TaintNodesByCondition",)}
+
+Servers = tuple[int, Server, Server]
+
+
+@pytest.fixture(scope="module", params=["1.37.2", "1.36.3"])
+def servers(request: pytest.FixtureRequest) -> Iterator[Servers]:
+    """A minor version, a real API server, and that of the sandbox."""
+    options = Options(
+        name=unique_name("a"), version=request.param, gates="none", without=_WITHOUT, flags=_FLAGS
+    )
+    cluster = start.up(options, Progress(), owner=os.getpid())
+    minor = int(request.param.split(".")[1])
+    try:
+        account = {"apiVersion": "v1", "kind": "ServiceAccount", "metadata": {"name": "default"}}
+        cluster.api("POST", "/api/v1/namespaces/default/serviceaccounts", account)
+        with (
+            serve(minor) as embedded,
+            closing(Server(cluster.client)) as real,
+            closing(Server(embedded)) as ours,
+        ):
+            yield minor, real, ours
+    finally:
+        start.down(cluster.name, Progress())
+
+
+@pytest.mark.parametrize("name", resources(37))
+def test_random_requests_get_the_same_answers(servers: Servers, name: str) -> None:
+    minor, real, ours = servers
+    if name not in resources(minor):
+        return
+    found = compared(Pair(real, ours, resources(minor)[name]), resources(minor)[name], COUNT)
+    assert not found, f"DRAGOMAN_SEED={SEED}: {len(found)} of {COUNT}\n" + "\n".join(found[:5])
+
+
+def test_a_wrong_implementation_is_found(servers: Servers, monkeypatch: pytest.MonkeyPatch) -> None:
+    minor, real, ours = servers
+    monkeypatch.setattr(merge, "merge_patch", lambda current, patch: {**current, **patch})
+    resource = resources(minor)["configmaps"]
+    assert compared(Pair(real, ours, resource), resource, 150)
+
+
+@pytest.mark.parametrize("allowed", ALLOWED, ids=lambda allowed: allowed.reason[:40])
+def test_an_allowed_difference_still_exists(servers: Servers, allowed: Allowed) -> None:
+    minor, real, ours = servers
+    path = allowed.requests[0].path
+    if path not in {resource.path for resource in resources(minor).values()}:
+        return
+    pair = Pair(real, ours, Resource(path, Maker.claim))
+    try:
+        assert [bool(pair.send(request)) for request in allowed.requests][-1]
+    finally:
+        pair.reset()
+
+
+def compared(pair: Pair, resource: Resource, count: int) -> list[str]:
+    """The differences of each request, after which all objects are deleted."""
+    maker = Maker(random.Random(f"{SEED}{resource.path}"))
+    requests, found = Requests(maker, resource), []
+    for number in range(1, count + 1):
+        request = requests.next(pair.live)
+        differences = pair.send(request)
+        if wrong := unexplained(request, differences):
+            found.append(f"{request}\n{described(wrong)}")
+        elif number % _ROUND == 0:
+            selector = {"labelSelector": maker.rng.choice(SELECTORS)} if maker.maybe() else {}
+            watch = Request("GET", resource.path, {"watch": "1", **selector})
+            if differing := unexplained(watch, pair.events(selector)):
+                found.append(f"{watch}\n{described(differing)}")
+        if wrong or "code" in differences or number % _ROUND == 0:
+            pair.reset()
+    return found
+
+
+def described(differences: Differences) -> str:
+    return "\n".join(
+        f"  {path}\n    real {json.dumps(real)[:500]}\n    ours {json.dumps(ours)[:500]}"
+        for path, (real, ours) in differences.items()
+    )

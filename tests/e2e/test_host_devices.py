@@ -1,0 +1,200 @@
+"""Devices of the host in pods on a real node, with the driver of ``overlays/default``."""
+
+from __future__ import annotations
+
+import fcntl
+import itertools
+import os
+import subprocess
+import sys
+from collections.abc import Iterator
+from pathlib import Path
+from typing import Any
+
+import pytest
+
+from dra_testing.pods import Namespace, claim, pod, request
+from testcluster import installation
+from testcluster.cluster import Cluster
+from testcluster.driver_image import IMAGE, ensure_driver_image
+from testcluster.polling import wait_for
+
+pytestmark = pytest.mark.node
+
+_numbers = itertools.count(1)
+#: A loop device that nobody else on this machine uses. Plugging it in and out makes real uevents.
+LOOP = 1000 + os.getpid() % 100_000
+SETS = f"""
+sets:
+  kvm: {{nodes: [/dev/kvm], shares: 2}}
+  stick:
+    nodes: [/dev/loop{LOOP}]
+    alias: /dev/stick
+    env: {{STICK: /dev/stick}}
+    unplugged: {{evictAfter: 1s}}
+"""
+#: Mounts a FUSE file system (the kernel then sends FUSE_INIT, 26) and creates a TUN interface. Both
+#: happen in a user namespace, so the container needs no privileges.
+USE_FUSE_AND_TUN = """
+import ctypes, fcntl, os, struct
+libc = ctypes.CDLL(None, use_errno=True)
+uid, gid = os.getuid(), os.getgid()
+CLONE_NEWNS, CLONE_NEWUSER, CLONE_NEWNET = 0x20000, 0x10000000, 0x40000000
+assert libc.unshare(CLONE_NEWNS | CLONE_NEWUSER | CLONE_NEWNET) == 0, ctypes.get_errno()
+for name, text in {"uid_map": f"0 {uid} 1", "setgroups": "deny", "gid_map": f"0 {gid} 1"}.items():
+    open(f"/proc/self/{name}", "w").write(text)
+fuse, tun = os.open("/dev/fuse", os.O_RDWR), os.open("/dev/net/tun", os.O_RDWR)
+options = f"fd={fuse},rootmode=40000,user_id=0,group_id=0".encode()
+assert libc.mount(b"test", b"/tmp", b"fuse", 0, options) == 0, ctypes.get_errno()
+fcntl.ioctl(tun, 0x400454CA, struct.pack("16sH22x", b"tun7", 1))
+opcode = struct.unpack_from("I", os.read(fuse, 8192), 4)[0]
+print(uid, opcode, "tun7" in open("/proc/self/net/dev").read())
+"""
+
+
+def plug(*, present: bool) -> None:
+    """Create or remove the loop device."""
+    add, remove = 0x4C80, 0x4C81  # linux/loop.h
+    control = os.open("/dev/loop-control", os.O_RDWR)
+    try:
+        fcntl.ioctl(control, add if present else remove, LOOP)
+    finally:
+        os.close(control)
+
+
+@pytest.fixture(scope="module")
+def cluster(cluster_node: Cluster, tmp_path_factory: pytest.TempPathFactory) -> Iterator[Cluster]:
+    cluster_node.require_node().import_image(ensure_driver_image())
+    plug(present=True)
+    try:
+        installation.apply(cluster_node, SETS)
+        installation.wait_ready(cluster_node)
+        sets = tmp_path_factory.mktemp("host") / "sets.yaml"
+        sets.write_text(SETS)
+        command = [sys.executable, "-m", "dra_cli", "host", "classes", "-f", str(sets)]
+        classes = subprocess.run(command, capture_output=True, text=True, check=True).stdout
+        cluster_node.kubectl("apply", "-f", "-", input=classes)
+        yield cluster_node
+        cluster_node.kubectl("delete", "deviceclass", "host-stick")
+        installation.delete(cluster_node, SETS)
+        cluster_node.kubectl("delete", "resourceslices", "--all")
+    finally:
+        if Path(f"/dev/loop{LOOP}").exists():
+            plug(present=False)
+
+
+@pytest.fixture
+def namespace(cluster: Cluster) -> Iterator[Namespace]:
+    made = Namespace(cluster, f"host-{next(_numbers)}")
+    yield made
+    made.close()
+
+
+def stick_taints(cluster: Cluster) -> list[str] | None:
+    """Effects of the taints of the loop device; None if it is not published."""
+    for item in cluster.kubectl_json("get", "resourceslices")["items"]:
+        for device in item["spec"].get("devices", []):
+            if device["name"] == "stick":
+                return [taint["effect"] for taint in device.get("taints", [])]
+    return None
+
+
+def old_pod(name: str, resource: str) -> dict[str, Any]:
+    """A pod that knows nothing of DRA, as for a device plugin."""
+    made = pod(name, {}, {"a": []})
+    del made["spec"]["resourceClaims"]
+    made["spec"]["containers"][0]["resources"] = {"limits": {resource: 1}}
+    return made
+
+
+def test_any_user_can_use_the_devices_and_only_in_its_container(namespace: Namespace) -> None:
+    devices = [request(name, f"host-{name}") for name in ("fuse", "tun", "kvm")]
+    wanted = pod("p", {"host": {"resourceClaimName": "c"}}, {"with": ["host"], "bare": []})
+    user, bare = wanted["spec"]["containers"]
+    user |= {"image": IMAGE, "securityContext": {"runAsUser": 1000, "runAsGroup": 1000}}
+    assert "securityContext" not in bare, "root, who may create device nodes"
+    namespace.apply(claim("c", *devices), wanted)
+    namespace.running("p", timeout=60.0)
+    command = ("exec", "p", "-c", "with", "--", "python3", "-c", USE_FUSE_AND_TUN)
+    assert namespace.cluster.kubectl("-n", namespace.name, *command).split() == [
+        "1000",
+        "26",
+        "True",
+    ]
+    assert namespace.sh("p", "with", "exec 3<>/dev/kvm && echo opened").strip() == "opened"
+
+    for path in ("/dev/fuse", "/dev/net/tun", "/dev/kvm"):
+        assert "No such file" in namespace.sh("p", "bare", f"cat {path}")
+    # Not tun: runc lets every container use it.
+    for name, numbers in {"fuse": "10 229", "kvm": "10 232"}.items():
+        tried = namespace.sh("p", "bare", f"mknod /{name} c {numbers} && exec 3<>/{name}")
+        assert "Operation not permitted" in tried, name
+
+
+def test_old_pods_share_a_device_up_to_its_shares(namespace: Namespace) -> None:
+    namespace.apply(old_pod("fuse", "devic.es/fuse"))
+    namespace.apply(old_pod("first", "devic.es/kvm"), old_pod("second", "devic.es/kvm"))
+    namespace.running("fuse", "first", "second", timeout=60.0)
+    for name, device in {"fuse": "fuse", "first": "kvm", "second": "kvm"}.items():
+        assert "crw-rw-rw-" in namespace.sh(name, "a", f"ls -l /dev/{device}")
+    namespace.apply(old_pod("third", "devic.es/kvm"))
+
+    def waits() -> bool:
+        conditions = namespace.get("pod", "third")["status"].get("conditions", [])
+        return any(c.get("reason") == "Unschedulable" for c in conditions)
+
+    wait_for("the third pod waits", waits, timeout=60.0)
+    namespace.delete("pod", "first")
+    namespace.running("third", timeout=90.0)
+
+
+def test_an_unplugged_device_evicts_its_pod_and_comes_back_clean(
+    cluster: Cluster, namespace: Namespace
+) -> None:
+    def user(name: str) -> dict[str, Any]:
+        return pod(name, {"stick": {"resourceClaimName": name}}, {"a": ["stick"]})
+
+    namespace.apply(claim("before", request("stick", "host-stick")), user("before"))
+    namespace.running("before", timeout=60.0)
+    assert namespace.sh("before", "a", 'ls "$STICK"').strip() == "/dev/stick"
+
+    plug(present=False)
+    wait_for("the device is tainted", lambda: stick_taints(cluster), timeout=20.0)
+    namespace.apply(claim("after", request("stick", "host-stick")), user("after"))
+    wait_for(
+        "the pod is evicted",
+        lambda: "before" not in [p["metadata"]["name"] for p in namespace.get("pods")["items"]],
+        timeout=90.0,
+    )
+    assert not namespace.get("pod", "after")["spec"].get("nodeName")
+
+    plug(present=True)
+    wait_for("the device is back", lambda: stick_taints(cluster) == [], timeout=20.0)
+    namespace.running("after", timeout=90.0)
+    assert namespace.allocated("after") == ["stick"]
+
+
+def test_pods_keep_their_devices_when_the_node_reboots(
+    cluster: Cluster, namespace: Namespace
+) -> None:
+    stick = pod("stick", {"stick": {"resourceClaimName": "stick"}}, {"a": ["stick"]})
+    namespace.apply(claim("stick", request("stick", "host-stick")), stick)
+    namespace.apply(old_pod("fuse", "devic.es/fuse"))
+    paths = {"stick": "/dev/stick", "fuse": "/dev/fuse"}
+    uids = {p["metadata"]["name"]: p["metadata"]["uid"] for p in namespace.running(*paths)}
+
+    def container(name: str) -> str:
+        (status,) = namespace.get("pod", name)["status"]["containerStatuses"]
+        return str(status["containerID"]) if "running" in status["state"] else ""
+
+    for _ in range(int(os.environ.get("DRAGOMAN_SOAK", "2"))):
+        stopped = {container(name) for name in paths}
+        cluster.require_node().reboot()
+
+        def run_again(old: frozenset[str] = frozenset(stopped)) -> bool:
+            return not {container(name) for name in paths} & {"", *old}
+
+        wait_for("the pods run again", run_again, 120.0)
+        for name, path in paths.items():
+            assert "rw-rw-rw-" in namespace.sh(name, "a", f"ls -l {path}")
+            assert namespace.get("pod", name)["metadata"]["uid"] == uids[name]

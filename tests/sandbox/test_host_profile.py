@@ -1,0 +1,204 @@
+"""Profile host with real processes. Pseudo-terminals are device nodes that need no root."""
+
+from __future__ import annotations
+
+import json
+import os
+import subprocess
+import sys
+import tempfile
+from collections.abc import Iterator
+from pathlib import Path
+from typing import Any
+
+import pytest
+import yaml
+
+from dra_sandbox.sandbox import Sandbox
+from testcluster.api import Api
+from testcluster.polling import wait_for
+
+NODE = "node-1"
+WITHOUT_DEFAULTS = dict.fromkeys(("fuse", "tun", "kvm", "render"))
+SLICES = "/apis/resource.k8s.io/v1/resourceslices"
+PODS = "/api/v1/namespaces/default/pods"
+
+
+class Line:
+    """A serial line that can be plugged in and out."""
+
+    def __init__(self) -> None:
+        self._open = os.openpty()
+        self.path = os.ttyname(self._open[1])
+
+    def unplug(self) -> None:
+        for descriptor in self._open:
+            os.close(descriptor)
+
+    def plug(self) -> None:
+        """Open terminals until one has the old name."""
+        others: list[int] = []
+        while True:
+            self._open = os.openpty()
+            if os.ttyname(self._open[1]) == self.path:
+                break
+            others += self._open
+        for descriptor in others:
+            os.close(descriptor)
+
+
+class Machine:
+    def __init__(self, sandbox: Sandbox, sets: Path) -> None:
+        self.api = Api(sandbox.url)
+        self._sets = sets
+        self._cdi = sandbox.node(NODE).cdi
+        options = {"sets": str(sets)}
+        self._sandbox = sandbox
+        self.programs = [sandbox.run_driver(NODE, "host", options)]
+
+    def run(self, name: str, *arguments: str) -> None:
+        self.programs.append(self._sandbox.run(name, *arguments))
+
+    def configure(self, **sets: Any) -> None:
+        """Replaces the file, as a kubelet does with a ConfigMap: the driver then looks again."""
+        new = self._sets.with_suffix(".new")
+        new.write_text(json.dumps({"sets": WITHOUT_DEFAULTS | sets}))
+        new.replace(self._sets)
+
+    def apply_classes(self) -> None:
+        """What ``dra host classes`` prints for this configuration."""
+        command = [sys.executable, "-m", "dra_cli", "host", "classes", "-f", str(self._sets)]
+        printed = subprocess.run(command, capture_output=True, text=True, check=True).stdout
+        for item in yaml.safe_load_all(printed):
+            self.api.ok("POST", "/apis/resource.k8s.io/v1/deviceclasses", item)
+
+    def devices(self) -> dict[str, list[str]]:
+        """Names of the published devices, with the effects of their taints."""
+        items = self.api.ok("GET", SLICES)["items"]
+        return {
+            device["name"]: [taint["effect"] for taint in device.get("taints", [])]
+            for item in items
+            for device in item["spec"].get("devices", [])
+        }
+
+    def pod(self, name: str, resource: str) -> None:
+        """A pod with the limits of a device plugin."""
+        container = {"name": "a", "image": "x", "resources": {"limits": {resource: "1"}}}
+        body = {"metadata": {"name": name}, "spec": {"containers": [container]}}
+        self.api.ok("POST", PODS, body)
+
+    def prepared_nodes(self) -> list[str]:
+        """Paths of the device nodes that the containers of prepared claims get."""
+        documents = [json.loads(path.read_bytes()) for path in self._cdi.glob("*.json")]
+        return [
+            node["path"]
+            for document in documents
+            for device in document["devices"]
+            for node in device["containerEdits"]["deviceNodes"]
+        ]
+
+    def write_cdi_spec(self, kind: str, **devices: str) -> Path:
+        """A spec of another vendor, with a device node for each device."""
+        path = self._cdi / f"{kind.replace('/', '-')}.yaml"
+        spec = {
+            "cdiVersion": "0.5.0",
+            "kind": kind,
+            "devices": [
+                {"name": name, "containerEdits": {"deviceNodes": [{"path": node}]}}
+                for name, node in devices.items()
+            ],
+            "containerEdits": {"env": ["FROM_VENDOR=1"]},
+        }
+        path.write_text(yaml.safe_dump(spec))
+        return path
+
+    def log(self, pod: str) -> list[str]:
+        """What the container of a pod gets."""
+        return str(self.api.ok("GET", f"{PODS}/{pod}/log")).splitlines()[1:]
+
+    def running(self) -> set[str]:
+        pods = self.api.ok("GET", PODS)["items"]
+        return {p["metadata"]["name"] for p in pods if p["status"].get("phase") == "Running"}
+
+
+@pytest.fixture
+def machine(short_path: Path, monkeypatch: pytest.MonkeyPatch) -> Iterator[Machine]:
+    monkeypatch.setattr(tempfile, "tempdir", str(short_path))
+    with Sandbox.start("host", nodes=(NODE,)) as sandbox:
+        made = Machine(sandbox, short_path / "sets.yaml")
+        yield made
+    for program in made.programs:
+        program.wait(10)
+
+
+def test_a_new_set_is_published_and_shared_by_old_pods(machine: Machine) -> None:
+    wait_for("the driver publishes", lambda: machine.api.ok("GET", SLICES)["items"], 30.0)
+    machine.configure(zero={"nodes": ["/dev/zero"], "shares": 2}, wrong={"nodes": "/dev/zero"})
+    wait_for("the set is published", lambda: list(machine.devices()) == ["zero"], 30.0)
+    events = "/apis/events.k8s.io/v1/events"
+
+    def notes() -> list[str]:
+        return [event["note"] for event in machine.api.ok("GET", events)["items"]]
+
+    wait_for("an Event names the wrong set", lambda: "set wrong: nodes:" in str(notes()), 30.0)
+    machine.configure(zero={"nodes": ["/dev/zero"], "shares": 2})
+    machine.apply_classes()
+    for name in ("a", "b", "c"):
+        machine.pod(name, "devic.es/zero")
+    wait_for("two pods run", lambda: len(machine.running()) == 2, 30.0)
+    assert machine.prepared_nodes() == ["/dev/zero"] * 2
+    machine.configure(zero={"nodes": ["/dev/zero"], "shares": 2, "alias": "/dev/nought"})
+    wait_for(
+        "containers that restart get the new path",
+        lambda: machine.prepared_nodes() == ["/dev/zero", "/dev/nought"] * 2,
+        30.0,
+    )
+    (waiting,) = {"a", "b", "c"} - machine.running()
+    status = machine.api.ok("GET", f"{PODS}/{waiting}")["status"]
+    assert status["conditions"][0]["reason"] == "Unschedulable"
+    machine.api.ok("DELETE", f"{PODS}/{min(machine.running())}")
+    wait_for("the third pod runs", lambda: waiting in machine.running(), 60.0)
+
+
+def test_pods_leave_an_unplugged_device_and_it_returns_clean(machine: Machine) -> None:
+    line = Line()
+    sets = {"line": {"nodes": [line.path], "unplugged": {"evictAfter": "0s"}}}
+    machine.configure(**sets)
+    machine.apply_classes()
+    wait_for("the line is published", lambda: machine.devices() == {"line": []}, 30.0)
+    machine.pod("user", "devic.es/line")
+    wait_for("the pod runs", machine.running, 30.0)
+
+    line.unplug()
+    machine.configure(**sets)
+    wait_for("the line is tainted", lambda: machine.devices() == {"line": ["NoExecute"]}, 30.0)
+    machine.run("operator", "dra_operator", "--mode=evict", "--no-leader-election")
+    wait_for("the pod is evicted", lambda: not machine.running(), 60.0)
+    wait_for("the line is no longer published", lambda: machine.devices() == {}, 60.0)
+
+    line.plug()
+    machine.configure(**sets)
+    wait_for("the line is back", lambda: machine.devices() == {"line": []}, 30.0)
+    machine.pod("next", "devic.es/line")
+    wait_for("a new pod runs", machine.running, 30.0)
+    line.unplug()
+
+
+def test_a_pod_gets_a_device_of_another_vendors_cdi_spec(machine: Machine) -> None:
+    machine.configure(card={"cdi": "vendor.example.com/card=*", "env": {"CARD": "yes"}})
+    machine.apply_classes()
+    spec = machine.write_cdi_spec("vendor.example.com/card", a="/dev/zero", b="/dev/null")
+    wait_for(
+        "the cards are published", lambda: set(machine.devices()) == {"card-a", "card-b"}, 30.0
+    )
+    for name in ("one", "two"):
+        machine.pod(name, "devic.es/card")
+    wait_for("both pods run", lambda: len(machine.running()) == 2, 30.0)
+    found = [machine.log(name) for name in ("one", "two")]
+    assert sorted(lines[-1] for lines in found) == ["device /dev/null", "device /dev/zero"]
+    assert [lines[:-1] for lines in found] == [["env CARD=yes", "env FROM_VENDOR=1"]] * 2
+
+    machine.api.ok("DELETE", f"{PODS}/one")
+    machine.api.ok("DELETE", f"{PODS}/two")
+    spec.unlink()
+    wait_for("they disappear with the spec", lambda: machine.devices() == {}, 60.0)

@@ -1,0 +1,48 @@
+"""The scheduler and the controllers of the sandbox with its API server."""
+
+from __future__ import annotations
+
+import time
+from collections.abc import Iterator
+
+import pytest
+
+from dra_sandbox.client import AsyncApiClient
+from dra_testing import scheduling_harness
+from dra_testing.embedded_api import serve
+from dra_testing.scheduling_harness import Harness, from_template
+from dra_testing.scheduling_tests import SchedulingTests
+from testcluster.api import Api
+from testcluster.polling import wait_for
+
+
+@pytest.fixture(scope="module")
+def api() -> Iterator[Api]:
+    with serve() as made, scheduling_harness.running(lambda: AsyncApiClient(made.url)):
+        yield made
+
+
+@pytest.fixture
+def harness(api: Api) -> Harness:
+    return Harness(api.ok)
+
+
+class TestOnTheSandbox(SchedulingTests):
+    """All tests use the same server."""
+
+
+def test_a_hundred_pods_with_claims_take_seconds(harness: Harness) -> None:
+    """Measures CPU time, which does not depend on the load of the machine."""
+    for number in range(20):
+        harness.slice(harness.node(f"n{number}"), *(f"gpu-{i}" for i in range(5)))
+    harness.template("one", harness.request())
+    before = time.process_time()
+    for number in range(100):
+        harness.pod(f"user-{number}", from_template("one"))
+    wait_for(
+        "all pods have nodes",
+        lambda: all(pod["spec"].get("nodeName") for pod in harness.pods()),
+        timeout=120,
+        interval=0.5,
+    )
+    assert time.process_time() - before < 10

@@ -1,0 +1,208 @@
+"""A publisher with ResourceSlices in memory and a simulated clock."""
+
+from __future__ import annotations
+
+import json
+from collections.abc import Callable, Iterator, Mapping
+from typing import Any
+
+from dra_core.errors import ApiConflict, ApiError, ApiNotFound
+from dra_core.model.devices import Device, DeviceId
+from dra_core.model.slices import Pool
+from dra_core.names import DeviceName, DriverName, NodeName, PoolName
+from dra_driver.process import metrics
+from dra_driver.publishing.conflicts import PublisherConflicts
+from dra_driver.publishing.desired_pools import DesiredPools
+from dra_driver.publishing.discovery import DiscoveryResult
+from dra_driver.publishing.events import EventRecorder
+from dra_driver.publishing.publisher import Publisher
+from dra_driver.publishing.retention import DeviceUsage, PublishedRecord, Retention
+from dra_driver.publishing.slice_client import Relisted, SliceClient
+from dra_driver.publishing.slice_store import Scope
+from dra_service.kube.watch import ListResult, WatchEvent
+
+DRIVER, NODE = DriverName("memory.example.com"), NodeName("n1")
+JSON = dict[str, Any]
+
+
+def copied(body: Any) -> Any:
+    return json.loads(json.dumps(body))
+
+
+def device(name: str, **fields: Any) -> Device:
+    return Device(DeviceName(name), **fields)
+
+
+def pool(name: str, *devices: str | Device, **fields: Any) -> Pool:
+    made = tuple(device(d) if isinstance(d, str) else d for d in devices)
+    return Pool(PoolName(name), made, **fields)
+
+
+class MemorySlices(SliceClient):
+    """Keeps ResourceSlices in a dictionary, and reports conflicts as an API server does."""
+
+    def __init__(self, node: NodeName | None = NODE) -> None:
+        self.node = node
+        self.items: dict[str, JSON] = {}
+        self.writes: list[str] = []
+        self.lists = self.dry_runs = 0
+        self.minor = 37
+        self.pools_of_nodes: dict[str, str] = {}
+        #: Called with each body that is sent; may raise.
+        self.check: Callable[[JSON], None] = lambda _: None
+        #: Errors of the next writes, by pool; the last one stays.
+        self.faults: dict[str, list[ApiError | None]] = {}
+        #: Errors of the n-th write from now.
+        self.faults_at: dict[int, Exception] = {}
+        #: Errors of the next writes, which are made all the same.
+        self.lost_answers: list[Exception] = []
+        self.owner_error: ApiError | None = None
+        self._version = 0
+
+    def devices(self, pool: str) -> list[JSON]:
+        """The devices of a pool, which must be complete."""
+        items = [i for _, i in sorted(self.items.items()) if i["spec"]["pool"]["name"] == pool]
+        pools = [item["spec"]["pool"] for item in items]
+        assert len({p["generation"] for p in pools}) == 1
+        assert {p["resourceSliceCount"] for p in pools} == {len(items)}
+        return [device for item in items for device in item["spec"].get("devices", ())]
+
+    def names(self, pool: str) -> list[str]:
+        return [device["name"] for device in self.devices(pool)]
+
+    def owner(self) -> JSON | None:
+        if self.owner_error:
+            raise self.owner_error
+        if self.node is None:
+            return None
+        return {"apiVersion": "v1", "kind": "Node", "name": self.node, "uid": "u"}
+
+    def node_pool_names(self) -> Mapping[str, str]:
+        return self.pools_of_nodes
+
+    def minor_version(self) -> int:
+        return self.minor
+
+    def list(self, scope: Scope) -> ListResult:
+        self.lists += 1
+        shared = scope is Scope.SHARED
+        assert shared or self.node
+        items = [i for i in self.items.values() if ("nodeName" not in i["spec"]) is shared]
+        return ListResult(tuple(copied(items)), str(self._version))
+
+    def watch(self, scope: Scope, resource_version: str) -> Iterator[WatchEvent]:
+        raise NotImplementedError
+
+    def create(self, body: JSON) -> JSON:
+        if body["metadata"]["name"] in self.items:
+            raise ApiConflict("already exists")
+        return self._store("create", body)
+
+    def update(self, body: JSON) -> JSON:
+        known = self.items.get(body["metadata"]["name"])
+        if known is None:
+            raise ApiNotFound("deleted")
+        if any(body["metadata"][k] != known["metadata"][k] for k in ("uid", "resourceVersion")):
+            raise ApiConflict("changed")
+        return self._store("update", body)
+
+    def dry_run(self, body: JSON) -> JSON:
+        self.dry_runs += 1
+        self.check(body)
+        return body
+
+    def delete(self, name: str, uid: str) -> None:
+        self.writes.append(f"delete {name}")
+        if self.items[name]["metadata"]["uid"] == uid:
+            del self.items[name]
+        if self.lost_answers:
+            raise self.lost_answers.pop()
+
+    def _store(self, verb: str, body: JSON) -> JSON:
+        self.check(body)
+        faults = self.faults.get(body["spec"]["pool"]["name"], [])
+        if faults and (fault := faults[0] if len(faults) == 1 else faults.pop(0)):
+            raise fault
+        self.faults_at = {number - 1: error for number, error in self.faults_at.items()}
+        if 0 in self.faults_at:
+            raise self.faults_at.pop(0)
+        stored: JSON = copied(body)
+        name = stored["metadata"]["name"]
+        self.writes.append(f"{verb} {name}")
+        self._version += 1
+        stored["metadata"] = {"uid": f"u{self._version}"} | stored["metadata"]
+        stored["metadata"]["resourceVersion"] = str(self._version)
+        self.items[name] = stored
+        if self.lost_answers:
+            raise self.lost_answers.pop()
+        answer: JSON = copied(stored)
+        return answer
+
+
+class PublisherHarness:
+    """A publisher on ``node``, or for None without a node; ``start`` restarts the publisher."""
+
+    def __init__(self, record: PublishedRecord | None = None, node: NodeName | None = NODE) -> None:
+        self._record = record
+        self.node = node
+        self.now = 1000.0
+        self.api = MemorySlices(node)
+        self.holds_lock = True
+        #: What the next checks of the lock return, instead of ``holds_lock``.
+        self.lock_checks: Iterator[bool] = iter(())
+        #: Events as "reason: note".
+        self.notes: list[str] = []
+        #: Names of devices of prepared claims, and devices of allocated claims.
+        self.prepared: set[str] = set()
+        self.allocated: set[DeviceId] = set()
+        self.claim_lists = 0
+        self.claim_error: Exception | None = None
+        self.start()
+
+    def _prepared(self) -> set[DeviceId]:
+        return {DeviceId(DRIVER, PoolName(""), DeviceName(name)) for name in self.prepared}
+
+    def _allocated(self) -> set[DeviceId]:
+        self.claim_lists += 1
+        if self.claim_error:
+            raise self.claim_error
+        return set(self.allocated)
+
+    def start(self) -> None:
+        def clock() -> float:
+            return self.now
+
+        self.metrics = metrics.registry()
+        events = EventRecorder(
+            lambda _, reason, note: self.notes.append(f"{reason}: {note}"), self.api.owner, clock
+        )
+        usage = DeviceUsage(self._prepared, self._allocated, clock)
+        self.desired = DesiredPools(
+            DRIVER,
+            self.node,
+            retention=Retention(DRIVER, self.node, usage, self._record),
+            metrics=self.metrics,
+            events=events,
+            clock=clock,
+        )
+        self.publisher = Publisher(
+            DRIVER,
+            self.node,
+            self.api,
+            self.desired,
+            PublisherConflicts("identity", "host", "fix", events=events, clock=clock),
+            events=events,
+            metrics=self.metrics,
+            holds_lock=lambda: next(self.lock_checks, self.holds_lock),
+            clock=clock,
+        )
+        self.relist()
+
+    def relist(self) -> None:
+        for scope in Scope if self.node else (Scope.SHARED,):
+            self.publisher.handle(Relisted(scope, self.api.list(scope).items))
+
+    def publish(self, *pools: Pool) -> float | None:
+        """The driver reports these pools; returns in how many seconds to reconcile again."""
+        self.publisher.handle(DiscoveryResult(pools))
+        return self.publisher.reconcile()

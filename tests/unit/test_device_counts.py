@@ -1,0 +1,90 @@
+"""What the operator exports about devices in large clusters, and when its instances change."""
+
+from __future__ import annotations
+
+import gc
+import re
+import tracemalloc
+from typing import Any
+
+from dra_operator.cache.device_counts import SERIES_MAX, DeviceCounts
+from dra_operator.process import metrics
+
+DRIVER = "gpu.example.com"
+
+
+def an_object(kind: str, name: str, **fields: Any) -> dict[str, Any]:
+    return {"apiVersion": "resource.k8s.io/v1", "kind": kind, "metadata": {"name": name}, **fields}
+
+
+def a_slice(devices: int) -> dict[str, Any]:
+    pool = {"name": "p", "generation": 1, "resourceSliceCount": 1}
+    named = [{"name": f"gpu-{number}"} for number in range(devices)]
+    spec = {"driver": DRIVER, "pool": pool, "allNodes": True, "devices": named}
+    return an_object("ResourceSlice", "s", spec=spec)
+
+
+def a_claim(number: int) -> dict[str, Any]:
+    """Uses a device, in a namespace of its own."""
+    request = {"name": "r", "exactly": {"deviceClassName": "gpu"}}
+    result = {"request": "r", "driver": DRIVER, "pool": "p", "device": f"gpu-{number}"}
+    status = {"allocation": {"devices": {"results": [result]}}}
+    made = an_object("ResourceClaim", "c", spec={"devices": {"requests": [request]}}, status=status)
+    made["metadata"]["namespace"] = f"ns-{number}"
+    return made
+
+
+def test_time_series_are_limited_and_only_one_instance_has_them() -> None:
+    registry = metrics.registry()
+    counts, devices = DeviceCounts(registry), SERIES_MAX + 10
+    counts.change("slice", a_slice(devices))
+    for number in range(devices):
+        counts.change(f"claim-{number}", a_claim(number))
+    counts.report(export=False)
+    assert registry.text() == "\n"
+    counts.report(export=True)
+    in_use = re.findall(r"^dra_operator_devices_in_use{.*} (\d+)$", registry.text(), re.MULTILINE)
+    assert (len(in_use), sum(map(int, in_use))) == (SERIES_MAX, devices)
+    counts.report(export=False)
+    assert registry.text() == "\n"
+
+
+def test_the_deletion_of_an_object_can_arrive_after_its_successor() -> None:
+    registry = metrics.registry()
+    counts = DeviceCounts(registry)
+    counts.change("old", a_slice(1))
+    counts.change("new", a_slice(2))
+    counts.remove(["old"])
+    counts.report(export=True)
+    assert f'dra_operator_devices{{driver="{DRIVER}",state="free"}} 2' in registry.text()
+    counts.remove(["new"])
+    counts.report(export=True)
+    assert registry.text() == "\n"
+
+
+def test_objects_that_are_gone_take_no_memory() -> None:
+    """An operator runs for months, and each pod can have claims of its own."""
+    counts = DeviceCounts(metrics.registry())
+
+    def come_and_go(numbers: range) -> int:
+        for number in numbers:
+            published, claim = a_slice(1), a_claim(0)
+            published["metadata"]["name"] = published["spec"]["pool"]["name"] = f"node-{number}"
+            published["spec"]["nodeName"] = f"node-{number}"
+            claim["metadata"]["name"] = f"pod-{number}"
+            (result,) = claim["status"]["allocation"]["devices"]["results"]
+            result |= {"pool": f"node-{number}", "shareID": "x", "consumedCapacity": {"m": "1"}}
+            counts.change("slice", published)
+            counts.change("claim", claim)
+            counts.report(export=True)
+            counts.remove(["slice", "claim"])
+        counts.report(export=True)
+        gc.collect()
+        return tracemalloc.get_traced_memory()[0]
+
+    tracemalloc.start()
+    try:
+        before = come_and_go(range(100))
+        assert come_and_go(range(100, 1100)) - before < 1000 * 20
+    finally:
+        tracemalloc.stop()

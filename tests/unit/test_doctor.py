@@ -1,0 +1,82 @@
+"""What ``dra doctor`` reports about servers, rules and ages, and what it leaves out."""
+
+from __future__ import annotations
+
+from datetime import UTC, datetime, timedelta
+from pathlib import Path
+from typing import Any
+
+from dra_core.claims.snapshot import Snapshot
+from dra_core.health.cluster import examine, examine_api, left_out
+from dra_core.health.findings import Code
+from dra_core.health.view import ApiFacts, View
+
+V1 = "resource.k8s.io/v1"
+DRIVER = "gpu.example.com"
+NOW = datetime(2026, 1, 31, 9, tzinfo=UTC)
+OLD, NEW = "2026-01-31T08:00:00Z", "2026-01-31T08:59:00Z"
+
+
+def view(*items: Any, whole: bool = True) -> View:
+    snapshot = Snapshot(whole=whole)
+    snapshot.add(items)
+    return View(snapshot, NOW - timedelta(minutes=5))
+
+
+def found(*items: Any) -> dict[str, str]:
+    return {finding.code: finding.subject for finding in examine(view(*items))}
+
+
+def resource_slice(created: str, count: int = 1) -> Any:
+    pool = {"name": "shared", "generation": 1, "resourceSliceCount": count}
+    spec = {
+        "driver": DRIVER,
+        "pool": pool,
+        "allNodes": True,
+        "devices": [{"name": "a"}, {"name": "b"}],
+    }
+    metadata = {"name": "s", "creationTimestamp": created}
+    return {"apiVersion": V1, "kind": "ResourceSlice", "metadata": metadata, "spec": spec}
+
+
+def rule(name: str, effect: str, **selector: str) -> Any:
+    spec = {"deviceSelector": selector, "taint": {"key": "bad", "effect": effect}}
+    return {"apiVersion": V1, "kind": "DeviceTaintRule", "metadata": {"name": name}, "spec": spec}
+
+
+def test_what_may_be_temporary_is_reported_later() -> None:
+    assert found(resource_slice(NEW, count=2)) == {}
+    assert list(found(resource_slice(OLD, count=2))) == [Code.POOL_INCOMPLETE]
+    written = resource_slice(OLD, count=2)
+    written["metadata"]["managedFields"] = [{"manager": "driver", "time": NEW}]
+    assert found(written) == {}
+
+
+def test_a_rule_that_taints_all_devices() -> None:
+    device = rule("one", "NoExecute", device="a")
+    assert found(resource_slice(OLD), device, rule("trial", "None")) == {}
+    everything = rule("all", "NoExecute", driver=DRIVER)
+    expected = {Code.RULE_FOR_ALL_DEVICES: "DeviceTaintRule all"}
+    assert found(resource_slice(OLD), device, everything) == expected
+
+
+def test_an_old_server_and_a_feature_gate_that_was_turned_off() -> None:
+    (old,) = examine_api(ApiFacts(33, ("v1beta2", "v1beta1"), {"DRADeviceTaints": False}))
+    assert (old.code, "v1beta2" in old.text) == (Code.API_VERSION, True)
+    gates = {"DRADeviceTaints": False, "DRADerivedAttributes": False, "DRAAdminAccess": True}
+    (off,) = examine_api(ApiFacts(37, ("v1",), gates))
+    assert (off.code, "taints" in off.text) == (Code.GATE_OFF, True)
+
+
+def test_it_says_what_is_not_checked() -> None:
+    assert list(left_out(view())) == []
+    forbidden = view()
+    forbidden.cluster.unlisted.add("Event")
+    (line,) = left_out(forbidden)
+    assert line.startswith("not allowed to list Events, so not checked: ")
+    assert "the files do not contain Nodes" in "\n".join(left_out(view(whole=False)))
+
+
+def test_every_code_is_documented() -> None:
+    documented = (Path(__file__).parents[2] / "docs" / "doctor.md").read_text()
+    assert [code for code in Code if f"`{code}`" not in documented] == []

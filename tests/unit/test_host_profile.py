@@ -1,0 +1,382 @@
+"""Profile host: configuration, published devices, and what containers get."""
+
+from __future__ import annotations
+
+import json
+from collections.abc import Sequence
+from dataclasses import dataclass, field
+from pathlib import Path
+from typing import Any
+
+import pytest
+import yaml
+
+from dra_core import wire
+from dra_core.errors import PreparationFailed
+from dra_core.model.claims import AllocationResult, Claim
+from dra_core.model.devices import Device
+from dra_core.model.slices import Pool
+from dra_core.names import DeviceName, DriverName, NodeName, PoolName
+from dra_core.publishing import features
+from dra_core.publishing.pool_validator import PoolValidator
+from dra_driver import api
+from dra_driver.profiles.host import HostProfile, sets
+from dra_testing.host_tree import HostTree
+
+DRIVER, NODE = DriverName(HostProfile.DRIVER_NAME), NodeName("n1")
+MISC = "/devices/virtual/misc"
+
+
+@dataclass
+class Host:
+    """A machine with a driver; ``capacity`` is what device plugins advertise on its Node."""
+
+    tree: HostTree
+    config: Path
+    capacity: dict[str, str] = field(default_factory=dict)
+    renewals: int = 0
+
+    @property
+    def cdi(self) -> Path:
+        return self.config.parent / "cdi"
+
+    def __post_init__(self) -> None:
+        self.start_driver()
+
+    def start_driver(self) -> None:
+        options = {
+            "sets": str(self.config),
+            "dev": str(self.tree.dev),
+            "sysfs": str(self.tree.sys),
+            "cdi": str(self.cdi),
+        }
+        context = api.Context(
+            DRIVER,
+            NODE,
+            self.config.parent,
+            lambda: options,
+            edits_changed=self._renew,
+            cdi_folder=self.cdi.with_name("cdi-of-runtime"),
+            node_capacity=lambda: self.capacity,
+        )
+        self.profile = HostProfile(context, self.tree.machine, watch=lambda *_: None)
+
+    def _renew(self) -> None:
+        self.renewals += 1
+
+    def pool(self) -> Pool:
+        (pool,) = self.profile.pools()
+        found = PoolValidator(DRIVER, NODE).validate(pool)
+        assert not found.rejected
+        return found.pool
+
+    def names(self) -> list[str]:
+        return [device.name for device in self.pool().devices]
+
+    def prepared(self, device: str) -> api.ContainerEdits:
+        result = AllocationResult("r", DRIVER, PoolName(NODE), DeviceName(device))
+        (edits,) = self.profile.prepare(_claim(), [result])
+        return edits
+
+
+def _claim() -> Claim:
+    return wire.claim_from_json(
+        {"metadata": {"name": "c", "namespace": "d", "uid": "u"}, "spec": {"devices": {}}}
+    )
+
+
+@pytest.fixture
+def host(tmp_path: Path) -> Host:
+    tree = HostTree(tmp_path)
+    tree.node(f"{MISC}/fuse", "fuse", 10, 229)
+    tree.node(f"{MISC}/kvm", "kvm", 10, 232)
+    tree.node("/devices/virtual/block/sda", "sda", 8, 0, "block")
+    return Host(tree, tmp_path / "sets.yaml")
+
+
+def test_default_sets_offer_what_the_host_has_and_no_disks(host: Host) -> None:
+    assert host.names() == ["fuse", "kvm"]
+    fuse, kvm = map(wire.device_to_json, host.pool().devices)
+    unknown = ("vendor", "product", "serial", "port", "model", "driver")
+    empty = {name: {"string": ""} for name in unknown}
+    assert fuse == {
+        "name": "fuse",
+        "attributes": {"set": {"string": "fuse"}, **empty},
+        "allowMultipleAllocations": True,
+    }
+    policy = {"default": "1", "validRange": {"min": "1", "max": "100", "step": "1"}}
+    assert kvm["capacity"] == {"shares": {"value": "100", "requestPolicy": policy}}
+
+
+def test_a_container_gets_the_node_by_its_path_for_any_user(host: Host) -> None:
+    (node,) = host.prepared("fuse").device_nodes
+    assert (node.path, node.host_path, node.file_mode) == ("/dev/fuse", "/dev/fuse", 0o666)
+
+
+def test_without_shared_devices_a_cluster_gets_copies(host: Host) -> None:
+    pool = features.adapt(host.pool(), {features.SHARING}).pool
+    assert pool is not None
+    names = [device.name for device in pool.devices]
+    assert len(names) == 110 + 100
+    assert not any(device.allow_multiple_allocations for device in pool.devices)
+    assert not PoolValidator(DRIVER, NODE).validate(pool).rejected
+    assert host.prepared(names[-1]) == host.prepared("kvm")
+
+
+def test_a_new_configuration_applies_without_a_restart(host: Host) -> None:
+    host.config.write_text("sets: {fuse: , disk: {nodes: [/dev/sda], shares: 2}}")
+    assert host.names() == ["kvm", "disk"]
+    host.config.write_text("sets: {fuse")
+    (pool,) = host.profile.pools()
+    assert [device.name for device in pool.devices] == ["kvm", "disk"]
+    assert "not valid YAML" in pool.problems["device sets"]
+
+
+@pytest.mark.parametrize(
+    ("value", "problem"),
+    [
+        ("{nodes: /dev/x}", "nodes: '/dev/x' must be a list; write [/dev/x]"),
+        ("{nodes: [dev/x]}", "nodes: 'dev/x' must be a path below /dev/"),
+        ("{nodes: [/dev/../etc]}", "nodes: '/dev/../etc' must be a path below /dev/"),
+        ("{node: [/dev/x]}", "key 'node' is not known; use one of nodes, optional, usb"),
+        ("{shares: 2}", "nodes, usb and cdi are missing; add one"),
+        ("{nodes: [/dev/x], shares: 0}", "shares: 0 must be a number from 1 to 10000"),
+        ("{usb: [{vendor: 1209}]}", "usb: vendor: 1209 must be four hexadecimal digits in quotes"),
+        ("{usb: [{vendor: '1209'}], give: [disk]}", "give: 'disk' is not known; use tty, usb"),
+        ("{nodes: [/dev/x], env: {A-B: c}}", "env: 'A-B' is no name of a variable"),
+        ("{nodes: [/dev/x], alias: zigbee}", "alias: 'zigbee' must be a path below /dev/"),
+        ("{nodes: [/dev/x], unplugged: {evictAfter: 5}}", "unplugged: evictAfter: 5 must be a"),
+        ("{cdi: gpu}", "cdi: 'gpu' must be the full name of CDI devices, such as nvidia.com/gpu=*"),
+        ("{cdi: k8s.x.com/claim=*}", "cdi: 'k8s.x.com/claim=*' is of a kubelet plugin"),
+        ("{cdi: x.com/a=*, alias: /dev/x}", "cdi cannot be used with alias"),
+        ("[/dev/x]", "['/dev/x'] must be a mapping with the keys nodes"),
+    ],
+)
+def test_an_error_names_set_key_value_and_fix(host: Host, value: str, problem: str) -> None:
+    host.config.write_text(f"sets: {{wrong: {value}, disk: {{nodes: [/dev/sda]}}}}")
+    pool = host.pool()
+    assert pool.problems["set wrong"].startswith(problem)
+    assert [device.name for device in pool.devices] == ["fuse", "kvm", "disk"]
+
+
+def test_an_exclusive_device_that_a_device_plugin_offers_is_withheld(host: Host) -> None:
+    host.config.write_text("sets: {disk: {nodes: [/dev/sda]}}")
+    host.capacity = {"squat.ai/disk": "1", "devic.es/fuse": "10"}
+    pool = host.pool()
+    assert [device.name for device in pool.devices] == ["fuse", "kvm"]
+    assert "a device plugin on this node still offers squat.ai/disk" in pool.problems["set disk"]
+    assert pool.evict_after(_device("disk", "disk")) is None, "it is still plugged in"
+    host.capacity = {"squat.ai/disk": "0"}
+    assert host.names() == ["fuse", "kvm", "disk"]
+
+
+def test_pods_stay_on_a_device_that_only_the_configuration_has_removed(host: Host) -> None:
+    host.config.write_text("sets: {disk: {nodes: [/dev/sda]}}")
+    assert "disk" in host.names()
+    host.config.write_text("sets: {disk: {nodes: [/dev/sdb]}}")
+    assert host.pool().evict_after(_device("disk", "disk")) is None
+    host.tree.unplug("kvm")
+    assert host.pool().evict_after(_device("kvm", "kvm")) == 30.0
+
+
+def test_a_gpu_on_a_board_without_a_pcie_root_has_no_standard_attributes(host: Host) -> None:
+    for number, root in enumerate(("pci0000:00", "platform/axi/1000110000.pcie/pci0001:00")):
+        gpu = f"/devices/{root}/000{number}:01:00.0"
+        host.tree.device(gpu, {"vendor": "0x1002", "device": "0x67df", "numa_node": "-1"})
+        host.tree.node(f"{gpu}/drm/r{number}", f"dri/renderD{128 + number}", 226, 128 + number)
+    first, second = host.pool().devices[2:]
+    assert [first.name, second.name] == ["render-0000-01-00-0", "render-0001-01-00-0"]
+    assert first.attributes["resource.kubernetes.io/pcieRoot"] == "pci0000:00"
+    assert not any("/" in name for name in second.attributes)
+
+
+def test_pods_of_an_unplugged_device_are_evicted_after_its_grace_time(host: Host) -> None:
+    host.config.write_text("sets: {stick: {nodes: [/dev/ttyX], unplugged: {evictAfter: 5m}}}")
+    pool = host.pool()
+    assert pool.evict_after(_device("stick", "stick")) == 300.0
+    assert pool.evict_after(_device("old", "old")) is None, "its set was removed, not the device"
+    with pytest.raises(PreparationFailed, match="'stick' is not plugged in"):
+        host.prepared("stick")
+
+
+def _device(name: str, origin: str) -> Device:
+    return Device(DeviceName(name), {"set": origin})
+
+
+def test_claims_are_prepared_again_when_a_device_returns_under_another_number(host: Host) -> None:
+    host.names()
+    renewals = host.renewals
+    host.names()
+    assert host.renewals == renewals
+    before = host.prepared("kvm").device_nodes
+    host.tree.unplug("kvm")
+    assert host.names() == ["fuse"]
+    assert host.renewals == renewals
+    host.tree.node(f"{MISC}/kvm", "kvm", 10, 77)
+    assert host.names() == ["fuse", "kvm"]
+    assert host.renewals == renewals + 1
+    assert host.prepared("kvm").device_nodes != before
+
+
+UUIDS = [f"GPU-5a1c000{number}-1111-2222-3333-444444444444" for number in range(2)]
+
+
+def gpu_spec(*names: Sequence[str]) -> dict[str, Any]:
+    """What ``nvidia-ctk cdi generate`` writes; ``names`` are those of each GPU."""
+
+    def devices(names: Sequence[str], *numbers: int) -> list[dict[str, Any]]:
+        kinds = ("nvidia", "dri/renderD12")
+        paths = [f"/dev/{kind}{n + 8 * (kind != 'nvidia')}" for n in numbers for kind in kinds]
+        nodes = [{"path": path, "hostPath": f"/run/driver{path}"} for path in paths]
+        return [{"name": name, "containerEdits": {"deviceNodes": nodes}} for name in names]
+
+    together = ["all", "pair"] if len(names) > 1 else ["all"]
+    gpus = [device for number, given in enumerate(names) for device in devices(given, number)]
+    return {
+        "cdiVersion": "0.5.0",
+        "kind": "nvidia.com/gpu",
+        "devices": [*gpus, *devices(together, *range(len(names)))],
+        "containerEdits": {"deviceNodes": [{"path": "/dev/nvidiactl"}]},
+    }
+
+
+@pytest.fixture
+def gpus(host: Host) -> Host:
+    """A machine with two GPUs and a set for CDI devices, but no CDI spec."""
+    for number in range(2):
+        gpu = f"/devices/pci0000:00/0000:0{number}:00.0"
+        host.tree.device(gpu, {"vendor": "0x10de", "device": "0x2204", "numa_node": "0"})
+        host.tree.node(f"{gpu}/drm/r{number}", f"dri/renderD12{number + 8}", 226, 128 + number)
+        host.tree.node(f"/devices/virtual/nvidia{number}", f"nvidia{number}", 195, number)
+    host.config.write_text('sets: {fuse: , kvm: , gpu: {cdi: "nvidia.com/gpu=*"}}')
+    host.cdi.mkdir()
+    return host
+
+
+def test_each_gpu_of_a_cdi_spec_is_offered_once_while_the_spec_exists(gpus: Host) -> None:
+    render = ["render-0000-00-00-0", "render-0000-01-00-0"]
+    assert gpus.names() == render
+    spec = gpus.cdi / "nvidia.yaml"
+    spec.write_text(yaml.safe_dump(gpu_spec(["0", UUIDS[0]], ["1", UUIDS[1]])))
+    names = [f"gpu-{uuid.removeprefix('GPU-')}" for uuid in UUIDS]
+    assert gpus.names() == names
+    attributes = gpus.pool().devices[1].attributes
+    assert (attributes["serial"], attributes["product"]) == (UUIDS[1], "2204")
+    assert attributes["resource.kubernetes.io/pciBusID"] == "0000:01:00.0"
+    edits = gpus.prepared(names[1])
+    assert edits == api.ContainerEdits(cdi_devices=(f"nvidia.com/gpu={UUIDS[1]}",))
+
+    spec.unlink()
+    assert gpus.names() == render
+    assert gpus.pool().evict_after(_device(names[0], "gpu")) == 30.0
+    with pytest.raises(PreparationFailed, match="is not plugged in"):
+        gpus.prepared(names[0])
+
+
+@pytest.mark.parametrize(
+    ("wanted", "names", "cdi"),
+    [
+        ("*", ["gpu-0000-00-00-0", "gpu-0000-01-00-0"], "0"),
+        ("1", ["gpu-0000-01-00-0"], "1"),
+        ("all", ["gpu-0000-00-00-0"], "all"),
+    ],
+)
+def test_gpus_without_a_uuid_are_named_by_their_place(
+    gpus: Host, wanted: str, names: list[str], cdi: str
+) -> None:
+    """All GPUs together are a device only for a set that says so."""
+    gpus.config.write_text(
+        f'sets: {{fuse: , kvm: , render: , gpu: {{cdi: "nvidia.com/gpu={wanted}"}}}}'
+    )
+    (gpus.cdi / "nvidia.json").write_text(json.dumps(gpu_spec(["0"], ["1"])))
+    assert gpus.names() == names
+    assert gpus.prepared(names[0]).cdi_devices == (f"nvidia.com/gpu={cdi}",)
+
+
+def test_a_single_gpu_is_prepared_before_the_first_discovery(gpus: Host) -> None:
+    """Its device nodes are also those of ``all``."""
+    (gpus.cdi / "nvidia.json").write_text(json.dumps(gpu_spec(["0"])))
+    gpus.start_driver()
+    assert gpus.prepared("gpu-0000-00-00-0").cdi_devices == ("nvidia.com/gpu=0",)
+
+
+def test_the_same_spec_in_two_folders_describes_the_same_gpus(gpus: Host) -> None:
+    (gpus.cdi / "nvidia.json").write_text(json.dumps(gpu_spec(["0"])))
+    later = gpus.cdi.with_name("cdi-of-runtime")
+    later.mkdir()
+    (later / "nvidia.yaml").write_text(yaml.safe_dump(gpu_spec(["0", UUIDS[0]])))
+    assert gpus.names()[-1:] == [f"gpu-{UUIDS[0].removeprefix('GPU-')}"]
+
+
+def test_gpus_of_two_specs_in_a_folder_are_withheld_as_runtimes_refuse_them(gpus: Host) -> None:
+    for name in ("a.json", "b.json"):
+        (gpus.cdi / name).write_text(json.dumps(gpu_spec(["0"])))
+    pool = gpus.pool()
+    assert not [device.name for device in pool.devices if device.name.startswith("gpu")]
+    problem = pool.problems[f"CDI spec {gpus.cdi / 'b.json'}"]
+    assert problem.startswith(f"has the same devices as {gpus.cdi / 'a.json'}")
+
+
+@pytest.mark.parametrize(
+    ("name", "content"),
+    [
+        ("a.yaml", "kind: {"),
+        ("a.json", "[]"),
+        ("a.json", "{"),
+        ("a.yaml", "{kind: nvidia.com/gpu, devices: [{name: 0}]}"),
+        ("a.json", '{"kind": "nvidia.com/gpu", "devices": [{"name": "0", "containerEdits": 1}]}'),
+    ],
+)
+def test_a_damaged_cdi_spec_is_reported_and_affects_no_other(
+    gpus: Host, name: str, content: str
+) -> None:
+    (gpus.cdi / "nvidia.json").write_text(json.dumps(gpu_spec(["0"])))
+    (gpus.cdi / name).write_text(content)
+    pool = gpus.pool()
+    assert "gpu-0000-00-00-0" in [device.name for device in pool.devices]
+    problem = pool.problems[f"CDI spec {gpus.cdi / name}"]
+    assert problem.startswith("not valid: ")
+    assert problem.endswith("; generate the file again, or remove it")
+
+
+def test_gpus_that_a_device_plugin_offers_are_withheld(gpus: Host) -> None:
+    (gpus.cdi / "nvidia.json").write_text(json.dumps(gpu_spec(["0"])))
+    gpus.capacity = {"nvidia.com/gpu": "1"}
+    pool = gpus.pool()
+    assert "a device plugin on this node still offers nvidia.com/gpu" in pool.problems["set gpu"]
+    assert "gpu-0000-00-00-0" not in [device.name for device in pool.devices]
+
+
+PLUGIN = """
+domain: squat.ai
+log-level: info
+devices:
+- name: serial
+  groups:
+  - paths: [{path: "/dev/ttyUSB*"}]
+  - paths: [{path: "/dev/ttyACM*", mountPath: /dev/modem}]
+- name: kvm
+  groups:
+  - count: 7
+    paths: [{path: /dev/kvm}, {path: /dev/fuse}]
+- name: ch340
+  groups: [{usb: [{vendor: "0x1A86", product: "7523"}]}]
+- name: files
+  groups: [{paths: [{path: /etc/hosts, type: Mount}]}]
+- name: nothing
+"""
+
+
+def test_the_configuration_of_generic_device_plugin_is_read() -> None:
+    read = sets.parse(PLUGIN)
+    assert read.domain == "squat.ai"
+    given = [s for s in read.sets if s.name not in ("fuse", "tun", "render")]
+    assert [(s.name, s.nodes, s.optional, s.alias, s.shares) for s in given] == [
+        ("serial", ("/dev/ttyUSB*",), (), "", 1),
+        ("serial", ("/dev/ttyACM*",), (), "/dev/modem", 1),
+        ("kvm", ("/dev/kvm",), ("/dev/fuse",), "", 7),
+        ("ch340", (), (), "", 1),
+    ]
+    assert given[-1].usb[0].matches("1a86", "7523", "", "1-1")
+    assert set(read.problems) == {"set files", "set nothing"}
+    assert "use a hostPath volume instead" in read.problems["set files"]

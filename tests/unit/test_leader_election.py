@@ -1,0 +1,143 @@
+"""leader_election: at most one leader, with different clocks, pauses and failures."""
+
+from __future__ import annotations
+
+import itertools
+
+import pytest
+
+from dra_core.errors import ApiConflict, ApiForbidden, ApiUnavailable
+from dra_service.kube.leader_election import LeaderElection, LeaseClient, LeaseRecord
+
+
+class Server(LeaseClient):
+    """One Lease in memory, and the time."""
+
+    def __init__(self) -> None:
+        self.seconds = 0.0
+        self.lease: LeaseRecord | None = None
+        self.error: Exception | None = None
+        self._versions = itertools.count(1)
+
+    def read(self) -> LeaseRecord | None:
+        if self.error:
+            raise self.error
+        return self.lease
+
+    def write(self, holder: str, last: LeaseRecord | None, seconds: int) -> LeaseRecord:
+        if self.error:
+            raise self.error
+        if (last.version if last else None) != (self.lease.version if self.lease else None):
+            raise ApiConflict("409")
+        version = str(next(self._versions))
+        self.lease = LeaseRecord(holder, f"{self.seconds}+{seconds}", version)
+        return self.lease
+
+
+class Instance:
+    def __init__(self, server: Server, name: str, clock_offset: float) -> None:
+        self.metrics: dict[str, float] = {}
+        self.changes = 0
+        self.election = LeaderElection(
+            server, name, self, lambda: server.seconds + clock_offset, self._changed
+        )
+
+    def _changed(self) -> None:
+        self.changes += 1
+
+    def add(self, name: str, amount: float = 1.0, **labels: str) -> None:
+        raise AssertionError((name, amount, labels))
+
+    def set(self, name: str, value: float, **labels: str) -> None:
+        self.metrics["/".join([name, *labels.values()])] = value
+
+    @property
+    def is_leader(self) -> bool:
+        return self.election.is_leader
+
+
+@pytest.fixture
+def server() -> Server:
+    return Server()
+
+
+@pytest.fixture
+def a(server: Server) -> Instance:
+    return Instance(server, "a", 5000.0)
+
+
+@pytest.fixture
+def b(server: Server) -> Instance:
+    return Instance(server, "b", -300.0)
+
+
+def run(server: Server, seconds: float, *instances: Instance) -> None:
+    end = server.seconds + seconds
+    while server.seconds < end:
+        for instance in instances:
+            pause = instance.election.renew()
+            assert pause == 2.0
+        server.seconds += 2.0
+        assert sum(instance.is_leader for instance in instances) <= 1
+
+
+def test_the_first_instance_becomes_and_stays_the_leader(
+    server: Server, a: Instance, b: Instance
+) -> None:
+    run(server, 120, a, b)
+    assert [a.is_leader, b.is_leader] == [True, False]
+    assert (a.changes, b.changes) == (1, 0)
+    assert b.election.holder == "a"
+    assert (a.metrics["leading"], b.metrics["leading"]) == (1.0, 0.0)
+
+
+def test_a_suspended_leader_loses_leadership_before_another_one_gets_it(
+    server: Server, a: Instance, b: Instance
+) -> None:
+    run(server, 20, a, b)
+    leaders: list[str] = []
+    for _ in range(40):
+        b.election.renew()
+        server.seconds += 0.5
+        leaders.append("a" * a.is_leader + "b" * b.is_leader)
+    spans = {who: leaders.count(who) * 0.5 for who in ("a", "", "b")}
+    assert "".join(leaders) == "".join(sorted(leaders)), "first a, then b"
+    assert spans["a"] <= 10.0
+    assert 3.0 <= spans[""] <= 10.0
+    assert spans["b"] > 0.0
+    a.election.renew()
+    assert [a.is_leader, b.is_leader] == [False, True]
+
+
+@pytest.mark.parametrize("error", [ApiUnavailable("no answer"), ApiForbidden("403")])
+def test_without_the_server_there_is_no_leader(
+    server: Server, a: Instance, b: Instance, error: Exception
+) -> None:
+    run(server, 20, a, b)
+    server.error = error
+    run(server, 60, a, b)
+    assert (a.is_leader, b.is_leader) == (False, False)
+    server.error = None
+    run(server, 20, a, b)
+    assert a.is_leader != b.is_leader
+
+
+def test_a_released_lease_is_acquired_immediately(server: Server, a: Instance, b: Instance) -> None:
+    run(server, 20, a, b)
+    b.election.release()
+    assert server.read() == a.election._seen, "b does not hold it"
+    a.election.release()
+    assert not a.is_leader
+    b.election.renew()
+    assert b.is_leader
+    a.election.release()
+    assert b.election.holder == "b"
+
+
+def test_of_two_concurrent_writes_one_succeeds(server: Server, a: Instance, b: Instance) -> None:
+    seen = server.read()
+    a.election.renew()
+    with pytest.raises(ApiConflict):
+        server.write("b", seen, 15)
+    b.election.renew()
+    assert (a.is_leader, b.is_leader) == (True, False)

@@ -1,0 +1,510 @@
+"""Attaching, failing and detaching, in virtual time."""
+
+from __future__ import annotations
+
+from dataclasses import replace
+from datetime import datetime
+from typing import Any
+
+import pytest
+
+from dra_core import times
+from dra_core.model.claims import DeviceStatus
+from dra_core.names import ClaimUID, DriverName
+from dra_operator.api import AttachmentOwner
+from dra_operator.attaching.interfaces import Limits
+from dra_operator.process.backoff import Backoff
+from dra_testing.attaching_simulation import (
+    CLUSTER,
+    EXTERNAL,
+    FAILED,
+    READY,
+    Item,
+    SimulationHarness,
+    device,
+    result,
+)
+
+GPU = device("gpu-0")
+
+
+def with_claim(limits: Limits | None = None) -> tuple[SimulationHarness, str]:
+    """The harness, and the UID of a claim with GPU."""
+    harness = SimulationHarness(limits)
+    return harness, harness.server.allocate("c", result("gpu-0"))
+
+
+def reasons(harness: SimulationHarness) -> list[str]:
+    return [reason for _, reason in harness.events]
+
+
+def test_a_device_is_ready_after_it_was_attached_and_verified() -> None:
+    harness, uid = with_claim()
+    harness.run(1)
+    assert harness.server.status(uid, GPU, READY) == "False"
+    assert harness.server.reason(uid, GPU, READY) == "Attaching"
+    harness.run(4)
+    assert harness.server.status(uid, GPU, READY) == "True"
+    assert harness.server.status(uid, GPU, FAILED) == ""
+    assert harness.fabric.attached(GPU) == [(uid, "node-1")]
+    verbs = [verb for _, verb, _ in harness.fabric.calls]
+    assert verbs[-1] == "verify"
+    assert reasons(harness) == ["DeviceAttaching", "DeviceAttached"]
+    calls = len(harness.fabric.calls)
+    harness.run(600)
+    assert len(harness.fabric.calls) == calls
+    assert harness.metrics["attachments_finished_total"] == 1
+    assert 3.0 <= harness.metrics["attach_seconds_total"] < 5.0
+
+
+def test_the_device_is_detached_when_the_claim_is_deallocated_or_gone() -> None:
+    harness = SimulationHarness()
+    first = harness.server.allocate("a", result("gpu-0"))
+    second = harness.server.allocate("b", result("gpu-1"))
+    harness.run(10)
+    harness.server.deallocate(first)
+    harness.server.delete_claim(second)
+    harness.run(1)
+    assert harness.fabric.items == []
+    assert reasons(harness).count("DeviceDetached") == 2
+    assert harness.controller.uids("resourceclaims") == frozenset()
+
+
+def test_a_device_whose_claim_was_deleted_during_a_restart_is_detached() -> None:
+    harness, uid = with_claim()
+    harness.run(10)
+    harness.server.delete_claim(uid)
+    harness.restart()
+    harness.run(1)
+    assert harness.fabric.items == []
+
+
+def test_attachments_of_other_clusters_and_namespaces_are_kept() -> None:
+    harness = SimulationHarness()
+    elsewhere = AttachmentOwner("another-cluster", "ns", "x", "uid-x")
+    harness.fabric.items.append(Item(GPU, "n", elsewhere, 0.0))
+    out_of_scope = AttachmentOwner(CLUSTER, "other-namespace", "y", "uid-y")
+    harness.fabric.items.append(Item(device("gpu-1"), "n", out_of_scope, 0.0))
+    harness.restart(namespaces=["ns"])
+    harness.run(60)
+    assert len(harness.fabric.items) == 2
+
+
+@pytest.mark.case("BIND-04")
+def test_a_device_that_cannot_be_attached_is_tainted_reported_and_detached() -> None:
+    harness, uid = with_claim()
+    harness.fabric.latency = 100.0
+    harness.run(5)
+    harness.fabric.broken.add(GPU)
+    harness.run(5)
+    assert harness.server.status(uid, GPU, FAILED) == "True"
+    assert harness.server.status(uid, GPU, READY) == ""
+    assert harness.server.reason(uid, GPU, FAILED) == "PortDown"
+    assert harness.fabric.items == []
+    (taint,) = harness.server.rules.values()
+    assert taint.device == GPU
+    assert "DeviceAttachFailed" in reasons(harness)
+    calls = len(harness.fabric.calls)
+    harness.run(50)
+    assert len(harness.fabric.calls) == calls, "a failed allocation is not retried"
+    harness.run(60)
+    assert harness.server.rules == {}, "the taint has expired"
+
+
+def test_an_operator_without_attachers_deletes_expired_taints() -> None:
+    harness, _ = with_claim()
+    harness.fabric.broken.add(GPU)
+    harness.run(5)
+    assert len(harness.server.rules) == 1
+    harness.restart(attaching=False)
+    harness.run(120)
+    assert harness.server.rules == {}
+
+
+@pytest.mark.parametrize("allocated_at", [times.FIRST, times.LAST])
+def test_a_claim_with_an_extreme_time_affects_no_other(allocated_at: datetime) -> None:
+    harness = SimulationHarness()
+    unusual = harness.server.allocate("unusual", result("gpu-0"))
+    stored = harness.server.claims[unusual]
+    stored.claim = replace(stored.claim, allocated_at=allocated_at)
+    harness.server.touch(unusual)
+    harness.fabric.faults.append("lose")
+    uid = harness.server.allocate("c", result("gpu-1"))
+    harness.run(20)
+    assert harness.server.status(uid, device("gpu-1"), READY) == "True"
+    late = allocated_at == times.FIRST
+    assert harness.server.status(unusual, GPU, FAILED if late else READY) == "True"
+
+
+def test_an_invalid_list_of_attachments_affects_no_claim() -> None:
+    harness, uid = with_claim()
+    nonsense: Any = None
+    harness.fabric.items.append(Item(nonsense, "n", nonsense, 0.0))
+    harness.run(60)
+    assert harness.server.status(uid, GPU, READY) == "True"
+
+
+@pytest.mark.case("BIND-04")
+def test_the_device_is_tainted_before_the_failure_is_reported() -> None:
+    harness = SimulationHarness()
+    harness.fabric.broken.add(GPU)
+    seen: list[int] = []
+    harness.server.before_apply = lambda: seen.append(len(harness.server.rules))
+    harness.server.allocate("c", result("gpu-0"))
+    harness.run(1)
+    assert seen == [1]
+
+
+def test_a_device_is_tainted_longer_after_each_failure() -> None:
+    harness = SimulationHarness(Limits(taint=Backoff(10.0, 35.0)))
+    harness.fabric.broken.add(GPU)
+    lengths = []
+    for _ in range(4):
+        uid = harness.server.allocate("c", result("gpu-0"))
+        harness.run(1)
+        (taint,) = harness.server.rules.values()
+        harness.server.deallocate(uid)
+        harness.run(100)
+        lengths.append((taint.until - harness.clock.now()).total_seconds() + 100 + 1)
+    assert [round(length) for length in lengths] == [10, 20, 35, 35]
+
+
+@pytest.mark.parametrize("served", [True, False])
+def test_the_next_attempt_is_delayed_if_a_tainted_device_is_allocated(served: bool) -> None:
+    harness, uid = with_claim(Limits(taint=Backoff(30.0, 900.0)))
+    harness.server.rules_served = served
+    harness.fabric.broken.add(GPU)
+    harness.run(2)
+    assert harness.server.status(uid, GPU, FAILED) == "True"
+    harness.server.deallocate(uid)
+    harness.run(1)
+    harness.fabric.broken.clear()
+    again = harness.server.allocate("c", result("gpu-0"))
+    harness.run(20)
+    assert harness.server.reason(again, GPU, READY) == "AttachDelayed"
+    assert harness.fabric.items == []
+    harness.run(15)
+    assert harness.server.status(again, GPU, READY) == "True"
+
+
+@pytest.mark.case("BIND-04")
+def test_a_device_that_is_attached_after_the_deadline_is_detached() -> None:
+    harness, uid = with_claim(Limits(deadline=580.0))
+    harness.fabric.latency = 700.0
+    harness.run(579)
+    assert harness.server.status(uid, GPU, FAILED) == ""
+    harness.run(2)
+    assert harness.server.status(uid, GPU, FAILED) == "True"
+    assert harness.server.reason(uid, GPU, FAILED) == "AttachTimedOut"
+    assert harness.fabric.items == []
+    writes = len(harness.server.writes)
+    harness.run(400)
+    assert len(harness.server.writes) == writes
+    assert harness.fabric.items == []
+
+
+@pytest.mark.case("BIND-04")
+def test_an_attachment_made_after_a_timeout_is_detached() -> None:
+    harness, uid = with_claim(Limits(deadline=30.0))
+    harness.fabric.faults.extend(["late"])
+    harness.run(1)
+    harness.server.delete_claim(uid)
+    harness.run(5)
+    assert harness.fabric.items == []
+    harness.run(90)
+    assert harness.fabric.delayed == []
+    assert harness.fabric.items == []
+
+
+@pytest.mark.case("BIND-04")
+def test_a_device_is_not_ready_until_it_is_verified() -> None:
+    harness, uid = with_claim()
+    harness.fabric.unverified = True
+    harness.run(60)
+    assert harness.server.status(uid, GPU, READY) == "False"
+    assert harness.server.reason(uid, GPU, READY) == "NotVerified"
+    harness.fabric.unverified = False
+    harness.run(20)
+    assert harness.server.status(uid, GPU, READY) == "True"
+
+
+def test_the_operator_recovers_from_a_lost_request_a_bug_and_a_double_attachment() -> None:
+    harness, uid = with_claim()
+    harness.fabric.faults.extend(["lose", "crash", "twice"])
+    harness.run(30)
+    assert harness.server.status(uid, GPU, READY) == "True"
+    assert harness.fabric.attached(GPU) == [(uid, "node-1")]
+    assert "KeyError" not in str(harness.server.claims[uid].conditions), (
+        "unexpected errors are only logged"
+    )
+
+
+@pytest.mark.case("BIND-01")
+def test_conditions_of_others_are_kept() -> None:
+    harness = SimulationHarness()
+    uid = harness.server.allocate("c", result("gpu-0", EXTERNAL))
+    harness.server.set(uid, GPU, EXTERNAL, "False")
+    external = harness.server.claims[uid].conditions[GPU, None, EXTERNAL]
+    harness.server.before_apply = lambda: harness.server.set(uid, GPU, "example.com/other", "True")
+    harness.run(1)
+    harness.server.before_apply = lambda: None
+    harness.run(30)
+    assert harness.server.status(uid, GPU, READY) == "True"
+    assert harness.server.claims[uid].conditions[GPU, None, EXTERNAL] == external
+    assert harness.server.status(uid, GPU, "example.com/other") == "True"
+    assert all(EXTERNAL not in statuses for _, _, statuses in harness.server.writes)
+
+
+@pytest.mark.case("BIND-01")
+def test_a_condition_set_by_another_field_manager_is_not_overwritten() -> None:
+    harness, uid = with_claim(Limits(deadline=60.0))
+    harness.server.set(uid, GPU, READY, "Unknown")
+    harness.run(50)
+    assert harness.server.status(uid, GPU, READY) == "Unknown"
+    assert reasons(harness).count("DeviceConditionConflict") == 1
+    harness.run(20)
+    assert harness.server.status(uid, GPU, READY) == "Unknown"
+    assert harness.server.status(uid, GPU, FAILED) == "True", "the claim does not wait forever"
+    assert harness.fabric.items == []
+
+
+def test_a_failed_device_without_a_failure_condition_is_not_ready() -> None:
+    harness = SimulationHarness()
+    harness.fabric.broken.add(GPU)
+    uid = harness.server.allocate("c", result("gpu-0", failures=()))
+    harness.run(30)
+    assert harness.server.status(uid, GPU, READY) == "False"
+    assert harness.server.reason(uid, GPU, READY) == "PortDown"
+    assert len(harness.server.rules) == 1
+
+
+@pytest.mark.case("BIND-01")
+def test_all_shares_of_a_device_have_the_same_conditions() -> None:
+    harness = SimulationHarness()
+    uid = harness.server.allocate("c", result("gpu-0", share="s1"), result("gpu-0", share="s2"))
+    harness.run(10)
+    found = {
+        share: condition.status
+        for (_, share, kind), (condition, _) in harness.server.claims[uid].conditions.items()
+        if kind == READY
+    }
+    assert found == {"s1": "True", "s2": "True"}
+    assert len(harness.fabric.items) == 1
+
+
+@pytest.mark.case("BIND-01")
+def test_the_transition_time_changes_with_the_status_only() -> None:
+    harness, uid = with_claim()
+    harness.fabric.latency = 40.0
+    harness.run(1)
+    began = harness.server.claims[uid].conditions[GPU, None, READY][0]
+    harness.run(20)
+    later = harness.server.claims[uid].conditions[GPU, None, READY][0]
+    assert later.message != began.message
+    assert later.last_transition_time == began.last_transition_time
+    harness.run(30)
+    ready = harness.server.claims[uid].conditions[GPU, None, READY][0]
+    assert (ready.status, ready.last_transition_time) != ("False", began.last_transition_time)
+    assert ready.last_transition_time != began.last_transition_time
+
+
+def test_an_outdated_cache_does_not_affect_another_allocation() -> None:
+    harness, uid = with_claim()
+    harness.run_due()
+    # Another device and node are allocated, but the operator has not received the event yet.
+    moved = harness.server.claims[uid].claim
+    harness.clock.seconds += 10
+    harness.server.claims[uid].claim = replace(
+        moved, results=(result("gpu-1"),), node="node-2", allocated_at=harness.clock.now()
+    )
+    harness.server.claims[uid].conditions.clear()
+    harness.server.claims[uid].version += 1000
+    harness.run(30)
+    assert harness.server.status(uid, device("gpu-1"), READY) == "True"
+    assert harness.server.status(uid, GPU, READY) == ""
+    assert [(i.device, i.node) for i in harness.fabric.items] == [(device("gpu-1"), "node-2")]
+
+
+def test_a_device_is_attached_to_the_new_node_of_its_claim() -> None:
+    harness, uid = with_claim()
+    harness.run(10)
+    harness.server.deallocate(uid)
+    harness.server.allocate("c", result("gpu-0"), node="node-2")
+    harness.run(30)
+    assert harness.fabric.attached(GPU) == [(uid, "node-2")]
+    assert harness.server.status(uid, GPU, READY) == "True"
+
+
+def test_a_device_is_attached_after_it_was_detached_from_another_claim() -> None:
+    harness = SimulationHarness()
+    first = harness.server.allocate("a", result("gpu-0"))
+    harness.run(10)
+    harness.fabric.faults.extend(["lose"] * 3)
+    harness.server.deallocate(first)
+    second = harness.server.allocate("b", result("gpu-0"))
+    harness.run(60)
+    assert harness.fabric.attached(GPU) == [(second, "node-1")]
+    assert harness.server.status(second, GPU, READY) == "True"
+
+
+def test_no_device_is_detached_while_the_api_server_is_unavailable() -> None:
+    harness, uid = with_claim()
+    harness.run(10)
+    harness.server.down = True
+    # After a restart, before the claim is in the cache.
+    harness.restart()
+    harness.controller.remove("resourceclaims", [uid])
+    harness.run(100)
+    assert harness.fabric.attached(GPU) == [(uid, "node-1")]
+    harness.server.down = False
+    harness.run(30)
+    assert harness.fabric.attached(GPU) == [(uid, "node-1")]
+    assert harness.server.status(uid, GPU, READY) == "True"
+
+
+def test_a_lost_attachment_is_restored_and_reported() -> None:
+    harness, uid = with_claim()
+    harness.run(10)
+    harness.fabric.items.clear()
+    harness.run(60)
+    assert harness.fabric.attached(GPU) == [(uid, "node-1")]
+    assert reasons(harness).count("DeviceAttachmentLost") == 1
+
+
+def test_a_device_is_tainted_if_a_node_agent_reports_a_failure() -> None:
+    harness = SimulationHarness()
+    harness.fabric.EXTERNAL_CONDITIONS = (EXTERNAL, "example.com/agent-failed")
+    harness.restart()
+    both = (FAILED, "example.com/agent-failed")
+    uid = harness.server.allocate("a", result("gpu-0", EXTERNAL, failures=both))
+    harness.run(1)
+    harness.server.set(uid, GPU, "example.com/agent-failed", "True")
+    harness.run(10)
+    assert len(harness.server.rules) == 1
+    assert harness.server.status(uid, GPU, READY) == "False"
+    assert harness.server.status(uid, GPU, FAILED) == ""
+    harness.server.deallocate(uid)
+    harness.run(5)
+    assert harness.fabric.items == []
+
+
+@pytest.mark.case("BIND-03")
+def test_a_missing_permission_does_not_cause_many_requests() -> None:
+    harness = SimulationHarness()
+    harness.server.forbidden = True
+    tries: list[float] = []
+    harness.server.before_apply = lambda: tries.append(harness.clock.seconds)
+    harness.server.allocate("a", result("gpu-0"))
+    harness.run(300)
+    assert len(tries) < 40
+    harness.server.forbidden = False
+    harness.run(40)
+    assert "DeviceAttached" in reasons(harness)
+
+
+def test_only_the_leader_attaches_and_a_new_leader_continues() -> None:
+    harness = SimulationHarness()
+    harness.leading = False
+    uid = harness.server.allocate("a", result("gpu-0"))
+    harness.run(10)
+    assert harness.fabric.calls == []
+    harness.leading = True
+    harness.run(2)
+    harness.restart()
+    harness.run(10)
+    assert harness.server.status(uid, GPU, READY) == "True"
+    assert len(harness.fabric.items) == 1
+
+
+def test_only_devices_with_conditions_of_the_attacher_are_attached() -> None:
+    harness = SimulationHarness()
+    other = result("gpu-9", driver=DriverName("other.example.com"))
+    external = replace(result("gpu-8"), binding_conditions=(EXTERNAL,))
+    plain = replace(result("gpu-7"), binding_conditions=())
+    uid = harness.server.allocate("a", other, external, plain, result("gpu-0"))
+    harness.run(10)
+    assert {call[2].device for call in harness.fabric.calls} == {"gpu-0"}
+    assert {key[0] for key in harness.server.claims[uid].conditions} == {GPU}
+
+
+def test_a_hundred_claims_at_once() -> None:
+    harness = SimulationHarness()
+    uids = [harness.server.allocate(f"c-{i}", result(f"gpu-{i}")) for i in range(100)]
+    harness.run(10)
+    for i, uid in enumerate(uids):
+        assert harness.server.status(uid, device(f"gpu-{i}"), READY) == "True"
+    assert harness.metrics["attachments fabric.example.com ready"] == 100
+    assert len(harness.server.writes) == 200
+
+
+def test_a_new_claim_with_the_same_name_is_another_claim() -> None:
+    harness, uid = with_claim()
+    harness.run(10)
+    harness.server.delete_claim(uid)
+    successor = harness.server.allocate("c", result("gpu-1"), uid="uid-new")
+    harness.run(20)
+    assert [(i.owner.uid, i.device.device) for i in harness.fabric.items] == [(successor, "gpu-1")]
+    assert ClaimUID(uid) != successor
+
+
+def test_a_condition_without_a_share_does_not_count_for_a_shared_device() -> None:
+    harness = SimulationHarness()
+    claim = harness.server.allocate("c", result("gpu-0", share="s1"))
+    assert DeviceStatus(*GPU, share_id="s2") not in harness.server.claims[claim].read().devices
+    harness.server.set(claim, GPU, READY, "True")
+    harness.run(10)
+    assert ("s1", READY) in {(s, k) for _, s, k in harness.server.claims[claim].conditions}
+
+
+@pytest.mark.case("BIND-04")
+def test_a_device_that_is_verified_after_the_deadline_is_not_ready() -> None:
+    harness, uid = with_claim(Limits(deadline=60.0))
+
+    def slow() -> None:
+        harness.clock.seconds += 100.0
+
+    harness.fabric.while_verifying = slow
+    harness.run(200)
+    assert harness.server.status(uid, GPU, READY) != "True"
+    assert harness.server.status(uid, GPU, FAILED) == "True"
+    assert harness.fabric.items == []
+
+
+@pytest.mark.case("BIND-04")
+def test_a_device_that_has_failed_during_verification_is_not_ready() -> None:
+    harness, uid = with_claim()
+    harness.fabric.while_verifying = lambda: harness.server.set(uid, GPU, FAILED, "True")
+    harness.run(60)
+    assert harness.server.status(uid, GPU, READY) != "True"
+    assert harness.fabric.items == []
+
+
+def test_a_device_that_was_allocated_to_another_node_during_verification_is_not_ready() -> None:
+    harness, uid = with_claim()
+
+    def move() -> None:
+        harness.fabric.while_verifying = lambda: None
+        harness.server.deallocate(uid)
+        harness.server.allocate("c", result("gpu-0"), node="node-2")
+
+    harness.fabric.while_verifying = move
+    wrong: list[str] = []
+
+    def check(found: str, where: object, statuses: dict[str, str]) -> None:
+        node = harness.server.claims[found].claim.node
+        if statuses.get(READY) == "True" and harness.fabric.attached(GPU) != [(found, node)]:
+            wrong.append(node)
+
+    harness.server.after_apply = check
+    harness.run(60)
+    assert wrong == []
+    assert harness.fabric.attached(GPU) == [(uid, "node-2")]
+    assert harness.server.status(uid, GPU, READY) == "True"
+
+
+def test_a_claim_fails_even_if_the_device_cannot_be_tainted() -> None:
+    harness, uid = with_claim()
+    harness.fabric.broken.add(GPU)
+    harness.server.rules_down = True
+    harness.run(30)
+    assert harness.server.status(uid, GPU, FAILED) == "True"

@@ -1,0 +1,181 @@
+"""Which pods each change of an object affects, in whichever order events arrive."""
+
+from __future__ import annotations
+
+import time
+from dataclasses import replace
+from datetime import UTC, datetime, timedelta
+from typing import Any
+
+import pytest
+
+from dra_core.model.claims import AllocationResult, Consumer
+from dra_core.model.objects import Metadata
+from dra_core.model.taints import DeviceTaint, DeviceTaintRule, DeviceTaintSelector, RuleSpec
+from dra_core.model.usage import ClaimInUse, Controller, Pod, PodClaim, SliceTaints
+from dra_core.names import ClaimUID, DeviceName, DriverName, PodUID, PoolName
+from dra_operator.cache.cluster import NO_PODS, ClusterCache
+from dra_operator.process.resources import CLAIMS, PODS, RULES, SLICES
+
+T0 = datetime(2026, 1, 1, 12, 0, tzinfo=UTC)
+DRIVER, POOL = DriverName("a.example.com"), PoolName("p")
+TAINT = DeviceTaint("k", "NoExecute", "", T0)
+
+
+def a_pod(uid: str = "u1", claim: str = "c", **other: Any) -> Pod:
+    made = Pod("ns", f"pod-{uid}", PodUID(uid), (PodClaim(claim),), node="n")
+    return replace(made, **other)
+
+
+def a_claim(*users: str, uid: str = "c1", device: str = "d", **other: Any) -> ClaimInUse:
+    result = AllocationResult("r", DRIVER, POOL, DeviceName(device))
+    consumers = tuple(Consumer("pods", f"pod-{user}", user) for user in users)
+    made = ClaimInUse("ns", "c", ClaimUID(uid), (result,), consumers)
+    return replace(made, **other)
+
+
+def a_slice(*tainted: str, uid: str = "s1", generation: int = 1, count: int = 1) -> SliceTaints:
+    names = frozenset({DeviceName("d"), DeviceName("e"), *map(DeviceName, tainted)})
+    taints = {DeviceName(name): (TAINT,) for name in tainted}
+    return SliceTaints(uid, uid, DRIVER, POOL, generation, count, names, taints)
+
+
+def a_rule(uid: str = "r1", taint: DeviceTaint = TAINT, **selector: Any) -> DeviceTaintRule:
+    spec = RuleSpec(taint, DeviceTaintSelector(**selector))
+    return DeviceTaintRule(Metadata(name=f"rule-{uid}", uid=uid), spec)
+
+
+def cluster(*items: Any) -> ClusterCache:
+    made = ClusterCache(lambda: T0 + timedelta(hours=1))
+    for item in items:
+        made.update(item)
+    return made
+
+
+def evict_at(cache: ClusterCache, uid: str = "u1") -> datetime | None:
+    decision = cache.decide(uid)
+    assert decision is not None
+    return decision.evict_at
+
+
+@pytest.mark.parametrize(
+    "order", [(0, 1, 2), (0, 2, 1), (1, 0, 2), (1, 2, 0), (2, 0, 1), (2, 1, 0)]
+)
+@pytest.mark.parametrize("tainting", [a_rule(device="d"), a_slice("d")])
+def test_the_order_of_events_does_not_matter(order: tuple[int, ...], tainting: Any) -> None:
+    items = [a_pod(), a_claim("u1"), tainting]
+    cache = cluster(*(items[i] for i in order[:2]))
+    assert "u1" in (cache.update(items[order[2]]))
+    assert evict_at(cache) == T0
+
+
+def test_an_update_returns_the_affected_pods() -> None:
+    shared = a_claim("u1", "u2")
+    other = a_claim("u3", uid="c2", device="e", name="c-e")
+    cache = cluster(a_pod("u1"), a_pod("u2"), a_pod("u3", "c-e"), shared, other, a_slice())
+    assert cache.update(a_rule(device="d")) == {"u1", "u2"}
+    assert cache.update(a_rule("r2", driver="b.example.com")) == NO_PODS
+    assert cache.update(a_rule(device="e")) == {"u1", "u2", "u3"}, "also those selected before"
+    assert cache.remove(RULES, "r1") == {"u3"}
+    assert cache.update(a_slice("e")) == {"u3"}
+    assert cache.update(a_slice("d")) == {"u1", "u2", "u3"}
+    assert cache.remove(SLICES, "s1") == {"u1", "u2"}
+    assert cache.update(replace(shared, reserved_for=())) == {"u1", "u2"}
+    assert cache.remove(CLAIMS, "c2") == {"u3"}
+    assert cache.remove(PODS, "u3") == {"u3"}
+
+
+def test_an_unchanged_object_affects_no_pods() -> None:
+    items: list[Any] = [a_pod(), a_claim("u1"), a_slice("d"), a_rule(device="d")]
+    cache = cluster(*items)
+    assert [cache.update(item) for item in items] == [NO_PODS] * 4
+    assert [cache.remove(kind, "never") for kind in (PODS, CLAIMS, SLICES, RULES)] == [NO_PODS] * 4
+
+
+@pytest.mark.case("EVCT-05")
+def test_a_successor_under_the_same_name_is_another_pod() -> None:
+    old = a_pod("u1", name="web-0")
+    new = a_pod("u2", name="web-0", claims=(PodClaim("fresh"),))
+    fresh = a_claim("u2", uid="c2", device="e", name="fresh")
+    cache = cluster(old, a_claim("u1"), a_rule(device="d"), fresh, new)
+    assert (evict_at(cache, "u1"), evict_at(cache, "u2")) == (T0, None)
+    assert cache.remove(PODS, "u1") == {"u1"}
+    assert evict_at(cache, "u2") is None
+
+
+def test_a_claim_with_the_same_name_outlives_the_late_deletion_of_the_old_one() -> None:
+    cache = cluster(a_pod(), a_claim("u1", device="d"), a_rule(device="d"))
+    cache.update(a_claim("u1", uid="c2", device="e"))
+    assert evict_at(cache) is None
+    cache.remove(CLAIMS, "c1")
+    assert evict_at(cache) is None
+    cache.update(a_rule(device="e"))
+    assert evict_at(cache) == T0
+
+
+@pytest.mark.case("EVCT-02")
+def test_a_claim_can_appear_later_in_the_status_of_a_pod() -> None:
+    bare = a_pod(claims=())
+    owner = Controller("", "Pod", "pod-u1", "u1")
+    cache = cluster(bare, a_claim("u1", controller=owner), a_rule(device="d"))
+    assert evict_at(cache) is None
+    assert cache.update(replace(bare, claims=(PodClaim("c", generated=True),))) == {"u1"}
+    assert evict_at(cache) == T0
+
+
+def test_a_device_keeps_its_taints_while_a_new_generation_is_incomplete() -> None:
+    cache = cluster(a_pod(), a_claim("u1"), a_slice("d"))
+    new = replace(a_slice(uid="s2", generation=2, count=2), devices=frozenset({DeviceName("e")}))
+    assert cache.update(new) == NO_PODS
+    assert cache.remove(SLICES, "s1") == NO_PODS
+    assert evict_at(cache) == T0
+    rest = replace(a_slice(uid="s3", generation=2, count=2), devices=frozenset({DeviceName("d")}))
+    assert cache.update(rest) == {"u1"}
+    assert evict_at(cache) is None
+
+
+def test_a_pool_without_slices_has_no_taints() -> None:
+    cache = cluster(a_pod(), a_claim("u1"), a_slice("d"))
+    assert cache.remove(SLICES, "s1") == {"u1"}
+    assert evict_at(cache) is None
+
+
+def test_only_running_pods_use_a_pool() -> None:
+    cache = cluster(
+        a_claim("u1", "u2", "u3"), a_pod("u1"), a_pod("u2", node=""), a_pod("u3", finished=True)
+    )
+    assert [pod.uid for pod in cache.pods_using((DRIVER, POOL))] == ["u1"]
+    assert cache.pods_using((DRIVER, PoolName("other"))) == []
+
+
+def test_removed_objects_leave_nothing_in_memory() -> None:
+    cache = cluster(a_pod(), a_claim("u1"), a_slice("d"), a_rule(device="d"))
+    elsewhere = replace(a_claim().results[0], pool=PoolName("q"))
+    cache.update(a_claim("u1", results=(elsewhere,)))
+    cache.update(a_pod(claims=(PodClaim("other"),)))
+    for kind, uid in ((PODS, "u1"), (CLAIMS, "c1"), (SLICES, "s1"), (RULES, "r1")):
+        assert cache.uids(kind) == {uid}
+        cache.remove(kind, uid)
+    assert not any(value for name, value in vars(cache).items() if isinstance(value, dict))
+    assert cache.decide("u1") is None
+
+
+def test_a_changed_rule_selects_other_devices() -> None:
+    cache = cluster(a_pod(), a_claim("u1"), a_rule(driver=DRIVER, pool=POOL, device="d"))
+    assert evict_at(cache) == T0
+    assert cache.update(a_rule(driver=DRIVER, pool=POOL, device="e")) == {"u1"}
+    assert evict_at(cache) is None
+    for selector in ({}, {"driver": DRIVER}, {"pool": POOL, "device": "d"}):
+        cache.update(a_rule(**selector))
+        assert evict_at(cache) == T0, selector
+
+
+def test_rules_for_other_devices_cost_no_time() -> None:
+    cache = cluster(*(a_rule(f"r{n}", driver=DRIVER, pool=f"p{n}") for n in range(5_000)))
+    for n in range(2_000):
+        cache.update(a_pod(f"u{n}", f"c{n}"))
+        cache.update(a_claim(f"u{n}", uid=f"c{n}", name=f"c{n}"))
+    before = time.process_time()
+    assert len(cache.update(a_rule(device="d"))) == 2_000
+    assert all(evict_at(cache, f"u{n}") == T0 for n in range(2_000))
+    assert time.process_time() - before < 1.0

@@ -1,0 +1,257 @@
+"""A drain with random crashes, API errors, outdated caches, budgets, and pods that come and go.
+
+No more pods terminate than ``maxTerminating``, none is evicted from a device without a taint, the
+deadline is kept, each drain ends, and no rule is left after it.
+"""
+
+from __future__ import annotations
+
+import contextlib
+import itertools
+import os
+from collections.abc import Iterator, Sequence
+from dataclasses import replace
+from datetime import UTC, datetime, timedelta
+from typing import Any, cast
+from unittest.mock import Mock
+
+from hypothesis import Phase, settings
+from hypothesis import strategies as st
+from hypothesis.stateful import RuleBasedStateMachine, initialize, rule
+
+from dra_core.claims.maintenance import Maintenance, Selector
+from dra_core.errors import ApiConflict, ApiNotFound, ApiUnavailable
+from dra_core.model.taints import DeviceTaintRule
+from dra_core.model.usage import ClaimInUse, Pod, PodClaim
+from dra_core.names import PodUID
+from dra_core.wire import JSON, reduced
+from dra_operator.cache.cluster import ClusterCache
+from dra_operator.maintenance.controller import MaintenanceController
+from dra_operator.maintenance.drain import Dependencies
+from dra_operator.process.interfaces import EvictionRefused
+from dra_operator.process.resources import CLAIMS, PODS, RULES
+
+T0 = datetime(2026, 1, 1, tzinfo=UTC)
+V1, DRIVER = "resource.k8s.io/v1", "gpu.example.com"
+
+
+class Crash(BaseException):
+    pass
+
+
+class Server:
+    """The API server with one maintenance, one budget for all pods, and the clock."""
+
+    def __init__(self, limit: int, deadline: int) -> None:
+        self.limit, self.deadline = limit, T0 + timedelta(seconds=deadline)
+        self.maintenance: Maintenance | None = Maintenance(
+            "m", "uid", 1, "1", (Selector(node="node"),), limit, self.deadline, False, {}
+        )
+        self.seconds = self.allowed = 0
+        self.devices: list[str] = []
+        self.pods: dict[str, Pod] = {}
+        self.claims: dict[str, ClaimInUse] = {}
+        self.rules: dict[str, DeviceTaintRule] = {}
+        #: What happens to the next requests.
+        self.faults: list[str] = []
+        self.violations: list[str] = []
+
+    def now(self) -> datetime:
+        return T0 + timedelta(seconds=self.seconds)
+
+    def monotonic(self) -> float:
+        return self.seconds
+
+    @contextlib.contextmanager
+    def _request(self) -> Iterator[None]:
+        fault = self.faults.pop(0) if self.faults else ""
+        if fault == "refused":
+            raise ApiUnavailable(fault)
+        yield
+        if fault == "budget used by others":
+            self.allowed = 0
+        elif fault:
+            raise Crash if fault == "crash" else ApiUnavailable(fault)
+
+    def read(self, *_: str) -> Maintenance | None:
+        with self._request():
+            return self.maintenance
+
+    def write_status(self, old: Maintenance, status: JSON) -> Maintenance:
+        with self._request():
+            if old != self.maintenance:
+                raise ApiConflict("changed")
+            self.maintenance = replace(old, status=status)
+            return self.maintenance
+
+    def slice(self) -> JSON:
+        pool = {"name": "node", "generation": 1, "resourceSliceCount": 1}
+        devices = [{"name": name} for name in self.devices]
+        spec = {"driver": DRIVER, "pool": pool, "nodeName": "node", "devices": devices}
+        metadata = {"name": "s", "uid": "s"}
+        return {"apiVersion": V1, "kind": "ResourceSlice", "metadata": metadata, "spec": spec}
+
+    def slices(self, _: object) -> list[JSON]:
+        with self._request():
+            return [self.slice()]
+
+    def create_rule(self, data: JSON) -> None:
+        with self._request():
+            name = data["metadata"]["name"]
+            data["metadata"] |= {"uid": name, "creationTimestamp": self.now().isoformat()}
+            assert [owner["uid"] for owner in data["metadata"]["ownerReferences"]] == ["uid"]
+            self.rules.setdefault(name, reduced.rule({"apiVersion": V1, **data}))
+            if data["spec"]["taint"]["effect"] == "NoExecute" and self.now() < self.deadline:
+                self.violations.append("NoExecute before the deadline")
+
+    def delete_rule(self, name: str) -> None:
+        with self._request():
+            self.rules.pop(name, None)
+
+    def tainted(self, effect: str) -> set[str | None]:
+        specs = (item.spec for item in self.rules.values() if item.spec.taint.effect == effect)
+        return {spec.selector.device for spec in specs if spec.selector}
+
+    def exceeded_budget(self, pods: Sequence[Pod]) -> str:
+        with self._request():
+            return "budget" * (len(pods) > self.allowed)
+
+    def evict(self, pod: Pod, *, dry_run: bool = False) -> None:
+        with self._request():
+            if pod.uid not in self.pods:
+                raise ApiNotFound(pod.name)
+            if self.pods[pod.uid].deleting:
+                return
+            if not self.allowed:
+                raise EvictionRefused("budget")
+            if dry_run:
+                return
+            self.allowed -= 1
+            self.pods[pod.uid] = replace(pod, deleting=True)
+            if pod.claims[0].name not in self.tainted("NoSchedule"):
+                self.violations.append(f"{pod} was evicted from a device without a taint")
+            if sum(other.deleting for other in self.pods.values()) > self.limit:
+                self.violations.append(f"more than {self.limit} pods terminate")
+
+    def add_device(self, pods: int, priority: int) -> None:
+        """With a claim of the same name, which its pods share."""
+        name = f"gpu-{len(self.devices)}"
+        self.devices.append(name)
+        uids = [PodUID(f"{name}-{number}") for number in range(pods)]
+        for uid in uids:
+            self.pods[uid] = Pod("ns", uid, uid, (PodClaim(name),), "node", priority, self.now())
+        result = {"request": "r", "driver": DRIVER, "pool": "node", "device": name}
+        status = {
+            "allocation": {"devices": {"results": [result]}},
+            "reservedFor": [{"resource": "pods", "name": uid, "uid": uid} for uid in uids],
+        }
+        metadata = {"namespace": "ns", "name": name, "uid": name}
+        claim = {"apiVersion": V1, "kind": "ResourceClaim", "metadata": metadata, "status": status}
+        self.claims[name] = reduced.claim(claim)
+
+    def remove_pods(self, pods: Sequence[Pod]) -> None:
+        self.pods = {uid: pod for uid, pod in self.pods.items() if pod not in pods}
+        used = {pod.claims[0].name for pod in self.pods.values()}
+        self.claims = {name: claim for name, claim in self.claims.items() if name in used}
+
+
+class Machine(RuleBasedStateMachine):
+    started = False
+
+    @initialize(limit=st.integers(3, 4), deadline=st.integers(0, 80), allowed=st.integers(0, 20))
+    def begin(self, limit: int, deadline: int, allowed: int) -> None:
+        self.server = Server(limit, deadline)
+        self.server.allowed = allowed
+        for pods in (3, 1, 2, 1, 1, 1):
+            self.server.add_device(pods, 0)
+        self.cache, self.errors = ClusterCache(self.server.now), Mock()
+        self.restart()
+        self.run(2, watching=True)
+        self.started = True
+
+    @rule()
+    def restart(self) -> None:
+        """The other replica takes over. Its cache is just as outdated."""
+        server = cast("Any", self.server)
+        cache = contextlib.nullcontext(self.cache)
+        self.controller = MaintenanceController(
+            Dependencies(
+                server, server, lambda: cache, dict, Mock(), self.errors, server, lambda: True
+            )
+        )
+        self.controller.start("m", "uid")
+
+    @rule(seconds=st.integers(1, 6), watching=st.booleans())
+    def run(self, seconds: int, watching: bool) -> None:
+        server = self.server
+        healthy = watching and not server.faults
+        for _ in range(seconds):
+            server.seconds += 1
+            if watching:
+                self._sync()
+            try:
+                self.controller.run_due()
+            except Crash:
+                self.restart()
+        assert not server.violations
+        assert not self.errors.mock_calls
+        if healthy and server.maintenance:
+            late = server.pods.values() if server.now() >= server.deadline else ()
+            overdue = {p.claims[0].name for p in late if p.created and p.created < server.deadline}
+            assert server.tainted("NoSchedule") == set(server.devices)
+            assert server.tainted("NoExecute") == overdue
+            assert server.maintenance.status["phase"] != "Done" or not server.claims or seconds < 4
+
+    def _sync(self) -> None:
+        server = self.server
+        for plural, found in ((PODS, server.pods), (CLAIMS, server.claims), (RULES, server.rules)):
+            for uid in self.cache.uids(plural) - set(found):
+                self.cache.remove(plural, uid)
+            for item in found.values():
+                self.cache.update(item)
+        self.controller.slice_changed("MODIFIED", server.slice())
+
+    @rule(
+        after=st.integers(0, 12),
+        fault=st.sampled_from(["refused", "no answer", "crash", "budget used by others"]),
+    )
+    def fail(self, after: int, fault: str) -> None:
+        self.server.faults += [*itertools.repeat("", after), fault]
+
+    @rule(allowed=st.sampled_from([0, 1, 2, 3, 20]))
+    def change_budget(self, allowed: int) -> None:
+        self.server.allowed = allowed
+
+    @rule(pods=st.integers(1, 3), priority=st.integers(-1, 1))
+    def add_device(self, pods: int, priority: int) -> None:
+        self.server.add_device(pods, priority)
+
+    @rule(count=st.integers(1, 3), evicted=st.booleans())
+    def end_pods(self, count: int, evicted: bool) -> None:
+        pods = [pod for pod in self.server.pods.values() if pod.deleting == evicted]
+        self.server.remove_pods(pods[:count])
+
+    def teardown(self) -> None:
+        if not self.started:
+            return
+        server = self.server
+        server.faults, server.allowed = [], 1000
+        for _ in range(len(server.claims) + 30):
+            self.end_pods(1000, evicted=True)
+            self.run(1, watching=True)
+        assert server.maintenance
+        assert (server.maintenance.status["phase"], server.pods) == ("Done", {})
+        # The garbage collector deletes the rules, and the operator misses the watch event.
+        server.maintenance, server.rules = None, {}
+        self.run(3, watching=True)
+        assert not server.rules
+
+
+TestMachine = Machine.TestCase
+TestMachine.settings = settings(
+    max_examples=int(os.environ.get("DRAGOMAN_SOAK", "60")),
+    stateful_step_count=30,
+    deadline=None,
+    database=None,
+    phases=(Phase.generate,),  # shrinking takes minutes
+)

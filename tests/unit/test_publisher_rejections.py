@@ -1,0 +1,323 @@
+"""publisher: invalid pools, devices that the API server rejects, and other clients."""
+
+from __future__ import annotations
+
+from typing import Any
+
+import pytest
+
+from dra_core.errors import ApiError, ApiForbidden, ApiInvalid
+from dra_core.model.devices import Counter, CounterConsumption, Device
+from dra_core.model.slices import CounterSet, Pool
+from dra_core.model.taints import DeviceTaint
+from dra_core.names import PoolName
+from dra_core.publishing import features, layout
+from dra_core.quantity import Quantity
+from dra_driver.publishing.rejected_devices import RETRY_INTERVAL
+from dra_driver.publishing.retention import CHECK_INTERVAL
+from dra_testing.publisher_harness import PublisherHarness, copied, device, pool
+
+
+def numbered(count: int, serial: int = 0) -> list[Device]:
+    return [device(f"d-{n}", attributes={"serial": serial}) for n in range(count)]
+
+
+@pytest.fixture
+def harness() -> PublisherHarness:
+    return PublisherHarness()
+
+
+@pytest.mark.parametrize(
+    "invalid",
+    [
+        Pool(PoolName(5), ()),  # type: ignore[arg-type]
+        Pool(PoolName("a"), None),  # type: ignore[arg-type]
+        Pool(PoolName("a"), (None,)),  # type: ignore[arg-type]
+        Pool(PoolName("a"), (device("x", attributes=None),)),
+        Pool(PoolName("a"), (device("x", taints=(None,)),)),
+        Pool(PoolName("a"), (device("x"),), None),  # type: ignore[arg-type]
+        Pool(PoolName("a"), (device("x"),), (), "everywhere"),  # type: ignore[arg-type]
+    ],
+    ids=lambda invalid: repr(invalid)[:60],
+)
+def test_an_invalid_pool_does_not_affect_others(harness: PublisherHarness, invalid: Pool) -> None:
+    harness.publish(pool("a", "old"))
+    harness.publish(invalid, pool("b", "y"))
+    assert harness.api.names("b") == ["y"]
+    assert harness.publisher.last_error or "devices_rejected" in harness.metrics.text()
+
+
+@pytest.mark.case("PUB-04")
+def test_a_pool_that_is_invalid_from_the_start_stays_as_it_was_published(
+    harness: PublisherHarness,
+) -> None:
+    harness.publish(pool("a", "x", "y"), pool("gone", "z"))
+    harness.start()
+    harness.prepared = {"x"}
+    harness.publish(pool("a", "z", "z"))
+    assert harness.api.names("a") == ["x", "y"]
+    assert len(harness.api.items) == 1
+    assert "two devices named 'z'" in harness.publisher.last_error
+    harness.publish(pool("a", "z"))
+    harness.prepared = set()
+    harness.publish(pool("a", "z"))
+    assert harness.api.names("a") == ["z"]
+
+
+@pytest.mark.parametrize("more", [0, 1], ids=["two", "three"])
+def test_of_pools_with_one_name_none_is_published(harness: PublisherHarness, more: int) -> None:
+    harness.publish(pool("a", "x"))
+    harness.start()
+    twice = [pool("a", device(f"y-{n}")) for n in range(2 + more)]
+    for _ in range(2):
+        harness.publish(*twice, pool("b", "z"))
+        assert harness.api.names("a") == ["x"]
+        assert harness.api.names("b") == ["z"]
+        assert "two pools named 'a'" in harness.publisher.last_error
+
+
+# -- rejected devices
+
+
+def reject(harness: PublisherHarness, *names: str) -> None:
+    """From now on the server rejects devices with these names, and no others."""
+
+    def check(body: Any) -> None:
+        devices = body["spec"].get("devices", ())
+        causes = [(f"spec.devices[{i}]", "no") for i, d in enumerate(devices) if d["name"] in names]
+        if causes:
+            raise ApiInvalid("rejected", tuple(causes))
+
+    harness.api.check = check
+
+
+def test_all_rejected_devices_of_many_slices_are_left_out(
+    harness: PublisherHarness, monkeypatch: pytest.MonkeyPatch
+) -> None:
+    monkeypatch.setattr(layout, "MAX_DEVICES", 2)
+    reject(harness, *(f"d-{n}" for n in range(0, 40, 2)))
+    assert harness.publish(pool("a", *numbered(40))) is None
+    assert harness.api.names("a") == [f"d-{n}" for n in range(1, 40, 2)]
+    assert harness.publisher.last_error == ""
+
+
+def test_a_rejected_device_is_retried_by_a_dry_run(
+    harness: PublisherHarness, monkeypatch: pytest.MonkeyPatch
+) -> None:
+    """A rejected write would leave the pool incomplete for a moment."""
+    monkeypatch.setattr(layout, "MAX_DEVICES", 2)
+    reject(harness, "d-2")
+    harness.publish(pool("a", *numbered(6)))
+    left = [f"d-{n}" for n in (0, 1, 3, 4, 5)]
+    assert harness.api.names("a") == left
+    writes = len(harness.api.writes)
+    harness.now += RETRY_INTERVAL - 1
+    harness.relist()
+    assert harness.publisher.reconcile() is None
+    assert harness.api.dry_runs == 0
+    harness.now += 2
+    for _ in range(2):
+        assert harness.publisher.reconcile() is None
+        assert len(harness.api.writes) == writes
+        assert harness.api.dry_runs == 1, "once in each interval"
+    reject(harness)
+    harness.now += RETRY_INTERVAL + 1
+    assert harness.publisher.reconcile() is None
+    assert harness.api.names("a") == [f"d-{n}" for n in range(6)]
+    assert 'devices_rejected{by="server",pool="a"} 0' in harness.metrics.text()
+    tries = harness.api.dry_runs
+    harness.publish(pool("a", *numbered(6, serial=1)))
+    assert harness.api.dry_runs == tries, "it is accepted"
+
+
+def test_a_device_that_is_rejected_again_is_reported_once(
+    harness: PublisherHarness, capsys: pytest.CaptureFixture[str]
+) -> None:
+    reject(harness, "x", "y")
+    harness.publish(pool("a", *"xz"))
+    harness.now += RETRY_INTERVAL / 2
+    harness.publish(pool("a", *"xyz"))
+    assert len(harness.notes) == 2
+    for _ in range(6):
+        harness.now += RETRY_INTERVAL / 2 + 1
+        harness.publisher.reconcile()
+    assert harness.api.dry_runs >= 4
+    assert len(harness.notes) == 2
+    assert capsys.readouterr().out.count("device rejected") == 2
+
+
+def test_rejected_devices_that_the_driver_no_longer_reports_are_forgotten(
+    harness: PublisherHarness,
+) -> None:
+    for n in range(50):
+        reject(harness, f"d-{n}")
+        harness.publish(pool("a", device(f"d-{n}"), "x"))
+        harness.now += RETRY_INTERVAL
+    assert len(harness.desired.rejected._rejected) <= 3
+
+
+@pytest.mark.parametrize("error", [ApiInvalid("a policy"), ApiForbidden("a webhook")], ids=repr)
+def test_a_device_that_is_rejected_again_without_causes_does_not_block_others(
+    harness: PublisherHarness, error: ApiError, monkeypatch: pytest.MonkeyPatch
+) -> None:
+    monkeypatch.setattr(layout, "MAX_DEVICES", 2)
+    reject(harness, "d-4")
+    same = {"attributes": {"serial": 0}}
+    harness.publish(pool("a", *numbered(5)))
+
+    def check(body: Any) -> None:
+        if any(d["name"] == "d-4" for d in body["spec"]["devices"]):
+            raise error
+
+    harness.api.check = check
+    for serial in (1, 2):
+        harness.now += RETRY_INTERVAL + 1
+        assert harness.publish(pool("a", *numbered(4, serial), device("d-4", **same))) is None
+        assert harness.api.dry_runs == serial
+        assert harness.api.names("a") == [f"d-{n}" for n in range(4)]
+
+
+def test_rejected_devices_are_retried_after_an_upgrade_of_the_server(
+    harness: PublisherHarness,
+) -> None:
+    reject(harness, "x")
+    harness.publish(pool("a", "x", "y"))
+    reject(harness)
+    harness.relist()
+    harness.publisher.reconcile()
+    assert harness.api.names("a") == ["y"]
+    harness.api.minor = 36
+    harness.relist()
+    harness.publisher.reconcile()
+    assert harness.api.names("a") == ["x", "y"]
+
+
+def test_a_pool_that_the_server_keeps_changing_is_an_error(
+    harness: PublisherHarness, monkeypatch: pytest.MonkeyPatch
+) -> None:
+    monkeypatch.setattr(harness.publisher._pools, "_write_pool", lambda _: False)
+    assert harness.publish(pool("a", "x")) is not None
+    assert "pool 'a'" in harness.publisher.last_error
+
+
+def test_a_removed_device_is_no_longer_counted_as_rejected(
+    harness: PublisherHarness,
+) -> None:
+    reject(harness, "x")
+    harness.publish(pool("a", "x", "y"))
+    assert 'devices_rejected{by="server",pool="a"} 1' in harness.metrics.text()
+    harness.publish(pool("a", "y"))
+    assert 'devices_rejected{by="server",pool="a"} 0' in harness.metrics.text()
+
+
+def test_a_problem_that_returns_is_logged_again(
+    harness: PublisherHarness, capsys: pytest.CaptureFixture[str]
+) -> None:
+    wrong = device("x", attributes={"a": 1.5})
+    for devices in ([wrong], [wrong], [device("x")], [wrong]):
+        harness.publish(pool("a", *devices))
+    assert capsys.readouterr().out.count("device rejected") == 2
+    harness.prepared = {"v"}
+    for devices in ([device("v")], [], [], [device("v")], []):
+        harness.publish(pool("a", *devices))
+    assert capsys.readouterr().out.count("removed device in use") == 2
+
+
+def test_metrics_of_a_removed_pool_are_removed(harness: PublisherHarness) -> None:
+    harness.publish(pool("a", device("x", attributes={"a": 1.5})), pool("b"))
+    harness.publish(pool("b"))
+    assert 'pool="a"' not in harness.metrics.text()
+    assert 'pool="b"' in harness.metrics.text()
+    assert list(harness.desired._validator._checked) == ["b"]
+
+
+def test_no_state_of_removed_pools_is_kept(harness: PublisherHarness) -> None:
+    reject(harness, "x")
+    harness.publisher.features._set_unavailable(features.TAINTS, "off", 600.0)
+    withheld = device("y", taints=(DeviceTaint("a.b/c", "NoSchedule"),))
+    harness.publish(pool("a", "x", withheld))
+    desired = harness.desired
+    assert desired.rejected._rejected
+    assert desired._rejections
+    assert desired._adaptations
+    harness.publish(pool("b", "z"))
+    assert not desired.rejected._rejected
+    assert {name for name, _ in desired._rejections} == {"b"}
+    assert set(desired._adaptations) <= {"b"}
+
+
+# -- the API server and other clients
+
+
+def test_an_invalid_answer_to_a_write_is_not_stored(harness: PublisherHarness) -> None:
+    store = harness.api._store
+
+    def invalid(verb: str, body: Any) -> Any:
+        return {"metadata": store(verb, body)["metadata"]}
+
+    harness.api._store = invalid  # type: ignore[method-assign]
+    assert harness.publish(pool("a", "x")) is not None
+    harness.api._store = store  # type: ignore[method-assign]
+    assert harness.publish(pool("a", "y")) == CHECK_INTERVAL
+    assert harness.api.names("a") == ["y"]
+
+
+def test_the_server_version_is_read_again_after_a_list(
+    harness: PublisherHarness,
+) -> None:
+    harness.publish(pool("a", "x"))
+    harness.relist()
+    harness.api.minor = 38
+    harness.publisher.reconcile()
+    assert harness.desired.server_minor == 38
+
+
+def test_metadata_of_other_clients_is_kept(harness: PublisherHarness) -> None:
+    harness.publish(pool("a", "x"))
+    (item,) = harness.api.items.values()
+    kept = {"labels": {"a": "b"}, "finalizers": ["e.f/g"]}
+    item["metadata"] |= kept
+    item["metadata"]["annotations"]["c"] = "d"
+    harness.relist()
+    item["metadata"]["resourceVersion"] = "77"
+    harness.relist()
+    harness.publish(pool("a", "y"))
+    (item,) = harness.api.items.values()
+    assert harness.api.names("a") == ["y"]
+    assert item["metadata"].items() >= kept.items()
+    assert item["metadata"]["annotations"]["c"] == "d"
+
+
+def test_a_device_in_use_that_another_client_published_twice_does_not_block_others(
+    harness: PublisherHarness,
+) -> None:
+    harness.publish(pool("a", "x"), pool("b", "y"))
+    twice = next(i for i in harness.api.items.values() if i["spec"]["pool"]["name"] == "a")
+    harness.api.items["00001-twice"] = copied(twice)
+    harness.api.items["00001-twice"]["metadata"] |= {"name": "00001-twice", "uid": "t"}
+    harness.relist()
+    harness.prepared = {"x"}
+    harness.publish(pool("a", "w"), pool("b", "y", "z"))
+    assert harness.api.names("b") == ["y", "z"]
+    assert harness.api.names("a") == ["w", "x"]
+    assert harness.publisher.last_error == ""
+
+
+@pytest.mark.case("PUB-04")
+def test_removed_devices_in_use_keep_their_counters(harness: PublisherHarness) -> None:
+    sets = tuple(CounterSet(f"gpu-{n}", {"m": Counter(Quantity.parse("2"))}) for n in range(2))
+    devices = [
+        device(
+            f"part-{n}",
+            consumes_counters=(CounterConsumption(f"gpu-{n}", sets[0].counters),),
+        )
+        for n in range(2)
+    ]
+    harness.publish(pool("a", *devices, shared_counters=sets))
+    harness.prepared = {"part-1"}
+    harness.publish(pool("a", devices[0], shared_counters=sets[:1]))
+    assert harness.api.names("a") == ["part-0", "part-1"]
+    harness.publish()
+    assert harness.api.names("a") == ["part-1"]
+    specs = [item["spec"] for item in harness.api.items.values()]
+    assert [s["name"] for spec in specs for s in spec.get("sharedCounters", ())] == ["gpu-1"]

@@ -1,0 +1,288 @@
+"""retention: removed devices stay published with a taint while claims use them."""
+
+from __future__ import annotations
+
+from dataclasses import replace
+from pathlib import Path
+from typing import Any
+
+import pytest
+
+from dra_core.claims import cdi
+from dra_core.claims.container_edits import ContainerEdits
+from dra_core.errors import ApiForbidden, ApiInvalid, ApiUnavailable
+from dra_core.model.claims import AllocationResult
+from dra_core.model.devices import Counter, CounterConsumption, Device, DeviceId
+from dra_core.model.slices import CounterSet, Nodes, Pool
+from dra_core.names import ClaimUID, DeviceName, PoolName
+from dra_core.publishing import features, retention
+from dra_core.quantity import Quantity
+from dra_driver.publishing.retention import CHECK_INTERVAL, DeviceUsage, PublishedRecord
+from dra_testing.publisher_harness import DRIVER, NODE, PublisherHarness, device, pool
+
+TAINT = f"{DRIVER}/removed"
+
+
+def identity(pool: str, name: str) -> DeviceId:
+    return DeviceId(DRIVER, PoolName(pool), DeviceName(name))
+
+
+def counters(**values: str) -> dict[str, Counter]:
+    return {name: Counter(Quantity.parse(value)) for name, value in values.items()}
+
+
+@pytest.fixture
+def harness(tmp_path: Path) -> PublisherHarness:
+    return PublisherHarness(PublishedRecord(tmp_path / "published.json", DRIVER, NODE))
+
+
+def tainted(harness: PublisherHarness) -> list[str]:
+    """Devices with the taint, as pool/device."""
+    specs = [item["spec"] for item in harness.api.items.values()]
+    return [
+        f"{spec['pool']['name']}/{found['name']}"
+        for spec in specs
+        for found in spec.get("devices", ())
+        if TAINT in [taint["key"] for taint in found.get("taints", ())]
+    ]
+
+
+def test_a_removed_device_stays_while_it_is_allocated(harness: PublisherHarness) -> None:
+    harness.publish(pool("a", "x", "y"))
+    harness.allocated = {identity("a", "x")}
+    assert harness.publish(pool("a", "y")) == CHECK_INTERVAL
+    assert harness.api.names("a") == ["y", "x"]
+    assert tainted(harness) == ["a/x"]
+    harness.allocated = set()
+    harness.now += CHECK_INTERVAL
+    harness.publisher.reconcile()
+    assert harness.api.names("a") == ["y"]
+
+
+def test_pods_of_a_removed_device_are_evicted_after_the_time_of_the_pool(
+    harness: PublisherHarness,
+) -> None:
+    def effects() -> list[str]:
+        (item,) = harness.api.items.values()
+        return [t["effect"] for d in item["spec"]["devices"] for t in d.get("taints", ())]
+
+    harness.publish(pool("a", "x", "y"))
+    harness.allocated = {identity("a", "x")}
+    harness.publish(replace(pool("a", "y"), evict_after=lambda _: 60.0))
+    assert effects() == ["NoSchedule"]
+    harness.now += 60.0
+    harness.publisher.reconcile()
+    assert effects() == ["NoExecute"]
+    harness.publish(pool("a", "x", "y"))
+    assert effects() == []
+
+
+def test_devices_of_different_pools_can_have_the_same_name(harness: PublisherHarness) -> None:
+    harness.publish(pool("a", "x"), pool("b", "x"))
+    harness.allocated = {identity("a", "x")}
+    harness.publish(pool("a", "x"), pool("b"))
+    assert harness.api.names("b") == []
+    harness.publish(pool("b"))
+    assert tainted(harness) == ["a/x"]
+
+
+def test_a_device_that_is_allocated_while_it_is_removed_comes_back(
+    harness: PublisherHarness,
+) -> None:
+    """The scheduler may not have seen the change of the slice."""
+    harness.publish(pool("a", "x", "y"))
+    harness.publish(pool("a", "y"))
+    assert harness.api.names("a") == ["y"]
+    harness.allocated = {identity("a", "x")}
+    harness.now += CHECK_INTERVAL
+    harness.publisher.reconcile()
+    assert tainted(harness) == ["a/x"]
+
+
+def test_removed_devices_in_use_are_restored_after_slices_were_deleted(
+    harness: PublisherHarness,
+) -> None:
+    harness.publish(pool("a", "x", "y"))
+    harness.allocated = {identity("a", "x")}
+    harness.publish(pool("a", "y"))
+    for restart in (False, True):
+        harness.api.items.clear()
+        if restart:
+            harness.start()
+        harness.relist()
+        harness.publish(pool("a", "y"))
+        assert harness.api.names("a") == ["y", "x"], restart
+        assert tainted(harness) == ["a/x"]
+
+
+def test_a_record_that_was_removed_is_written_again(
+    harness: PublisherHarness, tmp_path: Path
+) -> None:
+    """For example with the folder of the driver, when a kubelet is reinstalled."""
+    harness.allocated = {identity("a", "x")}
+    harness.publish(pool("a", "x", "y"))
+    harness.publish(pool("a", "x", "y"))
+    (tmp_path / "published.json").unlink()
+    harness.publish(pool("a", "x", "y"))
+    harness.api.items.clear()
+    harness.start()
+    harness.relist()
+    harness.publish(pool("a", "y"))
+    assert tainted(harness) == ["a/x"]
+
+
+def test_an_invalid_record_is_ignored(harness: PublisherHarness, tmp_path: Path) -> None:
+    harness.publish(pool("a", "x"))
+    for content in ("", "{", "[]", '{"version": 2}', '{"version": 1, "slices": [{}]}'):
+        (tmp_path / "published.json").write_text(content)
+        harness.start()
+        harness.publish(pool("a", "x"))
+        assert harness.publisher.last_error == ""
+
+
+def test_a_device_in_use_keeps_its_last_valid_form(harness: PublisherHarness) -> None:
+    """Whether validation or the server rejects the new form."""
+
+    def check(body: Any) -> None:
+        for index, found in enumerate(body["spec"].get("devices", ())):
+            if "wrong" in found.get("attributes", {}):
+                raise ApiInvalid("no", ((f"spec.devices[{index}]", "no"),))
+
+    harness.api.check = check
+    harness.publish(pool("a", device("x", attributes={"n": 1}), "y"))
+    harness.allocated = {identity("a", "x")}
+    for attributes in ({"n": 1.5}, {"wrong": True}):
+        harness.publish(pool("a", device("x", attributes=attributes), "y"))
+        assert harness.api.names("a") == ["y", "x"]
+        assert tainted(harness) == ["a/x"]
+        (item,) = harness.api.items.values()
+        assert item["spec"]["devices"][1]["attributes"] == {"n": {"int": 1}}
+    harness.publish(pool("a", device("x", attributes={"n": 2}), "y"))
+    assert tainted(harness) == []
+
+
+def test_a_device_in_use_that_the_server_rejects_does_not_block_others(
+    harness: PublisherHarness,
+) -> None:
+    harness.publish(pool("a", device("x", attributes={"n": 1}), "y"))
+    harness.allocated = {identity("a", "x")}
+
+    def check(body: Any) -> None:
+        for index, found in enumerate(body["spec"].get("devices", ())):
+            if found["name"] == "x":
+                raise ApiInvalid("no", ((f"spec.devices[{index}]", "no"),))
+
+    harness.api.check = check
+    for serial in range(3):
+        harness.publish(pool("a", device("x", attributes={"n": 2}), "y", f"z-{serial}"))
+        assert harness.api.names("a") == ["y", f"z-{serial}"]
+        assert harness.publisher.last_error == ""
+
+
+def test_a_removed_device_in_use_is_published_without_taint_if_taints_are_unavailable(
+    harness: PublisherHarness,
+) -> None:
+    harness.publish(pool("a", "x", "y"))
+    harness.publisher.features._set_unavailable(features.TAINTS, "off", 600.0)
+    harness.allocated = {identity("a", "x")}
+    harness.publish(pool("a", "y"))
+    assert harness.api.names("a") == ["y", "x"]
+    assert tainted(harness) == []
+
+
+def test_removed_devices_in_use_still_consume_counters(harness: PublisherHarness) -> None:
+    """Even if the driver renames its counters."""
+
+    def slot(name: str, counter: str) -> Device:
+        taken = CounterConsumption("gpu", counters(**{counter: "2"}))
+        return device(name, consumes_counters=(taken,))
+
+    old = CounterSet("gpu", counters(slots="4"))
+    new = CounterSet("gpu", counters(memory="4"))
+    harness.publish(pool("a", slot("x", "slots"), slot("y", "slots"), shared_counters=(old,)))
+    harness.allocated = {identity("a", "x")}
+    harness.publish(pool("a", slot("z", "memory"), shared_counters=(new,)))
+    assert harness.api.names("a") == ["z", "x"]
+    (sets,) = [
+        i["spec"]["sharedCounters"]
+        for i in harness.api.items.values()
+        if "sharedCounters" in i["spec"]
+    ]
+    assert sets == [{"name": "gpu", "counters": {n: {"value": "4"} for n in ("memory", "slots")}}]
+
+
+@pytest.mark.parametrize("nodes", [Nodes.THIS, Nodes.ALL])
+def test_a_removed_device_gets_the_node_selection_of_its_pool(nodes: Nodes) -> None:
+    def held(before: Pool, now: Pool) -> Device:
+        removed = {DeviceName("x"): 0.0}
+        (found,) = retention.retained_devices(now, before, removed, DRIVER, NODE).devices
+        return replace(found, taints=())
+
+    each = pool("a", device("x", node_name="n2"), nodes=Nodes.EACH_DEVICE)
+    plain = pool("a", "x", nodes=nodes)
+    assert held(each, plain) == device("x")
+    where = {"node_name": NODE} if nodes is Nodes.THIS else {"all_nodes": True}
+    assert held(plain, each) == device("x", **where)
+
+
+def test_claims_are_listed_only_while_devices_are_removed(harness: PublisherHarness) -> None:
+    for _ in range(5):
+        harness.publish(pool("a", "x", "y"), pool("b", "x"))
+    assert harness.claim_lists == 0
+    harness.publish(pool("a", "x"))
+    assert harness.claim_lists == 1, "once for all pools"
+    for _ in range(100):
+        harness.now += 1.0
+        harness.publish(pool("a", "x"))
+    assert harness.claim_lists == 2
+    harness.allocated = {identity("a", "x")}
+    for _ in range(100):
+        harness.now += 0.1
+        harness.publish(pool("a"))
+    assert harness.claim_lists <= 2 + 1 + 10.0 / CHECK_INTERVAL
+
+
+def test_a_list_that_takes_long_is_followed_by_a_long_pause() -> None:
+    now, lists = 0.0, 0
+
+    def slow() -> set[DeviceId]:
+        nonlocal now, lists
+        now, lists = now + 2.0, lists + 1
+        return {identity("a", "x")}
+
+    claims = DeviceUsage(frozenset, slow, lambda: now)
+    for _ in range(500):
+        claims.start_round()
+        assert claims.in_use({identity("a", "x")})
+        now += 1.0
+    assert lists <= 6
+
+
+@pytest.mark.parametrize("error", [ApiForbidden("no right"), ApiUnavailable("no answer")], ids=repr)
+def test_removed_devices_stay_while_claims_cannot_be_listed(
+    harness: PublisherHarness, error: Exception
+) -> None:
+    harness.publish(pool("a", "x", "y"))
+    harness.claim_error = error
+    harness.publish(pool("a", "y"))
+    assert tainted(harness) == ["a/x"]
+    assert any(
+        n.startswith(f"ListClaimsFailed: failed to list claims: {error}") for n in harness.notes
+    )
+    harness.claim_error = None
+    harness.now += CHECK_INTERVAL
+    harness.publisher.reconcile()
+    assert harness.api.names("a") == ["y"]
+
+
+def test_a_cdi_file_contains_the_devices_of_its_claim() -> None:
+    def held(**fields: Any) -> frozenset[DeviceId] | None:
+        result = AllocationResult("r", DRIVER, PoolName("n1/a"), DeviceName("x"), **fields)
+        name = cdi.device_name(ClaimUID("u"), 0, result)
+        edits = [(name, ContainerEdits())]
+        document = cdi.document("v/c", edits, {name: cdi.device_annotation(result)})
+        return cdi.allocated_devices(cdi.encode(document), DRIVER)
+
+    assert held() == frozenset({identity("n1/a", "x")})
+    assert held(admin_access=True) == frozenset(), "admin access does not use a device"
+    assert cdi.allocated_devices(b"{", DRIVER) is None

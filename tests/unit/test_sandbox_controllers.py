@@ -1,0 +1,91 @@
+"""The work queue and functions of the sandbox's controllers."""
+
+from __future__ import annotations
+
+import asyncio
+from datetime import UTC, datetime
+from typing import Any
+
+import pytest
+
+from dra_core.errors import ApiConflict
+from dra_sandbox.apiserver.selection import matches
+from dra_sandbox.controllers.claim_templates import claim_of
+from dra_sandbox.controllers.disruption import budget_status
+from dra_sandbox.reconciling import Reconciler
+
+NOW = datetime(2026, 1, 1, 12, tzinfo=UTC)
+
+
+def test_long_names_of_pod_and_claim_are_both_shortened() -> None:
+    pod = {"metadata": {"name": "p" * 100, "uid": "1"}}
+    made = claim_of(pod, "c" * 50, {"spec": {"spec": {}}})
+    assert made["metadata"]["generateName"] == "p" * 37 + "-" + "c" * 18
+
+
+@pytest.mark.parametrize(
+    ("spec", "desired", "allowed"),
+    [
+        ({"minAvailable": 2}, 2, 1),
+        ({"minAvailable": "50%"}, 2, 1),
+        ({"maxUnavailable": 1}, 3, 0),
+        ({"maxUnavailable": "50%"}, 2, 1),
+    ],
+)
+def test_how_many_pods_a_budget_allows_to_evict(
+    spec: dict[str, Any], desired: int, allowed: int
+) -> None:
+    """Pod a was just evicted, d is being deleted, and the eviction of b has timed out."""
+    ready = {"conditions": [{"type": "Ready", "status": "True"}]}
+    pods: list[Any] = [{"metadata": {"name": name}, "status": ready} for name in "abcd"]
+    pods[3]["metadata"]["deletionTimestamp"] = "2026-01-01T12:00:00Z"
+    disrupted = {
+        "a": "2026-01-01T11:59:00Z",
+        "b": "2026-01-01T11:00:00Z",
+        "d": "2026-01-01T11:59:00Z",
+    }
+    budget = {"metadata": {"generation": 1}, "spec": spec, "status": {"disruptedPods": disrupted}}
+    status = budget_status(budget, [*pods, {"metadata": {"name": "e"}, "status": ready}], 4, NOW)
+    assert status["disruptedPods"] == {"a": "2026-01-01T11:59:00Z"}
+    assert (status["currentHealthy"], status["desiredHealthy"]) == (3, desired)
+    assert status["disruptionsAllowed"] == allowed
+
+
+def test_label_selectors() -> None:
+    labels = {"app": "a"}
+    assert matches({}, labels)
+    assert not matches(None, labels)
+    assert matches({"matchLabels": {"app": "a"}}, labels)
+    for operator, values, expected in (
+        ("In", ["a"], True),
+        ("NotIn", ["a"], False),
+        ("Exists", None, True),
+        ("DoesNotExist", None, False),
+    ):
+        expression = {"key": "app", "operator": operator, "values": values}
+        assert matches({"matchExpressions": [expression]}, labels) is expected
+
+
+def test_a_failed_key_is_retried_and_does_not_delay_others() -> None:
+    done: list[str] = []
+
+    async def reconcile(key: str) -> None:
+        if key == "bad" and done.count("good") < 3:
+            raise ApiConflict("changed")
+        done.append(key)
+        if key == "good" and done.count("good") < 3:
+            reconciler.request("good")  # like the event of its own write
+
+    reconciler = Reconciler("test", reconcile, workers=1)
+
+    async def run() -> None:
+        reconciler.request("bad")
+        reconciler.request("good")
+        task = asyncio.create_task(reconciler.run())
+        async with asyncio.timeout(10):
+            while "bad" not in done:
+                await asyncio.sleep(0)
+        task.cancel()
+
+    asyncio.run(run())
+    assert done == ["good", "good", "good", "bad"]
