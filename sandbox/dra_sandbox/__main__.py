@@ -44,7 +44,8 @@ def main(arguments: Sequence[str] | None = None) -> int:
     try:
         asyncio.run(_serve(options))
     finally:
-        if options.until_end_of_input:
+        # If the start has failed, the caller still needs the log.
+        if options.until_end_of_input and (options.folder / "ready.json").exists():
             remove(options.folder)
     return 0
 

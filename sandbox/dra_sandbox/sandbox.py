@@ -134,8 +134,10 @@ class Sandbox:
                 return cls(found.folder, found.url, found.version, found.nodes, process)
             time.sleep(_POLL)
         process.kill()
-        process.wait()
+        process.communicate()
         output = processes.last_lines(folder, _MAIN) or "no output"
+        if not keep:
+            remove(folder)
         raise SandboxFailed(f"sandbox {name!r} did not start: {output}")
 
     @classmethod

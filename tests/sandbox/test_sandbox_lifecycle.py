@@ -2,6 +2,7 @@
 
 from __future__ import annotations
 
+import socket
 import sys
 import tempfile
 from pathlib import Path
@@ -9,7 +10,7 @@ from pathlib import Path
 import pytest
 
 from dra_core.errors import InvalidValue
-from dra_sandbox.sandbox import Sandbox, SandboxFailed
+from dra_sandbox.sandbox import Sandbox, SandboxFailed, folder_of
 
 
 def test_a_second_start_leaves_the_running_sandbox_alone(
@@ -29,3 +30,18 @@ def test_without_its_extra_it_names_the_package_to_install(monkeypatch: pytest.M
     monkeypatch.setitem(sys.modules, "grpc", None)
     with pytest.raises(SandboxFailed, match=r"'grpc' is missing.*'dragoman\[sandbox\]'"):
         Sandbox.start("incomplete")
+
+
+def test_a_failed_start_reports_its_cause_and_leaves_no_files() -> None:
+    with socket.create_server(("127.0.0.1", 0)) as used:
+        port = used.getsockname()[1]
+        with pytest.raises(SandboxFailed, match=r"(?i)address already in use"):
+            Sandbox.start(f"port{port}", port=port)
+    assert not folder_of(f"port{port}").exists()
+
+
+def test_its_definition_of_maintenances_is_that_of_the_manifests() -> None:
+    """It is a copy, since some checkouts turn a symbolic link into a file with its path."""
+    root, name = Path(__file__).parents[2], "devicemaintenance.yaml"
+    shipped = root / "manifests/components/operator" / name
+    assert (root / "sandbox/dra_sandbox" / name).read_text() == shipped.read_text()
