@@ -83,10 +83,11 @@ test-kubernetes: venv  ## Real control planes and a real node (root, Go; cold: b
 	@$(PYTEST) -n $(or $(WORKERS),2) --cluster=kubernetes tests
 
 .PHONY: soak
-soak: venv  ## Long runs: NAME=mutants|publish|verdicts|values|cel|operator|binding|crash|claims|sandbox|host|allocation|maintenance [PART=i/n], see docs/soak.md
+soak: venv  ## Long runs: NAME=mutants|publish|verdicts|older|values|cel|operator|binding|crash|claims|sandbox|host|allocation|maintenance [PART=i/n], see docs/soak.md
 	@case "$(NAME)" in \
 	  mutants) rules=0; $(PY) tests/mutants/rules.py || rules=$$?; $(PY) tests/mutants/run.py --part $(or $(PART),1/1) $(if $(ONLY),--only "$(ONLY)") && exit $$rules ;; \
 	  verdicts) DRAGOMAN_SOAK=2000 $(PY) -m pytest -q tests/contract/test_slice_verdicts.py tests/contract/test_claim_verdicts.py ;; \
+	  older) DRAGOMAN_OLDER=1 DRAGOMAN_SOAK=1000 $(PY) -m pytest -q --timeout=3000 $(foreach kind,slice claim cel,tests/contract/test_$(kind)_verdicts.py) -k "not of_137" ;; \
 	  publish) DRAGOMAN_SOAK=500 $(PY) -m pytest -q -s --timeout=3000 tests/contract/test_publisher_faults.py -k "random or killed" ;; \
 	  sandbox) DRAGOMAN_SOAK=2000 $(PY) -m pytest -q --timeout=3000 tests/contract/test_sandbox_answers.py ;; \
 	  binding) DRAGOMAN_SOAK=2000 $(PY) -m pytest -q --timeout=3000 tests/unit/test_operator_attaching_machine.py ;; \
@@ -98,7 +99,7 @@ soak: venv  ## Long runs: NAME=mutants|publish|verdicts|values|cel|operator|bind
 	  crash) DRAGOMAN_SOAK=1 $(PY) -m pytest -q -s --timeout=3000 tests/contract/test_driver_crashes.py ;; \
 	  claims) DRAGOMAN_SOAK=60 $(PY) -m pytest -q -s --show-capture=no --timeout=3000 --cluster=sandbox tests/contract/test_claims_under_load.py tests/contract/test_damaged_claim_files.py tests/unit/test_configuration.py ;; \
 	  cel) DRAGOMAN_SOAK=10000 $(PY) -m pytest -q tests/contract/test_cel.py tests/contract/test_cel_verdicts.py ;; \
-	  *) echo "make soak NAME=mutants|publish|verdicts|values|cel|operator|binding|crash|claims|sandbox|host|allocation|maintenance [PART=i/n]" >&2; exit 2 ;; esac
+	  *) echo "make soak NAME=mutants|publish|verdicts|older|values|cel|operator|binding|crash|claims|sandbox|host|allocation|maintenance [PART=i/n]" >&2; exit 2 ;; esac
 
 .PHONY: bench
 bench: venv  ## Speed beside a reference: NAME=cel|publish|prepare|evict|scale|sandbox|commands, see docs/benchmarks.md
@@ -122,8 +123,9 @@ required: venv  ## Raise the numbers of tests required of each file (lower one b
 	          for (f in found) print found[f], f }' tests/required.txt - | LC_ALL=C sort -k 2 > tests/required.new
 	@mv tests/required.new tests/required.txt
 
-.PHONY: fields
-fields: venv  ## Generate docs/supported-fields.md anew
+.PHONY: schema
+schema: venv  ## Generate the schema of resource.k8s.io and docs/supported-fields.md from core/recorded
+	@$(PY) core/generate_schema.py
 	@PYTHONPATH=tests/support $(PY) -m dra_testing.supported_fields
 
 .PHONY: format

@@ -6,6 +6,8 @@ Writes two files for each Kubernetes version into ``dra_sandbox/apiserver/data``
 * ``types-MINOR.json.xz``: a table of all types, which ``schema.py`` describes. It combines these
   documents (structure, merge keys, defaults) with the tags of the Go types (pointers,
   ``omitempty``, protobuf numbers).
+
+Writes the part about resource.k8s.io, also of older versions, into ``core/recorded``.
 """
 
 from __future__ import annotations
@@ -21,7 +23,15 @@ from collections.abc import Iterator
 from pathlib import Path
 from typing import Any
 
-VERSIONS = {37: "37.2", 36: "36.3"}
+import yaml
+
+VERSIONS = {37: "37.2", 36: "36.3", 35: "35.12", 34: "34.4"}
+#: The versions that the sandbox can simulate.
+SIMULATED = (37, 36)
+RECORDED = Path(__file__).parents[1] / "core/recorded"
+KINDS = (
+    "ResourceSlice", "ResourceClaim", "ResourceClaimTemplate", "DeviceClass", "DeviceTaintRule"
+)  # fmt: skip
 DATA = Path(__file__).parent / "dra_sandbox/apiserver/data"
 #: Documents at the start of the archive, since nearly every kubectl command requests them.
 FIRST = ("api/v1", "apis/resource.k8s.io/v1", "apis/apps/v1")
@@ -46,6 +56,7 @@ _STRUCT = re.compile(r"^type (\w+) struct \{\n(.*?)^\}", re.MULTILINE | re.DOTAL
 _ALIAS = re.compile(r"^type (\w+) = v1\.(\w+)$", re.MULTILINE)
 _FIELD = re.compile(r"^\t(?:(\w+)[ \t]+)?(\*?[\w.\[\]*]+)[ \t]+`(.*)`", re.MULTILINE)
 _TAG = re.compile(r'(\w+):"([^"]*)"')
+_GATED = re.compile(r'((?:^\t//.*\n)+)\t\w.*json:"(\w+)', re.MULTILINE)
 
 Table = dict[str, Any]
 #: The fields of Go structs: name, type, tags.
@@ -164,6 +175,53 @@ def types(found: dict[str, bytes], version: str) -> Table:
     return {"kinds": kinds, "types": table}
 
 
+def dra_api(table: Table, version: str) -> Table:
+    """Returns the API versions of each kind, the types of the newest one, and the feature gates."""
+    kinds, found = {}, {}
+    source = module("api", f"0.{version}") / "resource"
+
+    def name_of(entry: Table) -> str:
+        if "items" in entry:
+            return f"{entry['type']} of {name_of(entry['items'])}"
+        if "ref" not in entry:
+            return str(entry["type"])
+        *_, group, api_version, name = entry["ref"].split(".")
+        if name not in found:
+            gates = field_gates(source / api_version, name) if group == "resource" else {}
+            fields = table["types"][entry["ref"]]
+            found[name] = {
+                key: {"type": name_of(field)}
+                | {fact: field[fact] for fact in ("pointer", "omit", "default") if field.get(fact)}
+                | ({"gate": " + ".join(gates[key])} if gates.get(key) else {})
+                for key, field in sorted(fields.items(), key=lambda f: f[1].get("proto", []))
+            }
+        return str(name)
+
+    for kind in KINDS:
+        names = {v: f"resource.k8s.io/{v}/{kind}" for v in ("v1", "v1beta2", "v1beta1", "v1alpha3")}
+        kinds[kind] = [v for v, name in names.items() if name in table["kinds"]]
+        name_of({"ref": table["kinds"][names[kinds[kind][0]]]})
+    return {"kinds": kinds, "gates": dict(feature_gates(version)), "types": found}
+
+
+def field_gates(package: Path, struct: str) -> dict[str, list[str]]:
+    body = dict(_STRUCT.findall((package / "types.go").read_text()))[struct]
+    return {
+        field: re.findall(r"\w+", " ".join(re.findall(r"\+featureGate=(.*)", comment)))
+        for comment, field in _GATED.findall(body)
+    }
+
+
+def feature_gates(version: str) -> Iterator[tuple[str, str]]:
+    listed = "test/compatibility_lifecycle/reference/versioned_feature_list.yaml"
+    for gate in yaml.safe_load((module("kubernetes", f"1.{version}") / listed).read_text()):
+        if gate["name"].startswith("DRA"):
+            # A server is compatible with the previous version unless its flags say otherwise.
+            *_, spec = (s for s in gate["versionedSpecs"] if "minCompatibilityVersion" not in s)
+            default = "on" if spec["default"] else "off"
+            yield gate["name"], "locked" if spec["lockToDefault"] else default
+
+
 def _compressed(content: bytes) -> bytes:
     filters = [{"id": lzma.FILTER_LZMA2, "preset": 9 | lzma.PRESET_EXTREME, "dict_size": 1 << 24}]
     return lzma.compress(content, filters=filters)
@@ -172,9 +230,15 @@ def _compressed(content: bytes) -> bytes:
 def main() -> None:
     for minor, version in VERSIONS.items():
         found = documents(module("kubernetes", f"1.{version}"))
-        table = json.dumps(types(found, version), separators=(",", ":"), sort_keys=True)
-        (DATA / f"openapi-{minor}.tar.xz").write_bytes(archive(found))
-        (DATA / f"types-{minor}.json.xz").write_bytes(_compressed(table.encode()))
+        table = types(found, version)
+        text = yaml.safe_dump(
+            dra_api(table, version), sort_keys=False, default_flow_style=None, width=100
+        )
+        (RECORDED / f"1.{minor}.yaml").write_text(f"# Written by sandbox/record.py.\n{text}")
+        if minor in SIMULATED:
+            text = json.dumps(table, separators=(",", ":"), sort_keys=True)
+            (DATA / f"openapi-{minor}.tar.xz").write_bytes(archive(found))
+            (DATA / f"types-{minor}.json.xz").write_bytes(_compressed(text.encode()))
 
 
 if __name__ == "__main__":

@@ -21,12 +21,12 @@ from typing import Any, Final
 
 import pytest
 
+from dra_core.schema.servers import Server
 from dra_core.validation import claims, classes
 from dra_core.validation.problems import Problem
-from dra_core.validation.servers import Server
 from dra_testing import cel_costly, cel_devices, cel_expressions
 from dra_testing.cel_oracle import Oracle
-from dra_testing.verdicts import PANIC, ApiServer, Verdict, difference, path_of
+from dra_testing.verdicts import PANIC, VERSIONS, ApiServer, Verdict, difference, path_of
 from testcluster import versions
 from testcluster.cluster import Cluster
 
@@ -230,7 +230,7 @@ def _outcome(result: CheckedWrite) -> str:
 
 @pytest.mark.parametrize("seed", [SEED], ids=[f"seed-{SEED}"])
 @pytest.mark.parametrize("gates", ["all", "none"])
-@pytest.mark.parametrize("version", ["1.37.2", "1.36.3"])
+@pytest.mark.parametrize("version", VERSIONS)
 def test_expressions_get_the_verdict_of_the_server(
     make_control_plane: Factory,
     oracle: Oracle,
@@ -251,5 +251,8 @@ def test_expressions_get_the_verdict_of_the_server(
             gate: not right.has(gate) for gate in ("DRAConsumableCapacity", "DRAListTypeAttributes")
         },
     }
-    for server in (Server(73 - right.minor, right.gates), Server(right.minor, flipped)):
+    for server in (
+        Server(36 if right.minor == 37 else 37, right.gates),
+        Server(right.minor, flipped),
+    ):
         assert any(disagreement(a, server) for a in results), server

@@ -21,13 +21,15 @@ from typing import Any
 
 import pytest
 
+from dra_core.schema.servers import Server
 from dra_core.validation.gates import drop_disabled
 from dra_core.validation.problems import ErrorType, Problem
-from dra_core.validation.servers import Server
 from dra_core.validation.slices import KIND, validate_create, validate_update
 from dra_testing import slice_objects
 from dra_testing.verdicts import (
+    OLDER,
     PANIC,
+    VERSIONS,
     ApiServer,
     Verdict,
     difference,
@@ -44,9 +46,12 @@ from testcluster.record import Options
 pytestmark = pytest.mark.control_plane
 
 JSON = dict[str, Any]
-SERVERS = tuple(f"{v}-{g}" for v in ("1.37.2", "1.36.3") for g in ("on", "off", "less"))
+SERVERS = tuple(
+    f"{v}-{g}" for v in VERSIONS for g in (("all", "off") if OLDER else ("on", "off", "less"))
+)
 #: ``off`` are the default gates, ``less`` has those off, too.
 GATES = {
+    "all": "all",
     "off": "none",
     "less": "none,DRADeviceTaints=false,DRADeviceTaintRules=false,DRAPartitionableDevices=false,"
     "DRAConsumableCapacity=false,DRADeviceBindingConditions=false",
@@ -157,7 +162,7 @@ class Tally:
         shown = "\n\n".join(self.differences[:5])
         assert not self.differences, f"{len(self.differences)} of {total} differ\n{shown}"
         chance = 0 if total >= 400 else 1.5 * math.sqrt(total)
-        assert self.outcomes["accepted"] >= 0.4 * total - chance
+        assert self.outcomes["accepted"] >= (0.2 if OLDER else 0.4) * total - chance
         assert self.outcomes["422"] >= 0.2 * total - chance / 2
         assert len(self.changes) >= min(25, total // 4)
 
@@ -201,8 +206,11 @@ def test_differences_would_be_noticed(api: ApiServer) -> None:
     """Negative control: with another server's rules the same comparison finds differences."""
     here = api.server
     others = {
-        "other version": Server(73 - here.minor),
-        "other gates": Server(here.minor, {} if here.gates else {"DRAListTypeAttributes": True}),
+        "other version": Server(36 if here.minor == 37 else 37),
+        "other gates": Server(
+            here.minor,
+            {} if here.gates else dict.fromkeys(("DRAListTypeAttributes", PARTITIONS), True),
+        ),
         "another gate": replace(here, gates={**here.gates, PARTITIONS: not here.has(PARTITIONS)}),
     }
     found: collections.Counter[str] = collections.Counter()

@@ -15,9 +15,9 @@ from dra_core.lint import objects as lint
 from dra_core.lint import pods
 from dra_core.model.taints import DeviceTaint, DeviceToleration
 from dra_core.pools import taints
+from dra_core.schema.servers import Server
 from dra_core.validation import objects
 from dra_core.validation.problems import ErrorType
-from dra_core.validation.servers import Server
 
 V1 = "resource.k8s.io/v1"
 

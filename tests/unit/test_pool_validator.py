@@ -23,7 +23,7 @@ from dra_core.model.taints import DeviceTaint
 from dra_core.names import DeviceName, DriverName, NodeName, PoolName
 from dra_core.publishing.pool_validator import PoolValidator
 from dra_core.quantity import Quantity
-from dra_core.validation.servers import Server
+from dra_core.schema.servers import Server
 
 GOOD = Device(DeviceName("good"), {"model": "x"}, {"memory": Capacity.of("1Gi")})
 ONE = Quantity.parse("1")

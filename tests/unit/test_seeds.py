@@ -2,18 +2,18 @@
 
 from __future__ import annotations
 
-import json
 from collections.abc import Iterator
 from pathlib import Path
 
 import pytest
+import yaml
 
 TESTS = Path(__file__).parents[1]
 ROWS = (TESTS / "data" / "seeds.txt").read_text().splitlines()
 #: Types of the API, with their fields, by version of Kubernetes.
 API = {
-    f"1.{version[:2]}": json.loads((TESTS / "data/api" / f"resource-0.{version}.json").read_text())
-    for version in ("36.3", "37.2")
+    version: yaml.safe_load((TESTS.parent / f"core/recorded/{version}.yaml").read_text())["types"]
+    for version in ("1.36", "1.37")
 }
 #: Objects with every field, which test_wire.py reads and writes.
 OBJECTS = "".join(path.read_text() for path in (TESTS / "data/wire/objects").glob("*.json"))

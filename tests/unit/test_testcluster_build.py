@@ -57,8 +57,8 @@ def test_the_version_is_stamped(tmp_path: Path) -> None:
     assert "-X k8s.io/component-base/version.gitMinor=36" in flags
 
 
-def test_all_means_each_target_once() -> None:
-    assert sorted(build.names("all")) == sorted(build.TARGETS)
+def test_all_means_each_target_of_the_ordinary_tests_once() -> None:
+    assert list(build.names("all")) == ["tools", "kube-1.37", "kube-1.36", "kind"]
 
 
 def test_an_unknown_target_is_refused() -> None:

@@ -22,8 +22,8 @@ def test_a_version_is_found_by_its_number(asked: str, number: str) -> None:
 
 
 def test_an_unknown_version_is_refused_with_those_that_there_are() -> None:
-    with pytest.raises(ClusterError, match=r"no Kubernetes 1\.35.*1\.36\.3, 1\.37\.2"):
-        versions.find("1.35.4")
+    with pytest.raises(ClusterError, match=r"no Kubernetes 1\.33.*1\.36\.3, 1\.37\.2"):
+        versions.find("1.33.4")
 
 
 @pytest.mark.parametrize(

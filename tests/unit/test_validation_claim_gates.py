@@ -6,8 +6,9 @@ from typing import Any
 
 import pytest
 
-from dra_core.validation.gates import drop_disabled, is_on
-from dra_core.validation.servers import Server
+from dra_core.schema.servers import Server
+from dra_core.validation import objects
+from dra_core.validation.gates import drop_disabled
 from dra_core.validation.unknown_fields import without_unknown
 
 JSON = dict[str, Any]
@@ -194,6 +195,19 @@ def test_extended_resource_names_are_dropped_with_their_gate() -> None:
         assert ("extendedResourceName" in spec) is kept
 
 
-def test_gates_that_a_version_does_not_list_are_on() -> None:
-    assert is_on(Server(37), "DRAExtendedResource")
-    assert not is_on(Server(37), "DRADerivedAttributes")
+def test_a_gate_that_does_not_exist_yet_is_off() -> None:
+    gate = "DRADerivedAttributes"
+    assert [Server(minor, {gate: True}).has(gate) for minor in (36, 37)] == [False, True]
+
+
+def test_1_34_has_selectors_in_rules_and_no_effect_none() -> None:
+    old, taint = Server(34, {"DRADeviceTaints": True}), {"key": "a", "effect": "None"}
+    selector = {"deviceClassName": "A", "selectors": [{"cel": {"expression": "1"}}]}
+    exactly = {"deviceClassName": "a", "tolerations": [taint]}
+    specs = {
+        "DeviceTaintRule": {"deviceSelector": selector, "taint": taint},
+        "ResourceClaim": {"devices": {"requests": [{"name": "r", "exactly": exactly}]}},
+    }
+    made = [{"kind": kind, "metadata": {"name": "a"}, "spec": s} for kind, s in specs.items()]
+    fields = [p.field.split(".")[-1] for obj in made for p in objects.validate_create(obj, old)]
+    assert fields == ["deviceClassName", "expression", "effect", "effect"]

@@ -6,9 +6,9 @@ from typing import Any
 
 import pytest
 
+from dra_core.schema.servers import Server
 from dra_core.validation import claims, gates, pods
 from dra_core.validation.problems import ErrorType
-from dra_core.validation.servers import Server
 from dra_testing.claim_objects import found, put
 
 JSON = dict[str, Any]

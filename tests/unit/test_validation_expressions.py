@@ -7,10 +7,10 @@ from typing import Any
 import pytest
 
 from dra_core.cel import MAX_COST, MAX_LENGTH, compile_derived, compile_selector
+from dra_core.schema.servers import Server
 from dra_core.validation import expressions, objects
 from dra_core.validation.expressions import DerivedCost
 from dra_core.validation.problems import ErrorType, Path, Problem
-from dra_core.validation.servers import Server
 from dra_testing import cel_golden
 
 JSON = dict[str, Any]

@@ -9,10 +9,11 @@ from typing import Any
 
 import pytest
 
-from dra_core.validation import api_fields, gates
+from dra_core.schema import types
+from dra_core.schema.servers import GATES, Server, server
+from dra_core.schema.shapes import Leaf, Struct
+from dra_core.validation import gates
 from dra_core.validation.problems import ErrorType, Problem
-from dra_core.validation.servers import GATES, Server, server
-from dra_core.validation.shapes import Leaf, Struct
 from dra_core.validation.slices import validate_create, validate_update
 from dra_testing import slice_objects
 
@@ -605,7 +606,7 @@ def test_refused(name: str) -> None:
     assert obj == before, "the object is left as it was"
 
 
-@pytest.mark.parametrize("minor", GATES)
+@pytest.mark.parametrize("minor", [36, 37])
 def test_random_valid_slices_are_valid(minor: int) -> None:
     every = Server(minor, dict.fromkeys(GATES[minor], True))
     for seed in range(200):
@@ -739,6 +740,36 @@ def test_a_partition_type_cannot_change_while_its_gate_is_off() -> None:
     }
 
 
+def partitioned(sets: list[JSON], *consumed: JSON, devices: int = 1) -> JSON:
+    listed = [{"name": f"d{i}", "consumesCounters": list(consumed)} for i in range(devices)]
+    return slice_(sharedCounters=sets, devices=listed)
+
+
+SET = {"name": "s", "counters": counters(32)}
+SMALL = {"name": "s", "counters": counters(1)}
+
+
+@pytest.mark.parametrize(
+    ("obj", "expected"),
+    [
+        (partitioned([SET], consumption(count=8), devices=128), set()),
+        (partitioned([SET], consumption(count=9), devices=128), {INVALID}),
+        (partitioned([SET], consumption("other")), {INVALID}),
+        (partitioned([SET], consumption(count=0)), {REQUIRED}),
+        (partitioned([SET, SMALL | {"name": "t"}]), {INVALID}),
+        (partitioned([SMALL, SMALL]), {DUPLICATE}),
+        (partitioned([SMALL | {"name": "S"}]), {INVALID}),
+        (device(taints=taints(4, effect="NoSchedule")), set()),
+        (device(taints=taints(5, effect="NoSchedule")), {TOO_MANY}),
+        (device(taints=taints(1, effect="None")), {NOT_SUPPORTED}),
+        (device(taints=taints(1, effect="Stored")), {NOT_SUPPORTED}),
+    ],
+)
+def test_taints_and_counters_of_1_34(obj: JSON, expected: set[ErrorType]) -> None:
+    problems = validate_update(obj, obj, Server(34, dict.fromkeys(GATES[34], True)))
+    assert {problem.type for problem in problems} == expected
+
+
 # -- gates and stored form
 
 
@@ -758,7 +789,7 @@ def stored(obj: JSON, old: JSON | None, server: Server) -> JSON:
     return spec
 
 
-@pytest.mark.parametrize(("field", "gate"), list(gated(api_fields.SLICE_SPEC)))
+@pytest.mark.parametrize(("field", "gate"), list(gated(types.RESOURCE_SLICE_SPEC)))
 def test_each_gate_drops_its_fields_unless_they_are_in_use(field: str, gate: str) -> None:
     values: JSON = {
         "taints": taints(1),

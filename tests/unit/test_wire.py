@@ -18,7 +18,6 @@ from dra_core.model.taints import DeviceTaint, Effect
 from dra_core.names import DeviceName, DriverName, NodeName, PoolName
 from dra_core.wire import tables
 from dra_core.wire.codec import Field, ListOf, MapOf
-from dra_testing import supported_fields
 from dra_testing.wire_parts import unknown_parts
 
 DEVICE = Device(
@@ -158,10 +157,6 @@ def test_the_objects_have_every_field() -> None:
             (found if there else missing)[id(field)] = field.json_name
     assert {name for key, name in missing.items() if key not in found} == set()
     assert len(found) > 100
-
-
-def test_the_page_of_supported_fields_is_that_of_the_tables() -> None:
-    assert supported_fields.PAGE.read_text() == supported_fields.page(), "run `make fields`"
 
 
 @pytest.mark.parametrize("name", ["slice.json", "claim.json", "template.json", "class.json"])

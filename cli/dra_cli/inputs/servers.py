@@ -9,7 +9,7 @@ import click
 
 from dra_core.allocation.gates import DEFAULT_OFF
 from dra_core.errors import InvalidValue
-from dra_core.validation.servers import GATES, Server, server
+from dra_core.schema.servers import GATES, Server, server
 
 _VERSIONS: Final = tuple(f"1.{minor}" for minor in sorted(GATES))
 

@@ -15,9 +15,9 @@ from dra_core.errors import InvalidObject
 from dra_core.lint import device_selectors
 from dra_core.lint import objects as rules
 from dra_core.lint import pods as pod_lint
+from dra_core.schema.servers import Server
 from dra_core.validation import gates, objects, pods
 from dra_core.validation.claims import ADMIN_LABEL
-from dra_core.validation.servers import Server
 from dra_core.validation.unknown_fields import without_unknown
 from dra_core.wire import JSON, dropped_fields
 from dra_core.wire.versions import GROUP, VERSIONS
@@ -109,8 +109,9 @@ def _checked(
         wrong = pods.validate(known)
         return found + [finding("error", p.field, p.type.value, p.detail) for p in wrong], None
     kind, api = str(known.get("kind")), str(known.get("apiVersion"))
-    if not objects.is_served(kind, api, target):
-        detail = f"Kubernetes 1.{target.minor} has no {kind} in {api}; use an older apiVersion"
+    served = [f"{wire.GROUP}/{version}" for version in target.api_versions(kind)]
+    if served and api not in served:
+        detail = f"Kubernetes 1.{target.minor} has no {kind} in {api}; use {served[0]}"
         return [*found, finding("error", "apiVersion", "Undecodable", detail)], None
     try:
         data = wire.to_v1(known)

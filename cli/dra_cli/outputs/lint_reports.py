@@ -10,7 +10,7 @@ from urllib.parse import quote
 
 import dra_core
 from dra_cli.outputs.findings import Finding
-from dra_core.validation.servers import Server
+from dra_core.schema.servers import Server
 
 
 @dataclass(frozen=True, slots=True)

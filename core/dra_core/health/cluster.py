@@ -9,8 +9,8 @@ from typing import Final
 from dra_core.health import claims, published
 from dra_core.health.findings import Code, Finding
 from dra_core.health.view import ApiFacts, View
+from dra_core.schema.servers import GATES
 from dra_core.validation.gates import gated_fields
-from dra_core.validation.servers import GATES
 
 #: Seconds. A slow request of the kubelet also looks like a wrong clock.
 _CLOCK_TOLERANCE: Final = 30

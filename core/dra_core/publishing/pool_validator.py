@@ -17,11 +17,11 @@ from dra_core.errors import InvalidValue
 from dra_core.model.devices import AttributeValue, Capacity, Device, RawAttribute, Version
 from dra_core.model.slices import CounterSet, Nodes, Pool, PublishedSlice
 from dra_core.names import DriverName, NodeName
+from dra_core.schema.servers import GATES, Server
 from dra_core.validation import devices as device_rules
 from dra_core.validation import slices
 from dra_core.validation.names import dns_label
 from dra_core.validation.problems import Path, Problem
-from dra_core.validation.servers import GATES, Server
 
 #: The newest known server with all feature gates on: what it refuses, every server refuses.
 NEWEST: Final = Server(max(GATES), dict.fromkeys(GATES[max(GATES)], True))

@@ -6,6 +6,7 @@ import re
 from typing import Any, Final
 
 from dra_core.quantity import Quantity
+from dra_core.schema.servers import Server
 from dra_core.validation.problems import (
     ErrorType,
     Path,
@@ -17,7 +18,6 @@ from dra_core.validation.problems import (
     required,
     too_many,
 )
-from dra_core.validation.servers import Server
 
 JSON = dict[str, Any]
 

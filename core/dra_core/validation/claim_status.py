@@ -7,8 +7,9 @@ from collections.abc import Mapping, Sequence
 from typing import Any, Final
 
 from dra_core.model.claims import DEVICES_MAX, PODS_MAX
+from dra_core.schema import types
+from dra_core.schema.servers import Server
 from dra_core.validation import (
-    api_fields,
     claims,
     configurations,
     device_parts,
@@ -31,7 +32,6 @@ from dra_core.validation.problems import (
     too_long,
     unique,
 )
-from dra_core.validation.servers import Server
 
 CONFIG_MAX: Final = 64
 IPS_MAX: Final = 16
@@ -159,7 +159,7 @@ def _allocation(
         return
     path, allocation = _STATUS.child("allocation"), status["allocation"]
     if "allocation" in before:
-        shape = api_fields.ALLOCATION
+        shape = types.ALLOCATION_RESULT
         yield from claims.immutable(path, shape, allocation, before["allocation"], server)
         return
     devices = allocation["devices"]

@@ -9,10 +9,11 @@ from __future__ import annotations
 from collections.abc import Mapping
 from typing import Any, Final
 
-from dra_core.validation import api_fields, declared, gates, metadata, requests
+from dra_core.schema import types
+from dra_core.schema.servers import Server
+from dra_core.schema.shapes import JSON, Shape
+from dra_core.validation import declared, gates, metadata, requests
 from dra_core.validation.problems import Path, Problem, Problems, forbidden, invalid, unique
-from dra_core.validation.servers import Server
-from dra_core.validation.shapes import JSON, Shape
 
 CLAIM: Final = "ResourceClaim"
 TEMPLATE: Final = "ResourceClaimTemplate"
@@ -47,7 +48,7 @@ def validate_update(new: Object, old: Object, server: Server) -> list[Problem]:
         [
             *metadata.created_metadata(meta, server),
             *metadata.updated_metadata(meta, gates.metadata_of(old), server),
-            *immutable(Path("spec"), api_fields.CLAIM_SPEC, spec, old.get("spec"), server),
+            *immutable(Path("spec"), types.RESOURCE_CLAIM_SPEC, spec, old.get("spec"), server),
         ]
     )
 
@@ -73,7 +74,7 @@ def validate_template_update(new: Object, old: Object, server: Server) -> list[P
         return wrong
     spec = gates.drop_disabled(TEMPLATE, new, old, server)["spec"]
     before = gates.read(TEMPLATE, old, server)[0]["spec"]
-    shape = api_fields.KINDS[TEMPLATE].fields["spec"].shape
+    shape = types.KINDS[TEMPLATE].fields["spec"].shape
     meta = gates.metadata_of(new)
     return unique(
         [

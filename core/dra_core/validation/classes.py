@@ -6,9 +6,10 @@ from collections.abc import Mapping
 from typing import Any, Final
 
 from dra_core import formats
-from dra_core.validation import api_fields, configurations, gates, metadata
+from dra_core.schema import types
+from dra_core.schema.servers import Server
+from dra_core.validation import configurations, gates, metadata
 from dra_core.validation.problems import Path, Problem, Problems, check_items, invalid, unique
-from dra_core.validation.servers import Server
 
 KIND: Final = "DeviceClass"
 CONFIG_MAX: Final = 32
@@ -34,7 +35,7 @@ def validate_update(new: Object, old: Object, server: Server) -> list[Problem]:
     meta = gates.metadata_of(new)
 
     def unchanged(name: str) -> bool:
-        shape = api_fields.CLASS_SPEC.fields[name].shape
+        shape = types.DEVICE_CLASS_SPEC.fields[name].shape
         return gates.equal(shape, spec.get(name), before.get(name), server)
 
     return unique(

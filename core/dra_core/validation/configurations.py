@@ -7,6 +7,7 @@ import re
 from collections.abc import Mapping, Sequence
 from typing import Any, Final
 
+from dra_core.schema.servers import Server
 from dra_core.validation import expressions, names
 from dra_core.validation.problems import (
     Path,
@@ -19,7 +20,6 @@ from dra_core.validation.problems import (
     too_long,
     too_many,
 )
-from dra_core.validation.servers import Server
 
 SELECTORS_MAX: Final = 32
 #: Bytes of ``opaque.parameters`` and ``status.devices[].data``.

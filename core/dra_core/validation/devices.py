@@ -14,8 +14,10 @@ from typing import Any, Final
 
 from dra_core import semver
 from dra_core.quantity import Quantity
-from dra_core.validation import api_fields, counters, device_parts, gates, names, node_selectors
+from dra_core.schema import types
+from dra_core.schema.servers import Server
 from dra_core.validation import capacity as capacities
+from dra_core.validation import counters, device_parts, gates, names, node_selectors, version_134
 from dra_core.validation.problems import (
     ErrorType,
     Path,
@@ -27,7 +29,6 @@ from dra_core.validation.problems import (
     required,
     too_long,
 )
-from dra_core.validation.servers import Server
 
 JSON = dict[str, Any]
 
@@ -55,8 +56,9 @@ def device(
     if old is None or not _same("taints", value, old, server):
         where = path.child("taints")
         yield from check_items(value.get("taints", []), where, device_parts.taint, TAINTS_MAX)
-    where = path.child("consumesCounters")
-    yield from counters.consumptions(value.get("consumesCounters", []), where)
+    if not version_134.applies(server):
+        where = path.child("consumesCounters")
+        yield from counters.consumptions(value.get("consumesCounters", []), where)
     if per_device:
         reason, selector = ", because perDeviceNodeSelection is true", node_selectors.node_selector
         yield from node_selectors.node_choice(value, path, _NODE_FIELDS, selector, reason)
@@ -88,7 +90,7 @@ def declared_device(value: JSON, path: Path) -> Problems:
 
 
 def _same(field: str, value: JSON, old: JSON, server: Server) -> bool:
-    shape = api_fields.DEVICE.fields[field].shape
+    shape = types.DEVICE.fields[field].shape
     return gates.equal(shape, old.get(field), value.get(field), server)
 
 

@@ -18,9 +18,9 @@ from dra_core.cel import (
     compile_derived,
     compile_selector,
 )
+from dra_core.schema.servers import Server
 from dra_core.validation import names
 from dra_core.validation.problems import Path, Problems, forbidden, internal, invalid, too_long
-from dra_core.validation.servers import Server
 
 #: Advice for common mistakes, by a part of the compiler's message.
 _HINTS: Final = {

@@ -1,7 +1,7 @@
 """Fields that an API server drops because a feature gate is off.
 
 The server drops the fields before validation. It keeps all fields of a gate if the stored object
-already uses one of them. The gate of each field is in :mod:`dra_core.validation.api_fields`.
+already uses one of them. The gate of each field is in :mod:`dra_core.schema.types`.
 """
 
 from __future__ import annotations
@@ -9,36 +9,28 @@ from __future__ import annotations
 from collections.abc import Iterable, Iterator, Mapping
 from typing import Any, Final
 
-from dra_core.validation import api_fields
+from dra_core.schema import types
+from dra_core.schema.servers import Server
+from dra_core.schema.shapes import JSON, ListOf, MapOf, Presence, Shape, Struct
+from dra_core.validation.decoding import Reader
 from dra_core.validation.problems import Path, Problem
-from dra_core.validation.servers import GATES, Server
-from dra_core.validation.shapes import JSON, ListOf, MapOf, Presence, Reader, Shape, Struct
 
 #: Driver, pool, device and shareID.
 DeviceKey = tuple[str, str, str, str]
-
-
-def is_on(server: Server, gate: str) -> bool:
-    """Whether the feature gate is on. ``A + B`` stands for two gates that must both be on.
-
-    A gate that the Kubernetes version does not list counts as on.
-    """
-    known = GATES[server.minor]
-    return all(server.gates.get(one, known.get(one, True)) for one in gate.split(" + "))
 
 
 def read(
     kind: str, obj: Mapping[str, Any], server: Server, *, as_written: bool = False
 ) -> tuple[JSON, list[Problem]]:
     reader = Reader(server.minor, as_written=as_written)
-    shape = api_fields.KINDS[kind]
+    shape = types.KINDS[kind]
     value = reader.read(shape, {n: obj.get(n) for n in shape.fields}, Path())
-    reader.read(api_fields.METADATA, obj.get("metadata"), Path("metadata"))
+    reader.read(types.OBJECT_META, obj.get("metadata"), Path("metadata"))
     return value, reader.problems
 
 
 def metadata_of(obj: Mapping[str, Any]) -> JSON:
-    found: JSON = Reader(0).read(api_fields.METADATA, obj.get("metadata"), Path())
+    found: JSON = Reader(0).read(types.OBJECT_META, obj.get("metadata"), Path())
     return found
 
 
@@ -90,8 +82,8 @@ def drop_gated_fields(kind: str, new: JSON, old: JSON, server: Server, part: str
 
     Keeps them if the stored object ``old`` has a field of the same gate.
     """
-    shape = api_fields.KINDS[kind]
-    disabled = frozenset(g for g in _GATES[kind] if not is_on(server, g))
+    shape = types.KINDS[kind]
+    disabled = frozenset(g for g in _GATES[kind] if not server.has(g))
     if disabled:
         _drop(shape.fields[part].shape, new[part], disabled - _used(shape, old))
 
@@ -132,7 +124,7 @@ def _gates(shape: Shape) -> Iterator[tuple[str, str]]:
 def gated_fields() -> dict[str, tuple[str, ...]]:
     """Returns the names of the fields that need each feature gate."""
     found: dict[str, dict[str, None]] = {}
-    for shape in api_fields.KINDS.values():
+    for shape in types.KINDS.values():
         for gates, name in _gates(shape):
             for gate in gates.split(" + "):
                 found.setdefault(gate, {})[name] = None
@@ -171,5 +163,5 @@ def _items(value: Any) -> Iterable[Any]:
 
 #: The gates of the fields of each kind.
 _GATES: Final = {
-    kind: frozenset(gate for gate, _ in _gates(shape)) for kind, shape in api_fields.KINDS.items()
+    kind: frozenset(gate for gate, _ in _gates(shape)) for kind, shape in types.KINDS.items()
 }

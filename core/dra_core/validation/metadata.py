@@ -5,6 +5,7 @@ from __future__ import annotations
 from typing import Any, Final
 
 from dra_core.formats import is_dns_subdomain, is_label_key
+from dra_core.schema.servers import Server
 from dra_core.validation import names
 from dra_core.validation.problems import (
     ErrorType,
@@ -16,7 +17,6 @@ from dra_core.validation.problems import (
     required,
     too_long,
 )
-from dra_core.validation.servers import Server
 
 JSON = dict[str, Any]
 

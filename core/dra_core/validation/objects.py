@@ -5,10 +5,9 @@ from __future__ import annotations
 from collections.abc import Callable, Mapping
 from typing import Any, Final
 
+from dra_core.schema.servers import Server
 from dra_core.validation import claims, classes, slices, taint_rules
 from dra_core.validation.problems import Path, Problem, invalid
-from dra_core.validation.servers import Server
-from dra_core.wire.versions import GROUP
 
 JSON = dict[str, Any]
 
@@ -30,14 +29,6 @@ _UPDATE: Final[Mapping[str, Callable[[JSON, JSON, Server], list[Problem]]]] = {
     "ResourceClaimTemplate": claims.validate_template_update,
     "ResourceSlice": slices.validate_update,
 }
-
-
-#: The minor versions of Kubernetes that added a kind to an API version that existed already.
-_SINCE: Final = {("DeviceTaintRule", f"{GROUP}/v1"): 37}
-
-
-def is_served(kind: str, api_version: str, server: Server) -> bool:
-    return _SINCE.get((kind, api_version), 0) <= server.minor
 
 
 def validate_create(obj: JSON, server: Server, *, admin_namespace: bool = False) -> list[Problem]:

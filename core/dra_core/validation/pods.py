@@ -6,6 +6,8 @@ from collections.abc import Iterator, Mapping
 from dataclasses import dataclass
 from typing import Any, Final
 
+from dra_core.schema.shapes import Field, Leaf, ListOf, MapOf, Shape, Struct
+from dra_core.validation.decoding import Reader
 from dra_core.validation.problems import (
     ErrorType,
     Path,
@@ -15,7 +17,6 @@ from dra_core.validation.problems import (
     invalid,
     required,
 )
-from dra_core.validation.shapes import Field, Leaf, ListOf, MapOf, Reader, Shape, Struct
 
 
 @dataclass(frozen=True, slots=True)

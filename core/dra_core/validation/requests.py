@@ -9,7 +9,8 @@ from dataclasses import dataclass
 from typing import Any, Final
 
 from dra_core import formats
-from dra_core.validation import configurations, device_parts, expressions, gates, names
+from dra_core.schema.servers import Server
+from dra_core.validation import configurations, device_parts, expressions, names, version_134
 from dra_core.validation.expressions import DerivedCost
 from dra_core.validation.problems import (
     Path,
@@ -20,7 +21,6 @@ from dra_core.validation.problems import (
     not_supported,
     required,
 )
-from dra_core.validation.servers import Server
 
 REQUESTS_MAX: Final = 32
 FIRST_AVAILABLE_MAX: Final = 8
@@ -137,7 +137,10 @@ def _exact(exact: Item, path: Path, context: _Context, name: str) -> Problems:
     yield from configurations.selectors(selectors, path.child("selectors"), context.server)
     yield from _derived(exact, path.child("derivedAttributes"), context, name)
     yield from _count(path, exact["allocationMode"], exact.get("count", 0))
-    yield from check_items(exact.get("tolerations", ()), path.child("tolerations"), toleration)
+    tolerations, at = exact.get("tolerations", ()), path.child("tolerations")
+    yield from check_items(tolerations, at, toleration)
+    if version_134.applies(context.server):
+        yield from check_items(tolerations, at, version_134.effect)
 
 
 def _count(path: Path, mode: str, count: int) -> Problems:
@@ -184,7 +187,7 @@ def _constraint(constraint: Item, path: Path, known: References, server: Server)
             yield from names.fully_qualified_name(constraint[name], path.child(name))
             return
     choice = "needs matchAttribute or distinctAttribute"
-    if gates.is_on(server, "DRAConsumableCapacity"):
+    if server.has("DRAConsumableCapacity"):
         yield required(path, choice)
     else:
         yield required(path.child("matchAttribute"), "must name an attribute: <domain>/<name>")

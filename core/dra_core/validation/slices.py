@@ -8,8 +8,9 @@ from __future__ import annotations
 from typing import Any, Final
 
 from dra_core.model.slices import MAX_ADVANCED_DEVICES, MAX_DEVICES
+from dra_core.schema import types
+from dra_core.schema.servers import Server
 from dra_core.validation import (
-    api_fields,
     counters,
     device_parts,
     devices,
@@ -17,6 +18,7 @@ from dra_core.validation import (
     metadata,
     names,
     node_selectors,
+    version_134,
 )
 from dra_core.validation.problems import (
     Path,
@@ -29,7 +31,6 @@ from dra_core.validation.problems import (
     too_many,
     unique,
 )
-from dra_core.validation.servers import Server
 
 JSON = dict[str, Any]
 
@@ -84,10 +85,13 @@ def _spec(spec: JSON, old: JSON | None, server: Server) -> Problems:
         yield invalid(path.child("generation"), pool["generation"], "must be 0 or more")
     check_selector = node_selectors.slice_node_selector
     yield from node_selectors.node_choice(spec, _SPEC, _NODE_FIELDS, check_selector)
+    yield from _devices(spec, old, server)
+    if version_134.applies(server):
+        yield from version_134.slice_spec(spec, _SPEC)
+        return
     if "sharedCounters" in spec and "devices" in spec:
         detail = "cannot be set together: put them into separate slices"
         yield invalid(_SPEC, ["sharedCounters", "devices"], detail)
-    yield from _devices(spec, old, server)
     sets = spec.get("sharedCounters", [])
     yield from counters.counter_sets(sets, _SPEC.child("sharedCounters"))
     yield from _partition_type(spec)
@@ -97,7 +101,8 @@ def _spec(spec: JSON, old: JSON | None, server: Server) -> Problems:
 
 def _devices(spec: JSON, old: JSON | None, server: Server) -> Problems:
     items, path = spec.get("devices", []), _SPEC.child("devices")
-    limit = MAX_ADVANCED_DEVICES if any(map(_is_advanced, items)) else MAX_DEVICES
+    advanced = any(map(_is_advanced, items)) and not version_134.applies(server)
+    limit = MAX_ADVANCED_DEVICES if advanced else MAX_DEVICES
     if len(items) > limit:
         yield too_many(path, len(items), limit)
         return
@@ -145,7 +150,7 @@ def _declared_spec(spec: JSON, old: JSON | None, server: Server) -> Problems:
         return
 
     def changed(field: str) -> bool:
-        shape = api_fields.SLICE_SPEC.fields[field].shape
+        shape = types.RESOURCE_SLICE_SPEC.fields[field].shape
         return old is None or not gates.equal(shape, old.get(field), spec.get(field), server)
 
     if changed("devices"):

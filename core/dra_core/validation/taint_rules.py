@@ -5,9 +5,9 @@ from __future__ import annotations
 from collections.abc import Mapping
 from typing import Any, Final
 
-from dra_core.validation import configurations, device_parts, gates, metadata, names
+from dra_core.schema.servers import Server
+from dra_core.validation import configurations, device_parts, gates, metadata, names, version_134
 from dra_core.validation.problems import Path, Problem, Problems, invalid, unique
-from dra_core.validation.servers import Server
 
 KIND: Final = "DeviceTaintRule"
 _SPEC: Final = Path("spec")
@@ -20,7 +20,10 @@ def validate_create(rule: Object, server: Server) -> list[Problem]:
     if wrong := gates.wrong_types(KIND, {**rule, "status": None}, server=server):
         return wrong
     spec = gates.drop_disabled(KIND, rule, None, server)["spec"]
-    problems = [*metadata.created_metadata(gates.metadata_of(rule), server), *_spec(spec, None)]
+    problems = [
+        *metadata.created_metadata(gates.metadata_of(rule), server),
+        *_spec(spec, None, server),
+    ]
     return unique(problems)
 
 
@@ -33,7 +36,10 @@ def validate_update(new: Object, old: Object, server: Server) -> list[Problem]:
     spec = gates.drop_disabled(KIND, new, old, server)["spec"]
     before = gates.read(KIND, old, server)[0]["spec"]
     return unique(
-        [*metadata.updated_metadata(meta, gates.metadata_of(old), server), *_spec(spec, before)]
+        [
+            *metadata.updated_metadata(meta, gates.metadata_of(old), server),
+            *_spec(spec, before, server),
+        ]
     )
 
 
@@ -65,7 +71,7 @@ def _without_version(new: Object) -> list[Problem]:
     return [invalid(path, "", "must be the resourceVersion of the stored object")]
 
 
-def _spec(spec: Object, old: Object | None) -> Problems:
+def _spec(spec: Object, old: Object | None, server: Server) -> Problems:
     selector, at = spec.get("deviceSelector", {}), _SPEC.child("deviceSelector")
     if "driver" in selector:
         yield from names.driver_name(selector["driver"], at.child("driver"))
@@ -73,5 +79,12 @@ def _spec(spec: Object, old: Object | None) -> Problems:
         yield from names.pool_name(selector["pool"], at.child("pool"))
     if "device" in selector:
         yield from names.dns_label(selector["device"], at.child("device"))
+    if version_134.applies(server):
+        if "deviceClassName" in selector:
+            yield from names.class_name(selector["deviceClassName"], at.child("deviceClassName"))
+        yield from configurations.selectors(
+            selector.get("selectors", ()), at.child("selectors"), server
+        )
+        yield from version_134.taint(spec["taint"], _SPEC.child("taint"))
     stored = None if old is None else old["taint"]["effect"]
     yield from device_parts.taint(spec["taint"], _SPEC.child("taint"), stored_effect=stored)

@@ -12,10 +12,11 @@ import functools
 from collections.abc import Iterable, Iterator, Mapping
 from typing import Any, Final
 
-from dra_core.validation import api_fields, pods
+from dra_core.schema import types
+from dra_core.schema.servers import GATES, Server
+from dra_core.schema.shapes import Field, Leaf, ListOf, MapOf, Shape, Struct
+from dra_core.validation import pods
 from dra_core.validation.problems import ErrorType, Path, Problem
-from dra_core.validation.servers import GATES, Server
-from dra_core.validation.shapes import Field, Leaf, ListOf, MapOf, Shape, Struct
 from dra_core.wire.versions import GROUP
 
 #: Similarity from which an unknown field of a pod or workload counts as a misspelt one.
@@ -50,13 +51,13 @@ def _split(obj: Mapping[str, Any], minor: int) -> tuple[Any, dict[str, str]]:
 
 @functools.cache
 def _of_group(kind: str) -> Struct | None:
-    if kind not in api_fields.KINDS:
+    if kind not in types.KINDS:
         return None
     common = {
         **dict.fromkeys(("apiVersion", "kind"), Field(Leaf.JSON)),
-        "metadata": Field(api_fields.METADATA),
+        "metadata": Field(types.OBJECT_META),
     }
-    return Struct({**common, **api_fields.KINDS[kind].fields})
+    return Struct({**common, **types.KINDS[kind].fields})
 
 
 class _Walk:

@@ -143,9 +143,6 @@ class Record(Generic[T]):
 
     def __init__(self, model: Callable[..., T], fields: tuple[Field, ...]) -> None:
         self.model = model
-        self.set_fields(fields)
-
-    def set_fields(self, fields: tuple[Field, ...]) -> None:
         self.fields = fields
         self._names = frozenset(field.json_name for field in fields)
 

@@ -1,8 +1,8 @@
-"""How each type of resource.k8s.io/v1 is read and written, derived from :mod:`dra_core.model`.
+"""Connects the types of :mod:`dra_core.schema` with the dataclasses of :mod:`dra_core.model`.
 
-The JSON name of a field is its Python name in camel case, apart from :data:`_JSON_NAMES`. A field
-without a default is required. To support a new API field, add it to the dataclass and to
-:mod:`dra_core.validation.api_fields`.
+The schema gives the names and types in JSON. A dataclass has the same names in snake case, apart
+from :data:`_JSON_NAMES`, and keeps the fields that it lacks in ``unknown``. A field without a
+default is required.
 """
 
 from __future__ import annotations
@@ -10,14 +10,15 @@ from __future__ import annotations
 import dataclasses
 import functools
 from collections.abc import Mapping
-from datetime import datetime
+from dataclasses import MISSING
 from types import NoneType
-from typing import Any, Final, get_args, get_origin, get_type_hints
+from typing import Any, Final, get_args, get_type_hints
 
 from dra_core.model import claims, objects, requests, slices, taints
 from dra_core.model.devices import AttributeValue, Device, RawAttribute, Version
 from dra_core.model.nodes import NodeSelector
-from dra_core.quantity import Quantity
+from dra_core.schema import shapes, types
+from dra_core.schema.shapes import Leaf
 from dra_core.wire.codec import (
     ANYTHING,
     BOOL,
@@ -40,7 +41,6 @@ _JSON_NAMES: Final = {
     "node_allocatable": "nodeAllocatableResources",
     "node_allocatable_136": "nodeAllocatableResourceMappings",
     "selector": "deviceSelector",
-    "share_id": "shareID",
     "slice_count": "resourceSliceCount",
     "terms": "nodeSelectorTerms",
 }
@@ -101,91 +101,70 @@ class _Selector:
 _CEL: Final = Record(
     requests.DeviceSelector, (Field("expression", "expression", STRING, required=True),)
 )
-_CODECS: Final[Mapping[Any, Codec[Any]]] = {
-    str: STRING,
-    int: INT,
-    bool: BOOL,
-    datetime: TIME,
-    Quantity: QUANTITY,
-    Any: ANYTHING,
-    AttributeValue: _Attribute(),
-    requests.DeviceSelector: _Selector(),
+_CODECS: Final[Mapping[shapes.Shape, Codec[Any]]] = {
+    Leaf.STRING: STRING,
+    Leaf.INTEGER: INT,
+    Leaf.BOOLEAN: BOOL,
+    Leaf.TIME: TIME,
+    Leaf.QUANTITY: QUANTITY,
+    Leaf.JSON: ANYTHING,
+    types.DEVICE_ATTRIBUTE: _Attribute(),
+    types.DEVICE_SELECTOR: _Selector(),
+}
+#: Fields that are required although their dataclass has a default.
+_REQUIRED: Final = {
+    (requests.ClaimSpec, "devices"),
+    (requests.DeviceClass, "spec"),
+    (requests.ExactRequest, "name"),
 }
 
 
-def _codec(hint: Any) -> Codec[Any]:
-    hint = getattr(hint, "__supertype__", hint)  # the type behind a NewType
-    if hint in _CODECS:
-        return _CODECS[hint]
-    arguments = [argument for argument in get_args(hint) if argument not in (NoneType, ...)]
-    if get_origin(hint) is tuple:
-        return ListOf(_codec(arguments[0]))
-    if get_origin(hint) is Mapping:
-        return MapOf(_codec(arguments[1]))
-    return _codec(arguments[0]) if arguments else _record(hint)
-
-
-def _fields(model: type, *required: str) -> tuple[Field, ...]:
-    """Fields named in ``required`` are required even if the dataclass has a default for them."""
-    hints, missing = get_type_hints(model), dataclasses.MISSING
-    return tuple(
-        Field(
-            field.name,
-            _JSON_NAMES.get(field.name) or _camel_case(field.name),
-            _codec(hints[field.name]),
-            field.name in required or (field.default, field.default_factory) == (missing, missing),
-        )
-        for field in dataclasses.fields(model)
-        if field.name != "unknown"
-    )
-
-
-def _camel_case(name: str) -> str:
-    first, *others = name.split("_")
-    return first + "".join(map(str.capitalize, others))
+def _codec(hint: Any, shape: shapes.Shape) -> Codec[Any]:
+    if isinstance(shape, shapes.ListOf):
+        return ListOf(_codec(hint, shape.item))
+    if isinstance(shape, shapes.MapOf):
+        return MapOf(_codec(hint, shape.item))
+    if shape in _CODECS:
+        return _CODECS[shape]
+    while arguments := [a for a in get_args(hint) if a not in (NoneType, ...)]:
+        hint = arguments[-1]
+    return _record(hint, shape)
 
 
 @functools.cache
-def _record(model: type) -> Record[Any]:
-    if model is requests.DeviceRequest:
-        exactly = Record(requests.ExactRequest, _without("name", _fields(requests.ExactRequest)))
-        subrequest = _without("adminAccess", _fields(requests.ExactRequest, "name"))
-        name, *_ = _fields(model)
-        alternatives = ListOf(Record(requests.ExactRequest, subrequest))
-        return Record(
-            model,
-            (
-                name,
-                Field("exactly", "exactly", exactly),
-                Field("first_available", "firstAvailable", alternatives),
-            ),
-        )
-    return Record(model, _fields(model, *_REQUIRED.get(model, ())))
+def _record(model: type, struct: shapes.Struct) -> Record[Any]:
+    known = {name.lower(): (name, field.shape) for name, field in struct.fields.items()}
+    known["metadata"] = "metadata", types.OBJECT_META
+    if model is claims.DeviceStatus:  # its design document has this field, but no server
+        known["consumedcapacity"] = "consumedCapacity", shapes.MapOf(Leaf.QUANTITY)
+    hints, fields = get_type_hints(model), []
+    for field in dataclasses.fields(model):
+        if found := known.get(_JSON_NAMES.get(field.name, field.name).replace("_", "").lower()):
+            name, shape = found
+            without_default = all(d is MISSING for d in (field.default, field.default_factory))
+            required = without_default or (model, field.name) in _REQUIRED
+            fields.append(Field(field.name, name, _codec(hints[field.name], shape), required))
+    return Record(model, tuple(fields))
 
-
-def _without(json_name: str, fields: tuple[Field, ...]) -> tuple[Field, ...]:
-    return tuple(field for field in fields if field.json_name != json_name)
-
-
-_REQUIRED: Final[Mapping[type, tuple[str, ...]]] = {
-    requests.ClaimSpec: ("devices",),
-    requests.DeviceClass: ("spec",),
-}
 
 #: The objects of the API group, by kind.
 OBJECTS: Final[Mapping[str, Record[Any]]] = {
-    "DeviceClass": _record(requests.DeviceClass),
-    "DeviceTaintRule": _record(taints.DeviceTaintRule),
-    "ResourceClaim": _record(claims.Claim),
-    "ResourceClaimTemplate": _record(claims.ClaimTemplate),
-    "ResourceSlice": _record(slices.ResourceSlice),
+    "DeviceClass": _record(requests.DeviceClass, types.DEVICE_CLASS),
+    "DeviceTaintRule": _record(taints.DeviceTaintRule, types.DEVICE_TAINT_RULE),
+    "ResourceClaim": _record(claims.Claim, types.RESOURCE_CLAIM),
+    "ResourceClaimTemplate": _record(claims.ClaimTemplate, types.RESOURCE_CLAIM_TEMPLATE),
+    "ResourceSlice": _record(slices.ResourceSlice, types.RESOURCE_SLICE),
 }
-ALLOCATION: Final[Record[claims.Allocation]] = _record(claims.Allocation)
-CLAIM_STATUS: Final[Record[claims.ClaimStatus]] = _record(claims.ClaimStatus)
-CONDITION: Final[Record[objects.Condition]] = _record(objects.Condition)
-DEVICE: Final[Record[Device]] = _record(Device)
-DEVICE_STATUS: Final[Record[claims.DeviceStatus]] = _record(claims.DeviceStatus)
-METADATA: Final[Record[objects.Metadata]] = _record(objects.Metadata)
-NODE_SELECTOR: Final[Record[NodeSelector]] = _record(NodeSelector)
-POOL: Final[Record[slices.ResourcePool]] = _record(slices.ResourcePool)
-TAINT: Final[Record[taints.DeviceTaint]] = _record(taints.DeviceTaint)
+ALLOCATION: Final[Record[claims.Allocation]] = _record(claims.Allocation, types.ALLOCATION_RESULT)
+CLAIM_STATUS: Final[Record[claims.ClaimStatus]] = _record(
+    claims.ClaimStatus, types.RESOURCE_CLAIM_STATUS
+)
+CONDITION: Final[Record[objects.Condition]] = _record(objects.Condition, types.CONDITION)
+DEVICE: Final[Record[Device]] = _record(Device, types.DEVICE)
+DEVICE_STATUS: Final[Record[claims.DeviceStatus]] = _record(
+    claims.DeviceStatus, types.ALLOCATED_DEVICE_STATUS
+)
+METADATA: Final[Record[objects.Metadata]] = _record(objects.Metadata, types.OBJECT_META)
+NODE_SELECTOR: Final[Record[NodeSelector]] = _record(NodeSelector, types.NODE_SELECTOR)
+POOL: Final[Record[slices.ResourcePool]] = _record(slices.ResourcePool, types.RESOURCE_POOL)
+TAINT: Final[Record[taints.DeviceTaint]] = _record(taints.DeviceTaint, types.DEVICE_TAINT)

@@ -10,6 +10,7 @@ from collections.abc import Callable, Mapping
 from typing import Any, Final
 
 from dra_core.errors import InvalidObject
+from dra_core.schema.types import API_VERSIONS, KINDS
 from dra_core.wire.codec import JSON
 
 GROUP: Final = "resource.k8s.io"
@@ -17,11 +18,8 @@ V1: Final = f"{GROUP}/v1"
 
 #: The known versions of each kind, newest first.
 VERSIONS: Final[Mapping[str, tuple[str, ...]]] = {
-    "DeviceClass": ("v1", "v1beta2", "v1beta1"),
-    "DeviceTaintRule": ("v1", "v1beta2", "v1alpha3"),
-    "ResourceClaim": ("v1", "v1beta2", "v1beta1"),
-    "ResourceClaimTemplate": ("v1", "v1beta2", "v1beta1"),
-    "ResourceSlice": ("v1", "v1beta2", "v1beta1"),
+    kind: tuple(dict.fromkeys(v for known in reversed(API_VERSIONS.values()) for v in known[kind]))
+    for kind in sorted(KINDS)
 }
 
 

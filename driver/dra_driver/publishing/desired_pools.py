@@ -21,7 +21,7 @@ from dra_core.model.slices import Pool, PublishedSlice
 from dra_core.names import DriverName, NodeName, PoolName
 from dra_core.publishing import features, node_allocatable
 from dra_core.publishing.pool_validator import NEWEST, PoolValidator, ValidatedPool
-from dra_core.validation.servers import GATES, Server
+from dra_core.schema.servers import GATES, Server
 from dra_driver.publishing.discovery import DiscoveryResult
 from dra_driver.publishing.events import EventRecorder
 from dra_driver.publishing.rejected_devices import RejectedDevices
@@ -32,6 +32,8 @@ _log = structlog.get_logger(__name__)
 
 #: A log message lists at most this many changes of a pool.
 _LOGGED: Final = 20
+#: The rules of older servers would reject devices that :meth:`DesiredPools.adapt` makes valid.
+_OLDEST_RULES: Final = 36
 #: What can reject a device: our validation, or the API server. "retention": either of them rejected
 #: a removed device that a claim still uses.
 _REJECTED_BY: Final = ("validation", "server", "retention")
@@ -154,7 +156,7 @@ class DesiredPools:
             self.server_minor = minor_version()
         except (ApiForbidden, ApiNotFound):
             self.server_minor = NEWEST.minor  # ServerFeatures detects fields that the server lacks
-        known = min(max(self.server_minor, min(GATES)), max(GATES))
+        known = min(max(self.server_minor, _OLDEST_RULES), max(GATES))
         self._validator.server = Server(known, dict.fromkeys(GATES[known], True))
         self._version_known = True
         if self.server_minor != before:

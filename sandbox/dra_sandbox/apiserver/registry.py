@@ -11,8 +11,8 @@ from collections.abc import Callable
 from dataclasses import dataclass
 from typing import Final
 
+from dra_core.schema.servers import Server
 from dra_core.validation.problems import Path, invalid
-from dra_core.validation.servers import Server
 from dra_sandbox.apiserver import kinds, pods, statuses, validation
 from dra_sandbox.apiserver.canonical import WrongType
 from dra_sandbox.apiserver.defaults import now

@@ -10,7 +10,7 @@ from typing import Any, Final
 import structlog
 from aiohttp import web
 
-from dra_core.validation.servers import GATES, Server
+from dra_core.schema.servers import GATES, Server
 from dra_sandbox.apiserver import discovery, lists, logs, requests, statuses, subresources
 from dra_sandbox.apiserver.custom_resources import DEFINITIONS
 from dra_sandbox.apiserver.discovery import Catalog

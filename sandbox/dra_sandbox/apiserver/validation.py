@@ -9,8 +9,9 @@ from __future__ import annotations
 from collections.abc import Callable, Mapping
 from typing import Final
 
+from dra_core.schema import types
+from dra_core.schema.servers import Server
 from dra_core.validation import (
-    api_fields,
     claim_status,
     claims,
     gates,
@@ -19,7 +20,6 @@ from dra_core.validation import (
     taint_rules,
 )
 from dra_core.validation.problems import ErrorType, Path, Problem
-from dra_core.validation.servers import Server
 from dra_sandbox.apiserver import custom_resources, kinds, pods, statuses
 from dra_sandbox.apiserver.discovery import Resource
 from dra_sandbox.apiserver.schema import JSON
@@ -46,7 +46,7 @@ def validated(
 
     Raises StatusError if the object is invalid.
     """
-    if resource.group != _DEVICES or resource.kind not in api_fields.KINDS:
+    if resource.group != _DEVICES or resource.kind not in types.KINDS:
         problems = [] if kinds.has_path_name(resource) else _metadata_problems(new, old, server)
         if kinds.takes_any_finalizer(resource):
             problems = [p for p in problems if not p.field.startswith("metadata.finalizers[")]

@@ -43,6 +43,7 @@ class Target:
     tools: bool = False
     takes: str = "about 13 minutes"
     folder: Path | None = None
+    flags: tuple[str, ...] = ()
 
     @property
     def source(self) -> Path:
@@ -65,7 +66,9 @@ def _kubernetes_stamps(version: versions.Version) -> tuple[str, ...]:
 
 def _kubernetes(version: versions.Version) -> Target:
     links = tuple((component, "kube") for component in version.components)
-    return Target(version.module, _kubernetes_stamps(version), links)
+    # Without optimization a server that few tests use is built much sooner.
+    flags = ("-gcflags=all=-N -l -dwarf=false",) if version.number in versions.OLDER else ()
+    return Target(version.module, _kubernetes_stamps(version), links, flags=flags)
 
 
 TARGETS = {target.name: target for target in map(_kubernetes, versions.VERSIONS.values())}
@@ -90,7 +93,13 @@ TARGETS["kind"] = Target(
 def key(target: Target, go_version: str) -> str:
     """A hash of everything that the programs of the target are built from."""
     digest = hashlib.sha256()
-    parts = [target.name, go_version, *target.stamps, repr(target.links), repr(_FLAGS)]
+    parts = [
+        target.name,
+        go_version,
+        *target.stamps,
+        repr(target.links),
+        repr(_FLAGS + target.flags),
+    ]
     files = sorted(p for p in target.source.rglob("*") if p.suffix in {".mod", ".sum", ".go"})
     for part in [part.encode() for part in parts] + [file.read_bytes() for file in files]:
         digest.update(len(part).to_bytes(8, "big") + part)
@@ -106,7 +115,7 @@ def command(target: Target, output: Path) -> list[str]:
     linker = " ".join(["-s", "-w", *(f"-X {stamp}" for stamp in target.stamps)])
     where = f"{output}/" if target.tools else str(output / "kube")
     what = "tool" if target.tools else "."
-    return ["go", "build", "-v", *_FLAGS, "-ldflags", linker, "-o", where, what]
+    return ["go", "build", "-v", *_FLAGS, *target.flags, "-ldflags", linker, "-o", where, what]
 
 
 def go_version(target: Target) -> str:
@@ -314,9 +323,8 @@ def background_log(name: str) -> Path:
 def names(word: str) -> Iterator[str]:
     """The targets for ``word``, a name or ``all``, the shortest builds first."""
     if word == "all":
-        yield from ("tools", versions.find(versions.DEFAULT).module)
-        yield from (
-            n for n in TARGETS if n not in {"tools", versions.find(versions.DEFAULT).module}
-        )
+        first = ("tools", versions.find(versions.DEFAULT).module)
+        older = [versions.find(number).module for number in versions.OLDER]
+        yield from (name for name in dict.fromkeys((*first, *TARGETS)) if name not in older)
     else:
         yield find(word).name

@@ -39,7 +39,8 @@ def write_credentials(record: Record) -> Authority:
 def commands(record: Record) -> dict[str, list[str]]:
     """The command lines of the control plane, in starting order."""
     options = record.options
-    gates = versions.gates(versions.find(options.version), options.gates)
+    version = versions.find(options.version)
+    gates = versions.gates(version, options.gates)
     made = {
         "etcd": _etcd(record),
         "kube-apiserver": [*_apiserver(record), *versions.gates_flag(gates)],
@@ -49,7 +50,7 @@ def commands(record: Record) -> dict[str, list[str]]:
     return {
         name: [record.program(name), *flags, *options.flags.get(name, ())]
         for name, flags in made.items()
-        if name not in options.without
+        if name in ("etcd", *version.components) and name not in options.without
     }
 
 

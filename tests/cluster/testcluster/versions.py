@@ -12,6 +12,14 @@ from .errors import ClusterError
 CONTROL_PLANE = ("kube-apiserver", "kube-controller-manager", "kube-scheduler")
 
 # Feature gates of DRA that are disabled by default, and the gates that they depend on.
+_GATES_134 = (
+    "DRAConsumableCapacity",
+    "DRADeviceBindingConditions",
+    "DRADeviceTaints",
+    "DRAExtendedResource",
+    "DRAPartitionableDevices",
+)
+_GATES_135 = (*_GATES_134, "DRADeviceTaintRules")
 _GATES_136 = (
     "DRADeviceTaintRules",
     "DRAListTypeAttributes",
@@ -59,9 +67,13 @@ class Version:
 
 
 DEFAULT = "1.37.2"
+#: Only ``make soak NAME=older`` builds and uses these, and only their API server.
+OLDER = ("1.34.4", "1.35.12")
 VERSIONS = {
     version.number: version
     for version in (
+        Version("1.34.4", "kube-1.34", ("kube-apiserver",), _GATES_134),
+        Version("1.35.12", "kube-1.35", ("kube-apiserver",), _GATES_135),
         Version("1.36.3", "kube-1.36", CONTROL_PLANE, _GATES_136),
         Version(
             "1.37.2", "kube-1.37", (*CONTROL_PLANE, "kube-proxy", "kubelet", "kubectl"), _GATES_137

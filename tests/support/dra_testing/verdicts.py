@@ -21,6 +21,7 @@ import base64
 import contextlib
 import http.client
 import json
+import os
 import ssl
 import urllib.parse
 from collections.abc import Iterable, Iterator, Mapping
@@ -28,8 +29,8 @@ from dataclasses import dataclass
 from types import TracebackType
 from typing import Any, Self
 
+from dra_core.schema.servers import GATES, Server
 from dra_core.validation.problems import Problem
-from dra_core.validation.servers import GATES, Server
 from testcluster import versions
 from testcluster.cluster import Cluster
 
@@ -46,6 +47,10 @@ KINDS = {
 #: The ``status`` where the server closed the connection twice without an answer, as it does after a
 #: panic in its own rules.
 PANIC = 0
+#: ``make soak NAME=older`` compares with 1.34 and 1.35. Their errors name other fields at times,
+#: so only acceptance and the stored object count.
+OLDER = bool(os.environ.get("DRAGOMAN_OLDER"))
+VERSIONS = versions.OLDER if OLDER else ("1.37.2", "1.36.3")
 #: A UID for stored objects: an update needs one, which one does not matter.
 UID = "6c1c8dd4-7f0e-4a6c-9c51-000000000001"
 
@@ -86,6 +91,8 @@ def difference(problems: Iterable[Problem], verdict: Verdict) -> str:
     if verdict.status not in {200, 201, 422}:
         return f"the server answered {verdict.status}: {verdict.message}"
     ours = {(p.field, p.type.value): p.detail for p in problems}
+    if OLDER and ours and not verdict.accepted:
+        return ""
     missing = [f"missing {c}" for c in sorted(verdict.causes - ours.keys())]
     more = [f"too much {c}: {ours[c]}" for c in sorted(ours.keys() - verdict.causes)]
     if verdict.accepted == bool(ours):

@@ -1,4 +1,4 @@
-"""Decodes JSON like the API server; :mod:`.api_fields` describes the fields of API objects.
+"""Decodes JSON like the API server; :mod:`dra_core.schema` describes the fields of API objects.
 
 The server decodes an object before it validates the object. Decoding removes unknown fields and
 empty optional fields, sets defaults, and writes quantities and times in their canonical form.
@@ -6,77 +6,17 @@ empty optional fields, sets defaults, and writes quantities and times in their c
 
 from __future__ import annotations
 
-import enum
 import json
 import re
-from collections.abc import Callable, Mapping
-from dataclasses import dataclass
+from collections.abc import Mapping
 from datetime import UTC, datetime
 from typing import Any, Final
 
 from dra_core.errors import InvalidQuantity
 from dra_core.quantity import Quantity
+from dra_core.schema.shapes import JSON, Field, Leaf, ListOf, MapOf, Presence, Shape, Struct
 from dra_core.validation.problems import ErrorType, Path, Problem
 
-JSON = dict[str, Any]
-
-
-class Leaf(enum.Enum):
-    STRING = "a string"
-    INTEGER = "a 64-bit integer"
-    BOOLEAN = "true or false"
-    QUANTITY = "a quantity such as '8Gi' or '100m'"
-    TIME = "a time such as '2026-01-31T09:00:00Z'"
-    JSON = "JSON"
-
-
-class Presence(enum.Enum):
-    """When the API server stores a field."""
-
-    #: Only if the field is not empty.
-    OMITTED = enum.auto()
-    #: If the client has set the field, even to an empty value.
-    POINTER = enum.auto()
-    #: Always; as null if the client has not set the field.
-    NULLABLE = enum.auto()
-    #: Always; as an empty value if the client has not set the field.
-    ALWAYS = enum.auto()
-
-
-@dataclass(frozen=True, slots=True)
-class Field:
-    shape: Shape
-    presence: Presence = Presence.OMITTED
-    default: str = ""
-    #: The first and the last minor version that have the field.
-    since: int = 0
-    until: int = 99
-    #: The feature gate that the field needs, or several joined by " + ".
-    gate: str = ""
-
-    def exists_in(self, minor: int) -> bool:
-        return self.since <= minor <= self.until
-
-
-@dataclass(frozen=True, slots=True)
-class Struct:
-    fields: Mapping[str, Field]
-    #: Sets defaults that depend on other fields.
-    fill: Callable[[JSON], None] | None = None
-
-
-@dataclass(frozen=True, slots=True)
-class ListOf:
-    item: Shape
-
-
-@dataclass(frozen=True, slots=True)
-class MapOf:
-    item: Shape
-
-
-Shape = Leaf | Struct | ListOf | MapOf
-STRINGS: Final = ListOf(Leaf.STRING)
 _ZEROS: Final[Mapping[Leaf, Any]] = {
     Leaf.STRING: "",
     Leaf.INTEGER: 0,

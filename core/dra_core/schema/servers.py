@@ -1,0 +1,60 @@
+"""Versions and feature gates of API servers."""
+
+from __future__ import annotations
+
+from collections.abc import Mapping
+from dataclasses import dataclass, field
+from types import MappingProxyType
+from typing import Final
+
+from dra_core.errors import InvalidValue
+from dra_core.schema.types import API_VERSIONS, GATE_STATES
+
+#: The feature gates of DRA with their defaults, by minor version of Kubernetes 1.
+GATES: Final[Mapping[int, Mapping[str, bool]]] = {
+    minor: {gate: state != "off" for gate, state in states.items()}
+    for minor, states in GATE_STATES.items()
+}
+
+
+@dataclass(frozen=True, slots=True)
+class Server:
+    """An API server of Kubernetes 1.``minor``; ``gates`` overrides defaults of feature gates."""
+
+    minor: int = max(GATES)
+    gates: Mapping[str, bool] = field(default_factory=lambda: MappingProxyType({}))
+
+    def has(self, gate: str) -> bool:
+        """Whether a feature gate is on. ``A + B`` stands for two gates that must both be on.
+
+        A gate that does not exist yet is off. One that does not exist any more is on.
+        """
+        known = GATES[self.minor]
+        return all(
+            self.gates.get(one, known[one])
+            if one in known
+            else any(one in GATES[minor] for minor in GATES if minor < self.minor)
+            for one in gate.split(" + ")
+        )
+
+    def api_versions(self, kind: str) -> list[str]:
+        """Returns the versions in which the server can serve a kind, newest first."""
+        return API_VERSIONS[self.minor].get(kind, [])
+
+
+def server(version: str, gates: Mapping[str, bool] | None = None) -> Server:
+    """Raises InvalidValue if the Kubernetes version or a feature gate is not supported."""
+    parts = version.removeprefix("v").split(".")
+    known = ", ".join(f"1.{minor}" for minor in GATES)
+    if len(parts) < 2 or parts[0] != "1" or not parts[1].isdigit() or int(parts[1]) not in GATES:
+        raise InvalidValue(f"Kubernetes version {version!r} is not supported; use one of: {known}")
+    minor = int(parts[1])
+    for gate, on in (gates or {}).items():
+        if GATE_STATES[minor].get(gate) == "locked" and not on:
+            raise InvalidValue(f"feature gate {gate!r} cannot be off in Kubernetes 1.{minor}")
+        if gate not in GATES[minor]:
+            raise InvalidValue(
+                f"Kubernetes 1.{minor} has no feature gate {gate!r} for resource.k8s.io; "
+                f"use one of: {', '.join(GATES[minor])}"
+            )
+    return Server(minor, dict(gates or {}))
