@@ -15,7 +15,7 @@ from typing import Any
 import pytest
 
 from dra_core.claims.progress import explain_pod
-from dra_core.claims.snapshot import Snapshot
+from dra_core.claims.snapshot import ClusterSnapshot
 from dra_testing.mistakes import Mistake, mistakes, suggested
 from dra_testing.scheduling_harness import RESOURCES, Harness, from_template
 from testcluster.cluster import Cluster
@@ -219,7 +219,7 @@ def test_what_is_suggested_for_the_devices_of_vendors_lets_pods_be_scheduled(
 
 def corrected(mistake: Mistake) -> Iterator[tuple[Any, Any]]:
     """The pod and its claim with the first change that is suggested, if any."""
-    cluster = Snapshot(whole=False)
+    cluster = ClusterSnapshot(whole=False)
     cluster.add([*mistake.cluster(), mistake.claim()])
     for change in itertools.islice(suggested(explain_pod(mistake.pod(), cluster)), 1):
         yield mistake.corrected(change)

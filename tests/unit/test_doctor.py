@@ -6,7 +6,7 @@ from datetime import UTC, datetime, timedelta
 from pathlib import Path
 from typing import Any
 
-from dra_core.claims.snapshot import Snapshot
+from dra_core.claims.snapshot import ClusterSnapshot
 from dra_core.health.cluster import examine, examine_api, left_out
 from dra_core.health.findings import Code
 from dra_core.health.view import ApiFacts, View
@@ -18,7 +18,7 @@ OLD, NEW = "2026-01-31T08:00:00Z", "2026-01-31T08:59:00Z"
 
 
 def view(*items: Any, whole: bool = True) -> View:
-    snapshot = Snapshot(whole=whole)
+    snapshot = ClusterSnapshot(whole=whole)
     snapshot.add(items)
     return View(snapshot, NOW - timedelta(minutes=5))
 

@@ -13,7 +13,7 @@ from dra_cli.inputs.cluster import Subject, from_files
 from dra_cli.inputs.documents import MANIFESTS
 from dra_core.allocation.reasons import Code, Finding
 from dra_core.claims.progress import explain_claim, explain_pod
-from dra_core.claims.snapshot import Snapshot
+from dra_core.claims.snapshot import ClusterSnapshot
 from dra_service.kube import snapshots
 
 DRIVER = "gpu.example.com"
@@ -64,7 +64,7 @@ def memory(amount: str) -> Any:
 
 
 def explain(claim: Any, *objects: Any) -> Finding:
-    cluster = Snapshot(whole=True)
+    cluster = ClusterSnapshot(whole=True)
     cluster.add([device_class(), *objects, claim])
     return explain_claim(claim, cluster)
 
@@ -205,6 +205,14 @@ def test_devices_in_use_are_grouped_with_their_claims() -> None:
     assert admin.text == "node node-1 has devices for all requests"
 
 
+def test_a_deletion_affects_only_objects_of_its_kind() -> None:
+    cluster, claim = ClusterSnapshot(whole=True), resource_claim("c", device="a")
+    cluster.add([device_class(), resource_slice({"name": "a"}), claim])
+    cluster.change("DELETED", {"kind": "Pod", "metadata": claim["metadata"]})
+    cluster.change("DELETED", device_class())
+    assert (len(cluster.devices.allocated()), cluster.classes) == (1, {})
+
+
 def test_a_shared_device_tells_how_much_of_its_capacity_is_left() -> None:
     consumed = {"shareID": "1", "consumedCapacity": {"memory": "30Gi"}}
     user = resource_claim("user", device="a", **consumed)
@@ -287,7 +295,7 @@ def test_a_feature_gate_of_the_scheduler_that_is_off() -> None:
     derived = [{"name": f"{DRIVER}/group", "expression": f"{ATTRIBUTES}.model"}]
     claim = resource_claim("c", wanted(), wanted(derivedAttributes=derived))
     off = frozenset({"DRADeviceBindingConditions", "DRADerivedAttributes"})
-    cluster = Snapshot(whole=True, gates_off=off)
+    cluster = ClusterSnapshot(whole=True, gates_off=off)
     device = {"name": "a", "bindingConditions": ["Attached"], "bindingFailureConditions": ["No"]}
     cluster.add([device_class(), resource_slice(device), claim])
     device_needs, request_needs = explain_claim(claim, cluster).details
@@ -543,7 +551,7 @@ PODS: dict[str, tuple[Any, list[Any], Code, str]] = {
 @pytest.mark.parametrize("case", PODS)
 def test_how_far_a_pod_has_come(case: str) -> None:
     subject, objects, code, text = PODS[case]
-    cluster = Snapshot(whole=True)
+    cluster = ClusterSnapshot(whole=True)
     cluster.add([device_class(), *objects, subject])
     found = explain_pod(subject, cluster)
     while found.details:
@@ -554,7 +562,7 @@ def test_how_far_a_pod_has_come(case: str) -> None:
 
 def test_a_second_claim_needs_devices_on_the_node_of_the_first() -> None:
     claim = on_node_1(resource_claim("mine", wanted(), device="a"))
-    cluster = Snapshot(whole=True)
+    cluster = ClusterSnapshot(whole=True)
     other = [node("node-2"), resource_slice({"name": "b"}, node="node-2")]
     cluster.add([*FREE, *other, device_class(), claim, resource_claim("second", wanted())])
     second = {"name": "second", "resourceClaimName": "second"}
@@ -567,7 +575,7 @@ def test_a_second_claim_needs_devices_on_the_node_of_the_first() -> None:
 
 def test_a_request_that_fits_does_not_hide_one_that_does_not() -> None:
     device = {"name": "a", "capacity": SMALL}
-    cluster = Snapshot(whole=True)
+    cluster = ClusterSnapshot(whole=True)
     claim = resource_claim("mine", memory("80Gi"), wanted())
     cluster.add([node(), resource_slice(device), device_class(), claim])
     found = explain_pod(pod(MINE, status={"conditions": [TOLD]}), cluster)
@@ -608,7 +616,7 @@ def test_devices_that_need_more_cpu_than_their_node_has_left(spec_of: str) -> No
 
     def found(cores: str) -> Finding:
         claim = resource_claim("mine", wanted(capacity={"requests": {"cores": cores}}))
-        cluster = Snapshot(whole=True)
+        cluster = ClusterSnapshot(whole=True)
         cluster.add([node(), resource_slice(device | needs), device_class(), claim, other, subject])
         assert cluster.nodes_with_needed_resources() == ["node-1"]
         return explain_pod(subject, cluster).details[0]
@@ -626,7 +634,7 @@ def test_a_claim_for_cpus_of_another_pod() -> None:
     needs = {"nodeAllocatableResources": {"cpu": {"mapping": {"deviceMultiplier": "1"}}}}
     claim = resource_claim("mine", wanted(), device="a")
     claim["status"]["reservedFor"] = [{"resource": "pods", "name": "user", "uid": "1"}]
-    cluster = Snapshot(whole=True)
+    cluster = ClusterSnapshot(whole=True)
     cluster.add([node(), resource_slice({"name": "a", **needs}), device_class(), claim])
     (found,) = explain_pod(pod(MINE), cluster).details
     assert found.code is Code.CLAIM_OF_ONE_POD
@@ -649,14 +657,14 @@ def test_pods_are_read_where_devices_need_cpu_of_their_node() -> None:
     needs = {"nodeAllocatableResources": {"cpu": {"mapping": {"deviceMultiplier": "1"}}}}
     slices = [resource_slice({"name": "a", **needs}), resource_slice({"name": "b"}, node="node-2")]
     server: Any = Server(resourceslices=slices, pods=[pod(nodeName="node-1")])
-    cluster = Snapshot(whole=True)
+    cluster = ClusterSnapshot(whole=True)
     snapshots.read(server, cluster, "", pytest.fail)
     assert server.pods_of == [{"fieldSelector": "spec.nodeName=node-1"}]
     assert cluster.used_by_pods() == {"node-1": {"pods": 10**9}}
 
 
 def test_a_template_that_may_not_be_listed_is_not_missing() -> None:
-    cluster = Snapshot(whole=True)
+    cluster = ClusterSnapshot(whole=True)
     cluster.unlisted.add("ResourceClaimTemplate")
     cluster.add([*FREE, device_class()])
     (found,) = explain_pod(pod(FROM_TEMPLATE), cluster).details
@@ -666,14 +674,14 @@ def test_a_template_that_may_not_be_listed_is_not_missing() -> None:
 def test_an_evicted_pod_tells_why() -> None:
     subject = pod(status={"conditions": [EVICTED]})
     subject["metadata"]["deletionTimestamp"] = "2026-01-01T00:00:00Z"
-    found = explain_pod(subject, Snapshot(whole=True))
+    found = explain_pod(subject, ClusterSnapshot(whole=True))
     assert found.text == "pod default/p is being evicted: Device is tainted"
 
 
 def test_a_claim_waits_for_binding_conditions_or_tells_their_failure() -> None:
     binds = {"bindingConditions": ["Attached"], "bindingFailureConditions": ["Broken"]}
     claim = resource_claim("mine", wanted(), device="a", **binds)
-    cluster = Snapshot(whole=True)
+    cluster = ClusterSnapshot(whole=True)
     cluster.add([*FREE, device_class(), claim])
     (found,) = explain_pod(pod(MINE), cluster).details
     assert found.code is Code.BINDING
@@ -690,7 +698,7 @@ def test_a_claim_waits_for_binding_conditions_or_tells_their_failure() -> None:
 @pytest.mark.parametrize("version", ["v1", "v1beta1"])
 def test_manifests_are_explained_without_the_objects_of_a_cluster(version: str) -> None:
     """Claims are taken from the template, nodes from the slices; their labels are unknown."""
-    cluster = Snapshot(whole=False)
+    cluster = ClusterSnapshot(whole=False)
     exactly = memory("80Gi")
     request = {"name": "gpu", **(exactly if version == "v1beta1" else {"exactly": exactly})}
     spec = {"spec": {"devices": {"requests": [request]}}}
@@ -712,14 +720,14 @@ def test_the_output_of_kubectl_for_a_large_cluster_is_read(tmp_path: Path) -> No
     file = tmp_path / "cluster.json"
     items = [node(), resource_slice({"name": "a"}), resource_claim("mine", wanted())]
     file.write_text(json.dumps({"kind": "List", "items": items}) + " " * MANIFESTS.size)
-    cluster, subject = Snapshot(whole=False), Subject("ResourceClaim", "default", "mine")
+    cluster, subject = ClusterSnapshot(whole=False), Subject("ResourceClaim", "default", "mine")
     assert from_files([str(file)], subject, cluster, pytest.fail) == items[-1]
 
 
 def test_a_claim_is_used_by_pods_that_reserved_it_and_others_wait() -> None:
     claim = resource_claim("mine", wanted(), device="a")
     claim["status"]["reservedFor"] = [{"resource": "pods", "name": "user", "uid": "1"}]
-    cluster = Snapshot(whole=True)
+    cluster = ClusterSnapshot(whole=True)
     cluster.add([*FREE, device_class(), claim, pod(MINE)])
     found = explain_claim(claim, cluster)
     assert found.text == "claim default/mine is allocated and in use by pod user; waiting: pod p"

@@ -12,7 +12,7 @@ from dra_cli.inputs.cluster import Subject, from_files
 from dra_cli.outputs import explanations
 from dra_core.allocation.reasons import Code, Finding
 from dra_core.claims.progress import explain_pod
-from dra_core.claims.snapshot import Snapshot
+from dra_core.claims.snapshot import ClusterSnapshot
 from dra_testing.mistakes import Mistake, first_reason, mistakes, suggested
 
 MISTAKES = mistakes()
@@ -22,7 +22,7 @@ def explain(mistake: Mistake, folder: Path, *objects: Any) -> Finding:
     """As ``dra explain pod mine -f`` does with the vendor's file and one with the objects."""
     file = folder / "mine.json"
     file.write_text(json.dumps({"kind": "List", "items": objects}))
-    cluster = Snapshot(whole=False)
+    cluster = ClusterSnapshot(whole=False)
     names = [str(name) for name in [*mistake.files, file]]
     pod = from_files(names, Subject("Pod", "default", "mine"), cluster, pytest.fail)
     return explain_pod(pod, cluster)

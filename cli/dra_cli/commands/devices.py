@@ -15,7 +15,7 @@ from dra_cli.outputs import device_lists, device_map
 from dra_cli.outputs.device_changes import DeviceChanges
 from dra_core.cel import CelError
 from dra_core.claims.inventory import ListedDevice, list_devices
-from dra_core.claims.snapshot import Snapshot
+from dra_core.claims.snapshot import ClusterSnapshot
 from dra_core.errors import DraError, InvalidValue
 from dra_service.kube import snapshots
 
@@ -109,7 +109,7 @@ def devices(
             and all(_selects(expression, found) for expression in selectors)
         )
 
-    snapshot = Snapshot(whole=not files)
+    snapshot = ClusterSnapshot(whole=not files)
     changed: Iterator[None] = iter(())
     gc.disable()  # it takes a third of the time in a large cluster, and finds nothing to free
     try:
@@ -136,7 +136,7 @@ def devices(
 
 
 def _watch(
-    snapshot: Snapshot,
+    snapshot: ClusterSnapshot,
     changed: Iterator[None],
     printed: DeviceChanges,
     listed: Callable[[ListedDevice], bool],
@@ -148,7 +148,7 @@ def _watch(
         next(changed)
 
 
-def _selectors(class_name: str | None, snapshot: Snapshot) -> list[str]:
+def _selectors(class_name: str | None, snapshot: ClusterSnapshot) -> list[str]:
     if class_name is None:
         return []
     found = snapshot.classes.get(class_name)

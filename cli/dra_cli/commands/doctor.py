@@ -13,7 +13,7 @@ import click
 
 from dra_cli.inputs import api_facts, cluster, node_folders
 from dra_cli.outputs import health
-from dra_core.claims.snapshot import Snapshot
+from dra_core.claims.snapshot import ClusterSnapshot
 from dra_core.errors import InvalidValue
 from dra_core.health import cluster as checks
 from dra_core.health import node as node_checks
@@ -93,7 +93,7 @@ def doctor(
     if node:
         found = _node(kubelet_root, cdi, containerd)
     elif files:
-        snapshot = Snapshot(whole=False)
+        snapshot = ClusterSnapshot(whole=False)
         cluster.read_files(files, snapshot)
         found = _examined(snapshot, min_age, notices)
     else:
@@ -119,7 +119,7 @@ def _node(kubelet_root: Path, cdi: Sequence[Path], containerd: Path | None) -> l
     return found
 
 
-def _examined(snapshot: Snapshot, min_age: int, notices: list[str]) -> list[Finding]:
+def _examined(snapshot: ClusterSnapshot, min_age: int, notices: list[str]) -> list[Finding]:
     view = View(snapshot, datetime.now(UTC) - timedelta(seconds=min_age))
     notices += checks.left_out(view)
     with cluster.valid("the cluster"):
@@ -136,7 +136,7 @@ def _server(
         return server, found
 
     def read(notices: list[str]) -> list[Finding]:
-        snapshot = Snapshot(whole=True)
+        snapshot = ClusterSnapshot(whole=True)
         snapshots.read_all(client, snapshot, namespace, notices.append)
         return _examined(snapshot, min_age, notices)
 

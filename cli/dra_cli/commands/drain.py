@@ -17,7 +17,7 @@ import click
 from dra_cli.inputs import cluster
 from dra_core import times
 from dra_core.claims.maintenance import KIND, PATH, TAINT_KEY, Maintenance, Phase, Selector
-from dra_core.claims.snapshot import Snapshot
+from dra_core.claims.snapshot import ClusterSnapshot
 from dra_core.errors import ApiConflict, ApiError, ApiNotFound, ApiUnavailable, InvalidValue
 from dra_core.model.devices import DeviceId
 from dra_core.pools.taints import single_device
@@ -179,13 +179,13 @@ def _maintenances(client: ApiClient) -> list[Maintenance]:
         ) from error
 
 
-def _read_devices(client: ApiClient) -> Snapshot:
-    snapshot = Snapshot(whole=True)
+def _read_devices(client: ApiClient) -> ClusterSnapshot:
+    snapshot = ClusterSnapshot(whole=True)
     snapshots.read_devices(client, snapshot, "", _warn)
     return snapshot
 
 
-def _known(snapshot: Snapshot) -> dict[DeviceId, str]:
+def _known(snapshot: ClusterSnapshot) -> dict[DeviceId, str]:
     """Returns the node of each device, or "".
 
     A device that has failed may not be published. Most pools are named after their node.
@@ -196,7 +196,7 @@ def _known(snapshot: Snapshot) -> dict[DeviceId, str]:
     return {device: str(device.pool) for device in others} | nodes
 
 
-def _tainted(snapshot: Snapshot) -> list[tuple[DeviceId, str]]:
+def _tainted(snapshot: ClusterSnapshot) -> list[tuple[DeviceId, str]]:
     """Returns the devices under maintenance, each with the name of the maintenance."""
     return [
         (device, rule.spec.taint.value)
@@ -294,7 +294,7 @@ def _current_status(client: ApiClient, name: str) -> JSON:
 def _wait_untainted(client: ApiClient, names: set[str]) -> bool:
     end = time.monotonic() + _NO_PROGRESS
     while time.monotonic() < end:
-        rules = Snapshot(whole=True)
+        rules = ClusterSnapshot(whole=True)
         rules.add(snapshots.taint_rules(client, _warn))
         if not any(owner in names for _, owner in _tainted(rules)):
             return True

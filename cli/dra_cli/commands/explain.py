@@ -15,7 +15,7 @@ from dra_cli.inputs.cluster import Subject
 from dra_cli.inputs.servers import gates_off
 from dra_cli.outputs import explanations
 from dra_core.claims.progress import explain_claim, explain_pod
-from dra_core.claims.snapshot import Snapshot
+from dra_core.claims.snapshot import ClusterSnapshot
 from dra_core.errors import DraError
 
 _KINDS: Final = {
@@ -97,7 +97,7 @@ def explain(
     def notice(text: str) -> None:
         click.echo(f"dra: {text}", err=True)
 
-    snapshot = Snapshot(whole=not files, gates_off=gates_off(feature_gates))
+    snapshot = ClusterSnapshot(whole=not files, gates_off=gates_off(feature_gates))
     gc.disable()  # it takes a third of the time in a large cluster, and finds nothing to free
     try:
         if files:

@@ -8,7 +8,7 @@ from collections.abc import Iterator, Sequence
 from queue import SimpleQueue
 from typing import TYPE_CHECKING, Final
 
-from dra_core.claims.snapshot import Snapshot
+from dra_core.claims.snapshot import ClusterSnapshot
 from dra_core.errors import ApiError, ApiForbidden, ApiNotFound
 from dra_core.wire.versions import GROUP, VERSIONS
 from dra_service.kube.snapshots import RESOURCES
@@ -21,7 +21,7 @@ if TYPE_CHECKING:
 _PAUSE: Final = 0.5
 
 
-def follow(client: ApiClient, cluster: Snapshot, namespace: str) -> Iterator[None]:
+def follow(client: ApiClient, cluster: ClusterSnapshot, namespace: str) -> Iterator[None]:
     """Yields after each update of ``cluster``, for ever. Raises ApiError.
 
     Only claims in ``namespace`` are followed if the user may not watch all of them.

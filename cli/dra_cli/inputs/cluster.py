@@ -12,7 +12,7 @@ import click
 from click.shell_completion import CompletionItem
 
 from dra_cli.inputs.documents import CLUSTER, load
-from dra_core.claims.snapshot import Snapshot
+from dra_core.claims.snapshot import ClusterSnapshot
 from dra_core.errors import ApiNotFound, InvalidObject, InvalidValue
 from dra_service.kube import snapshots
 from dra_service.kube.snapshots import CORE, JSON, RESOURCES, Notice
@@ -78,7 +78,9 @@ def connect(kubeconfig: Path | None, context: str | None) -> tuple[ApiClient, st
     return client, credentials.namespace(kubeconfig, context)
 
 
-def from_server(client: ApiClient, subject: Subject, cluster: Snapshot, notice: Notice) -> JSON:
+def from_server(
+    client: ApiClient, subject: Subject, cluster: ClusterSnapshot, notice: Notice
+) -> JSON:
     """Read the pod or claim, and the objects that its allocation depends on. Raises ApiError."""
     try:
         found = client.request("GET", f"{_path(subject.kind, subject.namespace)}/{subject.name}")
@@ -118,7 +120,7 @@ def valid(source: str) -> Iterator[None]:
         ) from error
 
 
-def read_files(files: Sequence[str], cluster: Snapshot) -> None:
+def read_files(files: Sequence[str], cluster: ClusterSnapshot) -> None:
     """Read all objects in files. Raises InvalidValue."""
     for name in files:
         for document in load(name, limits=CLUSTER):
@@ -126,7 +128,9 @@ def read_files(files: Sequence[str], cluster: Snapshot) -> None:
                 cluster.add([dict(document.data)])
 
 
-def from_files(files: Sequence[str], subject: Subject, cluster: Snapshot, notice: Notice) -> JSON:
+def from_files(
+    files: Sequence[str], subject: Subject, cluster: ClusterSnapshot, notice: Notice
+) -> JSON:
     """Read all objects in files. Raises InvalidValue if the pod or claim is not among them."""
     read_files(files, cluster)
     found = cluster.find(subject.kind, subject.namespace, subject.name)

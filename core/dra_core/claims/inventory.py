@@ -11,7 +11,7 @@ from dra_core.allocation.capacity import of_nanos
 from dra_core.allocation.counters import counter_shortage, incompatible
 from dra_core.allocation.devices import Devices, PublishedDevice, PublishedPool
 from dra_core.claims import maintenance
-from dra_core.claims.snapshot import Snapshot
+from dra_core.claims.snapshot import ClusterSnapshot
 from dra_core.model.taints import Effect
 from dra_core.names import DriverName
 from dra_core.wire import JSON
@@ -47,7 +47,7 @@ class ListedDevice:
     notes: tuple[str, ...]
 
 
-def list_devices(cluster: Snapshot) -> Iterator[ListedDevice]:
+def list_devices(cluster: ClusterSnapshot) -> Iterator[ListedDevice]:
     """Yields all published devices, pool by pool."""
     for pool in cluster.devices.pools():
         for published in pool.devices:
@@ -65,7 +65,7 @@ class Counts:
     in_use: Counter[tuple[str, str]]
 
 
-def count_devices(cluster: Snapshot) -> Counts:
+def count_devices(cluster: ClusterSnapshot) -> Counts:
     states: Counter[tuple[DriverName, State]] = Counter()
     in_use: Counter[tuple[str, str]] = Counter()
     for found in list_devices(cluster):
@@ -74,7 +74,7 @@ def count_devices(cluster: Snapshot) -> Counts:
     return Counts(states, in_use)
 
 
-def _uses(found: ListedDevice, claim: str, cluster: Snapshot) -> Iterator[tuple[str, str]]:
+def _uses(found: ListedDevice, claim: str, cluster: ClusterSnapshot) -> Iterator[tuple[str, str]]:
     namespace, _, name = claim.partition("/")
     item = cluster.objects["ResourceClaim"][namespace, name]
     classes = requested_classes(item)
@@ -94,7 +94,9 @@ def requested_classes(claim: JSON) -> dict[str, str]:
     return found
 
 
-def _listed(published: PublishedDevice, pool: PublishedPool, cluster: Snapshot) -> ListedDevice:
+def _listed(
+    published: PublishedDevice, pool: PublishedPool, cluster: ClusterSnapshot
+) -> ListedDevice:
     devices = cluster.devices
     claims = tuple(devices.claims(published.id))
     pods = tuple(dict.fromkeys(pod for claim in claims for pod in _pods(claim, cluster)))
@@ -117,7 +119,7 @@ def _listed(published: PublishedDevice, pool: PublishedPool, cluster: Snapshot) 
     return ListedDevice(published, State.TAINTED if taints else State.FREE, claims, pods, taints)
 
 
-def _pods(claim: str, cluster: Snapshot) -> Iterator[str]:
+def _pods(claim: str, cluster: ClusterSnapshot) -> Iterator[str]:
     namespace, _, name = claim.partition("/")
     found = cluster.find("ResourceClaim", namespace, name) or {}
     for user in (found.get("status") or {}).get("reservedFor") or []:
@@ -125,7 +127,7 @@ def _pods(claim: str, cluster: Snapshot) -> Iterator[str]:
             yield f"{namespace}/{user['name']}"
 
 
-def _attachment(published: PublishedDevice, claim: str, cluster: Snapshot) -> Iterator[str]:
+def _attachment(published: PublishedDevice, claim: str, cluster: ClusterSnapshot) -> Iterator[str]:
     if needed := published.device.binding_conditions:
         namespace, _, name = claim.partition("/")
         met = {

@@ -19,7 +19,7 @@ from dra_core.allocation.nodes import check_node, matches_node, missing_labels
 from dra_core.allocation.places import Places
 from dra_core.allocation.reasons import Code, Finding, Unschedulable
 from dra_core.claims.binding import binding_state
-from dra_core.claims.snapshot import Snapshot
+from dra_core.claims.snapshot import ClusterSnapshot
 from dra_core.errors import InvalidObject
 from dra_core.model.claims import PODS_MAX, AllocationResult, Claim
 from dra_core.wire import JSON, read, to_v1
@@ -27,7 +27,7 @@ from dra_core.wire import JSON, read, to_v1
 _REASONS: Final = 3
 
 
-def explain_pod(pod: JSON, cluster: Snapshot) -> Finding:
+def explain_pod(pod: JSON, cluster: ClusterSnapshot) -> Finding:
     """Returns why the pod does not run, or which devices it has. Raises InvalidObject."""
     metadata, spec, status = pod["metadata"], pod["spec"], pod.get("status") or {}
     name = f"pod {metadata.get('namespace') or 'default'}/{metadata['name']}"
@@ -57,7 +57,7 @@ def _deleted(name: str, status: JSON) -> Finding:
     return Finding(Code.POD_DELETED, f"{name} is being deleted")
 
 
-def _on_node(name: str, pod: JSON, cluster: Snapshot) -> Finding:
+def _on_node(name: str, pod: JSON, cluster: ClusterSnapshot) -> Finding:
     node = pod["spec"]["nodeName"]
     devices = tuple(
         _allocated(claim)
@@ -79,7 +79,7 @@ def _on_node(name: str, pod: JSON, cluster: Snapshot) -> Finding:
     return Finding(Code.POD_STARTING, text, {"node": node}, devices)
 
 
-def _events(pod: JSON, cluster: Snapshot) -> list[JSON]:
+def _events(pod: JSON, cluster: ClusterSnapshot) -> list[JSON]:
     """Returns the Events of the pod, the oldest first."""
     name, uid = pod["metadata"]["name"], pod["metadata"].get("uid")
     found = [
@@ -91,7 +91,7 @@ def _events(pod: JSON, cluster: Snapshot) -> list[JSON]:
     return sorted(found, key=lambda e: str(e.get("lastTimestamp") or e.get("eventTime") or ""))
 
 
-def _pending(pod: JSON, cluster: Snapshot) -> Iterator[Finding]:
+def _pending(pod: JSON, cluster: ClusterSnapshot) -> Iterator[Finding]:
     places = _places(pod, cluster)
     if not places.nodes:
         yield _no_node(places, missing_labels(pod, cluster.nodes()))
@@ -137,7 +137,7 @@ def _scheduler(pod: JSON, *, uses_claims: bool) -> Finding:
     return Finding(Code.NO_CLAIMS, f"it uses no ResourceClaim; {said}")
 
 
-def _places(pod: JSON | None, cluster: Snapshot) -> Places:
+def _places(pod: JSON | None, cluster: ClusterSnapshot) -> Places:
     """Returns the nodes on which the pod can run, or all if the Node objects are unknown."""
     nodes, refused, used = {}, {}, cluster.used_by_pods()
     if pod is not None:
@@ -163,7 +163,7 @@ def _complete(node: JSON) -> JSON:
     }
 
 
-def _with_backed_resources(pod: JSON, cluster: Snapshot) -> JSON:
+def _with_backed_resources(pod: JSON, cluster: ClusterSnapshot) -> JSON:
     """Set the status by which the scheduler marks extended resources that devices provide."""
     status = pod.get("status") or {}
     if "extendedResourceClaimStatus" in status:
@@ -184,7 +184,7 @@ def _no_node(places: Places, labels: Iterable[str]) -> Finding:
     return Finding(Code.NO_NODE, text if counts else "there are no nodes", details=tuple(details))
 
 
-def _claims(pod: JSON, cluster: Snapshot) -> Iterator[Claim | Finding]:
+def _claims(pod: JSON, cluster: ClusterSnapshot) -> Iterator[Claim | Finding]:
     """Yields the pod's claims, or for a missing claim why it is missing."""
     namespace = pod["metadata"].get("namespace") or "default"
     status = pod.get("status") or {}
@@ -212,7 +212,7 @@ def _made_up(name: str, spec: JSON) -> Claim:
     return found
 
 
-def _claim(namespace: str, name: str, cluster: Snapshot) -> Claim | Finding:
+def _claim(namespace: str, name: str, cluster: ClusterSnapshot) -> Claim | Finding:
     data = cluster.find("ResourceClaim", namespace, name)
     if data is None:
         text = _does_not_exist("ResourceClaim", namespace, name, cluster)
@@ -226,14 +226,14 @@ def _claim(namespace: str, name: str, cluster: Snapshot) -> Claim | Finding:
     return found
 
 
-def _does_not_exist(kind: str, namespace: str, name: str, cluster: Snapshot) -> str:
+def _does_not_exist(kind: str, namespace: str, name: str, cluster: ClusterSnapshot) -> str:
     where = f"in namespace {namespace}" if cluster.whole else "in the files"
     near = difflib.get_close_matches(name, cluster.names(kind, namespace), 1)
     hint = f"did you mean {near[0]}?" if near else "create it"
     return f"{kind} {name} does not exist {where}; {hint}"
 
 
-def _not_created(pod: JSON, entry: str, template: str, cluster: Snapshot) -> Claim | Finding:
+def _not_created(pod: JSON, entry: str, template: str, cluster: ClusterSnapshot) -> Claim | Finding:
     namespace = pod["metadata"].get("namespace") or "default"
     data = cluster.find("ResourceClaimTemplate", namespace, template)
     facts = {"template": template}
@@ -313,7 +313,7 @@ def _device(result: AllocationResult) -> str:
     return f"{result.device_id}{f' ({amounts})' if amounts else ''}"
 
 
-def explain_claim(claim: JSON, cluster: Snapshot) -> Finding:
+def explain_claim(claim: JSON, cluster: ClusterSnapshot) -> Finding:
     """Returns why the claim is not allocated, or which devices it has. Raises InvalidObject."""
     namespace, name = claim["metadata"].get("namespace") or "default", claim["metadata"]["name"]
     found = _claim(namespace, name, cluster)
@@ -335,7 +335,7 @@ def explain_claim(claim: JSON, cluster: Snapshot) -> Finding:
     return Finding(Code.CLAIM_UNUSED, text, details=findings)
 
 
-def _pods_of(claim: Claim, namespace: str, cluster: Snapshot) -> list[str]:
+def _pods_of(claim: Claim, namespace: str, cluster: ClusterSnapshot) -> list[str]:
     """Returns the names of pods that refer to the claim and have not ended."""
     found = []
     for (space, name), pod in cluster.objects.get("Pod", {}).items():

@@ -16,7 +16,7 @@ from dra_core.wire import JSON
 Key = tuple[str, str]
 
 
-class Snapshot:
+class ClusterSnapshot:
     """Reads JSON objects of the API, and ignores kinds that do not affect devices.
 
     ``whole``: the objects come from an API server, so a missing object does not exist.
@@ -47,10 +47,13 @@ class Snapshot:
             self.devices.slice_changed(event, item)
         elif kind == "DeviceTaintRule":
             self.devices.rule_changed(event, item)
+        elif kind == "DeviceClass":
+            self.classes.pop(metadata["name"], None)
         else:
             key = metadata.get("namespace") or "default", str(metadata["name"])
             self.objects.get(kind, {}).pop(key, None)
-            self.devices.set_allocation("/".join(key), {})
+            if kind == "ResourceClaim":
+                self.devices.set_allocation("/".join(key), {})
 
     def _add(self, kind: str, item: JSON) -> None:
         if kind == "ResourceSlice":

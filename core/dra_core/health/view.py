@@ -9,7 +9,7 @@ from typing import Any
 
 from dra_core import times
 from dra_core.allocation.devices import PublishedDevice
-from dra_core.claims.snapshot import Snapshot
+from dra_core.claims.snapshot import ClusterSnapshot
 from dra_core.model.objects import empty_map
 
 
@@ -31,7 +31,7 @@ class ApiFacts:
 class View:
     """``before``: what has changed later may still be under way, and is not reported."""
 
-    cluster: Snapshot
+    cluster: ClusterSnapshot
     before: datetime
 
     def devices(self) -> Iterator[PublishedDevice]:

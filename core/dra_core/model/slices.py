@@ -61,6 +61,14 @@ class ResourceSlice:
     spec: SliceSpec
     unknown: Mapping[str, Any] = empty_map()
 
+    @property
+    def generation(self) -> int:
+        return self.spec.pool.generation
+
+    @property
+    def slice_count(self) -> int:
+        return self.spec.pool.slice_count
+
 
 class Nodes(enum.Enum):
     """On which nodes the devices of a pool are available.

@@ -13,6 +13,7 @@ from dataclasses import dataclass
 
 from dra_core.model.slices import ResourceSlice
 from dra_core.names import DriverName, PoolName
+from dra_core.pools import generations
 
 
 @dataclass(frozen=True, slots=True)
@@ -32,7 +33,7 @@ class PoolState:
     @property
     def usable(self) -> bool:
         """Whether the scheduler allocates devices from the pool."""
-        return not self.invalid and len(self.slices) == self.slices[0].spec.pool.slice_count
+        return not self.invalid and generations.is_complete(self.slices)
 
 
 def pool_states(slices: Iterable[ResourceSlice]) -> list[PoolState]:
@@ -43,14 +44,10 @@ def pool_states(slices: Iterable[ResourceSlice]) -> list[PoolState]:
 
 
 def _state(driver: DriverName, name: PoolName, found: Sequence[ResourceSlice]) -> PoolState:
-    newest = max(item.spec.pool.generation for item in found)
-    current = sorted(
-        (item for item in found if item.spec.pool.generation == newest),
-        key=lambda item: item.metadata.name,
-    )
+    current = sorted(generations.current(found), key=lambda item: item.metadata.name)
     invalid = (*_duplicates(current), *_counters(current))
     problems = (*_completeness(current), *invalid)
-    return PoolState(driver, name, newest, tuple(current), problems, bool(invalid))
+    return PoolState(driver, name, current[0].generation, tuple(current), problems, bool(invalid))
 
 
 def _completeness(current: Sequence[ResourceSlice]) -> Iterable[str]:

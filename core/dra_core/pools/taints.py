@@ -12,6 +12,7 @@ from dra_core.model.devices import DeviceId
 from dra_core.model.taints import DeviceTaint, DeviceTaintRule, DeviceToleration, Effect, RuleSpec
 from dra_core.model.usage import SliceTaints
 from dra_core.names import DeviceName, DriverName, PoolName
+from dra_core.pools import generations
 
 #: A toleration of this many seconds (300 years) or more counts as unlimited: the API accepts any
 #: int64, but ``datetime`` cannot hold the time at which such a toleration ends.
@@ -72,17 +73,16 @@ def pool_taints(
     found = list(slices)
     if not found:
         return {}
-    newest = max(item.generation for item in found)
-    current = [item for item in found if item.generation == newest]
+    current = generations.current(found)
     known = before or {}
     tainted = {}
     # Must be quick: a pool may have thousands of slices, and each change of one calls this.
     for item in sorted((item for item in current if item.taints), key=lambda item: item.name):
         for device, taints in item.taints.items():
             tainted[device] = _effective(item, taints, known.get(device, ()), seen)
-    if len(current) >= max(item.slice_count for item in current):
+    if not generations.lacks_slices(current):
         return tainted
-    last = known if before is not None else _older(found, newest, seen)
+    last = known if before is not None else _older(found, current[0].generation, seen)
     missing = last.keys() - tainted.keys()
     if missing:
         missing.difference_update(*(item.devices for item in current))
@@ -90,9 +90,7 @@ def pool_taints(
 
 
 def device_names(slices: Iterable[SliceTaints]) -> frozenset[DeviceName]:
-    found = list(slices)
-    newest = max((item.generation for item in found), default=0)
-    return frozenset().union(*(item.devices for item in found if item.generation == newest))
+    return frozenset().union(*(item.devices for item in generations.current(list(slices))))
 
 
 def _older(found: Sequence[SliceTaints], newest: int, seen: datetime) -> Taints:

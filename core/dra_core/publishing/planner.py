@@ -25,6 +25,7 @@ from dataclasses import dataclass, replace
 
 from dra_core.model.slices import MAX_GENERATION, Nodes, Pool, PublishedSlice
 from dra_core.names import slice_index
+from dra_core.pools import generations
 from dra_core.publishing import layout, taint_times
 from dra_core.publishing.layout import Devices, SliceContent
 from dra_core.publishing.taint_times import Times
@@ -101,7 +102,7 @@ def _same_generation(
             return None
         again = dict(enumerate(layout.split_pool(pool.devices, pool.shared_counters)))
         return _writes(pool, mine, generation, again, name)  # all slices were deleted
-    current = [s for s in mine if s.generation == generation]
+    current = generations.current(mine)
     in_place = _changed_in_place(pool, current)
     if in_place is not None:
         found = _writes(pool, mine, generation, in_place, name)

@@ -14,7 +14,7 @@ import structlog
 
 from dra_core.claims import inventory
 from dra_core.claims.inventory import State
-from dra_core.claims.snapshot import Snapshot
+from dra_core.claims.snapshot import ClusterSnapshot
 from dra_core.wire import JSON, reduced
 from dra_service.process.metrics import Registry
 
@@ -34,7 +34,7 @@ class DeviceCounts:
         self._metrics = metrics
         #: UIDs with the new object, or None if it was deleted.
         self._changes: deque[tuple[str, JSON | None]] = deque()
-        self._cluster = Snapshot(whole=True)
+        self._cluster = ClusterSnapshot(whole=True)
         self._names: dict[str, _Name] = {}
         #: An object can be deleted after another one with its name was created.
         self._uids: dict[_Name, str] = {}

@@ -18,7 +18,7 @@ from dra_core.errors import ApiNotFound
 from dra_core.model.devices import DeviceId
 from dra_core.model.taints import DeviceTaintRule
 from dra_core.model.usage import SliceTaints
-from dra_core.pools import taints
+from dra_core.pools import generations, taints
 from dra_core.wire import reduced
 from dra_operator.process.resources import RULES, SLICES, PathResolver, api_version
 from dra_service.kube.client import JSON, ApiClient
@@ -107,13 +107,9 @@ class TaintClient:
         """Whether the driver is rewriting the pool. The missing device then counts as tainted."""
         key = SLICES, device.driver, device.pool
         pool: list[SliceTaints] = self._cache.get(key, lambda: self._list_pool(device))
-        newest = max((item.generation for item in pool), default=0)
-        current = [item for item in pool if item.generation == newest]
-        return (
-            bool(current)
-            and len(current) < max(item.slice_count for item in current)
-            and not any(device.device in item.devices for item in current)
-        )
+        current = generations.current(pool)
+        published = any(device.device in item.devices for item in current)
+        return generations.lacks_slices(current) and not published
 
     def _list_pool(self, device: DeviceId) -> list[SliceTaints]:
         path = self._path(SLICES)

@@ -14,7 +14,7 @@ import structlog
 from dra_core import times
 from dra_core.allocation.reasons import Code, Finding
 from dra_core.claims.progress import explain_pod
-from dra_core.claims.snapshot import Snapshot
+from dra_core.claims.snapshot import ClusterSnapshot
 from dra_core.errors import ApiError, DraError
 from dra_core.wire import JSON, reduced
 from dra_operator.process.interfaces import Clock, EventRecorder
@@ -59,7 +59,7 @@ class PendingPods:
             due = self._find_due()
             if not due:
                 return
-            cluster = Snapshot(whole=True)
+            cluster = ClusterSnapshot(whole=True)
             cluster.unlisted.add("ResourceClaimTemplate")
             snapshots.read(self._api, cluster, "", _warn)
         except ApiError as error:
@@ -86,7 +86,7 @@ class PendingPods:
                     if created <= created_before and reduced.has_claims(pod):
                         yield pod
 
-    def _explain(self, pod: JSON, cluster: Snapshot) -> None:
+    def _explain(self, pod: JSON, cluster: ClusterSnapshot) -> None:
         subject = reduced.pod(pod)
         try:
             found = explain_pod(pod, cluster)

@@ -5,9 +5,7 @@ from __future__ import annotations
 from collections.abc import Callable
 from typing import Final
 
-from dra_core import wire
-from dra_core.allocation.devices import Devices
-from dra_core.model.requests import DeviceClass
+from dra_core.claims.snapshot import ClusterSnapshot
 from dra_sandbox.client import JSON, Informers
 from dra_sandbox.scheduler.nodes import Usage
 
@@ -24,13 +22,12 @@ class Cluster:
     def __init__(self, informers: Informers, rules: str, changed: Callable[[], None]) -> None:
         self._changed = changed
         self.nodes: dict[str, JSON] = {}
-        self.classes: dict[str, DeviceClass] = {}
-        self.devices = Devices()
+        self._snapshot = ClusterSnapshot(whole=True)
+        self.classes, self.devices = self._snapshot.classes, self._snapshot.devices
         self.usage = Usage()
         informers.get("/api/v1/nodes", self._node_changed)
-        informers.get(f"{_RESOURCES}/deviceclasses", self._class_changed)
-        informers.get(f"{_RESOURCES}/resourceslices", self._slice_changed)
-        informers.get(rules, self._rule_changed)
+        for path in (f"{_RESOURCES}/deviceclasses", f"{_RESOURCES}/resourceslices", rules):
+            informers.get(path, self._devices_changed)
 
     def _node_changed(self, kind: str, node: JSON) -> None:
         """Ignore heartbeats, which do not affect scheduling."""
@@ -46,18 +43,6 @@ class Cluster:
             self.nodes[name] = current
             self._changed()
 
-    def _class_changed(self, kind: str, item: JSON) -> None:
+    def _devices_changed(self, event: str, item: JSON) -> None:
         self._changed()
-        self.classes.pop(item["metadata"]["name"], None)
-        if kind != "DELETED":
-            found = wire.read(item)
-            assert isinstance(found, DeviceClass)  # noqa: S101 - for the type checker
-            self.classes[found.metadata.name] = found
-
-    def _slice_changed(self, kind: str, item: JSON) -> None:
-        self._changed()
-        self.devices.slice_changed(kind, item)
-
-    def _rule_changed(self, kind: str, item: JSON) -> None:
-        self._changed()
-        self.devices.rule_changed(kind, item)
+        self._snapshot.change(event, item)

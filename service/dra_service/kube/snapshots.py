@@ -5,7 +5,7 @@ from __future__ import annotations
 from collections.abc import Callable, Iterator, Mapping
 from typing import TYPE_CHECKING, Any, Final
 
-from dra_core.claims.snapshot import Snapshot
+from dra_core.claims.snapshot import ClusterSnapshot
 from dra_core.errors import ApiForbidden, ApiNotFound
 from dra_core.wire.versions import GROUP, VERSIONS
 
@@ -22,7 +22,7 @@ RESOURCES: Final = f"/apis/{GROUP}/v1"
 _NODES: Final = 20
 
 
-def read(client: ApiClient, cluster: Snapshot, namespace: str, notice: Notice) -> None:
+def read(client: ApiClient, cluster: ClusterSnapshot, namespace: str, notice: Notice) -> None:
     """Read what the devices of pods in a namespace depend on, or in all if it is empty.
 
     Raises ApiError. Missing permissions for less important objects are only noticed.
@@ -40,7 +40,7 @@ def read(client: ApiClient, cluster: Snapshot, namespace: str, notice: Notice) -
             break
 
 
-def read_all(client: ApiClient, cluster: Snapshot, namespace: str, notice: Notice) -> None:
+def read_all(client: ApiClient, cluster: ClusterSnapshot, namespace: str, notice: Notice) -> None:
     """Read also nodes, pods with claims, and why devices could not be prepared. Raises ApiError.
 
     If one of these kinds may not be listed, it is in ``cluster.unlisted``. Pods come first: then
@@ -64,7 +64,9 @@ def _uses_claims(pod: JSON) -> bool:
     return bool(pod["spec"].get("resourceClaims") or by_resources)
 
 
-def read_devices(client: ApiClient, cluster: Snapshot, namespace: str, notice: Notice) -> None:
+def read_devices(
+    client: ApiClient, cluster: ClusterSnapshot, namespace: str, notice: Notice
+) -> None:
     """Read all devices, and the claims that use them. Raises ApiError.
 
     Only claims in ``namespace`` are read if the user may not list all of them.
@@ -77,7 +79,7 @@ def read_devices(client: ApiClient, cluster: Snapshot, namespace: str, notice: N
 
 def read_if_allowed(
     client: ApiClient,
-    cluster: Snapshot,
+    cluster: ClusterSnapshot,
     path: str,
     kind: str,
     notice: Notice,

@@ -1,0 +1,32 @@
+"""Which slices of a pool count: those of its highest generation."""
+
+from __future__ import annotations
+
+from collections.abc import Collection, Sequence
+from typing import Protocol, TypeVar
+
+
+class Slice(Protocol):
+    @property
+    def generation(self) -> int: ...
+
+    @property
+    def slice_count(self) -> int: ...
+
+
+S = TypeVar("S", bound=Slice)
+
+
+def current(slices: Collection[S]) -> list[S]:
+    newest = max((item.generation for item in slices), default=0)
+    return [item for item in slices if item.generation == newest]
+
+
+def is_complete(newest: Sequence[Slice]) -> bool:
+    """As the scheduler decides it, which reads ``resourceSliceCount`` from the first slice."""
+    return bool(newest) and len(newest) == newest[0].slice_count
+
+
+def lacks_slices(newest: Sequence[Slice]) -> bool:
+    """Whether a device that is in none of the slices may still be in the pool."""
+    return len(newest) < max((item.slice_count for item in newest), default=0)
