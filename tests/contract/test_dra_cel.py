@@ -447,7 +447,7 @@ class TestCalls:
             (["--batch", "/"], "/: Is a directory"),
             (["true", "--device", "a", "-f", "b"], "specify --device or --filename, not both"),
             (["true", "--device", "/nowhere"], "/nowhere: No such file or directory"),
-            (["true", "--kubernetes-version", "1.35"], "use one of: 1.36, 1.37"),
+            (["true", "--kubernetes-version", "1.33"], "1.34, 1.35, 1.36, 1.37"),
             (["true", "--feature-gates", "X=true"], "has no feature gate 'X'"),
             (["true", "--feature-gates", "X"], "is not NAME=true or NAME=false"),
             (["true", "--timeout", "0"], "--timeout must be a positive number of seconds"),

@@ -230,6 +230,30 @@ def test_wrong_references_of_pods_to_claims_are_errors(old: str, new: str, field
     assert ".cuont: unknown field" in done.stdout
 
 
+def test_a_pod_that_names_a_missing_template_or_request_gets_warnings() -> None:
+    pod = POD.replace("{name: p}", "{name: p, namespace: ops}")
+    right = pod.replace("[{name: gpu}]", "[{name: gpu, request: r}]")
+    wrong = pod.replace("Name: c", "TemplateName: tt"), right.replace("request: r", "request: x")
+    template, request = lint("---\n".join([CLAIM, TEMPLATE, right, *wrong])).stdout.splitlines()
+    assert "TemplateName: 'tt' is not in the given files; did you mean 't'?" in template
+    assert "claims[0].request: claim 'gpu' has no request 'x'" in request
+
+
+def test_a_dump_of_18_mib_is_checked() -> None:
+    notes = {"metadata": {"name": "a", "annotations": {"a": "x" * 2**17}}, "spec": {}}
+    item = {"apiVersion": "resource.k8s.io/v1", "kind": "DeviceClass", **notes}
+    done = lint(json.dumps({"apiVersion": "v1", "kind": "List", "items": [item] * 144}))
+    assert (done.returncode, "144 objects" in done.stderr) == (0, True)
+
+
+def test_taint_rules_of_1_34() -> None:
+    old = "--kubernetes-version=1.34", "--feature-gates=DRADeviceTaints=true"
+    assert "use resource.k8s.io/v1alpha3" in lint(TAINT_RULE, *old).stdout
+    rule = TAINT_RULE.replace("/v1", "/v1alpha3").replace("driver:", "deviceClassName:")
+    assert lint(rule, *old).returncode == 0
+    assert "exists in Kubernetes 1.34, but not in 1.37" in lint(rule).stdout
+
+
 def test_parameters_of_drivers_may_have_any_field() -> None:
     config = "config: [{opaque: {driver: a.example.com, parameters: {cuont: 2, specs: {}}}}]"
     done = lint(CLASS.replace("{}", f"{{{config}}}"), "--strict")
@@ -323,7 +347,7 @@ HOSTILE: dict[str, tuple[str | bytes, str]] = {
     "a key twice": (CLASS + "kind: Pod\n", "duplicate key 'kind'"),
     "a Python object": ("a: !!python/object/apply:os.system [id]", "is not valid YAML"),
     "half a document": (CLASS[:-5] + "[", "is not valid YAML"),
-    "17 MiB": (b"# " + b"x" * (17 * 2**20), "larger than 16 MiB"),
+    "65 MiB": (b"# " + b"x" * (65 * 2**20), "larger than 64 MiB"),
 }
 
 

@@ -39,7 +39,7 @@ class Limits:
     values: int
 
 
-MANIFESTS: Final = Limits(16 * 2**20, 1_000_000)
+MANIFESTS: Final = Limits(64 * 2**20, 4_000_000)
 #: For the output of ``kubectl get -o json``.
 CLUSTER: Final = Limits(512 * 2**20, 50_000_000)
 

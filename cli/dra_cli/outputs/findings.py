@@ -15,6 +15,7 @@ from dra_core.errors import InvalidObject
 from dra_core.lint import device_selectors
 from dra_core.lint import objects as rules
 from dra_core.lint import pods as pod_lint
+from dra_core.lint.references import References
 from dra_core.schema.servers import Server
 from dra_core.validation import gates, objects, pods
 from dra_core.validation.claims import ADMIN_LABEL
@@ -77,13 +78,18 @@ def find(documents: Sequence[Document], target: Server) -> list[Finding]:
 
 
 def _warnings(
-    data: Iterable[Mapping[str, Any]], values: Sequence[wire.AnyObject]
+    data: Sequence[Mapping[str, Any]], values: Sequence[wire.AnyObject]
 ) -> Iterator[rules.LintWarning]:
     until = time.monotonic() + _SELECTOR_SECONDS
-    pods = [d for d in data if (d.get("apiVersion"), d.get("kind")) == ("v1", "Pod")]
+    plain = [d for d in data if (d.get("apiVersion"), d.get("kind")) == ("v1", "Pod")]
     yield from rules.warnings(values)
     yield from device_selectors.warnings(values, lambda: Deadline(time.monotonic, until))
-    yield from pod_lint.warnings(pods, values)
+    yield from pod_lint.warnings(plain, values)
+    references = References(values)
+    for obj in data:
+        path, spec, _ = pods.decode(obj)
+        namespace = str(_mapping(obj.get("metadata")).get("namespace") or "")
+        yield from references.warnings(_name(obj), namespace, str(path), spec)
 
 
 def _admin_namespaces(data: Iterable[Mapping[str, Any]]) -> Iterator[str]:
@@ -109,9 +115,9 @@ def _checked(
         wrong = pods.validate(known)
         return found + [finding("error", p.field, p.type.value, p.detail) for p in wrong], None
     kind, api = str(known.get("kind")), str(known.get("apiVersion"))
-    served = [f"{wire.GROUP}/{version}" for version in target.api_versions(kind)]
-    if served and api not in served:
-        detail = f"Kubernetes 1.{target.minor} has no {kind} in {api}; use {served[0]}"
+    served = target.api_versions(kind)
+    if api in (f"{GROUP}/{version}" for version in VERSIONS.get(kind, ()) if version not in served):
+        detail = f"Kubernetes 1.{target.minor} has no {kind} in {api}; use {GROUP}/{served[0]}"
         return [*found, finding("error", "apiVersion", "Undecodable", detail)], None
     try:
         data = wire.to_v1(known)

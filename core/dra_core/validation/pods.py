@@ -78,18 +78,24 @@ def shape_of(api_version: str, kind: str) -> Struct | None:
 
 
 def validate(obj: Mapping[str, Any]) -> list[Problem]:
+    path, spec, wrong = decode(obj)
+    return list(_spec(spec, path)) if spec else wrong
+
+
+def decode(obj: Mapping[str, Any]) -> tuple[Path, Mapping[str, Any], list[Problem]]:
+    """Returns where the object has the spec of a pod, this spec, and values of a wrong type."""
     api_version, kind = str(obj.get("apiVersion")), str(obj.get("kind"))
     shape = shape_of(api_version, kind)
     if shape is None:
-        return []
+        return Path(), {}, []
     reader = Reader(0)
     pod = reader.read(shape, obj, Path())
     if reader.problems:
-        return reader.problems
+        return Path(), {}, reader.problems
     place = _TEMPLATES[api_version, kind]
     for name in place:
         pod = pod[name]
-    return list(_spec(pod["spec"], Path().child(*place, "spec")))
+    return Path().child(*place, "spec"), pod["spec"], []
 
 
 def _spec(spec: Mapping[str, Any], path: Path) -> Iterator[Problem]:

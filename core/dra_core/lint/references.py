@@ -1,0 +1,63 @@
+"""Warnings about pods that name a claim, a template or a request that does not exist."""
+
+from __future__ import annotations
+
+import difflib
+from collections.abc import Collection, Iterator, Mapping, Sequence
+from typing import Any, Final
+
+from dra_core.lint.objects import LintWarning, devices_of
+from dra_core.model.claims import Claim, ClaimTemplate
+from dra_core.wire import AnyObject
+
+_FIELDS: Final = {Claim: "resourceClaimName", ClaimTemplate: "resourceClaimTemplateName"}
+
+
+class References:
+    """Without any claim of a namespace in the files, its claims count as defined elsewhere.
+
+    The same holds for templates.
+    """
+
+    def __init__(self, objects: Sequence[AnyObject]) -> None:
+        #: Names of requests, by the pod's field and namespace, and then by the value of the field.
+        self._requests: dict[tuple[str, str], dict[str, list[str]]] = {}
+        for item in objects:
+            if isinstance(item, Claim | ClaimTemplate):
+                key = _FIELDS[type(item)], item.metadata.namespace
+                names = [request.name for request in devices_of(item)[2].requests]
+                self._requests.setdefault(key, {})[item.metadata.name] = names
+
+    def warnings(
+        self, about: str, namespace: str, path: str, spec: Mapping[str, Any]
+    ) -> Iterator[LintWarning]:
+        """``spec`` is the decoded spec of a pod, at ``path`` in its object."""
+        requests: dict[str, list[str]] = {}
+        for number, entry in enumerate(spec.get("resourceClaims", ())):
+            for field in _FIELDS.values():
+                name, known = entry.get(field), self._requests.get((field, namespace), {})
+                if name in known:
+                    requests[entry.get("name")] = known[name]
+                elif name and known:
+                    at = f"{path}.resourceClaims[{number}].{field}"
+                    text = f"{name!r} is not in the given files{_hint(name, known)}"
+                    yield LintWarning("unknown-claim", about, at, text)
+        for at, claim, request in _used_requests(spec):
+            if claim in requests and request not in requests[claim]:
+                text = (
+                    f"claim {claim!r} has no request {request!r}{_hint(request, requests[claim])}"
+                )
+                yield LintWarning("unknown-request", about, f"{path}.{at}", text)
+
+
+def _used_requests(spec: Mapping[str, Any]) -> Iterator[tuple[str, str, str]]:
+    for field in ("initContainers", "containers"):
+        for i, container in enumerate(spec.get(field, ())):
+            for j, used in enumerate(container["resources"].get("claims", ())):
+                if "request" in used:
+                    at = f"{field}[{i}].resources.claims[{j}].request"
+                    yield at, used.get("name", ""), used["request"]
+
+
+def _hint(name: str, known: Collection[str]) -> str:
+    return "".join(f"; did you mean {n!r}?" for n in difflib.get_close_matches(name, known, 1))
