@@ -55,7 +55,7 @@ class Harness:
         return {p.name: [d.name for d in p.devices] for p in self.pools(published)}
 
     def pools(self, published: list[PublishedSlice]) -> list[Pool]:
-        adapted = [self.desired.adapt(pool, ()) for pool in self.desired.pools(published)]
+        adapted = [self.desired.adapt(pool, ()).pool for pool in self.desired.pools(published)]
         return [pool for pool in adapted if pool is not None]
 
 
@@ -119,15 +119,15 @@ def test_a_rejected_device_is_left_out_until_it_changes(harness: Harness) -> Non
     )
     causes = [("spec.devices[1].name", "too plain"), ("spec.devices[1]", "and dull")]
     assert harness.desired.rejected.add(wanted, causes)
-    assert harness.desired.adapt(pool, ()) == Pool(POOL, (A,))
+    assert harness.desired.adapt(pool, ()).pool == Pool(POOL, (A,))
     assert 'devices_rejected{by="server",pool="n1"} 1' in harness.registry.text()
     better = replace(pool, devices=(A, replace(B, attributes={"x": 1})))
-    assert harness.desired.adapt(better, ()) == better
+    assert harness.desired.adapt(better, ()).pool == better
     assert 'devices_rejected{by="server",pool="n1"} 0' in harness.registry.text()
-    assert harness.desired.adapt(pool, ()) == Pool(POOL, (A,))
+    assert harness.desired.adapt(pool, ()).pool == Pool(POOL, (A,))
     harness.desired.forget_server_version()
     harness.desired.detect_server_version(lambda: 37)
-    assert harness.desired.adapt(pool, ()) == pool, "another server may accept it"
+    assert harness.desired.adapt(pool, ()).pool == pool, "another server may accept it"
 
 
 @pytest.mark.parametrize("minor", [35, 36, 37, 38])
@@ -135,7 +135,7 @@ def test_node_resources_have_the_shape_of_the_server(harness: Harness, minor: in
     harness.desired.detect_server_version(lambda: minor)
     mapping = AllocatableMapping(device_multiplier=Quantity.parse("1"))
     mapped = replace(A, node_allocatable={"cpu": NodeAllocatable(mapping)})
-    pool = harness.desired.adapt(Pool(POOL, (mapped,)), ())
+    pool = harness.desired.adapt(Pool(POOL, (mapped,)), ()).pool
     assert pool is not None
     (device,) = pool.devices
     assert bool(device.node_allocatable) == (minor >= 37)
@@ -158,7 +158,7 @@ def test_without_permission_to_read_the_version_the_newest_is_assumed(harness: H
 
 def test_a_pool_that_needs_an_unavailable_feature_is_withheld(harness: Harness) -> None:
     pool = Pool(POOL, (replace(A, all_nodes=True),), nodes=Nodes.EACH_DEVICE)
-    assert harness.desired.adapt(pool, ["DRAPartitionableDevices"]) is None
+    assert harness.desired.adapt(pool, ["DRAPartitionableDevices"]).pool is None
 
 
 def test_removed_devices_are_reported_for_their_own_pool_only(harness: Harness) -> None:
@@ -166,8 +166,7 @@ def test_removed_devices_are_reported_for_their_own_pool_only(harness: Harness) 
     harness.discover(Pool(POOL, (A,)), fabric)
     harness.in_use = {"b"}
     for pool in harness.desired.pools(harness.published(A, B)):
-        harness.desired.adapt(pool, ["DRAPartitionableDevices"])
-        harness.desired.report_published(pool.name)
+        harness.desired.report_published(harness.desired.adapt(pool, ["DRAPartitionableDevices"]))
     harness.recorder.flush()
     (event,) = harness.events
     assert event.startswith("1 device(s) of pool 'n1' removed while in use")

@@ -11,7 +11,7 @@ from __future__ import annotations
 import time
 from collections import ChainMap
 from collections.abc import Callable, Collection, Iterable, Mapping, Sequence
-from dataclasses import replace
+from dataclasses import dataclass, replace
 from typing import Final
 
 import structlog
@@ -37,6 +37,18 @@ _OLDEST_RULES: Final = 36
 #: What can reject a device: our validation, or the API server. "retention": either of them rejected
 #: a removed device that a claim still uses.
 _REJECTED_BY: Final = ("validation", "server", "retention")
+
+
+@dataclass(frozen=True, slots=True)
+class Adaptation:
+    """A pool in a form that the API server supports; ``pool`` is None if there is none."""
+
+    name: PoolName
+    pool: Pool | None
+    #: What the pool lacks in this form.
+    changes: tuple[str, ...]
+    #: Why each device was removed that is published only because a claim uses it.
+    removed: Mapping[str, str]
 
 
 class DesiredPools:
@@ -65,9 +77,6 @@ class DesiredPools:
         self._rejections: dict[tuple[PoolName, str], dict[str, str]] = {}
         self._removed: dict[PoolName, frozenset[str]] = {}
         self._adaptations: dict[PoolName, tuple[str, ...]] = {}
-        # About the pool that was adapted last; logged after that pool was published.
-        self._new_adaptations: tuple[str, ...] = ()
-        self._new_removed: Mapping[str, str] = {}
         self._version_known = False
         self.server_minor: int | None = None
         #: Pools that have been invalid in all reports of the driver. Their slices stay unchanged.
@@ -194,8 +203,7 @@ class DesiredPools:
         self.rejected.remove_pool(pool)
         self._metrics.forget(pool=pool)
 
-    def adapt(self, pool: Pool, missing_gates: Collection[str]) -> Pool | None:
-        """Returns the pool in a form that the API server supports, or None if there is none."""
+    def adapt(self, pool: Pool, missing_gates: Collection[str]) -> Adaptation:
         minor = self.server_minor if self.server_minor is not None else NEWEST.minor
         converted = node_allocatable.convert(pool, minor)
         adapted = features.adapt(converted.pool, missing_gates)
@@ -206,14 +214,13 @@ class DesiredPools:
         ]
         if adapted.pool is None:
             changes.append(f"pool withheld: needs {features.PARTITIONS}")
-        self._new_adaptations = tuple(changes)
         self._metrics.set("devices_withheld", len(adapted.withheld), pool=pool.name)
         if adapted.pool is None:
-            self._new_removed = {}
-            return None
+            return Adaptation(pool.name, None, tuple(changes), {})
         withheld = {name: f"it needs {gate}" for name, gate in adapted.withheld.items()}
         accepted = self._without_rejected(adapted.pool)
-        return self._with_removed(accepted, missing_gates, minor, withheld)
+        whole, removed = self._with_removed(accepted, missing_gates, minor, withheld)
+        return Adaptation(pool.name, whole, tuple(changes), removed)
 
     def _without_rejected(self, pool: Pool) -> Pool:
         reasons = self.rejected.reasons(pool)
@@ -225,7 +232,7 @@ class DesiredPools:
 
     def _with_removed(
         self, pool: Pool, missing_gates: Collection[str], minor: int, withheld: Mapping[str, str]
-    ) -> Pool:
+    ) -> tuple[Pool, dict[str, str]]:
         found = self._retention.removed_devices(pool, missing_gates, minor) or ValidatedPool(
             replace(pool, devices=()), {}
         )
@@ -235,18 +242,14 @@ class DesiredPools:
         kept = tuple(d for d in found.pool.devices if d.name not in rejected)
         rejections = (self._rejections.get((pool.name, by), {}) for by in ("validation", "server"))
         reasons = ChainMap(dict(withheld), *rejections)
-        self._new_removed = {
-            d.name: reasons.get(d.name, "the driver no longer reports it") for d in kept
-        }
-        if not kept:
-            return pool
-        return replace(
-            pool, devices=(*pool.devices, *kept), shared_counters=found.pool.shared_counters
-        )
+        if kept:
+            counters = found.pool.shared_counters
+            pool = replace(pool, devices=(*pool.devices, *kept), shared_counters=counters)
+        return pool, {d.name: reasons.get(d.name, "the driver no longer reports it") for d in kept}
 
-    def report_published(self, pool: PoolName) -> None:
-        self._report_removed(pool, self._new_removed)
-        changes = self._new_adaptations
+    def report_published(self, adapted: Adaptation) -> None:
+        pool, changes = adapted.name, adapted.changes
+        self._report_removed(pool, adapted.removed)
         if changes == self._adaptations.get(pool, ()):
             return
         self._adaptations[pool] = changes

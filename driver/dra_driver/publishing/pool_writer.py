@@ -64,11 +64,11 @@ class PoolWriter:
         """Raises WriteDelayed if the rate limit does not allow a change of the pool yet."""
         for _ in range(_ATTEMPTS + len(pool.devices)):
             adapted = self._desired.adapt(pool, self._features.unavailable)
-            if adapted is None:
+            if adapted.pool is None:
                 self._delete(lambda name: name == pool.name)
                 self._metrics.set("pool_devices", 0, pool=pool.name)
-            if adapted is None or self._write_pool(adapted):
-                self._desired.report_published(pool.name)
+            if adapted.pool is None or self._write_pool(adapted.pool):
+                self._desired.report_published(adapted)
                 return
         raise ApiInvalid(f"pool {pool.name!r}: the API server keeps rejecting or changing it")
 
