@@ -26,7 +26,7 @@ from urllib.parse import quote
 
 import structlog
 
-from dra_core.errors import DraError, InvalidValue, StorageError
+from dra_core.errors import InvalidValue
 from dra_core.names import NodeName
 from dra_driver.api import Context, Driver, Profile
 from dra_driver.claims.claim_client import ClaimClient
@@ -45,7 +45,7 @@ from dra_driver.publishing.events import EventSender
 from dra_driver.publishing.publisher_lock import NodeLock
 from dra_driver.publishing.retention import PublishedRecord
 from dra_service.kube.client import ApiClient
-from dra_service.process import logs
+from dra_service.process import logs, program
 from dra_service.process.probes import CheckResult
 
 _log = structlog.get_logger(__name__)
@@ -53,11 +53,8 @@ _log = structlog.get_logger(__name__)
 #: Seconds that running calls have to end when the driver stops: those of the registration socket,
 #: those of DRAPlugin, and then the vendor's ``prepare`` and ``unprepare``.
 _REGISTRATION_GRACE, _SERVICE_GRACE, _CLAIM_GRACE = 1.0, 25.0, 3.0
-#: Threads for calls of DRAPlugin: enough for one call for each pod of a node (110 by default).
-_CALLS: Final = 128
 #: Seconds that the driver keeps running after deleting its slices, for pods already scheduled.
 _AFTER_WITHDRAWING: Final = 3.0
-_USAGE: Final = 2
 
 
 def main(
@@ -71,32 +68,31 @@ def main(
     os.umask(os.umask(0o077) | 0o022)  # whoever may write a socket or a CDI file gets any device
     known = Profiles(profiles)
     given = list(sys.argv[1:] if arguments is None else arguments)
-    try:
-        settings = config.parse(given, known)
+
+    def start(control: program.Control) -> int:
+        with control.interruptible():
+            settings = config.parse(given, known)
         if not isinstance(settings, Settings):
             return settings
         logs.configure(settings.log_level, cast("logs.LogFormat", settings.log_format))
-        if isinstance(settings.instance, ClusterSettings):
-            return ClusterPublisher(settings, settings.instance, known, given).run()
-        return _KubeletPlugin(settings, settings.instance, known, given).run()
-    except (InvalidValue, StorageError, sockets.SocketInUse) as error:
-        message = " ".join(str(error).split())
-        print(f"{config.PROGRAM}: {message}", file=sys.stderr)  # noqa: T201 - for the terminal
-        return _USAGE
-    except DraError as error:
-        _log.error("driver failed", error=str(error))
-        return 1
+        return run(settings, Lifetime(settings, known, given, control))
+
+    return program.main(config.PROGRAM, start)
+
+
+def run(settings: Settings, lifetime: Lifetime) -> int:
+    """Like :func:`main`, but for any thread. Raises DraError."""
+    if isinstance(settings.instance, ClusterSettings):
+        return ClusterPublisher(settings, settings.instance, lifetime).run()
+    return _KubeletPlugin(settings, settings.instance, lifetime).run()
 
 
 class _KubeletPlugin:
-    def __init__(
-        self, settings: Settings, node: NodeSettings, profiles: Profiles, arguments: Sequence[str]
-    ) -> None:
+    def __init__(self, settings: Settings, node: NodeSettings, lifetime: Lifetime) -> None:
         self._settings = settings
         self._node = node
-        self._lifetime = Lifetime(settings, profiles, arguments)
+        self._lifetime = lifetime
         self._metrics = metrics.registry()
-        self._claims_running = False
         self._edits_changed = threading.Event()
 
     def run(self) -> int:
@@ -129,10 +125,7 @@ class _KubeletPlugin:
             for path in (*stale, *sockets.remove_stale_of_others(own, s.driver_name)):
                 _log.info("stale socket removed", socket=str(path))
             self._serve(stack, lock, api, claims, events=events)
-        status = self._lifetime.end()
-        if self._claims_running:
-            os._exit(status)  # a normal exit would wait for the vendor's threads
-        return status
+        return self._lifetime.end()
 
     def _create_driver(self, api: ApiClient) -> Driver:
         s = self._settings
@@ -176,7 +169,7 @@ class _KubeletPlugin:
         service = UnixServer(
             own.service,
             services.dra_services(claims.preparer),
-            workers=_CALLS,
+            workers=services.THREADS,
             grace=_SERVICE_GRACE,
             prepare=lock.acquire,
         )
@@ -216,7 +209,7 @@ class _KubeletPlugin:
 
         checks = _Checks(node, service, registry, controller, registration, claims)
         self._lifetime.serve_probes(
-            stack, self._metrics, claims.orphans.metrics, alive=checks.alive, ready=checks.ready
+            stack, self._metrics, claims.metrics, alive=checks.alive, ready=checks.ready
         )
         _log.info(
             "serving",
@@ -231,8 +224,8 @@ class _KubeletPlugin:
             time.sleep(_AFTER_WITHDRAWING)
 
     def _end_claims(self, claims: ClaimController) -> None:
-        self._claims_running = not claims.stop(_CLAIM_GRACE)
-        if self._claims_running:
+        if not claims.stop(_CLAIM_GRACE):
+            self._lifetime.control.threads_left = True
             _log.warning("claims interrupted: prepare() or unprepare() took too long")
 
 

@@ -9,14 +9,14 @@ from __future__ import annotations
 import os
 import socket
 import time
-from collections.abc import Mapping, Sequence
+from collections.abc import Mapping
 from contextlib import ExitStack
 
 import structlog
 
 from dra_driver.api import Context
 from dra_driver.process import metrics
-from dra_driver.process.config import ClusterSettings, Profiles, Settings
+from dra_driver.process.config import ClusterSettings, Settings
 from dra_driver.process.lifetime import Lifetime
 from dra_driver.publishing.controller import SliceController
 from dra_driver.publishing.events import EventSender
@@ -29,16 +29,10 @@ _log = structlog.get_logger(__name__)
 
 
 class ClusterPublisher:
-    def __init__(
-        self,
-        settings: Settings,
-        instance: ClusterSettings,
-        profiles: Profiles,
-        arguments: Sequence[str],
-    ) -> None:
+    def __init__(self, settings: Settings, instance: ClusterSettings, lifetime: Lifetime) -> None:
         self._settings = settings
         self._instance = instance
-        self._lifetime = Lifetime(settings, profiles, arguments)
+        self._lifetime = lifetime
         self._identity = instance.identity or f"{socket.gethostname()}_{os.urandom(4).hex()}"
         self._metrics = metrics.registry()
 

@@ -97,8 +97,6 @@ class AttachmentOwner:
 class AttachRequest:
     """A device to attach to a node.
 
-    ``node`` is empty if the allocation does not select a single Node.
-
     ``results`` has several items if the claim uses several shares of the device.
     """
 

@@ -12,7 +12,6 @@ take over immediately.
 from __future__ import annotations
 
 import datetime as dt
-import signal
 import sys
 import threading
 import time
@@ -20,12 +19,10 @@ from collections.abc import Callable, Sequence
 from concurrent.futures import ThreadPoolExecutor
 from contextlib import ExitStack
 from functools import partial
-from types import FrameType
 from typing import Final, cast
 
 import structlog
 
-from dra_core.errors import DraError, InvalidValue, StorageError
 from dra_core.names import DriverName
 from dra_core.pools.taints import TolerationSemantics
 from dra_operator.attaching import attacher_loader, claim_client
@@ -53,12 +50,11 @@ from dra_operator.process.interfaces import Dependencies, Mode
 from dra_operator.process.resources import CLAIMS, PODS, RULES
 from dra_service.kube.client import ApiClient
 from dra_service.kube.leader_election import LeaderElection, LeaseClient
-from dra_service.process import logs, threads
+from dra_service.process import logs, program, threads
 from dra_service.process.probes import Check, CheckResult, ProbeServer
 
 _log = structlog.get_logger(__name__)
 
-_USAGE: Final = 2
 #: Number of threads in each thread pool.
 _THREADS: Final = 16
 #: Seconds: the longest pause of the main loop, how long ago its last iteration may be before
@@ -73,20 +69,23 @@ def main(arguments: Sequence[str] | None = None) -> int:
 
     0: stopped by a signal. 1: unrecoverable error. 2: invalid settings.
     """
-    try:
+
+    def start(control: program.Control) -> int:
         settings = config.parse(list(sys.argv[1:] if arguments is None else arguments))
         if not isinstance(settings, Settings):
             return settings
         logs.configure(settings.log_level, cast("logs.LogFormat", settings.log_format))
         logs.forward_library_logs("kopf", "asyncio", "aiohttp", "urllib3", "kubernetes")
-        return _Operator(settings).run()
-    except (InvalidValue, StorageError) as error:
-        message = " ".join(str(error).split())
-        print(f"{config.PROGRAM}: {message}", file=sys.stderr)  # noqa: T201 - for the user
-        return _USAGE
-    except DraError as error:
-        _log.error("operator failed", error=str(error))
-        return 1
+        return run(settings, control)
+
+    return program.main(config.PROGRAM, start)
+
+
+def run(settings: Settings, control: program.Control) -> int:
+    """Like :func:`main`, but for any thread. Raises DraError."""
+    with control.interruptible():
+        operator = _Operator(settings, control)
+    return operator.run()
 
 
 class _Clock:
@@ -98,12 +97,12 @@ class _Clock:
 
 
 class _Operator:
-    def __init__(self, settings: Settings) -> None:
+    def __init__(self, settings: Settings, control: program.Control) -> None:
         s = self._settings = settings
         self._stop = threading.Event()
         self._wake = threading.Event()
         self._resync_requested = threading.Event()
-        self._stop_requested = False
+        self._control = control
         self._last_iteration = time.monotonic()
         self._metrics = metrics.registry()
         self._pool = threads.pool(_THREADS, "attempt")
@@ -206,8 +205,6 @@ class _Operator:
 
     def run(self) -> int:
         s = self._settings
-        for number in (signal.SIGTERM, signal.SIGINT):
-            signal.signal(number, self._handle_signal)
         with ExitStack() as stack:
             if s.http_address is not None:
                 checks: dict[str, Check] = {"/healthz": self._health, "/readyz": self._readiness}
@@ -236,7 +233,7 @@ class _Operator:
         return 0
 
     def _run_main_loop(self) -> None:
-        while not (self._stop_requested or self._stop.is_set()):
+        while not (self._control.stopping or self._stop.is_set()):
             self._wake.clear()
             self._last_iteration = time.monotonic()
             pause = _PAUSE
@@ -265,7 +262,7 @@ class _Operator:
         return self._leader_election.term if self._settings.leader_election else 0
 
     def _may_write(self) -> bool:
-        if self._stop_requested or self._stop.is_set():
+        if self._control.stopping or self._stop.is_set():
             return False
         return not self._settings.leader_election or self._leader_election.is_leader
 
@@ -280,10 +277,6 @@ class _Operator:
     def _run_safely(self, name: str, work: Callable[[], None]) -> None:
         with ErrorBoundary(self._metrics, name):
             work()
-
-    def _handle_signal(self, number: int, frame: FrameType | None) -> None:  # noqa: ARG002
-        # Do not use a threading.Event: the interrupted main thread may hold its lock.
-        self._stop_requested = True
 
     # -- loops of other threads
 

@@ -9,13 +9,14 @@ from typing import Final, Generic, TypeVar
 import structlog
 
 from dra_core.errors import ApiNotFound, DraError
+from dra_service.process.backoff import Backoff
 
 _log = structlog.get_logger(__name__)
 
 K = TypeVar("K", bound=Hashable)
 
 #: Seconds before the first retry after an error, and the longest delay.
-_FIRST_RETRY, _LONGEST_RETRY = 0.05, 5.0
+_RETRIES = Backoff(0.05, 5.0)
 #: Maximum number of keys that are reconciled at the same time.
 _WORKERS: Final = 8
 
@@ -75,5 +76,4 @@ class Reconciler(Generic[K]):
             _log.warning(
                 "failed to reconcile, will retry", name=self._name, key=key, error=str(error)
             )
-        delay = _FIRST_RETRY * 2.0 ** min(failures - 1, 10)
-        self.request(key, min(delay, _LONGEST_RETRY))
+        self.request(key, _RETRIES.delay(failures))

@@ -424,3 +424,21 @@ def test_an_unprepare_that_the_kubelet_gave_up_does_not_run_later(
     assert answer.error == ""
     assert vendor.calls() == [f"prepare {claim[2]}"]
     assert vendor.cdi_file(claim[2]).exists()
+
+
+def test_130_calls_that_hang_leave_the_driver_alive(
+    vendor: DriverHarness, make: Callable[..., Claim], start_driver: Start
+) -> None:
+    arguments = vendor.vendor_arguments("--http-address=127.0.0.1:0", "--claim-timeout=44")
+    driver = started(start_driver(*arguments, **VENDOR_PROGRAM))
+    slow, gate = make(vendor, Result("slow-a", VENDOR)), vendor.gate("a")
+    with concurrent.futures.ThreadPoolExecutor(130) as callers:
+        calls = [callers.submit(vendor.kubelet().prepare, slow, timeout=45.0) for _ in range(130)]
+        try:
+            wait_for("calls above the limit end", lambda: sum(c.done() for c in calls) == 18)
+            assert driver.get("/healthz")[0] == 200
+        finally:
+            open_gate(gate)
+    assert [call.result()[slow[2]].error for call in calls].count("") == 112
+    counted = 'dra_driver_claim_operation_seconds_count{operation="prepare",result="done"} 1.0'
+    wait_for("the histogram", lambda: counted in driver.get("/metrics")[1])

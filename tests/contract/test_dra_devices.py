@@ -159,7 +159,7 @@ def test_the_operator_exports_the_same_numbers(control_plane: Cluster, tmp_path:
             """The values of a metric by the one label that is not in ``labels``."""
             text = operator.get("/metrics")[1].replace(labels, "").replace(",", "")
             found = re.findall(
-                rf'^dra_operator_{metric}{{\w+="([^"]*)"}} (\d+)$', text, re.MULTILINE
+                rf'^dra_operator_{metric}{{\w+="([^"]*)"}} (\d+)\.0$', text, re.MULTILINE
             )
             return {label: int(value) for label, value in found}
 

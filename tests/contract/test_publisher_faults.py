@@ -120,7 +120,7 @@ def test_dropped_fields_are_reported_once_and_devices_withheld(harness: Publishi
         line = next(
             x for x in harness.driver.get("/metrics")[1].splitlines() if x.startswith(discovered)
         )
-        return int(line.removeprefix(discovered))
+        return int(float(line.removeprefix(discovered)))
 
     at = discoveries()
     wait_for("20 more rescans", lambda: discoveries() >= at + 20, timeout=60.0)

@@ -41,12 +41,14 @@ def test_time_series_are_limited_and_only_one_instance_has_them() -> None:
     for number in range(devices):
         counts.change(f"claim-{number}", a_claim(number))
     counts.report(export=False)
-    assert registry.text() == "\n"
+    assert registry.text() == ""
     counts.report(export=True)
-    in_use = re.findall(r"^dra_operator_devices_in_use{.*} (\d+)$", registry.text(), re.MULTILINE)
+    in_use = re.findall(
+        r"^dra_operator_devices_in_use{.*} (\d+)\.0$", registry.text(), re.MULTILINE
+    )
     assert (len(in_use), sum(map(int, in_use))) == (SERIES_MAX, devices)
     counts.report(export=False)
-    assert registry.text() == "\n"
+    assert registry.text() == ""
 
 
 def test_the_deletion_of_an_object_can_arrive_after_its_successor() -> None:
@@ -59,7 +61,7 @@ def test_the_deletion_of_an_object_can_arrive_after_its_successor() -> None:
     assert f'dra_operator_devices{{driver="{DRIVER}",state="free"}} 2' in registry.text()
     counts.remove(["new"])
     counts.report(export=True)
-    assert registry.text() == "\n"
+    assert registry.text() == ""
 
 
 def test_objects_that_are_gone_take_no_memory() -> None:

@@ -17,11 +17,11 @@ def test_counters_and_gauges_with_labels() -> None:
     assert registry.text() == (
         "# HELP dra_driver_publisher_writes_total Requests that write ResourceSlices, by verb.\n"
         "# TYPE dra_driver_publisher_writes_total counter\n"
-        'dra_driver_publisher_writes_total{verb="create"} 2\n'
-        'dra_driver_publisher_writes_total{verb="update"} 1\n'
+        'dra_driver_publisher_writes_total{verb="create"} 2.0\n'
+        'dra_driver_publisher_writes_total{verb="update"} 1.0\n'
         "# HELP dra_driver_publisher_pool_devices Published devices of a pool.\n"
         "# TYPE dra_driver_publisher_pool_devices gauge\n"
-        'dra_driver_publisher_pool_devices{pool="a\\"b\\\\c\\n"} 3\n'
+        'dra_driver_publisher_pool_devices{pool="a\\"b\\\\c\\n"} 3.0\n'
         "# HELP dra_driver_publisher_features_unavailable Features that the pools use and the "
         "cluster lacks.\n"
         "# TYPE dra_driver_publisher_features_unavailable gauge\n"

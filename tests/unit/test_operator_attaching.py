@@ -2,18 +2,21 @@
 
 from __future__ import annotations
 
+import threading
 from dataclasses import replace
 from datetime import datetime
 from typing import Any
+from unittest import mock
 
 import pytest
 
 from dra_core import times
 from dra_core.model.claims import DeviceStatus
 from dra_core.names import ClaimUID, DriverName
-from dra_operator.api import AttachmentOwner
+from dra_operator.api import AttachmentOwner, AttachRequest, RetryLater
 from dra_operator.attaching.interfaces import Limits
-from dra_operator.process.backoff import Backoff
+from dra_operator.attaching.time_limit import TimeLimitedAttacher
+from dra_service.process.backoff import Backoff
 from dra_testing.attaching_simulation import (
     CLUSTER,
     EXTERNAL,
@@ -24,6 +27,7 @@ from dra_testing.attaching_simulation import (
     device,
     result,
 )
+from testcluster.polling import wait_for
 
 GPU = device("gpu-0")
 
@@ -55,6 +59,26 @@ def test_a_device_is_ready_after_it_was_attached_and_verified() -> None:
     assert len(harness.fabric.calls) == calls
     assert harness.metrics["attachments_finished_total"] == 1
     assert 3.0 <= harness.metrics["attach_seconds_total"] < 5.0
+
+
+def test_an_allocation_without_a_node_fails_without_an_attempt() -> None:
+    harness = SimulationHarness()
+    uid = harness.server.allocate("c", result("gpu-0"), node="")
+    harness.run(5)
+    assert harness.server.reason(uid, GPU, FAILED) == "NoNode"
+    assert "attach" not in [verb for _, verb, _ in harness.fabric.calls]
+
+
+def test_a_call_that_hangs_fails_and_blocks_only_its_own_device() -> None:
+    end, owner = threading.Event(), AttachmentOwner(CLUSTER, "ns", "c", "uid")
+    attacher = TimeLimitedAttacher(mock.Mock(attach=lambda *_: end.wait(60)))
+    with pytest.raises(RetryLater, match=r"not returned within its timeout of 0\.01 s"):
+        attacher.attach(AttachRequest(GPU, "node-1", owner), 0.01)
+    with pytest.raises(RetryLater, match="an earlier call"):
+        attacher.detach(GPU, owner, 30)
+    assert attacher.detach(device("gpu-1"), owner, 30).done
+    end.set()
+    wait_for("it is detached", lambda: attacher.detach(GPU, owner, 30), forgiving=(RetryLater,))
 
 
 def test_the_device_is_detached_when_the_claim_is_deallocated_or_gone() -> None:

@@ -43,9 +43,9 @@ from dra_operator.eviction.controller import CANCELLED, EvictionController, Limi
 from dra_operator.eviction.held_rules import HELD
 from dra_operator.eviction.rule_conditions import EvictionProgress
 from dra_operator.eviction.stuck_objects import DRIVER_MISSING, STILL_ALLOCATED, STUCK
-from dra_operator.process.backoff import Backoff, RateLimiter
 from dra_operator.process.interfaces import Dependencies, EvictionRefused, Mode, Subject
 from dra_operator.process.resources import PODS, RULES, SLICES
+from dra_service.process.backoff import Backoff, RateLimiter
 
 T0 = datetime(2026, 1, 1, 12, 0, tzinfo=UTC)
 DRIVER, POOL = DriverName("a.example.com"), PoolName("p")

@@ -15,18 +15,25 @@ from dra_driver.claims.cdi_folder import CdiFolder
 from dra_driver.claims.claim_client import ClaimClient
 from dra_driver.claims.claim_locks import ClaimLocks
 from dra_driver.claims.device_holds import DeviceHolds
+from dra_driver.claims.operations import ClaimOperations
 from dra_driver.claims.orphans import OrphanPolicy, Orphans
 from dra_driver.claims.prepared_claims import PreparedClaims
 from dra_driver.claims.preparer import Preparer
 from dra_driver.claims.record_folder import RecordFolder
 from dra_driver.claims.recovery import Recovery
 from dra_driver.linux import files
+from dra_service.process.metrics import Registry
+
+_METRICS = {
+    "claim_operation_seconds": "Time to prepare or unprepare a claim, by operation and result.",
+    "orphaned_claims": "Prepared claims that are deleted or deallocated.",
+}
 
 
 class ClaimController:
     """All that the driver needs to prepare claims.
 
-    ``folder`` is the driver's folder on the node. ``timeout`` is that of :class:`Preparer`.
+    ``folder`` is the driver's folder on the node. ``timeout`` is that of :class:`ClaimOperations`.
 
     ``others_run`` tells whether another instance of the driver runs on the node. ``report`` gets
     the reason and the text of an Event. The driver sets ``edits_changed`` if it would prepare
@@ -47,6 +54,7 @@ class ClaimController:
         others_run: Callable[[], bool],
         report: Callable[[str, str], None],
     ) -> None:
+        self.metrics = Registry("dra_driver_", _METRICS)
         self.pools = KnownPools(name, driver)
         self._cdi_folder = CdiFolder(cdi_folder, name)
         self._records = RecordFolder(folder / "claims")
@@ -66,10 +74,10 @@ class ClaimController:
             prepared=self.prepared,
             locks=self._locks,
             boot_id=files.boot_id(),
-            timeout=timeout,
+            operations=ClaimOperations(timeout, self.metrics),
         )
         self._recovery = Recovery(self.preparer, self.prepared, claims, edits_changed)
-        self.orphans = Orphans(self.preparer, self.prepared, orphans, report)
+        self.orphans = Orphans(self.preparer, self.prepared, orphans, report, self.metrics)
 
     def open(self) -> None:
         """Read which claims are prepared; raises StorageError if a folder cannot be used."""

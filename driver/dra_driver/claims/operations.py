@@ -25,6 +25,7 @@ import structlog
 from dra_core.errors import DraError, InvalidObject
 from dra_core.model.claims import ClaimReference
 from dra_core.names import ClaimUID
+from dra_service.process.metrics import Registry
 
 _log = structlog.get_logger(__name__)
 
@@ -63,7 +64,8 @@ class ClaimOperations:
     ``limit`` is the time in seconds that an operation may take before its calls get an error.
     """
 
-    def __init__(self, limit: float) -> None:
+    def __init__(self, limit: float, metrics: Registry) -> None:
+        self._metrics = metrics
         self._limit = limit
         self._queue = _Queue()
         self._running: set[Future[Any]] = set()
@@ -123,6 +125,9 @@ class ClaimOperations:
                 future.set_result(result)
             finally:
                 self._running.discard(future)
+            seconds = time.monotonic() - operation.began
+            labels = {"operation": name, "result": "failed" if future.exception() else "done"}
+            self._metrics.observe("claim_operation_seconds", seconds, **labels)
 
         def start(operation: _Operation[T]) -> None:
             try:

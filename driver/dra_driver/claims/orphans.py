@@ -37,6 +37,7 @@ class Orphans:
         prepared: PreparedClaims,
         policy: OrphanPolicy,
         report: Callable[[str, str], None],
+        metrics: Registry,
     ) -> None:
         self._preparer = preparer
         self._prepared = prepared
@@ -44,8 +45,7 @@ class Orphans:
         self._report = report
         self._suspected: set[ClaimReference] = set()
         self._stop = threading.Event()
-        described = {"orphaned_claims": "Prepared claims that are deleted or deallocated."}
-        self.metrics = Registry("dra_driver_", described)
+        self._metrics = metrics
 
     def run(self) -> None:
         while not self._stop.wait(self._policy.interval):
@@ -61,7 +61,7 @@ class Orphans:
         records = filter(None, map(self._prepared.read, self._prepared.claims()))
         found = {record.claim.reference for record in records if self._preparer.is_orphan(record)}
         confirmed, self._suspected = found & self._suspected, found
-        self.metrics.set("orphaned_claims", len(confirmed))
+        self._metrics.set("orphaned_claims", len(confirmed))
         for claim in confirmed:
             _log.warning("claim orphaned", claim=str(claim), unprepare=self._policy.unprepare)
             text = f"claim {claim} is deleted or deallocated, but still has devices on this node"

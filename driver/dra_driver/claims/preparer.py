@@ -57,8 +57,7 @@ Prepared = tuple[PreparedDevice, ...]
 class Preparer:
     """Prepares and unprepares several claims at the same time. Thread-safe.
 
-    ``boot_id`` identifies the current boot of the machine. If a claim takes longer than ``timeout``
-    seconds, the kubelet gets an error while the driver continues.
+    ``boot_id`` identifies the current boot of the machine.
     """
 
     def __init__(
@@ -70,7 +69,7 @@ class Preparer:
         prepared: PreparedClaims,
         locks: ClaimLocks,
         boot_id: str,
-        timeout: float,
+        operations: ClaimOperations,
     ) -> None:
         self._name = name
         self._kind = cdi.cdi_kind(name)
@@ -80,7 +79,7 @@ class Preparer:
         self._locks = locks
         self._boot_id = boot_id
         self._outdated: set[ClaimUID] = set()
-        self._operations = ClaimOperations(timeout)
+        self._operations = operations
 
     def prepare(
         self, claims: Sequence[ClaimReference], timeout: float, is_active: IsActive

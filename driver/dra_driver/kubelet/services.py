@@ -2,8 +2,9 @@
 
 from __future__ import annotations
 
+import contextlib
 import threading
-from collections.abc import Sequence
+from collections.abc import Iterator, Sequence
 from pathlib import Path
 from types import ModuleType
 from typing import Any, Final
@@ -31,6 +32,9 @@ VERSIONS: Final = ("v1.DRAPlugin", "v1beta1.DRAPlugin")
 #: Seconds that a call may take if the kubelet sets no deadline, and seconds before a deadline that
 #: are reserved for sending the answer.
 _DEADLINE, _MARGIN = 45.0, 1.0
+#: Threads for calls of DRAPlugin, and how many may wait for long: one for each pod of a node (110
+#: by default). Further calls get a short time in seconds, so that the liveness probe is answered.
+THREADS, _WAITING, _SHORT = 128, 112, 0.25
 
 
 class Registration(pluginregistration_v1_pb2_grpc.RegistrationServicer):
@@ -78,11 +82,12 @@ class DraPlugin:
         self._preparer = preparer
         self._messages: Any = messages
         self._has_share_id = has_share_id
+        self._waiting = threading.Semaphore(_WAITING)
 
     def NodePrepareResources(self, request: Any, context: grpc.ServicerContext) -> Any:
         """Always succeeds. The response contains an error message for each failed claim."""
-        claims, timeout = _references(request), _time_left(context)
-        results = self._preparer.prepare(claims, timeout, context.is_active)
+        with self._timeout(context) as timeout:
+            results = self._preparer.prepare(_references(request), timeout, context.is_active)
         response = self._messages.NodePrepareResourcesResponse()
         for uid, result in results.items():
             answer = response.claims[uid]
@@ -91,12 +96,22 @@ class DraPlugin:
         return response
 
     def NodeUnprepareResources(self, request: Any, context: grpc.ServicerContext) -> Any:
-        claims, timeout = _references(request), _time_left(context)
-        results = self._preparer.unprepare(claims, timeout, context.is_active)
+        with self._timeout(context) as timeout:
+            results = self._preparer.unprepare(_references(request), timeout, context.is_active)
         response = self._messages.NodeUnprepareResourcesResponse()
         for uid, result in results.items():
             response.claims[uid].error = _to_utf8(result.error)
         return response
+
+    @contextlib.contextmanager
+    def _timeout(self, context: grpc.ServicerContext) -> Iterator[float]:
+        if not self._waiting.acquire(blocking=False):
+            yield _SHORT
+            return
+        try:
+            yield _time_left(context)
+        finally:
+            self._waiting.release()
 
     def _device(self, prepared: PreparedDevice) -> Any:
         result = prepared.result

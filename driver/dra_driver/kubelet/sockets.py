@@ -16,12 +16,12 @@ from dataclasses import dataclass
 from pathlib import Path
 
 from dra_core import names
-from dra_core.errors import DraError, StorageError
+from dra_core.errors import StorageError
 from dra_core.names import DriverName, PodUID
 from dra_driver.linux import files
 
 
-class SocketInUse(DraError):
+class SocketInUse(StorageError):
     pass
 
 

@@ -1,14 +1,10 @@
-"""Handles signals, reloads, threads and probes of an instance, with or without a node."""
+"""Handles reloads, threads and probes of an instance, with or without a node."""
 
 from __future__ import annotations
 
-import os
-import select
-import signal
 import threading
 from collections.abc import Callable, Mapping, Sequence
 from contextlib import ExitStack
-from types import FrameType
 from typing import Final
 
 import structlog
@@ -20,6 +16,7 @@ from dra_driver.process.config import Profiles, Settings
 from dra_service.process import threads
 from dra_service.process.metrics import Registry
 from dra_service.process.probes import Check, ProbeServer
+from dra_service.process.program import Control
 
 _log = structlog.get_logger(__name__)
 
@@ -28,38 +25,24 @@ _REPAIR_INTERVAL: Final = 2.0
 
 
 class Lifetime:
-    """How long the program runs: until a signal stops it or a thread fails.
+    """How long the program runs: until ``control`` stops it or a thread fails."""
 
-    Must be created in the main thread, because Python handles signals only there.
-    """
-
-    def __init__(self, settings: Settings, profiles: Profiles, arguments: Sequence[str]) -> None:
+    def __init__(
+        self, settings: Settings, profiles: Profiles, arguments: Sequence[str], control: Control
+    ) -> None:
+        self.control = control
         self._settings = settings
         self._profiles = profiles
         self._arguments = arguments
         self._options = settings.options
-        # Not a threading.Event: a signal handler that interrupts the main thread within a method of
-        # the Event would wait for the Event's lock forever.
-        self._stop = False
-        self._reload = False
-        self._creating = False
         #: Whether a thread failed, so that the process has to be restarted.
         self.failed = False
         #: Called when the driver's pools may have changed.
         self.refresh_pools: Callable[[], None] = lambda: None
-        self._wakeup, self._wakeup_writer = os.pipe()
-        os.set_blocking(self._wakeup_writer, False)
-        self._handle_signals()
 
     def create_driver(self, context: Context) -> PoolSource:
-        """SIGTERM interrupts the vendor's constructor, which may wait for hardware."""
-        self._creating = True
-        try:
-            if self._stop:
-                raise SystemExit(0)
+        with self.control.interruptible():
             driver = self._profiles.get(self._settings.profile)(context)
-        finally:
-            self._creating = False
         if not hasattr(driver, "pools"):
             raise InvalidValue(f"profile {self._settings.profile!r} has no method pools(); add one")
         return driver
@@ -72,13 +55,13 @@ class Lifetime:
 
     def wait(self, repair: Callable[[], None] = lambda: None) -> None:
         """Wait for SIGTERM, SIGINT or a failed thread, and call ``repair`` every two seconds."""
-        while not self._stop:
-            if select.select([self._wakeup], [], [], _REPAIR_INTERVAL)[0]:
-                os.read(self._wakeup, 4096)
-            if not self._stop:
+        control = self.control
+        while not control.stopping:
+            control.wait(_REPAIR_INTERVAL)
+            if not control.stopping:
                 repair()
-            if self._reload:
-                self._reload = False
+            if control.reload_requested:
+                control.reload_requested = False
                 self._reload_options()
                 self.refresh()
 
@@ -94,8 +77,8 @@ class Lifetime:
                 work()
             except Exception:  # noqa: BLE001
                 _log.exception("thread failed", thread=name)
-                self.failed = self._stop = True
-                os.write(self._wakeup_writer, b"\0")
+                self.failed = True
+                self.control.stop()
 
         return threads.start(name, run)
 
@@ -124,18 +107,3 @@ class Lifetime:
             return
         self._options = settings.options
         _log.info("settings reloaded")
-
-    def _handle_signals(self) -> None:
-        def stop(number: int, frame: FrameType | None) -> None:  # noqa: ARG001 - signal's signature
-            self._stop = True
-            if self._creating:
-                raise SystemExit(0)
-
-        def reload(number: int, frame: FrameType | None) -> None:  # noqa: ARG001 - as for stop
-            self._reload = True
-
-        # Every signal also writes a byte into the pipe that the main thread waits for.
-        signal.set_wakeup_fd(self._wakeup_writer, warn_on_full_buffer=False)
-        signal.signal(signal.SIGTERM, stop)
-        signal.signal(signal.SIGINT, stop)
-        signal.signal(signal.SIGHUP, reload)

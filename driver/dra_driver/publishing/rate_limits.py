@@ -9,6 +9,7 @@ from collections.abc import Callable, Collection, Mapping
 from typing import Final
 
 from dra_core.errors import ApiUnavailable
+from dra_service.process.backoff import Backoff
 
 #: Seconds until the first retry after a failure, and the longest pause between retries.
 RETRY_MIN, RETRY_MAX = 0.5, 30.0
@@ -23,13 +24,11 @@ PAUSE_MAX: Final = 5.0
 #: that several changes need only one correction. While the client continues, the delay grows up to
 #: the second number.
 CORRECTION_DELAY, CORRECTION_DELAY_MAX = 0.25, 4.0
-_DOUBLINGS: Final = 10
 
 
 def backoff(failures: int) -> float:
     """The seconds are partly random, so that nodes do not retry all at the same time."""
-    doubled = RETRY_MIN * 2 ** min(max(failures - 1, 0), _DOUBLINGS)
-    return float(min(RETRY_MAX, doubled) * random.uniform(0.5, 1.0))  # noqa: S311 - no secret
+    return Backoff(RETRY_MIN, RETRY_MAX).delay(max(failures, 1)) * random.uniform(0.5, 1.0)  # noqa: S311
 
 
 class RetrySchedule:

@@ -9,6 +9,7 @@ from typing import Final, cast
 from dra_core.errors import InvalidValue
 from dra_core.names import DriverName
 from dra_operator.api import Attacher, AttacherFactory, Context
+from dra_operator.attaching.time_limit import TimeLimitedAttacher
 
 GROUP: Final = "dragoman.attachers"
 
@@ -26,7 +27,7 @@ def load(
                 f"--attacher-option for driver {driver!r} also needs --attacher {driver}=NAME"
             )
     return {
-        DriverName(driver): _create(driver, name, options.get(driver, {}))
+        DriverName(driver): TimeLimitedAttacher(_create(driver, name, options.get(driver, {})))
         for driver, name in selected.items()
     }
 

@@ -18,8 +18,8 @@ from dra_core.errors import ApiError
 from dra_core.model.devices import DeviceId
 from dra_core.model.taints import DeviceTaintRule
 from dra_operator.attaching.interfaces import Limits, TaintRuleApi
-from dra_operator.process.backoff import Backoff
 from dra_operator.process.interfaces import Metrics
+from dra_service.process.backoff import Backoff
 
 _log = structlog.get_logger(__name__)
 

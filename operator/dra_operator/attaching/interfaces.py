@@ -15,8 +15,8 @@ from dra_core.model.claims import ClaimReference, DeviceStatus
 from dra_core.model.devices import DeviceId
 from dra_core.model.usage import ClaimInUse
 from dra_core.names import DriverName
-from dra_operator.process.backoff import Backoff
 from dra_operator.process.interfaces import Clock, EventRecorder, Metrics, Submit
+from dra_service.process.backoff import Backoff
 
 
 class ConditionConflict(ApiError):

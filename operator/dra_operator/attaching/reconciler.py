@@ -112,6 +112,7 @@ class Reconciler:
         attacher, request = self._attachers[record.device.driver], record.request(target)
         reason = "AttachDelayed"
         try:
+            _check_node(target)
             progress = attacher.attach(request, self._limits.call)
             if not progress.done:
                 record.failures = 0
@@ -165,7 +166,7 @@ class Reconciler:
         self._record_event(record, "Normal", "DeviceAttached", note)
 
     def _reattach_if_lost(self, record: AttachmentRecord, target: AttachTarget) -> float:
-        if not record.misplaced:
+        if not (record.misplaced and target.node):
             return NEVER
         if record.lost:
             note = (
@@ -291,6 +292,12 @@ class Reconciler:
 
     def _record_event(self, record: AttachmentRecord, kind: str, reason: str, note: str) -> None:
         self._events.record(record.claim, kind, reason, note)
+
+
+def _check_node(target: AttachTarget) -> None:
+    if not target.node:
+        advice = "the driver must publish the device with bindsToNode: true"
+        raise AttachFailed("NoNode", f"the allocation names no single node; {advice}")
 
 
 def _fields(record: AttachmentRecord) -> dict[str, str]:

@@ -31,10 +31,10 @@ from dra_operator.eviction.held_rules import HeldRules
 from dra_operator.eviction.pool_shares import PoolShares
 from dra_operator.eviction.rule_conditions import EvictionProgress
 from dra_operator.eviction.stuck_objects import StuckObjects
-from dra_operator.process.backoff import Backoff, RateLimiter
 from dra_operator.process.error_boundary import ErrorBoundary
 from dra_operator.process.interfaces import Dependencies, Mode
 from dra_operator.process.resources import RULES
+from dra_service.process.backoff import Backoff, RateLimiter
 
 _log = structlog.get_logger(__name__)
 

@@ -1,88 +1,66 @@
-"""Metrics in the text format of Prometheus."""
+"""The metrics of a program, which appear with their first value."""
 
 from __future__ import annotations
 
 import threading
-from collections.abc import Mapping, Sequence
-from dataclasses import dataclass
-from typing import TypeVar
+from collections.abc import Collection, Iterator, Mapping, Sequence
+from typing import Any, Final, TypeVar
 
-_Labels = tuple[tuple[str, str], ...]
+from prometheus_client import Counter, Gauge, Histogram, Metric, generate_latest
+
 K = TypeVar("K", bound=tuple[str, ...])
 
-
-@dataclass(frozen=True, slots=True)
-class _Series:
-    name: str
-    labels: _Labels
+#: Seconds. The kubelet ends a call after 45.
+_BUCKETS: Final = (0.005, 0.01, 0.025, 0.05, 0.1, 0.25, 0.5, 1, 2.5, 5, 10, 20, 45)
 
 
 class Registry:
-    """Thread-safe. Metrics whose name ends in ``_total`` are counters, all others are gauges.
-
-    ``descriptions`` maps names without ``prefix`` to help texts.
-    """
+    """Thread-safe. ``descriptions`` maps names without ``prefix`` to help texts."""
 
     def __init__(self, prefix: str, descriptions: Mapping[str, str]) -> None:
         self._prefix = prefix
         self._descriptions = descriptions
-        self._lock = threading.Lock()
-        self._values: dict[_Series, float] = {}
+        self._lock = threading.RLock()
+        self._metrics: dict[str, Any] = {}
+        self._labels: dict[str, Collection[str]] = {}
 
     def add(self, name: str, amount: float = 1.0, **labels: str) -> None:
-        series = self._series(name, labels)
-        with self._lock:
-            self._values[series] = self._values.get(series, 0.0) + amount
+        self._series(Counter, name, labels).inc(amount)
 
     def set(self, name: str, value: float, **labels: str) -> None:
-        with self._lock:
-            self._values[self._series(name, labels)] = float(value)
+        self._series(Gauge, name, labels).set(value)
+
+    def observe(self, name: str, seconds: float, **labels: str) -> None:
+        self._series(Histogram, name, labels, buckets=_BUCKETS).observe(seconds)
 
     def replace(self, name: str, labels: Sequence[str], values: Mapping[K, float]) -> None:
-        """Set all time series of a metric, by the values of ``labels``, and remove others."""
-        made = {
-            self._series(name, dict(zip(labels, key, strict=True))): float(value)
-            for key, value in values.items()
-        }
+        """Set all time series of a gauge, by the values of ``labels``, and remove others."""
         with self._lock:
-            kept = {series: v for series, v in self._values.items() if series.name != name}
-            self._values = kept | made
+            self._metrics.pop(name, None)
+            for key, value in values.items():
+                self.set(name, value, **dict(zip(labels, key, strict=True)))
 
     def forget(self, **labels: str) -> None:
         """Remove all time series that have these labels."""
-        removed = set(labels.items())
         with self._lock:
-            self._values = {s: v for s, v in self._values.items() if not removed <= set(s.labels)}
+            for name, metric in self._metrics.items():
+                if all(label in self._labels[name] for label in labels):
+                    metric.remove_by_labels(labels)
 
     def text(self) -> str:
         with self._lock:
-            values = sorted(self._values.items(), key=lambda e: (e[0].name, e[0].labels))
-        lines = []
-        for name, what in self._descriptions.items():
-            found = [(s, v) for s, v in values if s.name == name]
-            if found:
-                kind = "counter" if name.endswith("_total") else "gauge"
-                full = self._prefix + name
-                lines += [f"# HELP {full} {what}", f"# TYPE {full} {kind}"]
-                lines += [f"{full}{_shown(s.labels)} {_number(v)}" for s, v in found]
-        return "\n".join(lines) + "\n"
+            return generate_latest(self).decode()
 
-    def _series(self, name: str, labels: Mapping[str, str]) -> _Series:
-        if name not in self._descriptions:
-            raise KeyError(name)
-        return _Series(name, tuple(sorted(labels.items())))
+    def collect(self) -> Iterator[Metric]:
+        for metric in self._metrics.values():
+            for family in metric.collect():
+                family.samples = [s for s in family.samples if not s.name.endswith("_created")]
+                yield family
 
-
-def _shown(labels: _Labels) -> str:
-    if not labels:
-        return ""
-    parts = [f'{key}="{_escaped(value)}"' for key, value in labels]
-    return "{" + ",".join(parts) + "}"
-
-
-def _escaped(text: str) -> str:
-    return text.replace("\\", "\\\\").replace('"', '\\"').replace("\n", "\\n")
-
-
-def _number(value: float) -> str:
-    return str(int(value)) if value.is_integer() else repr(value)
+    def _series(self, kind: type, name: str, labels: Mapping[str, str], **options: Any) -> Any:
+        with self._lock:
+            if name not in self._metrics:
+                full, text = self._prefix + name, self._descriptions[name]
+                self._metrics[name] = kind(full, text, labels, registry=None, **options)
+                self._labels[name] = tuple(labels)
+            return self._metrics[name].labels(**labels) if labels else self._metrics[name]

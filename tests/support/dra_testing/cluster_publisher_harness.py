@@ -62,7 +62,7 @@ class Publisher:
         self.process.signal(signal.SIGHUP)
 
     def is_leader(self) -> bool:
-        return "dra_driver_publisher_leading 1\n" in self.process.get("/metrics")[1]
+        return "dra_driver_publisher_leading 1.0\n" in self.process.get("/metrics")[1]
 
     def wait_until_published(self) -> None:
         """Wait until this publisher reports that it has published all pools."""

@@ -1,0 +1,67 @@
+"""Enforces the timeout of calls to an attacher, so that one that hangs blocks no other claim."""
+
+from __future__ import annotations
+
+import threading
+from collections.abc import Callable, Hashable, Sequence
+from concurrent.futures import Future, wait
+from typing import Final, TypeVar
+
+from dra_core.model.devices import DeviceId
+from dra_operator.api import (
+    Attacher,
+    Attachment,
+    AttachmentOwner,
+    AttachProgress,
+    AttachRequest,
+    RetryLater,
+)
+from dra_service.process import threads
+
+T = TypeVar("T")
+
+#: An attacher gets this multiple of the timeout, so that it can report its own error first.
+_MARGIN: Final = 1.25
+_CALLS_MAX: Final = 256
+
+
+class TimeLimitedAttacher:
+    """A thread cannot be stopped. While a call hangs, others for its device and claim fail."""
+
+    def __init__(self, attacher: Attacher) -> None:
+        self.EXTERNAL_CONDITIONS = attacher.EXTERNAL_CONDITIONS
+        self._attacher = attacher
+        self._lock = threading.Lock()
+        self._running: set[Hashable] = set()
+
+    def attach(self, request: AttachRequest, timeout: float) -> AttachProgress:
+        return self._call((request.device, request.owner), timeout, self._attacher.attach, request)
+
+    def verify(self, request: AttachRequest, timeout: float) -> None:
+        self._call((request.device, request.owner), timeout, self._attacher.verify, request)
+
+    def detach(self, device: DeviceId, owner: AttachmentOwner, timeout: float) -> AttachProgress:
+        return self._call((device, owner), timeout, self._attacher.detach, device, owner)
+
+    def list_attachments(self, timeout: float) -> Sequence[Attachment]:
+        return self._call("list", timeout, self._attacher.list_attachments)
+
+    def _call(self, key: Hashable, timeout: float, method: Callable[..., T], *values: object) -> T:
+        future: Future[T] = Future()
+
+        def run() -> None:
+            try:
+                future.set_result(method(*values, timeout))
+            except BaseException as error:  # noqa: BLE001 - the caller gets it
+                future.set_exception(error)
+
+        with self._lock:
+            if key in self._running or len(self._running) >= _CALLS_MAX:
+                raise RetryLater("an earlier call of the attacher has not returned")
+            threads.start("attacher", run)
+            self._running.add(key)
+        done = wait([future], _MARGIN * timeout).done
+        future.add_done_callback(lambda _: self._running.discard(key))
+        if not done:
+            raise RetryLater(f"the attacher has not returned within its timeout of {timeout:g} s")
+        return future.result()

@@ -1,0 +1,92 @@
+"""Starts and stops a long-running program.
+
+Only :func:`main` changes the state of the process. A test can run a program in a thread with a
+:class:`Control` of its own.
+"""
+
+from __future__ import annotations
+
+import contextlib
+import os
+import select
+import signal
+import sys
+import weakref
+from collections.abc import Callable, Iterator
+
+import structlog
+
+from dra_core.errors import DraError, InvalidValue, StorageError
+
+_log = structlog.get_logger(__name__)
+
+
+class Control:
+    """Tells a program to stop, or to reload its settings.
+
+    Has no threading.Event: a signal handler that interrupts a method of the Event would wait for
+    its lock forever.
+    """
+
+    def __init__(self) -> None:
+        self.stopping = False
+        self.reload_requested = False
+        #: The program sets this if it has stopped, but threads with a vendor's code still run.
+        self.threads_left = False
+        self._interruptible = False
+        self._reader, self._writer = os.pipe()
+        os.set_blocking(self._writer, False)
+        for descriptor in (self._reader, self._writer):
+            weakref.finalize(self, os.close, descriptor).atexit = False
+
+    def stop(self) -> None:
+        self.stopping = True
+        with contextlib.suppress(BlockingIOError):
+            os.write(self._writer, b"\0")
+
+    def wait(self, seconds: float) -> None:
+        """Returns early after :meth:`stop` or a signal."""
+        if select.select([self._reader], [], [], seconds)[0]:
+            os.read(self._reader, 4096)
+
+    @contextlib.contextmanager
+    def interruptible(self) -> Iterator[None]:
+        """SIGTERM raises SystemExit in this block, which may wait for long, e.g. for hardware."""
+        self._interruptible = True
+        try:
+            if self.stopping:
+                raise SystemExit(0)
+            yield
+        finally:
+            self._interruptible = False
+
+    def handle_signals(self) -> None:
+        # Wakes the main thread even if another thread receives the signal.
+        signal.set_wakeup_fd(self._writer, warn_on_full_buffer=False)
+        for number in (signal.SIGTERM, signal.SIGINT, signal.SIGHUP):
+            signal.signal(number, self._handle)
+
+    def _handle(self, number: int, _: object) -> None:
+        if number == signal.SIGHUP:
+            self.reload_requested = True
+            return
+        self.stopping = True
+        if self._interruptible:
+            raise SystemExit(0)
+
+
+def main(name: str, run: Callable[[Control], int]) -> int:
+    """Returns the exit status: that of ``run``, 2 for unusable settings, 1 for other errors."""
+    control = Control()
+    control.handle_signals()
+    try:
+        status = run(control)
+    except (InvalidValue, StorageError) as error:
+        sys.stderr.write(f"{name}: {' '.join(str(error).split())}\n")
+        return 2
+    except DraError as error:
+        _log.error("program failed", error=str(error))
+        return 1
+    if control.threads_left:
+        os._exit(status)  # a normal exit would wait for them
+    return status

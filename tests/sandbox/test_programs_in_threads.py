@@ -1,0 +1,50 @@
+"""Driver and operator can run inside another program, such as a test."""
+
+from __future__ import annotations
+
+import os
+import subprocess
+import sys
+from pathlib import Path
+
+from dra_sandbox.sandbox import Sandbox
+from dra_testing.driver_harness import DriverHarness
+from testcluster.api import Api
+from testcluster.polling import wait_for
+
+HOST = """
+import concurrent.futures, os, signal, sys, structlog
+import dra_driver.app as driver, dra_operator.app as operator
+from dra_service.process.program import Control
+
+def state():
+    return signal.getsignal(signal.SIGTERM), dict(os.environ), structlog.is_configured()
+
+before, controls, profiles = state(), [Control(), Control()], driver.Profiles(None)
+settings = driver.config.parse(sys.argv[1:], profiles)
+flags = [f"--kubeconfig={settings.kubeconfig}", "--mode=observe", "--lease-namespace=default"]
+with concurrent.futures.ThreadPoolExecutor() as threads:
+    runs = [
+        threads.submit(operator.run, operator.config.parse(flags), controls[0]),
+        threads.submit(driver.run, settings, driver.Lifetime(settings, profiles, [], controls[1])),
+    ]
+    sys.stdin.read()
+    for control in controls:
+        control.stop()
+assert ([run.result() for run in runs], state()) == ([0, 0], before)
+"""
+
+
+def test_both_work_and_stop_without_changing_the_process(short_path: Path) -> None:
+    with Sandbox.start(f"threads{os.getpid()}", nodes=()) as sandbox:
+        api, harness = Api(sandbox.url), DriverHarness(short_path, sandbox.kubeconfig)
+        api.ok("POST", "/api/v1/nodes", {"metadata": {"name": harness.node}})
+        written = "resource.k8s.io/v1/resourceslices", "coordination.k8s.io/v1/leases"
+        command = [sys.executable, "-c", HOST, *harness.arguments()]
+        with subprocess.Popen(command, stdin=subprocess.PIPE) as host:
+            wait_for(
+                "a slice and a Lease",
+                lambda: all(api.ok("GET", f"/apis/{path}")["items"] for path in written),
+                timeout=90.0,
+            )
+        assert host.returncode == 0
