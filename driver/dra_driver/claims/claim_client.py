@@ -2,7 +2,6 @@
 
 from __future__ import annotations
 
-import hashlib
 from collections.abc import Collection, Sequence
 from typing import Final
 from urllib.parse import quote
@@ -13,7 +12,8 @@ from dra_core.model.claims import Claim, ClaimReference, DeviceStatus
 from dra_core.model.devices import DeviceId
 from dra_core.names import ClaimUID, DriverName
 from dra_core.wire import reduced
-from dra_service.kube.client import APPLY, JSON, ApiClient
+from dra_service.kube import conditions
+from dra_service.kube.client import JSON, ApiClient
 
 _GROUP: Final = f"/apis/{wire.API_VERSION}"
 
@@ -64,17 +64,10 @@ class ClaimClient:
         return found
 
     def apply(self, claim: Claim, owner: Sequence[str], entries: Sequence[DeviceStatus]) -> None:
-        """Write conditions into the claim's status; raises ApiConflict if the claim has changed.
-
-        Each ``owner`` (a device and the type of a condition) has its own field manager. With a
-        common field manager, applying one condition would remove the others.
-        """
+        """``owner`` is a device and the type of a condition."""
         reference, version = claim.reference, claim.metadata.resource_version
         body = wire.device_conditions_patch(reference, version, entries, "v1")
-        digest = hashlib.sha256("/".join(owner).encode()).hexdigest()[:16]
-        query = {"fieldManager": f"dragoman-driver-{digest}", "force": "false"}
-        path = f"{_path(reference)}/status"
-        self._api.request("PATCH", path, query, body, content=APPLY)
+        conditions.apply(self._api, _path(reference), body, "driver", owner)
 
 
 def _reference(metadata: JSON) -> ClaimReference:

@@ -175,40 +175,15 @@ def _command(profiles: Profiles) -> click.Command:
     def build(**values: Any) -> Settings:
         return _settings(profiles, **values)
 
-    command = _Help(
+    return _Help(
         profiles,
         name=PROGRAM,
-        params=flags.parameters(profiles.default, _read_file),
+        params=flags.parameters(profiles.default),
         callback=build,
         help="Kubelet plugin for Dynamic Resource Allocation: publishes the devices of a node as "
         "ResourceSlices and prepares ResourceClaims. With --no-node it only publishes devices, for "
         "the whole cluster.",
-        context_settings=settings.context_settings("DRA_DRIVER"),
     )
-    return settings.with_version(command, PROGRAM)
-
-
-def _read_file(
-    ctx: click.Context,
-    parameter: click.Parameter,  # noqa: ARG001 - click's signature
-    path: Path | None,
-) -> Path | None:
-    if path is None:
-        return None
-    data = settings.read_file(path)
-    if not isinstance(data, dict) or not isinstance(data.get("options") or {}, dict):
-        raise InvalidValue(
-            f"settings file {path}: the file and its 'options' must be YAML mappings"
-        )
-    known = {p.name.replace("_", "-") for p in ctx.command.params if p.name}
-    settings.check_known(path, data, known - {"config", "option", "version"} | {"options"})
-    given = {k: v for k, v in data.items() if k != "options" and v is not None}
-    for key, value in given.items():
-        if not isinstance(value, str | int | float):
-            raise InvalidValue(f"settings file {path}: {key} must be a single value, not {value!r}")
-    ctx.default_map = {k.replace("-", "_"): str(v) for k, v in given.items()}
-    ctx.obj = {str(k): str(v) for k, v in (data.get("options") or {}).items()}
-    return path
 
 
 def _settings(

@@ -2,81 +2,49 @@
 
 from __future__ import annotations
 
-from collections.abc import Callable
-from pathlib import Path
-from typing import Final
-
 import click
 
-from dra_service.process import settings
-
-_FOLDER: Final = click.Path(path_type=Path)
-
-ReadFile = Callable[[click.Context, click.Parameter, Path | None], Path | None]
+from dra_service.process.settings import PATH, choice, flag, number
 
 
-def parameters(profile: str | None, read_file: ReadFile) -> list[click.Parameter]:
+def parameters(profile: str | None) -> list[click.Parameter]:
     return [
-        click.Option(
-            ["--config"],
-            type=_FOLDER,
-            is_eager=True,
-            callback=read_file,
-            help="YAML file with settings.",
-        ),
-        click.Option(
-            ["--profile"], default=profile, show_default=True, help="Driver to run, see below."
-        ),
+        flag("--profile", profile, "Driver to run, see below."),
         click.Option(["--driver-name"], help="Name of the driver.  [default: that of the profile]"),
-        settings.kubeconfig(),
         *_on_node(),
         *_without_node(),
         *_publishing(),
-        *_monitoring(),
     ]
 
 
 def _on_node() -> list[click.Parameter]:
     return [
         click.Option(["--node-name"], help="Name of this node's Node object.  [required]"),
-        click.Option(
-            ["--kubelet-root"],
-            type=_FOLDER,
-            default="/var/lib/kubelet",
-            show_default=True,
-            help="The kubelet's --root-dir, which contains the sockets.",
+        flag(
+            "--kubelet-root",
+            "/var/lib/kubelet",
+            "The kubelet's --root-dir, which contains the sockets.",
+            type=PATH,
         ),
-        click.Option(
-            ["--cdi-dir"],
-            type=_FOLDER,
-            default="/var/run/cdi",
-            show_default=True,
-            help="CDI folder of the container runtime.",
-        ),
-        click.Option(
-            ["--claim-timeout"],
-            type=settings.Number(min=0.1, max=44.0),
-            default=40.0,
-            show_default=True,
-            metavar="SECONDS",
-            help="If the driver needs longer to prepare or unprepare a claim, the kubelet gets an "
+        flag("--cdi-dir", "/var/run/cdi", "CDI folder of the container runtime.", type=PATH),
+        number(
+            "--claim-timeout",
+            40.0,
+            (0.1, 44.0),
+            "If the driver needs longer to prepare or unprepare a claim, the kubelet gets an "
             "error and calls again; the driver continues. The kubelet waits 45 seconds.",
         ),
-        click.Option(
-            ["--on-orphan"],
-            type=click.Choice(["report", "unprepare"]),
-            default="report",
-            show_default=True,
-            help="What to do with a claim that is still prepared after it was deleted. unprepare "
+        choice(
+            "--on-orphan",
+            ["report", "unprepare"],
+            "What to do with a claim that is still prepared after it was deleted. unprepare "
             "releases its devices, even if a container still uses them.",
         ),
-        click.Option(
-            ["--orphan-interval"],
-            type=settings.Number(min=0.1, max=86400.0),
-            default=600.0,
-            show_default=True,
-            metavar="SECONDS",
-            help="Interval between checks for such claims. Two checks in a row must find one.",
+        number(
+            "--orphan-interval",
+            600.0,
+            (0.1, 86400.0),
+            "Interval between checks for such claims. Two checks in a row must find one.",
         ),
         click.Option(
             ["--pod-uid"],
@@ -95,11 +63,10 @@ def _without_node() -> list[click.Parameter]:
             help="Only publish devices that belong to no node, once for the whole cluster. Not "
             "with --node-name, --kubelet-root, --cdi-dir, and the flags about claims.",
         ),
-        click.Option(
-            ["--leader-election/--no-leader-election"],
-            default=True,
-            show_default=True,
-            help="With --no-node: only the instance that holds the Lease publishes.",
+        flag(
+            "--leader-election/--no-leader-election",
+            True,
+            "With --no-node: only the instance that holds the Lease publishes.",
         ),
         click.Option(
             ["--lease-namespace"],
@@ -124,53 +91,22 @@ def _publishing() -> list[click.Parameter]:
             metavar="NAME=VALUE",
             help="Option of the profile, see below. Can be repeated.",
         ),
-        click.Option(
-            ["--rescan-interval"],
-            type=settings.Number(min=0.1, max=86400.0),
-            default=60.0,
-            show_default=True,
-            metavar="SECONDS",
-            help="Interval between discoveries of the devices.",
+        number(
+            "--rescan-interval",
+            60.0,
+            (0.1, 86400.0),
+            "Interval between discoveries of the devices.",
         ),
-        click.Option(
-            ["--generations"],
-            type=click.Choice(["as-needed", "strict"]),
-            default="as-needed",
-            show_default=True,
-            help="strict: every change of a pool rewrites all its slices with a new generation. "
+        choice(
+            "--generations",
+            ["as-needed", "strict"],
+            "strict: every change of a pool rewrites all its slices with a new generation. "
             "as-needed: a change within one slice writes only that slice.",
         ),
-        click.Option(
-            ["--on-stop"],
-            type=click.Choice(["keep", "withdraw"]),
-            default="keep",
-            show_default=True,
-            help="What SIGTERM does with the ResourceSlices. withdraw: delete them, to uninstall "
+        choice(
+            "--on-stop",
+            ["keep", "withdraw"],
+            "What SIGTERM does with the ResourceSlices. withdraw: delete them, to uninstall "
             "the driver. keep: leave them, for restarts and updates.",
-        ),
-    ]
-
-
-def _monitoring() -> list[click.Parameter]:
-    return [
-        click.Option(
-            ["--http-address"],
-            metavar="HOST:PORT",
-            callback=settings.address,
-            help="Serve /healthz, /readyz and /metrics, e.g. at :8080.  [default: off]",
-        ),
-        click.Option(
-            ["--log-level"],
-            type=click.Choice(["debug", "info", "warning", "error"]),
-            default="info",
-            show_default=True,
-            help="Lowest level of messages to log.",
-        ),
-        click.Option(
-            ["--log-format"],
-            type=click.Choice(["auto", "json", "text"]),
-            default="auto",
-            show_default=True,
-            help="auto: text on a terminal, otherwise JSON.",
         ),
     ]

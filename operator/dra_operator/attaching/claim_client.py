@@ -2,7 +2,6 @@
 
 from __future__ import annotations
 
-import hashlib
 from collections.abc import Sequence
 from urllib.parse import quote
 
@@ -10,23 +9,16 @@ import structlog
 
 from dra_core import wire
 from dra_core.claims.temporary_taints import TemporaryTaint, taint_rule
-from dra_core.errors import ApiConflict, ApiError, ApiForbidden, ApiInvalid, ApiNotFound
+from dra_core.errors import ApiConflict, ApiError, ApiNotFound
 from dra_core.model.claims import ClaimReference, DeviceStatus
 from dra_core.model.devices import DeviceId
 from dra_core.wire import reduced
 from dra_operator.attaching.interfaces import ConditionConflict, CurrentClaim
 from dra_operator.process.resources import CLAIMS, RULES, PathResolver, api_version
-from dra_service.kube.client import APPLY, JSON, ApiClient
+from dra_service.kube import conditions
+from dra_service.kube.client import JSON, ApiClient
 
 _log = structlog.get_logger(__name__)
-
-
-def field_manager(device: DeviceId) -> str:
-    """Returns the device's own field manager.
-
-    With a common field manager, applying the conditions of one device would remove the others.
-    """
-    return f"dragoman-binding-{hashlib.sha256('/'.join(device).encode()).hexdigest()[:16]}"
 
 
 class ClaimStatusClient:
@@ -49,18 +41,12 @@ class ClaimStatusClient:
         claim = ClaimReference(current.claim.namespace, current.claim.name, current.claim.uid)
         path, version = self._locate(claim)
         body = wire.device_conditions_patch(claim, current.version, entries, version)
-        query = {"fieldManager": field_manager(device), "force": "false"}
         try:
-            answer = self._api.request("PATCH", f"{path}/status", query, body, content=APPLY)
+            answer = conditions.apply(self._api, path, body, "binding", device)
         except ApiConflict as error:
             # Any other conflict means that the resourceVersion has changed.
             if "Apply failed" in str(error):
                 raise ConditionConflict(str(error)) from error
-            raise
-        except ApiInvalid as error:
-            # The API server answers 422, not 403, if RBAC forbids writing a driver's conditions.
-            if "is forbidden" in str(error).lower() or "forbidden:" in str(error).lower():
-                raise ApiForbidden(str(error)) from error
             raise
         return _parse(answer, version)
 

@@ -20,9 +20,9 @@ from dra_core.errors import InvalidValue
 from dra_core.wire.reduced import CONFIRMED
 from dra_operator.process.interfaces import Mode
 from dra_service.process import settings
+from dra_service.process.settings import choice, flag, number
 
 PROGRAM: Final = "dra-operator"
-_SECONDS: Final = "SECONDS"
 _DAY: Final = 86400.0
 
 
@@ -57,10 +57,6 @@ class Settings:
     config: Path | None
 
 
-#: Keys of the YAML file whose value can be a list.
-_LISTS: Final = ("namespace", "attacher", "attacher-option")
-
-
 def parse(arguments: Sequence[str]) -> Settings | int:
     """Returns an exit status after ``--help`` or ``--version``; raises InvalidValue."""
     result = settings.parsed(_command(), arguments, PROGRAM)
@@ -68,12 +64,8 @@ def parse(arguments: Sequence[str]) -> Settings | int:
 
 
 def _parameters() -> list[click.Parameter]:
-    path = click.Path(path_type=Path)
     return [
-        click.Option(
-            ["--config"], type=path, is_eager=True, callback=_read_file, help="YAML file."
-        ),
-        _choice(
+        choice(
             "--mode",
             [mode.value for mode in (Mode.AUTO, Mode.OBSERVE, Mode.EVICT)],
             "evict: evict pods; observe: only log which pods would be evicted; auto: evict unless "
@@ -84,53 +76,57 @@ def _parameters() -> list[click.Parameter]:
             multiple=True,
             help="Watch pods and claims in this namespace only; can be repeated.  [default: all]",
         ),
-        _number(
-            "--pods-per-second", 20.0, (0.01, 1000.0), "Maximum rate of eviction requests.", None
+        number(
+            "--pods-per-second",
+            20.0,
+            (0.01, 1000.0),
+            "Maximum rate of eviction requests.",
+            "NUMBER",
         ),
-        _number(
+        number(
             "--pool-share",
             0.25,
             (0.0, 1.0),
             "Maximum share of a pool's pods that terminate at a time because of one rule or slice; "
             "at least one pod.",
-            None,
+            "SHARE",
         ),
-        _number(
+        number(
             "--hold-share",
             0.5,
             (0.0, 1.0),
             "Hold a rule that would evict more than this share of all pods that use devices, and "
             f'more than 10, until it has the annotation {CONFIRMED}: "true".',
-            None,
+            "SHARE",
         ),
-        _number(
+        number(
             "--delete-after",
             None,
             (0.0, 1e9),
             "If a pod still cannot be evicted after this time, delete it, ignoring "
             "PodDisruptionBudgets.  [default: never]",
         ),
-        _number(
+        number(
             "--report-pending-after",
             120.0,
             (0.0, _DAY),
             "Write the Event DeviceDriverMissing if a pod has not started after this time and the "
             "driver does not publish its devices. 0: never.",
         ),
-        _number(
+        number(
             "--explain-pending-after",
             0.0,
             (0.0, _DAY),
             "Write the Event DevicesUnavailable, with the reason, if a pod has not been scheduled "
             "after this time because of its devices. 0: never.",
         ),
-        _choice(
+        choice(
             "--empty-effect",
             ("matches-all", "in-tree"),
             "matches-all: a toleration without an effect tolerates NoExecute, as the API reference "
             "says; in-tree: it does not, as in kube-controller-manager.",
         ),
-        _number(
+        number(
             "--resync-interval",
             300.0,
             (1.0, _DAY),
@@ -149,66 +145,29 @@ def _parameters() -> list[click.Parameter]:
             metavar="DRIVER:KEY=VALUE",
             help="An option for the attacher of this driver; can be repeated.",
         ),
-        _number(
+        number(
             "--attach-deadline",
             540.0,
             (1.0, _DAY),
             "Give up on a device that is not attached this long after its allocation. Must be less "
             "than the scheduler's bindingTimeout.",
         ),
-        settings.kubeconfig(),
-        click.Option(
-            ["--http-address"],
-            metavar="HOST:PORT",
-            callback=settings.address,
-            help="Serve /healthz, /readyz and /metrics, e.g. at :8080.  [default: off]",
+        flag(
+            "--leader-election/--no-leader-election",
+            True,
+            "Only the instance that holds the Lease evicts and attaches.",
         ),
-        click.Option(
-            ["--leader-election/--no-leader-election"],
-            default=True,
-            show_default=True,
-            help="Only the instance that holds the Lease evicts and attaches.",
-        ),
-        _text("--lease-namespace", "dragoman-system", "Namespace of the Lease."),
-        _text("--lease-name", "dragoman-operator", "Name of the Lease."),
+        flag("--lease-namespace", "dragoman-system", "Namespace of the Lease."),
+        flag("--lease-name", "dragoman-operator", "Name of the Lease."),
         click.Option(
             ["--identity"],
             help="Name of this instance in the Lease.  [default: host name and a random part]",
         ),
-        _choice("--log-level", ("info", "debug", "warning", "error"), "Minimum level of messages."),
-        _choice("--log-format", ("auto", "json", "text"), "auto: text on a terminal, else JSON."),
     ]
 
 
-def _number(
-    flag: str,
-    default: float | None,
-    limits: tuple[float, float],
-    text: str,
-    metavar: str | None = _SECONDS,
-) -> click.Option:
-    return click.Option(
-        [flag],
-        type=settings.Number(min=limits[0], max=limits[1]),
-        default=default,
-        show_default=default is not None,
-        metavar=metavar,
-        help=text,
-    )
-
-
-def _text(flag: str, default: str, text: str) -> click.Option:
-    return click.Option([flag], default=default, show_default=True, help=text)
-
-
-def _choice(flag: str, values: Sequence[str], text: str) -> click.Option:
-    """The first value is the default."""
-    kind = click.Choice(list(values))
-    return click.Option([flag], type=kind, default=values[0], show_default=True, help=text)
-
-
 def _command() -> click.Command:
-    command = click.Command(
+    return click.Command(
         name=PROGRAM,
         params=_parameters(),
         callback=_settings,
@@ -216,9 +175,7 @@ def _command() -> click.Command:
         epilog="Every flag can also be an environment variable (DRA_OPERATOR_POOL_SHARE) or a key "
         "in the YAML file of --config (pool-share: 0.1). Flags take precedence over the "
         "environment, which takes precedence over the file.",
-        context_settings=settings.context_settings("DRA_OPERATOR"),
     )
-    return settings.with_version(command, PROGRAM)
 
 
 def _settings(**values: Any) -> Settings:
@@ -251,26 +208,3 @@ def _attacher_option(text: str) -> tuple[str, str, str]:
     if not (driver and colon and key and equals):
         raise InvalidValue(f"--attacher-option {text!r} must be DRIVER:KEY=VALUE")
     return driver, key, value
-
-
-def _read_file(
-    ctx: click.Context,
-    parameter: click.Parameter,  # noqa: ARG001 - click's signature
-    path: Path | None,
-) -> Path | None:
-    if path is None:
-        return None
-    data = settings.read_file(path)
-    if not isinstance(data, dict):
-        raise InvalidValue(f"settings file {path} must be a YAML mapping")
-    known = {_key(p): p for p in ctx.command.params if p.name not in ("config", "version")}
-    settings.check_known(path, data, known)
-    for key, value in data.items():
-        if not isinstance(value, str | int | float | bool | None) and key not in _LISTS:
-            raise InvalidValue(f"settings file {path}: {key} must be a single value, not {value!r}")
-    ctx.default_map = {known[key].name: value for key, value in data.items()}
-    return path
-
-
-def _key(parameter: click.Parameter) -> str:
-    return parameter.opts[0].removeprefix("--")

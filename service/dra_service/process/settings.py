@@ -6,7 +6,7 @@ An invalid setting raises InvalidValue with a message of one line.
 from __future__ import annotations
 
 import math
-from collections.abc import Collection, Sequence
+from collections.abc import Sequence
 from pathlib import Path
 from typing import Any, Final
 
@@ -16,9 +16,10 @@ import yaml
 from dra_core.errors import InvalidValue
 
 _MAX_FILE: Final = 2**20
+PATH: Final = click.Path(path_type=Path)
 
 
-class Number(click.FloatRange):
+class _Number(click.FloatRange):
     """Rejects ``nan`` and ``inf``, which click accepts."""
 
     def convert(
@@ -30,51 +31,59 @@ class Number(click.FloatRange):
         return number
 
 
-def kubeconfig() -> click.Option:
-    return click.Option(
-        ["--kubeconfig"],
-        type=click.Path(path_type=Path),
-        help="Credentials.  [default: $KUBECONFIG, the pod's service account, ~/.kube/config]",
-    )
+def flag(name: str, default: object, text: str, **more: Any) -> click.Option:
+    return click.Option([name], default=default, show_default=True, help=text, **more)
 
 
-def context_settings(environment: str) -> dict[str, Any]:
-    """Returns the settings of a ``click`` command.
-
-    ``environment`` is the prefix of the environment variables that the command reads.
-    """
-    return {
-        "auto_envvar_prefix": environment,
-        "help_option_names": ["-h", "--help"],
-        "max_content_width": 100,
-    }
+def number(
+    name: str, default: float | None, limits: tuple[float, float], text: str, unit: str = "SECONDS"
+) -> click.Option:
+    return flag(name, default, text, type=_Number(*limits), metavar=unit)
 
 
-def with_version(command: click.Command, program: str) -> click.Command:
-    """Add ``--version``, and make sure that no environment variable can set it."""
-    command = click.version_option(package_name="dragoman", prog_name=program)(command)
-    for parameter in command.params:
-        if parameter.name == "version":
-            parameter.allow_from_autoenv = False  # type: ignore[attr-defined]
-    return command
+def choice(name: str, values: Sequence[str], text: str) -> click.Option:
+    """The first value is the default."""
+    return flag(name, values[0], text, type=click.Choice(values))
+
+
+def _common_flags() -> list[click.Parameter]:
+    credentials = "Credentials.  [default: $KUBECONFIG, the pod's service account, ~/.kube/config]"
+    probes = "Serve /healthz, /readyz and /metrics, e.g. at :8080.  [default: off]"
+    return [
+        flag(
+            "--config", None, "YAML file with settings.", type=PATH, is_eager=True, callback=_load
+        ),
+        flag("--kubeconfig", None, credentials, type=PATH),
+        flag("--http-address", None, probes, metavar="HOST:PORT", callback=_address),
+        choice("--log-level", ("info", "debug", "warning", "error"), "Minimum level of messages."),
+        choice("--log-format", ("auto", "json", "text"), "auto: text on a terminal, else JSON."),
+    ]
 
 
 def parsed(command: click.Command, arguments: Sequence[str], program: str) -> Any:
-    """Run the command; returns its result, or the exit status after ``--help`` or ``--version``."""
+    """Add the flags that all programs have, and run the command.
+
+    Returns its result, or the exit status after ``--help`` or ``--version``.
+    """
+    command.params += _common_flags()
+    click.version_option(package_name="dragoman", prog_name=program, allow_from_autoenv=False)(
+        command
+    )
     try:
-        return command.main(list(arguments), prog_name=program, standalone_mode=False)
+        return command.main(
+            list(arguments),
+            prog_name=program,
+            standalone_mode=False,
+            auto_envvar_prefix=program,
+            help_option_names=["-h", "--help"],
+            max_content_width=100,
+        )
     except click.UsageError as error:
         hint = f"(see {program} --help)"
         raise InvalidValue(f"{error.format_message().rstrip('.')} {hint}") from error
-    except click.ClickException as error:
-        raise InvalidValue(error.format_message()) from error
 
 
-def address(
-    ctx: click.Context,  # noqa: ARG001 - click's shape
-    parameter: click.Parameter,  # noqa: ARG001 - click's shape
-    value: str | None,
-) -> tuple[str, int] | None:
+def _address(_: click.Context, __: click.Parameter, value: str | None) -> tuple[str, int] | None:
     if not value:
         return None
     host, colon, port = value.rpartition(":")
@@ -87,7 +96,7 @@ def address(
     return host, int(port)
 
 
-def read_file(path: Path) -> Any:
+def _read_file(path: Path) -> Any:
     """Raises InvalidValue if the file cannot be read, is too large, or is not valid YAML."""
     try:
         with path.open("rb") as file:
@@ -102,10 +111,32 @@ def read_file(path: Path) -> Any:
         raise InvalidValue(f"settings file {path} is not valid YAML: {reason}") from error
 
 
-def check_known(path: Path, given: Collection[Any], known: Collection[str]) -> None:
-    unknown = sorted(str(key) for key in given if key not in known)
-    if unknown:
-        raise InvalidValue(
-            f"settings file {path}: unknown setting {unknown[0]!r}; "
-            f"use one of: {', '.join(sorted(known))}"
-        )
+def _load(context: click.Context, _: click.Parameter, path: Path | None) -> Path | None:
+    """Use a file for the defaults. In place of ``--option`` it has ``options``: ``context.obj``."""
+    data = _read_file(path) if path else {}
+    if not isinstance(data, dict):
+        raise InvalidValue(f"settings file {path} must be a YAML mapping")
+    known = {p.opts[0].removeprefix("--"): p for p in context.command.params if not p.is_eager}
+    known = {"options" if key == "option" else key: p for key, p in known.items()}
+    context.default_map, context.obj = {}, {}
+    for key, value in data.items():
+        if key not in known:
+            names = ", ".join(sorted(known))
+            raise InvalidValue(
+                f"settings file {path}: unknown setting {key!r}; use one of: {names}"
+            )
+        if value is None:
+            continue
+        if key == "options":
+            if not isinstance(value, dict):
+                raise InvalidValue(f"settings file {path}: 'options' must be a YAML mapping")
+            context.obj = {str(name): str(item) for name, item in value.items()}
+        elif known[key].multiple:
+            context.default_map[str(known[key].name)] = (
+                value if isinstance(value, list) else [value]
+            )
+        elif isinstance(value, str | int | float):
+            context.default_map[str(known[key].name)] = str(value)
+        else:
+            raise InvalidValue(f"settings file {path}: {key} must be a single value, not {value!r}")
+    return path

@@ -99,7 +99,9 @@ def _libraries(environment: Environment) -> Iterator[tuple[Overload, ...]]:
         yield lists.KUBERNETES
     for module in (authorization, optionals, quantities, strings, sets, addresses, named_formats):
         yield module.OVERLOADS
-    yield from (two_variable.OVERLOADS, versions.OVERLOADS, lists.LANGUAGE)
+    yield from (two_variable.OVERLOADS, versions.OVERLOADS)
+    if environment.stored or environment.version > (1, 34):
+        yield lists.LANGUAGE
     if moved:
         yield lists.KUBERNETES
     includes = (*lists.INCLUDES, *lists.INCLUDES_1_36)

@@ -82,7 +82,7 @@ class Environment:
 
         Kubernetes 1.36 has its own overload, which searches only the first 48 items of a list.
         """
-        if not self.stored and not self.list_attributes:
+        if self.version < (1, 36) or not (self.stored or self.list_attributes):
             return ""
         return "list_includes_dyn_dyn" if self.version >= (1, 37) else "dra_includes_dyn_dyn"
 

@@ -1,0 +1,25 @@
+"""Writes conditions of devices into the status of a ResourceClaim, by server-side apply."""
+
+from __future__ import annotations
+
+import hashlib
+from collections.abc import Sequence
+
+from dra_core.errors import ApiForbidden, ApiInvalid
+from dra_service.kube.client import APPLY, JSON, ApiClient
+
+
+def apply(api: ApiClient, path: str, patch: JSON, program: str, owner: Sequence[str]) -> JSON:
+    """Each ``owner`` is a field manager: with a common one, a patch would remove all others.
+
+    Raises ApiConflict if the claim has changed, or if another field manager has the condition.
+    """
+    digest = hashlib.sha256("/".join(owner).encode()).hexdigest()[:16]
+    query = {"fieldManager": f"dragoman-{program}-{digest}", "force": "false"}
+    try:
+        return api.request("PATCH", f"{path}/status", query, patch, content=APPLY)
+    except ApiInvalid as error:
+        # The API server answers 422, not 403, if RBAC forbids writing a driver's conditions.
+        if "is forbidden" in str(error).lower() or "forbidden:" in str(error).lower():
+            raise ApiForbidden(str(error)) from error
+        raise
