@@ -14,6 +14,8 @@ import sys
 import tempfile
 import time
 from collections.abc import Iterator
+from functools import partial
+from itertools import takewhile
 from pathlib import Path
 from typing import Any
 
@@ -35,6 +37,19 @@ COMMANDS = {
     "dra devices --html map.html": 0,
     "dra doctor": 0,
 }
+USE_PAGE = """(async () => {
+  const drawn = () => new Promise((done) => requestAnimationFrame(() => setTimeout(done)));
+  while (document.readyState !== "complete") await drawn();
+  await drawn();
+  const opened = performance.now(), input = document.querySelector("input"), times = [];
+  for (input.value of ["train-4242", "", "used", "node-1"]) {
+    const begun = performance.now();
+    input.dispatchEvent(new Event("input"));
+    await drawn();
+    times.push(performance.now() - begun);
+  }
+  return [opened, Math.max(...times)];
+})()"""
 
 
 def device(index: int) -> Any:
@@ -102,6 +117,34 @@ def measure(command: str, status: int, folder: Path) -> tuple[float, float]:
     return time.monotonic() - begun, os.times().children_user - busy
 
 
+def measure_page(page: Path) -> list[float]:
+    """Returns the seconds until chromium has drawn the page, and the slowest of some searches."""
+    flags = ["--headless", "--no-sandbox", "--disable-background-networking", "--disable-gpu"]
+    flags += [f"--user-data-dir={page.parent}", "--window-size=1920,1080", "about:blank"]
+    command = ["sh", "-c", 'exec chromium --remote-debugging-pipe "$@" 3<&0 4>&1 >/dev/null 2>&1']
+    pipe = subprocess.PIPE
+    with subprocess.Popen([*command, "sh", *flags], stdin=pipe, stdout=pipe, bufsize=0) as browser:
+        session: dict[str, str] = {}
+
+        def call(method: str, **params: Any) -> Any:
+            assert browser.stdin
+            assert browser.stdout
+            request = {"id": 1, "method": method, "params": params, **session}
+            browser.stdin.write(json.dumps(request).encode() + b"\0")
+            received = iter(partial(browser.stdout.read, 1), b"")
+            while "id" not in (answer := json.loads(b"".join(takewhile(any, received)))):
+                pass
+            return answer["result"]
+
+        target = call("Target.createTarget", url="about:blank")
+        session |= call("Target.attachToTarget", flatten=True, **target)
+        time.sleep(3)  # the start of the browser does not count
+        call("Page.navigate", url=page.as_uri())
+        found = call("Runtime.evaluate", expression=USE_PAGE, awaitPromise=True, returnByValue=True)
+        call("Browser.close")
+    return [milliseconds / 1000 for milliseconds in found["result"]["value"]]
+
+
 def main() -> int:
     rows, late = [], False
     with tempfile.TemporaryDirectory() as name:
@@ -112,6 +155,10 @@ def main() -> int:
             took, busy = min(measure(command, status, folder) for _ in range(3))
             late |= took > MOST
             rows.append([command, f"{took:.1f} s", f"{busy:.1f} s", f"at most {MOST:.0f} s"])
+        times = min(measure_page(folder / "map.html") for _ in range(3))
+        for text, took in zip(("the page opens", "it answers a search"), times, strict=True):
+            late |= took > 1
+            rows.append([text, f"{took:.2f} s", "", "at most 1 s"])
     load = os.getloadavg()[0]
     title = f"{os.cpu_count()} CPUs, load average {load:.1f}, Python {platform.python_version()}"
     table(title, ["", "answer after", "processor time", "asked for"], rows)
