@@ -11,6 +11,7 @@ import json
 import os
 import random
 import secrets
+import time
 from collections.abc import Iterator
 from contextlib import closing
 from typing import Final
@@ -70,6 +71,18 @@ def test_random_requests_get_the_same_answers(servers: Servers, name: str) -> No
         return
     found = compared(Pair(real, ours, resources(minor)[name]), resources(minor)[name], COUNT)
     assert not found, f"DRAGOMAN_SEED={SEED}: {len(found)} of {COUNT}\n" + "\n".join(found[:5])
+
+
+def test_an_apply_that_changes_nothing_is_not_written_a_second_later(servers: Servers) -> None:
+    minor, real, ours = servers
+    nodes = resources(minor)["nodes"]
+    node = {"apiVersion": "v1", "kind": "Node", "metadata": {"name": "one", "finalizers": []}}
+    node["spec"] = {"unschedulable": True}
+    request = Request("PATCH", f"{nodes.path}/one", {"fieldManager": "a"}, node, "apply")
+    pair = Pair(real, ours, nodes)
+    assert pair.send(request) == {}
+    time.sleep(1)
+    assert pair.send(request) == {}
 
 
 def test_a_wrong_implementation_is_found(servers: Servers, monkeypatch: pytest.MonkeyPatch) -> None:

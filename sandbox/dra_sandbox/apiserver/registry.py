@@ -30,6 +30,8 @@ _ADMIN_LABEL: Final = "resource.kubernetes.io/admin-access"
 _SUFFIX: Final = "bcdfghjklmnpqrstvwxz2456789"
 _NAME_ATTEMPTS: Final = 8
 #: Metadata of a new object that only the server sets.
+#: An update without these fields keeps their values, but their field managers lose them.
+_DELETION_FIELDS: Final = frozenset({"deletionTimestamp", "deletionGracePeriodSeconds"})
 _SYSTEM_FIELDS: Final = (
     "creationTimestamp", "deletionGracePeriodSeconds", "deletionTimestamp", "selfLink", "uid",
 )  # fmt: skip
@@ -127,8 +129,11 @@ class Registry:
         old = {**kind, **record.decode()}
         new = self.normalize(target, {**change({**kind, **record.decode()}), **kind}, options)
         self._check_identity(target, new, old, options)
+        omitted = (old["metadata"].keys() - new["metadata"].keys()) & _DELETION_FIELDS
         kinds.prepare_update(resource, target.subresource, new, old)
+        kept = {name: new["metadata"].pop(name) for name in omitted}
         new = self._with_managed_fields(target, new, old, options)
+        new["metadata"] |= kept
         if resource.group_resource == PODS and not target.subresource:
             pods.admit(self.store, new, old)
         new = self._validated(target, new, old)

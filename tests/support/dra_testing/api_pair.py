@@ -223,6 +223,17 @@ def _allocated(time: str) -> Request:
 
 ALLOWED: Final = (
     Allowed(
+        "Outside of resource.k8s.io the sandbox checks types and metadata, but few values. Random "
+        "requests therefore have no other mistakes.",
+        requests=(
+            Request(
+                "POST",
+                "/api/v1/namespaces/default/events",
+                body={"metadata": {"name": "one"}, "involvedObject": {"namespace": "other"}},
+            ),
+        ),
+    ),
+    Allowed(
         "A real server compares fractions of a second that it does not store: a new "
         "effect with the old time and such a fraction keeps that time. Here it gets a new one.",
         requests=(

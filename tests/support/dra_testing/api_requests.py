@@ -252,11 +252,14 @@ class Requests:
         validation = self._rng.choice(["Ignore", "Warn", "Strict"])
         match self._rng.choice(["unknown", "unknown", "type", "type", "metadata", "kind"]):
             case "unknown":
-                self._rng.choice(_objects(body))["unknown"] = 1
+                # In the limits of a container it would be an invalid value instead.
+                self._rng.choice([p for p in _objects(body) if "cpu" not in p])["unknown"] = 1
             case "type":
                 place = self._rng.choice([part for part in _objects(body) if part])
-                value = self._rng.choice(["text", 7, True, ["text"], {"a": 1}])
-                place[self._rng.choice(list(place))] = value
+                key, values = self._rng.choice(list(place)), ["text", 7, True, ["text"], {"a": 1}]
+                place[key] = self._rng.choice(
+                    [v for v in values if type(v) is not type(place[key])]
+                )
             case "metadata":
                 metadata |= self._rng.choice(_WRONG_METADATA[2 * (request.method == "POST") :])
             case "kind":

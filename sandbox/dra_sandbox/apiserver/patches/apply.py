@@ -88,7 +88,15 @@ def apply(
         new = _owned_by(types.canonical(gvk, new), managers)
     except WrongType as error:
         raise Unmergeable(str(error)) from error
-    return _with_last_applied(new, config) if name == "kubectl" else new
+    new = _with_last_applied(new, config) if name == "kubectl" else new
+    # Like kube-apiserver, write nothing if only the times in managedFields would change.
+    if live and _untimed(types.stored(gvk, new)) == _untimed(live):
+        return live
+    return new
+
+
+def _untimed(obj: JSON) -> tuple[JSON, list[JSON]]:
+    return _bare(obj), [e | {"time": None} for e in obj["metadata"].get("managedFields", ())]
 
 
 class _Request:
