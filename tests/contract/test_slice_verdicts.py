@@ -125,7 +125,7 @@ def compared(ours: Ours, verdict: Verdict) -> str:
 
 def _undated(stored: JSON, ours: JSON) -> JSON:
     """Without times of taints that the server set."""
-    result = copy.deepcopy(stored)
+    result = {key: copy.deepcopy(value) for key, value in stored.items() if value is not None}
     for device, mine in zip(result.get("devices", []), ours.get("devices", []), strict=False):
         for taint, own in zip(device.get("taints", []), mine.get("taints", []), strict=False):
             if "timeAdded" not in own:
@@ -206,7 +206,9 @@ def test_differences_would_be_noticed(api: ApiServer) -> None:
     """Negative control: with another server's rules the same comparison finds differences."""
     here = api.server
     others = {
-        "other version": Server(36 if here.minor == 37 else 37),
+        "other version": Server(
+            36 if here.minor == 37 else 37, dict.fromkeys(["DRAListTypeAttributes"] * OLDER, True)
+        ),
         "other gates": Server(
             here.minor,
             {} if here.gates else dict.fromkeys(("DRAListTypeAttributes", PARTITIONS), True),

@@ -12,7 +12,7 @@ from typing import Any, Final
 from dra_core.schema import types
 from dra_core.schema.servers import Server
 from dra_core.schema.shapes import JSON, Shape
-from dra_core.validation import declared, gates, metadata, requests
+from dra_core.validation import declared, gates, metadata, requests, version_134
 from dra_core.validation.problems import Path, Problem, Problems, forbidden, invalid, unique
 
 CLAIM: Final = "ResourceClaim"
@@ -49,6 +49,7 @@ def validate_update(new: Object, old: Object, server: Server) -> list[Problem]:
             *metadata.created_metadata(meta, server),
             *metadata.updated_metadata(meta, gates.metadata_of(old), server),
             *immutable(Path("spec"), types.RESOURCE_CLAIM_SPEC, spec, old.get("spec"), server),
+            *(_spec(spec, None, Path("spec"), server) if version_134.applies(server) else ()),
         ]
     )
 

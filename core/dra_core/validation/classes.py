@@ -8,7 +8,7 @@ from typing import Any, Final
 from dra_core import formats
 from dra_core.schema import types
 from dra_core.schema.servers import Server
-from dra_core.validation import configurations, gates, metadata
+from dra_core.validation import configurations, gates, metadata, version_134
 from dra_core.validation.problems import Path, Problem, Problems, check_items, invalid, unique
 
 KIND: Final = "DeviceClass"
@@ -55,7 +55,7 @@ def validate_update(new: Object, old: Object, server: Server) -> list[Problem]:
 def _metadata(meta: Object, server: Server) -> list[Problem]:
     """The server reports an invalid ``generateName`` of a DeviceClass at ``metadata.name`` only."""
     found = metadata.created_metadata(dict(meta), server)
-    return [p for p in found if p.field != "metadata.generateName"]
+    return [p for p in found if p.field != "metadata.generateName" or version_134.applies(server)]
 
 
 def _spec(

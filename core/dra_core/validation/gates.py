@@ -15,6 +15,9 @@ from dra_core.schema.shapes import JSON, ListOf, MapOf, Presence, Shape, Struct
 from dra_core.validation.decoding import Reader
 from dra_core.validation.problems import Path, Problem
 
+#: Fields that a version stores although their gate is off.
+_NEVER_DROPPED: Final = {34: ("distinctAttribute", "tolerations")}
+
 #: Driver, pool, device and shareID.
 DeviceKey = tuple[str, str, str, str]
 
@@ -85,7 +88,11 @@ def drop_gated_fields(kind: str, new: JSON, old: JSON, server: Server, part: str
     shape = types.KINDS[kind]
     disabled = frozenset(g for g in _GATES[kind] if not server.has(g))
     if disabled:
-        _drop(shape.fields[part].shape, new[part], disabled - _used(shape, old))
+        kept = _NEVER_DROPPED.get(server.minor, ())
+        disabled -= _used(shape, old)
+        _drop(shape.fields[part].shape, new[part], disabled, kept)
+        if server.minor == 34 and "DRADeviceBindingConditions" in disabled:
+            new[part].get("allocation", {}).pop("allocationTimestamp", None)
 
 
 def device_key(device: Mapping[str, Any]) -> DeviceKey:
@@ -145,16 +152,16 @@ def _used(shape: Shape, value: Any) -> frozenset[str]:
     return frozenset(found)
 
 
-def _drop(shape: Shape, value: Any, disabled: frozenset[str]) -> None:
+def _drop(shape: Shape, value: Any, disabled: frozenset[str], kept: tuple[str, ...]) -> None:
     if isinstance(shape, ListOf | MapOf):
         for item in _items(value):
-            _drop(shape.item, item, disabled)
+            _drop(shape.item, item, disabled, kept)
     elif isinstance(shape, Struct):
         for name, field in shape.fields.items():
-            if field.gate in disabled:
+            if field.gate in disabled and name not in kept:
                 value.pop(name, None)
             elif name in value:
-                _drop(field.shape, value[name], disabled)
+                _drop(field.shape, value[name], disabled, kept)
 
 
 def _items(value: Any) -> Iterable[Any]:

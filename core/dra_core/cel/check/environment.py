@@ -51,11 +51,11 @@ class Environment:
         """Returns the environment in which an API server checks an expression.
 
         Returns None if the API server does not check it. When a DeviceClass is updated,
-        Kubernetes 1.37 checks only the changed selectors.
+        Kubernetes 1.37 checks only the changed selectors, and 1.34 checks all as new ones.
         """
         if unchanged and minor >= 37:
             return None
-        return cls((1, minor), unchanged, consumable_capacity, list_attributes)
+        return cls((1, minor), unchanged and minor > 34, consumable_capacity, list_attributes)
 
     @property
     def attribute_type(self) -> Type:
