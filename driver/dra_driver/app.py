@@ -77,7 +77,7 @@ def main(
         logs.configure(settings.log_level, cast("logs.LogFormat", settings.log_format))
         return run(settings, Lifetime(settings, known, given, control))
 
-    return program.main(config.PROGRAM, start)
+    return program.main(config.PROGRAM, start, reloads=True)
 
 
 def run(settings: Settings, lifetime: Lifetime) -> int:

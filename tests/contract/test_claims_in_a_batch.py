@@ -435,7 +435,7 @@ def test_130_calls_that_hang_leave_the_driver_alive(
     with concurrent.futures.ThreadPoolExecutor(130) as callers:
         calls = [callers.submit(vendor.kubelet().prepare, slow, timeout=45.0) for _ in range(130)]
         try:
-            wait_for("calls above the limit end", lambda: sum(c.done() for c in calls) == 18)
+            wait_for("calls above the limit end", lambda: sum(c.done() for c in calls) == 18, 35.0)
             assert driver.get("/healthz")[0] == 200
         finally:
             open_gate(gate)

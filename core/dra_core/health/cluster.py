@@ -60,7 +60,7 @@ def examine_api(server: ApiFacts) -> Iterator[Finding]:
         yield Finding(Code.API_VERSION, "API server", text)
     defaults = GATES.get(server.minor, {})
     for gate, on in (server.gates or {}).items():
-        if not on and defaults.get(gate):
+        if not on and defaults.get(gate) and gate in (*gated_fields(), "DRADeviceTaintRules"):
             fields = ", ".join(dropped_fields(server).get(gate, ())) or "nothing else"
             text = f"feature gate {gate} is off, though its default is on; dropped are: {fields}"
             yield Finding(Code.GATE_OFF, "API server", text)

@@ -11,6 +11,8 @@ from dra_core.model.claims import Claim, ClaimTemplate
 from dra_core.wire import AnyObject
 
 _FIELDS: Final = {Claim: "resourceClaimName", ClaimTemplate: "resourceClaimTemplateName"}
+#: Comparing each missing name with all claims of a large namespace would take minutes.
+_COMPARED_MAX: Final = 100
 
 
 class References:
@@ -60,4 +62,6 @@ def _used_requests(spec: Mapping[str, Any]) -> Iterator[tuple[str, str, str]]:
 
 
 def _hint(name: str, known: Collection[str]) -> str:
+    if len(known) > _COMPARED_MAX:
+        return ""
     return "".join(f"; did you mean {n!r}?" for n in difflib.get_close_matches(name, known, 1))

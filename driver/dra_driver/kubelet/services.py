@@ -33,8 +33,8 @@ VERSIONS: Final = ("v1.DRAPlugin", "v1beta1.DRAPlugin")
 #: are reserved for sending the answer.
 _DEADLINE, _MARGIN = 45.0, 1.0
 #: Threads for calls of DRAPlugin, and how many may wait for long: one for each pod of a node (110
-#: by default). Further calls get a short time in seconds, so that the liveness probe is answered.
-THREADS, _WAITING, _SHORT = 128, 112, 0.25
+#: by default). Further calls wait only some seconds, so that the liveness probe gets a thread.
+THREADS, _WAITING, _SHORT = 128, 112, 5.0
 
 
 class Registration(pluginregistration_v1_pb2_grpc.RegistrationServicer):
@@ -106,7 +106,7 @@ class DraPlugin:
     @contextlib.contextmanager
     def _timeout(self, context: grpc.ServicerContext) -> Iterator[float]:
         if not self._waiting.acquire(blocking=False):
-            yield _SHORT
+            yield min(_SHORT, _time_left(context))
             return
         try:
             yield _time_left(context)

@@ -56,7 +56,9 @@ class TimeLimitedAttacher:
                 future.set_exception(error)
 
         with self._lock:
-            if key in self._running or len(self._running) >= _CALLS_MAX:
+            if len(self._running) >= _CALLS_MAX:
+                raise RetryLater(f"{_CALLS_MAX} calls of the attacher hang; restart the operator")
+            if key in self._running:
                 raise RetryLater("an earlier call of the attacher has not returned")
             threads.start("attacher", run)
             self._running.add(key)

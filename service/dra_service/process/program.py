@@ -60,10 +60,10 @@ class Control:
         finally:
             self._interruptible = False
 
-    def handle_signals(self) -> None:
+    def handle_signals(self, *, reloads: bool) -> None:
         # Wakes the main thread even if another thread receives the signal.
         signal.set_wakeup_fd(self._writer, warn_on_full_buffer=False)
-        for number in (signal.SIGTERM, signal.SIGINT, signal.SIGHUP):
+        for number in (signal.SIGTERM, signal.SIGINT, *([signal.SIGHUP] if reloads else [])):
             signal.signal(number, self._handle)
 
     def _handle(self, number: int, _: object) -> None:
@@ -75,10 +75,10 @@ class Control:
             raise SystemExit(0)
 
 
-def main(name: str, run: Callable[[Control], int]) -> int:
+def main(name: str, run: Callable[[Control], int], *, reloads: bool = False) -> int:
     """Returns the exit status: that of ``run``, 2 for unusable settings, 1 for other errors."""
     control = Control()
-    control.handle_signals()
+    control.handle_signals(reloads=reloads)
     try:
         status = run(control)
     except (InvalidValue, StorageError) as error:
