@@ -132,7 +132,7 @@ def measure_page(page: Path) -> list[float]:
             request = {"id": 1, "method": method, "params": params, **session}
             browser.stdin.write(json.dumps(request).encode() + b"\0")
             received = iter(partial(browser.stdout.read, 1), b"")
-            while "id" not in (answer := json.loads(b"".join(takewhile(any, received)))):
+            while "id" not in (answer := json.loads(b"".join(takewhile(b"\0".__ne__, received)))):
                 pass
             return answer["result"]
 

@@ -2,6 +2,7 @@
 
 from __future__ import annotations
 
+import gc
 import sys
 
 
@@ -17,6 +18,8 @@ def main() -> int:
             "pip install 'dragoman[cli]'\n"
         )
         return 2
+    finally:
+        gc.freeze()  # or Python searches all objects of a large cluster before it exits
 
 
 if __name__ == "__main__":

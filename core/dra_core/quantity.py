@@ -29,7 +29,7 @@ import enum
 import math
 import re
 from dataclasses import dataclass
-from functools import total_ordering
+from functools import lru_cache, total_ordering
 from typing import Final
 
 from dra_core.errors import InvalidQuantity, shorten
@@ -77,6 +77,7 @@ class Quantity:
     written: str = ""
 
     @classmethod
+    @lru_cache(maxsize=256)  # most devices of a driver have the same capacities
     def parse(cls, text: str) -> Quantity:
         """Parses text like ``'80Gi'``, ``'100m'``, ``'1.5'`` or ``'12e6'``.
 
@@ -137,7 +138,7 @@ class Quantity:
         return cls(_bounded(number), -3, form, fast=_is_int64(number))
 
     def __str__(self) -> str:
-        return self.written or _canonical(self)
+        return self.written or _text(self.unscaled, self.exponent, self.format, fast=self.fast)
 
     def compare(self, other: Quantity) -> int:
         if self.exponent == other.exponent:
@@ -316,6 +317,12 @@ def _long(match: re.Match[str], power: int, form: Format) -> Quantity:
 
 
 # -- writing --
+
+
+@lru_cache(maxsize=256)
+def _text(unscaled: int, exponent: int, form: Format, *, fast: bool) -> str:
+    """Cached by the fields, because equal quantities can have different texts."""
+    return _canonical(Quantity(unscaled, exponent, form, fast))
 
 
 def _canonical(quantity: Quantity) -> str:

@@ -139,7 +139,9 @@ def largest(capacity: Capacity) -> Quantity:
 def _possible(capacity: Capacity, consumed: int) -> Quantity:
     """The largest amount that is left and that the policy does not round up; 0 if there is none."""
     left = of_nanos(max(capacity.value.nanos - consumed, 0), capacity.value)
-    policy = capacity.request_policy or RequestPolicy()
+    policy = capacity.request_policy
+    if policy is None:
+        return left
     if policy.valid_values:
         return max((v for v in policy.valid_values if not left < v), default=_NONE)
     if policy.valid_range is None:

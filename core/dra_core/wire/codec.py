@@ -154,11 +154,11 @@ class Record(Generic[T]):
         }
         for field in self.fields:
             raw = data.get(field.json_name)
-            place = f"{where}.{field.json_name}" if where else field.json_name
-            if raw is not None:
+            if raw is not None or field.required:
+                place = f"{where}.{field.json_name}" if where else field.json_name
+                if raw is None:
+                    raise InvalidObject(f"{place} is missing")
                 values[field.name] = field.codec.read(raw, place)
-            elif field.required:
-                raise InvalidObject(f"{place} is missing")
         return self.model(**values)
 
     def write(self, value: T) -> JSON:
