@@ -72,7 +72,8 @@ def drop_disabled(
     else:
         if "status" in new:
             new = {**new, "status": before.get("status", {})}
-        drop_gated_fields(kind, new, {"spec": before.get("spec", {})}, server)
+        used = before if server.minor == 34 else {"spec": before.get("spec", {})}
+        drop_gated_fields(kind, new, used, server)
     if kind == "ResourceClaim" and subresource == "status":
         _drop_deallocated(new["status"], before.get("status", {}))
     if kind == "DeviceTaintRule" and old is not None and not subresource:
@@ -90,6 +91,9 @@ def drop_gated_fields(kind: str, new: JSON, old: JSON, server: Server, part: str
     if disabled:
         kept = _NEVER_DROPPED.get(server.minor, ())
         disabled -= _used(shape, old)
+        stored = "allocationTimestamp" in old.get("status", {}).get("allocation", {})
+        if server.minor == 34 and stored:
+            disabled -= {"DRADeviceBindingConditions"}
         _drop(shape.fields[part].shape, new[part], disabled, kept)
         if server.minor == 34 and "DRADeviceBindingConditions" in disabled:
             new[part].get("allocation", {}).pop("allocationTimestamp", None)
