@@ -89,7 +89,7 @@ soak: venv  ## Long runs: NAME=mutants|publish|verdicts|older|values|cel|operato
 	  verdicts) DRAGOMAN_SOAK=2000 $(PY) -m pytest -q tests/contract/test_slice_verdicts.py tests/contract/test_claim_verdicts.py ;; \
 	  older) DRAGOMAN_OLDER=1 DRAGOMAN_SOAK=1000 $(PY) -m pytest -q --timeout=3000 $(foreach kind,slice claim cel,tests/contract/test_$(kind)_verdicts.py) -k "not of_137" ;; \
 	  publish) DRAGOMAN_SOAK=500 $(PY) -m pytest -q -s --timeout=3000 tests/contract/test_publisher_faults.py -k "random or killed" ;; \
-	  sandbox) DRAGOMAN_SOAK=2000 $(PY) -m pytest -q -n 6 --dist=load --timeout=3000 tests/contract/test_sandbox_answers.py ;; \
+	  sandbox) DRAGOMAN_SOAK=2000 $(PY) -m pytest -q -n 6 --timeout=3000 tests/contract/test_sandbox_answers.py ;; \
 	  binding) DRAGOMAN_SOAK=2000 $(PY) -m pytest -q --timeout=3000 tests/unit/test_operator_attaching_machine.py ;; \
 	  maintenance) DRAGOMAN_SOAK=2000 $(PY) -m pytest -q --timeout=3000 tests/unit/test_operator_maintenance_machine.py ;; \
 	  allocation) DRAGOMAN_SOAK=10000 $(PY) -m pytest -q --timeout=3000 tests/contract/test_allocation_verdicts.py ;; \

@@ -130,6 +130,8 @@ class Server:
             self.pods[pod.uid] = replace(pod, deleting=True)
             if pod.claims[0].name not in self.tainted("NoSchedule"):
                 self.violations.append(f"{pod} was evicted from a device without a taint")
+            if self.maintenance and pod.uid not in self.maintenance.status.get("evicting", ()):
+                self.violations.append(f"a new leader would not know that {pod} was evicted")
             if sum(other.deleting for other in self.pods.values()) > self.limit:
                 self.violations.append(f"more than {self.limit} pods terminate")
 

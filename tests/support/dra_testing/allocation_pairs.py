@@ -186,6 +186,8 @@ def _policy(pair: Pair) -> None:
             policy["validRange"] = {"min": "1", "max": rng.choice(("4", "8"))}
         case 2:
             policy["validRange"] = {"min": "1", "max": "7", "step": rng.choice("1236")}
+            if rng.random() < 0.5:  # as by default; steps are then computed in whole numbers
+                pair.off.add("DRAFractionalCapacityRange")
         case 3:
             step = rng.choice(("500m", "1"))
             policy = {

@@ -125,7 +125,7 @@ def pytest_xdist_make_scheduler(config: pytest.Config, log: Any) -> object:
 
     class ByFile(LoadScopeScheduling):  # type: ignore[misc]
         def _split_scope(self, nodeid: str) -> str:
-            file = nodeid.partition("::")[0]
+            file = nodeid if "DRAGOMAN_SOAK" in os.environ else nodeid.partition("::")[0]
             return "node" if file.startswith("tests/e2e/") else file
 
     return ByFile(config, log)
