@@ -71,7 +71,8 @@ def main(arguments: Sequence[str] | None = None) -> int:
     """
 
     def start(control: program.Control) -> int:
-        settings = config.parse(list(sys.argv[1:] if arguments is None else arguments))
+        with control.interruptible():
+            settings = config.parse(list(sys.argv[1:] if arguments is None else arguments))
         if not isinstance(settings, Settings):
             return settings
         logs.configure(settings.log_level, cast("logs.LogFormat", settings.log_format))

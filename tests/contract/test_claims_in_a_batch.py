@@ -429,7 +429,9 @@ def test_an_unprepare_that_the_kubelet_gave_up_does_not_run_later(
 def test_130_calls_that_hang_leave_the_driver_alive(
     vendor: DriverHarness, make: Callable[..., Claim], start_driver: Start
 ) -> None:
-    arguments = vendor.vendor_arguments("--http-address=127.0.0.1:0", "--claim-timeout=44")
+    arguments = vendor.vendor_arguments(
+        "--http-address=127.0.0.1:0", "--claim-timeout=44", "--log-level=debug"
+    )
     driver = started(start_driver(*arguments, **VENDOR_PROGRAM))
     slow, gate = make(vendor, Result("slow-a", VENDOR)), vendor.gate("a")
     with concurrent.futures.ThreadPoolExecutor(130) as callers:

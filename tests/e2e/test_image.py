@@ -325,8 +325,7 @@ def test_a_built_image_is_found_again(archive: Path) -> None:
 
 @pytest.mark.node
 def test_orphans_are_reaped_and_a_stop_at_the_very_start_is_heard(namespace: Namespace) -> None:
-    """Of both programs, however a manifest names them; none gets its settings, so none handles
-    signals yet."""
+    """Of both programs, however a manifest names them, while they wait for their settings."""
     settings = "--config=/dev/stdin"
     names = {
         "driver": {"args": [settings]},
