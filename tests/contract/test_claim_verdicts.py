@@ -257,8 +257,10 @@ def check(cluster: Cluster, record: Callable[[str, object], None]) -> list[Check
     )
     assert not found, f"{len(found)} of {len(results)} differ\n{report}"
     valid = sum(r.verdict.accepted for r in results)
-    # A short run may have fewer.
-    assert valid >= (0.4 if len(results) >= 1000 else 0.2) * len(results), f"{valid} are valid"
+    # A short run may have fewer, and so has a server that lacks some of the fields.
+    assert valid >= (0.4 if len(results) >= 1000 and not OLDER else 0.2) * len(results), (
+        f"{valid} are valid"
+    )
     return results
 
 
