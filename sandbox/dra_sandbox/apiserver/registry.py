@@ -29,9 +29,9 @@ _ADMIN_LABEL: Final = "resource.kubernetes.io/admin-access"
 #: Characters of generated names: no vowels, which could form words.
 _SUFFIX: Final = "bcdfghjklmnpqrstvwxz2456789"
 _NAME_ATTEMPTS: Final = 8
-#: Metadata of a new object that only the server sets.
 #: An update without these fields keeps their values, but their field managers lose them.
 _DELETION_FIELDS: Final = frozenset({"deletionTimestamp", "deletionGracePeriodSeconds"})
+#: Metadata of a new object that only the server sets.
 _SYSTEM_FIELDS: Final = (
     "creationTimestamp", "deletionGracePeriodSeconds", "deletionTimestamp", "selfLink", "uid",
 )  # fmt: skip
