@@ -88,7 +88,7 @@ def test_with_the_scheduler_and_the_controllers_of_kubernetes(short_path: Path) 
 
 def test_with_the_api_server_of_kubernetes(short_path: Path, pytestconfig: pytest.Config) -> None:
     without = ("kube-scheduler", "kube-controller-manager")
-    with fixtures._running(pytestconfig, without=without) as cluster:
+    with fixtures.running(pytestconfig, without=without) as cluster:
         certificate, key = cluster.authority.issue("kubelet", user="k", addresses=["127.0.0.1"])
         both = short_path / "kubelet.pem"
         both.write_text(certificate.read_text() + key.read_text())

@@ -34,7 +34,7 @@ LONG = 120.0
 
 @contextlib.contextmanager
 def installed(config: pytest.Config, folder: Path, **options: Any) -> Iterator[Cluster]:
-    with fixtures._running(config, **options) as cluster:
+    with fixtures.running(config, **options) as cluster:
         operator_harness.install(cluster)
         with Sandbox.start(
             fixtures.unique_name("m"),

@@ -40,7 +40,7 @@ def cluster(pytestconfig: pytest.Config) -> Iterator[Cluster]:
         "version": "1.37.2",
         "controllers": "*,-node-lifecycle-controller,-device-taint-eviction-controller",
     }
-    with fixtures._running(pytestconfig, **wanted) as made:
+    with fixtures.running(pytestconfig, **wanted) as made:
         attaching_harness.install(made)
         yield made
 

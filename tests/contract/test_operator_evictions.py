@@ -35,7 +35,7 @@ def cluster(request: pytest.FixtureRequest, pytestconfig: pytest.Config) -> Iter
         "controllers": "*,-device-taint-eviction-controller",
         "without": ("kube-scheduler",),
     }
-    with fixtures._running(pytestconfig, **wanted) as made:
+    with fixtures.running(pytestconfig, **wanted) as made:
         operator_harness.install(made)
         yield made
 

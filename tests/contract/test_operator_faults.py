@@ -54,7 +54,7 @@ YEAR_10000, YEAR_0 = "9999-12-31T23:59:59-01:00", "0001-01-01T00:00:00+01:00"
 
 @pytest.fixture(scope="module")
 def cluster(pytestconfig: pytest.Config) -> Iterator[Cluster]:
-    with fixtures._running(
+    with fixtures.running(
         pytestconfig, controllers="*,-device-taint-eviction-controller", without=("kube-scheduler",)
     ) as made:
         operator_harness.install(made)

@@ -30,7 +30,7 @@ ROLE = "/apis/rbac.authorization.k8s.io/v1/clusterroles/dragoman-operator"
 @contextlib.contextmanager
 def a_cluster(pytestconfig: pytest.Config, **wanted: Any) -> Iterator[Cluster]:
     """Without a scheduler."""
-    with fixtures._running(pytestconfig, without=("kube-scheduler",), **wanted) as made:
+    with fixtures.running(pytestconfig, without=("kube-scheduler",), **wanted) as made:
         operator_harness.install(made)
         yield made
 

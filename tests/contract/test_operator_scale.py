@@ -44,7 +44,7 @@ def cluster(pytestconfig: pytest.Config, audit: Audit) -> Iterator[Cluster]:
         "without": ("kube-controller-manager", "kube-scheduler"),
         "flags": {"kube-apiserver": audit.flags()},
     }
-    with fixtures._running(pytestconfig, **wanted) as made:
+    with fixtures.running(pytestconfig, **wanted) as made:
         operator_harness.install(made)
         yield made
 

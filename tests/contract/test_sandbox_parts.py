@@ -22,7 +22,7 @@ def cluster(pytestconfig: pytest.Config, request: pytest.FixtureRequest) -> Iter
     """etcd and kube-apiserver with the scheduler and the controllers of the sandbox."""
     without = ("kube-scheduler", "kube-controller-manager")
     with (
-        fixtures._running(pytestconfig, version=request.param, without=without) as made,
+        fixtures.running(pytestconfig, version=request.param, without=without) as made,
         scheduling_harness.running(lambda: AsyncApiClient.from_kubeconfig(made.kubeconfig)),
     ):
         yield made

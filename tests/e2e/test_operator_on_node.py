@@ -121,7 +121,7 @@ class Installation:
 @pytest.fixture(scope="module")
 def installed(pytestconfig: pytest.Config) -> Iterator[Installation]:
     wanted: dict[str, Any] = {"node": True, "controllers": "*,-device-taint-eviction-controller"}
-    with fixtures._running(pytestconfig, **wanted) as cluster:
+    with fixtures.running(pytestconfig, **wanted) as cluster:
         made = Installation(cluster)
         made.install()
         yield made

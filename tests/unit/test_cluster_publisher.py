@@ -122,12 +122,12 @@ def test_an_instance_without_the_lock_writes_nothing(harness: PublisherHarness) 
     assert harness.publish(pool()) is not None, "it checks the lock again"
     assert harness.publisher.standby
     assert harness.publisher.last_error == ""
-    harness.publisher._withdrawing = True
-    assert harness.publisher.reconcile() is not None
     assert harness.api.writes == []
-    harness.publisher._withdrawing = False
     harness.holds_lock = True
-    assert harness.publisher.reconcile() is None
+    assert harness.publisher.step() is None
+    harness.holds_lock = False
+    harness.publisher.withdraw()
+    assert harness.publisher.step() is not None
     assert len(harness.api.writes) == 1
 
 
@@ -141,11 +141,11 @@ def test_an_instance_that_loses_the_lock_stops_between_two_writes(
     harness.api.check = lose_lock
     harness.publish(pool(devices=500))
     assert len(harness.api.writes) == 2, "of four"
-    harness.publisher.reconcile()
+    harness.publisher.step()
     assert harness.publisher.standby
     harness.api.check = lambda _: None
     harness.holds_lock = True
-    assert harness.publisher.reconcile() is None
+    assert harness.publisher.step() is None
     assert len(harness.api.items) == 4
 
 
@@ -323,5 +323,5 @@ def test_an_instance_that_loses_the_lock_before_it_marks_a_slice_stands_by(
     harness.lock_checks, harness.holds_lock = iter([True]), False
     assert harness.publish(pool()) == 0.0
     assert "failures_total 1" not in harness.metrics.text()
-    harness.publisher.reconcile()
+    harness.publisher.step()
     assert harness.publisher.standby

@@ -124,8 +124,9 @@ def test_without_the_server_there_is_no_leader(
 
 def test_a_released_lease_is_acquired_immediately(server: Server, a: Instance, b: Instance) -> None:
     run(server, 20, a, b)
+    before = server.read()
     b.election.release()
-    assert server.read() == a.election._seen, "b does not hold it"
+    assert server.read() == before, "b does not hold it"
     a.election.release()
     assert not a.is_leader
     b.election.renew()

@@ -3,7 +3,7 @@
 from __future__ import annotations
 
 from collections.abc import Callable, Collection
-from dataclasses import replace
+from dataclasses import asdict, replace
 from datetime import UTC, datetime, timedelta
 from typing import Any
 
@@ -459,10 +459,7 @@ def test_pods_that_terminate_for_other_reasons_do_not_count_toward_the_share() -
 
 
 def test_each_rule_and_pool_has_a_share_of_its_own() -> None:
-    harness = Harness()
-    harness.controller = EvictionController(
-        ClusterCache(harness.now), harness.controller._dependencies, Limits(pods_per_second=1000.0)
-    )
+    harness = Harness(**asdict(Limits(pods_per_second=1000.0)))
     for number, pool in enumerate(["p", "q"]):
         result = AllocationResult("r", DRIVER, PoolName(pool), DeviceName("d"))
         uids = [f"{pool}{n}" for n in range(8)]

@@ -22,7 +22,7 @@ def harness() -> PublisherHarness:
 
 def fail_discovery(harness: PublisherHarness, why: str) -> None:
     harness.publisher.handle(DiscoveryResult(error=f"discovery failed: {why}"))
-    harness.publisher.reconcile()
+    harness.publisher.step()
 
 
 @pytest.mark.case("PUB-04")
@@ -97,7 +97,7 @@ def test_an_event_waits_until_the_node_can_be_read(harness: PublisherHarness) ->
     fail_discovery(harness, "no permission")
     harness.publisher.handle(DiscoveryResult((pool("a"),)))
     harness.api.owner_error = None
-    harness.publisher.reconcile()
+    harness.publisher.step()
     assert len(harness.notes) == 1, "a solved problem is not reported"
 
 
@@ -107,27 +107,27 @@ def test_a_slice_that_lost_its_owner_gets_it_back(harness: PublisherHarness) -> 
     (item,) = harness.api.items.values()
     item["metadata"].pop("ownerReferences")
     item["metadata"]["resourceVersion"] = "100"
-    harness.api._version = 100
+    harness.api.version = 100
     assert harness.publisher.handle(WatchEvent("MODIFIED", copied(item))) is not None
     writes = len(harness.api.writes)
-    assert harness.publisher.reconcile() is None
+    assert harness.publisher.step() is None
     (item,) = harness.api.items.values()
     assert [o["uid"] for o in item["metadata"]["ownerReferences"]] == ["u"]
     assert item["spec"]["pool"]["generation"] == 1
-    assert harness.publisher.reconcile() is None
+    assert harness.publisher.step() is None
     assert len(harness.api.writes) == writes + 1
 
 
 def test_an_owner_that_the_server_drops_is_not_written_forever(
     harness: PublisherHarness,
 ) -> None:
-    store = harness.api._store
+    store = harness.api.store
 
     def drop_owner(verb: str, body: Any) -> Any:
         metadata = {k: v for k, v in body["metadata"].items() if k != "ownerReferences"}
         return store(verb, body | {"metadata": metadata})
 
-    harness.api._store = drop_owner  # type: ignore[method-assign]
+    harness.api.store = drop_owner  # type: ignore[method-assign]
     harness.publish(pool("a", "x"))
     harness.start()
     for _ in range(3):

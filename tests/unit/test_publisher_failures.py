@@ -27,13 +27,13 @@ def test_a_paused_pool_is_not_delayed_by_one_that_fails(harness: PublisherHarnes
     harness.api.faults["a"] = [ApiInvalid("no")]
     for _ in range(10):
         harness.publish(pool("a", "x"), pool("b", "y"))
-    store = harness.api._store
+    store = harness.api.store
 
     def slow(verb: str, body: Any) -> Any:
         harness.now += float(body["spec"]["pool"]["name"] == "b")
         return store(verb, body)
 
-    harness.api._store = slow  # type: ignore[method-assign]
+    harness.api.store = slow  # type: ignore[method-assign]
     harness.publish(pool("a", "x"), pool("b", device("y", attributes={"serial": 1})))
     wait = harness.publish(pool("a", "x"), pool("b", device("y", attributes={"serial": 2})))
     assert wait is not None
@@ -59,7 +59,7 @@ def test_retry_after_is_respected_even_if_the_pools_change(
     assert harness.publish(pool("a", "y")) == 15.0
     assert "busy" in harness.publisher.last_error
     harness.now += 15.0
-    assert harness.publisher.reconcile() is None
+    assert harness.publisher.step() is None
     assert harness.api.names("a") == ["y"]
     harness.api.faults["a"] = [ApiUnavailable("busy", 90_000.0), None]
     assert harness.publish(pool("a", "x")) == RETRY_AFTER_MAX
@@ -67,7 +67,7 @@ def test_retry_after_is_respected_even_if_the_pools_change(
 
 def lose_answer(harness: PublisherHarness, number: int) -> None:
     """The ``number``-th write from now is made, and its answer gets lost."""
-    store, lost = harness.api._store, len(harness.api.writes) + number
+    store, lost = harness.api.store, len(harness.api.writes) + number
 
     def stored(verb: str, body: dict[str, Any]) -> dict[str, Any]:
         answer = store(verb, body)
@@ -75,7 +75,7 @@ def lose_answer(harness: PublisherHarness, number: int) -> None:
             raise ApiUnavailable("connection lost")
         return answer
 
-    harness.api._store = stored  # type: ignore[method-assign]
+    harness.api.store = stored  # type: ignore[method-assign]
 
 
 def test_a_slice_whose_creation_got_no_answer_is_listed_before_the_next_plan(
@@ -89,7 +89,7 @@ def test_a_slice_whose_creation_got_no_answer_is_listed_before_the_next_plan(
     deleted = harness.api.items.pop(first)
     harness.publisher.handle(WatchEvent("DELETED", deleted))
     moments: list[list[str]] = []
-    store = harness.api._store
+    store = harness.api.store
 
     def seen(verb: str, body: dict[str, Any]) -> dict[str, Any]:
         answer = store(verb, body)
@@ -99,7 +99,7 @@ def test_a_slice_whose_creation_got_no_answer_is_listed_before_the_next_plan(
             moments.append(harness.api.names("a"))
         return answer
 
-    harness.api._store = seen  # type: ignore[method-assign]
+    harness.api.store = seen  # type: ignore[method-assign]
     harness.publish(pool("a", "v", "w"))
     assert moments == [["v", "w"]]
 
@@ -109,7 +109,7 @@ def test_withdrawing_deletes_slices_whose_creation_got_no_answer(harness: Publis
     assert harness.publish(pool("a", "x")) is not None
     assert len(harness.api.items) == 1
     harness.publisher.withdraw()
-    harness.publisher.reconcile()
+    harness.publisher.step()
     assert harness.api.items == {}
 
 
@@ -130,7 +130,7 @@ def test_a_deletion_with_a_conflict_is_repeated(harness: PublisherHarness) -> No
     assert harness.publish(pool("b", "y")) is not None
     assert harness.publisher.last_error
     harness.api.delete = kept  # type: ignore[method-assign]
-    assert harness.publisher.reconcile() == CHECK_INTERVAL
+    assert harness.publisher.step() == CHECK_INTERVAL
     assert len(harness.api.items) == 1
 
 
@@ -144,7 +144,7 @@ def test_withdrawing_is_retried_soon_even_if_pools_failed_often(harness: Publish
 
     harness.api.delete = fails  # type: ignore[method-assign]
     harness.publisher.withdraw()
-    wait = harness.publisher.reconcile()
+    wait = harness.publisher.step()
     assert wait is not None
     assert wait <= RETRY_MIN
 
@@ -160,11 +160,11 @@ def test_retry_after_does_not_delay_withdrawing(harness: PublisherHarness) -> No
 
     harness.api.delete = fails  # type: ignore[method-assign]
     harness.publisher.withdraw()
-    wait = harness.publisher.reconcile()
+    wait = harness.publisher.step()
     assert wait is not None
     assert wait <= RETRY_MIN
     harness.api.delete = kept  # type: ignore[method-assign]
-    harness.publisher.reconcile()
+    harness.publisher.step()
     assert harness.api.items == {}
 
 
@@ -184,7 +184,7 @@ def test_a_slice_that_cannot_be_deleted_does_not_block_others(
     harness.api.delete = refuses  # type: ignore[method-assign]
     if withdrawing:
         harness.publisher.withdraw()
-        assert harness.publisher.reconcile() is not None
+        assert harness.publisher.step() is not None
     else:
         assert harness.publish() is not None
     assert [i["spec"]["pool"]["name"] for i in harness.api.items.values()] == [kept]
@@ -197,8 +197,7 @@ def test_an_invalid_event_does_not_end_the_publishing_thread(
     harness: PublisherHarness, invalid: dict[str, Any]
 ) -> None:
     harness.publish(pool("a", "x"))
-    harness.publisher.enqueue(WatchEvent("ADDED", invalid))
-    harness.publisher.enqueue(Relisted(Scope.SHARED, (invalid,)))
-    harness.publisher._handle_messages(0.0)
+    harness.publisher.handle(WatchEvent("ADDED", invalid))
+    harness.publisher.handle(Relisted(Scope.SHARED, (invalid,)))
     assert harness.publish(pool("a", "y")) == CHECK_INTERVAL
     assert harness.api.names("a") == ["y"]

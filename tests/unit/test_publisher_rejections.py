@@ -2,17 +2,27 @@
 
 from __future__ import annotations
 
+import gc
+import itertools
 from typing import Any
+from unittest.mock import Mock
 
 import pytest
 
-from dra_core.errors import ApiError, ApiForbidden, ApiInvalid
-from dra_core.model.devices import Counter, CounterConsumption, Device
-from dra_core.model.slices import CounterSet, Pool
+from dra_core.errors import ApiError, ApiForbidden, ApiInvalid, ApiUnavailable
+from dra_core.model.devices import (
+    AllocatableMapping,
+    Counter,
+    CounterConsumption,
+    Device,
+    NodeAllocatable,
+)
+from dra_core.model.slices import CounterSet, Nodes, Pool
 from dra_core.model.taints import DeviceTaint
 from dra_core.names import PoolName
 from dra_core.publishing import features, layout
 from dra_core.quantity import Quantity
+from dra_driver.publishing.discovery import DiscoveryResult
 from dra_driver.publishing.rejected_devices import RETRY_INTERVAL
 from dra_driver.publishing.retention import CHECK_INTERVAL
 from dra_testing.publisher_harness import PublisherHarness, copied, device, pool
@@ -113,16 +123,16 @@ def test_a_rejected_device_is_retried_by_a_dry_run(
     writes = len(harness.api.writes)
     harness.now += RETRY_INTERVAL - 1
     harness.relist()
-    assert harness.publisher.reconcile() is None
+    assert harness.publisher.step() is None
     assert harness.api.dry_runs == 0
     harness.now += 2
     for _ in range(2):
-        assert harness.publisher.reconcile() is None
+        assert harness.publisher.step() is None
         assert len(harness.api.writes) == writes
         assert harness.api.dry_runs == 1, "once in each interval"
     reject(harness)
     harness.now += RETRY_INTERVAL + 1
-    assert harness.publisher.reconcile() is None
+    assert harness.publisher.step() is None
     assert harness.api.names("a") == [f"d-{n}" for n in range(6)]
     assert 'devices_rejected{by="server",pool="a"} 0' in harness.metrics.text()
     tries = harness.api.dry_runs
@@ -140,20 +150,34 @@ def test_a_device_that_is_rejected_again_is_reported_once(
     assert len(harness.notes) == 2
     for _ in range(6):
         harness.now += RETRY_INTERVAL / 2 + 1
-        harness.publisher.reconcile()
+        harness.publisher.step()
     assert harness.api.dry_runs >= 4
     assert len(harness.notes) == 2
     assert capsys.readouterr().out.count("device rejected") == 2
 
 
-def test_rejected_devices_that_the_driver_no_longer_reports_are_forgotten(
-    harness: PublisherHarness,
+@pytest.mark.parametrize("pool_name", ["a", "old-{}"])
+def test_removed_devices_and_pools_are_not_kept_in_memory(
+    harness: PublisherHarness, pool_name: str
 ) -> None:
     for n in range(50):
-        reject(harness, f"d-{n}")
-        harness.publish(pool("a", device(f"d-{n}"), "x"))
+        reject(harness, f"old-{n}")
+        harness.publish(pool(pool_name.format(n), f"old-{n}", "x"))
         harness.now += RETRY_INTERVAL
-    assert len(harness.desired.rejected._rejected) <= 3
+    gc.collect()
+    names = {str(found.name) for found in gc.get_objects() if type(found) is Device}
+    assert "old-49" in names
+    assert not names & {f"old-{n}" for n in range(45)}
+
+
+def test_a_rejected_device_is_left_out_until_it_changes(harness: PublisherHarness) -> None:
+    reject(harness, "x")
+    harness.publish(pool("a", "x", "y"))
+    reject(harness)
+    harness.publish(pool("a", "x", "y"))
+    assert harness.api.names("a") == ["y"]
+    harness.publish(pool("a", device("x", attributes={"n": 1}), "y"))
+    assert harness.api.names("a") == ["x", "y"]
 
 
 @pytest.mark.parametrize("error", [ApiInvalid("a policy"), ApiForbidden("a webhook")], ids=repr)
@@ -184,20 +208,22 @@ def test_rejected_devices_are_retried_after_an_upgrade_of_the_server(
     harness.publish(pool("a", "x", "y"))
     reject(harness)
     harness.relist()
-    harness.publisher.reconcile()
+    harness.publisher.step()
     assert harness.api.names("a") == ["y"]
     harness.api.minor = 36
     harness.relist()
-    harness.publisher.reconcile()
+    harness.publisher.step()
     assert harness.api.names("a") == ["x", "y"]
 
 
-def test_a_pool_that_the_server_keeps_changing_is_an_error(
-    harness: PublisherHarness, monkeypatch: pytest.MonkeyPatch
-) -> None:
-    monkeypatch.setattr(harness.publisher._pools, "_write_pool", lambda _: False)
-    assert harness.publish(pool("a", "x")) is not None
-    assert "pool 'a'" in harness.publisher.last_error
+def test_a_pool_that_the_server_keeps_rejecting_is_an_error(harness: PublisherHarness) -> None:
+    harness.api.dropped = {"taints"}
+    reject(harness, "x")
+    serials = itertools.count()
+    fallbacks = {features.TAINTS: lambda _: device("x", attributes={"n": next(serials)})}
+    tainted = device("y", taints=(DeviceTaint("a.b/c", "NoSchedule"),))
+    assert harness.publish(pool("a", tainted, fallbacks=fallbacks)) is not None
+    assert "pool 'a': the API server keeps rejecting" in harness.publisher.last_error
 
 
 def test_a_removed_device_is_no_longer_counted_as_rejected(
@@ -228,36 +254,62 @@ def test_metrics_of_a_removed_pool_are_removed(harness: PublisherHarness) -> Non
     harness.publish(pool("b"))
     assert 'pool="a"' not in harness.metrics.text()
     assert 'pool="b"' in harness.metrics.text()
-    assert list(harness.desired._validator._checked) == ["b"]
 
 
-def test_no_state_of_removed_pools_is_kept(harness: PublisherHarness) -> None:
-    reject(harness, "x")
-    harness.publisher.features._set_unavailable(features.TAINTS, "off", 600.0)
-    withheld = device("y", taints=(DeviceTaint("a.b/c", "NoSchedule"),))
-    harness.publish(pool("a", "x", withheld))
-    desired = harness.desired
-    assert desired.rejected._rejected
-    assert desired._rejections
-    assert desired._adaptations
-    harness.publish(pool("b", "z"))
-    assert not desired.rejected._rejected
-    assert {name for name, _ in desired._rejections} == {"b"}
-    assert set(desired._adaptations) <= {"b"}
+def test_pools_stay_after_a_failed_or_invalid_discovery(harness: PublisherHarness) -> None:
+    harness.publish(pool("a", "x"))
+    for found in (DiscoveryResult(error="not now"), DiscoveryResult((pool("a", "y", "y"),))):
+        harness.api.items.clear()
+        harness.relist()
+        harness.publisher.handle(found)
+        harness.publisher.step()
+        assert harness.api.names("a") == ["x"]
+        assert harness.publisher.last_error
+
+
+@pytest.mark.parametrize("minor", [35, 36, 37, 38])
+def test_node_resources_have_the_shape_of_the_server(harness: PublisherHarness, minor: int) -> None:
+    harness.api.minor = minor
+    cpu = NodeAllocatable(AllocatableMapping(device_multiplier=Quantity.parse("1")))
+    harness.publish(pool("a", device("x", node_allocatable={"cpu": cpu})))
+    (found,) = harness.api.devices("a")
+    assert ("nodeAllocatableResources" in found) == (minor >= 37)
+    assert ("nodeAllocatableResourceMappings" in found) == (minor == 36)
+
+
+def test_a_pool_that_needs_an_unavailable_feature_is_withheld(harness: PublisherHarness) -> None:
+    harness.publish(pool("a", "x", "y"))
+    harness.api.dropped, harness.prepared = {"allNodes"}, {"y"}
+    harness.publish(pool("a", "x"), pool("f", device("z", all_nodes=True), nodes=Nodes.EACH_DEVICE))
+    assert [item["spec"]["pool"]["name"] for item in harness.api.items.values()] == ["a"]
+    (note,) = [note for note in harness.notes if note.startswith("RemovedDevicesInUse")]
+    assert "1 device(s) of pool 'a'" in note
+
+
+@pytest.mark.parametrize(
+    ("error", "minor"), [(ApiForbidden("no"), 37), (ApiUnavailable("?"), None)]
+)
+def test_the_newest_version_is_assumed_only_if_reading_it_is_forbidden(
+    harness: PublisherHarness, error: ApiError, minor: int | None, monkeypatch: pytest.MonkeyPatch
+) -> None:
+    monkeypatch.setattr(harness.api, "minor_version", Mock(side_effect=error))
+    harness.publish(pool("a", "x"))
+    assert harness.publisher.features.minor == minor
+    assert bool(harness.api.items) == bool(minor)
 
 
 # -- the API server and other clients
 
 
 def test_an_invalid_answer_to_a_write_is_not_stored(harness: PublisherHarness) -> None:
-    store = harness.api._store
+    store = harness.api.store
 
     def invalid(verb: str, body: Any) -> Any:
         return {"metadata": store(verb, body)["metadata"]}
 
-    harness.api._store = invalid  # type: ignore[method-assign]
+    harness.api.store = invalid  # type: ignore[method-assign]
     assert harness.publish(pool("a", "x")) is not None
-    harness.api._store = store  # type: ignore[method-assign]
+    harness.api.store = store  # type: ignore[method-assign]
     assert harness.publish(pool("a", "y")) == CHECK_INTERVAL
     assert harness.api.names("a") == ["y"]
 
@@ -268,8 +320,8 @@ def test_the_server_version_is_read_again_after_a_list(
     harness.publish(pool("a", "x"))
     harness.relist()
     harness.api.minor = 38
-    harness.publisher.reconcile()
-    assert harness.desired.server_minor == 38
+    harness.publisher.step()
+    assert harness.publisher.features.minor == 38
 
 
 def test_metadata_of_other_clients_is_kept(harness: PublisherHarness) -> None:

@@ -15,7 +15,7 @@ from dra_core.model.claims import AllocationResult
 from dra_core.model.devices import Counter, CounterConsumption, Device, DeviceId
 from dra_core.model.slices import CounterSet, Nodes, Pool
 from dra_core.names import ClaimUID, DeviceName, PoolName
-from dra_core.publishing import features, retention
+from dra_core.publishing import retention
 from dra_core.quantity import Quantity
 from dra_driver.publishing.retention import CHECK_INTERVAL, DeviceUsage, PublishedRecord
 from dra_testing.publisher_harness import DRIVER, NODE, PublisherHarness, device, pool
@@ -55,7 +55,7 @@ def test_a_removed_device_stays_while_it_is_allocated(harness: PublisherHarness)
     assert tainted(harness) == ["a/x"]
     harness.allocated = set()
     harness.now += CHECK_INTERVAL
-    harness.publisher.reconcile()
+    harness.publisher.step()
     assert harness.api.names("a") == ["y"]
 
 
@@ -71,10 +71,21 @@ def test_pods_of_a_removed_device_are_evicted_after_the_time_of_the_pool(
     harness.publish(replace(pool("a", "y"), evict_after=lambda _: 60.0))
     assert effects() == ["NoSchedule"]
     harness.now += 60.0
-    harness.publisher.reconcile()
+    harness.publisher.step()
     assert effects() == ["NoExecute"]
     harness.publish(pool("a", "x", "y"))
     assert effects() == []
+
+
+def test_a_device_in_use_of_an_older_generation_stays() -> None:
+    """A pool may be incomplete after a crash."""
+    harness = PublisherHarness()
+    harness.publish(pool("a", *(f"d-{n}" for n in range(129))))
+    harness.api.items[min(harness.api.items)]["spec"]["pool"]["generation"] = 2
+    harness.start()
+    harness.prepared = {"d-128"}
+    harness.publish(pool("a", "d-0"))
+    assert harness.api.names("a") == ["d-0", "d-128"]
 
 
 def test_devices_of_different_pools_can_have_the_same_name(harness: PublisherHarness) -> None:
@@ -95,7 +106,7 @@ def test_a_device_that_is_allocated_while_it_is_removed_comes_back(
     assert harness.api.names("a") == ["y"]
     harness.allocated = {identity("a", "x")}
     harness.now += CHECK_INTERVAL
-    harness.publisher.reconcile()
+    harness.publisher.step()
     assert tainted(harness) == ["a/x"]
 
 
@@ -183,7 +194,7 @@ def test_a_removed_device_in_use_is_published_without_taint_if_taints_are_unavai
     harness: PublisherHarness,
 ) -> None:
     harness.publish(pool("a", "x", "y"))
-    harness.publisher.features._set_unavailable(features.TAINTS, "off", 600.0)
+    harness.api.dropped = {"taints"}
     harness.allocated = {identity("a", "x")}
     harness.publish(pool("a", "y"))
     assert harness.api.names("a") == ["y", "x"]
@@ -271,7 +282,7 @@ def test_removed_devices_stay_while_claims_cannot_be_listed(
     )
     harness.claim_error = None
     harness.now += CHECK_INTERVAL
-    harness.publisher.reconcile()
+    harness.publisher.step()
     assert harness.api.names("a") == ["y"]
 
 

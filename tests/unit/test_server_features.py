@@ -141,7 +141,7 @@ def test_the_feature_that_causes_a_rejection_is_found(
     harness.rejecting = rejected
     assert harness.probe(device)
     assert set(harness.features.unavailable) == set(rejected)
-    assert all("rejected: no DRA" in m.reason for m in harness.features.unavailable.values())
+    assert all("rejected: no DRA" in reason for reason in harness.features.reasons().values())
     harness.now += RETRY_REJECTED
     harness.features.expire()
     assert harness.features.unavailable == {}

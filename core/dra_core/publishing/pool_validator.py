@@ -7,7 +7,7 @@ rejected, each with its reason, and the others are published.
 from __future__ import annotations
 
 from collections import Counter as Tally
-from collections.abc import Mapping, Sequence
+from collections.abc import Collection, Mapping, Sequence
 from dataclasses import dataclass, field, fields, replace
 from operator import attrgetter
 from typing import Any, Final
@@ -86,8 +86,8 @@ class PoolValidator:
                 valid.append(device)
         return ValidatedPool(replace(pool, devices=tuple(valid)), rejected)
 
-    def forget(self, pool: str) -> None:
-        self._checked.pop(pool, None)
+    def keep_only(self, pools: Collection[str]) -> None:
+        self._checked = {name: found for name, found in self._checked.items() if name in pools}
 
     def _check_devices(self, pool: Pool, bare: Pool) -> dict[str, tuple[Device, str]]:
         last = self._checked.get(pool.name)

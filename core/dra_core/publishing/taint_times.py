@@ -36,6 +36,10 @@ def with_known_times(devices: Iterable[Device], known: Times) -> tuple[Device, .
     return tuple(_with_times(device, known) if device.taints else device for device in devices)
 
 
+def without_times(device: Device) -> Device:
+    return replace(device, taints=tuple(replace(t, time_added=None) for t in device.taints))
+
+
 def _with_times(device: Device, known: Times) -> Device:
     taints = tuple(_with_time(device, taint, known) for taint in device.taints)
     return device if taints == device.taints else replace(device, taints=taints)

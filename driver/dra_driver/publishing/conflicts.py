@@ -84,7 +84,7 @@ class PoolNames:
         self._node = node
         self._in_use: Mapping[str, str] = {}
         self._names: frozenset[PoolName] = frozenset()  # of own pools that can be in conflict
-        self._conflicts: frozenset[PoolName] = frozenset()
+        self._conflicts: frozenset[str] = frozenset()
         self._has_new = False
         self._expires = float("-inf")
         #: Which pools are not published because their names are in use; empty if there are none.
@@ -97,10 +97,9 @@ class PoolNames:
         self._names = names
         if names and (new or self._clock() >= self._expires):
             self._refresh()
-        errors = {n: self._error(n) for n in sorted(names & self._in_use.keys())}
-        for name, error in (dict.fromkeys(self._conflicts, "") | errors).items():
-            self._events.log_once("pool name conflict", f"pool {name}", error)
-            self._events.record("PoolNameConflict", name, error)
+        errors = {str(n): self._error(n) for n in sorted(names & self._in_use.keys())}
+        self._events.log_new("pool name conflict", {f"pool {n}": e for n, e in errors.items()})
+        self._events.record_all("PoolNameConflict", errors)
         self._conflicts = frozenset(errors)
         self.last_error = "; ".join(errors.values())
         return [pool for pool in pools if pool.name not in errors]
@@ -128,7 +127,7 @@ class PoolNames:
             if self._node is None:
                 raise
             error = str(failure)
-        self._events.log_once("failed to list pools of other nodes", "pool names", error)
+        self._events.log_new("failed to list pools of other nodes", {"pool names": error})
         rare = self._node and not error and not self._names & self._in_use.keys()
         self._expires = self._clock() + (NAMES_INTERVAL_ON_NODE if rare else NAMES_INTERVAL)
 
@@ -239,7 +238,7 @@ class PublisherConflicts:
         return min(mine, default=f"{self._now():%Y-%m-%dT%H:%M:%SZ} {self._identity} {self._host}")
 
     def _report(self, error: str) -> None:
-        self._events.log_once("publisher conflict", "publisher", error)
+        self._events.log_new("publisher conflict", {"publisher": error})
         self._events.record("PublisherConflict", "", error)
 
 

@@ -22,7 +22,6 @@ from dra_driver.api import PoolSource
 from dra_driver.claims.claim_client import ClaimClient
 from dra_driver.process.config import Settings
 from dra_driver.publishing.conflicts import PublisherConflicts
-from dra_driver.publishing.desired_pools import DesiredPools
 from dra_driver.publishing.discovery import Discovery
 from dra_driver.publishing.events import EventRecorder, EventSender
 from dra_driver.publishing.publisher import Publisher
@@ -75,18 +74,11 @@ class SliceController:
         events = EventRecorder(sender.send, slices.owner)
         allocated = partial(ClaimClient(api).allocated_devices, driver)
         usage = DeviceUsage(prepared, allocated, time.monotonic)
-        self._desired = DesiredPools(
-            driver,
-            node,
-            retention=Retention(driver, node, usage, record),
-            metrics=metrics,
-            events=events,
-        )
         self._publisher = Publisher(
             driver,
             node,
             slices,
-            self._desired,
+            Retention(driver, usage, record),
             PublisherConflicts(
                 identity,
                 socket.gethostname(),
@@ -111,7 +103,7 @@ class SliceController:
         self.refresh = self._discovery.refresh
 
     def start(self) -> None:
-        """Does not wait for the API server."""
+        """Start the threads, without waiting for the API server."""
         self._sender.start()
         self._publishing = self._thread("publisher", self._publish)
         for scope, watch in self._watches.items():
@@ -127,7 +119,7 @@ class SliceController:
 
     def checks(self) -> list[CheckResult]:
         """Returns the checks for ``/readyz``. Only the check ``Published`` can fail."""
-        publisher, minor = self._publisher, self._desired.server_minor
+        publisher, minor = self._publisher, self._publisher.features.minor
         error = "" if publisher.standby else self._discovery.last_error or publisher.last_error
         published = (
             "another instance is the publisher" if publisher.standby else "all pools are published"

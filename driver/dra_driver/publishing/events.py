@@ -49,15 +49,22 @@ class EventRecorder:
         self._tokens, self._refilled = BURST, clock()
         self._recorded: dict[tuple[str, str], str] = {}
         self._waiting: dict[tuple[str, str], str] = {}
-        self._logged: dict[tuple[str, str], str] = {}
+        self._logged: dict[tuple[str, str], Mapping[str, str]] = {}
 
-    def log_once(self, event: str, subject: str, error: str) -> None:
-        """Log a new error. An empty ``error`` means that the problem is solved."""
-        if not error:
-            self._logged.pop((event, subject), None)
-        elif self._logged.get((event, subject)) != error:
-            self._logged[event, subject] = error
-            _log.error(event, subject=subject, error=error)
+    def log_new(self, event: str, errors: Mapping[str, str], group: str = "") -> None:
+        """Log the errors, given by subject, that the last call for this event and group lacked."""
+        before = self._logged.pop((event, group), {})
+        for subject, error in errors.items():
+            if error and error != before.get(subject):
+                _log.error(event, subject=subject, error=error)
+        if errors:
+            self._logged[event, group] = errors
+
+    def record_all(self, reason: str, notes: Mapping[str, str]) -> None:
+        """Record an Event for each subject. Problems of other subjects count as solved."""
+        solved = {subject: "" for known, subject in self._recorded if known == reason}
+        for subject, note in {**solved, **notes}.items():
+            self.record(reason, subject, note)
 
     def record(self, reason: str, subject: str, note: str) -> None:
         """Record a Warning Event. An empty ``note`` means that the problem is solved."""

@@ -2,7 +2,8 @@
 
 from __future__ import annotations
 
-from collections.abc import Callable, Collection
+from collections.abc import Callable, Collection, Mapping
+from dataclasses import dataclass, field, replace
 from typing import Final
 
 import structlog
@@ -10,10 +11,12 @@ import structlog
 from dra_core.errors import ApiError, ApiForbidden, ApiInvalid, ApiUnavailable
 from dra_core.model.slices import Pool, PublishedSlice
 from dra_core.names import PoolName
-from dra_core.publishing import planner, taint_times
-from dra_driver.publishing.desired_pools import DesiredPools
+from dra_core.publishing import planner, steps, taint_times
+from dra_core.publishing.pool_validator import ValidatedPool
 from dra_driver.publishing.events import EventRecorder
 from dra_driver.publishing.rate_limits import ConflictBackoff, PoolPacing
+from dra_driver.publishing.rejected_devices import RejectedDevices
+from dra_driver.publishing.retention import Retention
 from dra_driver.publishing.server_features import ServerFeatures
 from dra_driver.publishing.slice_store import SliceStore
 from dra_driver.publishing.slice_writer import SliceWriter
@@ -24,66 +27,99 @@ _log = structlog.get_logger(__name__)
 #: Attempts to publish a pool, in addition to one for each of its devices. An attempt that finds an
 #: unavailable feature or a rejected device ends, and the next one starts with a new plan.
 _ATTEMPTS: Final = 10
+#: A log message lists at most this many changes of a pool.
+_LOGGED: Final = 20
+#: For devices with a problem: the log message, and reason and text of the Event.
+_REJECTED: Final = "device rejected", "DevicesRejected", "cannot be published"
+_RETAINED: Final = (
+    "removed device in use",
+    "RemovedDevicesInUse",
+    "removed while in use by claims; they stay published with a taint",
+)
 
 
+@dataclass(slots=True)
+class _PoolMemory:
+    rejected: RejectedDevices
+    minor: int
+    times: taint_times.Times | None = None
+    changes: tuple[str, ...] = ()
+
+
+@dataclass(slots=True)
 class PoolWriter:
-    """Changes the slices of a pool in the cluster, step by step.
+    """Changes the slices of a pool in the cluster, one after the other.
 
     Not thread-safe. Writes raise ApiError, or NotPublishing if another instance publishes.
     """
 
-    def __init__(
-        self,
-        store: SliceStore,
-        writer: SliceWriter,
-        desired: DesiredPools,
-        features: ServerFeatures,
-        *,
-        pacing: PoolPacing,
-        conflict_backoff: ConflictBackoff,
-        metrics: Registry,
-        events: EventRecorder,
-        strict: bool,
-    ) -> None:
-        self._store = store
-        self._writer = writer
-        self._desired = desired
-        self._features = features
-        self._pacing = pacing
-        self._conflict_backoff = conflict_backoff
-        self._metrics = metrics
-        self._events = events
-        self._strict = strict
-        self._generations: dict[PoolName, int] = {}
-        self._times: dict[PoolName, taint_times.Times] = {}
+    _store: SliceStore
+    _writer: SliceWriter
+    _retention: Retention
+    _features: ServerFeatures
+    _pacing: PoolPacing
+    _conflict_backoff: ConflictBackoff
+    _metrics: Registry
+    _events: EventRecorder
+    _clock: Callable[[], float]
+    strict: bool
+    _generations: dict[PoolName, int] = field(default_factory=dict)
+    _memory: dict[PoolName, _PoolMemory] = field(default_factory=dict)
 
     def published(self) -> list[PublishedSlice]:
         return [self._writer.parse(item) for item in self._store.items()]
 
-    def publish(self, pool: Pool) -> None:
-        """Raises WriteDelayed if the rate limit does not allow a change of the pool yet."""
+    def publish(self, valid: ValidatedPool, minor: int) -> None:
+        """Publish a pool. Raises WriteDelayed if the rate limit does not allow a change yet."""
+        pool = valid.pool
+        memory = self._memory.setdefault(
+            pool.name, _PoolMemory(RejectedDevices(self._clock), minor)
+        )
+        if memory.minor != minor:  # another version may accept the devices
+            memory.minor, memory.rejected = minor, RejectedDevices(self._clock)
+        self._report_rejected(pool.name, "validation", valid.rejected)
         for _ in range(_ATTEMPTS + len(pool.devices)):
-            adapted = self._desired.adapt(pool, self._features.unavailable)
-            if adapted.pool is None:
+            draft = self._draft(pool, memory)
+            self._report_rejected(pool.name, "server", draft.rejected)
+            if not draft.publishable:
+                memory.times = None
                 self._delete(lambda name: name == pool.name)
                 self._metrics.set("pool_devices", 0, pool=pool.name)
-            if adapted.pool is None or self._write_pool(adapted.pool):
-                self._desired.report_published(adapted)
+            if not draft.publishable or self._write_pool(draft.pool):
+                self._report_published(draft, valid.rejected)
                 return
         raise ApiInvalid(f"pool {pool.name!r}: the API server keeps rejecting or changing it")
 
+    def _draft(self, pool: Pool, memory: _PoolMemory) -> steps.Draft:
+        facts = steps.Facts(
+            self._writer.driver,
+            self._writer.node,
+            memory.minor,
+            self._clock(),
+            self._features.unavailable,
+            memory.rejected.by_name,
+            self._retention.last(pool.name),
+        )
+        draft = steps.run(pool, facts)
+        # Listing claims is expensive, so it is done only if the draft lacks published devices.
+        in_use = self._retention.in_use(draft.pool) if draft.publishable else {}
+        return steps.run(pool, replace(facts, in_use=in_use)) if in_use else draft
+
     def delete_others(self, wanted: Collection[PoolName] = ()) -> None:
+        for name in self._memory.keys() - wanted:
+            del self._memory[name]
+            for by in ("validation", "server", "retention"):
+                self._report_rejected(name, by, {})
+            self._report_devices(_RETAINED, name, name, {})
+            self._metrics.forget(pool=name)
         self._delete(lambda name: name not in wanted)
 
     def _delete(self, unwanted: Callable[[PoolName], bool]) -> None:
         failed: ApiError | None = None
         for item in self._store.items():
-            pool = PoolName(item["spec"]["pool"]["name"])
-            if not unwanted(pool):
-                continue
-            self._times.pop(pool, None)
             try:
-                self._writer.delete(item["metadata"]["name"])
+                if unwanted(item["spec"]["pool"]["name"]):
+                    self._writer.delete(item["metadata"]["name"])
             except ApiUnavailable:
                 raise
             except ApiError as error:
@@ -99,8 +135,8 @@ class PoolWriter:
             published,
             lambda index: self._writer.name(pool.name, index),
             last_generation=self._generations.get(pool.name, 0),
-            strict=self._strict,
-            taint_memory=self._times.get(pool.name),
+            strict=self.strict,
+            taint_memory=self._memory[pool.name].times,
         )
         writes = (*plan.writes, *self._metadata_updates(pool, published, plan))
         self._pacing.begin(pool.name, len(writes))
@@ -112,7 +148,7 @@ class PoolWriter:
                 return False
         self._generations[pool.name] = plan.generation
         mine = (s for s in self.published() if s.pool == pool.name)
-        self._times[pool.name] = taint_times.times(d for s in mine for d in s.devices)
+        self._memory[pool.name].times = taint_times.times(d for s in mine for d in s.devices)
         self._metrics.set("pool_devices", len(pool.devices), pool=pool.name)
         self._metrics.set("pool_generation", plan.generation, pool=pool.name)
         if writes:
@@ -140,15 +176,15 @@ class PoolWriter:
         ]
 
     def _needs_adapting(self, wanted: PublishedSlice) -> bool:
-        if self._desired.rejected.has_any(wanted):
+        rejected = self._memory[wanted.pool].rejected
+        if rejected.names_in(wanted):
             try:
                 self._writer.dry_run(wanted)
+                rejected.remove(wanted)
             except (ApiInvalid, ApiForbidden) as error:
-                causes = error.causes if isinstance(error, ApiInvalid) else ()
-                if not self._desired.rejected.add(wanted, causes):
-                    self._desired.rejected.postpone_retry(wanted)
-                return True
-            self._desired.accept(wanted)
+                if not rejected.add(wanted, error.causes if isinstance(error, ApiInvalid) else ()):
+                    rejected.postpone_retry(wanted)
+            return True
         return self._features.probe(wanted, self._writer.dry_run)
 
     def _write(self, write: planner.Write) -> bool:
@@ -159,7 +195,7 @@ class PoolWriter:
         try:
             stored = self._writer.write(write)
         except ApiInvalid as error:
-            if not self._desired.rejected.add(write.slice, error.causes):
+            if not self._memory[write.slice.pool].rejected.add(write.slice, error.causes):
                 raise
             return False
         if self._features.compare(write.slice, stored):
@@ -169,3 +205,31 @@ class PoolWriter:
             _log.warning("fields dropped by API server", fields=dropped)
             self._events.record("FieldsDropped", fields, f"the API server dropped {fields}")
         return True
+
+    def _report_published(self, draft: steps.Draft, invalid: Mapping[str, str]) -> None:
+        pool, memory = draft.pool.name, self._memory[draft.pool.name]
+        self._metrics.set("devices_withheld", len(draft.withheld), pool=pool)
+        self._report_rejected(pool, "retention", draft.lost)
+        reasons = {**draft.rejected, **invalid, **draft.withheld}
+        retained = {d: reasons.get(d, "the driver no longer reports it") for d in draft.retained}
+        self._report_devices(_RETAINED, pool, pool, retained)
+        if draft.changes and draft.changes != memory.changes:
+            changes = list(draft.changes[:_LOGGED])
+            _log.warning("pool published without unsupported features", pool=pool, changes=changes)
+        elif memory.changes and not draft.changes:
+            _log.info("pool published with all its features", pool=pool)
+        memory.changes = draft.changes
+
+    def _report_rejected(self, pool: str, by: str, reasons: Mapping[str, str]) -> None:
+        self._report_devices(_REJECTED, pool, f"{pool} {by}", reasons)
+        self._metrics.set("devices_rejected", len(reasons), pool=pool, by=by)
+
+    def _report_devices(
+        self, problem: tuple[str, str, str], pool: str, group: str, reasons: Mapping[str, str]
+    ) -> None:
+        message, reason, text = problem
+        errors = {f"device {name} of pool {pool}": why for name, why in reasons.items()}
+        self._events.log_new(message, errors, group)
+        example = next((f"{name!r}: {why}" for name, why in reasons.items()), "")
+        note = example and f"{len(reasons)} device(s) of pool {pool!r} {text}, e.g. {example}"
+        self._events.record(reason, group, note)

@@ -14,12 +14,14 @@ import queue
 import threading
 import time
 from collections.abc import Callable, Mapping
+from functools import partial
 
 import structlog
 
 from dra_core.errors import DraError
-from dra_core.model.slices import Nodes, Pool
-from dra_core.names import DriverName, NodeName
+from dra_core.model.slices import Nodes
+from dra_core.names import DriverName, NodeName, PoolName
+from dra_core.publishing.pool_validator import NEWEST, ValidatedPool
 from dra_driver.publishing.conflicts import PoolNames, PublisherConflicts
 from dra_driver.publishing.desired_pools import DesiredPools
 from dra_driver.publishing.discovery import DiscoveryResult
@@ -34,6 +36,7 @@ from dra_driver.publishing.rate_limits import (
     WriteDelayed,
     WriteLimit,
 )
+from dra_driver.publishing.retention import Retention
 from dra_driver.publishing.server_features import ServerFeatures
 from dra_driver.publishing.slice_client import Relisted, SliceClient
 from dra_driver.publishing.slice_store import Scope, SliceStore
@@ -49,11 +52,8 @@ _LOCK_INTERVAL, _WAIT_MAX = 0.5, 3600.0
 _WITHDRAW, _DELETE_OTHERS = "<withdraw>", "<delete others>"
 
 
-class _Stop:
-    pass
-
-
-Message = Relisted | WatchEvent | DiscoveryResult | _Stop
+_Pools = dict[PoolName, ValidatedPool]
+Message = Relisted | WatchEvent | DiscoveryResult
 
 
 class Publisher:
@@ -68,7 +68,7 @@ class Publisher:
         driver: DriverName,
         node: NodeName | None,
         api: SliceClient,
-        desired: DesiredPools,
+        retention: Retention,
         conflicts: PublisherConflicts,
         *,
         events: EventRecorder,
@@ -79,14 +79,15 @@ class Publisher:
         clock: Callable[[], float] = time.monotonic,
     ) -> None:
         self._api = api
-        self._desired = desired
+        self._desired = DesiredPools(driver, node, events)
+        self._retention = retention
         self._conflicts = conflicts
         self._events = events
         self._metrics = metrics
         self._holds_lock = holds_lock
         self._watch_shared = watch_shared
         self._clock = clock
-        self._inbox: queue.SimpleQueue[Message] = queue.SimpleQueue()
+        self._inbox: queue.SimpleQueue[Message | None] = queue.SimpleQueue()  # None wakes it
         self._stopping = threading.Event()
         scopes = tuple(Scope) if node else (Scope.SHARED,)
         self._store = SliceStore(scopes)
@@ -111,15 +112,16 @@ class Publisher:
         self._pools = PoolWriter(
             self._store,
             self._writer,
-            desired,
+            retention,
             self.features,
-            pacing=self._pacing,
-            conflict_backoff=self._conflict_backoff,
-            metrics=metrics,
-            events=events,
+            self._pacing,
+            self._conflict_backoff,
+            metrics,
+            events,
+            clock,
             strict=strict,
         )
-        self._withdrawing = False
+        self._withdrawing = self._version_known = False
         self._last_error = "not published yet"
         #: Set after :meth:`withdraw`, once this publisher has no slices in the cluster.
         self.withdrawn = threading.Event()
@@ -128,7 +130,7 @@ class Publisher:
 
     # -- any thread ------------------------------------------------------------------------------
 
-    def enqueue(self, message: Relisted | WatchEvent | DiscoveryResult) -> None:
+    def enqueue(self, message: Message) -> None:
         self._inbox.put(message)
 
     @property
@@ -138,18 +140,18 @@ class Publisher:
 
     def stop(self) -> None:
         self._stopping.set()
-        self._inbox.put(_Stop())
+        self._inbox.put(None)
 
     def withdraw(self) -> None:
         """Delete all slices and publish nothing from now on. Does not wait for the deletion."""
         self._withdrawing = True
-        self._inbox.put(DiscoveryResult())
+        self._inbox.put(None)
 
     # -- the publishing thread -------------------------------------------------------------------
 
     def run(self) -> None:
         while not self._stopping.is_set():
-            self._handle_messages(self.reconcile())
+            self._handle_messages(self.step())
 
     def _handle_messages(self, wait: float | None) -> None:
         until = math.inf if wait is None else self._clock() + wait
@@ -161,29 +163,30 @@ class Publisher:
                 message = self._inbox.get(timeout=min(max(0.0, left), _WAIT_MAX))
             except queue.Empty:
                 continue
-            try:
-                delay = self.handle(message)
-            except Exception:  # noqa: BLE001 - an invalid object must not end publishing
-                _log.exception("failed to handle message", kind=type(message).__name__)
-                delay = CORRECTION_DELAY
-            if delay is not None:
+            if (delay := 0.0 if message is None else self.handle(message)) is not None:
                 until = min(until, self._clock() + delay)
 
     def handle(self, message: Message) -> float | None:
-        """Returns the seconds until :meth:`reconcile` should run; None if nothing has changed."""
+        """Returns the seconds until :meth:`step` should run; None if nothing has changed."""
+        try:
+            return self._handle(message)
+        except Exception:  # noqa: BLE001 - an invalid object must not end publishing
+            _log.exception("failed to handle message", kind=type(message).__name__)
+            return CORRECTION_DELAY
+
+    def _handle(self, message: Message) -> float | None:
         if isinstance(message, DiscoveryResult):
             if not self._withdrawing:
-                self._desired.update(message)
-            return 0.0
-        if isinstance(message, _Stop):
+                self._metrics.add("discoveries_total", result="failed" if message.error else "done")
+                self._desired.update(message, self.features.minor or NEWEST.minor)
             return 0.0
         if isinstance(message, Relisted):
-            self._desired.forget_server_version()
+            self._version_known = False  # the API server may have been upgraded
             changed = self._store.replace(message.scope, message.items)
             return CORRECTION_DELAY if changed else None
         return self._conflict_backoff.delay if self._store.apply(message) else None
 
-    def reconcile(self) -> float | None:
+    def step(self) -> float | None:
         """Write the difference between the driver's pools and the slices in the cluster.
 
         Returns the seconds until the next call, or None to wait for a message.
@@ -230,25 +233,35 @@ class Publisher:
         return not self.standby
 
     def _publish(self) -> float | None:
-        if not self._desired.discovered:
+        if self._desired.pools is None:
             self._last_error = "the driver has not reported its devices yet"
             return None
         self._writer.forget_owner()
         self.features.expire()
-        self._desired.detect_server_version(self._api.minor_version)
-        pools = self._names.without_conflicts(self._desired.pools(self._pools.published()))
+        if not self._version_known:
+            self.features.read_version(self._api.minor_version)
+            self._version_known = True
+        valid = self._with_removed_pools(self._desired.pools)
+        pools = self._names.without_conflicts([found.pool for found in valid.values()])
         if any(pool.nodes is not Nodes.THIS for pool in pools):
             self._watch_shared()
         pools.sort(key=lambda pool: pool.name != self._pacing.first)
-        tasks = {str(pool.name): self._publish_task(pool) for pool in pools}
+        minor = self.features.minor or NEWEST.minor
+        tasks = {str(p.name): partial(self._pools.publish, valid[p.name], minor) for p in pools}
         names = {pool.name for pool in pools} | self._desired.never_valid
-        wait = self._run(tasks | {_DELETE_OTHERS: lambda: self._pools.delete_others(names)})
+        wait = self._run(tasks | {_DELETE_OTHERS: partial(self._pools.delete_others, names)})
         if wait is not None:
             return wait
-        return self._desired.next_check if self._names.confirm() else 0.0
+        return self._retention.usage.next_check if self._names.confirm() else 0.0
 
-    def _publish_task(self, pool: Pool) -> Callable[[], None]:
-        return lambda: self._pools.publish(pool)
+    def _with_removed_pools(self, valid: _Pools) -> _Pools:
+        pools, invalid = {name: v.pool for name, v in valid.items()}, self._desired.never_valid
+        removed = self._retention.removed_pools(self._pools.published(), pools, invalid)
+        error = self._retention.usage.last_error
+        self._events.log_new("failed to list claims", {"ResourceClaims": error})
+        note = error and f"failed to list claims: {error}; removed devices stay published"
+        self._events.record("ListClaimsFailed", "", note)
+        return valid | {pool.name: ValidatedPool(pool, {}) for pool in removed}
 
     def _delete_all(self) -> None:
         self._pools.delete_others()

@@ -18,12 +18,11 @@ from typing import Any, Final
 import structlog
 
 from dra_core import wire
-from dra_core.errors import ApiError, DraError, InvalidValue, StorageError
+from dra_core.errors import ApiError, DraError, StorageError
 from dra_core.model.devices import DeviceId
-from dra_core.model.slices import Fallback, Pool, PublishedSlice
+from dra_core.model.slices import Pool, PublishedSlice
 from dra_core.names import DeviceName, DriverName, NodeName, PoolName
-from dra_core.publishing import features, node_allocatable, retention
-from dra_core.publishing.pool_validator import PoolValidator, ValidatedPool
+from dra_core.publishing import retention
 from dra_driver.linux import files
 
 _log = structlog.get_logger(__name__)
@@ -35,8 +34,6 @@ CHECK_INTERVAL: Final = 5.0
 #: After listing the claims, the pause until the next list is a multiple of the time that the list
 #: took: one factor while it is unknown whether a removed device is in use, one while it is known.
 _PAUSE_UNKNOWN, _PAUSE_IN_USE = 4.0, 50.0
-#: Removed devices in use are published without the fields that the cluster lacks.
-_FALLBACKS: Final = dict.fromkeys(features.FEATURES, Fallback.PUBLISH_WITHOUT)
 _RECORD_VERSION: Final = 1
 
 
@@ -98,7 +95,7 @@ class DeviceUsage:
         return frozenset(devices) - unused
 
     def seconds_removed(self, device: DeviceId) -> float:
-        """Since the driver stopped reporting the device, or since this process started."""
+        """Returns the seconds since the removal of the device, or since this process started."""
         return self._clock() - self._removed[device]
 
     def forget_unused(self, device: DeviceId) -> bool:
@@ -186,27 +183,16 @@ class Retention:
     """Finds devices that claims use although the driver no longer reports them. Not thread-safe."""
 
     def __init__(
-        self,
-        driver: DriverName,
-        node: NodeName | None,
-        usage: DeviceUsage,
-        record: PublishedRecord | None = None,
+        self, driver: DriverName, usage: DeviceUsage, record: PublishedRecord | None
     ) -> None:
         self._driver = driver
-        self._node = node
         self._record = record
-        self._validator = PoolValidator(driver, node)
         self._published: dict[str, PublishedSlice] = {}
         self._last: dict[PoolName, Pool] = {}
         self._recorded: Mapping[PoolName, Any] | None = None
         self.usage = usage
 
-    def update(self, published: Sequence[PublishedSlice]) -> None:
-        """Remember the published devices, to keep those that are removed while in use.
-
-        Must be called before publishing, with all slices that are in the cluster now.
-        """
-        self.usage.start_round()
+    def _remember(self, published: Sequence[PublishedSlice]) -> None:
         if self._recorded is None:  # not earlier: another instance may have published until now
             self._last = {pool.name: pool for pool in self._record.read()} if self._record else {}
             self._recorded = _consumption(self._last)
@@ -224,13 +210,17 @@ class Retention:
             self._save()
 
     def removed_pools(
-        self, pools: Mapping[PoolName, Pool], invalid: Collection[PoolName]
+        self,
+        published: Sequence[PublishedSlice],
+        pools: Mapping[PoolName, Pool],
+        invalid: Collection[PoolName],
     ) -> list[Pool]:
-        """Returns pools that claims use although the driver no longer reports them.
+        """Returns pools, without devices, that claims use but the driver no longer reports.
 
-        The result contains no devices; see :meth:`removed_devices`. Pools in ``invalid`` are
-        ignored, because they stay published unchanged.
+        Pools in ``invalid`` are ignored, because they stay published unchanged.
         """
+        self.usage.start_round()
+        self._remember(published)
         removed = {
             device
             for name in self._last.keys() - invalid
@@ -241,29 +231,16 @@ class Retention:
         names = sorted({device.pool for device in in_use} - pools.keys())
         return [replace(self._last[name], devices=(), shared_counters=()) for name in names]
 
-    def removed_devices(
-        self, pool: Pool, missing_gates: Collection[str], minor: int
-    ) -> ValidatedPool | None:
-        """Returns the devices that claims use although ``pool`` no longer has them, or None.
+    def last(self, name: PoolName) -> Pool:
+        return self._last.get(name) or Pool(name, ())
 
-        The devices have only fields that the API server accepts. The result contains the shared
-        counters of ``pool`` and of the removed devices.
-        """
+    def in_use(self, pool: Pool) -> dict[DeviceName, float]:
+        """Returns the used devices that ``pool`` lacks, with the seconds since their removal."""
         used = self.usage.in_use(self._removed(pool.name, pool))
-        names = {device.device: self.usage.seconds_removed(device) for device in used}
-        if not names:
-            return None
-        last = self._last[pool.name]
-        kept = retention.retained_devices(pool, last, names, self._driver, self._node)
-        converted = node_allocatable.convert(replace(kept, fallbacks=_FALLBACKS), minor).pool
-        try:
-            return self._validator.validate(features.adapt(converted, missing_gates).pool or kept)
-        except InvalidValue as error:
-            return ValidatedPool(replace(pool, devices=()), dict.fromkeys(names, str(error)))
+        return {device.device: self.usage.seconds_removed(device) for device in used}
 
     def _removed(self, name: PoolName, pool: Pool | None) -> set[DeviceId]:
-        last = self._last.get(name)
-        names = {d.name for d in last.devices} if last else set()
+        names = {d.name for d in self.last(name).devices}
         names -= {d.name for d in pool.devices} if pool else set()
         return {DeviceId(self._driver, name, device) for device in names}
 
@@ -281,7 +258,7 @@ class Retention:
             self._save()
 
     def _save(self) -> None:
-        """Does not write the file if only attributes have changed, because they change often."""
+        """Write the record, unless only attributes have changed: they change too often."""
         consumption = _consumption(self._last)
         if self._record and consumption != self._recorded:
             self._record.write(list(self._last.values()))

@@ -16,14 +16,15 @@ rejects a slice that uses these features, further dry runs without them show whi
 from __future__ import annotations
 
 from collections.abc import Callable, Iterable
-from dataclasses import dataclass, replace
+from dataclasses import replace
 from typing import Final
 
 import structlog
 
-from dra_core.errors import ApiForbidden, ApiInvalid
+from dra_core.errors import ApiForbidden, ApiInvalid, ApiNotFound
 from dra_core.model.slices import PublishedSlice
 from dra_core.publishing import features
+from dra_core.publishing.pool_validator import NEWEST
 from dra_driver.publishing.events import EventRecorder
 
 _log = structlog.get_logger(__name__)
@@ -41,12 +42,6 @@ _MAY_BE_REJECTED: Final = (
 DryRun = Callable[[PublishedSlice], PublishedSlice]
 
 
-@dataclass(frozen=True, slots=True)
-class Unavailable:
-    reason: str
-    retry_at: float
-
-
 class ServerFeatures:
     """Finds out which features the API server lacks. Only :meth:`reasons` is thread-safe."""
 
@@ -55,17 +50,27 @@ class ServerFeatures:
         self._events = events
         self._available: set[str] = set()
         self._reported: dict[str, str] = {}
-        #: Unavailable features by feature gate, without those that have to be tried again now.
-        self.unavailable: dict[str, Unavailable] = {}
+        #: The gates of unavailable features, each with the time at which it is tried again.
+        self.unavailable: dict[str, float] = {}
+        self.minor: int | None = None
 
     def reasons(self) -> dict[str, str]:
         """Returns why features are unavailable, by feature gate."""
         return dict(self._reported)
 
+    def read_version(self, minor_version: Callable[[], int]) -> None:
+        before = self.minor
+        try:
+            self.minor = minor_version()
+        except (ApiForbidden, ApiNotFound):
+            self.minor = NEWEST.minor  # dry runs detect the fields that the server lacks
+        if self.minor != before:
+            _log.info("connected to API server", version=f"1.{self.minor}")
+
     def expire(self) -> None:
         """Forget which features were unavailable some time ago, so that they are tried again."""
         now = self._clock()
-        self.unavailable = {g: u for g, u in self.unavailable.items() if u.retry_at > now}
+        self.unavailable = {gate: until for gate, until in self.unavailable.items() if until > now}
 
     def probe(self, wanted: PublishedSlice, dry_run: DryRun) -> bool:
         """Returns whether the API server lacks a feature that the slice uses. May send dry runs."""
@@ -112,7 +117,7 @@ class ServerFeatures:
 
     def _set_unavailable(self, gate: str, reason: str, seconds: float) -> None:
         self._available.discard(gate)
-        self.unavailable = self.unavailable | {gate: Unavailable(reason, self._clock() + seconds)}
+        self.unavailable = self.unavailable | {gate: self._clock() + seconds}
         reported, self._reported[gate] = gate in self._reported, reason
         if reported:  # reasons may differ each time
             return

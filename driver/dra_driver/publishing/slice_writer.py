@@ -64,8 +64,8 @@ class SliceWriter:
         events: EventRecorder,
         conflicts: PublisherConflicts,
     ) -> None:
-        self._driver = driver
-        self._node = node
+        self.driver = driver
+        self.node = node
         self._api = api
         self._store = store
         self._scopes = scopes
@@ -129,7 +129,7 @@ class SliceWriter:
     def name(self, pool: PoolName, index: int) -> str:
         """Returns a slice name that no other client uses. ``index`` counts the slices of a pool."""
         attempt = self._name_conflicts.get((pool, index), 0)
-        return names.slice_name(index, self._node or "", self._driver, pool, attempt)
+        return names.slice_name(index, self.node or "", self.driver, pool, attempt)
 
     def has_valid_metadata(self, name: str) -> bool:
         """Whether the slice has the mark of this publisher and, on a node, an owner.
@@ -140,7 +140,7 @@ class SliceWriter:
         item = self._store.get(name)
         if item is not None and self._conflicts.is_foreign(item):
             return False
-        if self._node is None or item is None or name in self._owner_dropped:
+        if self.node is None or item is None or name in self._owner_dropped:
             return True
         return bool(owners(item))
 
@@ -153,7 +153,7 @@ class SliceWriter:
         try:
             found = wire.published_slice(item)
         except InvalidObject as error:
-            self._events.log_once("invalid slice, replacing it", f"slice {name}", str(error))
+            self._events.log_new("invalid slice, replacing it", {f"slice {name}": str(error)}, name)
             pool = item["spec"]["pool"]
             found = PublishedSlice(
                 name, pool["name"], pool["generation"], pool["resourceSliceCount"]
@@ -171,7 +171,7 @@ class SliceWriter:
         return replace(write.sent, devices=taint_times.with_known_times(write.sent.devices, known))
 
     def _body(self, wanted: PublishedSlice) -> dict[str, Any]:
-        body = wire.slice_to_json(wanted, self._driver, self._node, self._read_owner())
+        body = wire.slice_to_json(wanted, self.driver, self.node, self._read_owner())
         body["metadata"]["annotations"] = {MARK: self._conflicts.mark}
         return body
 

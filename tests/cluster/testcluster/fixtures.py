@@ -74,7 +74,7 @@ def _started(config: pytest.Config, options: Options) -> Cluster:
 
 
 @contextlib.contextmanager
-def _running(config: pytest.Config, **wanted: Any) -> Iterator[Cluster]:
+def running(config: pytest.Config, **wanted: Any) -> Iterator[Cluster]:
     options = Options(name=unique_name(), **wanted)
     if config.getoption("--cluster") == "sandbox":
         with sandbox.running(options.checked()) as cluster:
@@ -90,21 +90,21 @@ def _running(config: pytest.Config, **wanted: Any) -> Iterator[Cluster]:
 @pytest.fixture(scope="session")
 def control_plane(pytestconfig: pytest.Config) -> Iterator[Cluster]:
     """A control plane of the newest version with all feature gates of DRA."""
-    with _running(pytestconfig) as cluster:
+    with running(pytestconfig) as cluster:
         yield cluster
 
 
 @pytest.fixture(scope="session")
 def control_plane_136(pytestconfig: pytest.Config) -> Iterator[Cluster]:
     """A control plane of version 1.36 with all feature gates of DRA."""
-    with _running(pytestconfig, version="1.36.3") as cluster:
+    with running(pytestconfig, version="1.36.3") as cluster:
         yield cluster
 
 
 @pytest.fixture(scope="session")
 def cluster_node(pytestconfig: pytest.Config) -> Iterator[Cluster]:
     """A control plane of the newest version with one real node."""
-    with _running(pytestconfig, node=True) as cluster:
+    with running(pytestconfig, node=True) as cluster:
         yield cluster
 
 
@@ -114,6 +114,6 @@ def make_control_plane(pytestconfig: pytest.Config) -> Iterator[Factory]:
     with contextlib.ExitStack() as stack:
 
         def make(**options: Any) -> Cluster:
-            return stack.enter_context(_running(pytestconfig, **options))
+            return stack.enter_context(running(pytestconfig, **options))
 
         yield make

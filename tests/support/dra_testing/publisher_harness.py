@@ -12,7 +12,6 @@ from dra_core.model.slices import Pool
 from dra_core.names import DeviceName, DriverName, NodeName, PoolName
 from dra_driver.process import metrics
 from dra_driver.publishing.conflicts import PublisherConflicts
-from dra_driver.publishing.desired_pools import DesiredPools
 from dra_driver.publishing.discovery import DiscoveryResult
 from dra_driver.publishing.events import EventRecorder
 from dra_driver.publishing.publisher import Publisher
@@ -47,6 +46,8 @@ class MemorySlices(SliceClient):
         self.writes: list[str] = []
         self.lists = self.dry_runs = 0
         self.minor = 37
+        #: Fields of devices that the server drops.
+        self.dropped: set[str] = set()
         self.pools_of_nodes: dict[str, str] = {}
         #: Called with each body that is sent; may raise.
         self.check: Callable[[JSON], None] = lambda _: None
@@ -57,7 +58,7 @@ class MemorySlices(SliceClient):
         #: Errors of the next writes, which are made all the same.
         self.lost_answers: list[Exception] = []
         self.owner_error: ApiError | None = None
-        self._version = 0
+        self.version = 0
 
     def devices(self, pool: str) -> list[JSON]:
         """The devices of a pool, which must be complete."""
@@ -88,7 +89,7 @@ class MemorySlices(SliceClient):
         shared = scope is Scope.SHARED
         assert shared or self.node
         items = [i for i in self.items.values() if ("nodeName" not in i["spec"]) is shared]
-        return ListResult(tuple(copied(items)), str(self._version))
+        return ListResult(tuple(copied(items)), str(self.version))
 
     def watch(self, scope: Scope, resource_version: str) -> Iterator[WatchEvent]:
         raise NotImplementedError
@@ -96,7 +97,7 @@ class MemorySlices(SliceClient):
     def create(self, body: JSON) -> JSON:
         if body["metadata"]["name"] in self.items:
             raise ApiConflict("already exists")
-        return self._store("create", body)
+        return self.store("create", body)
 
     def update(self, body: JSON) -> JSON:
         known = self.items.get(body["metadata"]["name"])
@@ -104,12 +105,19 @@ class MemorySlices(SliceClient):
             raise ApiNotFound("deleted")
         if any(body["metadata"][k] != known["metadata"][k] for k in ("uid", "resourceVersion")):
             raise ApiConflict("changed")
-        return self._store("update", body)
+        return self.store("update", body)
 
     def dry_run(self, body: JSON) -> JSON:
         self.dry_runs += 1
         self.check(body)
-        return body
+        return self._without_dropped(body)
+
+    def _without_dropped(self, body: JSON) -> JSON:
+        stored: JSON = copied(body)
+        for found in stored["spec"].get("devices", ()):
+            for name in self.dropped & found.keys():
+                del found[name]
+        return stored
 
     def delete(self, name: str, uid: str) -> None:
         self.writes.append(f"delete {name}")
@@ -118,7 +126,7 @@ class MemorySlices(SliceClient):
         if self.lost_answers:
             raise self.lost_answers.pop()
 
-    def _store(self, verb: str, body: JSON) -> JSON:
+    def store(self, verb: str, body: JSON) -> JSON:
         self.check(body)
         faults = self.faults.get(body["spec"]["pool"]["name"], [])
         if faults and (fault := faults[0] if len(faults) == 1 else faults.pop(0)):
@@ -126,12 +134,12 @@ class MemorySlices(SliceClient):
         self.faults_at = {number - 1: error for number, error in self.faults_at.items()}
         if 0 in self.faults_at:
             raise self.faults_at.pop(0)
-        stored: JSON = copied(body)
+        stored = self._without_dropped(body)
         name = stored["metadata"]["name"]
         self.writes.append(f"{verb} {name}")
-        self._version += 1
-        stored["metadata"] = {"uid": f"u{self._version}"} | stored["metadata"]
-        stored["metadata"]["resourceVersion"] = str(self._version)
+        self.version += 1
+        stored["metadata"] = {"uid": f"u{self.version}"} | stored["metadata"]
+        stored["metadata"]["resourceVersion"] = str(self.version)
         self.items[name] = stored
         if self.lost_answers:
             raise self.lost_answers.pop()
@@ -177,19 +185,11 @@ class PublisherHarness:
             lambda _, reason, note: self.notes.append(f"{reason}: {note}"), self.api.owner, clock
         )
         usage = DeviceUsage(self._prepared, self._allocated, clock)
-        self.desired = DesiredPools(
-            DRIVER,
-            self.node,
-            retention=Retention(DRIVER, self.node, usage, self._record),
-            metrics=self.metrics,
-            events=events,
-            clock=clock,
-        )
         self.publisher = Publisher(
             DRIVER,
             self.node,
             self.api,
-            self.desired,
+            Retention(DRIVER, usage, self._record),
             PublisherConflicts("identity", "host", "fix", events=events, clock=clock),
             events=events,
             metrics=self.metrics,
@@ -203,6 +203,6 @@ class PublisherHarness:
             self.publisher.handle(Relisted(scope, self.api.list(scope).items))
 
     def publish(self, *pools: Pool) -> float | None:
-        """The driver reports these pools; returns in how many seconds to reconcile again."""
+        """The driver reports these pools; returns in how many seconds the next step is due."""
         self.publisher.handle(DiscoveryResult(pools))
-        return self.publisher.reconcile()
+        return self.publisher.step()
