@@ -38,6 +38,18 @@ def test_a_discovery_that_hangs_does_not_delay_a_repair(harness: PublishingHarne
     harness.wait_for("d-0", "d-1", timeout=5.0)
 
 
+@pytest.mark.sandbox
+@pytest.mark.parametrize(
+    "others", [[], [{"name": "broken", "devices": None}]], ids=["alone", "broken"]
+)
+def test_a_pool_from_a_generator_is_published_whatever_other_pools_contain(
+    harness: PublishingHarness, others: list[object]
+) -> None:
+    harness.write({"pools": [*others, {"devices": devices("a")}], "lazy": True})
+    harness.run()
+    harness.wait_for("a")
+
+
 @pytest.mark.case("PUB-09")
 def test_invalid_devices_are_left_out_and_logged_once(harness: PublishingHarness) -> None:
     harness.start({"devices": devices("valid"), "invalid": True})

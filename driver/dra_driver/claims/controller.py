@@ -2,6 +2,7 @@
 
 from __future__ import annotations
 
+import contextlib
 import threading
 from collections.abc import Callable, Mapping, Sequence
 from pathlib import Path
@@ -111,15 +112,13 @@ class KnownPools:
         self._capacity: Mapping[DeviceId, Mapping[str, Quantity]] = {}
 
     def pools(self) -> Sequence[Pool]:
-        pools = self._driver.pools()
-        self._capacity = {
-            DeviceId(self._name, pool.name, device.name): {
-                name: capacity.value for name, capacity in device.capacity.items()
-            }
-            for pool in pools
-            for device in pool.devices
-            if device.allow_multiple_allocations
-        }
+        pools, found = list(self._driver.pools()), {}
+        for pool in pools:
+            with contextlib.suppress(AttributeError, TypeError):  # the publisher reports it
+                for device in (d for d in pool.devices if d.allow_multiple_allocations):
+                    amounts = {name: capacity.value for name, capacity in device.capacity.items()}
+                    found[DeviceId(self._name, pool.name, device.name)] = amounts
+        self._capacity = found
         return pools
 
     def capacity(self, device: DeviceId) -> Mapping[str, Quantity]:

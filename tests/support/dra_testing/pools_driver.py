@@ -38,9 +38,12 @@ class PoolsDriver:
             threading.Event().wait()
         if "error" in content:
             raise RuntimeError(content["error"])
-        return [self._pool(data) for data in content["pools"]]
+        pools: Any = map(self._pool, content["pools"])  # can be read only once, like a generator
+        return pools if "lazy" in content else list(pools)
 
     def _pool(self, data: dict[str, Any]) -> api.Pool:
+        if data["devices"] is None:
+            return api.Pool(data["name"], None)  # type: ignore[arg-type]
         nodes = data.get("nodes", "this")
         fallbacks = {k: api.Fallback(v) for k, v in data.get("fallbacks", {}).items()}
         spec = {
