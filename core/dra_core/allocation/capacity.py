@@ -13,6 +13,7 @@ from dra_core.model.devices import Capacity, Device, RequestPolicy, RequestRange
 from dra_core.model.requests import ExactRequest
 from dra_core.quantity import Format, Quantity
 
+_NO_POLICY: Final = RequestPolicy()
 _NONE: Final = Quantity.parse("0")
 
 
@@ -38,7 +39,7 @@ def consumption(
 
 
 def _consumed(amount: Quantity | None, capacity: Capacity, fractions: bool) -> Quantity | None:
-    policy = capacity.request_policy or RequestPolicy()
+    policy = capacity.request_policy or _NO_POLICY
     if amount is None:
         return policy.default or capacity.value
     if policy.valid_range is not None:
@@ -129,7 +130,7 @@ def _missing(name: str, device: Device) -> Reason:
 
 def largest(capacity: Capacity) -> Quantity:
     """The largest amount that can be requested."""
-    policy = capacity.request_policy or RequestPolicy()
+    policy = capacity.request_policy or _NO_POLICY
     if policy.valid_values:
         return policy.valid_values[-1]
     allowed = policy.valid_range

@@ -85,7 +85,9 @@ def grouped(option: Option, places: Places) -> tuple[list[PublishedDevice], list
     for published, reasons in _candidates(option, places):
         if reasons:
             key = tuple((reason.code, reason.text) for reason in reasons)
-            groups.setdefault(key, Group(reasons)).add(published, reasons)
+            if key not in groups:
+                groups[key] = Group(reasons)
+            groups[key].add(published, reasons)
         else:
             fitting.append(published)
     return fitting, sorted(groups.values(), key=lambda group: group.order)

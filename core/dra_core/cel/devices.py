@@ -133,6 +133,8 @@ def _native(value: Value) -> Value:
 
 
 def _attribute(name: str, value: AttributeValue) -> Value:
+    if type(value) in (str, int, bool):
+        return value
     if isinstance(value, RawAttribute):
         if len(value.data) == 1 and any(value.data.get(kind) == [] for kind in _LISTS):
             return []
@@ -158,13 +160,13 @@ def _version(text: str) -> SemverValue:
 
 
 def _by_domain(driver: str, values: Mapping[str, Value]) -> Map:
-    domains: dict[str, dict[str, Value]] = {}
+    domains: dict[str, dict[object, tuple[Value, Value]]] = {}
     for name, value in values.items():
         domain, slash, identifier = name.partition("/")
         if not slash:
             domain, identifier = driver, name
-        domains.setdefault(domain, {})[identifier] = value
-    found = {domain: (domain, _named(entries)) for domain, entries in domains.items()}
+        domains.setdefault(domain, {})[identifier] = identifier, value
+    found = {name: (name, Map(entries, only_strings=True)) for name, entries in domains.items()}
     return Map(found, default=_EMPTY, only_strings=True)
 
 

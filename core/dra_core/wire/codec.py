@@ -19,6 +19,8 @@ from dra_core.quantity import Quantity
 T = TypeVar("T")
 
 JSON = dict[str, Any]
+#: For isinstance(), which is much faster for dict than for an abstract class.
+OBJECT: Final = (dict, Mapping)
 
 
 class Codec(Protocol[T]):
@@ -112,7 +114,7 @@ class MapOf(Generic[T]):
     item: Codec[T]
 
     def read(self, data: object, where: str) -> Mapping[str, T]:
-        if not isinstance(data, Mapping):
+        if not isinstance(data, OBJECT):
             raise wrong_type(where, data, "a map")
         return {key: self.item.read(value, f"{where}[{key}]") for key, value in data.items()}
 
@@ -130,7 +132,7 @@ class Field:
     required: bool = False
 
 
-_SIZED: Final = (str, tuple, Mapping)
+_SIZED: Final = (str, tuple, dict, Mapping)
 
 
 def is_empty(part: object) -> bool:
@@ -147,11 +149,11 @@ class Record(Generic[T]):
         self._names = frozenset(field.json_name for field in fields)
 
     def read(self, data: object, where: str) -> T:
-        if not isinstance(data, Mapping):
+        if not isinstance(data, OBJECT):
             raise wrong_type(where, data, "an object")
-        values: dict[str, Any] = {
-            "unknown": {k: v for k, v in data.items() if k not in self._names}
-        }
+        values: dict[str, Any] = {}
+        if not self._names.issuperset(data):
+            values["unknown"] = {k: v for k, v in data.items() if k not in self._names}
         for field in self.fields:
             raw = data.get(field.json_name)
             if raw is not None or field.required:

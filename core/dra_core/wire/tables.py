@@ -24,6 +24,7 @@ from dra_core.wire.codec import (
     BOOL,
     INT,
     JSON,
+    OBJECT,
     QUANTITY,
     STRING,
     TIME,
@@ -52,20 +53,18 @@ class _Attribute:
     """A JSON object whose only key names the type, e.g. ``{"ints": [1, 2]}``."""
 
     def read(self, data: object, where: str) -> AttributeValue:
-        if not isinstance(data, Mapping):
+        if not isinstance(data, OBJECT):
             raise wrong_type(where, data, "an object")
         key = next(iter(data), "")
-        kind = key if key in _SCALARS else key.removesuffix("s")
+        if len(data) == 1 and type(data[key]) is _SCALARS.get(key):  # nearly all attributes
+            return Version(data[key]) if key == "version" else data[key]
+        kind = key.removesuffix("s")
         if len(data) != 1 or kind not in _SCALARS or data[key] == []:
             return RawAttribute(data)
-        if key == kind and type(data[key]) is _SCALARS[kind]:  # nearly all attributes
-            return Version(data[key]) if kind == "version" else data[key]
-        values = [data[key]] if key == kind else data[key]
+        values = None if key == kind else data[key]
         if not isinstance(values, list) or any(type(v) is not _SCALARS[kind] for v in values):
             raise wrong_type(where, data[key], f"a value of type {key!r}")
-        found: Any = tuple(Version(v) if kind == "version" else v for v in values)
-        value: AttributeValue = found[0] if key == kind else found
-        return value
+        return tuple(map(Version, values)) if kind == "version" else tuple(values)
 
     def write(self, value: AttributeValue) -> JSON:
         if isinstance(value, RawAttribute):
@@ -81,7 +80,7 @@ def _text(value: object) -> object:
 
 class _Selector:
     def read(self, data: object, where: str) -> requests.DeviceSelector:
-        if not isinstance(data, Mapping):
+        if not isinstance(data, OBJECT):
             raise wrong_type(where, data, "an object")
         others = {k: v for k, v in data.items() if k != "cel"}
         if data.get("cel") is None:
