@@ -2,7 +2,6 @@
 
 from __future__ import annotations
 
-import contextlib
 import os
 from collections.abc import Mapping
 from pathlib import Path
@@ -56,12 +55,9 @@ class CdiFolder:
 
         A power failure may damage the file: the claim's record has the same document.
         """
-        if self.has_document(claim, document):
-            return
-        if not self._folder.exists():
-            with contextlib.suppress(OSError):
-                self._folder.mkdir(mode=0o755, parents=True, exist_ok=True)
-        write_atomically(self._path(claim), cdi.encode(document), durable=False)
+        if not self.has_document(claim, document):
+            content = cdi.encode(document)
+            write_atomically(self._path(claim), content, durable=False, folder_mode=0o755)
 
     def has_document(self, claim: ClaimUID, document: Mapping[str, Any]) -> bool:
         """Returns whether the file of the claim has exactly this content."""

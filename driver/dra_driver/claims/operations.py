@@ -12,6 +12,7 @@ of the driver meanwhile, and does not expect a late effect.
 
 from __future__ import annotations
 
+import contextlib
 import threading
 import time
 from collections.abc import Callable, Mapping, Sequence
@@ -210,7 +211,8 @@ class _Operation(Generic[T]):
             began, now = self.began, time.monotonic()
             end = deadline if began is None else min(deadline, began + limit)
             look = end if began is not None else min(end, now + _LOOK)
-            wait([self.future], max(0.0, look - now))
+            with contextlib.suppress(FutureTimeout):
+                self.future.exception(max(0.0, look - now))
             if self.future.done() or time.monotonic() >= end:
                 return self.future.result(0)
 

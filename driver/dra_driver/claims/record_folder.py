@@ -7,7 +7,6 @@ read. All files of a claim are deleted when it is unprepared.
 
 from __future__ import annotations
 
-import contextlib
 import errno
 from collections.abc import Collection
 from dataclasses import replace
@@ -85,11 +84,9 @@ class RecordFolder:
 
     def write(self, record: ClaimRecord) -> None:
         """A power failure may damage the record of a claim that is not prepared yet."""
-        if not self._folder.exists():
-            with contextlib.suppress(OSError):
-                self._folder.mkdir(mode=0o700, parents=True, exist_ok=True)
         path = self._path(record.claim.reference.uid, _RECORD)
-        write_atomically(path, records.encode(record), 0o600, durable=bool(record.cdi))
+        content = records.encode(record)
+        write_atomically(path, content, 0o600, durable=bool(record.cdi), folder_mode=0o700)
 
     def mark_unprepared(self, claim: ClaimUID) -> None:
         """From now on the record says that the claim is not prepared any more."""

@@ -6,7 +6,7 @@ import contextlib
 import fcntl
 import hashlib
 import os
-import uuid
+import time
 from pathlib import Path
 
 from dra_core.errors import StorageError
@@ -16,22 +16,26 @@ TEMPORARY_SUFFIX = ".tmp"
 
 
 def write_atomically(
-    path: Path, content: bytes, mode: int = 0o644, *, durable: bool = True
+    path: Path, content: bytes, mode: int = 0o644, *, durable: bool = True, folder_mode: int = 0
 ) -> None:
     """Replace a file in a single step; raises StorageError.
 
     After a crash, the file has either the old or the new content; after a power failure only if it
     is ``durable``. The temporary file is locked, so that :func:`remove_abandoned` does not remove
-    it.
+    it. With ``folder_mode``, a missing folder is created.
     """
-    temporary = path.with_name(f".{path.name}.{uuid.uuid4().hex}{TEMPORARY_SUFFIX}")
+    # Each system call lets other threads run, which is expensive: Python's files make three more.
+    temporary = path.with_name(f".{path.name}.{time.time_ns():x}{TEMPORARY_SUFFIX}")
     try:
-        with os.fdopen(_create_locked(temporary, mode), "wb") as file:
-            file.write(content)
-            file.flush()
+        descriptor = _create_locked(temporary, mode, folder_mode)
+        try:
+            while content:
+                content = content[os.write(descriptor, content) :]
             if durable:
-                os.fsync(file.fileno())
+                os.fsync(descriptor)
             temporary.replace(path)
+        finally:
+            os.close(descriptor)
         if durable:
             sync_folder(path.parent)
     except OSError as error:
@@ -40,9 +44,15 @@ def write_atomically(
         raise StorageError(f"cannot write {path}: {error.strerror}") from error
 
 
-def _create_locked(path: Path, mode: int) -> int:
+def _create_locked(path: Path, mode: int, folder_mode: int) -> int:
     while True:
-        descriptor = os.open(path, os.O_WRONLY | os.O_CREAT | os.O_EXCL | os.O_CLOEXEC, mode)
+        try:
+            descriptor = os.open(path, os.O_WRONLY | os.O_CREAT | os.O_EXCL | os.O_CLOEXEC, mode)
+        except FileNotFoundError:
+            if not folder_mode:
+                raise
+            path.parent.mkdir(folder_mode, parents=True, exist_ok=True)
+            return _create_locked(path, mode, 0)
         fcntl.flock(descriptor, fcntl.LOCK_EX)
         if os.fstat(descriptor).st_nlink:
             return descriptor
