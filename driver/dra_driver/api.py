@@ -146,7 +146,7 @@ class BindingConditionUpdate:
 
 @dataclass(frozen=True, slots=True)
 class Context:
-    """What the framework gives to a driver. Any thread may call the functions in it.
+    """Settings and callbacks that the framework passes to a driver. Callbacks are thread-safe.
 
     ``node`` is the name of the node, ``folder`` the driver's folder on the node. Both are None with
     ``--no-node``. A driver that always needs a node should use ``node_name`` and ``plugin_dir``

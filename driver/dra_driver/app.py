@@ -81,7 +81,7 @@ def main(
 
 
 def run(settings: Settings, lifetime: Lifetime) -> int:
-    """Like :func:`main`, but for any thread. Raises DraError."""
+    """Run the driver without handling signals, so that any thread can call it. Raises DraError."""
     if isinstance(settings.instance, ClusterSettings):
         return ClusterPublisher(settings, settings.instance, lifetime).run()
     return _KubeletPlugin(settings, settings.instance, lifetime).run()
@@ -244,7 +244,7 @@ class _Checks:
     claims: ClaimController
 
     def alive(self) -> list[CheckResult]:
-        """Returns only checks for problems that a restart of the container can repair."""
+        """Run the liveness checks, which cover only problems that a container restart can fix."""
         service = self.service.last_error or services.check_service(self.service.path)
         registry = self.registry.last_error
         cdi = self.claims.last_error()

@@ -117,7 +117,10 @@ class Attachment:
 
 @dataclass(frozen=True, slots=True)
 class AttachProgress:
-    """While ``done`` is false, the operator repeats the call. ``message`` explains the delay."""
+    """The result of ``attach`` or ``detach``.
+
+    While ``done`` is false, the operator repeats the call. ``message`` explains the delay.
+    """
 
     done: bool
     message: str = ""
@@ -125,7 +128,7 @@ class AttachProgress:
 
 @dataclass(frozen=True, slots=True)
 class Context:
-    """What an attacher gets from the operator.
+    """The settings that the operator passes to an attacher.
 
     ``driver`` is the name of the DRA driver. ``options`` come from ``--attacher-option``.
     """
@@ -175,4 +178,4 @@ class AttacherFactory(Protocol):
     """The object that the entry point names. Usually this is the class of the attacher."""
 
     def __call__(self, context: Context) -> Attacher:
-        """Raise InvalidValue if an option is invalid. Do not connect to the fabric yet."""
+        """Create the attacher, but do not connect yet. Raise InvalidValue for invalid options."""

@@ -83,7 +83,7 @@ def main(arguments: Sequence[str] | None = None) -> int:
 
 
 def run(settings: Settings, control: program.Control) -> int:
-    """Like :func:`main`, but for any thread. Raises DraError."""
+    """Run the operator in any thread, without handling signals. Raises DraError."""
     with control.interruptible():
         operator = _Operator(settings, control)
     return operator.run()
@@ -182,7 +182,7 @@ class _Operator:
         )
 
     def _create_attachment_controller(self) -> AttachmentController:
-        """Each driver has its own thread pool, so that a slow attacher does not delay others."""
+        """Create the controller with a thread pool per driver, to isolate slow attachers."""
         s, api = self._settings, self._api
         attachers = attacher_loader.load(s.attachers, s.attacher_options)
         self._attacher_pools = {d: threads.pool(_THREADS, f"attach {d}") for d in attachers}
@@ -315,7 +315,7 @@ class _Operator:
                 pods.report()
 
     def _count_devices(self, devices: DeviceCounts) -> None:
-        """Uses a twentieth of a core at most, however many devices there are."""
+        """Update the device metrics, then sleep long enough to use at most 5% of a CPU core."""
         begun = time.thread_time()
         devices.report(export=self._watches.status.synced and self._may_write())
         self._stop.wait(19 * (time.thread_time() - begun))

@@ -85,7 +85,7 @@ async def _serve(options: argparse.Namespace) -> None:
 
 
 async def _define_maintenances(api: AsyncApiClient) -> None:
-    """For ``dra drain``. In a real cluster the manifests of the operator do this."""
+    """Install the DeviceMaintenance CRD, which ``dra drain`` needs."""
     text = resources.files("dra_sandbox").joinpath("devicemaintenance.yaml").read_text()
     path = "/apis/apiextensions.k8s.io/v1/customresourcedefinitions"
     with contextlib.suppress(ApiConflict):

@@ -294,7 +294,7 @@ class Informers:
         self._informers: dict[str, Informer] = {}
 
     def get(self, path: str, changed: EventHandler | None = None) -> Informer:
-        """Call this before :meth:`run`, which starts the informers."""
+        """Returns the shared informer for ``path``. Call this before :meth:`run`."""
         if path not in self._informers:
             self._informers[path] = Informer(self._api, path)
         informer = self._informers[path]

@@ -71,7 +71,7 @@ class Reconciler(Generic[K]):
     def _retry(self, key: K, error: Exception) -> None:
         failures = self._failures[key] = self._failures.get(key, 0) + 1
         if not isinstance(error, DraError):
-            _log.error("reconciling crashed, will retry", name=self._name, key=key, exc_info=error)
+            _log.error("reconciler crashed, will retry", name=self._name, key=key, exc_info=error)
         elif not error.retryable and not isinstance(error, ApiNotFound):  # 404: outdated cache
             _log.warning(
                 "failed to reconcile, will retry", name=self._name, key=key, error=str(error)

@@ -59,12 +59,12 @@ class NodeFolders:
 
     @property
     def registry(self) -> Path:
-        """Contains the sockets at which drivers register."""
+        """The folder in which drivers create their registration sockets."""
         return self.kubelet_root / "plugins_registry"
 
     @property
     def plugins(self) -> Path:
-        """Contains the sockets at which the kubelet calls drivers."""
+        """The folder in which drivers create their DRAPlugin sockets."""
         return self.kubelet_root / "plugins"
 
 
@@ -142,7 +142,7 @@ class Sandbox:
 
     @classmethod
     def find(cls, name: str = "main") -> Self | None:
-        """Returns None if the sandbox is not running or not ready."""
+        """Returns the sandbox with this name, or None if it is not running or not ready."""
         folder = folder_of(name)
         if _MAIN not in processes.running(folder):
             return None
@@ -200,7 +200,6 @@ class Sandbox:
         return processes.log(self.folder, name).read_text(errors="replace")
 
     def stop(self) -> None:
-        """Stop the sandbox and its programs, and remove its folder."""
         processes.stop(self.folder, [_MAIN])
         if self._process is not None:
             self._process.communicate()

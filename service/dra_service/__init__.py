@@ -1,1 +1,1 @@
-"""What long-running programs share: settings, logs, probes, metrics, requests to an API server."""
+"""Shared code for long-running programs: settings, logs, probes, metrics and an API client."""

@@ -118,7 +118,7 @@ def test_no_cdi_file_is_written_with_device_numbers_from_before_a_reboot(
     assert run("repair", "--yes") == (0, ["nothing to repair"])
 
     assert not node.harness.cdi_file(claim[2]).exists()
-    assert "the driver prepares it again" in run("verify")[1][0]
+    assert "the driver will prepare it again" in run("verify")[1][0]
 
 
 def test_two_claims_with_the_same_device_are_reported(node: Node, run: Run) -> None:
@@ -137,7 +137,7 @@ def test_two_claims_with_the_same_device_are_reported(node: Node, run: Run) -> N
     status, problems = run("verify")
 
     assert status == 1
-    shared = f"default/{second[1]} has device {node.harness.node}/plain-0, too"
+    shared = f"default/{second[1]} also uses device {node.harness.node}/plain-0;"
     assert any(line.startswith(f"{title(first)}: claim {shared}") for line in problems)
 
 

@@ -159,7 +159,8 @@ def test_auto_selects_observe_if_the_in_tree_evictor_can_ignore_rules(
         selected = operator.wait_for("mode selected", timeout=30)
         assert selected["mode"] == "observe"
         assert (
-            "before Kubernetes 1.37 it can evict pods without handling rules" in selected["reason"]
+            "before Kubernetes 1.37 the controller may run but ignore DeviceTaintRules"
+            in selected["reason"]
         )
         harness.rule("served", effect="None")
         harness.pod_with("dev-0", "a")

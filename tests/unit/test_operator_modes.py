@@ -255,7 +255,7 @@ def test_a_configured_mode_is_not_detected(server: Server, mode: Mode) -> None:
 
 
 def test_the_in_tree_evictor_cannot_be_detected_before_1_37() -> None:
-    obstacle = "before Kubernetes 1.37 it can evict pods without handling rules"
+    obstacle = "before Kubernetes 1.37 the controller may run but ignore DeviceTaintRules"
     assert find_obstacle(36, "") == obstacle
     assert find_obstacle(37, "") == ""
     assert find_obstacle(37, "not served") == "not served"

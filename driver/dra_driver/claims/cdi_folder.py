@@ -15,10 +15,7 @@ from dra_driver.linux.files import TEMPORARY_SUFFIX, remove_abandoned, write_ato
 
 
 class CdiFolder:
-    """Methods may raise StorageError.
-
-    During a rolling update, two instances of the driver use the same folder.
-    """
+    """Reads and writes the CDI files of claims. Methods may raise StorageError."""
 
     def __init__(self, folder: Path, driver: DriverName) -> None:
         self._folder = folder
@@ -43,7 +40,6 @@ class CdiFolder:
         return cdi.claim_of_file(self._driver, name) is not None
 
     def claims(self) -> frozenset[ClaimUID]:
-        """Returns the claims that have a CDI file."""
         try:
             found = [cdi.claim_of_file(self._driver, p.name) for p in self._folder.iterdir()]
         except OSError:
@@ -51,16 +47,15 @@ class CdiFolder:
         return frozenset(claim for claim in found if claim is not None)
 
     def write(self, claim: ClaimUID, document: Mapping[str, Any]) -> None:
-        """Does not touch a file that has this content already.
+        """Write the claim's CDI file, unless the file is up to date.
 
-        A power failure may damage the file: the claim's record has the same document.
+        The file is not synced to disk, because it can be restored from the claim's record.
         """
         if not self.has_document(claim, document):
             content = cdi.encode(document)
             write_atomically(self._path(claim), content, durable=False, folder_mode=0o755)
 
     def has_document(self, claim: ClaimUID, document: Mapping[str, Any]) -> bool:
-        """Returns whether the file of the claim has exactly this content."""
         try:
             return self._path(claim).read_bytes() == cdi.encode(document)
         except OSError:
@@ -89,7 +84,7 @@ class CdiFolder:
         return self._folder / cdi.file_name(self._driver, claim)
 
     def last_error(self) -> str:
-        """Returns why the container runtime cannot see new CDI files, or an empty string."""
+        """Returns an error message if the CDI folder is unusable, otherwise an empty string."""
         try:
             if self._folder.stat().st_nlink == 0:
                 return f"CDI folder {self._folder} was removed on the host"

@@ -19,13 +19,13 @@ _GROUP: Final = f"/apis/{wire.API_VERSION}"
 
 
 class ClaimClient:
-    """All methods may raise :class:`~dra_core.errors.ApiError`."""
+    """Reads and patches ResourceClaims. All methods may raise ApiError."""
 
     def __init__(self, api: ApiClient) -> None:
         self._api = api
 
     def read(self, reference: ClaimReference) -> Claim:
-        """Raises ClaimGone if no claim with this name and UID exists."""
+        """Get the claim from the API server. Raises ClaimGone if it was deleted or replaced."""
         try:
             claim = self._get(reference)
         except ApiNotFound as error:
@@ -34,7 +34,7 @@ class ClaimClient:
                 raise ApiNotFound(f"{error}; {advice}") from error
             raise ClaimGone(f"claim {reference} does not exist") from error
         if not claim.reference.uid:
-            raise ApiUnavailable(f"the answer for claim {reference} is not a ResourceClaim")
+            raise ApiUnavailable(f"the response for claim {reference} is not a ResourceClaim")
         if claim.reference.uid != reference.uid:
             raise ClaimGone(
                 f"claim {reference} was deleted; a new claim with the same name has UID "
@@ -46,7 +46,7 @@ class ClaimClient:
         return wire.claim_from_json(self._api.request("GET", _path(reference)))
 
     def allocated_devices(self, driver: DriverName) -> frozenset[DeviceId]:
-        """Lists all claims of the cluster, because the API server cannot select them by driver."""
+        """Returns the driver's allocated devices. This requires listing all ResourceClaims."""
         found: set[DeviceId] = set()
         for page in self._api.pages(f"{_GROUP}/resourceclaims"):
             for item in page.get("items") or []:
@@ -54,17 +54,17 @@ class ClaimClient:
         return frozenset(found)
 
     def find(self, uids: Collection[ClaimUID]) -> list[ClaimReference]:
-        """Lists all claims of the cluster; a claim that is not in the result does not exist."""
+        """Look up claims by UID in all namespaces. Deleted claims are missing from the result."""
         found = []
         for page in self._api.pages(f"{_GROUP}/resourceclaims"):
             if "items" not in page:
-                raise ApiUnavailable("the answer to a list of ResourceClaims is not a list")
+                raise ApiUnavailable("invalid response when listing ResourceClaims")
             metadata = [item.get("metadata") or {} for item in page["items"] or []]
             found += [_reference(m) for m in metadata if m.get("uid") in uids]
         return found
 
     def apply(self, claim: Claim, owner: Sequence[str], entries: Sequence[DeviceStatus]) -> None:
-        """``owner`` is a device and the type of a condition."""
+        """Apply device conditions to the claim's status. ``owner`` determines the field manager."""
         reference, version = claim.reference, claim.metadata.resource_version
         body = wire.device_conditions_patch(reference, version, entries, "v1")
         conditions.apply(self._api, _path(reference), body, "driver", owner)

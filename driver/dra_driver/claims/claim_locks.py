@@ -1,4 +1,4 @@
-"""Locks claims between the instances of a driver on one node, which run during a rolling update."""
+"""Keeps two driver instances from working on the same claim during a rolling update."""
 
 from __future__ import annotations
 
@@ -19,7 +19,7 @@ _PAUSE: Final = 0.05
 
 
 class ClaimLocks:
-    """One byte of a file for each claim, so that there is no file to clean up after a crash.
+    """Per-claim locks. Each locks one byte of a shared file, so a crash leaves no stale files.
 
     Linux releases the locks when the process ends. They do not work between threads. The file must
     be opened only once: closing a second descriptor would release all locks of the process.
@@ -30,7 +30,7 @@ class ClaimLocks:
         self._descriptor = -1
 
     def open(self) -> None:
-        """Raises StorageError."""
+        """Open the lock file. Raises StorageError."""
         try:
             self._descriptor = os.open(self._path, os.O_RDWR | os.O_CREAT | os.O_CLOEXEC, 0o600)
         except OSError as error:
@@ -38,7 +38,7 @@ class ClaimLocks:
 
     @contextlib.contextmanager
     def hold(self, claim: ClaimUID, check: Callable[[], None]) -> Iterator[None]:
-        """Wait for the lock; ``check`` can raise DraError before each retry, to stop waiting."""
+        """Lock the claim, waiting if necessary. ``check`` can raise DraError to end the wait."""
         digest = hashlib.sha256(claim.encode()).digest()
         offset = int.from_bytes(digest[:7], "big")
         while not self._lock(offset):

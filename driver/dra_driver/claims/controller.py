@@ -32,13 +32,11 @@ _METRICS = {
 
 
 class ClaimController:
-    """All that the driver needs to prepare claims.
+    """Creates and runs the components that prepare claims.
 
-    ``folder`` is the driver's folder on the node. ``timeout`` is that of :class:`ClaimOperations`.
-
-    ``others_run`` tells whether another instance of the driver runs on the node. ``report`` gets
-    the reason and the text of an Event. The driver sets ``edits_changed`` if it would prepare
-    claims in another way than it did.
+    ``folder`` is the driver's folder on the node. ``timeout`` limits each operation, in seconds.
+    ``others_run`` returns whether another driver instance runs on the node. ``report`` records an
+    Event. The driver sets ``edits_changed`` when the container edits of claims are outdated.
     """
 
     def __init__(
@@ -81,23 +79,23 @@ class ClaimController:
         self.orphans = Orphans(self.preparer, self.prepared, orphans, report, self.metrics)
 
     def open(self) -> None:
-        """Read which claims are prepared; raises StorageError if a folder cannot be used."""
+        """Load the prepared claims from disk. Raises StorageError if a folder is unusable."""
         self._cdi_folder.open()
         self._records.open()
         self._locks.open()
         self.prepared.load()
 
     def start(self, thread: Callable[[str, Callable[[], None]], threading.Thread]) -> None:
-        """``thread(name, function)`` must start a thread that calls ``function``."""
+        """Start the background tasks, each by calling ``thread(name, function)``."""
         thread("claim-recovery", self._recovery.run)
         thread("claim-orphans", self.orphans.run)
 
     def last_error(self) -> str:
-        """Returns why the container runtime cannot see new CDI files, or an empty string."""
+        """Returns an error message if the CDI folder is unusable, otherwise an empty string."""
         return self._cdi_folder.last_error()
 
     def stop(self, grace: float) -> bool:
-        """Accept no more claims; returns whether all work has ended after ``grace`` seconds."""
+        """Reject new calls. Returns whether running calls finished within ``grace`` seconds."""
         self._recovery.stop()
         self.orphans.stop()
         return self.preparer.close(grace)

@@ -1,4 +1,4 @@
-"""Which claims have which devices on this node, so that no device is prepared for two claims.
+"""Tracks the devices in use on this node, so that no device is prepared for two claims.
 
 The scheduler already allocates each device only once. But it gives a device to another claim when a
 pod was deleted by force, or its node was unreachable, while the containers still run.
@@ -27,17 +27,14 @@ _RETRY: Final = "the kubelet will retry"
 
 @dataclass(frozen=True, slots=True)
 class Hold:
-    """The devices of a claim. ``results`` is None if it is not known which devices the claim has.
-
-    ``claim`` is for error messages.
-    """
+    """The devices reserved for a claim. ``results`` is None if the devices are unknown."""
 
     claim: str
     results: tuple[AllocationResult, ...] | None
 
 
 class DeviceHolds:
-    """The devices that claims have, or are about to get, in memory. Thread-safe."""
+    """Tracks in memory which devices are reserved for each claim. Thread-safe."""
 
     def __init__(self, capacity_of: CapacityOf) -> None:
         self._capacity_of = capacity_of
@@ -47,10 +44,10 @@ class DeviceHolds:
         self._unknown: set[ClaimUID] = set()
 
     def reserve(self, uid: ClaimUID, claim: str, results: Sequence[AllocationResult]) -> bool:
-        """Check and reserve devices in one step; raises DeviceInUse if another claim has one.
+        """Reserve devices atomically. Raises DeviceInUse if another claim uses one of them.
 
-        Returns False if the claim had devices before. It keeps them, whatever other claims have: it
-        may not be known which shares they use, and the capacity may have been reduced since.
+        Returns False if the claim already had a reservation. Its devices are then not checked
+        again: the shares of other claims may be unknown, or the capacity may have been reduced.
         """
         with self._lock:
             before = self._holds.get(uid)
@@ -67,7 +64,7 @@ class DeviceHolds:
             self._check(uid, results)
 
     def add(self, uid: ClaimUID, hold: Hold) -> None:
-        """Add what a claim already has, even if another claim has the same device."""
+        """Record the devices that a claim already uses, without checking for conflicts."""
         with self._lock:
             self._remove(uid)
             self._add(uid, hold)
@@ -77,7 +74,7 @@ class DeviceHolds:
             self._remove(uid)
 
     def release_unknown(self, uid: ClaimUID) -> None:
-        """Do not hold back all devices any more because of a claim whose devices are unknown."""
+        """Allow new reservations again, although the devices of this claim are still unknown."""
         with self._lock:
             self._unknown.discard(uid)
 
@@ -100,8 +97,8 @@ class DeviceHolds:
     ) -> None:
         for unknown in self._unknown - {uid} if is_new else ():
             raise DeviceInUse(
-                f"the record of claim {self._holds[unknown].claim} is damaged, and the API server "
-                f"has not yet told which devices the claim has; {_RETRY}"
+                f"the record of claim {self._holds[unknown].claim} is damaged, and its devices "
+                f"have not been read from the API server yet; {_RETRY}"
             )
         for result in results:
             others = self._holders.get(result.device_id, set()) - {uid}
@@ -122,8 +119,8 @@ class DeviceHolds:
         exceeded = exclusivity.exceeded_capacity(shares, self._capacity_of(device))
         if exceeded is not None:
             raise DeviceInUse(
-                f"device {device.pool}/{device.device} has too little {exceeded!r} for another "
-                f"share beside those of claims on this node; {_RETRY}"
+                f"device {device.pool}/{device.device} has too little {exceeded!r} left, because "
+                f"other claims on this node use the device; {_RETRY}"
             )
 
     def _results_for(self, uid: ClaimUID, device: DeviceId) -> list[AllocationResult]:

@@ -1,7 +1,7 @@
-"""What the files on a node say about prepared claims, without the driver and the API server.
+"""Inspects and repairs the files of prepared claims, without the driver or the API server.
 
-For administrators. The driver repairs the same when it starts, and more: it can ask the API server
-about lost records, and call the vendor's functions.
+``dra state`` uses this module. The driver makes the same repairs when it starts, and can also
+restore lost records from the API server and prepare claims again.
 """
 
 from __future__ import annotations
@@ -40,17 +40,17 @@ REPAIRS: Final = {
     State.DAMAGED: "rename the record, so that the driver reads the claim from the API server",
 }
 
-_NO_CDI_FILE: Final = "its CDI file is missing or damaged; dra state repair writes it again"
+_NO_CDI_FILE: Final = "its CDI file is missing or damaged; run dra state repair to restore it"
 _NO_RECORD: Final = "its record is lost; the driver reads the claim from the API server"
-_REBOOTED: Final = "it was prepared before a reboot; the driver prepares it again"
-_UNFINISHED: Final = "it was not prepared or unprepared completely; the driver unprepares it"
+_REBOOTED: Final = "the claim was prepared before a reboot; the driver will prepare it again"
+_UNFINISHED: Final = "prepare or unprepare did not finish; the driver will unprepare the claim"
 
 
 @dataclass(frozen=True, slots=True)
 class ClaimFiles:
-    """``name`` is namespace and name of the claim, if they are known.
+    """The state of a claim's files on the node.
 
-    ``problem`` says what is wrong and who repairs it. It is empty for a claim that is prepared.
+    ``name`` is ``namespace/name``, if known. ``problem`` describes an error and its fix, if any.
     """
 
     uid: ClaimUID
@@ -61,7 +61,7 @@ class ClaimFiles:
 
 
 class Inspection:
-    """Reads the ``folder`` of a driver. Methods may raise StorageError."""
+    """Inspects and repairs the claim files of a driver. Methods may raise StorageError."""
 
     def __init__(self, driver: DriverName, folder: Path, cdi_folder: Path) -> None:
         self._driver = driver
@@ -77,7 +77,7 @@ class Inspection:
         try:
             record = self._records.read(uid)
         except InvalidObject as error:
-            return ClaimFiles(uid, State.DAMAGED, f"{error}; dra state repair renames it")
+            return ClaimFiles(uid, State.DAMAGED, f"{error}; run dra state repair")
         if record is None:
             return ClaimFiles(uid, State.NO_RECORD, _NO_RECORD)
         reference, results = record.claim.reference, record.claim.results_of(self._driver)
@@ -94,7 +94,7 @@ class Inspection:
         return State.NO_CDI_FILE, _NO_CDI_FILE
 
     def repair(self, uid: ClaimUID) -> None:
-        """Does what ``REPAIRS`` says. The driver may run meanwhile."""
+        """Restore the claim's CDI file or rename its damaged record, even if the driver runs."""
         self._locks.open()
         with self._locks.hold(uid, lambda: _busy(uid)):
             state = self._inspect(uid).state
@@ -113,7 +113,7 @@ class Inspection:
 
 
 def _busy(uid: ClaimUID) -> None:
-    raise StorageError(f"the driver works on claim {uid} now; try again later")
+    raise StorageError(f"the driver is working on claim {uid}; try again later")
 
 
 def _with_conflicts(claims: list[ClaimFiles]) -> list[ClaimFiles]:
@@ -127,8 +127,8 @@ def _with_conflicts(claims: list[ClaimFiles]) -> list[ClaimFiles]:
             for other, held in users[result.device_id]:
                 if other.uid != claim.uid and exclusivity.conflicts(result, held):
                     problem = (
-                        f"claim {other.name} has device {result.pool}/{result.device}, too; delete "
-                        "the pods of one of them"
+                        f"claim {other.name} also uses device {result.pool}/{result.device}; "
+                        "delete the pods of one of the two claims"
                     )
                     return replace(claim, state=State.IN_CONFLICT, problem=problem)
         return claim

@@ -4,7 +4,7 @@ A call of the kubelet can contain several claims; each claim succeeds or fails o
 kubelet repeats a call after a timeout, the new call waits for the operation that is still running.
 
 An operation cannot be interrupted. If it takes longer than the limit, its calls get an error, so
-that a driver that hangs keeps no call waiting. The claim stays locked until the operation ends.
+that a hanging driver does not block the kubelet. The claim stays locked until the operation ends.
 
 An operation whose calls have all ended does not start: the kubelet may have called another instance
 of the driver meanwhile, and does not expect a late effect.
@@ -46,14 +46,14 @@ Work = Callable[[ClaimReference, Check], T]
 
 
 class CallEnded(DraError):
-    """The kubelet waits for the result no more."""
+    """The kubelet's gRPC call was cancelled or timed out."""
 
     retryable = True
 
 
 @dataclass(frozen=True, slots=True)
 class ClaimResult(Generic[T]):
-    """The value for one claim of a call, or an error message."""
+    """The result of an operation on one claim: a value or an error message."""
 
     value: T | None = None
     error: str = ""
@@ -81,7 +81,7 @@ class ClaimOperations:
         timeout: float,
         is_active: IsActive,
     ) -> Mapping[ClaimUID, ClaimResult[T]]:
-        """Returns a result for every claim after at most ``timeout`` seconds."""
+        """Run ``work`` for each claim, and wait at most ``timeout`` seconds for the results."""
         deadline = time.monotonic() + timeout
         started = {c.uid: (c, self._join(name, work, c, is_active)) for c in claims}
         return {
@@ -101,11 +101,10 @@ class ClaimOperations:
         return self._queue.join(claim.uid, name, is_active, self._starter(name, work, claim))
 
     def is_busy(self, claim: ClaimUID) -> bool:
-        """Returns whether an operation for the claim runs or waits."""
         return self._queue.has(claim)
 
     def close(self, grace: float) -> bool:
-        """Accept no more claims; returns whether all work has ended after ``grace`` seconds."""
+        """Reject new operations. Returns whether running ones ended within ``grace`` seconds."""
         self._workers.shutdown(wait=False, cancel_futures=True)
         return not wait(list(self._running), grace).not_done
 
@@ -180,7 +179,7 @@ def _logged(name: str, work: Work[T], claim: ClaimReference, check: Check) -> T:
         except BaseException:
             _log.exception("claim failed")
             raise
-        _log.info("claim done", seconds=round(time.monotonic() - started, 3))
+        _log.info("claim operation completed", seconds=round(time.monotonic() - started, 3))
         return value
 
 
@@ -189,10 +188,10 @@ def _timeout_reason(operation: _Operation[Any], running: int) -> str:
         return "timed out in the driver"
     if operation.began is not None:
         seconds = round(time.monotonic() - operation.began)
-        return f"has not ended after {seconds} s, still running; the kubelet will retry"
+        return f"timed out after {seconds} s, still running; the kubelet will retry"
     return (
-        "not started yet, because an earlier call for this claim has not ended or the driver works "
-        f"on {running} other claims; the kubelet will retry"
+        "not started yet, because an earlier call for this claim has not ended or the driver is "
+        f"busy with {running} other claims; the kubelet will retry"
     )
 
 
@@ -206,7 +205,7 @@ class _Operation(Generic[T]):
         self.abandoned = False
 
     def result(self, deadline: float, limit: float) -> T:
-        """Returns the result; raises TimeoutError at the deadline, or ``limit`` after the start."""
+        """Wait for the result. Raises TimeoutError if ``deadline`` or ``limit`` is exceeded."""
         while True:
             began, now = self.began, time.monotonic()
             end = deadline if began is None else min(deadline, began + limit)
@@ -253,7 +252,7 @@ class _Queue:
         with self._lock:
             if not any(is_active() for is_active in operation.calls):
                 operation.abandoned = True
-                raise CallEnded("the kubelet waits for the result no more; nothing was done")
+                raise CallEnded("operation skipped: the kubelet's call was cancelled or timed out")
 
     def _remove(self, uid: ClaimUID, operation: _Operation[Any]) -> None:
         with self._lock:

@@ -1,6 +1,6 @@
 """Finds claims that are prepared on this node, but deleted or deallocated in the API.
 
-The scheduler takes their devices for free, while the driver refuses them to new pods.
+The scheduler considers their devices free, but the driver refuses to prepare them for new pods.
 """
 
 from __future__ import annotations
@@ -22,14 +22,17 @@ _log = structlog.get_logger(__name__)
 
 @dataclass(frozen=True, slots=True)
 class OrphanPolicy:
-    """``interval`` is the seconds between checks."""
+    """Settings for orphaned claims. ``interval`` is the time between checks, in seconds."""
 
     interval: float
     unprepare: bool
 
 
 class Orphans:
-    """A claim counts after two checks in a row, since the kubelet may be about to unprepare it."""
+    """Reports orphaned claims, and optionally unprepares them.
+
+    Two consecutive checks must find a claim, because the kubelet may be about to unprepare it.
+    """
 
     def __init__(
         self,
@@ -52,7 +55,7 @@ class Orphans:
             try:
                 self._check()
             except StorageError as error:
-                _log.warning("failed to read which claims are prepared", error=str(error))
+                _log.warning("failed to list prepared claims", error=str(error))
 
     def stop(self) -> None:
         self._stop.set()
@@ -66,8 +69,8 @@ class Orphans:
             _log.warning("claim orphaned", claim=str(claim), unprepare=self._policy.unprepare)
             text = f"claim {claim} is deleted or deallocated, but still has devices on this node"
             if self._policy.unprepare:
-                self._report("ClaimOrphaned", f"{text}; the driver unprepares it")
+                self._report("ClaimOrphaned", f"{text}; the driver will unprepare it")
                 self._preparer.unprepare_orphan(claim)
             else:
-                advice = f"once no container uses them: dra state repair --forget {claim.uid}"
+                advice = f"when the devices are unused, run: dra state repair --forget {claim.uid}"
                 self._report("ClaimOrphaned", f"{text}; {advice}")

@@ -1,4 +1,4 @@
-"""What this node knows about its prepared claims: their records, CDI files and devices.
+"""Manages the records, CDI files and reserved devices of the claims prepared on this node.
 
 Another instance of the driver may use the same files during a rolling update. Devices are held in
 memory, so each instance reads the records of the other one, before and after it reserves devices.
@@ -26,10 +26,8 @@ _log = structlog.get_logger(__name__)
 class PreparedClaims:
     """The claims that are prepared on this node, and their devices.
 
-    Thread-safe, but only one thread may change the same claim. Methods may raise StorageError.
-
-    ``others_run`` tells whether another instance of the driver runs on this node. ``report`` gets
-    the reason and the text of an Event.
+    Thread-safe, but only one thread at a time may change a claim. Methods may raise StorageError.
+    ``others_run`` returns whether another driver instance runs. ``report`` records an Event.
     """
 
     def __init__(
@@ -54,7 +52,6 @@ class PreparedClaims:
         self._reserving: set[ClaimUID] = set()
 
     def claims(self) -> frozenset[ClaimUID]:
-        """Returns the claims that have a file on this node."""
         return self._records.claims() | self._cdi_folder.claims()
 
     def incomplete(self) -> frozenset[ClaimUID]:
@@ -63,7 +60,7 @@ class PreparedClaims:
         return (self._records.claims() | with_cdi_file) - (recorded & with_cdi_file)
 
     def with_devices(self) -> frozenset[ClaimUID]:
-        """Returns the claims that have devices, as far as this instance knows."""
+        """Returns the claims for which this driver instance has reserved devices."""
         return self._holds.claims()
 
     def devices(self) -> Collection[DeviceId]:
@@ -74,7 +71,7 @@ class PreparedClaims:
         return self._records.has(claim) or self._cdi_folder.has(claim)
 
     def read(self, claim: ClaimUID) -> ClaimRecord | None:
-        """Returns None if the claim is unknown, or if its record is damaged or lost."""
+        """Returns the claim's record, or None if the record is missing or damaged."""
         try:
             return self._records.read(claim)
         except InvalidObject as error:
@@ -88,7 +85,7 @@ class PreparedClaims:
             return None
 
     def load(self) -> None:
-        """Learn which devices are in use from the files on the node."""
+        """Rebuild the device reservations from the files on the node."""
         with self._loading:
             self._load()
 
@@ -153,10 +150,10 @@ class PreparedClaims:
         self._holds.add(reference.uid, Hold(str(reference), record.claim.results_of(self._driver)))
 
     def release_unknown(self, claim: ClaimUID) -> None:
-        """Hold no devices back for a claim without a valid record, which does not exist any more.
+        """Stop blocking new claims because of a deleted claim whose record is damaged or lost.
 
-        If there is no record at all, the folders of the kubelet were deleted. It does not know the
-        claim any more, so nobody would unprepare it.
+        A lost record means that the kubelet's folders were deleted. The kubelet will then never
+        unprepare the claim, so this method also removes the claim's files.
         """
         if self._records.has(claim):
             self._holds.release_unknown(claim)
@@ -170,11 +167,10 @@ class PreparedClaims:
         self._cdi_folder.remove(claim)
 
     def mark_unprepared(self, claim: ClaimUID) -> None:
-        """From now on the claim is not prepared any more, but still has its devices."""
+        """Mark the claim as no longer prepared. Its devices stay reserved until it is removed."""
         self._records.mark_unprepared(claim)
 
     def remove(self, claim: ClaimUID) -> None:
-        """Forget a claim, and release its devices."""
         self._cdi_folder.remove(claim)
         self._records.remove(claim)
         self._holds.release(claim)

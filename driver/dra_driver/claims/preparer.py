@@ -6,7 +6,7 @@ undone. To unprepare a claim, it marks the record, calls the driver, and deletes
 driver fails, the record stays: the devices still count as in use.
 
 A claim that is prepared already gets the same answer again. The driver is called again only after a
-reboot, or if it has said that a device node has changed: a restarted container gets the right one.
+reboot, or after it reports a changed device node, so that restarted containers get the new one.
 """
 
 from __future__ import annotations
@@ -84,22 +84,22 @@ class Preparer:
     def prepare(
         self, claims: Sequence[ClaimReference], timeout: float, is_active: IsActive
     ) -> Mapping[ClaimUID, ClaimResult[Prepared]]:
-        """Returns a result for every claim after at most ``timeout`` seconds."""
+        """Prepare the claims, and wait at most ``timeout`` seconds for the results."""
         return self._operations.run("prepare", self._prepare, claims, timeout, is_active)
 
     def unprepare(
         self, claims: Sequence[ClaimReference], timeout: float, is_active: IsActive
     ) -> Mapping[ClaimUID, ClaimResult[None]]:
-        """Succeeds also for claims that are not prepared."""
+        """Unprepare the claims. A claim that is not prepared counts as a success."""
         return self._operations.run("unprepare", self._unprepare, claims, timeout, is_active)
 
     def recover(self, reference: ClaimReference) -> None:
-        """Prepare a known claim again if something is missing, unless the kubelet does so now."""
+        """Repair a claim's state in the background, unless an operation on it is in progress."""
         if not self._operations.is_busy(reference.uid):
             self._operations.start("recover", self._recover, reference)
 
     def mark_outdated(self) -> None:
-        """Note that the driver would prepare the known claims in another way than it did."""
+        """Mark all claims to be prepared again, because their container edits have changed."""
         self._outdated |= self._prepared.with_devices()
 
     def outdated(self) -> frozenset[ClaimUID]:
@@ -108,7 +108,7 @@ class Preparer:
         return frozenset(self._outdated.copy())
 
     def close(self, grace: float) -> bool:
-        """Accept no more claims; returns whether all work has ended after ``grace`` seconds."""
+        """Reject new calls. Returns whether running calls finished within ``grace`` seconds."""
         return self._operations.close(grace)
 
     def _prepare(self, reference: ClaimReference, check: Check) -> Prepared:
@@ -133,7 +133,6 @@ class Preparer:
                 pause *= 2
 
     def _set_up(self, claim: Claim) -> Prepared:
-        """Prepare an allocated claim, unless it is prepared already."""
         reference, results = claim.reference, claim.results_of(self._name)
         old = self._prepared.read(reference.uid)
         if old is not None and not (old.cdi and self._has_allocation(old, claim)):
@@ -200,11 +199,11 @@ class Preparer:
                 self._set_up(record.claim)
 
     def _is_stale(self, record: ClaimRecord) -> bool:
-        """Whether the claim was deleted or allocated anew before a reboot, which ended its pods."""
+        """Returns whether the claim is orphaned and was prepared before the last reboot."""
         return record.boot_id != self._boot_id and self.is_orphan(record)
 
     def is_orphan(self, record: ClaimRecord) -> bool:
-        """Whether the API server says that the claim has these devices no more."""
+        """Returns whether the claim was deleted, deallocated or reallocated in the API server."""
         try:
             return not self._has_allocation(record, self._claims.read(record.claim.reference))
         except ClaimGone:
@@ -213,7 +212,7 @@ class Preparer:
             return False
 
     def unprepare_orphan(self, reference: ClaimReference) -> None:
-        """Unprepare a claim without a call of the kubelet, if it is still an orphan then."""
+        """Unprepare a claim without a request from the kubelet, if it is still orphaned."""
         self._operations.start("unprepare orphan", self._unprepare_orphan, reference)
 
     def _unprepare_orphan(self, reference: ClaimReference, check: Check) -> None:
@@ -236,7 +235,7 @@ class Preparer:
         self._prepared.remove(reference.uid)
 
     def _undo_failed(self, reference: ClaimReference) -> None:
-        """Undo what may not have been done. If the driver fails, the next call tries again."""
+        """Roll back a failed preparation. Errors are only logged; the next call retries."""
         try:
             self._undo(reference)
         except Exception:  # noqa: BLE001 - a vendor's error

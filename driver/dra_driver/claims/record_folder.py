@@ -26,10 +26,7 @@ _DAMAGE: Final = (errno.EIO, errno.EUCLEAN, errno.EBADMSG)
 
 
 class RecordFolder:
-    """Reads and writes records of claims. Methods may raise StorageError.
-
-    During a rolling update, two instances of the driver use the same folder.
-    """
+    """Reads and writes the record files of claims. Methods may raise StorageError."""
 
     def __init__(self, folder: Path) -> None:
         self._folder = folder
@@ -44,7 +41,7 @@ class RecordFolder:
             raise self._error("use", self._folder, error) from error
 
     def claims(self) -> frozenset[ClaimUID]:
-        """Returns all claims that have a file, and are not unprepared yet."""
+        """Returns the claims that have any file here, including ``.undo`` and ``.damaged``."""
         return self._with(_SUFFIXES)
 
     def recorded(self) -> frozenset[ClaimUID]:
@@ -63,7 +60,7 @@ class RecordFolder:
         )
 
     def read(self, claim: ClaimUID) -> ClaimRecord | None:
-        """Returns None if the claim has no record; raises InvalidObject if it is damaged."""
+        """Returns the claim's record, or None. Raises InvalidObject if the record is damaged."""
         for suffix in (_RECORD, _UNDO):
             path = self._path(claim, suffix)
             try:
@@ -83,17 +80,16 @@ class RecordFolder:
         return any(self._path(claim, suffix).exists() for suffix in _SUFFIXES)
 
     def write(self, record: ClaimRecord) -> None:
-        """A power failure may damage the record of a claim that is not prepared yet."""
+        """Write the record atomically. It is synced to disk only once the claim is prepared."""
         path = self._path(record.claim.reference.uid, _RECORD)
         content = records.encode(record)
         write_atomically(path, content, 0o600, durable=bool(record.cdi), folder_mode=0o700)
 
     def mark_unprepared(self, claim: ClaimUID) -> None:
-        """From now on the record says that the claim is not prepared any more."""
+        """Rename the record to ``UID.undo``, which marks the claim as being unprepared."""
         self._rename(claim, _RECORD, _UNDO)
 
     def set_aside(self, claim: ClaimUID) -> None:
-        """Keep a damaged record under another name."""
         self._rename(claim, _RECORD, _DAMAGED)
         self._rename(claim, _UNDO, _DAMAGED)
 

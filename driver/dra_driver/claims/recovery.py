@@ -2,8 +2,8 @@
 
 The kubelet does not call again for a running pod, nor when only the driver restarts. A claim is
 prepared again after a reboot, if its record is damaged, if its CDI file is missing, or if the
-driver says that it would prepare claims in another way now. A claim that was half prepared when the
-driver ended is unprepared.
+driver reports that its container edits have changed. A claim that was half prepared when the driver
+ended is unprepared.
 """
 
 from __future__ import annotations
@@ -28,10 +28,7 @@ _INTERVAL, _LONGEST_PAUSE = 5.0, 300.0
 
 
 class Recovery:
-    """Finds claims that must be prepared again.
-
-    The driver sets ``edits_changed`` if it would prepare claims in another way than it did.
-    """
+    """Prepares claims again after a reboot, after file damage, or if ``edits_changed`` is set."""
 
     def __init__(
         self,
@@ -62,7 +59,7 @@ class Recovery:
                 self._recover(self._due(choose()))
                 choose = self._unfinished
             except StorageError as error:
-                _log.warning("failed to read which claims are prepared", error=str(error))
+                _log.warning("failed to list prepared claims", error=str(error))
                 time.sleep(_INTERVAL)
             self._edits_changed.wait(_INTERVAL)
 
@@ -93,7 +90,6 @@ class Recovery:
             self._recover_lost(lost)
 
     def _recover_lost(self, lost: Collection[ClaimUID]) -> None:
-        """Find out the names of claims whose records are damaged or lost."""
         asked = frozenset(lost) - self._deleted
         if not asked:
             return

@@ -38,7 +38,7 @@ THREADS, _WAITING, _SHORT = 128, 112, 5.0
 
 
 class Registration(pluginregistration_v1_pb2_grpc.RegistrationServicer):
-    """The kubelet first calls ``GetInfo``, and later reports whether the driver is registered."""
+    """The gRPC service through which the kubelet discovers and registers the driver."""
 
     def __init__(self, driver: DriverName, endpoint: Path, versions: Sequence[str]) -> None:
         self._info = pluginregistration_v1_pb2.PluginInfo(
@@ -55,13 +55,13 @@ class Registration(pluginregistration_v1_pb2_grpc.RegistrationServicer):
     def GetInfo(
         self, request: pluginregistration_v1_pb2.InfoRequest, context: grpc.ServicerContext
     ) -> pluginregistration_v1_pb2.PluginInfo:
-        """The kubelet waits only one second for the answer."""
+        """Describe the plugin to the kubelet, which waits only one second for the response."""
         return self._info
 
     def NotifyRegistrationStatus(
         self, request: pluginregistration_v1_pb2.RegistrationStatus, context: grpc.ServicerContext
     ) -> pluginregistration_v1_pb2.RegistrationStatusResponse:
-        """Must not raise an error, because the kubelet would then deregister the driver."""
+        """Record the result. Must not raise, or the kubelet would deregister the driver."""
         if request.plugin_registered:
             _log.info("registered with the kubelet", driver=self._info.name)
             self.registered.set()
@@ -85,7 +85,7 @@ class DraPlugin:
         self._waiting = threading.Semaphore(_WAITING)
 
     def NodePrepareResources(self, request: Any, context: grpc.ServicerContext) -> Any:
-        """Always succeeds. The response contains an error message for each failed claim."""
+        """Prepare the claims. Failures are reported per claim, never as a gRPC error."""
         with self._timeout(context) as timeout:
             results = self._preparer.prepare(_references(request), timeout, context.is_active)
         response = self._messages.NodePrepareResourcesResponse()
@@ -144,12 +144,12 @@ def dra_services(preparer: Preparer) -> list[Register]:
 
 
 def _to_utf8(text: str) -> str:
-    """gRPC can send only UTF-8, but file names in error messages can contain other bytes."""
+    """Make ``text`` valid UTF-8 for gRPC. File names in error messages can contain any bytes."""
     return text.encode(errors="backslashreplace").decode()
 
 
 def check_service(path: Path, timeout: float = 2.0) -> str:
-    """Returns why ``DRAPlugin`` does not answer on the socket ``path``, or an empty string."""
+    """Call ``DRAPlugin`` on the socket ``path``. Returns an error message, or "" on success."""
     with grpc.insecure_channel(target(path)) as channel:
         stub = dra_v1_pb2_grpc.DRAPluginStub(channel)
         try:

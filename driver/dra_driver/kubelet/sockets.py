@@ -38,7 +38,7 @@ class SocketPaths:
 def paths(
     plugin_dir: Path, registry_dir: Path, driver: DriverName, pod_uid: PodUID | None
 ) -> SocketPaths:
-    """Raises InvalidName if a path is too long for a unix socket."""
+    """Returns the driver's socket paths. Raises InvalidName if a path is too long."""
     service = plugin_dir / names.service_socket_name(pod_uid, _name_length(plugin_dir))
     names.check_socket_path("service socket", str(service))
     registration = registry_dir / names.registration_socket_name(
@@ -79,8 +79,8 @@ def _unusable(folder: Path, error: OSError) -> StorageError:
     fix = "run as root, or choose another folder"
     if isinstance(error, FileNotFoundError):
         fix = (
-            "start the kubelet, which creates its folders, and restart the driver's container if "
-            "it has the removed folder mounted"
+            "start the kubelet so that it creates the folder; if the folder was deleted while "
+            "mounted, also restart the driver's container"
         )
     return StorageError(f"cannot create a socket in folder {folder}: {error.strerror}; {fix}")
 
@@ -104,7 +104,7 @@ class SocketLock:
 
 
 def others_run(own: SocketPaths) -> bool:
-    """Returns whether another instance of the driver may run on this node."""
+    """Returns whether another instance of the driver might be running on this node."""
     return any(lock != own.lock for lock in _locks(own))
 
 

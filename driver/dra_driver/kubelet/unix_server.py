@@ -31,9 +31,9 @@ Register = Callable[[grpc.Server], None]
 
 
 class UnixServer:
-    """``prepare`` is called each time before the socket is created, and may raise DraError.
+    """A gRPC server on a unix socket. On stop, running calls get ``grace`` seconds to finish.
 
-    When the server stops, running calls have ``grace`` seconds to end.
+    ``prepare`` is called each time before the socket is created, and may raise DraError.
     """
 
     def __init__(
@@ -84,7 +84,7 @@ class UnixServer:
             _log.info("socket created again", socket=str(self.path))
 
     def stop(self) -> None:
-        """Blocks until running calls have ended or the grace period is over."""
+        """Stop the server, and wait until running calls finish or the grace period ends."""
         intact = self.is_intact()
         if self._server is not None:
             self._end(self._server)

@@ -95,7 +95,7 @@ def _communicate(
 
 
 def _send(descriptor: int, data: memoryview) -> memoryview:
-    """Returns what is still to be sent."""
+    """Write as much of ``data`` as the pipe accepts, and return the rest."""
     try:
         return data[os.write(descriptor, data[: select.PIPE_BUF]) :]
     except BrokenPipeError:

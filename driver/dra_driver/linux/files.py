@@ -76,7 +76,7 @@ def remove_abandoned(path: Path) -> bool:
 
 
 def sync_folder(folder: Path) -> None:
-    """After this call, a power failure cannot undo earlier renames and deletions in ``folder``."""
+    """Sync ``folder`` to disk, so that renames and deletions survive a power failure."""
     descriptor = os.open(folder, os.O_RDONLY | os.O_DIRECTORY | os.O_CLOEXEC)
     try:
         os.fsync(descriptor)
@@ -93,10 +93,7 @@ def boot_id() -> str:
 
 
 def machine_identity(folder: Path) -> str:
-    """Returns a text that is equal for two processes only if they see the same ``folder``.
-
-    It also changes with each boot of the machine.
-    """
+    """Returns an ID that two processes share only if they see the same folder in the same boot."""
     found = folder.stat()
     text = f"{found.st_dev} {found.st_ino} {boot_id()}"
     return hashlib.sha256(text.encode()).hexdigest()[:12]

@@ -37,8 +37,6 @@ class NumaNode:
 
 
 class Sysfs:
-    """Reads sysfs. ``root`` is the folder where sysfs is mounted."""
-
     def __init__(self, root: Path = Path("/sys")) -> None:
         self._root = root
 

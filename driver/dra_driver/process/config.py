@@ -134,7 +134,7 @@ class Profiles:
 
     @property
     def default(self) -> str | None:
-        """``gpu``, or the vendor's profile. If ``main()`` got several, the user must choose."""
+        """Returns the default profile, or None if the vendor passed several to ``main()``."""
         return next(iter(self._given), "gpu") if len(self._given) <= 1 else None
 
     def names(self) -> list[str]:
@@ -166,7 +166,7 @@ class Profiles:
 
 
 def parse(arguments: Sequence[str], profiles: Profiles) -> Settings | int:
-    """Returns an exit status after ``--help`` or ``--version``; raises InvalidValue."""
+    """Returns the settings, or an exit status for ``--help``/``--version``. Raises InvalidValue."""
     result = settings.parsed(_command(profiles), arguments, PROGRAM)
     return result if isinstance(result, Settings) else int(result or 0)
 

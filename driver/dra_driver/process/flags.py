@@ -10,7 +10,7 @@ from dra_service.process.settings import PATH, choice, flag, number
 def parameters(profile: str | None) -> list[click.Parameter]:
     return [
         flag("--profile", profile, "Driver to run, see below."),
-        click.Option(["--driver-name"], help="Name of the driver.  [default: that of the profile]"),
+        click.Option(["--driver-name"], help="Name of the driver.  [default: set by the profile]"),
         *_on_node(),
         *_without_node(),
         *_publishing(),
@@ -44,7 +44,7 @@ def _on_node() -> list[click.Parameter]:
             "--orphan-interval",
             600.0,
             (0.1, 86400.0),
-            "Interval between checks for such claims. Two checks in a row must find one.",
+            "Interval between checks for orphaned claims. A claim must be found twice in a row.",
         ),
         click.Option(
             ["--pod-uid"],

@@ -1,4 +1,4 @@
-"""Handles reloads, threads and probes of an instance, with or without a node."""
+"""Manages the threads, health probes and settings reloads of the driver process."""
 
 from __future__ import annotations
 
@@ -25,7 +25,7 @@ _REPAIR_INTERVAL: Final = 2.0
 
 
 class Lifetime:
-    """How long the program runs: until ``control`` stops it or a thread fails."""
+    """Keeps the driver running until ``control`` stops it or one of its threads fails."""
 
     def __init__(
         self, settings: Settings, profiles: Profiles, arguments: Sequence[str], control: Control

@@ -28,7 +28,7 @@ _RETRYABLE: Final = (409, 507)
 
 
 class FabricAttacher:
-    """Options: ``url`` of the fabric manager, and ``pool``, the name of the pool of devices."""
+    """Attaches the devices of the pool ``pool`` through the fabric manager at ``url``."""
 
     #: The driver on the node sets these conditions (``dra-driver --profile=fabric``).
     EXTERNAL_CONDITIONS: ClassVar[Sequence[str]] = (

@@ -32,7 +32,7 @@ class ClaimChanged(Exception):
 
 
 class ConditionWriter:
-    """Thread-safe. All methods may raise ApiError."""
+    """Writes binding conditions to claims. Thread-safe. All methods may raise ApiError."""
 
     def __init__(
         self,
@@ -49,10 +49,10 @@ class ConditionWriter:
     def write(
         self, target: AttachTarget, report: StatusReport, deadline: datetime | None = None
     ) -> ClaimInUse:
-        """Returns the changed claim. Raises ClaimChanged if the write is no longer useful.
+        """Write the device's conditions and return the updated claim.
 
-        This is the case if the device was deallocated, if the deadline has passed, or if the
-        conditions already say that the device is ready or has failed.
+        Raises ClaimChanged if the device was deallocated, the deadline has passed, or the
+        conditions already report that the device is ready or has failed.
         """
         attempt = 1
         while True:

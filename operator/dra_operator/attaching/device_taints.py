@@ -28,7 +28,10 @@ _DELETION: Final = Backoff(10.0, 600.0)
 
 
 class DeviceTaints:
-    """Hold the controller's lock to call ``update``, ``remove``, ``uids`` or ``expired_rules``."""
+    """Temporarily taints devices that failed to attach.
+
+    Hold the controller's lock to call ``update``, ``remove``, ``uids`` or ``expired_rules``.
+    """
 
     def __init__(
         self, api: TaintRuleApi, metrics: Metrics, now: Callable[[], datetime], limits: Limits
@@ -48,7 +51,7 @@ class DeviceTaints:
         self._logged = False
 
     def update(self, rule: DeviceTaintRule) -> None:
-        """Considers only rules that the operator created after a failed attachment."""
+        """Track the rule if the operator created it after a failed attachment."""
         taint = temporary_taint(rule)
         if taint is None:
             self.remove(rule.metadata.uid)
@@ -109,7 +112,7 @@ class DeviceTaints:
     def expired_rules(self) -> list[tuple[str, str]]:
         """Returns the name and UID of each rule that should be deleted now.
 
-        A rule is returned again, after growing pauses, until it has been deleted.
+        A rule is returned again, with exponential backoff, until it has been deleted.
         """
         now = self._now()
         found = []

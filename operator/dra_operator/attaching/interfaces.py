@@ -1,4 +1,4 @@
-"""What the attachment controller needs: limits, API clients and threads.
+"""Dependencies of the attachment controller: time limits, API clients and threads.
 
 Methods that send a request to the API server raise :class:`~dra_core.errors.ApiError`.
 """
@@ -38,7 +38,7 @@ class ClaimApi(Protocol):
     def apply_conditions(
         self, device: DeviceId, current: CurrentClaim, entries: Sequence[DeviceStatus]
     ) -> CurrentClaim:
-        """Returns the changed claim.
+        """Write the device's conditions with server-side apply, and return the updated claim.
 
         Raises ApiConflict if the claim has changed since it was read, and ConditionConflict if
         another field manager owns a condition.
@@ -47,10 +47,10 @@ class ClaimApi(Protocol):
 
 class TaintRuleApi(Protocol):
     def create(self, taint: TemporaryTaint) -> bool:
-        """Returns False if the API server does not serve DeviceTaintRules."""
+        """Create a DeviceTaintRule. Returns False if the API server lacks this resource."""
 
     def delete(self, name: str, uid: str) -> None:
-        """Does nothing if the rule does not exist."""
+        """Delete the DeviceTaintRule, if it exists."""
 
 
 #: Runs a function in the thread pool of a driver; tests run it immediately.
@@ -59,7 +59,7 @@ SubmitFor = Callable[[DriverName, Callable[[], None]], None]
 
 @dataclass(frozen=True, slots=True)
 class Limits:
-    """All values are in seconds."""
+    """Timeouts and intervals for attaching devices, in seconds."""
 
     #: From the allocation of a device until it must be attached.
     deadline: float = 540.0

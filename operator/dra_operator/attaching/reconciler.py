@@ -58,7 +58,7 @@ class Reconciler:
         self._forbidden: set[str] = set()
 
     def reconcile(self, record: AttachmentRecord, target: AttachTarget | None) -> float:
-        """Returns the seconds until the next call, or NEVER."""
+        """Run one attach or detach step. Returns the seconds until the next step, or NEVER."""
         try:
             return self._run_step(record, target)
         except ClaimChanged as changed:
@@ -181,7 +181,7 @@ class Reconciler:
         return NEVER
 
     def _fail(self, record: AttachmentRecord, target: AttachTarget) -> float:
-        """Taint the device, then report the failure: the scheduler must not allocate it again."""
+        """Taint the device before reporting the failure, so that it is not allocated again."""
         if record.failure is None:
             message = f"not attached within {self._limits.deadline:g} s of the allocation"
             report = StatusReport(ReportedState.FAILED, "AttachTimedOut", message)
@@ -258,7 +258,7 @@ class Reconciler:
     def _report_progress(
         self, record: AttachmentRecord, target: AttachTarget, reason: str, message: str
     ) -> None:
-        """Logs most errors instead of raising them, because they must not delay the attachment."""
+        """Write the progress to the claim. Most errors are only logged, so attaching continues."""
         report = StatusReport(ReportedState.WAITING, reason, message)
         recent = self._clock.monotonic() < record.reported_at + _PROGRESS_PERIOD
         if record.reported == report or recent:

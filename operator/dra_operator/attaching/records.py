@@ -81,7 +81,7 @@ class AttachmentRecord:
         return AttachRequest(self.device, target.node, self.owner, target.results)
 
     def reset(self, target: AttachTarget, now: datetime) -> None:
-        """Begin anew with the device. Must be called when the device was allocated again."""
+        """Clear all progress and failures. Call this when the device has a new allocation."""
         self.target, self.seen, self.started_at = target, now, None
         self.failure = self.reported = None
         self.failures, self.reported_at, self.due = 0, NOW, NOW
@@ -108,7 +108,7 @@ class AttachmentRecords:
         return frozenset(self._devices_by_claim)
 
     def update(self, claim: ClaimInUse, now: datetime) -> bool:
-        """Returns whether the claim has devices to attach, or had some before the update."""
+        """Sync the records with the claim. Returns whether it has or had devices to attach."""
         targets = binding.attach_targets(claim, self._external)
         before = self._devices_by_claim.pop(claim.uid, frozenset())
         for device in before - targets.keys():
@@ -136,7 +136,6 @@ class AttachmentRecords:
             record.due = NOW
 
     def remove(self, uid: str) -> None:
-        """Plan to detach all devices of a deleted claim."""
         for device in self._devices_by_claim.pop(uid, frozenset()):
             self._release(uid, device)
 
@@ -152,7 +151,7 @@ class AttachmentRecords:
     def compare(
         self, driver: str, attachments: Iterable[Attachment], listed_at: float, now: datetime
     ) -> None:
-        """Compare the records with all attachments of a driver; missing devices are detached."""
+        """Compare the records with the fabric's attachments, to find lost and unneeded ones."""
         listed: dict[Key, list[Attachment]] = {}
         for item in attachments:
             if item.device.driver == driver and self._is_ours(item.owner):

@@ -1,4 +1,4 @@
-"""Enforces the timeout of calls to an attacher, so that one that hangs blocks no other claim."""
+"""Enforces a timeout on attacher calls, so that a hanging call does not block other claims."""
 
 from __future__ import annotations
 
@@ -26,7 +26,7 @@ _CALLS_MAX: Final = 256
 
 
 class TimeLimitedAttacher:
-    """A thread cannot be stopped. While a call hangs, others for its device and claim fail."""
+    """Adds timeouts to an attacher. While a call hangs, new calls for its device and claim fail."""
 
     def __init__(self, attacher: Attacher) -> None:
         self.EXTERNAL_CONDITIONS = attacher.EXTERNAL_CONDITIONS
@@ -57,7 +57,7 @@ class TimeLimitedAttacher:
 
         with self._lock:
             if len(self._running) >= _CALLS_MAX:
-                raise RetryLater(f"{_CALLS_MAX} calls of the attacher hang; restart the operator")
+                raise RetryLater(f"{_CALLS_MAX} attacher calls are hanging; restart the operator")
             if key in self._running:
                 raise RetryLater("an earlier call of the attacher has not returned")
             threads.start("attacher", run)

@@ -230,7 +230,7 @@ class ClusterCache:
         return found
 
     def eviction_groups(self, pod: Pod) -> frozenset[EvictionGroup]:
-        """Returns which rules or slices caused the eviction, each with the pool of the device.
+        """Returns a (rule or slice UID, pool) pair for each taint that evicted the pod.
 
         The result is empty if the pod was deleted for another reason.
         """
@@ -266,7 +266,7 @@ class ClusterCache:
         return {result.device_id for claim in self._claims_in(pools) for result in claim.results}
 
     def uses(self, devices: Collection[DeviceId]) -> list[Use]:
-        """Returns the claims that use the devices, except by admin access, each with its pods."""
+        """Returns the claims that use the devices, with their pods. Admin access is ignored."""
         return [
             (claim, [pod for pod in pods if eviction.uses(claim, pod)])
             for claim in self._claims_in({device[:2] for device in devices})

@@ -1,6 +1,6 @@
-"""Counts devices for ``/metrics``, with the functions and so with the answers of ``dra devices``.
+"""Counts devices for ``/metrics``, using the same code as ``dra devices``.
 
-Watches only queue what has changed. One thread calls :meth:`DeviceCounts.report` and does the rest.
+Watches only queue changes. One thread processes them in :meth:`DeviceCounts.report`.
 """
 
 from __future__ import annotations
@@ -51,7 +51,7 @@ class DeviceCounts:
         self._changes.extend((uid, None) for uid in uids)
 
     def report(self, *, export: bool) -> None:
-        """Without ``export`` there are no metrics: another instance has them."""
+        """Process queued changes, then update the metrics, or clear them if ``export`` is false."""
         changed = bool(self._changes)
         while self._changes:
             uid, item = self._changes.popleft()
@@ -84,7 +84,7 @@ class DeviceCounts:
             self._cluster.change("DELETED", {"kind": kind, "metadata": metadata})
 
     def _pending(self) -> Counter[tuple[str, str]]:
-        """Claims without devices, by namespace and class; each counts once for each class."""
+        """Count the unallocated claims of waiting pods, by namespace and DeviceClass."""
         found: Counter[tuple[str, str]] = Counter()
         for namespace, name in {claim for claims in self._waiting.values() for claim in claims}:
             claim = self._cluster.find("ResourceClaim", namespace, name)
@@ -102,7 +102,7 @@ class DeviceCounts:
 
 
 def _waiting_pod(data: Mapping[str, Any]) -> JSON | None:
-    """Returns the claims of a pod that the scheduler tries to schedule."""
+    """Returns the pod's claim names if the pod is waiting to be scheduled, otherwise None."""
     pod = reduced.pod(data)
     if pod.node or pod.deleting or pod.finished or data["spec"].get("schedulingGates"):
         return None

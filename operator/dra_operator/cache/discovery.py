@@ -50,7 +50,7 @@ class ServedResources:
 
 
 class ResourceDiscovery:
-    """All methods may raise ApiError. Empty ``namespaces`` mean all namespaces."""
+    """Finds the resources to watch in ``namespaces`` (all if empty). Methods may raise ApiError."""
 
     def __init__(self, api: ApiClient, namespaces: tuple[str, ...]) -> None:
         self._api = api

@@ -113,7 +113,7 @@ Login = Callable[[], Awaitable[kopf.AiohttpSession]]
 def registry(
     router: EventRouter, resources: Collection[tuple[str, str, str]], login: Login
 ) -> kopf.OperatorRegistry:
-    """Each item of ``resources`` is a tuple of group, version and plural name."""
+    """Register a kopf event handler for each (group, version, plural) tuple in ``resources``."""
     handlers = kopf.OperatorRegistry()
     for group, version, plural in resources:
         kopf.on.event(group, version, plural, id=plural, registry=handlers)(

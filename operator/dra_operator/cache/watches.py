@@ -47,7 +47,7 @@ _EFFECTS: Final = {
 
 @dataclass(slots=True)
 class WatchStatus:
-    """When each watch last worked, and what it still has to receive.
+    """The health and sync progress of each watch.
 
     Keys are plural names of resources, such as ``pods``. Times are in monotonic seconds.
     """
@@ -139,7 +139,7 @@ class Watches:
             self._stop.wait(_RESTART)
 
     def find_fault(self) -> str:
-        """Returns what has not worked for more than a minute, or an empty string."""
+        """Returns an error message if watches have been failing for over a minute, otherwise ""."""
         now = time.monotonic()
         served = self.status.served
         if served is None:
@@ -287,7 +287,7 @@ class Watches:
         self._on_synced()
 
     async def _create_session(self) -> kopf.AiohttpSession:
-        """The session reads the token for each request, because the token may have been renewed."""
+        """Create an HTTP session that rereads the token for each request, since tokens rotate."""
         since = time.monotonic() - self._logged_in_at
         await asyncio.sleep(max(0.0, _RESTART - since))
         self._logged_in_at = time.monotonic()

@@ -1,4 +1,4 @@
-"""Single attempts to evict a pod, with their log messages and Events.
+"""Runs one attempt to evict a pod, and reports the result in the log and as an Event.
 
 Each attempt first asks the API server whether the taint still exists. If all attempts fail for the
 time ``--delete-after``, the pod is deleted instead.
@@ -40,17 +40,14 @@ EVICTION_BLOCKED: Final = "DeviceTaintEvictionBlocked"
 
 @dataclass(frozen=True, slots=True)
 class AttemptResult:
-    """What an attempt to evict a pod has achieved.
-
-    ``pause`` is the minimum number of seconds until the next attempt.
-    """
+    """The result of an eviction attempt. ``pause`` is the minimum retry delay in seconds."""
 
     result: str
     pause: float = 0.0
 
 
 class EvictionAttempts:
-    """Thread-safe. Deletes a pod if evictions have failed for ``delete_after`` seconds."""
+    """Evicts pods, or deletes them after ``delete_after`` seconds of failures. Thread-safe."""
 
     def __init__(self, dependencies: Dependencies, delete_after: float | None) -> None:
         self._dependencies = dependencies

@@ -1,8 +1,8 @@
 """Schedules evictions, and starts them within the configured limits.
 
 An eviction is due when the pod no longer tolerates the taint. It starts as soon as
-``--pods-per-second`` and ``--pool-share`` allow it. Failed attempts (:mod:`.attempts`) are repeated
-after growing pauses.
+``--pods-per-second`` and ``--pool-share`` allow it. Failed attempts (:mod:`.attempts`) are retried
+with exponential backoff.
 
 Watches call :meth:`EvictionController.update` from their threads, the main loop calls
 :meth:`EvictionController.run_due`, and attempts run in the threads of ``submit``. One lock guards
@@ -100,7 +100,7 @@ class EvictionController:
 
     @contextmanager
     def locked_cache(self) -> Iterator[ClusterCache]:
-        """For other controllers, which must not change the cache."""
+        """Lock the cache and yield it to another controller for read-only use."""
         with self._lock:
             yield self._cluster
 
@@ -158,7 +158,7 @@ class EvictionController:
             )
 
     def _plan(self, decision: EvictionDecision, plan: PlannedEviction | None) -> None:
-        """If several taints evict the pod, a held rule does not delay the others."""
+        """Schedule the pod's eviction, preferring taints whose rule needs no confirmation."""
         causes = [
             (cause.evict_at, cause) for cause in decision.causes if cause.evict_at is not None
         ]

@@ -23,7 +23,7 @@ IDLE: Final = 60.0
 
 
 class EvictionState(enum.Enum):
-    """TERMINATING: the pod was evicted. OBSERVED: the mode ``observe`` does not evict the pod."""
+    """The state of an eviction. OBSERVED means that it was skipped due to ``--mode=observe``."""
 
     SCHEDULED = "scheduled"
     DUE = "due"
@@ -34,11 +34,10 @@ class EvictionState(enum.Enum):
 
 @dataclass(slots=True)
 class PlannedEviction:
-    """A pod to evict, and when.
+    """A scheduled eviction of a pod.
 
-    ``rules`` are the UIDs of all rules that evict the pod, now or later.
-
-    ``entry`` is the number of the plan's newest item in the queue. Older items are ignored.
+    ``rules`` are the UIDs of all DeviceTaintRules that evict the pod, now or later. ``entry``
+    identifies the newest queue item for this eviction; older items are ignored.
     """
 
     pod: Pod
@@ -65,7 +64,7 @@ class PlannedEviction:
 
     @property
     def order(self) -> Order:
-        """Low priority comes first, then young pods, because they lose the least work."""
+        """Sort key: pods with low priority first, then newer pods, which lose the least work."""
         created = self.pod.created
         return self.pod.priority, -created.timestamp() if created else 0.0, self.pod.uid
 
@@ -124,7 +123,7 @@ class EvictionQueue:
             self._promote(uid, entry)
 
     def next_due(self) -> Iterator[PlannedEviction]:
-        """Returns at most one eviction for each pair of a rule (or slice) and a pool."""
+        """Yields the next due eviction for each combination of taint source and pool."""
         for group, queue in list(self._due.items()):
             while queue and not self._is_current(queue[0][2], queue[0][1], EvictionState.DUE):
                 heapq.heappop(queue)

@@ -1,4 +1,4 @@
-"""Holds rules that would evict too many pods: they evict none until a person confirms them.
+"""Puts DeviceTaintRules on hold until a user confirms them, if they would evict too many pods.
 
 Otherwise a rule that selects too many devices by mistake would drain the cluster.
 """
@@ -32,7 +32,7 @@ Version = tuple[str, int | None]
 
 
 class HeldRules:
-    """A held rule evicts no pod until somebody confirms it. Not thread-safe.
+    """Tracks the rules that evict no pods until a user confirms them. Not thread-safe.
 
     A rule is held if it would evict more than ``share`` of all pods with claims. A rule that was
     not held is checked again only when it would evict more pods than before.
@@ -51,7 +51,7 @@ class HeldRules:
         self._total = float("-inf"), 0
 
     def is_held(self, uid: str) -> bool:
-        """Whether a rule must not evict pods yet.
+        """Returns whether a rule must not evict pods yet.
 
         ``uid`` may also be the UID of a ResourceSlice, which is never held.
         """
@@ -67,7 +67,7 @@ class HeldRules:
         self._allowed = {v: pods for v, pods in self._allowed.items() if v[0] != uid}
 
     def hold_wide_rules(self, plans: Iterable[PlannedEviction], now: float) -> list[str]:
-        """Returns the UIDs of the rules that are held from now on."""
+        """Put rules that would evict too many pods on hold, and return their UIDs."""
         sources = {plan.source.uid: plan.source for plan in plans}
         return [source.uid for source in sources.values() if self._hold_if_wide(source, now)]
 
@@ -90,7 +90,7 @@ class HeldRules:
             f"share of {self._share:g} (--hold-share): it evicts no pod until it has the "
             f'annotation {CONFIRMED}: "true" or its spec is changed'
         )
-        _log.warning("rule held", rule=source.name, reason=note)
+        _log.warning("rule held until confirmed", rule=source.name, reason=note)
         self._dependencies.metrics.add("rules_held_total")
         events = self._dependencies.events
         self._dependencies.submit(lambda: events.record(source, "Warning", HELD, note))

@@ -1,4 +1,4 @@
-"""Selects the mode, in mode ``auto`` by detecting whether kube-controller-manager evicts pods.
+"""Decides whether the operator evicts pods or leaves that to kube-controller-manager.
 
 From Kubernetes 1.36 on, the device taint eviction controller of kube-controller-manager evicts pods
 from tainted devices, unless it is disabled. If the operator evicted pods too, both together would
@@ -60,9 +60,10 @@ class InTreeEvictorProbe:
         self.metrics = metrics
 
     def decide(self, obstacle: str, pause: Pause) -> Decision | None:
-        """Blocks for up to a minute. Returns None after an error, or if ``pause`` returns False.
+        """Detect whether kube-controller-manager evicts pods. Blocks for up to a minute.
 
-        ``obstacle`` says why the detection is impossible, or is empty.
+        ``obstacle`` is the reason why detection is impossible, if any. Returns None after an error,
+        or if ``pause`` returns False.
         """
         if obstacle:
             reason = (
@@ -147,7 +148,7 @@ def find_obstacle(minor: int, unwatched: str) -> str:
     """
     if unwatched or minor >= DETECTABLE:
         return unwatched
-    return f"before Kubernetes 1.{DETECTABLE} it can evict pods without handling rules"
+    return f"before Kubernetes 1.{DETECTABLE} the controller may run but ignore DeviceTaintRules"
 
 
 class ModeSelector:
@@ -192,7 +193,7 @@ class ModeSelector:
 
     @property
     def in_tree_evictor_is_off(self) -> bool:
-        """Whether a test has shown that kube-controller-manager evicts no pods."""
+        """Returns whether a test has shown that kube-controller-manager evicts no pods."""
         return self._configured is Mode.AUTO and self.mode is Mode.EVICT
 
     def __str__(self) -> str:
@@ -208,7 +209,7 @@ class ModeSelector:
         self._invalidated = True
 
     def update(self, obstacle: str, pause: Pause) -> None:
-        """Must be called about every second. Arguments: see :meth:`InTreeEvictorProbe.decide`."""
+        """Select the mode if a decision is due. Call this about once per second."""
         term = self._term()
         if self._configured is Mode.AUTO and term is not None and self._is_due(term, obstacle):
             self._detect(term, obstacle, pause)

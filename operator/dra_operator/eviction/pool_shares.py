@@ -62,17 +62,14 @@ class PoolShares:
         self._attempted.setdefault(group, set()).add(uid)
 
     def remove(self, group: EvictionGroup, uid: str) -> None:
-        """Count a pod as not being evicted.
-
-        Must be called after each failed attempt to evict a pod.
-        """
+        """Stop counting a pod as being evicted. Call this after each failed eviction attempt."""
         attempted = self._attempted.get(group, set())
         attempted.discard(uid)
         if not attempted:
             self._attempted.pop(group, None)
 
     def remove_pod(self, group: EvictionGroup, uid: str) -> None:
-        """Must be called when a pod no longer uses the pool."""
+        """Remove a pod from the pool's counts. Call this when the pod no longer uses the pool."""
         self.remove(group, uid)
         if count := self._counts.get(group[1]):
             count.pods -= 1

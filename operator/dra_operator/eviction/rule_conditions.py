@@ -26,7 +26,7 @@ COMPLETED: Final = "Completed"
 
 @dataclass(frozen=True, slots=True)
 class EvictionProgress:
-    """Numbers of pods that a rule evicts. ``terminated`` counts from the start of the operator."""
+    """Pod counts for one DeviceTaintRule. ``terminated`` is reset when the operator restarts."""
 
     pending: int = 0
     terminating: int = 0

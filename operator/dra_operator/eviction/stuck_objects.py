@@ -118,7 +118,7 @@ class StuckObjects:
     # -- claims
 
     def expect_deallocation(self, pod: Pod) -> None:
-        """Call this after an evicted pod has terminated: its claims should then be deallocated."""
+        """Start checking that the claims of an evicted, terminated pod get deallocated."""
         for named in pod.claims:
             claim = self._cluster.find_claim(pod.namespace, named.name)
             if claim is not None and not claim.results:

@@ -104,7 +104,7 @@ class TaintClient:
         return cause.taint.taint in found.taints.get(cause.device.device, ())
 
     def _is_missing_in_incomplete_pool(self, device: DeviceId) -> bool:
-        """Whether the driver is rewriting the pool. The missing device then counts as tainted."""
+        """Returns whether the device is missing from a pool that the driver is still updating."""
         key = SLICES, device.driver, device.pool
         pool: list[SliceTaints] = self._cache.get(key, lambda: self._list_pool(device))
         current = generations.current(pool)

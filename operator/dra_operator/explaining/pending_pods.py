@@ -1,6 +1,6 @@
 """Writes an Event on pods that are pending because of their devices, with the reason.
 
-The reason is that of ``dra explain``. The scheduler only writes that it cannot allocate all claims.
+The text comes from ``dra explain``. The scheduler itself only reports "cannot allocate all claims".
 """
 
 from __future__ import annotations
@@ -35,7 +35,7 @@ _OTHER_REASONS: Final = frozenset(
 
 
 class PendingPods:
-    """``seconds`` is how long a pod may be pending. Empty ``namespaces`` mean all namespaces."""
+    """Explains pods that are pending for over ``seconds`` in ``namespaces`` (all if empty)."""
 
     def __init__(
         self,
@@ -54,7 +54,7 @@ class PendingPods:
         self._explained: dict[str, float] = {}
 
     def report(self) -> None:
-        """Reads ResourceSlices and claims only if there are pods to explain."""
+        """Record Events for pending pods. Slices and claims are read only if such pods exist."""
         try:
             due = self._find_due()
             if not due:

@@ -1,4 +1,4 @@
-"""The requests of a drain to the API server. All methods may raise ApiError."""
+"""API client for draining devices. All methods may raise ApiError."""
 
 from __future__ import annotations
 
@@ -18,7 +18,7 @@ class MaintenanceClient:
         self._path = path
 
     def read(self, name: str, uid: str) -> Maintenance | None:
-        """Returns None if the maintenance is deleted, or being deleted."""
+        """Returns the DeviceMaintenance, or None if it is deleted or being deleted."""
         try:
             data = self._api.request("GET", f"{PATH}/{name}")
         except ApiNotFound:
@@ -50,9 +50,9 @@ class MaintenanceClient:
             self._api.request("DELETE", f"{self._collection(RULES)}/{name}")
 
     def exceeded_budget(self, pods: Sequence[Pod]) -> str:
-        """Returns which PodDisruptionBudget does not allow evicting all of the pods, or "".
+        """Returns a message if evicting all ``pods`` would violate a PodDisruptionBudget, or "".
 
-        The Eviction API answers for one pod at a time. The pods must be in one namespace.
+        The Eviction API checks only one pod at a time. The pods must be in one namespace.
         """
         namespace, uids = pods[0].namespace, {pod.uid for pod in pods}
         for budget in self._list(f"/apis/policy/v1/namespaces/{namespace}/poddisruptionbudgets"):

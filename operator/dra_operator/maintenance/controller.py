@@ -33,7 +33,7 @@ class MaintenanceController:
         self._changes.append((uid, name))
 
     def stop(self, uid: str) -> None:
-        """The garbage collector of Kubernetes deletes the rules."""
+        """Stop the drain. The Kubernetes garbage collector deletes its DeviceTaintRules."""
         self._changes.append((uid, None))
 
     def slice_changed(self, event: str | None, data: Mapping[str, Any]) -> None:

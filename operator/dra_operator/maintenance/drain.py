@@ -1,7 +1,7 @@
 """Drains the devices of one DeviceMaintenance: taints them, then evicts their pods.
 
 A pod is written to ``status.evicting`` before it is evicted. Another instance can therefore take
-over at any moment without exceeding ``maxTerminating`` or leaving half of a group behind.
+over at any moment without exceeding ``maxTerminating`` or evicting only part of a pod group.
 """
 
 from __future__ import annotations
@@ -70,7 +70,7 @@ class Dependencies:
 
 @dataclass(frozen=True, slots=True)
 class _Observed:
-    """The devices of a maintenance, with their pods, their rules, and the taints they must have."""
+    """A snapshot of the selected devices, their pods, existing rules and desired taints."""
 
     devices: frozenset[DeviceId]
     groups: list[Group]
@@ -85,7 +85,7 @@ class _Observed:
 
 
 class Drain:
-    """Replace it if the spec of the maintenance changes."""
+    """Drains the devices of one DeviceMaintenance. A changed spec needs a new instance."""
 
     _maintenance: Maintenance
 
@@ -102,7 +102,7 @@ class Drain:
         self._idle: tuple[float, _Observed] | None = None
 
     def step(self) -> bool:
-        """Returns whether the maintenance still exists. Raises ApiError."""
+        """Reconcile the DeviceMaintenance once. Returns False if it is deleted. Raises ApiError."""
         now = self._dependencies.clock.monotonic()
         if self._idle and now < self._idle[0] and self._observe() == self._idle[1]:
             return True
@@ -121,7 +121,7 @@ class Drain:
         return True
 
     def _select(self) -> str:
-        """Returns why the maintenance cannot work, or ""."""
+        """Select the devices to drain. Returns an error message, or "" on success."""
         for plural, reason in self._dependencies.unwatched().items():
             return f"no pod is evicted: {reason}" + f"; {_ENABLE_RULES}" * (plural == RULES)
         if self.selection is None:
@@ -135,7 +135,7 @@ class Drain:
         return ""
 
     def _observe(self) -> _Observed:
-        """A device with a rule stays selected: its driver may not publish it during a repair."""
+        """Read the state from the cache. Tainted devices stay selected even if unpublished."""
         maintenance, prefix = self._maintenance, self._maintenance.rule_prefix
         selection = self.selection or Selection(())
         with self._dependencies.cache() as cache:
@@ -159,7 +159,7 @@ class Drain:
         return _Observed(devices, found, rules, taints, unwatched, selection.error)
 
     def _reconcile(self, seen: _Observed) -> Report | None:
-        """Returns None if the status stays as it is."""
+        """Taint the devices and evict their pods. Returns the new status, or None if unchanged."""
         if len(seen.devices) > MAX_SELECTED:
             text = f"{len(seen.devices)} devices are selected, the limit is {MAX_SELECTED}"
             return Report(Phase.REFUSED, f"{text}; drain them in several parts")
@@ -210,7 +210,7 @@ class Drain:
         return self._progress(seen, evicting)
 
     def _evictable(self, seen: _Observed, evicting: set[str]) -> Iterator[Group]:
-        """Groups that were refused last come last, so that they hold up no others."""
+        """Yields the pod groups that can be evicted now, trying recently refused groups last."""
         now, checks = self._dependencies.clock.monotonic(), 0
         deleting = {pod.uid for pod in seen.pods if pod.deleting}
         for group in sorted(seen.groups, key=self._refused_at):
@@ -227,7 +227,7 @@ class Drain:
                     yield group
 
     def _is_due(self, group: Group) -> bool:
-        """The longer no pod could be evicted, the longer the pause after a refusal."""
+        """Returns whether to retry a refused eviction now. The delay grows as the drain stalls."""
         now = self._dependencies.clock.monotonic()
         pause = min(_RETRY + (now - self._evicted_at) // 10, _RETRY_MAX)
         return now >= self._refused_at(group) + pause
@@ -239,7 +239,7 @@ class Drain:
         return obstacle(group, self._maintenance, seen.devices, seen.rules)
 
     def _check(self, group: Group) -> str:
-        """Returns why the API server would not evict all pods of the group now, or ""."""
+        """Dry-run the eviction of the group's pods. Returns the reason for a refusal, or ""."""
         pods = group.running
         try:
             if len(pods) > 1 and (reason := self._dependencies.client.exceeded_budget(pods)):
@@ -251,9 +251,10 @@ class Drain:
         return ""
 
     def _evict(self, group: Group, evicting: set[str]) -> None:
-        """Evict the pods of the group that are in ``evicting``; a second eviction does no harm.
+        """Evict the pods of the group that are in ``evicting``. Safe to repeat.
 
-        If all are refused, they make room for others. After other errors a pod may be evicted.
+        The pods are removed from ``evicting`` only if the API server refuses all evictions. After
+        any other error, an eviction might have succeeded.
         """
         dependencies, refused = self._dependencies, 0
         for pod in group.running:
@@ -275,7 +276,7 @@ class Drain:
     def _progress(self, seen: _Observed, evicting: set[str]) -> Report:
         devices = counted(len(seen.devices), "device")
         if not seen.groups and seen.selection_error:
-            return Report(Phase.PENDING, f"{devices} drained, others may be missing", evicting=())
+            return Report(Phase.PENDING, f"{devices} drained; selection incomplete", evicting=())
         if not seen.groups:
             return Report(Phase.DONE, f"{devices} drained", evicting=())
         details = [
@@ -285,7 +286,7 @@ class Drain:
         ]
         overdue = self._maintenance.is_overdue(self._dependencies.clock.now())
         text = f"{counted(len(seen.pods), 'pod')} left on {devices}"
-        return Report(Phase.DRAINING, text + ", after the deadline" * overdue, details, evicting)
+        return Report(Phase.DRAINING, text + ", deadline exceeded" * overdue, details, evicting)
 
     def _write(self, report: Report, seen: _Observed) -> None:
         if self.selection:
@@ -302,5 +303,5 @@ class Drain:
 
 
 def _reason(error: ApiError) -> str:
-    """Method and path say nothing new about an eviction that a budget forbids."""
+    """Returns the error's message, without the request method and path if the status is 429."""
     return str(error).rpartition(": 429: ")[2]

@@ -26,7 +26,7 @@ def devices_of(data: Mapping[str, Any]) -> Sequence[PublishedDevice]:
 
 
 class Selection:
-    """Raises InvalidValue if an expression does not compile."""
+    """The devices that match a DeviceMaintenance. Raises InvalidValue for invalid CEL."""
 
     def __init__(self, selectors: Sequence[Selector]) -> None:
         for number, selector in enumerate(selectors):
@@ -54,16 +54,15 @@ class Selection:
 
     @property
     def error(self) -> str:
-        """Names one device for which an expression fails, if there is any."""
+        """An error message about one device for which a CEL expression fails, or ""."""
         return min(self._errors.values(), default="")
 
     @property
     def warning(self) -> str:
-        """Names one device that is not selected, although it has the hardware of one that is."""
+        """A warning if an unselected device shares hardware with a selected device, or ""."""
         return min(self._warnings.values(), default="")
 
     def update(self, uid: str, devices: Sequence[PublishedDevice]) -> None:
-        """Replace the devices of the slice with this UID."""
         for known in (self._devices, self._errors, self._warnings):
             known.pop(uid, None)
         selected = {device for device in devices if self._selects(uid, device)}
@@ -84,7 +83,7 @@ class Selection:
                         self.by_name.add(Selector(*device.id[:2], selector.device))
                     return True
             except CelError as failure:
-                error = f"the expression fails for {device.id}: {failure}; add a driver or has()"
+                error = f"the expression fails for {device.id}: {failure}; set driver or use has()"
         if error:
             self._errors.setdefault(uid, error)
         return False

@@ -16,7 +16,7 @@ MAX_DETAILS: Final = 20
 
 @dataclass(frozen=True, slots=True)
 class Report:
-    """``evicting`` has UIDs of pods; None keeps those in the status."""
+    """A status update. ``evicting`` contains pod UIDs; None leaves that status field unchanged."""
 
     phase: Phase
     message: str

@@ -58,7 +58,7 @@ class Settings:
 
 
 def parse(arguments: Sequence[str]) -> Settings | int:
-    """Returns an exit status after ``--help`` or ``--version``; raises InvalidValue."""
+    """Returns the settings, or an exit status for ``--help``/``--version``. Raises InvalidValue."""
     result = settings.parsed(_command(), arguments, PROGRAM)
     return result if isinstance(result, Settings) else int(result or 0)
 

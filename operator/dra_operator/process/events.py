@@ -26,7 +26,7 @@ REPEAT_INTERVAL: Final = 300.0
 
 
 class KubeEventRecorder:
-    """Thread-safe."""
+    """Records Events in the API server. Thread-safe."""
 
     def __init__(
         self,

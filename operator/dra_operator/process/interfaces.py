@@ -43,23 +43,23 @@ class EvictionRefused(ApiUnavailable):
 
 
 class PodApi(Protocol):
-    """Each method raises ApiNotFound or ApiConflict if no pod has this name and this UID."""
+    """Evicts and deletes pods. Raises ApiNotFound or ApiConflict for a deleted or replaced pod."""
 
     def evict(self, pod: Pod, *, dry_run: bool = False) -> None:
         """Raises EvictionRefused if a PodDisruptionBudget does not allow the eviction now."""
 
     def set_disruption_target(self, pod: Pod, message: str) -> None:
-        """Set the condition DisruptionTarget before :meth:`delete`; an eviction sets it itself."""
+        """Set the pod's DisruptionTarget condition, as an eviction would, before deleting it."""
 
     def delete(self, pod: Pod) -> None:
-        """Ignores PodDisruptionBudgets."""
+        """Delete the pod, ignoring PodDisruptionBudgets."""
 
 
 class TaintApi(Protocol):
     """Reads taints from the API server, since the cache can be outdated."""
 
     def has_taint(self, cause: Cause) -> bool:
-        """Whether the rule or slice in ``cause`` still taints the device."""
+        """Returns whether the rule or slice in ``cause`` still taints the device."""
 
 
 #: What an Event is about. A TaintSource stands for a DeviceTaintRule here, never for a slice.

@@ -32,7 +32,7 @@ _HELP: Final = {
     "temporary_taints_total": "Attempts to taint a device after a failed attachment, by result.",
     "devices": "Published devices, by driver and state.",
     "devices_in_use": "Devices in use, by namespace and class of the claim.",
-    "claims_pending": "Claims without devices whose pods wait, by namespace and class.",
+    "claims_pending": "Unallocated claims of pending pods, by namespace and class.",
     "leading": "Whether this instance holds the Lease.",
     "cached_objects": "Objects in the cache, by resource.",
     "watch_up": "Whether the watch of a resource works, by resource.",

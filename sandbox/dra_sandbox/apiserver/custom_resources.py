@@ -1,4 +1,4 @@
-"""What a CustomResourceDefinition adds to the API: discovery, types, validation and OpenAPI."""
+"""Implements discovery, types, validation and OpenAPI for CustomResourceDefinitions."""
 
 from __future__ import annotations
 
@@ -30,7 +30,7 @@ def served_versions(definition: JSON) -> list[JSON]:
 
 
 def definition_problems(definition: JSON) -> Iterator[Problem]:
-    """Only what the sandbox needs to serve the resource."""
+    """Validate a CRD, checking only its name and that each version has a schema."""
     spec, name = definition["spec"], definition["metadata"].get("name")
     if name != f"{spec['names']['plural']}.{spec['group']}":
         yield problems.invalid(Path("metadata.name"), name, "must be PLURAL.GROUP of the spec")
@@ -40,7 +40,6 @@ def definition_problems(definition: JSON) -> Iterator[Problem]:
 
 
 def established(definition: JSON) -> JSON:
-    """Returns the status of a new definition."""
     spec, time = definition["spec"], definition["metadata"]["creationTimestamp"]
     reasons = {"NamesAccepted": "NoConflicts", "Established": "InitialNamesAccepted"}
     return {
@@ -101,7 +100,7 @@ def _entry(name: str, schema: JSON, found: dict[str, dict[str, JSON]]) -> JSON:
 
 
 def object_problems(schema: JSON, value: Any, path: Path) -> Iterator[Problem]:
-    """``value`` has the right types already. Patterns and rules in CEL are not checked."""
+    """Validate a custom resource against its schema, except for types, patterns and CEL rules."""
     yield from _value_problems(schema, value, path)
     if isinstance(value, list):
         for number, item in enumerate(value):

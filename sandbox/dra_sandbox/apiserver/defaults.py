@@ -72,10 +72,7 @@ def now(offset: float = 0) -> str:
 
 
 def set_defaults(type_name: str, obj: JSON) -> None:
-    """Set the defaults of the object's own fields.
-
-    Call this for nested objects first.
-    """
+    """Set the defaults of the object's own fields. Call this for nested objects first."""
     name = type_name.removeprefix("io.k8s.api.")
     for key, value in _VALUES.get(name, {}).items():
         if obj.get(key) in (None, ""):
@@ -129,7 +126,7 @@ def _node_status(status: JSON) -> None:
 
 
 def _pod(pod: JSON) -> None:
-    """These defaults apply to pods, but not to pod templates."""
+    """Set the defaults that apply to pods but not to pod templates."""
     spec = pod["spec"]
     spec.setdefault("enableServiceLinks", True)
     if spec["terminationGracePeriodSeconds"] < 0:

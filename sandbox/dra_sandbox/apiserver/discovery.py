@@ -87,7 +87,7 @@ class Catalog:
         self.define(())
 
     def define(self, definitions: Iterable[JSON]) -> None:
-        """Serve the resources of these CustomResourceDefinitions, and of no others."""
+        """Replace the served custom resources with those of these CustomResourceDefinitions."""
         entries: dict[str, dict[str, list[JSON]]] = {}
         custom = {}
         for definition in definitions:
@@ -115,7 +115,7 @@ class Catalog:
             raise statuses.unknown_path() from None
 
     def stored(self, resource: Resource) -> Resource:
-        """Returns the resource under which objects are stored: Events of all versions as ``v1``."""
+        """Returns the resource used for storage. For example, all Events are stored as ``v1``."""
         if resource.group_resource == (resource.group, resource.plural):
             return resource
         return self.find(resource.group_resource[0], "v1", resource.group_resource[1])
@@ -151,7 +151,7 @@ class Catalog:
 
 
 def wants_aggregated(accept: str) -> bool:
-    """Whether the client accepts aggregated discovery: one document with all API groups."""
+    """Returns whether the client accepts aggregated discovery: one document with all API groups."""
     return any(
         "as=APIGroupDiscoveryList" in part and "v=v2;" in f"{part};" and "json" in part
         for part in accept.replace(" ", "").split(",")

@@ -1,4 +1,4 @@
-"""How writes of objects differ between kinds.
+"""Kind-specific rules for creating, updating and deleting objects.
 
 The tables correspond to the strategies in ``pkg/registry`` of Kubernetes. Kinds that are in none of
 the tables behave like ConfigMap.
@@ -125,7 +125,7 @@ def needs_version(resource: Resource) -> bool:
 
 
 def returns_deleted(resource: Resource) -> bool:
-    """Whether a DELETE request returns the deleted object instead of a Status."""
+    """Returns whether a DELETE request returns the deleted object instead of a Status."""
     old_rule = resource.kind == _RULE[2] and resource.gvk != _RULE
     return resource.group_resource in _RETURNS_DELETED or old_rule
 

@@ -106,7 +106,7 @@ async def _watch(
 
 
 def _event(change: Change, selected: Selector, view: View) -> bytes:
-    """An object that no longer matches the selector is reported as DELETED."""
+    """Encode a change as a watch event. An object that stops matching is reported as DELETED."""
     is_selected = change.type != DELETED and selected(change.record)
     was_selected = change.previous is not None and selected(change.previous)
     if is_selected:

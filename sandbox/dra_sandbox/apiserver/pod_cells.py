@@ -1,4 +1,4 @@
-"""The cells of ``kubectl get pods``."""
+"""Computes the columns that ``kubectl get pods`` shows."""
 
 from __future__ import annotations
 
@@ -22,7 +22,7 @@ def _status(pod: JSON) -> JSON:
 
 
 def _ready(pod: JSON) -> str:
-    """In ``kubectl get pods``, the column READY counts sidecars, but no other init containers."""
+    """Returns the READY column, which counts sidecars but no other init containers."""
     sidecars = _sidecars(pod)
     total = len(pod["spec"].get("containers") or ()) + len(sidecars)
     ready = sum(
@@ -115,7 +115,7 @@ def _termination(terminated: JSON) -> str:
 
 
 def _restarts(pod: JSON) -> str:
-    """Until all init containers have completed, only their restarts count."""
+    """Returns the RESTARTS column. While the pod initializes, only init containers count."""
     containers = list(_container_statuses(pod, _sidecars(pod)))
     if _initializing(pod):
         started = _status(pod)["initContainerStatuses"]

@@ -84,7 +84,7 @@ class Schema:
 
     @cached_property
     def omits_empty(self) -> bool:
-        """Whether JSON omits this field if its value is an empty list or map."""
+        """Returns whether JSON omits this field if its value is an empty list or map."""
         return self.optional and self.type in {"list", "map"}
 
     @cached_property

@@ -117,7 +117,7 @@ def requirement(key: str, operator: str, values: set[str]) -> Callable[[Labels],
 
 
 def matches(selector: JSON | None, labels: Labels) -> bool:
-    """Whether a LabelSelector matches.
+    """Returns whether a LabelSelector matches.
 
     An empty selector matches all labels. None matches no labels.
     """

@@ -132,7 +132,7 @@ class ApiServer:
         return _http_response(response, _warnings(request))
 
     def _serve_definitions(self) -> None:
-        """The objects of a deleted definition are removed at once, also those with finalizers."""
+        """Serve the current CRDs, and remove the objects of deleted CRDs, ignoring finalizers."""
         store = self._registry.store
         found = [record.decode() for record in store.collection(DEFINITIONS).records.values()]
         defined = {(item["spec"]["group"], item["spec"]["names"]["plural"]) for item in found}
@@ -179,7 +179,7 @@ class ApiServer:
 
 
 def _gate_metrics(server: Server) -> Iterator[str]:
-    """The only metrics of a real API server that the sandbox has."""
+    """Yields the feature gate metrics. The sandbox serves no other kube-apiserver metrics."""
     for gate in GATES[server.minor]:
         yield f'kubernetes_feature_enabled{{name="{gate}",stage=""}} {int(server.has(gate))}\n'
 
@@ -229,6 +229,6 @@ def _http_response(response: Response, headers: Mapping[str, str] | None = None)
 
 
 def _warnings(request: Request) -> Mapping[str, str]:
-    """kubectl prints the texts in the response header ``Warning``."""
+    """Returns the ``Warning`` response header, whose text kubectl prints."""
     quoted = [text.replace("\\", "\\\\").replace('"', '\\"') for text in request.warnings]
     return {"Warning": ", ".join(f'299 - "{text}"' for text in quoted)} if quoted else {}

@@ -52,7 +52,7 @@ class Record:
 
 @dataclass(frozen=True, slots=True)
 class Change:
-    """After a deletion, ``record`` is the last state of the deleted object."""
+    """A change to a stored object. For a deletion, ``record`` is the object's last state."""
 
     type: str
     record: Record

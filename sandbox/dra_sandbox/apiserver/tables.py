@@ -41,7 +41,7 @@ def row(resource: GroupResource, definitions: list[JSON], obj: JSON) -> list[Any
 
 
 def custom_row(resource: Resource, obj: JSON) -> list[Any]:
-    """Of JSONPath only names of fields are supported; other cells are empty."""
+    """Returns the table row of a custom resource. Only paths like ``.spec.size`` are supported."""
     cells = []
     for column in _printer_columns(resource):
         found = value(obj, column["jsonPath"].removeprefix("."))

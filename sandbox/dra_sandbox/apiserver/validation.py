@@ -1,7 +1,7 @@
 """Validates objects and drops disabled fields.
 
-``dra_core`` validates objects of resource.k8s.io. Of most other objects only the metadata is
-validated.
+``dra_core`` validates objects of resource.k8s.io. For most other objects, only the metadata is
+checked.
 """
 
 from __future__ import annotations

@@ -120,10 +120,7 @@ class ClaimTemplates:
             await record_event(self._api, pod, "Warning", reason, message, component=component)
 
     async def _reserve(self, pod: JSON) -> None:
-        """Reserve claims for a pod that was created with ``spec.nodeName``.
-
-        The scheduler ignores this pod.
-        """
+        """Reserve claims for a pod that bypassed the scheduler by setting ``spec.nodeName``."""
         name, uid = pod["metadata"]["name"], pod["metadata"]["uid"]
         for claim_name in claim_names(pod):
             claim = self._claims.objects.get((pod["metadata"]["namespace"], claim_name))

@@ -132,7 +132,7 @@ class GarbageCollector:
             await self._remove_owners(item, missing)
 
     async def _is_missing(self, item: _Item, owner: JSON) -> bool:
-        """Whether the owner is deleted. An owner of an unknown kind counts as existing."""
+        """Returns whether the owner is deleted. An owner of an unknown kind counts as existing."""
         if owner["uid"] in self._items:
             return False
         group = owner["apiVersion"].rpartition("/")[0]

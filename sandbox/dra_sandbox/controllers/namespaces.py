@@ -52,7 +52,7 @@ class Namespaces:
             self._reconciler.request(name, after=_RETRY)
 
     async def _delete_contents(self, name: str) -> bool:
-        """Returns whether the namespace is now empty. Finalizers can delay the deletion."""
+        """Delete the namespace's objects. Returns False if some remain, e.g. due to finalizers."""
         empty = True
         for resource in await discovery.resources(self._api):
             if not resource.namespaced or not resource.verbs >= {"list", "deletecollection"}:

@@ -21,7 +21,7 @@ def is_finished(pod: JSON) -> bool:
 
 
 def is_done(pod: JSON) -> bool:
-    """Whether no container of the pod is running or will run."""
+    """Returns whether the pod has no running containers and will never start any."""
     return is_finished(pod) or (is_deleting(pod) and not pod["spec"].get("nodeName"))
 
 

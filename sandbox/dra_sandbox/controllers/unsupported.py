@@ -18,8 +18,6 @@ _RESOURCES: Final = (
 
 
 class Unsupported:
-    """Creates an Event for each workload that the sandbox does not support, such as a Job."""
-
     def __init__(self, api: AsyncApiClient, informers: Informers) -> None:
         self._api = api
         self._reconciler = Reconciler("unsupported workloads", self._reconcile)

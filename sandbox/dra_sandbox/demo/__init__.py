@@ -1,4 +1,4 @@
-"""``dra demo``: pods get devices, a device fails, one is drained, one is attached over a fabric.
+"""``dra demo``: shows device allocation, a device failure, a drain and a fabric attachment.
 
 Driver and operator are the real programs. Everything that is printed comes from the API server. The
 demo fails at the first step in which a component does not work.

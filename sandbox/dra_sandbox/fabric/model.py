@@ -19,7 +19,7 @@ OPERATIONS: Final = ("attach", "detach")
 
 @dataclass(frozen=True, slots=True)
 class Fault:
-    """What goes wrong with one request. An empty ``device`` stands for any device."""
+    """A fault to inject into one request. An empty ``device`` matches any device."""
 
     operation: str
     kind: str
@@ -29,7 +29,7 @@ class Fault:
 
 @dataclass(slots=True)
 class Attachment:
-    """Attaching ends at the time ``ready_at``, detaching at ``gone_at``."""
+    """An attachment of a device to a node. It is ready at ``ready_at``, removed at ``gone_at``."""
 
     number: int
     device: str

@@ -95,7 +95,7 @@ class Plugins:
                 if info.type != "DRAPlugin":
                     problem = f"plugins of type {info.type!r} are not supported, only DRAPlugin"
                 elif version is None:
-                    problem = f"none of its versions is supported: {list(info.supported_versions)}"
+                    problem = f"unsupported DRAPlugin versions: {list(info.supported_versions)}"
                 status = messages.RegistrationStatus(plugin_registered=not problem, error=problem)
                 await stub.NotifyRegistrationStatus(status, timeout=_REGISTRATION_TIMEOUT)
             except grpc.aio.AioRpcError as error:
@@ -119,7 +119,7 @@ class Plugins:
         return found[-1] if found else None
 
     async def prepare(self, driver: str, claim: JSON) -> tuple[PreparedDevice, ...]:
-        """Raises PreparationFailed with the driver's error."""
+        """Call NodePrepareResources. Raises PreparationFailed with the driver's error."""
         prepared = await self._call(driver, "NodePrepareResources", claim)
         return tuple(
             PreparedDevice(frozenset(device.request_names), tuple(device.cdi_device_ids))
@@ -127,7 +127,7 @@ class Plugins:
         )
 
     async def unprepare(self, driver: str, claim: JSON) -> None:
-        """Raises PreparationFailed with the driver's error."""
+        """Call NodeUnprepareResources. Raises PreparationFailed with the driver's error."""
         await self._call(driver, "NodeUnprepareResources", claim)
 
     async def _call(self, driver: str, method: str, claim: JSON) -> Any:

@@ -1,4 +1,4 @@
-"""What the scheduler knows about nodes, DeviceClasses, devices, taints and allocations."""
+"""The scheduler's cache of nodes, DeviceClasses, devices, taints and allocations."""
 
 from __future__ import annotations
 
@@ -13,7 +13,7 @@ _RESOURCES: Final = "/apis/resource.k8s.io/v1"
 
 
 class Cluster:
-    """Knows all nodes, devices and DeviceClasses.
+    """Caches all nodes, devices and DeviceClasses.
 
     ``rules`` is the URL path of DeviceTaintRules. ``changed`` is called when unschedulable pods may
     have become schedulable.
@@ -30,7 +30,7 @@ class Cluster:
             informers.get(path, self._devices_changed)
 
     def _node_changed(self, kind: str, node: JSON) -> None:
-        """Ignore heartbeats, which do not affect scheduling."""
+        """Handle a Node event, ignoring heartbeats because they do not affect scheduling."""
         name = node["metadata"]["name"]
         current = {
             "metadata": {"name": name, "labels": node["metadata"].get("labels")},

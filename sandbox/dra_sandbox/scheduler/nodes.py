@@ -1,4 +1,4 @@
-"""What the pods on each node request, and whether another pod can run there."""
+"""Tracks resource requests per node, and checks whether a pod fits on a node."""
 
 from __future__ import annotations
 
@@ -11,7 +11,7 @@ from dra_sandbox.client import JSON
 
 
 class Usage:
-    """What the pods on each node request in total. ``pods`` is the number of pods on each node."""
+    """The total resource requests and the number of pods on each node."""
 
     def __init__(self) -> None:
         self._requests: dict[str, tuple[str, Amounts]] = {}
@@ -26,7 +26,7 @@ class Usage:
         self.pods[node] += 1
 
     def remove(self, pod: JSON) -> bool:
-        """Returns whether the pod was on a node."""
+        """Subtract the pod's requests from its node. Returns False if the pod was not counted."""
         node, amounts = self._requests.pop(pod["metadata"]["uid"], ("", Counter()))
         if node:
             self._nodes[node].subtract(amounts)

@@ -36,8 +36,8 @@ class Placement:
 def place(pod: JSON, claims: Sequence[Claim], cluster: Cluster) -> Placement:
     """Choose the suitable node with the fewest pods.
 
-    Raises Unschedulable if no node is suitable. Like kube-scheduler, which compares a hundred
-    suitable nodes, it raises SelectorFailed if a selector fails on one of them.
+    Raises Unschedulable if no node is suitable. Like kube-scheduler, it compares up to 100 suitable
+    nodes. Raises SelectorFailed if a CEL selector fails on a node that it checks.
     """
     selects = any(
         exact.selectors

@@ -123,9 +123,9 @@ class Scheduler:
         self._tasks.create_task(self._bind(pod, claims, placement))
 
     def _claims_of(self, pod: JSON) -> Iterator[JSON]:
-        """Raises Unschedulable if the pod cannot use a claim.
+        """Yields the pod's ResourceClaims. Raises Unschedulable if the pod cannot use one.
 
-        An empty message means that the pod has to wait for a claim.
+        The error has an empty message if the pod only has to wait for a claim.
         """
         statuses = (pod.get("status") or {}).get("resourceClaimStatuses") or []
         known = {item["name"] for item in statuses}

@@ -49,7 +49,7 @@ _NOT_CONNECTED: Final = (
 
 
 class ApiClient:
-    """Thread-safe. A failed request raises the subclass of ApiError for its HTTP status."""
+    """A thread-safe Kubernetes API client. Failed requests raise a subclass of ApiError."""
 
     def __init__(
         self, configuration: kubernetes.client.Configuration, user_agent: str = "dragoman"
@@ -209,7 +209,7 @@ def _content(what: str, response: urllib3.BaseHTTPResponse) -> bytes:
 
 
 def json_object(what: str, content: bytes) -> JSON:
-    """Raises ApiUnavailable if the content is not a JSON object, e.g. a proxy's error page."""
+    """Parse a JSON object. Raises ApiUnavailable for anything else, e.g. a proxy's error page."""
     try:
         data = json.loads(content)
     except ValueError as error:

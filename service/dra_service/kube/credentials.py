@@ -47,7 +47,7 @@ def configuration(
 
 
 def _is_in_pod(kubeconfig: Path | None) -> bool:
-    """Whether the credentials are those of the pod's service account."""
+    """Returns whether the credentials are those of the pod's service account."""
     in_pod = "KUBERNETES_SERVICE_HOST" in os.environ
     return kubeconfig is None and "KUBECONFIG" not in os.environ and in_pod
 

@@ -43,7 +43,7 @@ class EventSource:
 
 
 def post_event(api: ApiClient, event: JSON) -> None:
-    """Raises ApiError."""
+    """Create the Event in the API server. Raises ApiError."""
     namespace = quote(event["metadata"]["namespace"], safe="")
     api.request("POST", f"/apis/events.k8s.io/v1/namespaces/{namespace}/events", None, event)
 

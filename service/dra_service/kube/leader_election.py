@@ -39,7 +39,7 @@ class LeaseRecord:
 
 
 class LeaseClient:
-    """All methods may raise :class:`~dra_core.errors.ApiError`."""
+    """Reads and writes one Lease. All methods may raise ApiError."""
 
     def __init__(self, api: ApiClient, namespace: str, name: str) -> None:
         self._api = api
@@ -127,7 +127,7 @@ class LeaderElection:
 
     @property
     def is_leader(self) -> bool:
-        """Whether this instance holds the Lease and has renewed it recently."""
+        """Returns whether this instance holds the Lease and has renewed it recently."""
         return self._monotonic() < self._leader_until
 
     @property

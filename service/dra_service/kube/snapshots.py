@@ -1,4 +1,4 @@
-"""Reads the objects of an API server that decide whether pods get their devices."""
+"""Reads the API objects that determine whether pods can get their devices."""
 
 from __future__ import annotations
 
@@ -23,14 +23,14 @@ _NODES: Final = 20
 
 
 def read(client: ApiClient, cluster: ClusterSnapshot, namespace: str, notice: Notice) -> None:
-    """Read what the devices of pods in a namespace depend on, or in all if it is empty.
+    """Load the objects that affect device allocation in ``namespace`` (all if empty).
 
-    Raises ApiError. Missing permissions for less important objects are only noticed.
+    Raises ApiError. Missing permissions for optional objects are only reported to ``notice``.
     """
     read_devices(client, cluster, namespace, notice)
     missing = "taints, labels and size of nodes are not checked"
     read_if_allowed(client, cluster, f"{CORE}/nodes", "Node", notice, missing=missing)
-    missing = "cpu and memory that they use are not considered"
+    missing = "the CPU and memory requests of other pods are ignored"
     for node in cluster.nodes_with_needed_resources()[:_NODES]:
         query = {"fieldSelector": f"spec.nodeName={node}"}
         read_if_allowed(
@@ -41,10 +41,10 @@ def read(client: ApiClient, cluster: ClusterSnapshot, namespace: str, notice: No
 
 
 def read_all(client: ApiClient, cluster: ClusterSnapshot, namespace: str, notice: Notice) -> None:
-    """Read also nodes, pods with claims, and why devices could not be prepared. Raises ApiError.
+    """Load devices, claims, nodes, pods with claims, and preparation errors. Raises ApiError.
 
-    If one of these kinds may not be listed, it is in ``cluster.unlisted``. Pods come first: then
-    all users of a claim are known.
+    Kinds that the user may not list are added to ``cluster.unlisted``. Pods are read before claims,
+    so that all users of a claim are known.
     """
     running = {"fieldSelector": "status.phase!=Succeeded,status.phase!=Failed"}
     failed = {"fieldSelector": "reason=FailedPrepareDynamicResources"}
@@ -88,7 +88,7 @@ def read_if_allowed(
     query: Mapping[str, str] | None = None,
     wanted: Callable[[JSON], bool] | None = None,
 ) -> None:
-    """``missing`` is what an explanation lacks without these objects."""
+    """Load objects into ``cluster``. If access is denied, report the consequence, ``missing``."""
     try:
         cluster.add(filter(wanted, _items(client, path, kind, query)))
     except ApiForbidden:
@@ -114,7 +114,7 @@ def taint_rules(client: ApiClient, notice: Notice) -> Iterator[JSON]:
         except ApiNotFound:
             continue
         except ApiForbidden:
-            notice("not allowed to list DeviceTaintRules: a device tainted by a rule looks free")
+            notice("not allowed to list DeviceTaintRules: tainted devices may appear available")
         return
 
 
@@ -126,7 +126,7 @@ def _claims(client: ApiClient, namespace: str, notice: Notice) -> list[JSON]:
             raise
         notice(
             f"not allowed to list the ResourceClaims of all namespaces, only {namespace} is "
-            "considered: a device in use elsewhere looks free"
+            "considered: devices used in other namespaces may appear available"
         )
         path = f"{RESOURCES}/namespaces/{namespace}/resourceclaims"
         return list(_items(client, path, "ResourceClaim"))

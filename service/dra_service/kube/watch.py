@@ -53,10 +53,7 @@ def list_all(api: ApiClient, path: str, query: Mapping[str, str]) -> ListResult:
 def follow(
     api: ApiClient, path: str, kind: str, pause: Callable[[float], None] = time.sleep
 ) -> Iterator[WatchEvent]:
-    """Yields all objects of a kind, and then their changes, for ever.
-
-    Raises ApiError if trying again does not help.
-    """
+    """Yields all objects of a kind, then their changes. Raises ApiError for permanent errors."""
     known: dict[str, JSON] = {}
     while True:
         try:
@@ -72,7 +69,7 @@ def follow(
 def _differences(
     items: Iterable[JSON], known: dict[str, JSON], kind: str, version: str
 ) -> Iterator[WatchEvent]:
-    """Yields what a new list means. ``known`` has the metadata of earlier objects by UID."""
+    """Yields watch events for the differences between a new list and the ``known`` objects."""
     types = {"kind": kind, "apiVersion": version}
     found = {item["metadata"]["uid"]: item["metadata"] for item in items}
     for uid in known.keys() - found.keys():

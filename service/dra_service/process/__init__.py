@@ -1,1 +1,1 @@
-"""What every long-running program has: settings, logs, threads, probes, metrics."""
+"""Settings, logging, threads, health probes and metrics for long-running programs."""

@@ -8,7 +8,7 @@ from dataclasses import dataclass
 
 
 class RateLimiter:
-    """Allows ``per_second`` starts in any second. The value 0.1 allows one start in 10 seconds."""
+    """Limits operations to ``per_second``. For example, 0.1 allows one every 10 seconds."""
 
     def __init__(self, per_second: float) -> None:
         self._window = max(1.0, 1.0 / per_second)
@@ -27,10 +27,7 @@ class RateLimiter:
 
 @dataclass(frozen=True, slots=True)
 class Backoff:
-    """The pause after a failure, in seconds.
-
-    It starts with ``initial`` and doubles up to ``maximum``.
-    """
+    """Exponential backoff: the delay doubles from ``initial`` up to ``maximum`` seconds."""
 
     initial: float = 1.0
     maximum: float = 60.0

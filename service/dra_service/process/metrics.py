@@ -1,4 +1,4 @@
-"""The metrics of a program, which appear with their first value."""
+"""Prometheus metrics. A metric is exported only after its first value is recorded."""
 
 from __future__ import annotations
 
@@ -15,7 +15,7 @@ _BUCKETS: Final = (0.005, 0.01, 0.025, 0.05, 0.1, 0.25, 0.5, 1, 2.5, 5, 10, 20, 
 
 
 class Registry:
-    """Thread-safe. ``descriptions`` maps names without ``prefix`` to help texts."""
+    """A thread-safe metrics registry. ``descriptions`` maps unprefixed names to help texts."""
 
     def __init__(self, prefix: str, descriptions: Mapping[str, str]) -> None:
         self._prefix = prefix
@@ -34,7 +34,7 @@ class Registry:
         self._series(Histogram, name, labels, buckets=_BUCKETS).observe(seconds)
 
     def replace(self, name: str, labels: Sequence[str], values: Mapping[K, float]) -> None:
-        """Set all time series of a gauge, by the values of ``labels``, and remove others."""
+        """Replace all time series of a gauge. ``values`` is keyed by tuples of label values."""
         with self._lock:
             self._metrics.pop(name, None)
             for key, value in values.items():

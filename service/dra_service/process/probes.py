@@ -86,7 +86,7 @@ class _Server(ThreadingHTTPServer):
         super().server_bind()
 
     def get_request(self) -> tuple[socket.socket, Any]:
-        """Pause after an error such as too many open files: the server retries immediately."""
+        """Accept a connection. Sleep after an error such as EMFILE, to avoid a busy loop."""
         try:
             return super().get_request()
         except OSError:

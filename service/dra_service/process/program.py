@@ -24,8 +24,7 @@ _log = structlog.get_logger(__name__)
 class Control:
     """Tells a program to stop, or to reload its settings.
 
-    Has no threading.Event: a signal handler that interrupts a method of the Event would wait for
-    its lock forever.
+    It avoids threading.Event, whose lock can cause a deadlock in a signal handler.
     """
 
     def __init__(self) -> None:
@@ -45,13 +44,13 @@ class Control:
             os.write(self._writer, b"\0")
 
     def wait(self, seconds: float) -> None:
-        """Returns early after :meth:`stop` or a signal."""
+        """Sleep for ``seconds``, or until :meth:`stop` is called or a signal arrives."""
         if select.select([self._reader], [], [], seconds)[0]:
             os.read(self._reader, 4096)
 
     @contextlib.contextmanager
     def interruptible(self) -> Iterator[None]:
-        """SIGTERM raises SystemExit in this block, which may wait for long, e.g. for hardware."""
+        """Let SIGTERM interrupt the ``with`` block by raising SystemExit. Use it for long waits."""
         self._interruptible = True
         try:
             if self.stopping:
@@ -76,7 +75,7 @@ class Control:
 
 
 def main(name: str, run: Callable[[Control], int], *, reloads: bool = False) -> int:
-    """Returns the exit status: that of ``run``, 2 for unusable settings, 1 for other errors."""
+    """Call ``run`` and return its exit status, or 2 for invalid settings, 1 for other errors."""
     control = Control()
     control.handle_signals(reloads=reloads)
     try:

@@ -20,7 +20,7 @@ PATH: Final = click.Path(path_type=Path)
 
 
 class _Number(click.FloatRange):
-    """Rejects ``nan`` and ``inf``, which click accepts."""
+    """A number parameter that rejects ``nan`` and ``inf``, which click would accept."""
 
     def convert(
         self, value: Any, param: click.Parameter | None, ctx: click.Context | None
@@ -42,7 +42,7 @@ def number(
 
 
 def choice(name: str, values: Sequence[str], text: str) -> click.Option:
-    """The first value is the default."""
+    """Returns a flag that accepts one of ``values``. The first value is the default."""
     return flag(name, values[0], text, type=click.Choice(values))
 
 
@@ -112,7 +112,7 @@ def _read_file(path: Path) -> Any:
 
 
 def _load(context: click.Context, _: click.Parameter, path: Path | None) -> Path | None:
-    """Use a file for the defaults. In place of ``--option`` it has ``options``: ``context.obj``."""
+    """Load flag defaults from the settings file, and store its ``options`` in ``context.obj``."""
     data = _read_file(path) if path else {}
     if not isinstance(data, dict):
         raise InvalidValue(f"settings file {path} must be a YAML mapping")

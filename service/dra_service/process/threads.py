@@ -1,7 +1,7 @@
 """Starts threads, or reports that the pod or the node has too many processes.
 
 At the limit (``pids.max``) no thread can be started. A program should therefore start all threads
-that it depends on when it starts itself.
+that it depends on during startup.
 """
 
 from __future__ import annotations

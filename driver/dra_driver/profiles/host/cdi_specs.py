@@ -1,6 +1,6 @@
 """Devices in CDI specs of the node, such as those that ``nvidia-ctk cdi generate`` writes.
 
-A spec can have a device several times: a GPU by its index, by its UUID, and as part of ``all``.
+A spec can list one device several times: a GPU by its index, by its UUID, and as part of ``all``.
 """
 
 from __future__ import annotations
@@ -29,7 +29,7 @@ _PARSERS: Final[Mapping[str, Callable[[bytes], Any]]] = {
 
 @dataclass(frozen=True, slots=True)
 class CdiDevice:
-    """A device with all its names, the most specific one first, and paths of its device nodes."""
+    """A CDI device: its names (most specific first) and the paths of its device nodes."""
 
     kind: str
     names: tuple[str, ...]
@@ -38,7 +38,7 @@ class CdiDevice:
 
 @dataclass(frozen=True, slots=True)
 class _Spec:
-    """``devices`` are the paths of device nodes by the device's name. ``state`` is of the file."""
+    """A parsed CDI spec. ``devices`` maps names to device nodes; ``state`` detects file changes."""
 
     state: tuple[int, int, int]
     kind: str = ""
@@ -47,7 +47,7 @@ class _Spec:
 
 
 class CdiSpecs:
-    """The specs in ``folders``; later folders take precedence, as for container runtimes."""
+    """Reads the CDI specs in ``folders``. Later folders take precedence."""
 
     def __init__(self, folders: Sequence[Path] = ()) -> None:
         self._folders = folders
@@ -57,9 +57,9 @@ class CdiSpecs:
         return [path for folder in self._folders for path in _files(folder)]
 
     def find(self, wanted: str) -> list[CdiDevice]:
-        """Returns the devices with a full name like ``wanted``, whose last part can have wildcards.
+        """Returns the devices that match ``wanted``, a pattern such as ``nvidia.com/gpu=*``.
 
-        All devices together are one device only if ``wanted`` names it.
+        Wildcards do not match the special device ``all``.
         """
         kind, _, pattern = wanted.partition("=")
         specs = self._specs()
@@ -75,10 +75,10 @@ class CdiSpecs:
         return [d for d in _devices(kind, named) if fnmatch.filter(d.names, pattern)]
 
     def problems(self) -> dict[str, str]:
-        """Returns by subject why container runtimes cannot use a spec."""
+        """Returns an error message for each CDI spec that container runtimes cannot use."""
         specs = self._specs()
         repeated = {
-            f"CDI spec {path}": f"has the same devices as {other}, so that container runtimes "
+            f"CDI spec {path}": f"has the same devices as {other}, so container runtimes "
             "refuse them; remove one of the two files"
             for other, path in _repeated(specs).values()
         }
@@ -89,7 +89,7 @@ class CdiSpecs:
         }
 
     def _specs(self) -> dict[Path, _Spec]:
-        """Reads a file only after it has changed, because YAML takes long."""
+        """Returns all specs. Only changed files are parsed again, because parsing YAML is slow."""
         found = {}
         for path in self.files():
             with contextlib.suppress(FileNotFoundError):
@@ -110,7 +110,7 @@ def _files(folder: Path) -> list[Path]:
 
 
 def _repeated(specs: Mapping[Path, _Spec]) -> dict[tuple[str, str], tuple[Path, Path]]:
-    """Returns kind and name of devices that two specs of the same folder have."""
+    """Find devices that are defined twice in one folder. Maps (kind, name) to the two files."""
     found: dict[tuple[str, str], tuple[Path, Path]] = {}
     seen: dict[tuple[Path, str, str], Path] = {}
     for path, spec in specs.items():
@@ -133,7 +133,7 @@ def _read(path: Path, state: tuple[int, int, int]) -> _Spec:
     except (yaml.YAMLError, ValueError, RecursionError) as error:
         return _Spec(state, problem=f"not valid: {' '.join(str(error).split())}")
     except (LookupError, TypeError, AttributeError):
-        return _Spec(state, problem="not valid: it needs 'kind', and 'devices' with names as text")
+        return _Spec(state, problem="not valid: it needs 'kind', and 'devices' with string names")
 
 
 def _text(value: object) -> str:
@@ -148,7 +148,7 @@ def _paths(device: Mapping[str, Any]) -> tuple[str, ...]:
 
 
 def _devices(kind: str, named: Mapping[str, tuple[str, ...]]) -> Iterator[CdiDevice]:
-    """Names with the same device nodes are one device."""
+    """Yields the CDI devices, merging names that refer to the same device nodes."""
     names_of: defaultdict[frozenset[str], list[str]] = defaultdict(list)
     for name, paths in named.items():
         names_of[frozenset(paths or (name,))].append(name)

@@ -1,8 +1,8 @@
-"""From device sets and the machine to devices with stable names.
+"""Finds the host devices that match the device sets, and gives them stable names.
 
-The name of a device does not depend on the order in which the kernel found it: it consists of the
-name of the set and the USB serial number, the USB port, the UUID of a GPU or the PCI address.
-Devices on no such bus have the name that the kernel gives them; it depends on the machine alone.
+A name does not depend on the order in which the kernel found the devices: it consists of the name
+of the set and the USB serial number, the USB port, the UUID of a GPU or the PCI address. Other
+devices use their kernel name.
 """
 
 from __future__ import annotations
@@ -30,9 +30,8 @@ _CHARACTERS_MIN: Final = 3
 class HostDevice:
     """A device of the host that the driver offers.
 
-    ``names`` are additional paths in the container for the first device node.
-
-    ``cdi`` is the full name of a CDI device, whose spec gives the nodes to the container.
+    ``names`` are additional paths in the container for the first device node. ``cdi`` is the fully
+    qualified CDI name, if the device comes from a CDI spec.
     """
 
     name: str
@@ -73,13 +72,13 @@ def find(machine: Machine, sets: Iterable[DeviceSet], specs: CdiSpecs) -> list[H
 
 
 def offered(found: Sequence[HostDevice]) -> list[HostDevice]:
-    """Leaves out the render node and the like of a GPU that is offered as a CDI device."""
+    """Drop devices, such as render nodes, whose hardware is also offered as a CDI device."""
     taken = {device.hardware.pci for device in found if device.cdi} - {""}
     return [device for device in found if device.cdi or device.hardware.pci not in taken]
 
 
 def _by_path(machine: Machine, origin: DeviceSet, repeated: frozenset[str]) -> Iterator[_Found]:
-    """Each match is a device. Two links to one device node are one device."""
+    """Yields a device for each matching path. Links to the same device node count once."""
     seen: dict[tuple[Node, ...], list[str]] = {}
     fixed = set()
     for pattern in origin.nodes:
@@ -123,7 +122,7 @@ def _by_cdi(machine: Machine, devices: Iterable[CdiDevice]) -> Iterator[_Found]:
 
 
 def _identity(hardware: Hardware, repeated: frozenset[str]) -> str:
-    """Returns what distinguishes a device from others of its set, also after a reboot.
+    """Returns an identifier that is unique in the device's set and stable across reboots.
 
     ``repeated`` are serial numbers that several USB devices have.
     """
@@ -134,7 +133,7 @@ def _identity(hardware: Hardware, repeated: frozenset[str]) -> str:
 
 
 def _numbered(found: Sequence[HostDevice]) -> list[HostDevice]:
-    """Devices of one piece of hardware, such as the nodes of a camera, get a number in addition."""
+    """Append a number to duplicate names, such as those of a camera's several device nodes."""
     count, seen = Counter(device.name for device in found), Counter[str]()
     numbered = []
     for device in found:

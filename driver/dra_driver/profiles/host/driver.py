@@ -107,12 +107,12 @@ class HostProfile:
         return Path(name) if name else None
 
     def _files(self) -> list[Path]:
-        """The files on which the devices depend."""
+        """Returns the files to watch, because changing them can change the published devices."""
         file = self._file()
         return [*([file] if file else []), *(self._specs.files() if self._sets.use_cdi else [])]
 
     def _read_sets(self) -> dict[str, str]:
-        """After an error in the whole file, the last sets stay."""
+        """Reload the device sets and return any errors. An invalid file keeps the old sets."""
         try:
             self._sets = sets.read(self._file())
         except api.InvalidValue as error:
@@ -123,7 +123,7 @@ class HostProfile:
         return devices.find(self._machine, self._sets.sets, self._specs)
 
     def _report_changed_edits(self, found: Sequence[HostDevice]) -> None:
-        """Has prepared claims prepared again if their device nodes have changed.
+        """Ask the framework to prepare claims again if their device nodes have changed.
 
         This includes changes while no driver was running.
         """
@@ -133,7 +133,7 @@ class HostProfile:
             self._context.edits_changed()
 
     def _advertised(self, found: Sequence[HostDevice]) -> dict[str, str]:
-        """Returns extended resources of device plugins by the name of the set.
+        """Returns, for each set, the extended resource that a device plugin still advertises.
 
         Plugins usually name a resource like the kind of the CDI devices: ``nvidia.com/gpu``.
         """
@@ -206,7 +206,7 @@ def _capacity(shares: int | None) -> Mapping[str, api.Capacity]:
 
 
 def _copies(device: api.Device) -> Sequence[api.Device]:
-    """Returns devices for one claim each, for clusters in which claims cannot share a device."""
+    """Split a shared device into exclusive copies, for clusters without device sharing."""
     capacity = device.capacity.get(SHARES)
     count = min(capacity.value.value(), _COPIES_MAX) if capacity else _COPIES_MAX
     single = replace(device, allow_multiple_allocations=None, capacity={})

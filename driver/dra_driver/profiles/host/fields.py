@@ -1,4 +1,4 @@
-"""Reads the values of a device set. Errors are ValueErrors with key, value and what is expected."""
+"""Parses the fields of a device set. Invalid values raise ValueError with a message for users."""
 
 from __future__ import annotations
 
@@ -22,7 +22,7 @@ _SECONDS: Final = {"s": 1, "m": 60, "h": 3600}
 
 @dataclass(frozen=True, slots=True)
 class UsbPattern:
-    """Each value can have wildcards. ``port`` is as in sysfs, e.g. ``1-1.2``."""
+    """Selects USB devices. Values can have wildcards. ``port`` is a sysfs name like ``1-1.2``."""
 
     vendor: str = "*"
     product: str = "*"
@@ -37,12 +37,12 @@ class UsbPattern:
 
 
 def device_set_fields(value: object) -> dict[str, Any]:
-    """Returns the fields of a ``DeviceSet`` that a set in the file gives."""
+    """Convert a set from the YAML file to keyword arguments for ``DeviceSet``."""
     return _mapping(value, _KEYS)
 
 
 def _mapping(value: object, keys: Mapping[str, tuple[str, Callable[[Any], Any]]]) -> dict[str, Any]:
-    """Reads each key by its function in ``keys``; returns the values by field name."""
+    """Parse a YAML mapping. ``keys`` specifies the allowed keys and the parser for each."""
     if not isinstance(value, dict):
         raise ValueError(f"{value!r} must be a mapping with the keys {', '.join(keys)}")  # noqa: TRY004
     found = {}
@@ -79,7 +79,7 @@ def _cdi(value: object) -> str:
         )
     if value.startswith(OF_PLUGINS):
         raise ValueError(
-            f"{value!r} is of a kubelet plugin, which allocates its devices itself; use devices "
+            f"{value!r} belongs to a DRA driver, which allocates its devices itself; use devices "
             "whose kind does not start with 'k8s.'"
         )
     return value
@@ -108,7 +108,7 @@ def _environment(value: object) -> dict[str, str]:
         raise ValueError(f"{value!r} must be a mapping, such as {{PORT: /dev/zigbee}}")  # noqa: TRY004
     for name in value:
         if not re.fullmatch(r"[A-Za-z_][A-Za-z0-9_]*", str(name)):
-            raise ValueError(f"{name!r} is no name of a variable; use letters, digits and _")
+            raise ValueError(f"{name!r} is not a valid variable name; use letters, digits and _")
     return {str(name): _text(item) for name, item in value.items()}
 
 

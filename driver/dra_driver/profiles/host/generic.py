@@ -1,7 +1,7 @@
-"""Reads the configuration of generic-device-plugin, so that its users can keep theirs.
+"""Converts a generic-device-plugin configuration to device sets, so that users can reuse it.
 
-Each group of a device is a set of its own. The first path decides which devices there are; the
-other paths of the group are given with each of them, if they exist.
+Each entry in ``groups`` becomes one set. Each match of its first path becomes a device. The other
+paths are added to each of these devices, if they exist.
 """
 
 from __future__ import annotations
@@ -13,7 +13,7 @@ _USB_KEYS: Final = ("vendor", "product", "serial")
 
 
 def sets(devices: object) -> list[tuple[str, object]]:
-    """Returns names and values of device sets, as :mod:`.sets` reads them.
+    """Convert the ``devices`` of generic-device-plugin to (name, value) pairs of device sets.
 
     A value is a ValueError if the device cannot be converted.
     """

@@ -1,4 +1,4 @@
-"""Reads which device nodes the host has, from /dev, and what is behind them, from sysfs."""
+"""Finds the host's device nodes in /dev, and reads their hardware details from sysfs."""
 
 from __future__ import annotations
 
@@ -18,7 +18,7 @@ _LINKS_MAX: Final = 8
 
 @dataclass(frozen=True, slots=True)
 class Node:
-    """A device node. ``path`` is its path on the host, ``sysfs`` is None if the kernel has none."""
+    """A device node at ``path`` on the host. ``sysfs`` is its sysfs folder, if it has one."""
 
     path: str
     kind: str
@@ -29,7 +29,7 @@ class Node:
 
 @dataclass(frozen=True, slots=True)
 class Hardware:
-    """What is behind a device node; unknown values are empty.
+    """The hardware that a device node belongs to. Unknown values are empty.
 
     ``port`` is the USB port as in sysfs, e.g. ``1-1.2``, and ``pci`` the PCI address.
     """
@@ -88,7 +88,7 @@ class Machine:
             yield Node(self._on_host(real), kind, major, minor, sysfs)
 
     def _resolved(self, path: Path) -> Path | None:
-        """An absolute link leads to /dev of the host, which may be mounted elsewhere."""
+        """Resolve symbolic links, mapping /dev to the folder where the host's /dev is mounted."""
         for _ in range(_LINKS_MAX):
             real = Path(os.path.realpath(path))
             if real.is_relative_to(self._dev):
@@ -147,10 +147,7 @@ def _usb(folder: Path) -> Hardware:
 
 
 def _nodes_below(folder: Path) -> Iterator[Node]:
-    """Yields the device nodes of a USB device.
-
-    Those of devices that are plugged into it are left out: it is a hub then.
-    """
+    """Yields the device nodes of a USB device, excluding those of devices plugged into it."""
     for path, folders, files in os.walk(folder):
         here = Path(path)
         folders[:] = [name for name in folders if not (here / name / "idVendor").exists()]
@@ -188,7 +185,7 @@ def _text(path: Path) -> str:
 
 
 def _serial_ports_first(node: Node) -> tuple[bool, list[str | int]]:
-    """The first node gets the alias: not the raw USB node, if there is another."""
+    """Sort key that puts raw USB device nodes last, because the first node gets the alias."""
     return subsystem(node) == "usb", _natural_order(Path(node.path))
 
 

@@ -1,4 +1,4 @@
-"""Device sets: which devices of the host to offer, from a YAML file.
+"""Reads device sets from a YAML file. A device set selects host devices to publish.
 
 Each set is read on its own, so that a mistake in one does not affect the others.
 """
@@ -61,9 +61,8 @@ class DeviceSet:
 class Sets:
     """The device sets of a configuration.
 
-    ``problems`` says by subject what is wrong in the configuration, and how to correct it.
-
-    ``domain`` is that of the extended resources by which pods can request the devices.
+    ``problems`` maps each invalid part of the configuration to an error message. ``domain`` is the
+    prefix of the extended resource names with which pods can request the devices.
     """
 
     sets: tuple[DeviceSet, ...]
@@ -76,7 +75,7 @@ class Sets:
 
 
 def read(path: Path | None) -> Sets:
-    """Returns the default sets, changed by those in the file. Raises InvalidValue."""
+    """Returns the default sets merged with the sets in the file. Raises InvalidValue."""
     if path is None:
         return parse("")
     try:
@@ -88,7 +87,7 @@ def read(path: Path | None) -> Sets:
 
 
 def parse(text: str) -> Sets:
-    """A default set whose value in ``text`` is empty is left out."""
+    """Parse device sets from YAML. An empty value disables the default set of that name."""
     content = _content(text)
     given = _given(content)
     replaced = {name for name, _ in given}
@@ -125,7 +124,7 @@ def _content(text: str) -> dict[str, Any]:
 
 
 def _given(content: Mapping[str, Any]) -> list[tuple[str, object]]:
-    """Returns names and values. In generic-device-plugin's configuration a name can repeat."""
+    """Returns the sets as (name, value) pairs, since generic-device-plugin can repeat a name."""
     sets = content.get("sets") or {}
     if not isinstance(sets, dict):
         raise api.InvalidValue(f"sets: {sets!r} must be a mapping from names to sets")
@@ -140,7 +139,7 @@ def _given(content: Mapping[str, Any]) -> list[tuple[str, object]]:
 
 
 def _device_set(name: str, value: object) -> DeviceSet:
-    """Reads a device set. Raises ValueError, with the key, the value and what is expected."""
+    """Parse one device set. Raises ValueError with a message for the user."""
     if len(name) > _NAME_MAX or not re.fullmatch(r"[a-z0-9]([-a-z0-9]*[a-z0-9])?", name):
         raise ValueError(
             f"name {name!r} is not valid; use at most {_NAME_MAX} lower-case letters, digits and "
@@ -148,7 +147,7 @@ def _device_set(name: str, value: object) -> DeviceSet:
         )
     values = device_set_fields(value)
     if not any(values.get(key) for key in ("nodes", "usb", "cdi")):
-        raise ValueError("nodes, usb and cdi are missing; add one, e.g. nodes: [/dev/fuse]")
+        raise ValueError("a set needs the key nodes, usb or cdi, e.g. nodes: [/dev/fuse]")
     if "cdi" in values and (others := _NOT_WITH_CDI & values.keys()):
         raise ValueError(
             f"cdi cannot be used with {min(others)}, because the CDI spec says what a container "

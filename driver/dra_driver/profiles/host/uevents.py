@@ -23,7 +23,7 @@ def watch(changed: Callable[[], None], files: Callable[[], list[Path]]) -> None:
 
 
 def _run(changed: Callable[[], None], files: Callable[[], list[Path]]) -> None:
-    """Where the kernel sends no events, as in another user namespace, rescans find the changes."""
+    """Watch uevents and ``files``. Without uevents (user namespaces), only rescans find devices."""
     with socket.socket(socket.AF_NETLINK, socket.SOCK_DGRAM, _NETLINK_KOBJECT_UEVENT) as events:
         events.bind((0, _KERNEL_GROUP))
         events.settimeout(_QUIET)
@@ -37,7 +37,7 @@ def _run(changed: Callable[[], None], files: Callable[[], list[Path]]) -> None:
 
 
 def _concerns_nodes(events: socket.socket) -> bool:
-    """Waits for a message; returns whether it is about a device node."""
+    """Wait for a kernel uevent, and return whether it concerns a device node."""
     try:
         return b"\0DEVNAME=" in events.recv(_MESSAGE_MAX)
     except TimeoutError:
@@ -47,7 +47,7 @@ def _concerns_nodes(events: socket.socket) -> bool:
 
 
 def _states(files: Iterable[Path]) -> dict[Path, tuple[int, int]]:
-    """In a ConfigMap volume the file is a link, whose target is replaced."""
+    """Returns each file's inode and mtime. The inode changes when a ConfigMap is updated."""
     found = {}
     for file in files:
         with contextlib.suppress(OSError):

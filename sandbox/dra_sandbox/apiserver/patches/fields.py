@@ -100,7 +100,7 @@ def _named(schema: Schema, value: Any, path: Path, found: Fields, *, strict: boo
 
 
 def is_leaf(schema: Schema, old: Any, new: Any) -> bool:
-    """Whether server-side apply replaces the value as a whole instead of field by field."""
+    """Returns whether server-side apply replaces the value as a whole instead of field by field."""
     return schema.structure == "atomic" or not (old or new)
 
 

@@ -79,10 +79,7 @@ def write(managers: Managers) -> list[JSON]:
 
 
 def merge_oldest(managers: Managers) -> Managers:
-    """Like the API server, keep at most ten entries with operation Update.
-
-    The oldest are merged.
-    """
+    """Merge the oldest Update entries so that at most ten remain, as kube-apiserver does."""
     updaters = sorted(
         (owner for owner in managers if owner.operation == "Update"),
         key=lambda owner: (managers[owner].time or "", owner),
