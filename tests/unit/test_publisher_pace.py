@@ -2,7 +2,6 @@
 
 from __future__ import annotations
 
-import threading
 from typing import Any
 
 import pytest
@@ -22,12 +21,12 @@ from dra_driver.publishing.rate_limits import (
     ConflictBackoff,
     PoolPacing,
     WriteDelayed,
-    WriteLimit,
 )
 from dra_driver.publishing.retention import CHECK_INTERVAL
 from dra_driver.publishing.slice_client import Relisted
 from dra_driver.publishing.slice_store import Scope
 from dra_service.kube.watch import WatchEvent
+from dra_service.process.backoff import TokenBucket
 from dra_testing.publisher_harness import PublisherHarness, copied, device, pool
 
 #: Devices in a slice, so that few devices need many slices.
@@ -185,14 +184,11 @@ def test_unchanged_slices_are_not_parsed_again(
 
 def test_the_write_limit_delays_a_pool() -> None:
     now = 0.0
-    stopped = threading.Event()
-    stopped.set()  # nothing really waits
-    limit = WriteLimit(lambda: now, stopped)
+    limit = TokenBucket(BURST, RATE, lambda: now)
     pacing = PoolPacing(limit, lambda: now)
     pacing.begin("a", int(BURST))
     pacing.begin("a", 10 * int(BURST))  # more than a burst: starts with a burst
-    for _ in range(int(BURST) + 1):
-        limit.wait()
+    limit.take(int(BURST) + 1)
     pacing.begin("a", 0)
     with pytest.raises(WriteDelayed) as delayed:
         pacing.begin("a", 1)
@@ -206,7 +202,7 @@ def test_the_write_limit_delays_a_pool() -> None:
 
 def test_a_pool_pauses_for_as_long_as_its_change_took() -> None:
     now = 0.0
-    pacing = PoolPacing(WriteLimit(lambda: now, threading.Event()), lambda: now)
+    pacing = PoolPacing(TokenBucket(BURST, RATE, lambda: now), lambda: now)
     pacing.begin("a", 3)
     now = 1.0
     pacing.end("a")

@@ -2,14 +2,14 @@
 
 from __future__ import annotations
 
-import threading
 from typing import Any
 
 import pytest
 
-from dra_driver.publishing.rate_limits import BURST, RATE, RETRY_MAX, RETRY_MIN, WriteLimit, backoff
+from dra_driver.publishing.rate_limits import BURST, RATE, RETRY_MAX, RETRY_MIN, backoff
 from dra_driver.publishing.slice_store import Scope, SliceStore
 from dra_service.kube.watch import WatchEvent
+from dra_service.process.backoff import TokenBucket
 
 
 def item(name: str, version: int, uid: str = "", *, shared: bool = False) -> dict[str, Any]:
@@ -59,25 +59,12 @@ def test_an_own_deletion_is_not_a_change(store: SliceStore) -> None:
 
 
 def test_writes_wait_after_a_burst() -> None:
-    waits: list[float] = []
-
-    class Stopping(threading.Event):
-        def wait(self, timeout: float | None = None) -> bool:
-            waits.append(timeout or 0.0)
-            return False
-
     now = 100.0
-    limit = WriteLimit(lambda: now, Stopping())
-    for _ in range(int(BURST)):
-        limit.wait()
-    assert waits == []
-    limit.wait()
-    limit.wait()
-    assert waits == [pytest.approx(1 / RATE), pytest.approx(2 / RATE)]
-    now += 1000.0
-    for _ in range(int(BURST)):
-        limit.wait()
-    assert len(waits) == 2
+    limit = TokenBucket(BURST, RATE, lambda: now)
+    for _ in range(2):
+        waits = [limit.take() for _ in range(int(BURST) + 2)]
+        assert waits == pytest.approx([0.0] * int(BURST) + [1 / RATE, 2 / RATE])
+        now += 1000.0
 
 
 def test_retries_back_off_up_to_a_limit() -> None:

@@ -1,4 +1,4 @@
-"""An endless watch reports what happened while it was interrupted."""
+"""An endless watch continues after errors, and reports what happened in the meantime."""
 
 from __future__ import annotations
 
@@ -8,7 +8,7 @@ from typing import Any
 
 import pytest
 
-from dra_core.errors import ApiExpired, ApiForbidden
+from dra_core.errors import ApiExpired, ApiForbidden, ApiUnavailable
 from dra_service.kube import watch
 from dra_service.kube.watch import ListResult, WatchEvent
 
@@ -41,3 +41,52 @@ def test_objects_deleted_between_two_watches_are_reported(monkeypatch: pytest.Mo
     with pytest.raises(ApiForbidden):
         next(events)
     assert len(pauses) == 1
+
+
+def event(version: int, kind: str = "MODIFIED") -> WatchEvent:
+    return WatchEvent(kind, {"metadata": {"resourceVersion": str(version)}})
+
+
+class Run:
+    """Each stream is one watch: its events, seconds that pass, and perhaps an error."""
+
+    def __init__(self, *streams: list[WatchEvent | float | Exception]) -> None:
+        self.streams, self.now = [*streams, [event(0)]], 0.0
+        self.versions: list[str] = []
+        self.failures: list[int] = []
+        found = watch.list_and_watch(
+            lambda: ListResult((), "100"),
+            self.changes,
+            lambda _, count: self.failures.append(count),
+            lambda: self.now,
+        )
+        self.found = list(itertools.takewhile(lambda one: one != event(0), found))
+
+    def changes(self, version: str) -> Iterator[WatchEvent]:
+        self.versions.append(version)
+        for part in self.streams.pop(0):
+            if isinstance(part, Exception):
+                raise part
+            if isinstance(part, WatchEvent):
+                yield part
+            else:
+                self.now += part
+
+
+def test_a_watch_that_the_server_ends_continues_from_its_last_version() -> None:
+    run = Run([event(101), event(107, "BOOKMARK")], [120.0], [event(109)])
+    assert run.versions == ["100", "107", "107", "109"]
+    assert run.found == [ListResult((), "100"), event(101), event(109)]
+
+
+def test_errors_and_watches_that_end_immediately_are_failures() -> None:
+    run = Run([ApiUnavailable("lost")], [ApiExpired("old")], [RuntimeError()], [0.2])
+    assert run.failures == [1, 2, 3, 4]
+    assert len(run.found) == 5
+
+
+@pytest.mark.parametrize("sign", [event(101), 30.0])
+def test_a_watch_that_worked_resets_the_failures(sign: WatchEvent | float) -> None:
+    """Otherwise failures of months would add up to the maximum delay."""
+    lost = ApiUnavailable("lost")
+    assert Run([lost], [lost], [sign, lost], [sign, lost], [lost]).failures == [1, 2, 1, 1, 2]

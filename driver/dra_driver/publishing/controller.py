@@ -95,7 +95,7 @@ class SliceController:
         enqueue = self._publisher.enqueue
         self._discovery = Discovery(source.pools, enqueue, rescan=settings.rescan_interval)
         scopes = Scope if node else (Scope.SHARED,)
-        self._watches = {scope: SliceWatch(slices, scope, enqueue) for scope in scopes}
+        self._watches = {scope: SliceWatch(slices, scope) for scope in scopes}
         if node is None:
             self._watch_shared()
         self._publishing: threading.Thread | None = None
@@ -107,7 +107,7 @@ class SliceController:
         self._sender.start()
         self._publishing = self._thread("publisher", self._publish)
         for scope, watch in self._watches.items():
-            self._thread(f"slice-watch-{scope.value}", watch.run)
+            self._thread(f"slice-watch-{scope.value}", partial(watch.run, self._publisher.enqueue))
         self._thread("discovery", self._discovery.run)
 
     def _publish(self) -> None:
@@ -115,7 +115,7 @@ class SliceController:
         self._publisher.run()
 
     def _watch_shared(self) -> None:
-        self._watches[Scope.SHARED].enable()
+        self._watches[Scope.SHARED].enabled.set()
 
     def checks(self) -> list[CheckResult]:
         """Returns the checks for ``/readyz``. Only the check ``Published`` can fail."""

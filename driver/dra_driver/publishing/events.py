@@ -18,6 +18,7 @@ from dra_driver.publishing.rate_limits import backoff
 from dra_service.kube.client import JSON, ApiClient
 from dra_service.kube.events import EventSource, post_event
 from dra_service.process import threads
+from dra_service.process.backoff import TokenBucket
 
 _log = structlog.get_logger(__name__)
 
@@ -45,8 +46,7 @@ class EventRecorder:
     ) -> None:
         self._send = send
         self._owner = owner
-        self._clock = clock
-        self._tokens, self._refilled = BURST, clock()
+        self._limit = TokenBucket(BURST, 1 / INTERVAL, clock)
         self._recorded: dict[tuple[str, str], str] = {}
         self._waiting: dict[tuple[str, str], str] = {}
         self._logged: dict[tuple[str, str], Mapping[str, str]] = {}
@@ -78,10 +78,7 @@ class EventRecorder:
             self._waiting.pop(key, None)
 
     def flush(self) -> None:
-        now = self._clock()
-        self._tokens = min(BURST, self._tokens + (now - self._refilled) / INTERVAL)
-        self._refilled = now
-        due = list(self._waiting.items())[: int(self._tokens)]
+        due = list(self._waiting.items())[: int(self._limit.available())]
         if not due:
             return
         try:
@@ -91,7 +88,7 @@ class EventRecorder:
         for key, note in due:
             self._send(owner, key[0], note)
             del self._waiting[key]
-        self._tokens -= len(due)
+        self._limit.take(len(due))
 
 
 class EventSender:

@@ -28,13 +28,14 @@ from dra_driver.publishing.discovery import DiscoveryResult
 from dra_driver.publishing.events import EventRecorder
 from dra_driver.publishing.pool_writer import PoolWriter
 from dra_driver.publishing.rate_limits import (
+    BURST,
     CORRECTION_DELAY,
+    RATE,
     ConflictBackoff,
     NotPublishing,
     PoolPacing,
     RetrySchedule,
     WriteDelayed,
-    WriteLimit,
 )
 from dra_driver.publishing.retention import Retention
 from dra_driver.publishing.server_features import ServerFeatures
@@ -42,6 +43,7 @@ from dra_driver.publishing.slice_client import Relisted, SliceClient
 from dra_driver.publishing.slice_store import Scope, SliceStore
 from dra_driver.publishing.slice_writer import SliceWriter
 from dra_service.kube.watch import WatchEvent
+from dra_service.process.backoff import TokenBucket
 from dra_service.process.metrics import Registry
 
 _log = structlog.get_logger(__name__)
@@ -94,7 +96,7 @@ class Publisher:
         self._names = PoolNames(api.node_pool_names, events, clock, node)
         self._retries = RetrySchedule(clock)
         self._conflict_backoff = ConflictBackoff(clock)
-        limit = WriteLimit(clock, self._stopping)
+        limit = TokenBucket(BURST, RATE, clock)
         self._pacing = PoolPacing(limit, clock)
         self.features = ServerFeatures(clock, events)
         self._writer = SliceWriter(
@@ -104,7 +106,7 @@ class Publisher:
             self._store,
             scopes=scopes,
             holds_lock=holds_lock,
-            limit=limit,
+            throttle=lambda: self._stopping.wait(limit.take()),
             metrics=metrics,
             events=events,
             conflicts=conflicts,

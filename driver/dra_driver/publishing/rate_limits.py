@@ -4,12 +4,11 @@ from __future__ import annotations
 
 import math
 import random
-import threading
 from collections.abc import Callable, Collection, Mapping
 from typing import Final
 
 from dra_core.errors import ApiUnavailable
-from dra_service.process.backoff import Backoff
+from dra_service.process.backoff import Backoff, TokenBucket
 
 #: Seconds until the first retry after a failure, and the longest pause between retries.
 RETRY_MIN, RETRY_MAX = 0.5, 30.0
@@ -27,7 +26,7 @@ CORRECTION_DELAY, CORRECTION_DELAY_MAX = 0.25, 4.0
 
 
 def backoff(failures: int) -> float:
-    """The seconds are partly random, so that nodes do not retry all at the same time."""
+    """Returns the seconds until a retry. They are partly random, so that nodes retry apart."""
     return Backoff(RETRY_MIN, RETRY_MAX).delay(max(failures, 1)) * random.uniform(0.5, 1.0)  # noqa: S311
 
 
@@ -73,7 +72,7 @@ class WriteDelayed(Exception):
 
 
 class NotPublishing(Exception):
-    """Another instance has become the publisher, so this instance must not write."""
+    """This instance stops, or another instance has become the publisher."""
 
 
 class ConflictBackoff:
@@ -98,36 +97,6 @@ class ConflictBackoff:
         return self._clock() - self._written_at < 2 * CORRECTION_DELAY_MAX
 
 
-class WriteLimit:
-    """A token bucket for the writes of all pools."""
-
-    def __init__(self, clock: Callable[[], float], stopping: threading.Event) -> None:
-        self._clock = clock
-        self._stopping = stopping
-        self._tokens = BURST
-        self._refilled = clock()
-
-    def delay(self, writes: int) -> float:
-        """Returns the seconds until ``writes`` requests can be sent without a pause."""
-        self._refill()
-        return max(0.0, (min(float(writes), BURST) - self._tokens) / RATE)
-
-    def wait(self) -> None:
-        """Wait until another write is allowed.
-
-        Must be called before each write. Returns early if the driver stops.
-        """
-        self._refill()
-        self._tokens -= 1.0
-        if self._tokens < 0.0:
-            self._stopping.wait(-self._tokens / RATE)
-
-    def _refill(self) -> None:
-        now = self._clock()
-        self._tokens = min(BURST, self._tokens + (now - self._refilled) * RATE)
-        self._refilled = now
-
-
 class PoolPacing:
     """Makes sure that the scheduler sees incomplete pools only for a short time.
 
@@ -136,7 +105,7 @@ class PoolPacing:
     took.
     """
 
-    def __init__(self, limit: WriteLimit, clock: Callable[[], float]) -> None:
+    def __init__(self, limit: TokenBucket, clock: Callable[[], float]) -> None:
         self._limit = limit
         self._clock = clock
         self._paused_until: dict[str, float] = {}

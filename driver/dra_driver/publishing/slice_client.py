@@ -2,12 +2,13 @@
 
 from __future__ import annotations
 
-import math
+import contextlib
 import threading
-import time
 import uuid
 from collections.abc import Callable, Iterator, Mapping
 from dataclasses import dataclass
+from functools import partial
+from itertools import takewhile
 from typing import Any, Final
 from urllib.parse import quote
 
@@ -17,10 +18,10 @@ from dra_core import wire
 from dra_core.errors import ApiError, ApiExpired, ApiNotFound, ApiUnavailable
 from dra_core.names import DriverName, NodeName
 from dra_driver.publishing.conflicts import NodePool, names_in_use
-from dra_driver.publishing.rate_limits import backoff
+from dra_driver.publishing.rate_limits import NotPublishing, backoff
 from dra_driver.publishing.slice_store import Scope, owners
 from dra_service.kube.client import JSON, ApiClient
-from dra_service.kube.watch import ListResult, WatchEvent, list_all, watch
+from dra_service.kube.watch import ListResult, WatchEvent, list_all, list_and_watch, watch
 
 _log = structlog.get_logger(__name__)
 
@@ -28,9 +29,6 @@ _PATH: Final = f"/apis/{wire.API_VERSION}/resourceslices"
 #: Content type of a table with the names, nodes and pools of slices. Whole slices would take much
 #: more memory, because they contain all devices.
 _TABLE: Final = "application/json;as=Table;g=meta.k8s.io;v=v1"
-#: A watch has failed if it ends within the first number of seconds without an event. A watch has
-#: worked if it lasts for the second number of seconds.
-_SHORT, _WORKING = 1.0, 10.0
 
 
 class SliceClient:
@@ -134,77 +132,46 @@ class Relisted:
 
 
 class SliceWatch:
-    """Lists and watches slices, and passes the results to ``handle``.
+    """Lists and watches the slices of one scope.
 
     On a node, slices without ``nodeName`` are watched only if the driver publishes such slices.
     This watch also reports the slices of other nodes.
     """
 
-    def __init__(
-        self,
-        api: SliceClient,
-        scope: Scope,
-        handle: Callable[[Relisted | WatchEvent], None],
-        *,
-        clock: Callable[[], float] = time.monotonic,
-    ) -> None:
+    def __init__(self, api: SliceClient, scope: Scope) -> None:
         self._api = api
         self._scope = scope
-        self._handle = handle
-        self._clock = clock
         self._stopping = threading.Event()
-        self._enabled = threading.Event()
-        self._began, self._events = math.inf, 0  # of the current stream
-        if scope is Scope.NODE:
-            self._enabled.set()
-
-    def enable(self) -> None:
-        self._enabled.set()
+        self.enabled = threading.Event()
 
     def stop(self) -> None:
         self._stopping.set()
-        self._enabled.set()
+        self.enabled.set()
 
-    def run(self) -> None:
-        failures = 0
-        while not self._stopping.is_set():
-            self._began, self._events = math.inf, 0
-            try:
-                listed = self._api.list(self._scope)
-                self._handle(Relisted(self._scope, listed.items))
-                if listed.items:
-                    self._enabled.set()
-                self._enabled.wait()
-                self._watch(listed.resource_version)
-                failures = 0
-            except ApiExpired:
-                failures = self._count(failures)
-            except ApiError as error:
-                failures = self._count(failures)
-                scope = self._scope.value
-                _log.warning(
-                    "failed to watch slices", scope=scope, error=str(error), failures=failures
-                )
-            except Exception:  # noqa: BLE001 - the driver must still serve claims
-                failures = self._count(failures)
-                _log.exception("unexpected error while watching slices")
-            if failures:
-                self._stopping.wait(backoff(failures))
+    def run(self, handle: Callable[[Relisted | WatchEvent], None]) -> None:
+        with contextlib.suppress(NotPublishing):
+            read = partial(self._api.list, self._scope)
+            for found in list_and_watch(read, self._changes, self._failed):
+                if isinstance(found, WatchEvent):
+                    handle(found)
+                    continue
+                handle(Relisted(self._scope, found.items))
+                if found.items or self._scope is Scope.NODE:
+                    self.enabled.set()
+                self.enabled.wait()
 
-    def _count(self, failures: int) -> int:
-        worked = self._events > 0 or self._clock() - self._began >= _WORKING
-        return 1 if worked else failures + 1
+    def _changes(self, version: str) -> Iterator[WatchEvent]:
+        if self._stopping.is_set():
+            raise NotPublishing
+        return takewhile(
+            lambda _: not self._stopping.is_set(), self._api.watch(self._scope, version)
+        )
 
-    def _watch(self, version: str) -> None:
-        """Raises ApiError if the slices have to be listed again."""
-        while not self._stopping.is_set():
-            self._began, self._events = self._clock(), 0
-            for event in self._api.watch(self._scope, version):
-                self._events += 1
-                version = event.object.get("metadata", {}).get("resourceVersion", version)
-                if event.kind != "BOOKMARK":
-                    self._handle(event)
-                if self._stopping.is_set():
-                    return
-            if not self._events and self._clock() - self._began < _SHORT:
-                raise ApiUnavailable("the server ended the watch immediately")
+    def _failed(self, error: Exception, failures: int) -> None:
+        if not isinstance(error, ApiError | NotPublishing):
+            _log.exception("unexpected error while watching slices")
+        elif not isinstance(error, ApiExpired) and not self._stopping.is_set():
+            scope = self._scope.value
+            _log.warning("failed to watch slices", scope=scope, error=str(error), failures=failures)
+        if self._stopping.wait(backoff(failures)):
+            raise NotPublishing

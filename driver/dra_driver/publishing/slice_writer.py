@@ -27,7 +27,7 @@ from dra_core.publishing import planner, taint_times
 from dra_core.wire import dropped_fields
 from dra_driver.publishing.conflicts import MARK, PublisherConflicts
 from dra_driver.publishing.events import EventRecorder
-from dra_driver.publishing.rate_limits import NotPublishing, WriteLimit
+from dra_driver.publishing.rate_limits import NotPublishing
 from dra_driver.publishing.slice_client import SliceClient
 from dra_driver.publishing.slice_store import Scope, SliceStore, owners
 from dra_service.process.metrics import Registry
@@ -59,7 +59,7 @@ class SliceWriter:
         *,
         scopes: Collection[Scope],
         holds_lock: Callable[[], bool],
-        limit: WriteLimit,
+        throttle: Callable[[], object],
         metrics: Registry,
         events: EventRecorder,
         conflicts: PublisherConflicts,
@@ -70,7 +70,7 @@ class SliceWriter:
         self._store = store
         self._scopes = scopes
         self._holds_lock = holds_lock
-        self._limit = limit
+        self._throttle = throttle
         self._metrics = metrics
         self._events = events
         self._conflicts = conflicts
@@ -98,7 +98,7 @@ class SliceWriter:
         return self._owner
 
     def _begin_write(self, verb: str) -> None:
-        self._limit.wait()
+        self._throttle()
         if not self._holds_lock():
             raise NotPublishing
         self._metrics.add("writes_total", verb=verb)

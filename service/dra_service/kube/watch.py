@@ -2,9 +2,11 @@
 
 from __future__ import annotations
 
+import math
 import time
 from collections.abc import Callable, Iterable, Iterator, Mapping
 from dataclasses import dataclass
+from functools import partial
 from typing import Any, Final
 
 import urllib3
@@ -12,12 +14,14 @@ import urllib3
 from dra_core.errors import ApiError, ApiExpired, ApiUnavailable
 from dra_service.kube.api_errors import error_kind
 from dra_service.kube.client import JSON, ApiClient, json_object
+from dra_service.process.backoff import Backoff
 
 #: Seconds after which the server ends a watch. Since it sends a bookmark about every minute, a
 #: connection without any data for this time is dead.
 _WATCH: Final = 120
-#: Seconds after which a failed watch starts again.
-_RETRY: Final = 1.0
+#: A watch has failed if it ends within the first number of seconds without an event. A watch has
+#: worked if it lasts for the second number of seconds.
+_SHORT, _WORKING = 1.0, 10.0
 _EVENTS: Final = ("ADDED", "MODIFIED", "DELETED", "BOOKMARK", "ERROR")
 
 
@@ -50,48 +54,61 @@ def list_all(api: ApiClient, path: str, query: Mapping[str, str]) -> ListResult:
     return ListResult(items, versions[-1])
 
 
+def list_and_watch(
+    read: Callable[[], ListResult],
+    changes: Callable[[str], Iterable[WatchEvent]],
+    failed: Callable[[Exception, int], None],
+    clock: Callable[[], float] = time.monotonic,
+) -> Iterator[ListResult | WatchEvent]:
+    """Yields a list and then its changes. After an error it starts again with a new list.
+
+    ``failed`` gets the error and the number of consecutive failures. It must wait or raise.
+    """
+    failures = 0
+    while True:
+        began, events = math.inf, 0
+        try:
+            yield (listed := read())
+            version = listed.resource_version
+            while True:
+                began, events = clock(), 0
+                for event in changes(version):
+                    events += 1
+                    version = event.object.get("metadata", {}).get("resourceVersion", version)
+                    if event.kind != "BOOKMARK":
+                        yield event
+                if not events and clock() - began < _SHORT:
+                    raise ApiUnavailable("the server ended the watch immediately")  # noqa: TRY301
+        except Exception as error:  # noqa: BLE001 - ``failed`` decides
+            failures = 1 if events or clock() - began >= _WORKING else failures + 1
+            failed(error, failures)
+
+
 def follow(
     api: ApiClient, path: str, kind: str, pause: Callable[[float], None] = time.sleep
 ) -> Iterator[WatchEvent]:
-    """Yields all objects of a kind, then their changes. Raises ApiError for permanent errors."""
-    known: dict[str, JSON] = {}
-    while True:
-        try:
-            found = list_all(api, path, {})
-            yield from _differences(found.items, known, kind, "/".join(path.split("/")[2:4]))
-            yield from _changes(api, path, known, found.resource_version)
-        except ApiError as error:
-            if not error.retryable:
-                raise
-            pause(_RETRY)
+    """Yields all objects of a kind, and then their changes. Raises a permanent ApiError."""
 
+    def failed(error: Exception, failures: int) -> None:
+        if not isinstance(error, ApiError) or not error.retryable:
+            raise error
+        pause(Backoff(maximum=8.0).delay(failures))
 
-def _differences(
-    items: Iterable[JSON], known: dict[str, JSON], kind: str, version: str
-) -> Iterator[WatchEvent]:
-    """Yields watch events for the differences between a new list and the ``known`` objects."""
-    types = {"kind": kind, "apiVersion": version}
-    found = {item["metadata"]["uid"]: item["metadata"] for item in items}
-    for uid in known.keys() - found.keys():
-        yield WatchEvent("DELETED", {**types, "metadata": known.pop(uid)})
-    known.update(found)
-    for item in items:
-        yield WatchEvent("ADDED", {**item, **types})
-
-
-def _changes(
-    api: ApiClient, path: str, known: dict[str, JSON], version: str
-) -> Iterator[WatchEvent]:
-    while True:
-        for event in watch(api, path, {}, version):
-            metadata = event.object["metadata"]
-            version = metadata["resourceVersion"]
-            if event.kind == "DELETED":
-                known.pop(metadata["uid"], None)
-            elif event.kind != "BOOKMARK":
-                known[metadata["uid"]] = metadata
-            if event.kind != "BOOKMARK":
-                yield event
+    known: dict[str, JSON] = {}  # metadata by UID
+    types = {"kind": kind, "apiVersion": "/".join(path.split("/")[2:4])}
+    read, changes = partial(list_all, api, path, {}), partial(watch, api, path, {})
+    for found in list_and_watch(read, changes, failed):
+        if isinstance(found, ListResult):
+            before, known = known, {i["metadata"]["uid"]: i["metadata"] for i in found.items}
+            for uid in before.keys() - known.keys():
+                yield WatchEvent("DELETED", {**types, "metadata": before[uid]})
+            yield from (WatchEvent("ADDED", {**item, **types}) for item in found.items)
+        else:
+            metadata = found.object["metadata"]
+            known[metadata["uid"]] = metadata
+            if found.kind == "DELETED":
+                del known[metadata["uid"]]
+            yield found
 
 
 def watch(

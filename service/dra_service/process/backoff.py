@@ -4,6 +4,7 @@ from __future__ import annotations
 
 import collections
 import math
+from collections.abc import Callable
 from dataclasses import dataclass
 
 
@@ -23,6 +24,28 @@ class RateLimiter:
 
     def record_start(self, now: float) -> None:
         self._starts.append(now)
+
+
+class TokenBucket:
+    """Allows ``burst`` actions without a pause, and then ``rate`` per second. Not thread-safe."""
+
+    def __init__(self, burst: float, rate: float, clock: Callable[[], float]) -> None:
+        self._burst, self._rate, self._clock = burst, rate, clock
+        self._tokens, self._refilled = burst, clock()
+
+    def available(self) -> float:
+        before, self._refilled = self._refilled, self._clock()
+        self._tokens = min(self._burst, self._tokens + (self._refilled - before) * self._rate)
+        return self._tokens
+
+    def delay(self, count: int) -> float:
+        """Returns the seconds until ``count`` actions, or a full burst, need no pause."""
+        return max(0.0, (min(count, self._burst) - self.available()) / self._rate)
+
+    def take(self, count: int = 1) -> float:
+        """Take tokens; returns the seconds to wait before using them."""
+        self._tokens = self.available() - count
+        return max(0.0, -self._tokens / self._rate)
 
 
 @dataclass(frozen=True, slots=True)
