@@ -43,6 +43,14 @@ class Sharing:
     time_slice: Literal["Short", "Long"] = "Short"
 
 
+ALL_EDITS = api.ContainerEdits(
+    device_nodes=(api.DeviceNode("/dev/x", "c", 1, 3, host_path="/dev/null"),),
+    mounts=(api.Mount("/host", "/container"),),
+    hooks=(api.Hook("createContainer", "/bin/true", ("true",), {"A": "1"}, 5),),
+    additional_gids=(44,),
+)
+
+
 class VendorDriver:
     SUMMARY: ClassVar[str] = "for tests"
     DRIVER_NAME: ClassVar[str] = "vendor.example.com"
@@ -120,12 +128,8 @@ class VendorDriver:
                 sys.exit(f"cannot log in with {secret}")
             case "surrogate":  # as in the name of a file that is not UTF-8
                 raise api.PreparationFailed(f"cannot read {os.fsdecode(b'/dev/x-%cy' % 0xFF)}")
-            case "none":
-                return None
-            case "few":
-                return "drop"
-            case "invalid":
-                return 17
+            case "none" | "few" | "invalid" | "edits":
+                return {"none": None, "few": "drop", "invalid": 17, "edits": ALL_EDITS}[kind]
         argv, seconds = COMMANDS[kind]
         given = [part.replace("{folder}", str(self._folder)) for part in argv]
         stdin = str(claim.reference.uid).encode()
