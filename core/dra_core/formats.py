@@ -15,7 +15,7 @@ def is_dns_label(value: str) -> bool:
 
 
 def is_dns_subdomain(value: str, limit: int = 253) -> bool:
-    """Accepts labels of more than 63 characters, as the API server does."""
+    """Checks DNS subdomain syntax. Like the API server, allows labels over 63 characters."""
     return 0 < len(value) <= limit and all(_LABEL.fullmatch(p) for p in value.split("."))
 
 

@@ -63,7 +63,7 @@ def check_pool_name(value: str) -> PoolName:
 
 
 def check_uid(what: str, value: str) -> str:
-    """Refuses '/' and a leading '.', because UIDs become part of file names."""
+    """Validates a UID. Rejects '/' and a leading '.', because UIDs become part of file names."""
     return _check(what, value, is_uid(value), "must be the UID of a Kubernetes object")
 
 

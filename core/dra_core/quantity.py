@@ -209,7 +209,7 @@ class Quantity:
     # -- arithmetic: raises InvalidQuantity for results of more than 4,000 digits --
 
     def add(self, other: Quantity) -> Quantity:
-        """The result has the format of this quantity, or of ``other`` if this quantity is zero."""
+        """Returns the sum in the format of ``self``, or of ``other`` if ``self`` is zero."""
         form = self.format if self.unscaled else other.format
         if self.fast and other.fast:
             if not other.unscaled:
@@ -321,7 +321,7 @@ def _long(match: re.Match[str], power: int, form: Format) -> Quantity:
 
 @lru_cache(maxsize=256)
 def _text(unscaled: int, exponent: int, form: Format, *, fast: bool) -> str:
-    """Cached by the fields, because equal quantities can have different texts."""
+    """Formats a quantity. The cache key is the fields, as equal values can print differently."""
     return _canonical(Quantity(unscaled, exponent, form, fast))
 
 
@@ -369,7 +369,7 @@ def _order(left: int, right: int) -> int:
 
 
 def _wrap(number: int, bits: int) -> int:
-    """Returns what ``number`` becomes when it overflows a signed integer of ``bits`` bits."""
+    """Wraps ``number`` around like an overflowing signed integer of ``bits`` bits."""
     half = 1 << (bits - 1)
     return (number + half) % (1 << bits) - half
 

@@ -27,7 +27,7 @@ _UINT64_DIGITS: Final = 20
 
 
 def has_syntax(text: str) -> bool:
-    """Whether the text is a semantic version. Does not check its length."""
+    """Returns whether the text is a semantic version. Does not check its length."""
     return _TEXT.fullmatch(text) is not None
 
 
@@ -111,7 +111,7 @@ def _order(pre: tuple[int | str, ...]) -> tuple[object, ...]:
 
 
 def _without_zeros(part: str) -> str:
-    """Keeps text after the number: ``'03-rc'`` becomes ``'3-rc'``."""
+    """Strips leading zeros from a version part: ``'03-rc'`` becomes ``'3-rc'``."""
     if len(part) <= 1:
         return part
     bare = part.lstrip("0")

@@ -29,7 +29,7 @@ def parse(text: str) -> datetime:
 
 
 def add_seconds(moment: datetime, seconds: float) -> datetime:
-    """Returns the first or last possible ``datetime`` if the sum is out of range."""
+    """Adds seconds to a time, clamping the result to the range of ``datetime``."""
     try:
         return moment + timedelta(seconds=seconds)
     except OverflowError:

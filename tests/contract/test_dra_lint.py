@@ -328,8 +328,8 @@ def bomb() -> str:
 
 
 HOSTILE: dict[str, tuple[str | bytes, str]] = {
-    "aliases that stand for billions": (bomb(), "values with expanded aliases"),
-    "an alias to itself": (CLASS + "x: &x [*x]\n", "contains itself through an alias"),
+    "aliases that stand for billions": (bomb(), "values after expanding YAML aliases"),
+    "an alias to itself": (CLASS + "x: &x [*x]\n", "contains a recursive YAML alias"),
     "deep nesting": ("[" * 100_000, "nest"),
     "deep mappings": ("{a: " * 100_000, "nest"),
     "nested mappings": ("{a: " * 200 + "1" + "}" * 200, "is nested deeper than 100 levels"),
@@ -339,10 +339,10 @@ HOSTILE: dict[str, tuple[str | bytes, str]] = {
     "a list": ("[1, 2]", "is not a Kubernetes object"),
     "a list without items": ("kind: List\napiVersion: v1", "must have a list of items"),
     "a key that is a list": ("[1]: 2", "line 1: the keys of a mapping must be strings"),
-    "a list in itself": ("&a {kind: List, items: [*a]}", "contains itself through an alias"),
+    "a list in itself": ("&a {kind: List, items: [*a]}", "contains a recursive YAML alias"),
     "parameters in themselves": (
         CLASS.replace("{}", "&a {config: [*a]}"),
-        "contains itself through an alias",
+        "contains a recursive YAML alias",
     ),
     "a key twice": (CLASS + "kind: Pod\n", "duplicate key 'kind'"),
     "a Python object": ("a: !!python/object/apply:os.system [id]", "is not valid YAML"),
@@ -380,7 +380,7 @@ def test_ten_megabytes_of_objects_take_bounded_time_and_memory() -> None:
 @pytest.mark.parametrize(
     ("arguments", "message"),
     [
-        (["lint"], "name a file or folder, or - for standard input (see dra --help)"),
+        (["lint"], "specify a file or folder, or - for standard input (see dra --help)"),
         (["lint", "-f", "/nowhere"], "/nowhere: No such file or directory"),
         (["lint", "-f", "-", "--kubernetes-version=1.20"], "use one of: 1.34, 1.35, 1.36"),
         (["lint", "-f", "-", "--feature-gates=X=true"], "has no feature gate 'X'"),

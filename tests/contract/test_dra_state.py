@@ -72,9 +72,9 @@ def test_damaged_files_are_reported_and_repaired_as_by_the_driver(node: Node, ru
     status, problems = run("verify")
     assert status == 1
     assert f"{title(without_cdi_file)}: its CDI file is missing or damaged" in str(problems)
-    assert f"{damaged[2]}.json cannot be used: its checksum is wrong" in str(problems)
+    assert f"{damaged[2]}.json cannot be used: the checksum does not match" in str(problems)
     assert problems[-1] == "3 claims, 2 with a problem"
-    assert run("repair")[1][-1] == "nothing was changed; to do this, add --yes"
+    assert run("repair")[1][-1] == "nothing was changed; add --yes to apply these repairs"
     assert contents(node) == before
 
     assert run("repair", "--yes")[1][-1] == "done"

@@ -27,12 +27,12 @@ nvidia.yaml:
 - mistake: an attribute of other drivers
   select: device.attributes["gpu.nvidia.com"].model == "NVIDIA A100-PCIE-40GB"
   code: selector-error
-  says: "no such key: model; it has: architecture, brand, "
+  says: "no such key: model; the device has: architecture, brand, "
 - mistake: an attribute that only some GPUs have
   select: device.attributes["gpu.nvidia.com"].addressingMode == "HMM"
   pod: {tolerations: [{key: nvidia.com/gpu, operator: Exists}]}
   code: selector-error
-  says: "no such key: addressingMode; other devices have it"
+  says: "no such key: addressingMode; other devices have this field"
   change: with has(device.attributes["gpu.nvidia.com"].addressingMode) && before the selector
 - mistake: another letter case
   select: device.attributes["gpu.nvidia.com"].architecture == "ampere"
@@ -138,7 +138,7 @@ mig.yaml:
 - mistake: a profile, with the class of full GPUs
   select: device.attributes["gpu.nvidia.com"].profile == "1g.5gb"
   code: selector-error
-  says: "no such key: profile; other devices have it"
+  says: "no such key: profile; other devices have this field"
   change: "with deviceClassName: mig.nvidia.com"
 - mistake: the class as the domain of an attribute
   request: {deviceClassName: mig.nvidia.com}
@@ -182,7 +182,7 @@ amd.yaml:
 - mistake: an attribute that partitions do not have
   select: device.attributes["gpu.amd.com"].pciAddr == "0000:05:00.0"
   code: selector-error
-  says: 1 of 4 devices fits, but errors on others end the search
+  says: 1 of 4 devices fits, but selector errors on other devices abort the allocation
   change: with has(device.attributes["gpu.amd.com"].pciAddr) && before the selector
 - mistake: memory by another name
   request: {capacity: {requests: {vram: 64Gi}}}
@@ -262,7 +262,7 @@ sriov.yaml:
 - mistake: an attribute that a policy of the driver has to add
   select: device.attributes["sriovnetwork.k8snetworkplumbingwg.io"].resourceName == "fast"
   code: selector-error
-  says: "no such key: resourceName; it has: EswitchMode, PFName, "
+  says: "no such key: resourceName; the device has: EswitchMode, PFName, "
 - mistake: a virtual function of each of three ports
   request: {count: 3}
   constraints: [{distinctAttribute: sriovnetwork.k8snetworkplumbingwg.io/PFName}]
@@ -335,7 +335,7 @@ cpu.yaml:
 - mistake: an attribute of the driver's other mode
   select: device.attributes["dra.cpu"].coreType == "p-core"
   code: selector-error
-  says: "no such key: coreType; it has: numCPUs, "
+  says: "no such key: coreType; the device has: numCPUs, "
 - mistake: a NUMA node that does not exist
   request: {capacity: {requests: {dra.cpu/cpu: "8"}}}
   select: device.attributes["resource.kubernetes.io"].numaNode == 2

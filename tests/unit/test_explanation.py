@@ -156,7 +156,7 @@ CASES: dict[str, tuple[Any, Any, Code, str, str]] = {
         wanted(capacity={"requests": {"cores": "300m"}}),
         {"name": "a", "allowMultipleAllocations": True, "capacity": {"cores": TENTHS}},
         Code.FEATURE_GATE,
-        "cores: only the feature gate DRAFractionalCapacityRange allows 300m; it is off",
+        "cores: 300m needs the feature gate DRAFractionalCapacityRange, which is off",
         "",
     ),
     "taint": (
@@ -340,9 +340,11 @@ def test_a_selector_that_fails_on_a_device_that_the_search_reaches_needs_a_check
     claim = resource_claim("c", selecting(f'{ATTRIBUTES}.model == "A100"'))
     (request,) = explain(claim, resource_slice(*devices)).details
     assert request.code is Code.SELECTOR_ERROR
-    assert request.text.endswith("1 of 2 devices fits, but errors on others end the search")
+    assert request.text.endswith(
+        "1 of 2 devices fits, but selector errors on other devices abort the allocation"
+    )
     assert list(texts(request))[1:] == [
-        f"1 of 2: {FAILS}: no such key: model; other devices have it",
+        f"1 of 2: {FAILS}: no such key: model; other devices have this field",
         f"would fit with has({ATTRIBUTES}.model) && before the selector (tried)",
     ]
     (request,) = explain(claim, resource_slice(*reversed(devices))).details
@@ -356,7 +358,7 @@ def test_a_constraint_that_excludes_the_combination() -> None:
     *requests, together = explain(claim, resource_slice(*devices)).details
     assert [request.code for request in requests] == [Code.FITS, Code.FITS]
     assert list(texts(together)) == [
-        "each device fits alone, but on no node do enough of them satisfy the constraints",
+        "devices match, but no node has enough devices that satisfy the constraints",
         f"matchAttribute {DRIVER}/numa needs one value; r0 has 0, 1; r1 has 0, 1",
         "would fit without this constraint (tried)",
     ]
@@ -471,7 +473,7 @@ PODS: dict[str, tuple[Any, list[Any], Code, str]] = {
         pod(MINE, status={"conditions": [TOLD]}),
         [*FREE, resource_claim("mine", wanted())],
         Code.SCHEDULER,
-        "devices are not the reason; the scheduler says: 0/1 nodes: Insufficient cpu",
+        "devices do not block scheduling; the scheduler says: 0/1 nodes: Insufficient cpu",
     ),
     "no node": (
         pod(MINE, nodeSelector={"zone": "9"}),

@@ -1,4 +1,4 @@
-"""``dra cel``: evaluates the CEL expression of a selector or of a derived attribute."""
+"""A command group that imports a command only when it is used, to reduce startup time."""
 
 from __future__ import annotations
 
@@ -42,11 +42,11 @@ _COST_WIDTH: Final = len(str(MAX_COST))
     metavar="FILE|DIR|-",
     help="Evaluate the expression for all devices of these ResourceSlices. Can be repeated.",
 )
-@click.option("--batch", metavar="FILE|-", help="Evaluate requests, one JSON object a line.")
+@click.option("--batch", metavar="FILE|-", help="Evaluate one JSON request per input line.")
 @click.option(
     "--new",
     is_flag=True,
-    help="Apply the rules for new objects. In stored objects more functions are allowed.",
+    help="Compile as for a new object, which allows fewer functions than a stored one.",
 )
 @server_options
 @click.option(

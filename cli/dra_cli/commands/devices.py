@@ -1,4 +1,4 @@
-"""``dra devices``: which devices are free, and who uses the others."""
+"""``dra devices``: lists free devices, and the pods that use the other devices."""
 
 from __future__ import annotations
 
@@ -154,7 +154,7 @@ def _selectors(class_name: str | None, snapshot: ClusterSnapshot) -> list[str]:
     found = snapshot.classes.get(class_name)
     if found is None:
         known = ", ".join(sorted(snapshot.classes)) or "none"
-        raise InvalidValue(f"DeviceClass {class_name!r} does not exist; there are: {known}")
+        raise InvalidValue(f"DeviceClass {class_name!r} does not exist; existing classes: {known}")
     return [item.expression for item in found.spec.selectors if item.expression is not None]
 
 

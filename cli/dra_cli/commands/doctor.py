@@ -1,4 +1,4 @@
-"""``dra doctor``: what is wrong with the devices of a cluster or a node, and how to repair it."""
+"""``dra doctor``: finds device problems in a cluster or on a node, and suggests fixes."""
 
 from __future__ import annotations
 
@@ -56,7 +56,7 @@ _FOLDER: Final = click.Path(path_type=Path)
     default=300,
     show_default=True,
     metavar="SECONDS",
-    help="For how long states are ignored that may be temporary, such as an incomplete pool.",
+    help="Ignore possibly transient problems, such as incomplete pools, newer than this.",
 )
 @click.option(
     "-o", "--output", type=click.Choice(["text", "json"]), default="text", show_default=True

@@ -91,7 +91,7 @@ def drain(
     Exit status: 0 when the devices are empty, 1 if they are not, 2 for invalid options.
     """
     if not (devices or node or driver):
-        raise click.UsageError("name a DEVICE, --node or --driver")
+        raise click.UsageError("specify a DEVICE, --node or --driver")
     client, _ = cluster.connect(kubeconfig, context)
     with _api_errors():
         _maintenances(client)  # fails if the operator is not installed
@@ -135,7 +135,7 @@ def undrain(
     Exit status: 0, 1 if one of the devices is still under maintenance, 2 for invalid options.
     """
     if bool(devices or node or driver) == bool(name):
-        raise click.UsageError("name either devices (DEVICE, --node, --driver) or use --name")
+        raise click.UsageError("specify either devices (DEVICE, --node, --driver) or --name")
     client, _ = cluster.connect(kubeconfig, context)
     with _api_errors():
         existing, snapshot = _maintenances(client), _read_devices(client)
@@ -147,12 +147,14 @@ def undrain(
         others = sorted({owner for device, owner in tainted if device in wanted} - ended)
         if not ended and not others:
             names = ", ".join(item.name for item in existing) or "none"
-            raise InvalidValue(f"no DeviceMaintenance matches; there are: {names}")
+            raise InvalidValue(f"no DeviceMaintenance matches; existing ones: {names}")
         for one in sorted(ended):
             client.request("DELETE", f"{PATH}/{one}")
             click.echo(f"devicemaintenance/{one} deleted")
         for one in others:
-            _warn(f"still under maintenance {one}; to end all of it: dra undrain --name {one}")
+            _warn(
+                f"still under maintenance {one}; to end that maintenance: dra undrain --name {one}"
+            )
         return int(not _wait_untainted(client, ended) or bool(others))
 
 
@@ -186,9 +188,9 @@ def _read_devices(client: ApiClient) -> ClusterSnapshot:
 
 
 def _known(snapshot: ClusterSnapshot) -> dict[DeviceId, str]:
-    """Returns the node of each device, or "".
+    """Maps each known device to its node name, or to "" if it has none.
 
-    A device that has failed may not be published. Most pools are named after their node.
+    For devices that are no longer published, the pool name is assumed to be the node name.
     """
     others = [*snapshot.devices.allocated(), *(device for device, _ in _tainted(snapshot))]
     published = (item for pool in snapshot.devices.pools() for item in pool.devices)
@@ -212,7 +214,7 @@ def _within(known: dict[DeviceId, str], node: str, driver: str) -> list[DeviceId
 def _selectors(
     names: Sequence[str], node: str, driver: str, known: dict[DeviceId, str]
 ) -> list[Selector]:
-    """Each name must stand for one device: most nodes have a ``gpu-0``. Raises InvalidValue."""
+    """Converts the arguments to selectors. Raises InvalidValue for unknown or ambiguous names."""
     found: set[DeviceId] = set()
     for name in names:
         matches = [d for d in _within(known, node, driver) if f"/{d}".endswith(f"/{name}")]
@@ -229,7 +231,7 @@ def _selectors(
 
 
 def _default_name(selectors: Sequence[Selector]) -> str:
-    """The same devices get the same name, so that the command can be repeated."""
+    """Derives a stable DeviceMaintenance name from the selectors, so that drain is idempotent."""
     first = selectors[0]
     words = f"{first.node or first.pool or first.driver}-{first.device}".lower()
     digest = hashlib.sha256(repr(selectors).encode()).hexdigest()[:6]
@@ -237,7 +239,7 @@ def _default_name(selectors: Sequence[Selector]) -> str:
 
 
 def _apply(client: ApiClient, name: str, spec: JSON) -> str:
-    """Options of an earlier command stay unless they are given again."""
+    """Creates the DeviceMaintenance, or merges ``spec`` into the existing one."""
     try:
         client.request("POST", PATH, None, {**KIND, "metadata": {"name": name}, "spec": spec})
     except ApiConflict:
@@ -281,7 +283,7 @@ def _follow(client: ApiClient, name: str, timeout: int | None, *, dry_run: bool 
 
 
 def _current_status(client: ApiClient, name: str) -> JSON:
-    """Returns no status if it is about an older spec, or if the API server is unavailable."""
+    """Returns the DeviceMaintenance's status; empty if outdated or the server is unavailable."""
     try:
         found = Maintenance.read(client.request("GET", f"{PATH}/{name}"))
     except ApiNotFound as error:

@@ -1,4 +1,4 @@
-"""``dra explain``: why a pod or claim gets no devices."""
+"""``dra explain``: explains why devices cannot be allocated for a pod or claim."""
 
 from __future__ import annotations
 
@@ -32,7 +32,7 @@ def _kinds(_context: click.Context, _: click.Parameter, incomplete: str) -> list
 
 
 def _names(context: click.Context, _: click.Parameter, incomplete: str) -> list[str]:
-    """Completes the name of an object in the cluster."""
+    """Returns the names of pods or claims for shell completion."""
     given = context.params
     try:
         client, default = cluster.connect(given.get("kubeconfig"), given.get("context"))

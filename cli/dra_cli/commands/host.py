@@ -1,4 +1,4 @@
-"""``dra host``: what profile ``host`` of the driver would offer, before anything is installed."""
+"""``dra host``: previews the devices that the driver's ``host`` profile would publish."""
 
 from __future__ import annotations
 
@@ -25,13 +25,13 @@ _file = click.option(
 
 @click.group()
 def host() -> None:
-    """Devices of the host for pods: /dev/fuse, render nodes, USB sticks."""
+    """Offer host devices to pods: /dev/fuse, render nodes, USB sticks."""
 
 
 @host.command("list")
 @_file
-@click.option("--dev", type=_FOLDER, default="/dev", show_default=True, help="Folder to read.")
-@click.option("--sysfs", type=_FOLDER, default="/sys", show_default=True, help="Folder to read.")
+@click.option("--dev", type=_FOLDER, default="/dev", show_default=True, help="Device folder.")
+@click.option("--sysfs", type=_FOLDER, default="/sys", show_default=True, help="sysfs mount.")
 @click.option(
     "--cdi",
     "folders",

@@ -21,7 +21,7 @@ from dra_core.errors import InvalidValue
     "files",
     multiple=True,
     metavar="FILE|DIR|-",
-    help="The same as an argument, as for kubectl. Can be repeated.",
+    help="File or folder to check, as in kubectl. Can be repeated.",
 )
 @click.option(
     "--exclude",
@@ -70,7 +70,7 @@ def lint(
     """
     names = [*paths, *files]
     if not names:
-        raise click.UsageError("name a file or folder, or - for standard input")
+        raise click.UsageError("specify a file or folder, or - for standard input")
     server = target_server(kubernetes_version, feature_gates)
     unreadable: list[str] = []
 

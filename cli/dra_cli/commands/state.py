@@ -1,4 +1,4 @@
-"""``dra state``: what a driver has stored on a node about prepared claims."""
+"""``dra state``: inspects and repairs the records of prepared claims on a node."""
 
 from __future__ import annotations
 
@@ -18,10 +18,10 @@ _Command = Callable[..., Any]
 
 @click.group()
 def state() -> None:
-    """Prepared claims in the files of a driver, on the node or in a copy.
+    """Inspect and repair a driver's records of prepared claims.
 
-    FOLDER is that of the driver, e.g. /var/lib/kubelet/plugins/host.dragoman.internal. The driver
-    and the API server are not needed. The driver repairs its files itself when it starts.
+    FOLDER is the driver's folder, e.g. /var/lib/kubelet/plugins/host.dragoman.internal, or a copy.
+    No running driver or API server is needed. The driver also repairs its files when it starts.
     """
 
 
@@ -36,7 +36,7 @@ def _folder_options(command: _Command) -> _Command:
             show_default=True,
             help="CDI folder of the container runtime.",
         ),
-        click.option("--driver-name", help="Name of the driver.  [default: that of FOLDER]"),
+        click.option("--driver-name", help="Name of the driver.  [default: name of FOLDER]"),
     )
     for option in reversed(options):
         command = option(command)
@@ -59,7 +59,7 @@ def inspect(*, folder: Path, cdi_dir: Path, driver_name: str | None) -> None:
 @state.command()
 @_folder_options
 def verify(*, folder: Path, cdi_dir: Path, driver_name: str | None) -> int:
-    """Report damaged and missing files, and devices that two claims have.
+    """Report damaged or missing files, and devices prepared for two claims.
 
     Exit status: 1 if there is a problem.
     """
@@ -78,7 +78,7 @@ def verify(*, folder: Path, cdi_dir: Path, driver_name: str | None) -> int:
     "forgotten",
     multiple=True,
     metavar="UID",
-    help="Delete all files of this claim, so that others can have its devices. Make sure that no "
+    help="Delete all files of this claim, to release its devices. Make sure that no "
     "container uses them. Can be repeated.",
 )
 @click.option("--yes", is_flag=True, help="Change files. Without it, only say what would change.")
@@ -87,7 +87,7 @@ def repair(
 ) -> None:
     """Write missing CDI files, and rename damaged records.
 
-    Changes nothing without --yes. A running driver may continue.
+    Changes nothing without --yes. You do not need to stop the driver.
     """
     inspection = _open(folder, cdi_dir, driver_name)
     known = {claim.uid: claim for claim in inspection.claims()}
@@ -101,7 +101,7 @@ def repair(
         if yes:
             (inspection.forget if uid in forgotten else inspection.repair)(uid)
     if actions:
-        click.echo("done" if yes else "nothing was changed; to do this, add --yes")
+        click.echo("done" if yes else "nothing was changed; add --yes to apply these repairs")
     else:
         click.echo("nothing to repair")
 

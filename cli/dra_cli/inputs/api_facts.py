@@ -20,7 +20,7 @@ _LEASES: Final = "/apis/coordination.k8s.io/v1/namespaces/kube-node-lease/leases
 
 
 def read(client: ApiClient, notice: Notice) -> ApiFacts:
-    """Raises ApiError."""
+    """Queries the API server for versions, feature gates and node clocks. Raises ApiError."""
     try:
         group = client.request("GET", f"/apis/{GROUP}")
     except ApiNotFound:
@@ -32,7 +32,7 @@ def read(client: ApiClient, notice: Notice) -> ApiFacts:
 
 
 def _clocks(client: ApiClient, notice: Notice) -> dict[str, float]:
-    """A kubelet writes its time into its Lease, and the API server notes when it did."""
+    """Estimates from node Leases how many seconds each node is ahead of the API server."""
     try:
         leases = [item for page in client.pages(_LEASES) for item in page.get("items") or []]
     except ApiError as error:

@@ -1,4 +1,4 @@
-"""Follows the devices of a cluster, and the claims that use them."""
+"""Watches the devices of a cluster, and the claims that use them."""
 
 from __future__ import annotations
 
@@ -22,9 +22,9 @@ _PAUSE: Final = 0.5
 
 
 def follow(client: ApiClient, cluster: ClusterSnapshot, namespace: str) -> Iterator[None]:
-    """Yields after each update of ``cluster``, for ever. Raises ApiError.
+    """Watches the API server and yields after each update of ``cluster``. Raises ApiError.
 
-    Only claims in ``namespace`` are followed if the user may not watch all of them.
+    If the user may not watch claims in all namespaces, only ``namespace`` is watched.
     """
     rules = [f"/apis/{GROUP}/{version}/devicetaintrules" for version in VERSIONS["DeviceTaintRule"]]
     claims = [f"{RESOURCES}/resourceclaims", f"{RESOURCES}/namespaces/{namespace}/resourceclaims"]
@@ -51,7 +51,7 @@ def follow(client: ApiClient, cluster: ClusterSnapshot, namespace: str) -> Itera
 def _follow(
     client: ApiClient, kind: str, paths: Sequence[str], events: SimpleQueue[WatchEvent | ApiError]
 ) -> None:
-    """Follow the first of the paths that exists and is allowed."""
+    """Watches the first API path that exists and that the user is allowed to watch."""
     from dra_service.kube import watch  # noqa: PLC0415 (it imports the package kubernetes)
 
     for path in paths:

@@ -26,10 +26,10 @@ _OPTIONAL: Final = (
     (
         f"{RESOURCES}/namespaces/{{}}/resourceclaimtemplates",
         "ResourceClaimTemplate",
-        "a missing template is not recognized",
+        "missing ResourceClaimTemplates are not detected",
     ),
     (f"{CORE}/namespaces/{{}}/pods", "Pod", "pods that wait for a claim are not shown"),
-    (f"{CORE}/namespaces/{{}}/events", "Event", "errors of the node are not shown"),
+    (f"{CORE}/namespaces/{{}}/events", "Event", "errors reported by the kubelet are not shown"),
 )
 
 
@@ -46,7 +46,7 @@ class Subject:
 
 
 def source_options(command: Callable[..., int]) -> Callable[..., int]:
-    """Adds the options that say from where to read objects."""
+    """Adds the options --filename, --kubeconfig and --context to a command."""
     files = click.option(
         "-f",
         "--filename",
@@ -109,7 +109,7 @@ def _path(kind: str, namespace: str) -> str:
 
 @contextlib.contextmanager
 def valid(source: str) -> Iterator[None]:
-    """Report a missing or mistyped field as InvalidObject: no API server has checked the files."""
+    """Converts errors caused by missing or mistyped fields in input files to InvalidObject."""
     try:
         yield
     except InvalidObject as error:
@@ -131,7 +131,7 @@ def read_files(files: Sequence[str], cluster: ClusterSnapshot) -> None:
 def from_files(
     files: Sequence[str], subject: Subject, cluster: ClusterSnapshot, notice: Notice
 ) -> JSON:
-    """Read all objects in files. Raises InvalidValue if the pod or claim is not among them."""
+    """Loads the files and returns the pod or claim. Raises InvalidValue if it is not found."""
     read_files(files, cluster)
     found = cluster.find(subject.kind, subject.namespace, subject.name)
     if found is None:

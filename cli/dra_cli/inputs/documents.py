@@ -33,7 +33,7 @@ _ENCODINGS: Final = {
 
 @dataclass(frozen=True, slots=True)
 class Limits:
-    """Bytes of a file, and values of a document with expanded aliases."""
+    """The maximum file size in bytes, and number of values per document after alias expansion."""
 
     size: int
     values: int
@@ -87,7 +87,7 @@ def load(
 
 
 def standard_input() -> BinaryIO:
-    """Raises InvalidValue if the program was started without one."""
+    """Returns stdin as a binary stream. Raises InvalidValue if stdin is closed."""
     stream: BinaryIO | None = getattr(sys.stdin, "buffer", None)
     if stream is None:
         raise InvalidValue("standard input is closed; name a file instead of -")
@@ -150,7 +150,7 @@ def _text(content: bytes, limits: Limits) -> str:
 
 
 def _is_within(data: object, limits: Limits) -> bool:
-    """Counts level by level, which is fast, but cannot tell what is wrong."""
+    """Quickly checks a document's size and depth, without reporting which limit is exceeded."""
     level: list[Any] = [data]
     count = 1
     for _ in range(MAX_DEPTH + 1):
@@ -179,14 +179,14 @@ def _excess(data: object, limits: Limits) -> str:
             parts = value.values() if isinstance(value, dict) else value
             known = sizes[id(value)] = 1 + sum(size(part, depth + 1) for part in parts)
         if not known:
-            raise InvalidValue("contains itself through an alias")
+            raise InvalidValue("contains a recursive YAML alias")
         return known
 
     try:
         size(data, 1)
     except InvalidValue as error:
         return str(error)
-    return f"has more than {limits.values} values with expanded aliases"
+    return f"has more than {limits.values} values after expanding YAML aliases"
 
 
 def _objects(source: str, data: object, place: Place, report: ErrorHandler) -> Iterator[Document]:

@@ -18,7 +18,7 @@ _PART: Final = re.compile(r"\[([^\]]*)\]|([^.\[\]]+)")
 
 @dataclass(frozen=True, slots=True)
 class Place:
-    """An object in a file: in which document, and at which path if the document is a List."""
+    """The location of an object in a file: its YAML document and, inside a List, its path."""
 
     file: str
     text: str

@@ -25,7 +25,7 @@ _CRI: Final = ("io.containerd.grpc.v1.cri", "io.containerd.cri.v1.runtime")
 
 
 def read(kubelet_root: Path, cdi: Sequence[Path]) -> NodeFolders:
-    """Raises OSError, for example if only root may read the folders."""
+    """Reads the kubelet and CDI folders. Raises OSError, e.g. if permission is denied."""
     registry, plugins = kubelet_root / "plugins_registry", kubelet_root / "plugins"
     sockets = [*registry.glob("*.sock"), *plugins.glob("*/dra*.sock")]
     sockets += kubelet_root.glob(f"*/{KUBELET_SOCKET}")
@@ -48,7 +48,7 @@ def read(kubelet_root: Path, cdi: Sequence[Path]) -> NodeFolders:
 
 
 def read_containerd(path: Path, cdi: Sequence[Path]) -> Containerd:
-    """Missing settings have the defaults of containerd 2. Raises OSError and InvalidValue."""
+    """Reads the CDI settings, with containerd 2 defaults. Raises OSError or InvalidValue."""
     try:
         plugins = tomllib.loads(path.read_text()).get("plugins", {})
     except ValueError as error:
@@ -60,7 +60,7 @@ def read_containerd(path: Path, cdi: Sequence[Path]) -> Containerd:
 
 
 def _each(paths: Iterable[Path], read_one: Callable[[Path], T]) -> dict[PurePath, T]:
-    """Leaves out files that are deleted meanwhile."""
+    """Reads each file with ``read_one``, skipping files that were deleted in the meantime."""
     found: dict[PurePath, T] = {}
     for path in paths:
         with contextlib.suppress(FileNotFoundError):

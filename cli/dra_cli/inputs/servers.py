@@ -33,7 +33,7 @@ def server_options(command: Callable[..., int]) -> Callable[..., int]:
 
 
 def gates_off(gates: str) -> frozenset[str]:
-    """The gates that are off in kube-scheduler. Raises InvalidValue for an unknown feature gate."""
+    """Returns the scheduler's disabled feature gates. Raises InvalidValue for an unknown gate."""
     known = target_server(_VERSIONS[-1], gates).gates
     return DEFAULT_OFF - known.keys() | {gate for gate, on in known.items() if not on}
 

@@ -107,10 +107,7 @@ def _key(key: object) -> str:
 
 
 class Value(NamedTuple):
-    """A value in a YAML document, with its place in the text.
-
-    ``text`` is the document that contains the value, and ``line`` the first line of it.
-    """
+    """A parsed YAML document, with its source text and the number of its first line."""
 
     data: object
     text: str

@@ -43,7 +43,7 @@ def expression_info(program: Program) -> JSON:
 
 
 def compile_error(error: CompileError) -> JSON:
-    """Each ``offset`` counts Unicode code points from the start of the expression."""
+    """Converts a compile error to JSON. Offsets count Unicode code points."""
     issues = [{"offset": issue.offset, "message": issue.text} for issue in error.issues]
     return {"compileError": str(error), "issues": issues}
 

@@ -14,7 +14,7 @@ _REMOVED = "removed"
 
 
 class DeviceChanges:
-    """``output`` is text, wide, csv or json: then each line is a device."""
+    """Formats changed devices for ``dra devices --watch``, one device per line."""
 
     def __init__(self, attributes: Sequence[str], output: str) -> None:
         self._attributes = attributes
@@ -25,9 +25,9 @@ class DeviceChanges:
     def lines(
         self, found: Iterable[ListedDevice], listed: Callable[[ListedDevice], bool]
     ) -> Iterator[str]:
-        """Yields the devices that have changed since the last call, at first all.
+        """Yields a line for each device that is new or has changed since the last call.
 
-        A device that ``listed`` does not choose any more is printed once more.
+        A device that no longer passes the filter ``listed`` is printed one last time.
         """
         before, self._known = self._known, {}
         rows = []

@@ -16,7 +16,7 @@ JSON = dict[str, Any]
 
 
 def lines(found: Sequence[ListedDevice], attributes: Sequence[str], output: str) -> Iterator[str]:
-    """``attributes`` are additional columns. ``output`` is text, wide, csv or json."""
+    """Formats devices as text, wide, csv or json, with an extra column for each attribute."""
     if output == "json":
         yield json.dumps(to_json(found), indent=2)
         return
@@ -53,7 +53,6 @@ def widths(rows: Sequence[Sequence[str]]) -> list[int]:
 
 
 def aligned(cells: Sequence[str], columns: Sequence[int]) -> str:
-    """A row can have fewer cells than there are columns."""
     return "  ".join(map(str.ljust, cells, columns)).rstrip()
 
 

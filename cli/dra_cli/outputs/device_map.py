@@ -1,4 +1,4 @@
-"""The devices of a cluster as a web page that needs nothing else: a map of nodes, with a search."""
+"""Renders the devices of a cluster, grouped by node, as a self-contained HTML page."""
 
 from __future__ import annotations
 
@@ -15,7 +15,7 @@ from dra_core.claims.inventory import ListedDevice
 
 
 def page(found: Sequence[ListedDevice], now: datetime) -> str:
-    """The page has the data of ``-o json``, which a script shows as text. No other script runs."""
+    """Returns an HTML page with the devices as embedded JSON. Only its own script may run."""
     template = resources.files(__package__).joinpath("device_map.html").read_text("utf-8")
     script = template.rpartition("<script>")[2].partition("</script>")[0]
     digest = base64.b64encode(hashlib.sha256(script.encode()).digest()).decode()

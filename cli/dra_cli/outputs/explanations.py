@@ -9,7 +9,7 @@ from dra_core.allocation.reasons import Finding
 
 
 def lines(finding: Finding, depth: int = 0) -> Iterator[str]:
-    """The finding and its details, each in a line of its own."""
+    """Yields one line for the finding, and indented lines for its details."""
     yield "  " * depth + " ".join(finding.text.split())
     for detail in finding.details:
         yield from lines(detail, depth + 1)

@@ -48,7 +48,7 @@ class Finding:
 
 
 def is_dra_object(data: Mapping[str, Any]) -> bool:
-    """Whether the object belongs to resource.k8s.io.
+    """Returns whether the object belongs to resource.k8s.io.
 
     Also True if the API group is misspelt, so that ``dra lint`` reports it.
     """

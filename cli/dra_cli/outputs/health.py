@@ -41,7 +41,7 @@ def _server(server: ApiFacts) -> Iterator[str]:
     served = ", ".join(server.versions) or "no version"
     yield f"Kubernetes 1.{server.minor} serves {served} of resource.k8s.io"
     if dropped := dropped_fields(server):
-        yield "It drops these fields, since their feature gates are off:"
+        yield "The API server drops these fields, since their feature gates are off:"
         for gate, fields in dropped.items():
             yield f"  {gate}: {', '.join(fields)}"
 

@@ -1,4 +1,4 @@
-"""The report of ``dra lint`` as text, as JSON, and for code hosts."""
+"""Formats the report of ``dra lint`` as text, JSON, GitHub annotations or SARIF."""
 
 from __future__ import annotations
 
@@ -59,7 +59,7 @@ def _json(report: Report) -> Iterator[str]:
 
 
 def _github(report: Report) -> Iterator[str]:
-    """Workflow commands, which GitHub shows beside the changed lines."""
+    """Yields the findings as GitHub Actions workflow commands, which annotate pull requests."""
     for f in report.findings:
         properties = {"file": f.file, "line": str(f.line or ""), "title": f.object}
         given = ",".join(f"{k}={_escaped(v, ':,')}" for k, v in properties.items() if v)

@@ -1,1 +1,1 @@
-"""Which devices a claim can get, and the reason for every device that it cannot get."""
+"""Allocates devices for claims, and explains why a device cannot be allocated."""

@@ -1,4 +1,4 @@
-"""How much of each capacity a request consumes, and whether a device has that much."""
+"""Computes the capacity that a request consumes, and checks that a device has enough."""
 
 from __future__ import annotations
 
@@ -18,18 +18,18 @@ _NONE: Final = Quantity.parse("0")
 
 
 def wanted(request: ExactRequest) -> Mapping[str, Quantity]:
-    """The amounts in the request, by name of the capacity."""
+    """Returns the requested amounts, keyed by capacity name."""
     return request.capacity.requests if request.capacity else {}
 
 
 def consumption(
     request: ExactRequest, device: Device, *, fractions: bool = False
 ) -> dict[str, Quantity | None]:
-    """What the request consumes of each capacity: an amount that the device's policy allows.
+    """Returns the amount of each capacity that the request consumes under the requestPolicy.
 
-    Without an amount in the request this is the policy's default, or else all of the capacity. It
-    is None if the policy allows only smaller amounts. ``fractions`` is the feature gate
-    DRAFractionalCapacityRange: steps are counted in thousandths, not in whole numbers.
+    A capacity that is not requested uses the policy's default, or else the full capacity. None
+    means that the request exceeds the policy's maximum. With ``fractions`` (the feature gate
+    DRAFractionalCapacityRange), steps are computed in thousandths instead of whole numbers.
     """
     amounts = wanted(request)
     return {
@@ -50,7 +50,7 @@ def _consumed(amount: Quantity | None, capacity: Capacity, fractions: bool) -> Q
 
 
 def _in_range(amount: Quantity, allowed: RequestRange, fractions: bool) -> Quantity | None:
-    """Round up to the next step."""
+    """Rounds the amount up to the next step of the valid range."""
     if allowed.minimum is not None and amount < allowed.minimum:
         amount = allowed.minimum
     elif allowed.minimum is not None and allowed.step is not None:
@@ -75,9 +75,9 @@ def _is_in_thousandths(amount: Quantity) -> bool:
 def total_refusals(
     request: ExactRequest, device: Device, consumed: Mapping[str, int], *, fractions: bool = False
 ) -> Iterator[Reason]:
-    """Why even the unused device does not have the capacity that the request needs.
+    """Yields the reasons why the requested capacity would not fit even on the unused device.
 
-    What is ``consumed``, in units of 10^-9, limits the amount to suggest instead.
+    ``consumed`` (in units of 10^-9) is only used to suggest a smaller amount.
     """
     amounts = wanted(request)
     for name in amounts:
@@ -91,7 +91,7 @@ def total_refusals(
         facts = {"capacity": name, "available": str(capacity.value), "requested": asked}
         facts |= {"possible": str(_possible(capacity, consumed.get(name, 0)))}
         if amount is None and not fractions and _consumed(amounts[name], capacity, True):
-            text = f"{name}: only the feature gate {gates.FRACTIONS} allows {asked}; it is off"
+            text = f"{name}: {asked} needs the feature gate {gates.FRACTIONS}, which is off"
             yield Reason(Code.FEATURE_GATE, text, text, facts={"gate": gates.FRACTIONS})
         elif amount is None:
             limit = largest(capacity)
@@ -129,7 +129,7 @@ def _missing(name: str, device: Device) -> Reason:
 
 
 def largest(capacity: Capacity) -> Quantity:
-    """The largest amount that can be requested."""
+    """Returns the largest amount that can be requested."""
     policy = capacity.request_policy or _NO_POLICY
     if policy.valid_values:
         return policy.valid_values[-1]
@@ -138,7 +138,7 @@ def largest(capacity: Capacity) -> Quantity:
 
 
 def _possible(capacity: Capacity, consumed: int) -> Quantity:
-    """The largest amount that is left and that the policy does not round up; 0 if there is none."""
+    """Returns the largest amount that the requestPolicy allows and that is still free, or 0."""
     left = of_nanos(max(capacity.value.nanos - consumed, 0), capacity.value)
     policy = capacity.request_policy
     if policy is None:
@@ -157,9 +157,9 @@ def _possible(capacity: Capacity, consumed: int) -> Quantity:
 def left_refusals(
     request: ExactRequest, device: Device, consumed: Mapping[str, int], *, fractions: bool = False
 ) -> Iterator[Reason]:
-    """Why the request does not fit in addition to what is ``consumed``, in units of 10^-9.
+    """Yields a reason for each capacity that is large enough in total but has too little left.
 
-    Capacities that are too small in total are left out.
+    ``consumed`` is the capacity already in use, in units of 10^-9.
     """
     for name, amount in consumption(request, device, fractions=fractions).items():
         total, used = device.capacity[name].value, consumed.get(name, 0)
@@ -184,7 +184,6 @@ def left_refusals(
 def has_capacity(
     request: ExactRequest, device: Device, consumed: Counter[str], *, fractions: bool = False
 ) -> bool:
-    """Whether the device has enough capacity in addition to what is ``consumed``."""
     amounts = consumption(request, device, fractions=fractions)
     return wanted(request).keys() <= amounts.keys() and all(
         amount is not None and consumed[name] + amount.nanos <= device.capacity[name].value.nanos
@@ -193,7 +192,7 @@ def has_capacity(
 
 
 def of_nanos(nanos: int, like: Quantity) -> Quantity:
-    """An amount in units of 10^-9 as a quantity with the format of another one."""
+    """Converts an amount in units of 10^-9 to a Quantity with the same format as ``like``."""
     whole, fraction = divmod(nanos, 10**9)
     if fraction:
         return Quantity.of_milli(nanos // 10**6, Format.DECIMAL_SI)

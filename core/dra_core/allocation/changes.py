@@ -1,4 +1,4 @@
-"""Changes of a request with which a device would no longer be refused."""
+"""Suggests changes to a request that would make a rejected device allocatable."""
 
 from __future__ import annotations
 
@@ -15,10 +15,10 @@ from dra_core.quantity import Quantity
 
 
 def changes(reasons: Sequence[Reason]) -> Iterator[Change]:
-    """Changes against all these reasons together, the smallest first.
+    """Yields request changes that resolve all of the reasons, smallest change first.
 
-    None if there is a reason that no change of the request removes, such as a device in use, or if
-    several conditions of selectors are false: that device is not what the request is for.
+    Yields nothing if no change can help (e.g. the device is in use), or if several selector
+    conditions are false, which suggests that the user wants a different device.
     """
     if sum(reason.code is Code.SELECTOR for reason in reasons) > 1:
         return

@@ -1,4 +1,4 @@
-"""Why requests that fit alone do not fit together."""
+"""Explains why requests that can be satisfied individually cannot be satisfied together."""
 
 from __future__ import annotations
 
@@ -23,7 +23,7 @@ _DISTINCT = "distinctAttribute", "different values"
 
 
 def explain_together(claims: Sequence[Claim], places: Places) -> Finding:
-    """Whether a node has devices for all claims, and if not, which constraints prevent it."""
+    """Reports a node that has devices for all claims, or the constraints that prevent this."""
     found = places.find_node(claims, places.nodes.values())
     if found.node:
         text = f"node {found.node} has devices for all requests"
@@ -33,20 +33,20 @@ def explain_together(claims: Sequence[Claim], places: Places) -> Finding:
     if not found.complete:
         return Finding(
             Code.NOT_SEARCHED,
-            "each request fits alone; whether a node has devices for all of them together, only "
-            "the search of kube-scheduler can tell",
+            "each request fits alone, but the search for a node with devices for all requests "
+            "reached its limit; kube-scheduler may still find one",
         )
     text = "each request fits alone, but no node has enough devices for all of them together"
     if any(claim.spec.devices.constraints for claim in claims):
-        text = "each device fits alone, but on no node do enough of them satisfy the constraints"
+        text = "devices match, but no node has enough devices that satisfy the constraints"
     if found.failed:
-        text = f"an expression fails, which ends the search: {found.error}"
+        text = f"a CEL evaluation error aborts the allocation: {found.error}"
     code = Code.SELECTOR_ERROR if found.failed else Code.COMBINATION
     return Finding(code, text, details=tuple(_constraints(claims, places)))
 
 
 def _constraints(claims: Sequence[Claim], places: Places) -> Iterator[Finding]:
-    """The constraints with which the claims do not fit, but with a change would."""
+    """Yields a finding for each constraint whose correction or removal makes the claims fit."""
     for claim in claims:
         for constraint in claim.spec.devices.constraints:
             devices = [
@@ -70,7 +70,7 @@ def _constraints(claims: Sequence[Claim], places: Places) -> Iterator[Finding]:
 def _changes(
     constraint: DeviceConstraint, devices: Sequence[tuple[Option, PublishedDevice]]
 ) -> Iterator[tuple[str, DeviceConstraint | None]]:
-    """Correct the name of an attribute that no device has, or leave out the constraint."""
+    """Yields possible fixes: correcting a misspelled attribute, then removing the constraint."""
     attribute = _attribute(constraint)
     if similar := _similar(attribute, devices):
         corrected = (
@@ -101,7 +101,7 @@ def _value(attribute: str, option: Option, device: PublishedDevice) -> str | Non
     try:
         found = option.derived.find(attribute, device.candidate)
     except CelError:
-        return "an attribute that fails"
+        return "a derived attribute that fails to evaluate"
     return None if found is None else value_text(found)
 
 
@@ -110,7 +110,7 @@ def _constraint(
     devices: Sequence[tuple[Option, PublishedDevice]],
     change: Finding,
 ) -> Finding:
-    """Tells the values that the devices of each request have."""
+    """Describes an unsatisfied constraint, listing the attribute values for each request."""
     attribute = _attribute(constraint)
     values: dict[str, dict[str, None]] = {}
     for option, device in devices:

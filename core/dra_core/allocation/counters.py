@@ -27,9 +27,9 @@ def consumed_counters(device: Device) -> Counters:
 def counter_shortage(
     needed: Counters, left: Counters, others: Iterable[Counters] = ()
 ) -> tuple[str, str] | None:
-    """The first counter of which less is left than ``needed`` after what ``others`` consume.
+    """Returns the first counter that is too low for ``needed`` after subtracting ``others``.
 
-    As in kube-scheduler, an overdrawn counter excludes also devices that do not need it.
+    As in kube-scheduler, an overcommitted counter also excludes devices that do not use it.
     """
     taken: Counters = Counter()
     for other in others:
@@ -38,9 +38,9 @@ def counter_shortage(
 
 
 def incompatible(device: Device, others: Iterable[Device]) -> str | None:
-    """The first counter set that the device cannot consume together with ``others``.
+    """Returns the first counter set in which the device is incompatible with ``others``.
 
-    All consumers of a counter set need a common compatibility group, or none may have any.
+    Devices are compatible if they all share a compatibility group, or if none has a group.
     """
     consumers = list(others)
     for consumed in device.consumes_counters:

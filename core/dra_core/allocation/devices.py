@@ -82,7 +82,7 @@ class PublishedPool:
 
 
 class Devices:
-    """``gates_off`` has the feature gates that are off in the scheduler."""
+    """Tracks published devices and allocations. ``gates_off`` lists disabled scheduler gates."""
 
     def __init__(self, gates_off: frozenset[str] = gates.DEFAULT_OFF) -> None:
         self.gates_off = gates_off
@@ -103,7 +103,7 @@ class Devices:
         self._fields: dict[DeviceField, bool] = {}
 
     def slice_changed(self, kind: str, item: JSON) -> None:
-        """Raises InvalidObject for an invalid ResourceSlice, which is then ignored."""
+        """Applies a ResourceSlice watch event. Raises InvalidObject and skips an invalid slice."""
         name = item["metadata"]["name"]
         before = self._pool_of_slice.pop(name, None)
         if before is not None:
@@ -135,7 +135,7 @@ class Devices:
         self._consumers.pop(pool, None)
 
     def rule_changed(self, kind: str, item: JSON) -> None:
-        """Raises InvalidObject for an invalid DeviceTaintRule, which is then ignored."""
+        """Applies a DeviceTaintRule watch event. Raises InvalidObject and skips invalid rules."""
         self._rules.pop(item["metadata"]["name"], None)
         if kind != "DELETED":
             rule = wire.read(item)
@@ -181,11 +181,11 @@ class Devices:
         return {*self._in_use, *self._shares}
 
     def is_in_use(self, device: DeviceId) -> bool:
-        """Whether a claim uses the whole device. A share of its capacity does not count."""
+        """Returns whether a claim uses the whole device. A share of its capacity does not count."""
         return device in self._in_use
 
     def has_shares(self, published: PublishedDevice) -> bool:
-        """Whether claims share the device, so that another one can."""
+        """Returns whether the device allows multiple allocations and has at least one."""
         return published.device.allow_multiple_allocations is True and bool(
             self._shares.get(published.id)
         )
@@ -202,7 +202,7 @@ class Devices:
         return self._consumed.get(device) or _NOTHING
 
     def counters_left(self, pool: PoolId) -> Counters:
-        """Returns what the allocated devices leave of the shared counters of a pool."""
+        """Returns the pool's shared counters minus the amounts that allocated devices consume."""
         found = self._counters_left.get(pool)
         if found is None:
             whole = self.pool(pool)
@@ -231,7 +231,7 @@ class Devices:
         return found
 
     def counter_users(self, pool: PoolId, counter_set: str) -> list[str]:
-        """Returns who uses devices that consume a counter set of the pool."""
+        """Returns the pods or claims whose devices consume from the counter set."""
         found = {
             user: None
             for other in self.pool(pool).devices
@@ -271,7 +271,7 @@ class Devices:
         return next((item for item in self.pool(device[:2]).devices if item.id == device), None)
 
     def have(self, named: DeviceField) -> bool:
-        """Whether any device has the attribute or capacity."""
+        """Returns whether any device has the attribute or capacity."""
         if named not in self._fields:
             inputs = (item.candidate.input for pool in self.pools() for item in pool.devices)
             self._fields[named] = any(
@@ -281,7 +281,7 @@ class Devices:
         return self._fields[named]
 
     def removed_devices(self, pool: PoolId) -> Iterator[tuple[PublishedDevice, int]]:
-        """Devices that only older generations of a pool have, with their newest generation."""
+        """Yields devices missing from the current pool generation, with their last generation."""
         if len(self._slices[pool]) == len(self.pool(pool).slices):
             return
         known = {item.id.device for item in self.pool(pool).devices}

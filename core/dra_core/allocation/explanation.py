@@ -1,7 +1,6 @@
-"""Explains which devices the requests of claims can get, and why not the others.
+"""Explains for each request which devices can be allocated, and why the others cannot.
 
-Whether something fits is always decided by :func:`dra_core.allocation.search.search`, for suggested
-changes, too.
+Every result, including suggested changes, is verified by :func:`dra_core.allocation.search.search`.
 """
 
 from __future__ import annotations
@@ -29,9 +28,9 @@ _COMPARED: Final = 1000
 
 
 def explain_claims(claims: Sequence[Claim], places: Places) -> list[Finding]:
-    """One finding for each request, and one for all together if each fits alone.
+    """Returns a finding for each request and, if each can be satisfied, one for their combination.
 
-    If they also fit together, this is the only one.
+    If the combination can be satisfied too, only that finding is returned.
     """
     found = [
         explain_request(claim, request, places)
@@ -45,7 +44,7 @@ def explain_claims(claims: Sequence[Claim], places: Places) -> list[Finding]:
 
 
 def explain_request(claim: Claim, request: DeviceRequest, places: Places) -> Finding:
-    """Which devices one request of the claim can get, ignoring its other requests."""
+    """Explains which devices match one request, ignoring the claim's other requests."""
     name = f"request {request.name} of claim {claim.metadata.name}"
     for exact in [*filter(None, [request.exactly]), *request.first_available]:
         if exact.device_class_name not in places.classes:
@@ -62,7 +61,7 @@ def explain_request(claim: Claim, request: DeviceRequest, places: Places) -> Fin
     code = Code.FITS if fits else Code.NO_DEVICE_FITS
     alone = with_devices(claim, DeviceClaim((request,)))
     if fits and places.find_node([alone], places.nodes.values()).failed:
-        code, text = Code.SELECTOR_ERROR, f"{text}, but an error in another one ends the search"
+        code, text = Code.SELECTOR_ERROR, f"{text}, but a selector error aborts the allocation"
     return Finding(code, text, {"request": request.name}, tuple(parts))
 
 
@@ -110,7 +109,7 @@ def _explain_option(option: Option, request: DeviceRequest, places: Places) -> F
     if not fitting:
         return Finding(Code.NO_DEVICE_FITS, text, facts, details)
     if ended:
-        text += ", but errors on others end the search"
+        text += ", but selector errors on other devices abort the allocation"
         return Finding(Code.SELECTOR_ERROR, text, facts, details)
     if option.needs_all:
         total -= sum(len(g.devices) for g in groups if Code.SELECTOR in g.codes)
@@ -134,7 +133,7 @@ def _fit(count: int, total: int) -> str:
 
 
 def _no_devices(option: Option, places: Places) -> str:
-    """Why there are no devices of the class."""
+    """Explains why the request's DeviceClass selects no devices."""
     drivers = sorted({pool.id[0] for pool in places.devices.pools()})
     if not drivers:
         return "there are no ResourceSlices; is a DRA driver running on the nodes?"
@@ -163,7 +162,7 @@ def _details(
 def _too_few(
     option: Option, fitting: Sequence[PublishedDevice], total: int, trial: Trial
 ) -> Finding:
-    """Why the fitting devices do not satisfy the request, and a change that would help."""
+    """Explains why the matching devices are not enough for the request, and suggests a change."""
     nodes = list(trial.nodes(fitting))
     if option.needs_all:
         text = f"all devices are requested, but only {len(fitting)} of {total} fit"

@@ -16,10 +16,7 @@ _LONG_AGO: Final = datetime.min.replace(tzinfo=UTC)
 
 
 def request_mappings(pod: JSON, classes: Mapping[str, DeviceClass]) -> list[tuple[JSON, JSON]]:
-    """The requests of the pod's claim for extended resources.
-
-    Each one comes with its entry in ``requestMappings`` of the pod's status.
-    """
+    """Returns a device request and a ``requestMappings`` entry for each extended resource."""
     found = []
     containers = [*(pod["spec"].get("initContainers") or []), *pod["spec"]["containers"]]
     for index, container in enumerate(containers):

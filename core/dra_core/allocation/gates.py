@@ -30,7 +30,7 @@ NO_COMPATIBILITY_GROUPS: Final = (
 
 
 def refusals(device: Device, spec: SliceSpec, off: Collection[str]) -> Iterator[Reason]:
-    """Why a scheduler without these gates does not allocate the device."""
+    """Yields a reason for each disabled feature gate that the device needs."""
     needed = {
         BINDING: bool(device.binding_conditions),
         NODE_OPERATIONS: bool(spec.skip_node_operations),
@@ -47,7 +47,7 @@ def has_compatibility_groups(spec: SliceSpec) -> bool:
 
 
 def check_request(name: str, request: ExactRequest, off: Collection[str]) -> None:
-    """Raises Unschedulable if a scheduler without these gates rejects the request."""
+    """Raises Unschedulable if the request needs a feature gate that is disabled."""
     if request.derived_attributes and DERIVED in off:
         raise Unschedulable(
             f"request {name}: derivedAttributes need the feature gate {DERIVED}, which is off"

@@ -25,7 +25,7 @@ _OF_REQUEST: Final = frozenset(
 
 @dataclass(slots=True)
 class Group:
-    """Devices with the same reasons. ``values`` has the values of each reason."""
+    """Devices rejected for the same reasons. ``values`` holds per-device details, e.g. users."""
 
     reasons: tuple[Reason, ...]
     devices: list[PublishedDevice] = field(default_factory=list)
@@ -43,10 +43,10 @@ class Group:
 
     @property
     def order(self) -> tuple[object, ...]:
-        """First errors, then the nearest misses; devices that the request does not select are last.
+        """Returns a sort key: selector errors first, then near matches, then unselected devices.
 
-        Among devices with as many reasons, those come first with which a change of the request
-        helps, and last those with taints, which often mark broken devices.
+        On a tie, devices that a request change would make allocatable come first. Tainted devices
+        come last, because they are often broken.
         """
         changeable = next(changes(self.reasons), None) is not None
         distance = max(reason.distance for reason in self.reasons)
@@ -80,7 +80,7 @@ class Group:
 
 
 def grouped(option: Option, places: Places) -> tuple[list[PublishedDevice], list[Group]]:
-    """The devices of the class that fit, and groups of those that do not."""
+    """Returns the allocatable devices of the class, and the others grouped by rejection reason."""
     fitting, groups = [], dict[object, Group]()
     for published, reasons in _candidates(option, places):
         if reasons:
@@ -96,7 +96,7 @@ def grouped(option: Option, places: Places) -> tuple[list[PublishedDevice], list
 def _candidates(
     option: Option, places: Places
 ) -> Iterator[tuple[PublishedDevice, tuple[Reason, ...]]]:
-    """The devices of the class, each with all reasons why it cannot be allocated."""
+    """Yields the devices of the class, each with all reasons why it cannot be allocated."""
     for pool in places.devices.pools():
         for published in pool.devices:
             reasons = _reasons(option, published, pool, places)
@@ -116,7 +116,7 @@ def _candidates(
 def _reasons(
     option: Option, published: PublishedDevice, pool: PublishedPool, places: Places
 ) -> tuple[Reason, ...] | None:
-    """None if the device does not belong to the class."""
+    """Returns why the device cannot be allocated, or None if the class does not select it."""
     try:
         found = list(refusals(option, published, places.devices))
     except CelError as error:
@@ -137,7 +137,7 @@ def _reasons(
 
 
 def _with_users(reason: Reason, published: PublishedDevice, places: Places) -> Reason:
-    """Add who consumes shared counters, which the scheduler need not know."""
+    """Adds the names of the consuming pods or claims to a reason about shared counters."""
     if "counterSet" not in reason.facts:
         return reason
     users = places.devices.counter_users(published.id[:2], reason.facts["counterSet"])

@@ -1,4 +1,4 @@
-"""What devices need of their node's cpu, memory and hugepages.
+"""Checks that a node has the cpu, memory and hugepages that the chosen devices need.
 
 kube-scheduler first chooses the devices, and then refuses the node if it has too little left.
 """
@@ -23,8 +23,8 @@ _ONE: Final = Quantity.parse("1")
 def shortage(
     pod: JSON | None, node: JSON, used: Amounts, chosen: Sequence[tuple[Option, PublishedDevice]]
 ) -> str:
-    """Why the pod does not fit on the node with these devices; empty if it does, or if the size of
-    the node is unknown. ``used`` is what other pods request.
+    """Describes the resource that the node lacks for the pod and its devices. Returns "" if the pod
+    fits or the node's capacity is unknown. ``used`` is the total requested by other pods.
     """
     allocatable: JSON = (node.get("status") or {}).get("allocatable") or {}
     needs: Amounts = Counter()
@@ -45,7 +45,7 @@ def shortage(
 
 
 def replaces_requests(published: PublishedDevice) -> bool:
-    """Whether the device counts as cpu, memory or hugepages of a pod, which then has it alone."""
+    """Returns whether the device maps to node cpu, memory or hugepages. Pods cannot share it."""
     device = published.device
     return bool(device.node_allocatable_136) or any(
         need.mapping for need in device.node_allocatable.values()
@@ -55,7 +55,7 @@ def replaces_requests(published: PublishedDevice) -> bool:
 def _needs(
     pod: JSON | None, option: Option, published: PublishedDevice
 ) -> Iterator[tuple[str, int]]:
-    """Resources and amounts in units of 10^-9."""
+    """Yields each node resource that the device needs, with the amount in units of 10^-9."""
     device, consumed = published.device, option.consumption(published)
     mappings = [
         (name, m.capacity_key, m.capacity_multiplier or m.device_multiplier)
@@ -77,7 +77,7 @@ def _needs(
 
 
 def _containers(pod: JSON | None, claim: str) -> int:
-    """How many containers of the pod use the claim."""
+    """Counts the containers of the pod that use the claim."""
     if pod is None:
         return 1
     spec, status = pod["spec"], pod.get("status") or {}

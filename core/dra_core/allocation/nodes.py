@@ -1,4 +1,4 @@
-"""Whether a pod can run on a node, apart from its devices. Pods and nodes are JSON data."""
+"""Checks whether a pod can run on a node, ignoring devices. Pods and nodes are JSON data."""
 
 from __future__ import annotations
 
@@ -22,12 +22,12 @@ _VALUES: Final = 3
 
 
 def unknown_node(name: str) -> JSON:
-    """A stand-in for a Node of which only the name is known. Its labels match any selector."""
+    """Returns a placeholder Node with the given name, which matches any label selector."""
     return {"metadata": {"name": name, "labels": _UNKNOWN}}
 
 
 def declares(node: Mapping[str, Any], feature: str) -> bool:
-    """Whether the kubelet of the node supports a feature, as its status tells."""
+    """Returns whether the node's status declares support for the feature."""
     if node["metadata"].get("labels") is _UNKNOWN:
         return True
     return feature in ((node.get("status") or {}).get("declaredFeatures") or [])
@@ -95,7 +95,7 @@ def check_node(pod: JSON, node: JSON, used: Amounts) -> None:
 
 
 def missing_labels(pod: JSON, nodes: Iterable[JSON]) -> Iterator[str]:
-    """The labels in the pod's nodeSelector that no node has, and the values that there are."""
+    """Yields a message for each label in the pod's nodeSelector that no node has."""
     labels = [node["metadata"].get("labels") or {} for node in nodes]
     for key, value in (pod["spec"].get("nodeSelector") or {}).items():
         found = sorted({known[key] for known in labels if key in known})
@@ -125,7 +125,7 @@ def _untolerated(tolerations: Iterable[JSON], node: JSON) -> Iterable[JSON]:
 
 
 def requests(pod: JSON) -> Amounts:
-    """Returns what the containers request in total, and the devices of a pod with a node.
+    """Sums the resource requests of a pod's containers and, once it is scheduled, its devices.
 
     Amounts are in units of 10^-9. Init containers do not count.
     """
@@ -144,7 +144,7 @@ def requests(pod: JSON) -> Amounts:
 
 
 def container_requests(container: JSON) -> dict[str, Quantity]:
-    """Returns what a container requests. By default that is its limit."""
+    """Returns a container's resource requests. A missing request defaults to the limit."""
     resources = container.get("resources") or {}
     amounts = {**(resources.get("limits") or {}), **(resources.get("requests") or {})}
     return {name: Quantity.from_json(amount) for name, amount in amounts.items()}

@@ -1,4 +1,4 @@
-"""The nodes on which a pod can run, and the search for one that has its devices."""
+"""Searches the nodes on which a pod can run for one that has the requested devices."""
 
 from __future__ import annotations
 
@@ -25,9 +25,9 @@ _STOPPED_MAX: Final = 3
 
 @dataclass(frozen=True, slots=True)
 class Places:
-    """The devices, and the nodes on which a pod can run; for other nodes the reason against it.
+    """The devices and candidate nodes for a pod.
 
-    ``used`` is what pods on the nodes request, as far as it is known.
+    ``refused`` maps excluded nodes to the reason. ``used`` sums the pod requests on each node.
     """
 
     devices: Devices
@@ -38,7 +38,7 @@ class Places:
     used: Mapping[str, Amounts] = empty_map()
 
     def of(self, published: PublishedDevice) -> Iterator[JSON]:
-        """The nodes on which the pod can use the device."""
+        """Yields the nodes on which the pod can use the device."""
         name = published.node_selection[0]
         nodes = self.nodes.values() if not name else filter(None, [self.nodes.get(name)])
         yield from (node for node in nodes if published.is_available_on(node))
@@ -48,14 +48,13 @@ class Places:
             return None
         name = published.node_selection[0]
         if not name:
-            text = "only for nodes on which the pod cannot run"
+            text = "available only on nodes where the pod cannot run"
             return Reason(Code.NODE, text, text)
         why = self.refused.get(name, "the node does not exist")
         text = f"the pod cannot run there: {why}; on"
         return Reason(Code.NODE, "on other nodes", text, name, {"reason": why})
 
     def find_node(self, claims: Sequence[Claim], nodes: Iterable[JSON]) -> Result:
-        """Search the nodes for one that has devices for all claims."""
         stopped, error, short = 0, "", ""
         for searched, node in enumerate(nodes):
             if stopped == _STOPPED_MAX or searched == _NODES_MAX:
@@ -84,11 +83,11 @@ class Places:
 
 @dataclass(frozen=True, slots=True)
 class Result:
-    """The node found, if any. Otherwise ``complete`` tells whether there is none.
+    """The result of a node search. ``node`` is empty if no node was found.
 
-    ``error`` is the reason against the last node. ``failed``: a selector fails, which ends the
-    search on all nodes. ``short`` tells of a node that has the devices, but too little cpu, memory
-    or hugepages for them.
+    ``complete`` is False if the search hit a limit. ``error`` says why the last node was rejected.
+    ``failed`` is True if a selector error aborted the search. ``short`` describes a node that has
+    the devices but lacks cpu, memory or hugepages.
     """
 
     node: str = ""

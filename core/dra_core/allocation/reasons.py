@@ -14,7 +14,7 @@ from dra_core.model.requests import ExactRequest
 
 
 class Code(enum.StrEnum):
-    """What ``dra explain -o json`` reports as ``code``."""
+    """The values of the ``code`` field in the output of ``dra explain -o json``."""
 
     # Why a device cannot be allocated for a request.
     CLASS_SELECTOR = "class-selector"
@@ -75,11 +75,11 @@ class Code(enum.StrEnum):
 
 @dataclass(frozen=True, slots=True)
 class Reason:
-    """Why a device cannot be allocated for a request.
+    """A reason why a device cannot be allocated for a request.
 
-    The scheduler counts devices by ``summary``. ``text`` has the details. ``value`` completes it
-    where devices that are otherwise alike differ: "in use by" + "team/train-7". ``distance`` is 0
-    or tells how far the device is from being suitable, to compare it with others.
+    ``summary`` is the short form for scheduler messages, ``text`` the long form. ``value`` is a
+    per-device suffix of ``text``, as in "in use by" + "team/train-7". ``distance`` ranks rejected
+    devices by how close they are to matching; it is 0 if not applicable.
     """
 
     code: Code
@@ -92,7 +92,7 @@ class Reason:
 
 @dataclass(frozen=True, slots=True)
 class Change:
-    """A change of a request that would make a device fit. ``text`` completes "would fit"."""
+    """A suggested change to a request. ``text`` describes it, e.g. "without this condition"."""
 
     text: str
     apply: Callable[[ExactRequest], ExactRequest]
@@ -100,10 +100,7 @@ class Change:
 
 @dataclass(frozen=True, slots=True)
 class Finding:
-    """A line of an explanation, and the lines that explain it.
-
-    ``facts`` are the values in ``text``, for programs.
-    """
+    """One line of an explanation, with nested details and machine-readable ``facts``."""
 
     code: Code
     text: str
@@ -112,7 +109,7 @@ class Finding:
 
 
 class Unschedulable(DraError):
-    """A pod cannot run on a node.
+    """Raised if a pod cannot be scheduled to a node.
 
     ``devices`` counts the devices of the node by state, such as ``in use``.
     """
@@ -123,4 +120,4 @@ class Unschedulable(DraError):
 
 
 class SelectorFailed(Unschedulable):
-    """The evaluation of a CEL expression fails. Then the pod cannot run on other nodes either."""
+    """Raised if a CEL expression fails to evaluate, which aborts scheduling on all nodes."""

@@ -41,13 +41,12 @@ _OTHER_CLASS: Final = Reason(Code.CLASS_SELECTOR, "of other classes", "not selec
 
 @dataclass(slots=True, eq=False)
 class Option:
-    """A request of a claim, or a subrequest in ``firstAvailable``.
+    """A request of a claim, or a subrequest in ``firstAvailable``, with its candidate devices.
 
-    ``name`` is ``REQUEST`` or ``REQUEST/SUBREQUEST``. ``devices`` can be allocated, except those in
-    ``failing``, for which a selector fails: the search ends once it reaches one of them.
-    ``reasons`` counts other devices by the reason why they cannot be allocated. ``unavailable``
-    counts devices that match the request, but are for example in use; ``reachable`` counts the
-    ``devices`` before the first of these.
+    ``name`` is ``REQUEST`` or ``REQUEST/SUBREQUEST``. ``devices`` are the candidates. ``failing``
+    are candidates with a selector error, which abort the search when it reaches them. ``reasons``
+    counts rejected devices by reason. ``unavailable`` counts matching devices that are, for
+    example, in use. ``reachable`` counts the candidates before the first unavailable device.
     """
 
     claim: Claim
@@ -78,14 +77,14 @@ class Option:
         return self.request.device_count if self.request.device_count <= len(self.devices) else 0
 
     def is_in(self, requests: Sequence[str]) -> bool:
-        """Whether ``requests`` of a constraint or configuration includes this request.
+        """Returns whether ``requests`` of a constraint or configuration includes this request.
 
         An empty list includes all requests.
         """
         return not requests or self.name in requests or self.name.partition("/")[0] in requests
 
     def find_devices(self, published: Iterable[PublishedDevice], devices: Devices) -> None:
-        """Raises CelError if all devices are requested and a selector fails for one of them."""
+        """Collects candidate devices. With allocationMode All, selector errors raise CelError."""
         for device in published:
             try:
                 reason = next(refusals(self, device, devices), None)
@@ -120,11 +119,10 @@ class Option:
 
 
 def refusals(option: Option, published: PublishedDevice, devices: Devices) -> Iterator[Reason]:
-    """Returns the reasons why the device cannot be allocated for the request.
+    """Yields the reasons why the device cannot be allocated for the request.
 
-    Constraints and the devices of other requests are not considered. Raises CelError if the
-    evaluation of a selector fails: then the whole claim gets no device. Only with
-    ``allocationMode: All`` the scheduler evaluates selectors for devices that are in use.
+    Ignores constraints and other requests. Raises CelError if a selector fails to evaluate. As in
+    the scheduler, selectors run on devices in use only with ``allocationMode: All``.
     """
     is_taken = devices.is_in_use(published.id) and not option.request.admin_access
     try:

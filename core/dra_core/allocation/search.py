@@ -23,7 +23,7 @@ Choice = tuple[Option, PublishedDevice]
 
 
 class SearchStopped(Unschedulable):
-    """The search took too many steps, so a solution may exist."""
+    """Raised if the search reaches its step limit. A solution may still exist."""
 
 
 def search(
@@ -109,9 +109,10 @@ class _Search:
         return False
 
     def _check_constraints(self, option: Option) -> None:
-        """Raises Unschedulable if a constraint excludes a device before an unavailable one.
+        """Raises Unschedulable if a device violates a constraint of a request for all devices.
 
-        Then kube-scheduler does not try the next alternative.
+        Like kube-scheduler, stops at the first unavailable device. After a violation, it does not
+        try the next subrequest.
         """
         before = len(self.chosen)
         known = sum(other.claim is option.claim for other, _ in self.chosen)
@@ -140,7 +141,9 @@ class _Search:
         return False
 
     def _can_add(self, option: Option, device: PublishedDevice) -> bool:
-        """Raises Unschedulable if the request needs all devices, but a constraint excludes one."""
+        """Returns whether the device can be added to the allocation. With allocationMode All, a
+        violated constraint raises Unschedulable.
+        """
         same_claim = [choice for choice in self.chosen if choice[0].claim is option.claim]
         if len(same_claim) >= DEVICES_MAX:
             return False
@@ -159,9 +162,9 @@ class _Search:
         return False
 
     def _is_taken(self, option: Option, device: PublishedDevice) -> bool:
-        """Whether another request has the device, which is not shared.
+        """Returns whether the device is already allocated exclusively to another request.
 
-        With admin access only requests of the same claim count.
+        With admin access, only requests of the same claim are considered.
         """
         users = [user for user, other in self.chosen if other is device]
         if option.request.admin_access:
@@ -179,9 +182,9 @@ class _Search:
         return option.has_capacity(device, consumed)
 
     def _has_counters(self, device: PublishedDevice) -> bool:
-        """Whether the ``sharedCounters`` of the pool suffice for this device, too.
+        """Returns whether the pool has enough ``sharedCounters`` left for this device.
 
-        Of several shares of a device only the first one consumes counters.
+        A device that is allocated several times consumes its counters only once.
         """
         if not device.counters or self._devices.has_shares(device):
             return True
@@ -201,7 +204,7 @@ class _Search:
 
 
 def _holds(constraint: DeviceConstraint, choices: Sequence[Choice]) -> bool:
-    """Whether the devices satisfy ``matchAttribute`` or ``distinctAttribute``.
+    """Returns whether the devices satisfy ``matchAttribute`` or ``distinctAttribute``.
 
     Two lists match if they have a common item. A device without the attribute violates the
     constraint.

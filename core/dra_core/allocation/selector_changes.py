@@ -1,4 +1,4 @@
-"""Changes of a request's selectors, with which a device would be selected."""
+"""Suggests changes to a request's selectors that would make them match a device."""
 
 from __future__ import annotations
 
@@ -16,7 +16,7 @@ _VERSION: Final = re.compile(r"""(['"])[0-9]+\.[0-9]+\.[0-9]+[^'"]*\1""")
 
 
 def for_false_operand(reason: Reason) -> Iterator[Change]:
-    """Compare with the value that the device has, or leave out the condition."""
+    """Suggests fixes for a false condition: compare with the device's value, or remove it."""
     operand = reason.facts["operand"]
     if value := reason.facts.get("value"):
         old = reason.facts["compared"]
@@ -37,7 +37,7 @@ def _with_operand(request: ExactRequest, old: str, new: str) -> ExactRequest:
 
 
 def for_error(reason: Reason) -> Iterator[Change]:
-    """Correct a name, check for the field first, or compare a version with a version."""
+    """Suggests fixes for a selector error: correct a name, test for the field, or use semver()."""
     if reason.facts["selectorOf"] == "class":
         return
     expression, missing = reason.facts["expression"], reason.facts.get("missing")
@@ -55,7 +55,7 @@ def for_error(reason: Reason) -> Iterator[Change]:
 
 
 def _corrected(expression: str, missing: str, similar: str) -> Change:
-    """Correct the domain or identifier of a field; other fields of the domain stay."""
+    """Returns a change that replaces a misspelled attribute or capacity name with ``similar``."""
     (old_domain, old), (domain, new) = map(_parts, (missing, similar))
     if domain == old_domain:
         return _replacement(expression, old, new)
@@ -66,7 +66,6 @@ def _corrected(expression: str, missing: str, similar: str) -> Change:
 
 
 def _parts(field: str) -> list[str]:
-    """Domain and identifier."""
     return field.split('["')[1].split('"].')
 
 

@@ -1,4 +1,4 @@
-"""Which part of a selector excludes a device, or fails on it."""
+"""Finds the part of a selector that rejects a device or fails to evaluate."""
 
 from __future__ import annotations
 
@@ -32,7 +32,7 @@ _TOKEN: Final = re.compile(
 
 
 def false_operands(option: Option, published: PublishedDevice) -> Iterator[Reason]:
-    """One reason for each operand of ``&&`` that is false for the device."""
+    """Yields one reason for each operand of ``&&`` that is false for the device."""
     for selector in option.request.selectors:
         expression = selector.expression or ""
         if _result(expression, published) is not False:
@@ -47,9 +47,9 @@ def false_operands(option: Option, published: PublishedDevice) -> Iterator[Reaso
 
 
 def _compared(operand: str, published: PublishedDevice) -> dict[str, str]:
-    """The literal with which the operand compares a field, and what the device has instead.
+    """Returns the literal in a comparison, and the device's actual value of the compared field.
 
-    Empty if there are several fields or literals.
+    The result is empty if the operand has several fields or literals.
     """
     found = [token["literal"] for token in _TOKEN.finditer(operand) if token["literal"]]
     literals = [literal for literal in found if literal[0] in "\"'"] or found
@@ -64,7 +64,7 @@ def _compared(operand: str, published: PublishedDevice) -> dict[str, str]:
 
 
 def not_of_class(option: Option, devices: Sequence[PublishedDevice]) -> str:
-    """Why the device that is most like those of the class does not belong to it."""
+    """Explains why the DeviceClass does not select the device that is closest to matching."""
     selectors = option.device_class.spec.selectors
     operands = [o for selector in selectors for o in conjuncts(selector.expression or "")]
     unmet = [[o for o in operands if not _result(o, published)] for published in devices]
@@ -77,7 +77,7 @@ def not_of_class(option: Option, devices: Sequence[PublishedDevice]) -> str:
 def failure(
     option: Option, published: PublishedDevice, devices: Devices, error: CelError
 ) -> Reason:
-    """The reason for an error of a selector, which ends the allocation of the whole claim."""
+    """Converts a selector error to a Reason, with a hint about the likely cause."""
     of_class = [item.expression or "" for item in option.device_class.spec.selectors]
     of_request = [item.expression or "" for item in option.request.selectors]
     failed = next(e for e in chain(of_class, of_request) if _result(e, published) is None)
@@ -100,18 +100,18 @@ def failure(
 def _about_missing(
     named: DeviceField, published: PublishedDevice, devices: Devices
 ) -> tuple[DeviceField | None, str]:
-    """A similar field of the device, and what to tell about the missing one."""
+    """Returns a field with a name similar to the missing one (or None), and a hint for users."""
     if devices.have(named):
-        return None, "; other devices have it"
+        return None, "; other devices have this field"
     if near := similar_field(named, [published.candidate.input]):
         same = near.domain == named.domain
         return near, f"; did you mean {near.identifier if same else near}?"
     known = published.candidate.input.identifiers(named.map).get(named.domain, ())
-    return None, f"; it has: {', '.join(sorted(known)) or 'none'}"
+    return None, f"; the device has: {', '.join(sorted(known)) or 'none'}"
 
 
 def _result(expression: str, published: PublishedDevice) -> bool | None:
-    """None after an error."""
+    """Evaluates the selector for the device. Returns None if the evaluation fails."""
     try:
         return published.is_selected_by(expression)
     except CelError:
@@ -119,7 +119,7 @@ def _result(expression: str, published: PublishedDevice) -> bool | None:
 
 
 def missing_fields(expression: str, published: PublishedDevice) -> Iterator[DeviceField]:
-    """The attributes and capacities in the expression that the device does not have."""
+    """Yields the attributes and capacities in the expression that the device does not have."""
     for named in compile_selector(expression).referenced_fields:
         known = published.candidate.input.identifiers(named.map)
         if named.identifier not in known.get(named.domain, ()):
@@ -127,14 +127,14 @@ def missing_fields(expression: str, published: PublishedDevice) -> Iterator[Devi
 
 
 def _versions(expression: str, published: PublishedDevice) -> Iterator[str]:
-    """Names of attributes in the expression that are versions, which are not comparable to text."""
+    """Yields the names of the version attributes that the expression refers to."""
     for named, value in _fields(expression, published):
         if isinstance(value, Version):
             yield named.identifier
 
 
 def _values(expression: str, published: PublishedDevice) -> Iterator[str]:
-    """What the device has for the fields in the expression."""
+    """Yields the device's value of each field that the expression refers to, as text."""
     for named, value in _fields(expression, published):
         found = f"no {named.identifier}"
         yield found if value is None else f"{named.identifier} {value_text(value)}"
@@ -143,7 +143,7 @@ def _values(expression: str, published: PublishedDevice) -> Iterator[str]:
 def _fields(
     expression: str, published: PublishedDevice
 ) -> Iterator[tuple[DeviceField, AttributeValue | Quantity | None]]:
-    """The attributes and capacities in the expression, with their values."""
+    """Yields the attributes and capacities in the expression, with their values."""
     device = published.device
     for named in compile_selector(expression).referenced_fields:
         names = [f"{named.domain}/{named.identifier}"]

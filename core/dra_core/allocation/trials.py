@@ -1,4 +1,4 @@
-"""Tries whether a claim with a changed request gets its devices."""
+"""Verifies suggested changes to a request by running the allocation search with them."""
 
 from __future__ import annotations
 
@@ -23,7 +23,7 @@ _TRIAL_NODES: Final = 10
 
 
 class Trial:
-    """Searches devices for a claim that has a changed request and nothing else.
+    """Runs the allocation search for variants of one request, ignoring the rest of the claim.
 
     ``exact`` is the part of the request that changes: ``exactly``, or one of ``firstAvailable``.
     """
@@ -44,20 +44,19 @@ class Trial:
         return self._places.find_node([claim], nodes)
 
     def fits(self, changed: ExactRequest, nodes: Iterable[JSON]) -> bool:
-        """Whether a node has devices for the changed request."""
         return bool(self.search(changed, nodes).node)
 
     def ends(self, request: ExactRequest, nodes: Iterable[JSON]) -> bool:
-        """Whether a selector fails on one of the nodes, which ends the search on all."""
+        """Returns whether a selector error on one of the nodes would abort the whole search."""
         return any(self.search(request, [node]).failed for node in nodes)
 
     def error(self, request: ExactRequest, nodes: Iterable[JSON]) -> str:
-        """Why the last node does not have the devices."""
+        """Returns why the request cannot be allocated on the last node searched."""
         prefix = f"claim {self._claim.metadata.name}: "
         return self.search(request, nodes).error.removeprefix(prefix)
 
     def nodes(self, devices: Iterable[PublishedDevice]) -> Iterator[JSON]:
-        """The nodes on which the pod can use any of the devices."""
+        """Yields the nodes on which the pod can use any of the devices."""
         known = set()
         for published in devices:
             for node in self._places.of(published):
@@ -71,7 +70,7 @@ class Trial:
         return max(Counter(nodes).values())
 
     def any_device(self, nodes: Iterable[JSON]) -> tuple[Finding, ...]:
-        """Whether one device instead of all would do."""
+        """Suggests requesting one device instead of all, if that allocation succeeds."""
         changed = replace(self._exact, allocation_mode="ExactCount", count=1)
         return self._tried("with allocationMode: ExactCount", changed, nodes)
 
@@ -85,9 +84,9 @@ class Trial:
         return (self._finding(text, changed),) if self.fits(changed, nodes) else ()
 
     def change(self, group: Group, fitting: Iterable[PublishedDevice]) -> Finding | None:
-        """The smallest change with which a device of the group can be allocated.
+        """Returns the smallest request change that makes a device of the group allocatable.
 
-        A change of a selector that fails must not fail on the ``fitting`` devices either.
+        A corrected selector must also evaluate without errors on the ``fitting`` devices.
         """
         if self._is_resource:
             return None
@@ -103,7 +102,7 @@ class Trial:
         return self.other_class(self._places.classes) if failed else None
 
     def other_class(self, names: Iterable[str]) -> Finding | None:
-        """Another class, of which devices fit."""
+        """Suggests the first DeviceClass in ``names`` with which the request can be allocated."""
         for name in names:
             if name == self._exact.device_class_name:
                 continue
@@ -113,7 +112,6 @@ class Trial:
         return None
 
     def _finding(self, text: str, changed: ExactRequest) -> Finding:
-        """``facts`` has ``spec.devices`` of the claim with the changed request."""
         request = replace(self._request, exactly=changed)
         if self._request.first_available:
             options = (changed if o.name == changed.name else o for o in request.first_available)
@@ -125,7 +123,7 @@ class Trial:
 
 
 def change_finding(text: str, changed: Claim) -> Finding:
-    """``text`` completes "would fit"."""
+    """Returns the finding "would fit <text>", with the changed ``spec.devices`` in its facts."""
     facts = {"claim": changed.metadata.name, "devices": wire.write(changed)["spec"]["devices"]}
     return Finding(Code.CHANGE, f"would fit {text} (tried)", facts)
 

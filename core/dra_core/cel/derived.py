@@ -28,7 +28,7 @@ class Candidate:
 
     @functools.cached_property
     def input(self) -> DeviceInput:
-        """Made when an expression first needs it: for many devices none does."""
+        """Returns the CEL variable ``device``. Built lazily, since many devices never need it."""
         return device_input(self.driver, self.device)
 
     @property

@@ -155,7 +155,7 @@ def _scalar(name: str, value: Scalar) -> Value:
 
 @functools.lru_cache(maxsize=1024)
 def _version(text: str) -> SemverValue:
-    """Cached, because most devices of a driver have the same versions."""
+    """Parses a semantic version. Cached, because most devices of a driver share versions."""
     return SemverValue(SemVer.parse(text))
 
 

@@ -57,14 +57,11 @@ class Program:
         return referenced_fields(self._compiled.checked.root)
 
     def offset_of(self, error: EvaluationFailed) -> int | None:
-        """Returns the position of the error in the expression, in code points.
-
-        Returns None if the position is unknown.
-        """
+        """Returns the error's position in the expression in code points, or None if unknown."""
         return self._compiled.checked.parsed.positions.get(error.node)
 
     def matches(self, device: DeviceInput, deadline: Deadline | None = None) -> bool:
-        """Whether the selector matches the device. Raises ``EvaluationFailed``."""
+        """Returns whether the selector matches the device. Raises ``EvaluationFailed``."""
         return _as_bool(self.value(device, deadline))
 
     def attribute(self, device: DeviceInput, deadline: Deadline | None = None) -> AttributeValue:

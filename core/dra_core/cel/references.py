@@ -7,7 +7,6 @@ from dra_core.cel.syntax.tree import Call, Const, Ident, Node, Select, children
 
 
 def referenced_fields(root: Node) -> tuple[DeviceField, ...]:
-    """Returns the attributes and capacities whose names appear in the expression."""
     found: dict[DeviceField, None] = {}
     pending = [root]
     while pending:

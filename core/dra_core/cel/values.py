@@ -143,10 +143,7 @@ class Map:
 
     @classmethod
     def of(cls, pairs: Iterable[tuple[Value, Value]], *, only_strings: bool = False) -> Map:
-        """Creates a map from pairs of key and value.
-
-        If a key occurs twice, the last pair counts.
-        """
+        """Creates a map from key-value pairs. For duplicate keys, the last value wins."""
         return cls({key_of(key): (key, value) for key, value in pairs}, only_strings=only_strings)
 
     def __len__(self) -> int:
@@ -222,7 +219,7 @@ def size_of(value: Value) -> int:
 
 
 def equal(left: Value, right: Value) -> bool:
-    """Whether two values are equal. Numbers of different types can be equal.
+    """Returns whether two values are equal. Numbers of different types can be equal.
 
     Raises ``EvalError`` if ``left`` has a type of Kubernetes, such as ``net.IP``, and the type of
     ``right`` is different.
@@ -261,7 +258,7 @@ def _equal_containers(left: Value, right: Value, seen: _Seen) -> bool:
 
 
 def _alike(left: Value, right: Value, seen: _Seen) -> bool:
-    """Whether two items are equal. A failed comparison counts as equal, as in cel-go."""
+    """Returns whether two items are equal. A failed comparison counts as equal, as in cel-go."""
     if type(left) in _SIMPLE and type(left) is type(right):
         return left == right  # type: ignore[no-any-return]
     try:

@@ -220,7 +220,7 @@ def _conditions(
 def binding_state(
     claim: Claim, result: AllocationResult
 ) -> tuple[tuple[str, ...], Condition | None]:
-    """Returns the binding conditions that an allocated device still needs, and its failure."""
+    """Returns the device's unmet binding conditions, and the failure condition that is True."""
     listed = claim.status.devices if claim.status else ()
     found = _conditions(result.device_id, result.share_id, listed)
     true = {name: item for name, item in found.items() if item.status == "True"}

@@ -105,9 +105,9 @@ def encode(document: Mapping[str, Any]) -> bytes:
 
 
 def device_ids(document: Mapping[str, Any]) -> list[tuple[str, ...]]:
-    """Returns, for each device of a document, the full names of the CDI devices for containers.
+    """Returns the fully qualified CDI device IDs for each device in a CDI document.
 
-    The first one is the device itself, the rest are in CDI specs of others.
+    Each tuple starts with the device's own ID, followed by IDs from third-party CDI specs.
     """
     return [
         (

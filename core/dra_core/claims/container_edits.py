@@ -1,4 +1,4 @@
-"""What a container runtime changes in the containers that use a device.
+"""The CDI container edits that a runtime applies to containers that use a device.
 
 Source: "containerEdits" in SPEC.md of the Container Device Interface specification.
 """
@@ -55,7 +55,7 @@ class Mount:
 
 @dataclass(frozen=True, slots=True)
 class Hook:
-    """A program of the host that the container runtime runs at a moment in a container's life.
+    """A program on the host that the container runtime runs during the container lifecycle.
 
     ``moment`` is one of the hooks in the OCI runtime specification, e.g. ``createContainer``. The
     first item of ``arguments`` is the name of the program. ``timeout`` is in seconds.
@@ -70,12 +70,10 @@ class Hook:
 
 @dataclass(frozen=True, slots=True)
 class ContainerEdits:
-    """What the container runtime changes in each container that uses the device.
+    """The changes that the container runtime applies to each container that uses the device.
 
-    ``additional_gids`` are groups of the container's process; they need CDI 0.7.0 (containerd 2.0).
-
-    ``cdi_devices`` are full names of devices in CDI specs of others, e.g. ``nvidia.com/gpu=0``.
-    Containers get them, too.
+    ``additional_gids`` are supplementary groups; they need CDI 0.7.0 (containerd 2.0).
+    ``cdi_devices`` adds devices from third-party CDI specs, e.g. ``nvidia.com/gpu=0``.
     """
 
     env: Mapping[str, str] = field(default_factory=lambda: MappingProxyType({}))
@@ -198,7 +196,7 @@ def _gid(device: str, gid: int) -> int:
 
 
 def check_cdi_devices(device: str, edits: ContainerEdits) -> Sequence[str]:
-    """Returns the CDI devices of others; raises InvalidValue if a name is not a full one."""
+    """Returns ``edits.cdi_devices``. Raises InvalidValue if a name is not fully qualified."""
     for name in _tuple(device, "cdi_devices", edits.cdi_devices):
         kind, _, own_name = name.partition("=")
         try:

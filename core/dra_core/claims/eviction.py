@@ -53,7 +53,7 @@ class Cause:
 
 @dataclass(frozen=True, slots=True)
 class EvictionDecision:
-    """Whether a pod is evicted, and when.
+    """The decision whether and when to evict a pod.
 
     ``evict_at`` is None if the pod is not evicted. ``tainted`` is True if a device of the pod's
     claims has a NoExecute taint, whether or not the taint evicts the pod.
@@ -114,7 +114,7 @@ def reason_not_evicted(claim: ClaimInUse, pod: Pod) -> str:
 
 
 def uses(claim: ClaimInUse, pod: Pod) -> bool:
-    """Whether the pod has the devices of the claim. A terminating pod still has them."""
+    """Returns whether the pod holds the claim's devices. A terminating pod still holds them."""
     return not reason_not_evicted(claim, replace(pod, deleting=False))
 
 

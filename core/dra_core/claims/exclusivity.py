@@ -1,4 +1,4 @@
-"""Whether claims can use the same device at the same time."""
+"""Checks whether claims can use the same device at the same time."""
 
 from __future__ import annotations
 
@@ -10,10 +10,9 @@ from dra_core.quantity import Quantity
 
 
 def conflicts(wanted: AllocationResult, held: AllocationResult) -> bool:
-    """Returns whether two claims cannot both have the device in these allocation results.
+    """Returns whether two allocations of the same device exclude each other.
 
-    Admin access disturbs nobody. A device that several claims can share has another share ID in
-    each allocation.
+    Admin access never conflicts, and neither do allocations with different share IDs.
     """
     if wanted.device_id != held.device_id or wanted.admin_access or held.admin_access:
         return False
@@ -23,7 +22,7 @@ def conflicts(wanted: AllocationResult, held: AllocationResult) -> bool:
 def exceeded_capacity(
     shares: Sequence[AllocationResult], capacity: Mapping[str, Quantity]
 ) -> str | None:
-    """Returns a capacity of a device of which its shares consume more than the device has."""
+    """Returns the name of a capacity that the allocations together exceed, or None."""
     for name, available in capacity.items():
         consumed = [s.consumed_capacity[name] for s in shares if name in s.consumed_capacity]
         if consumed and functools.reduce(Quantity.add, consumed) > available:

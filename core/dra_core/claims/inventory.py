@@ -1,4 +1,4 @@
-"""Which devices are free, and which claims and pods use the others."""
+"""Lists devices with their allocation state, and the claims and pods that use them."""
 
 from __future__ import annotations
 
@@ -18,7 +18,7 @@ from dra_core.wire import JSON
 
 
 class State(enum.Enum):
-    """Whether the scheduler can allocate a device."""
+    """The availability of a device for allocation."""
 
     FREE = "free"
     #: Claims use a part of the device, and others can use the rest.
@@ -34,10 +34,9 @@ class State(enum.Enum):
 
 @dataclass(frozen=True, slots=True)
 class ListedDevice:
-    """``claims`` and ``pods`` use the device; they are written as ``namespace/name``.
+    """A row of ``dra devices``. ``claims`` and ``pods`` are given as ``namespace/name``.
 
-    ``notes`` are its taints, what is left of a shared device, whether a device with binding
-    conditions is attached, and why a device is blocked.
+    ``notes`` describe taints, remaining capacity, attachment state, and why a device is blocked.
     """
 
     published: PublishedDevice
@@ -56,9 +55,9 @@ def list_devices(cluster: ClusterSnapshot) -> Iterator[ListedDevice]:
 
 @dataclass(frozen=True, slots=True)
 class Counts:
-    """How many devices there are by driver and state, and in use by namespace and class.
+    """Counts of all devices by driver and state, and of allocated ones by namespace and class.
 
-    The class is that of the claim's request. A device that namespaces share counts in each.
+    The class comes from the claim's request. A shared device counts once in each namespace.
     """
 
     states: Counter[tuple[DriverName, State]]
@@ -84,7 +83,7 @@ def _uses(found: ListedDevice, claim: str, cluster: ClusterSnapshot) -> Iterator
 
 
 def requested_classes(claim: JSON) -> dict[str, str]:
-    """Returns the DeviceClass of each request, by its name in allocation results."""
+    """Maps each request name, as it appears in allocation results, to its DeviceClass."""
     found = {}
     for request in (claim["spec"].get("devices") or {}).get("requests") or []:
         if exactly := request.get("exactly"):
@@ -153,10 +152,10 @@ def _capacity_left(published: PublishedDevice, devices: Devices) -> list[tuple[s
 
 
 def _exclusions(published: PublishedDevice, devices: Devices) -> Iterator[str]:
-    """Yields which devices of the same hardware make an unused device unavailable."""
+    """Yields a note if shared counters or compatibility groups block an unused device."""
     pool = published.id[:2]
     if short := counter_shortage(published.counters, devices.counters_left(pool)):
         users = ", ".join(devices.counter_users(pool, short[0]))
         yield f"{short[1]} of {short[0]} is used up by {users or 'other devices'}"
     elif name := incompatible(published.device, devices.consumers(pool)):
-        yield f"not compatible with devices in use of {name}"
+        yield f"not compatible with allocated devices of counter set {name}"

@@ -1,4 +1,4 @@
-"""A DeviceMaintenance: which devices it selects, its rules, and which pods it evicts together."""
+"""Computes the devices, DeviceTaintRules and eviction order of a DeviceMaintenance."""
 
 from __future__ import annotations
 
@@ -53,7 +53,7 @@ class Selector:
     expression: str = ""
 
     def selects(self, published: PublishedDevice) -> bool:
-        """Raises CelError."""
+        """Returns whether the selector matches the device. Raises CelError."""
         return (
             self.has_names_of(published.id)
             and self.node in ("", published.node_selection[0])
@@ -79,7 +79,7 @@ class Maintenance:
 
     @classmethod
     def read(cls, data: Mapping[str, Any]) -> Self:
-        """``data`` comes from an API server, which has validated it and set the defaults."""
+        """Parses a DeviceMaintenance that the API server has already validated and defaulted."""
         metadata, spec = data["metadata"], data["spec"]
         deadline, created = spec.get("deadline"), times.parse(metadata["creationTimestamp"])
         return cls(
@@ -100,9 +100,9 @@ class Maintenance:
     def taints(
         self, devices: Collection[DeviceId], groups: Iterable[Group], now: datetime
     ) -> frozenset[Taint]:
-        """NoExecute is added only while a device has pods from before the deadline.
+        """Returns the taints to apply: NoSchedule always, and NoExecute after the deadline.
 
-        It must not end a pod that tests or monitors a device which was drained in time.
+        Only devices with pods created before the deadline get NoExecute, to spare diagnostic pods.
         """
         overdue = (
             (result.device_id, Effect.NO_EXECUTE)
@@ -116,7 +116,7 @@ class Maintenance:
 
     @property
     def rule_prefix(self) -> str:
-        """Each maintenance has its own rules, so that deleting one does not undo another."""
+        """Returns the name prefix of the DeviceTaintRules, which is unique to this maintenance."""
         return f"dragoman-maintenance-{_digest([self.uid])}-"
 
     def rule_name(self, device: DeviceId, effect: Effect) -> str:
@@ -175,7 +175,7 @@ def obstacle(
     devices: Collection[DeviceId],
     rules: Mapping[Taint, DeviceTaintRule],
 ) -> str:
-    """Returns why the group is not evicted, whatever PodDisruptionBudgets allow, or ""."""
+    """Returns why the group cannot be evicted, or "". Does not check PodDisruptionBudgets."""
     if not group.pods:
         return "still allocated, but no running pod uses it"
     if not group.running:
@@ -191,14 +191,14 @@ def obstacle(
         return reason
     if len(group.pods) > maintenance.max_terminating:
         return (
-            f"they are evicted together, but maxTerminating is {maintenance.max_terminating}; "
+            f"the pods are evicted together, but maxTerminating is {maintenance.max_terminating}; "
             f"raise it to {len(group.pods)}"
         )
     return ""
 
 
 def _reason_returned(group: Group, since: datetime) -> str:
-    """If a new pod has got a tainted device, so would its replacement, again and again."""
+    """Returns a message if a new pod got an already tainted device, so eviction would loop."""
     late = [pod for pod in group.running if pod.created and pod.created >= since]
     if not late:
         return ""

@@ -41,8 +41,8 @@ def explain_pod(pod: JSON, cluster: ClusterSnapshot) -> Finding:
         return _on_node(name, pod, cluster)
     if gates := [gate["name"] for gate in spec.get("schedulingGates") or []]:
         text = (
-            f"{name} has scheduling gates: {', '.join(gates)}; it waits until those who set them "
-            "remove them"
+            f"{name} has scheduling gates: {', '.join(gates)}; it is not scheduled until they "
+            "are removed"
         )
         return Finding(Code.POD_GATED, text, {"gates": gates})
     details = tuple(_pending(pod, cluster))
@@ -133,8 +133,8 @@ def _scheduler(pod: JSON, *, uses_claims: bool) -> Finding:
     found = [c.get("message") for c in conditions if c.get("type") == "PodScheduled"]
     said = f"the scheduler says: {found[0]}" if found else "the scheduler has not reported a reason"
     if uses_claims:
-        return Finding(Code.SCHEDULER, f"devices are not the reason; {said}")
-    return Finding(Code.NO_CLAIMS, f"it uses no ResourceClaim; {said}")
+        return Finding(Code.SCHEDULER, f"devices do not block scheduling; {said}")
+    return Finding(Code.NO_CLAIMS, f"the pod uses no ResourceClaim; {said}")
 
 
 def _places(pod: JSON | None, cluster: ClusterSnapshot) -> Places:
@@ -164,7 +164,7 @@ def _complete(node: JSON) -> JSON:
 
 
 def _with_backed_resources(pod: JSON, cluster: ClusterSnapshot) -> JSON:
-    """Set the status by which the scheduler marks extended resources that devices provide."""
+    """Returns the pod with ``extendedResourceClaimStatus`` set as the scheduler would set it."""
     status = pod.get("status") or {}
     if "extendedResourceClaimStatus" in status:
         return pod
@@ -185,7 +185,7 @@ def _no_node(places: Places, labels: Iterable[str]) -> Finding:
 
 
 def _claims(pod: JSON, cluster: ClusterSnapshot) -> Iterator[Claim | Finding]:
-    """Yields the pod's claims, or for a missing claim why it is missing."""
+    """Yields each claim of the pod, or a Finding if the claim is missing."""
     namespace = pod["metadata"].get("namespace") or "default"
     status = pod.get("status") or {}
     made = {
@@ -247,7 +247,7 @@ def _not_created(pod: JSON, entry: str, template: str, cluster: ClusterSnapshot)
             text = f"no claim could be created from template {template}: {event.get('message')}"
             return Finding(Code.CLAIM_NOT_CREATED, text, facts)
     text = (
-        f"no claim has been created from template {template} for {entry} yet; if this lasts, is "
+        f"no claim has been created from template {template} for {entry} yet; if this persists, is "
         "kube-controller-manager running?"
     )
     return Finding(Code.CLAIM_NOT_CREATED, text, facts)
@@ -284,7 +284,7 @@ def _not_usable(claim: Claim, pod: JSON, places: Places) -> Finding | None:
 
 
 def _binding(claim: Claim) -> Finding | None:
-    """Returns what an allocated claim waits for before its pod is bound to a node."""
+    """Returns a Finding if a binding condition of the claim is pending or has failed."""
     for result in claim.results or ():
         missing, failed = binding_state(claim, result)
         device = f"claim {claim.metadata.name}: device {result.device_id}"

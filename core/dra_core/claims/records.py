@@ -25,11 +25,10 @@ VERSION: Final = 1
 
 @dataclass(frozen=True, slots=True)
 class ClaimRecord:
-    """What a node knows about a claim that it has prepared, or is preparing.
+    """The on-disk state of a claim that the driver has prepared or is preparing.
 
-    ``boot_id`` identifies the boot of the machine in which the claim was prepared.
-
-    ``cdi`` is the claim's CDI document. It is empty while the claim is not prepared.
+    ``boot_id`` is the node's boot ID at the time of preparation. ``cdi`` is the claim's CDI
+    document, which is empty until the claim is prepared.
     """
 
     claim: Claim
@@ -39,7 +38,7 @@ class ClaimRecord:
 
 
 def new(claim: Claim, boot_id: str, old: ClaimRecord | None = None) -> ClaimRecord:
-    """Returns the record of a claim that is not prepared yet, or was before a reboot."""
+    """Returns a record for a claim that needs preparing, for the first time or after a reboot."""
     metadata = claim.metadata
     others = {k: v for k, v in metadata.unknown.items() if k != "managedFields"}
     stored = replace(claim, metadata=replace(metadata, unknown=others))
@@ -59,18 +58,18 @@ def encode(record: ClaimRecord) -> bytes:
 
 
 def decode(content: bytes) -> ClaimRecord:
-    """Raises InvalidObject if the record is damaged or has another version."""
+    """Parses a claim record. Raises InvalidObject if it is damaged or of an unknown version."""
     first, _, rest = content.partition(b"\n")
     try:
         header = json.loads(first)
         version, checksum = header["version"], header["sha256"]
     except (ValueError, KeyError, TypeError, RecursionError) as error:
-        raise InvalidObject("its first line is not valid") from error
+        raise InvalidObject("the record header is not valid") from error
     if version != VERSION:
-        raise InvalidObject(f"it has version {version!r}, but this release reads {VERSION}")
+        raise InvalidObject(f"the record has version {version!r}, but this release reads {VERSION}")
     body = rest.removesuffix(b"\n")
     if hashlib.sha256(body).hexdigest() != checksum:
-        raise InvalidObject("its checksum is wrong")
+        raise InvalidObject("the checksum does not match")
     data = json.loads(body)
     return ClaimRecord(
         claim=wire.claim_from_json(data.pop("claim")),

@@ -17,11 +17,11 @@ Key = tuple[str, str]
 
 
 class ClusterSnapshot:
-    """Reads JSON objects of the API, and ignores kinds that do not affect devices.
+    """Holds the API objects that affect device allocation, and ignores other kinds.
 
-    ``whole``: the objects come from an API server, so a missing object does not exist.
-    ``gates_off`` has the feature gates that are off in the scheduler. Without Node objects, the
-    nodes are those that ResourceSlices name, and node selectors match their labels.
+    ``whole`` is True if the objects come from an API server rather than from files. ``gates_off``
+    lists the scheduler's disabled feature gates. Without Node objects, the snapshot uses the node
+    names in ResourceSlices and assumes that all label selectors match.
     """
 
     def __init__(self, *, whole: bool, gates_off: frozenset[str] = DEFAULT_OFF) -> None:
@@ -34,7 +34,7 @@ class ClusterSnapshot:
         self._slice_nodes: set[str] = set()
 
     def add(self, items: Iterable[JSON]) -> None:
-        """Raises InvalidObject for an object that lacks required fields."""
+        """Adds objects to the snapshot. Raises InvalidObject if a required field is missing."""
         for item in items:
             self._add(str(item.get("kind")), item)
 
@@ -82,7 +82,7 @@ class ClusterSnapshot:
         return [name for space, name in self.objects.get(kind, {}) if space == namespace]
 
     def knows(self, kind: str) -> bool:
-        """Whether a missing object of this kind does not exist."""
+        """Returns whether the snapshot is assumed to contain all objects of this kind."""
         return kind in self.objects or (self.whole and kind not in self.unlisted)
 
     @property
@@ -90,14 +90,14 @@ class ClusterSnapshot:
         return "Node" in self.objects
 
     def nodes(self) -> list[JSON]:
-        """Returns the Nodes; if there are none, one for each name in ResourceSlices."""
+        """Returns the Nodes or, if there are none, placeholders for the nodes in ResourceSlices."""
         if self.knows_nodes:
             return list(self.objects["Node"].values())
         names = sorted(self._slice_nodes) or ["any-node"]
         return [unknown_node(name) for name in names]
 
     def nodes_with_needed_resources(self) -> list[str]:
-        """Returns the nodes of which devices need cpu, memory or hugepages."""
+        """Returns the nodes whose devices consume node cpu, memory or hugepages."""
         needing = (
             pool.slices[0].spec.node_name
             for pool in self.devices.pools()
@@ -106,7 +106,7 @@ class ClusterSnapshot:
         return sorted(set(filter(None, needing)))
 
     def used_by_pods(self) -> dict[str, Amounts]:
-        """Returns what the known pods on each node request."""
+        """Returns the total resource requests of the known pods on each node."""
         used: dict[str, Amounts] = {}
         for pod in self.objects.get("Pod", {}).values():
             node = pod["spec"].get("nodeName")
@@ -116,7 +116,7 @@ class ClusterSnapshot:
 
 
 def _user(claim: str, status: JSON) -> str:
-    """Returns who uses a claim: its pod, or the claim itself if it has none or several."""
+    """Returns a display name: the pod if exactly one pod uses the claim, otherwise the claim."""
     users = status.get("reservedFor") or []
     if len(users) == 1 and users[0].get("resource") == "pods":
         return f"pod {claim.partition('/')[0]}/{users[0]['name']}"

@@ -1,1 +1,1 @@
-"""What is wrong in a cluster, or on a node: the checks of ``dra doctor``."""
+"""The cluster and node checks of ``dra doctor``."""

@@ -17,7 +17,7 @@ _FINISHED = ("Succeeded", "Failed")
 
 
 def unused(view: View) -> Iterator[Finding]:
-    """Claims that keep devices although no pod uses them, and claims that cannot be deleted."""
+    """Reports allocated claims that no pod uses, and claims that are stuck in deletion."""
     for (namespace, name), claim in view.cluster.objects.get("ResourceClaim", {}).items():
         metadata, status = claim["metadata"], claim.get("status") or {}
         subject = f"ResourceClaim {namespace}/{name}"
@@ -32,7 +32,7 @@ def unused(view: View) -> Iterator[Finding]:
 
 
 def _users(view: View, namespace: str, status: JSON) -> Iterator[JSON]:
-    """Yields those who have reserved a claim, without pods that are gone or have ended."""
+    """Yields the entries of ``status.reservedFor``, except deleted and finished pods."""
     for user in status.get("reservedFor") or []:
         if user.get("resource") == "pods":
             pod = view.cluster.find("Pod", namespace, user["name"])
@@ -44,7 +44,7 @@ def _users(view: View, namespace: str, status: JSON) -> Iterator[JSON]:
 
 
 def gone(view: View) -> Iterator[Finding]:
-    """Devices in use that are not published any more. Incomplete pools are another finding."""
+    """Reports allocated devices that are no longer published. Skips incomplete pools."""
     known = {device.id for device in view.devices()}
     incomplete = {pool.id for pool in view.cluster.devices.pools() if pool.problems}
     found: dict[tuple[str, str], list[str]] = defaultdict(list)
@@ -58,7 +58,7 @@ def gone(view: View) -> Iterator[Finding]:
 
 
 def tainted(view: View) -> Iterator[Finding]:
-    """Devices in use with taints that their claims do not tolerate."""
+    """Reports allocated devices with taints that their claims do not tolerate."""
     taints = {device.id: list(view.cluster.devices.taints_of(device)) for device in view.devices()}
     found: dict[tuple[str, str, str], list[str]] = defaultdict(list)
     for result, claim in _allocated(view):
@@ -82,7 +82,7 @@ def _allocated(view: View) -> Iterator[tuple[AllocationResult, str]]:
 
 
 def preparation(view: View) -> Iterator[Finding]:
-    """Pods that have a node but wait for their devices there."""
+    """Reports scheduled pods that are pending because their devices could not be prepared."""
     latest: dict[tuple[str, str], tuple[str, JSON]] = {}
     for event in view.cluster.objects.get("Event", {}).values():
         about = event.get("involvedObject") or {}
@@ -109,7 +109,7 @@ def _conditions(pod: JSON) -> dict[str, JSON]:
 
 
 def _waits(pod: JSON) -> bool:
-    """Whether no container could be started yet. Devices are prepared before that."""
+    """Returns whether the pod is Pending and not yet ready to start containers."""
     started = _conditions(pod).get("PodReadyToStartContainers", {}).get("status") == "True"
     return (pod.get("status") or {}).get("phase") == "Pending" and not started
 

@@ -1,4 +1,4 @@
-"""All checks of a cluster, and what each of them must know."""
+"""Runs the cluster checks of ``dra doctor``."""
 
 from __future__ import annotations
 
@@ -29,7 +29,7 @@ CHECKS: Final = (
     Check(published.pools, "pools"),
     Check(published.hardware, "devices that two drivers publish"),
     Check(published.nodes, "slices of nodes that are missing or not ready", ("Node",)),
-    Check(published.device_plugins, "devices that a device plugin hands out as well", ("Node",)),
+    Check(published.device_plugins, "devices also advertised by a device plugin", ("Node",)),
     Check(published.classes, "DeviceClasses"),
     Check(published.taint_rules, "DeviceTaintRules"),
     Check(claims.unused, "claims that no pod uses", ("Pod",)),
@@ -46,7 +46,7 @@ def examine(view: View) -> Iterator[Finding]:
 
 
 def left_out(view: View) -> Iterator[str]:
-    """Yields which checks are left out, since their objects are missing or cannot be read."""
+    """Yields a message for each check that is skipped because its objects are unavailable."""
     why = "not allowed to list" if view.cluster.whole else "the files do not contain"
     for check in CHECKS:
         if missing := [f"{kind}s" for kind in check.needs if not view.cluster.knows(kind)]:
@@ -61,8 +61,8 @@ def examine_api(server: ApiFacts) -> Iterator[Finding]:
     defaults = GATES.get(server.minor, {})
     for gate, on in (server.gates or {}).items():
         if not on and defaults.get(gate) and gate in (*gated_fields(), "DRADeviceTaintRules"):
-            fields = ", ".join(dropped_fields(server).get(gate, ())) or "nothing else"
-            text = f"feature gate {gate} is off, though its default is on; dropped are: {fields}"
+            fields = ", ".join(dropped_fields(server).get(gate, ())) or "none"
+            text = f"feature gate {gate} is off, though its default is on; dropped fields: {fields}"
             yield Finding(Code.GATE_OFF, "API server", text)
     for node, ahead in server.clocks.items():
         if abs(ahead) > _CLOCK_TOLERANCE:
@@ -74,6 +74,6 @@ def examine_api(server: ApiFacts) -> Iterator[Finding]:
 
 
 def dropped_fields(server: ApiFacts) -> dict[str, tuple[str, ...]]:
-    """Returns the fields that the server drops, by the feature gate that is off."""
+    """Maps each disabled feature gate to the fields that the API server drops."""
     off = {gate for gate, on in (server.gates or {}).items() if not on}
     return {gate: fields for gate, fields in gated_fields().items() if gate in off}

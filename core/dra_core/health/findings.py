@@ -1,4 +1,4 @@
-"""What ``dra doctor`` reports. The codes are stable: ``docs/doctor.md`` lists them."""
+"""The findings of ``dra doctor``. Their codes are stable and listed in ``docs/doctor.md``."""
 
 from __future__ import annotations
 
@@ -9,7 +9,7 @@ from typing import Final
 
 
 class Severity(enum.StrEnum):
-    """An error keeps pods from their devices, now or as soon as they ask for them."""
+    """The severity of a finding. ERROR means that pods cannot get the affected devices."""
 
     ERROR = "error"
     WARNING = "warning"
@@ -66,30 +66,33 @@ _ADVICE: Final[Mapping[Code, tuple[Severity, str]]] = {
     Code.NODE_NOT_READY: (_WARNING, "repair the node: kubectl describe node"),
     Code.DEVICE_PLUGIN: (_ERROR, "remove the device plugin or the DRA driver from the node"),
     Code.CLASS_EMPTY: (_INFO, "install the driver, or correct the selector: dra cel"),
-    Code.CLASS_FAILS: (_ERROR, "check the driver first: device.driver == '…' && …"),
+    Code.CLASS_FAILS: (_ERROR, "start the selector with: device.driver == '…' && …"),
     Code.RULE_WITHOUT_DEVICES: (_WARNING, "correct its deviceSelector, or delete the rule"),
     Code.RULE_FOR_ALL_DEVICES: (_WARNING, "set driver, pool or device in its deviceSelector"),
     Code.CLAIM_UNUSED: (_WARNING, "see the log of kube-controller-manager, or delete the claim"),
-    Code.CLAIM_DELETED: (_WARNING, "delete the pods that use it, or repair what it waits for"),
-    Code.DEVICE_GONE: (_ERROR, "start the driver, or see its log; the pods may not end without it"),
+    Code.CLAIM_DELETED: (_WARNING, "delete the pods that use the claim, or check its finalizers"),
+    Code.DEVICE_GONE: (_ERROR, "start the driver or check its log; pods need it to terminate"),
     Code.TAINTED_IN_USE: (_WARNING, "move the pods to other devices, or remove the taint"),
     Code.PREPARE_FAILED: (_ERROR, "see the log of the driver on that node"),
     Code.KUBELET_FOLDER: (_ERROR, "start the kubelet, or name its folder with --kubelet-root"),
     Code.KUBELET_STOPPED: (_ERROR, "start the kubelet: systemctl status kubelet"),
-    Code.SOCKET_STALE: (_WARNING, "restart the driver, or delete the socket if it was removed"),
+    Code.SOCKET_STALE: (_WARNING, "restart the driver; if it was uninstalled, delete the socket"),
     Code.NOT_REGISTERED: (_ERROR, "restart the driver, and see the log of the kubelet"),
     Code.CDI_FOLDER: (_ERROR, "make the folder writable for drivers"),
     Code.CDI_IGNORED: (_ERROR, "set enable_cdi and cdi_spec_dirs, and restart containerd"),
     Code.CDI_INVALID: (_ERROR, "delete the file, or restart the program that wrote it"),
     Code.CDI_CONFLICT: (_ERROR, "delete one of the files"),
-    Code.RECORD_DAMAGED: (_WARNING, "see dra state verify and repair, and check the disk"),
-    Code.CLAIM_FORGOTTEN: (_WARNING, "once no container uses them: dra state repair --forget UID"),
+    Code.RECORD_DAMAGED: (_WARNING, "run dra state verify and repair, and check the disk"),
+    Code.CLAIM_FORGOTTEN: (
+        _WARNING,
+        "if the devices are unused, run: dra state repair --forget UID",
+    ),
 }
 
 
 @dataclass(frozen=True, slots=True)
 class Finding:
-    """``subject`` is an object such as ``ResourceClaim ml/train``, or a file."""
+    """A problem with ``subject``, which is a file or an object, e.g. ``ResourceClaim ml/train``."""
 
     code: Code
     subject: str

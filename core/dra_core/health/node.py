@@ -1,4 +1,4 @@
-"""Checks of the folders through which kubelet, drivers and container runtime meet on a node."""
+"""Checks a node's plugin sockets, CDI files and claim records."""
 
 from __future__ import annotations
 
@@ -20,7 +20,7 @@ KUBELET_SOCKET: Final = "kubelet.sock"
 
 @dataclass(frozen=True, slots=True)
 class Folder:
-    """``error`` is why programs cannot write there."""
+    """A folder on the node. ``error`` says why it is not writable, or is empty."""
 
     path: PurePath
     exists: bool
@@ -29,11 +29,11 @@ class Folder:
 
 @dataclass(frozen=True, slots=True)
 class NodeFolders:
-    """What a node has. ``sockets`` tells whether a process serves each socket.
+    """The contents of a node's kubelet and CDI folders.
 
-    ``cdi_files`` has the decoded content of CDI files, or the error with which decoding failed.
-    ``records`` are those of the claims that dragoman's drivers have prepared. ``kubelet_state`` is
-    the file in which the kubelet notes prepared claims, or None if there is none.
+    ``sockets`` is True for sockets with a listener. ``cdi_files`` holds each file's decoded content
+    or decoding error. ``records`` holds the claim records of dragoman drivers. ``kubelet_state`` is
+    the kubelet's checkpoint of prepared claims, or None if it is missing.
     """
 
     registry: Folder
@@ -57,13 +57,13 @@ def examine(node: NodeFolders) -> Iterator[Finding]:
             text = f"the record of a prepared claim is damaged: {problem}"
             yield Finding(Code.RECORD_DAMAGED, str(path), text)
         elif node.kubelet_state is not None and path.stem.encode() not in node.kubelet_state:
-            text = "the driver keeps the devices of this claim, but the kubelet has forgotten it"
+            text = "the driver has this claim prepared, but the kubelet no longer tracks it"
             yield Finding(Code.CLAIM_FORGOTTEN, str(path), text)
 
 
 @dataclass(frozen=True, slots=True)
 class Containerd:
-    """``enable_cdi`` in the configuration file, and the folders that containerd does not read."""
+    """The CDI settings of containerd. ``unread`` lists folders missing from ``cdi_spec_dirs``."""
 
     path: PurePath
     cdi_enabled: bool
@@ -80,7 +80,7 @@ def examine_containerd(found: Containerd) -> Iterator[Finding]:
 
 
 def _sockets(node: NodeFolders) -> Iterator[Finding]:
-    """Drivers serve ``plugins/DRIVER/dra*.sock``, and register by ``DRIVER*-reg.sock``."""
+    """Reports stale sockets, and running drivers that have no registration socket."""
     served = [path for path, is_served in node.sockets.items() if is_served]
     for path in node.sockets:
         if path not in served:
@@ -98,7 +98,7 @@ def _sockets(node: NodeFolders) -> Iterator[Finding]:
 
 
 def _cdi(files: Mapping[PurePath, Any]) -> Iterator[Finding]:
-    """A device that several files of a folder have does not exist for container runtimes."""
+    """Reports invalid CDI files, and devices defined twice in a folder, which runtimes ignore."""
     having: dict[tuple[PurePath, str], list[str]] = defaultdict(list)
     for path, content in files.items():
         try:
@@ -112,22 +112,22 @@ def _cdi(files: Mapping[PurePath, Any]) -> Iterator[Finding]:
         if len(found) > 1:
             conflicts[folder, listed(sorted(found))].append(device)
     for (folder, both), devices in conflicts.items():
-        text = f"{both} have the same devices, which no container gets now: {listed(devices)}"
+        text = f"{both} define the same devices, so runtimes cannot use them: {listed(devices)}"
         yield Finding(Code.CDI_CONFLICT, str(folder), text)
 
 
 def _devices(content: Any) -> list[str]:
-    """Returns the names of the devices. Any error means that the file is not valid."""
+    """Returns the qualified device names in a CDI file. Raises an error if the file is invalid."""
     if isinstance(content, DraError):
         raise content
     kind = names.check_cdi_kind(content["kind"])
     devices = [names.check_cdi_device(device["name"]) for device in content["devices"]]
     if not isinstance(content["cdiVersion"], str) or not devices:
-        raise InvalidObject("it needs a cdiVersion and devices")
+        raise InvalidObject("the file needs a cdiVersion and at least one device")
     if empty := [device["name"] for device in content["devices"] if not device["containerEdits"]]:
         raise InvalidObject(f"containerEdits of device {empty[0]} are empty")
     if twice := [name for name, count in Counter(devices).items() if count > 1]:
-        raise InvalidObject(f"it has several devices named {twice[0]}")
+        raise InvalidObject(f"the file has several devices named {twice[0]}")
     return [f"{kind}={device}" for device in devices]
 
 
@@ -136,4 +136,4 @@ def _damage(path: PurePath, content: bytes) -> str:
         records.decode(content)
     except DraError as error:
         return str(error)
-    return "the driver has set it aside" if path.suffix == ".damaged" else ""
+    return "the driver renamed the file to *.damaged" if path.suffix == ".damaged" else ""

@@ -41,7 +41,7 @@ def pools(view: View) -> Iterator[Finding]:
 
 
 def hardware(view: View) -> Iterator[Finding]:
-    """Devices that two drivers offer, so that two pods can get the same hardware."""
+    """Reports PCI devices published by several drivers, which could be allocated twice."""
     found: dict[tuple[str, str], dict[str, str]] = defaultdict(dict)
     for published in view.devices():
         node, address = published.node_selection[0], published.device.attributes.get(_PCI_ADDRESS)
@@ -70,7 +70,7 @@ def nodes(view: View) -> Iterator[Finding]:
         for condition in (node.get("status") or {}).get("conditions") or []:
             ready = condition["type"] != "Ready" or condition["status"] == "True"
             if not ready and view.lasts([condition.get("lastTransitionTime")]):
-                text = f"is not ready, so no pod can start with its devices of {those}"
+                text = f"is not ready, so new pods cannot use the devices published by {those}"
                 yield Finding(Code.NODE_NOT_READY, f"Node {name}", text)
 
 
@@ -92,12 +92,12 @@ def device_plugins(view: View) -> Iterator[Finding]:
                 if _selects(backed[resource], device)
             ]
             if found:
-                text = f"a device plugin hands out {resource}, and DRA the same: {listed(found)}"
+                text = f"both a device plugin and DRA provide {resource}: {listed(found)}"
                 yield Finding(Code.DEVICE_PLUGIN, f"Node {node['metadata']['name']}", text)
 
 
 def _selects(device_class: DeviceClass, device: PublishedDevice) -> bool:
-    """Raises no error: :func:`classes` reports selectors that fail."""
+    """Returns whether the class selects the device. A selector error counts as no match."""
     try:
         return _is_selected(device_class, device)
     except CelError:

@@ -1,4 +1,4 @@
-"""What the checks of a cluster look at."""
+"""The input data for the cluster checks of ``dra doctor``."""
 
 from __future__ import annotations
 
@@ -15,10 +15,10 @@ from dra_core.model.objects import empty_map
 
 @dataclass(frozen=True, slots=True)
 class ApiFacts:
-    """What an API server tells about itself.
+    """The versions and feature gates of an API server, and the clock skew of nodes.
 
-    ``versions`` are those of resource.k8s.io. ``gates`` has the feature gates of DRA, or None if
-    the server does not tell them. ``clocks`` has the seconds by which each node is ahead of it.
+    ``versions`` lists the served versions of resource.k8s.io. ``gates`` is None if the feature
+    gates are unknown. ``clocks`` maps each node to the seconds that it is ahead of the API server.
     """
 
     minor: int  # 37 for Kubernetes 1.37
@@ -29,7 +29,7 @@ class ApiFacts:
 
 @dataclass(frozen=True, slots=True)
 class View:
-    """``before``: what has changed later may still be under way, and is not reported."""
+    """The cluster to check. Problems newer than ``before`` may be transient and are ignored."""
 
     cluster: ClusterSnapshot
     before: datetime
@@ -39,20 +39,20 @@ class View:
             yield from pool.devices
 
     def lasts(self, since: Iterable[str | datetime | None]) -> bool:
-        """Whether nothing has changed lately. Missing times are ignored."""
+        """Returns whether no timestamp is later than ``self.before``. Ignores missing ones."""
         known = (times.parse(item) if isinstance(item, str) else item for item in since if item)
         return all(time <= self.before for time in known)
 
 
 def writes(metadata: Mapping[str, Any]) -> Iterator[str | None]:
-    """The times at which an object was written, as far as its metadata tells."""
+    """Yields an object's ``creationTimestamp`` and the times in its ``managedFields``."""
     yield metadata.get("creationTimestamp")
     for entry in metadata.get("managedFields") or ():
         yield entry.get("time")
 
 
 def listed(names: Iterable[str], most: int = 3) -> str:
-    """Returns for example ``a, b, c and 5 more``."""
+    """Joins names into a shortened list such as ``a, b, c and 5 more``."""
     found = list(names)
     more = f" and {len(found) - most} more" if len(found) > most else ""
     return ", ".join(found[:most]) + more

@@ -23,10 +23,7 @@ from dra_core.wire import AnyObject
 
 @dataclass(frozen=True, slots=True)
 class LintWarning:
-    """Something in a valid object that is probably a mistake.
-
-    ``subject`` is the object that the warning is about, e.g. ``ResourceClaim ml/gpu``.
-    """
+    """A probable mistake in a valid object. ``subject`` is e.g. ``ResourceClaim ml/gpu``."""
 
     code: str
     subject: str
@@ -78,7 +75,7 @@ def _checks(objects: Sequence[AnyObject]) -> Iterator[tuple[str, Iterator[_Findi
 
 
 def subject(kind: str, namespace: str, name: str) -> str:
-    """Returns for example ``ResourceClaim ml/gpu``."""
+    """Formats an object's name for messages, e.g. ``ResourceClaim ml/gpu``."""
     return f"{kind} {namespace}/{name}" if namespace else f"{kind} {name}"
 
 

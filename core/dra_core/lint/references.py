@@ -16,9 +16,9 @@ _COMPARED_MAX: Final = 100
 
 
 class References:
-    """Without any claim of a namespace in the files, its claims count as defined elsewhere.
+    """Checks that the claims, templates and requests that pods refer to exist.
 
-    The same holds for templates.
+    If the files contain no claims (or templates) for a namespace, those references are skipped.
     """
 
     def __init__(self, objects: Sequence[AnyObject]) -> None:
@@ -33,7 +33,7 @@ class References:
     def warnings(
         self, about: str, namespace: str, path: str, spec: Mapping[str, Any]
     ) -> Iterator[LintWarning]:
-        """``spec`` is the decoded spec of a pod, at ``path`` in its object."""
+        """Yields a warning for each unresolved reference in the pod spec at field path ``path``."""
         requests: dict[str, list[str]] = {}
         for number, entry in enumerate(spec.get("resourceClaims", ())):
             for field in _FIELDS.values():

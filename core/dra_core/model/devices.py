@@ -62,7 +62,7 @@ class RequestRange:
 
 @dataclass(frozen=True, slots=True)
 class RequestPolicy:
-    """Which amounts of a shared capacity a claim can request.
+    """The amounts of a shared capacity that a claim is allowed to request.
 
     Set either ``valid_values`` or ``valid_range``.
     """
@@ -92,7 +92,7 @@ class Counter:
 
 @dataclass(frozen=True, slots=True)
 class CounterConsumption:
-    """What a device takes from one of the counter sets of its pool."""
+    """The amounts that a device consumes from one counter set of its pool."""
 
     counter_set: str
     counters: Mapping[str, Counter] = empty_map()
@@ -102,7 +102,7 @@ class CounterConsumption:
 
 @dataclass(frozen=True, slots=True)
 class AllocatableMapping:
-    """How to compute how much cpu, memory or hugepages a device needs.
+    """The rule for computing how much node cpu, memory or hugepages a device consumes.
 
     Set either ``device_multiplier``, or both ``capacity_key`` and ``capacity_multiplier``.
     """
@@ -124,7 +124,7 @@ class AllocatableOverhead:
 
 @dataclass(frozen=True, slots=True)
 class NodeAllocatable:
-    """How much cpu, memory or hugepages of its node a device needs (Kubernetes 1.37)."""
+    """The node cpu, memory or hugepages that a device consumes (Kubernetes 1.37)."""
 
     mapping: AllocatableMapping | None = None
     overhead: AllocatableOverhead | None = None
@@ -133,7 +133,7 @@ class NodeAllocatable:
 
 @dataclass(frozen=True, slots=True)
 class NodeAllocatableMapping136:
-    """How much of a node resource a device needs (Kubernetes 1.36).
+    """The amount of a node resource that a device consumes (Kubernetes 1.36).
 
     The device needs ``allocation_multiplier`` times its consumed capacity ``capacity_key``. Without
     a key, ``allocation_multiplier`` is the amount that the device needs.
@@ -188,7 +188,7 @@ def _kind(value: AttributeValue) -> tuple[type, ...]:
 
 
 def is_advanced(device: Device) -> bool:
-    """Whether the device limits its slice to 64 devices, instead of 128."""
+    """Returns whether the device uses features that lower the slice limit to 64 devices."""
     return bool(device.taints or device.consumes_counters) or any(
         is_list(value) for value in device.attributes.values()
     )

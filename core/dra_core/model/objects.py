@@ -1,4 +1,4 @@
-"""Metadata and conditions of API objects, and the default of fields that hold maps."""
+"""Metadata and conditions of API objects."""
 
 from __future__ import annotations
 

@@ -64,7 +64,7 @@ class ExactRequest:
 
     @property
     def mode(self) -> AllocationMode:
-        """Raises InvalidValue if the mode is unknown, as the API requires."""
+        """Returns the allocation mode. Raises InvalidValue if unknown, as the API requires."""
         if not self.allocation_mode:
             return AllocationMode.EXACT_COUNT
         try:
@@ -91,7 +91,7 @@ class DeviceRequest:
 
 @dataclass(frozen=True, slots=True)
 class DeviceConstraint:
-    """An empty ``requests`` stands for all requests of the claim."""
+    """A constraint on the devices of ``requests``, or of all requests if that is empty."""
 
     requests: tuple[str, ...] = ()
     match_attribute: str | None = None
@@ -108,7 +108,7 @@ class OpaqueConfiguration:
 
 @dataclass(frozen=True, slots=True)
 class DeviceConfiguration:
-    """An empty ``requests`` stands for all requests of the claim.
+    """Driver configuration for ``requests``, or for all requests if that is empty.
 
     ``source`` is FromClass or FromClaim in an allocation, and empty elsewhere.
     """

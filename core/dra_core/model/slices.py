@@ -71,10 +71,7 @@ class ResourceSlice:
 
 
 class Nodes(enum.Enum):
-    """On which nodes the devices of a pool are available.
-
-    A pool can have a :class:`NodeSelector` instead.
-    """
+    """The nodes that can access a pool's devices; an alternative to a :class:`NodeSelector`."""
 
     #: The node on which the driver runs.
     THIS = "nodeName"
@@ -84,7 +81,7 @@ class Nodes(enum.Enum):
 
 
 class Fallback(enum.Enum):
-    """What to publish if a feature gate that the device needs is off in the cluster."""
+    """The policy for publishing a device that needs a disabled feature gate."""
 
     #: Do not publish the device.
     WITHHOLD = "withhold"

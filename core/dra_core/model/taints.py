@@ -32,7 +32,7 @@ class DeviceTaint:
 
     @property
     def known_effect(self) -> Effect:
-        """Treats unknown effects as :attr:`Effect.NONE`, as the API documentation requires."""
+        """Returns the effect, or :attr:`Effect.NONE` for an unknown one, as the API requires."""
         try:
             return Effect(self.effect)
         except ValueError:
@@ -59,7 +59,7 @@ class DeviceTaintSelector:
 
 @dataclass(frozen=True, slots=True)
 class RuleSpec:
-    """A missing ``selector`` selects no device, an empty ``selector`` selects all devices."""
+    """A DeviceTaintRule spec. A missing ``selector`` matches no device, an empty one all."""
 
     taint: DeviceTaint
     selector: DeviceTaintSelector | None = None

@@ -20,9 +20,7 @@ from dra_core.names import ClaimUID, DeviceName, DriverName, PodUID, PoolName
 class PodClaim:
     """A claim that a pod uses.
 
-    ``generated`` means that Kubernetes created the claim for the pod.
-
-    The owner of a generated claim must be the pod or its PodGroup.
+    ``generated`` means that Kubernetes created it; its owner must then be the pod or its PodGroup.
     """
 
     name: str

@@ -1,4 +1,4 @@
-"""Which slices of a pool count: those of its highest generation."""
+"""Selects the slices of a pool's highest generation, and checks that they are complete."""
 
 from __future__ import annotations
 
@@ -23,10 +23,10 @@ def current(slices: Collection[S]) -> list[S]:
 
 
 def is_complete(newest: Sequence[Slice]) -> bool:
-    """As the scheduler decides it, which reads ``resourceSliceCount`` from the first slice."""
+    """Compares the number of slices with the first ``resourceSliceCount``, like the scheduler."""
     return bool(newest) and len(newest) == newest[0].slice_count
 
 
 def lacks_slices(newest: Sequence[Slice]) -> bool:
-    """Whether a device that is in none of the slices may still be in the pool."""
+    """Returns whether there are fewer slices than the highest ``resourceSliceCount``."""
     return len(newest) < max((item.slice_count for item in newest), default=0)

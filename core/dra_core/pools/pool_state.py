@@ -1,4 +1,4 @@
-"""Whether the scheduler can allocate from a pool.
+"""Determines whether the scheduler can allocate from a pool.
 
 The scheduler uses only the slices with the pool's highest generation. A pool is complete if the
 number of these slices equals ``resourceSliceCount``. The scheduler reads ``resourceSliceCount``
@@ -32,7 +32,7 @@ class PoolState:
 
     @property
     def usable(self) -> bool:
-        """Whether the scheduler allocates devices from the pool."""
+        """Returns whether the scheduler allocates devices from the pool."""
         return not self.invalid and generations.is_complete(self.slices)
 
 

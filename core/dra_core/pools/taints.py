@@ -48,7 +48,7 @@ class EffectiveTaint:
 
 @dataclass(frozen=True, slots=True)
 class TolerationSemantics:
-    """Whether a toleration with an empty effect matches NoExecute taints.
+    """Controls whether a toleration with an empty effect matches NoExecute taints.
 
     True follows the API documentation. False follows the eviction controller of Kubernetes 1.36 and
     1.37.
@@ -113,7 +113,7 @@ def _effective(
 
 
 def _since(taint: DeviceTaint, before: Sequence[EffectiveTaint], seen: datetime) -> datetime:
-    """A taint without ``timeAdded`` keeps the time at which it was first seen."""
+    """Returns the taint's ``timeAdded``, or else the time at which it was first seen."""
     same = (p.since for p in before if _identity(p.taint) == _identity(taint))
     return next(same, seen)
 
@@ -129,7 +129,7 @@ def rule_taint(rule: DeviceTaintRule, seen: datetime) -> EffectiveTaint:
 
 
 def selects(spec: RuleSpec, device: DeviceId) -> bool:
-    """Whether the rule applies to the device.
+    """Returns whether the rule applies to the device.
 
     A missing ``deviceSelector`` selects no device, an empty ``deviceSelector`` selects all devices.
     A rule with unknown fields selects no device.
@@ -148,7 +148,7 @@ def selects(spec: RuleSpec, device: DeviceId) -> bool:
 
 
 def single_device(spec: RuleSpec) -> DeviceId | None:
-    """Returns the device of a rule that names driver, pool and device."""
+    """Returns the device ID if the rule's selector sets driver, pool and device, else None."""
     named = spec.selector
     if named is None or named.driver is None or named.pool is None or named.device is None:
         return None

@@ -1,1 +1,1 @@
-"""The one description of resource.k8s.io: types, fields and feature gates by version."""
+"""The schema of resource.k8s.io: types, fields and feature gates by version."""

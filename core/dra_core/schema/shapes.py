@@ -1,4 +1,4 @@
-"""The parts from which :mod:`.types` describes API objects."""
+"""The building blocks that :mod:`.types` uses to describe API objects."""
 
 from __future__ import annotations
 
@@ -20,7 +20,7 @@ class Leaf(enum.Enum):
 
 
 class Presence(enum.Enum):
-    """When the API server stores a field."""
+    """The condition under which the API server stores a field."""
 
     #: Only if the field is not empty.
     OMITTED = enum.auto()

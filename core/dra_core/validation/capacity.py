@@ -96,10 +96,9 @@ class _Range:
         self.named |= {k: Quantity.parse(limits[k]) for k in ("min", "max", "step") if k in limits}
 
     def problems(self) -> Problems:
-        """The API server calculates in whole units.
+        """Validates a ``validRange``.
 
-        With the feature gate DRAFractionalCapacityRange, it uses thousandths if a number has a
-        fraction.
+        Like the API server, uses whole units, or thousandths with DRAFractionalCapacityRange.
         """
         if "min" not in self.named:
             yield required(self.path.child("min"), "must be set in a validRange")
@@ -109,7 +108,7 @@ class _Range:
         milli = _compares_fractions(self.server) and any(q.nanos % _NANO for q in quantities)
         if milli:
             unsafe = [
-                self._invalid(name, q, "is finer than a thousandth: round it")
+                self._invalid(name, q, "has more than three decimal places: round it")
                 for name, q in self.named.items()
                 if q.nanos % _MILLI_NANOS or abs(q.nanos // _MILLI_NANOS) > _INT64_MAX
             ]
@@ -147,7 +146,7 @@ class _Range:
             yield self._invalid("step", step, "must be more than 0")
             return
         if low.nanos + step.nanos > self.total.nanos:
-            detail = f"and min ({low}) are together more than the capacity ({self.total})"
+            detail = f"and min ({low}) add up to more than the capacity ({self.total})"
             yield self._invalid("step", step, detail)
         if not milli and declarative:
             outside = [

@@ -46,7 +46,7 @@ Object = Mapping[str, Any]
 def validate_status_update(
     new: Object, old: Object, server: Server, *, admin_namespace: bool = False
 ) -> list[Problem]:
-    """Ignores spec and metadata of ``new``, as the API server does.
+    """Validates a claim's status update. Like the API server, ignores new spec and metadata.
 
     Does not check the RBAC permissions that some parts of the status need.
     """

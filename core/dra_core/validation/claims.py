@@ -25,7 +25,7 @@ Object = Mapping[str, Any]
 def validate_create(
     claim: Object, server: Server, *, admin_namespace: bool = False
 ) -> list[Problem]:
-    """Ignores the claim's status, as the API server does."""
+    """Validates a new ResourceClaim. Ignores its status, as the API server does."""
     if wrong := gates.wrong_types(CLAIM, {**claim, "status": None}, server=server):
         return wrong
     spec = gates.drop_disabled(CLAIM, claim, None, server)["spec"]
@@ -70,7 +70,7 @@ def validate_template_create(
 
 
 def validate_template_update(new: Object, old: Object, server: Server) -> list[Problem]:
-    """Validates the spec although it is immutable, as the API server does."""
+    """Validates a template update. Like the API server, also revalidates the immutable spec."""
     if wrong := gates.wrong_types(TEMPLATE, new, old, server=server):
         return wrong
     spec = gates.drop_disabled(TEMPLATE, new, old, server)["spec"]
@@ -89,7 +89,9 @@ def validate_template_update(new: Object, old: Object, server: Server) -> list[P
 
 def immutable(path: Path, shape: Shape, new: Any, old: Any, server: Server) -> Problems:
     if not gates.equal(shape, new, old, server):
-        yield invalid(path, "this value", "cannot replace the stored one: create a new object")
+        yield invalid(
+            path, "this value", "differs from the immutable stored value: create a new object"
+        )
 
 
 def _template(template: Object, spec: Mapping[str, Any], server: Server) -> Problems:
@@ -117,7 +119,7 @@ def _declared(spec: Object, old: Object | None, path: Path, server: Server) -> P
 
 
 def _admin_access(spec: Object, allowed: bool) -> Problems:
-    """Reports only the first request, as the API server does.
+    """Reports the first request that uses ``adminAccess`` in a namespace that forbids it.
 
     The field path is that of a claim even if the object is a template.
     """

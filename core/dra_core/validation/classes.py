@@ -27,7 +27,7 @@ def validate_create(device_class: Object, server: Server) -> list[Problem]:
 
 
 def validate_update(new: Object, old: Object, server: Server) -> list[Problem]:
-    """Accepts unchanged parameters even if they are too long, as the API server does."""
+    """Validates a DeviceClass update. Unchanged parameters may exceed the size limit."""
     if wrong := gates.wrong_types(KIND, new, old, server=server):
         return wrong
     spec = gates.drop_disabled(KIND, new, old, server)["spec"]
@@ -53,7 +53,7 @@ def validate_update(new: Object, old: Object, server: Server) -> list[Problem]:
 
 
 def _metadata(meta: Object, server: Server) -> list[Problem]:
-    """The server reports an invalid ``generateName`` of a DeviceClass at ``metadata.name`` only."""
+    """Validates metadata. Like the API server, reports a bad ``generateName`` under ``name``."""
     found = metadata.created_metadata(dict(meta), server)
     return [p for p in found if p.field != "metadata.generateName" or version_134.applies(server)]
 
@@ -77,7 +77,7 @@ def _spec(
 
 
 def is_extended_resource(name: str) -> bool:
-    """Whether a DeviceClass can have this extended resource name.
+    """Returns whether a DeviceClass can have this extended resource name.
 
     Quotas add the prefix ``requests.``, and the result must be a valid label key too.
     """

@@ -62,7 +62,7 @@ def opaque(config: Mapping[str, Any], path: Path, *, trusted: bool = False) -> P
 
 
 def document(value: Any, path: Path, limit: int | None) -> Problems:
-    """The value must be a JSON object of at most ``limit`` bytes.
+    """Checks that the value is a JSON object of at most ``limit`` bytes.
 
     The size is that of compact JSON, which Kubernetes clients send.
     """

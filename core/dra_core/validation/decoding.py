@@ -48,7 +48,7 @@ class Reader:
         self.problems: list[Problem] = []
 
     def read(self, shape: Shape, value: Any, path: Path) -> Any:
-        """Adds values of the wrong type to ``problems`` instead of raising an error."""
+        """Decodes a value. Type errors are added to ``problems`` instead of being raised."""
         if isinstance(shape, Leaf):
             return self._leaf(shape, value, path)
         if value is None:

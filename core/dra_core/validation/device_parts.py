@@ -26,7 +26,7 @@ Item = Mapping[str, Any]
 
 
 def taint(value: Item, path: Path, *, stored_effect: str | None = None) -> Problems:
-    """On update, a taint may keep its stored effect even if the API server does not know it."""
+    """Validates a taint. An unknown effect is accepted if it equals ``stored_effect``."""
     yield from names.label_key(value["key"], path.child("key"))
     yield from names.label_value(value.get("value", ""), path.child("value"))
     if value["effect"] != stored_effect:
@@ -56,7 +56,7 @@ def binding_conditions(device: Item, path: Path) -> Problems:
 
 
 def operations(words: Sequence[str], path: Path, stored: Sequence[str] = ()) -> Problems:
-    """Unknown operations are valid only if the stored object already has them."""
+    """Validates a list of node operations. Unknown ones are accepted only if already stored."""
     yield from check_unique(words, path)
     for number, word in enumerate(words):
         if word not in OPERATIONS and word not in stored:

@@ -157,9 +157,9 @@ def _node_allocatable(value: JSON, path: Path) -> Problems:
 
 
 def _mapping_36(key: str, mapping: JSON, capacity: JSON, path: Path) -> Problems:
-    """Kubernetes 1.36 allows all native resources, 1.37 only cpu, memory and hugepages."""
+    """Validates a node resource mapping for Kubernetes 1.36, which allows any native resource."""
     if "/" in key and "kubernetes.io/" not in key:
-        yield invalid(path, key, "is not a resource of nodes: use e.g. cpu or memory")
+        yield invalid(path, key, "is not a node resource: use e.g. cpu or memory")
     yield from _positive(mapping["allocationMultiplier"], path.child("allocationMultiplier"))
     yield from _capacity_key(mapping.get("capacityKey"), capacity, path.child("capacityKey"))
 

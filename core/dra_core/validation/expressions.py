@@ -36,10 +36,7 @@ class DerivedCost:
     total: int = 0
 
     def add(self, cost: int) -> None:
-        """The sum overflows after 64 bits, as on the API server.
-
-        Very high costs can therefore have a low sum.
-        """
+        """Adds a cost to the total, which wraps around at 64 bits, as on the API server."""
         self.total = (self.total + cost) % 2**64
 
     def problems(self, path: Path) -> Problems:

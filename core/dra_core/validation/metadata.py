@@ -30,7 +30,7 @@ _PATH: Final = Path("metadata")
 
 
 def created_metadata(metadata: JSON, server: Server) -> Problems:
-    """Does not check the namespace, because the API server takes it from the URL."""
+    """Validates a new object's metadata, except the namespace, which comes from the URL."""
     name, prefix = metadata.get("name") or "", metadata.get("generateName") or ""
     if prefix:
         masked = f"{prefix[:-2]}a" if prefix.endswith("-") and len(prefix) > 1 else prefix
@@ -74,7 +74,7 @@ def _common(metadata: JSON, server: Server) -> Problems:
 
 
 def _owners(owners: list[JSON], server: Server) -> Problems:
-    """The API server removes duplicate owners before it validates them."""
+    """Validates ``ownerReferences`` after removing duplicates, as the API server does."""
     path = _PATH.child("ownerReferences")
     given = [{k: v for k, v in owner.items() if v is not None} for owner in owners]
     owners = [owner for i, owner in enumerate(given) if owner not in given[:i]]

@@ -53,7 +53,7 @@ def share_id(value: str, path: Path) -> list[Problem]:
 
 
 def driver_name(value: str, path: Path) -> list[Problem]:
-    """Allows upper case, as the API server does."""
+    """Validates a driver name. Allows upper case, as the API server does."""
     if not value:
         return [required(path, "must be set to the driver's name, e.g. 'gpu.example.com'")]
     found = [too_long(path, DRIVER_MAX)] if size(value) > DRIVER_MAX else []

@@ -23,7 +23,7 @@ def node_selector(selector: JSON, path: Path) -> Problems:
 
 
 def slice_node_selector(selector: JSON, path: Path) -> Problems:
-    """A slice must have exactly one term, because the scheduler merges selectors of slices."""
+    """Validates a slice's node selector. It needs exactly one term, so that it can be merged."""
     yield from node_selector(selector, path)
     count = len(selector.get("nodeSelectorTerms", []))
     if count != 1:

@@ -21,7 +21,7 @@ from dra_core.validation.problems import (
 
 @dataclass(frozen=True, slots=True)
 class Part(Struct):
-    """An object that is described only as far as its fields have validation rules."""
+    """A partial schema of an object, with only the fields that are validated."""
 
 
 def _part(**fields: Shape) -> Part:
@@ -83,7 +83,7 @@ def validate(obj: Mapping[str, Any]) -> list[Problem]:
 
 
 def decode(obj: Mapping[str, Any]) -> tuple[Path, Mapping[str, Any], list[Problem]]:
-    """Returns where the object has the spec of a pod, this spec, and values of a wrong type."""
+    """Returns the field path of the object's pod spec, the decoded spec, and any type errors."""
     api_version, kind = str(obj.get("apiVersion")), str(obj.get("kind"))
     shape = shape_of(api_version, kind)
     if shape is None:

@@ -1,4 +1,4 @@
-"""What is invalid about an object: field path, error type, and a sentence that names the fix."""
+"""Validation errors, each with a field path, an error type and a message."""
 
 from __future__ import annotations
 
@@ -11,7 +11,7 @@ from dra_core.errors import shorten
 
 
 class ErrorType(enum.Enum):
-    """Why a field is invalid, in the words of the API server (``field.ErrorType`` in Go)."""
+    """The API server's validation error types (``field.ErrorType`` in Go)."""
 
     REQUIRED = "FieldValueRequired"
     DUPLICATE = "FieldValueDuplicate"

@@ -153,7 +153,7 @@ def _count(path: Path, mode: str, count: int) -> Problems:
 
 
 def toleration(item: Item, path: Path) -> Problems:
-    """Accepts an empty key with any operator, as the API server does."""
+    """Validates a toleration. Accepts an empty key with any operator, as the API server does."""
     if item.get("key"):
         yield from names.label_key(item["key"], path.child("key"))
     operator, value = item["operator"], item.get("value", "")

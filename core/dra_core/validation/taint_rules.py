@@ -16,7 +16,7 @@ Object = Mapping[str, Any]
 
 
 def validate_create(rule: Object, server: Server) -> list[Problem]:
-    """Ignores the rule's status, as the API server does."""
+    """Validates a new DeviceTaintRule. Ignores its status, as the API server does."""
     if wrong := gates.wrong_types(KIND, {**rule, "status": None}, server=server):
         return wrong
     spec = gates.drop_disabled(KIND, rule, None, server)["spec"]

@@ -95,7 +95,7 @@ def _is_about_claims(name: str, part: pods.Part) -> bool:
 
 
 def _v1beta1(shape: Struct) -> Struct:
-    """v1beta1 has device fields in ``basic``, and fields of ``exactly`` in the request itself."""
+    """Converts a v1 schema to v1beta1, which adds ``basic`` and inlines ``exactly``."""
     fields = dict(shape.fields)
     if "exactly" in fields and isinstance(exactly := fields.pop("exactly").shape, Struct):
         return Struct({**fields, **exactly.fields})

@@ -80,10 +80,7 @@ def device_from_json(data: Mapping[str, Any]) -> Device:
 
 
 def claim_from_json(data: Mapping[str, Any]) -> Claim:
-    """Converts a ResourceClaim from JSON.
-
-    ``kind`` and ``apiVersion`` may be missing, as in items of a list.
-    """
+    """Converts a ResourceClaim from JSON. ``kind`` and ``apiVersion`` are optional."""
     found: Claim = _read(tables.OBJECTS["ResourceClaim"], {"kind": "ResourceClaim", **data})
     return found
 
@@ -109,10 +106,7 @@ def device_conditions_patch(
 
 
 def published_slice(data: Mapping[str, Any]) -> PublishedSlice:
-    """Converts a ResourceSlice from JSON.
-
-    ``kind`` and ``apiVersion`` may be missing, as in items of a list.
-    """
+    """Converts a ResourceSlice from JSON. ``kind`` and ``apiVersion`` are optional."""
     found = _read(tables.OBJECTS["ResourceSlice"], {"kind": "ResourceSlice", **data})
     spec: SliceSpec = found.spec
     nodes: Nodes | NodeSelector = Nodes.THIS
@@ -141,7 +135,7 @@ def slice_to_json(
     node: NodeName | None,
     owner: Mapping[str, Any] | None,
 ) -> JSON:
-    """``Nodes.THIS`` becomes the node name ``node``. ``owner`` becomes the owner reference.
+    """Converts a slice to JSON, with ``node`` as the ``nodeName`` for ``Nodes.THIS``.
 
     Raises InvalidValue for ``Nodes.THIS`` if ``node`` is None.
     """

@@ -37,7 +37,7 @@ def wrong_type(where: str, data: object, expected: str) -> InvalidObject:
 
 @dataclass(frozen=True, slots=True)
 class Plain(Generic[T]):
-    """Requires the exact type, because True would count as a number in Python."""
+    """A codec for JSON scalars. Checks the exact type, because bool is a subclass of int."""
 
     kind: type[T]
     expected: str
@@ -58,7 +58,7 @@ BOOL: Final = Plain(bool, "true or false")
 
 class _Quantity:
     def read(self, data: object, where: str) -> Quantity:
-        """Accepts whole numbers too, as the API server does."""
+        """Parses a quantity from a string or an integer, as the API server does."""
         if type(data) not in (str, int):
             raise wrong_type(where, data, "a quantity")
         try:
@@ -79,7 +79,7 @@ class _Time:
             raise wrong_type(where, data, expected) from error
 
     def write(self, value: datetime) -> str:
-        """Writes UTC and whole seconds, like ``metav1.Time``."""
+        """Formats a time in UTC with whole seconds, like ``metav1.Time``."""
         return f"{value.astimezone(UTC).replace(microsecond=0, tzinfo=None).isoformat()}Z"
 
 
@@ -124,7 +124,7 @@ class MapOf(Generic[T]):
 
 @dataclass(frozen=True, slots=True)
 class Field:
-    """A ``required`` field must be present in JSON data, and is written even if it is empty."""
+    """A JSON field. If ``required``, it must be present and is written even when empty."""
 
     name: str
     json_name: str
@@ -136,12 +136,12 @@ _SIZED: Final = (str, tuple, dict, Mapping)
 
 
 def is_empty(part: object) -> bool:
-    """0 and false are not empty: the API server stores them."""
+    """Returns whether a value counts as empty. 0 and false do not: the API server stores them."""
     return part is None or (not part and isinstance(part, _SIZED))
 
 
 class Record(Generic[T]):
-    """The dataclass must have a field ``unknown``, which keeps unknown JSON fields."""
+    """A codec for a dataclass, which must have a field ``unknown`` for unknown JSON fields."""
 
     def __init__(self, model: Callable[..., T], fields: tuple[Field, ...]) -> None:
         self.model = model

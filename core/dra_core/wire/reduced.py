@@ -122,7 +122,7 @@ def resource_slice(data: Mapping[str, Any]) -> usage.SliceTaints:
 
 
 def listed(data: Mapping[str, Any]) -> JSON:
-    """Returns a slice, claim or rule as v1, with only what decides which devices are free."""
+    """Converts a slice, claim or rule to v1, keeping only the fields needed to list devices."""
     v1 = to_v1(data)
     item = v1 | {"metadata": _only(_object(v1.get("metadata"), "metadata"), _METADATA)}
     spec = _object(v1.get("spec"), "spec")
@@ -141,7 +141,7 @@ def listed(data: Mapping[str, Any]) -> JSON:
 
 
 def rule(data: Mapping[str, Any]) -> DeviceTaintRule:
-    """Leaves out annotations and conditions that evictions do not need."""
+    """Reads a DeviceTaintRule, without annotations and conditions that evictions do not need."""
     v1 = to_v1(data)
     whole = _object(v1.get("metadata"), "metadata")
     annotations = _object(whole.get("annotations"), "metadata.annotations")
@@ -156,7 +156,7 @@ def rule(data: Mapping[str, Any]) -> DeviceTaintRule:
 
 
 def pod(data: Mapping[str, Any]) -> usage.Pod:
-    """Leaves out claims that Kubernetes has not created yet."""
+    """Reads the pod fields that evictions need. Skips claims that have not been created yet."""
     metadata = _metadata(data)
     spec = _object(data.get("spec"), "spec")
     status = _object(data.get("status"), "status")

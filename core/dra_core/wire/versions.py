@@ -24,7 +24,7 @@ VERSIONS: Final[Mapping[str, tuple[str, ...]]] = {
 
 
 def version_of(data: Mapping[str, Any]) -> str:
-    """Raises InvalidObject if the kind or the API version is unknown."""
+    """Returns the object's API version. Raises InvalidObject for an unknown kind or version."""
     kind, api = str(data.get("kind")), data.get("apiVersion")
     if kind not in VERSIONS:
         raise InvalidObject(f"kind {kind!r} is not one of: {', '.join(VERSIONS)}")

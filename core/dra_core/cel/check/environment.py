@@ -88,12 +88,12 @@ class Environment:
 
     @property
     def quoted_fields(self) -> bool:
-        """Whether an expression can contain field names in backticks."""
+        """Returns whether an expression can contain field names in backticks."""
         return self.version >= (1, 37)
 
     @property
     def durations_of_int(self) -> bool:
-        """Whether Kubernetes declares the function ``duration(int)``."""
+        """Returns whether Kubernetes declares the function ``duration(int)``."""
         return self.version < (1, 37)
 
     @property

@@ -83,7 +83,7 @@ def mismatch(function: str, args: Sequence[Value]) -> EvalError:
 
 
 def _certain(param: Type, operand: Type) -> bool:
-    """Whether every value of the type ``operand`` also has the type ``param``."""
+    """Returns whether every value of the type ``operand`` also has the type ``param``."""
     if param.is_dyn or param.kind is Kind.PARAM:
         return True
     if param.kind is not operand.kind or param.name != operand.name or operand.nullable:

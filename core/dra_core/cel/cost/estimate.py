@@ -205,7 +205,7 @@ class _Estimate:
 
 
 def _is_bind(node: tree.Fold) -> bool:
-    """Whether the loop only defines a variable, as ``cel.bind`` does."""
+    """Returns whether the loop only defines a variable, as ``cel.bind`` does."""
     return (
         type(node.range) is tree.ListNode
         and not node.range.items

@@ -23,10 +23,9 @@ def call_charge(step: CallStep) -> CostFunction | None:
 
 
 def equality_charge(step: EqualStep) -> tuple[int, CostFunction | None]:
-    """Returns what ``a == b`` costs.
+    """Returns the cost of ``a == b`` as a pair of fixed cost and cost function.
 
-    If one side is constant, this is the greatest cost, and None. Otherwise it is 0, and a function
-    that computes the cost.
+    The pair is ``(maximum cost, None)`` if one side is constant, otherwise ``(0, function)``.
     """
     cost = cost_function(step.function, step.overload)
     for arg in step.args:

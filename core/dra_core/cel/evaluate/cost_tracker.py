@@ -64,7 +64,7 @@ class CostTracker:
             raise CostExceeded("operation cancelled: actual cost limit exceeded")
 
     def push_all(self, steps: Sequence[int], values: Sequence[Value]) -> None:
-        """Records the values of several different steps that cost nothing."""
+        """Pushes the values of several distinct steps on the stack without adding any cost."""
         latest, ids = self._latest, self._ids
         self._before.extend([latest.get(step, -1) for step in steps])
         latest.update(zip(steps, range(len(ids), len(ids) + len(steps)), strict=True))

@@ -72,7 +72,7 @@ def construct(step: ObjectStep, values: list[Value], deadline: Deadline) -> Valu
 
 
 def is_member(value: Value, keys: frozenset[object]) -> bool:
-    """Whether ``keys`` contains the value.
+    """Returns whether ``keys`` contains the value.
 
     Raises ``Aborted`` for types that cannot be keys, such as bytes.
     """

@@ -154,7 +154,7 @@ class CallStep(Step):
 
     @property
     def copies(self) -> bool:
-        """Whether a call can copy a long list or string at a low cost."""
+        """Returns whether the call can copy much more data than its CEL cost accounts for."""
         return self.function in ("_+_", "replace", "format", "flatten")
 
 

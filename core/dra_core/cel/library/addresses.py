@@ -135,7 +135,7 @@ def _is_link_local_unicast(address: IpValue) -> bool:
 
 
 def _is_global_unicast(address: IpValue) -> bool:
-    """Whether Go calls the address global unicast. This includes private addresses."""
+    """Implements Go's ``IsGlobalUnicast``, which is also true for private addresses."""
     if _is_unspecified(address) or address == _BROADCAST:
         return False
     return not (_is_loopback(address) or _is_multicast(address) or _is_link_local_unicast(address))

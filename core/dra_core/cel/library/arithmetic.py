@@ -32,10 +32,7 @@ def checked_int(number: int) -> int:
 
 
 def checked_uint(number: int) -> Uint:
-    """Returns ``number`` as a ``Uint``.
-
-    Raises ``EvalError`` if the number is negative or does not fit into 64 bits.
-    """
+    """Returns ``number`` as a ``Uint``. Raises ``EvalError`` if it is out of the uint64 range."""
     if 0 <= number <= UINT_MAX:
         return Uint(number)
     raise EvalError("unsigned integer overflow")
@@ -70,7 +67,7 @@ def _multiply_int(left: int, right: int) -> int:
 
 
 def _divide_int(left: int, right: int) -> int:
-    """Rounds towards zero, unlike Python's ``//``."""
+    """Divides integers, rounding towards zero, unlike Python's ``//``."""
     if right == 0:
         raise EvalError("division by zero")
     quotient = abs(left) // abs(right)

@@ -107,7 +107,7 @@ OVERLOADS: Final[tuple[Overload, ...]] = (
 
 
 def same(left: Value, right: Value) -> bool:
-    """Whether two values are equal. Values that cannot be compared count as different."""
+    """Returns whether two values are equal. Values that cannot be compared count as different."""
     try:
         return equal(left, right)
     except EvalError:

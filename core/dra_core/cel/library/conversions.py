@@ -40,7 +40,7 @@ def _same(value: Value) -> Value:
 
 
 def _double_to_int(number: float) -> int:
-    """Drops the fraction. Rejects -2^63, as cel-go does."""
+    """Truncates a double to an integer. Rejects -2^63, as cel-go does."""
     if -_INT_LIMIT < number < _INT_LIMIT:
         return int(number)
     raise EvalError("integer overflow")
@@ -53,7 +53,7 @@ def _double_to_uint(number: float) -> Uint:
 
 
 def _int_to_duration(_number: int) -> Duration:
-    """Kubernetes 1.36 declares ``duration(int)``, but does not implement it."""
+    """Always fails: Kubernetes 1.36 declares ``duration(int)``, but does not implement it."""
     raise no_conversion("int", DURATION.name)
 
 

@@ -128,7 +128,7 @@ def as_float(value: Value) -> Value:
 
 
 def as_bytes(value: Value) -> Value:
-    """Accepts bytes, or a list with one unsigned integer for each byte."""
+    """Converts a value for a bytes field. Accepts bytes or a list of unsigned integers."""
     content = _content(value)
     if type(content) is list:
         return bytes([_as_byte(item) for item in content])

@@ -177,7 +177,7 @@ def _is_date(text: str) -> bool:
 
 
 def _is_datetime(text: str) -> bool:
-    """Whether the text is a date and a time. Text after a second ``T`` is ignored."""
+    """Returns whether the text is a date and a time. Text after a second ``T`` is ignored."""
     date, *rest = text.lower().split("t")
     if not rest or not _is_date(date):
         return False

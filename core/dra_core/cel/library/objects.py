@@ -80,7 +80,7 @@ def _timestamp(fields: dict[str, Value]) -> Value:
 
 
 def _duration(fields: dict[str, Value]) -> Value:
-    """Shortens a duration that does not fit into 64 bits to the longest possible one."""
+    """Builds a duration from message fields, clamped to the range of 64-bit nanoseconds."""
     seconds = fields.get("seconds", 0)
     whole = seconds * SECOND
     total = whole + fields.get("nanos", 0)
@@ -104,10 +104,7 @@ def _entry(fields: dict[str, Value]) -> Value:
 
 
 def _any(fields: dict[str, Value]) -> Value:
-    """Decodes a packed message.
-
-    Raises ``EvalError`` if the type of the message is not supported.
-    """
+    """Decodes a ``google.protobuf.Any``. Raises ``EvalError`` for an unsupported message type."""
     name = _ANY
     while name == _ANY:
         found = unpacked(fields.get("type_url", ""), fields.get("value", b""))

@@ -28,7 +28,7 @@ def _of_non_zero(value: Value) -> Optional:
 
 
 def _is_zero(value: Value) -> bool:
-    """Whether ``optional.ofNonZeroValue(value)`` returns ``optional.none()``.
+    """Returns whether ``optional.ofNonZeroValue(value)`` returns ``optional.none()``.
 
     Quantities, IP addresses and other values of Kubernetes libraries never count as zero.
     """

@@ -34,15 +34,12 @@ class RegexpsMissing(DraError): ...
 
 
 def matches(text: str, pattern: str) -> bool:
-    """Whether the text contains a match. Raises ``EvalError`` for an invalid pattern."""
+    """Returns whether the text contains a match. Raises ``EvalError`` for an invalid pattern."""
     return _search(compiled(pattern), text.encode(), 0)[0] >= 0
 
 
 def find(text: str, pattern: str) -> str:
-    """Returns the first match, or an empty string.
-
-    Raises ``EvalError`` for an invalid pattern.
-    """
+    """Returns the first match, or "". Raises ``EvalError`` for an invalid pattern."""
     encoded = text.encode()
     start, end = _search(compiled(pattern), encoded, 0)
     return encoded[start:end].decode() if start >= 0 else ""

@@ -227,7 +227,7 @@ def _upper_hex(value: Value, precision: int) -> str | None:
 
 
 def _double(value: Value) -> float | None:
-    """Accepts doubles and the strings "NaN", "Infinity" and "-Infinity"."""
+    """Converts a double, or the string "NaN", "Infinity" or "-Infinity", to a float."""
     if type(value) is str and value in _NOT_FINITE:
         return parse_double(value)
     return value if type(value) is float else None

@@ -138,10 +138,7 @@ def _milliseconds(time: Timestamp) -> int:
 
 
 def _milliseconds_in(time: Timestamp, zone: str) -> int:
-    """Raises ``EvalError`` for an unknown time zone.
-
-    A valid time zone does not change the milliseconds.
-    """
+    """Returns the milliseconds of a timestamp. Raises ``EvalError`` for an unknown time zone."""
     local_seconds(time, zone)
     return _milliseconds(time)
 

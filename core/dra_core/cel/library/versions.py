@@ -32,10 +32,7 @@ def _read(text: str, normalize: Value) -> SemVer:
 
 
 def _signed(number: int) -> int:
-    """Converts a part of a version to a signed 64-bit integer.
-
-    Larger numbers become negative, as in Go.
-    """
+    """Converts a version number to int64. Numbers above 2^63-1 become negative, as in Go."""
     return number if number <= INT_MAX else number - 2**64
 
 
