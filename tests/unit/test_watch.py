@@ -51,7 +51,8 @@ class Run:
     """Each stream is one watch: its events, seconds that pass, and perhaps an error."""
 
     def __init__(self, *streams: list[WatchEvent | float | Exception]) -> None:
-        self.streams, self.now = [*streams, [event(0)]], 0.0
+        self.streams, self.now = list(streams), 0.0
+        self.streams.append([event(0)])
         self.versions: list[str] = []
         self.failures: list[int] = []
         found = watch.list_and_watch(

@@ -65,7 +65,7 @@ class MaintenanceClient:
             needed = sum(pod["metadata"]["uid"] in uids and _is_ready(pod) for pod in covered)
             if needed > allowed:
                 return (
-                    f"they are evicted together, but PodDisruptionBudget "
+                    f"the pods are evicted together, but PodDisruptionBudget "
                     f"{budget['metadata']['name']} allows {allowed} of {needed} evictions"
                 )
         return ""

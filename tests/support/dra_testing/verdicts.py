@@ -29,6 +29,7 @@ from dataclasses import dataclass
 from types import TracebackType
 from typing import Any, Self
 
+from dra_core import wire
 from dra_core.schema.servers import GATES, Server
 from dra_core.validation.problems import Problem
 from testcluster import versions
@@ -97,8 +98,20 @@ def difference(problems: Iterable[Problem], verdict: Verdict) -> str:
     more = [f"too much {c}: {ours[c]}" for c in sorted(ours.keys() - verdict.causes)]
     if verdict.accepted == bool(ours):
         more.append(f"accepted by the server: {verdict.accepted}")
+    if verdict.stored:
+        written = _without_empty(wire.write(wire.read(verdict.stored)))
+        if written != _without_empty(verdict.stored):
+            more.append(f"the codec changes {verdict.stored} to {written}")
     text = "\n".join([*missing, *more])
     return f"{text}\nthe server: {verdict.message}" if text else ""
+
+
+def _without_empty(data: Any) -> Any:
+    """The codec omits empty values, some of which the server writes."""
+    if isinstance(data, dict):
+        found = {key: _without_empty(value) for key, value in data.items()}
+        return {key: value for key, value in found.items() if value not in (None, "", [], {})}
+    return [_without_empty(item) for item in data] if isinstance(data, list) else data
 
 
 class ApiServer:
