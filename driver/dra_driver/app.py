@@ -180,13 +180,14 @@ class _KubeletPlugin:
         controller = SliceController(
             s,
             node.name,
-            claims.pools,
+            claims.driver,
             api,
             lock=NodeLock(node.plugin_dir / "publisher.lock"),
             thread=self._lifetime.thread,
             sender=events,
             metrics=self._metrics,
             identity=files.machine_identity(node.plugin_dir),
+            on_pool=claims.set_pool,
             prepared=claims.prepared.devices,
             record=PublishedRecord(node.plugin_dir / "published.json", s.driver_name, node.name),
         )

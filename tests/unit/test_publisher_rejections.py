@@ -2,6 +2,7 @@
 
 from __future__ import annotations
 
+import enum
 import gc
 import itertools
 from typing import Any
@@ -254,6 +255,14 @@ def test_metrics_of_a_removed_pool_are_removed(harness: PublisherHarness) -> Non
     harness.publish(pool("b"))
     assert 'pool="a"' not in harness.metrics.text()
     assert 'pool="b"' in harness.metrics.text()
+
+
+def test_the_name_of_a_pool_can_be_a_member_of_an_enum(harness: PublisherHarness) -> None:
+    class Names(str, enum.Enum):  # noqa: UP042
+        A = "a"
+
+    harness.publish(pool(Names.A, "x"))
+    assert harness.api.names("a") == ["x"]
 
 
 def test_pools_stay_after_a_failed_or_invalid_discovery(harness: PublisherHarness) -> None:

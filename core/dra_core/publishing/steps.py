@@ -13,7 +13,7 @@ from typing import Final
 from dra_core.errors import InvalidValue
 from dra_core.model.devices import Device
 from dra_core.model.slices import Fallback, Pool
-from dra_core.names import DeviceName, DriverName, NodeName
+from dra_core.names import DeviceName
 from dra_core.publishing import features, node_allocatable, retention, taint_times
 from dra_core.publishing.pool_validator import PoolValidator
 
@@ -32,8 +32,7 @@ class Rejection:
 
 @dataclass(frozen=True, slots=True)
 class Facts:
-    driver: DriverName
-    node: NodeName | None
+    validator: PoolValidator
     minor: int
     now: float
     missing_gates: Collection[str]
@@ -94,11 +93,12 @@ def retain_devices_in_use(draft: Draft, facts: Facts) -> Draft:
     """Adds removed devices that claims use, with a taint and without unsupported fields."""
     if not facts.in_use:
         return draft
-    old = retention.retained_devices(draft.pool, facts.last, facts.in_use, facts.driver, facts.node)
+    driver, node = facts.validator.driver, facts.validator.node
+    old = retention.retained_devices(draft.pool, facts.last, facts.in_use, driver, node)
     old = replace(old, fallbacks=dict.fromkeys(features.FEATURES, Fallback.PUBLISH_WITHOUT))
     old = drop_missing_features(convert_node_resources(Draft(old), facts), facts).pool
     try:
-        valid = PoolValidator(facts.driver, facts.node).validate(old)
+        valid = facts.validator.validate(old)
     except InvalidValue as error:
         return replace(draft, lost=dict.fromkeys(facts.in_use, str(error)))
     lost = {name: r.reason for name, r in facts.rejected(valid.pool).items()} | {**valid.rejected}

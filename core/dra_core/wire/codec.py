@@ -151,7 +151,7 @@ class Record(Generic[T]):
     def read(self, data: object, where: str) -> T:
         if not isinstance(data, OBJECT):
             raise wrong_type(where, data, "an object")
-        values: dict[str, Any] = {}
+        values: dict[str, Any] = {"unknown": {}}
         if not self._names.issuperset(data):
             values["unknown"] = {k: v for k, v in data.items() if k not in self._names}
         for field in self.fields:

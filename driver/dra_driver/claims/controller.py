@@ -4,10 +4,10 @@ from __future__ import annotations
 
 import contextlib
 import threading
-from collections.abc import Callable, Mapping, Sequence
+from collections.abc import Callable, Mapping
 from pathlib import Path
 
-from dra_core.model.devices import DeviceId
+from dra_core.model.devices import Device, DeviceId
 from dra_core.model.slices import Pool
 from dra_core.names import DriverName
 from dra_core.quantity import Quantity
@@ -54,7 +54,8 @@ class ClaimController:
         report: Callable[[str, str], None],
     ) -> None:
         self.metrics = Registry("dra_driver_", _METRICS)
-        self.pools = KnownPools(name, driver)
+        self.driver = driver
+        self._shared: dict[str, list[Device]] = {}
         self._cdi_folder = CdiFolder(cdi_folder, name)
         self._records = RecordFolder(folder / "claims")
         self._locks = ClaimLocks(folder / "claims" / "locks")
@@ -62,7 +63,7 @@ class ClaimController:
             name,
             self._records,
             self._cdi_folder,
-            DeviceHolds(self.pools.capacity),
+            DeviceHolds(self._capacity),
             others_run=others_run,
             report=report,
         )
@@ -100,24 +101,13 @@ class ClaimController:
         self.orphans.stop()
         return self.preparer.close(grace)
 
+    def set_pool(self, pool: Pool) -> None:
+        """Remember the capacity of devices that claims can share."""
+        self._shared[pool.name] = [d for d in pool.devices if d.allow_multiple_allocations]
 
-class KnownPools:
-    """Wraps the driver's ``pools()``, and records the capacity of devices that can be shared."""
-
-    def __init__(self, name: DriverName, driver: Driver) -> None:
-        self._name = name
-        self._driver = driver
-        self._capacity: Mapping[DeviceId, Mapping[str, Quantity]] = {}
-
-    def pools(self) -> Sequence[Pool]:
-        pools, found = list(self._driver.pools()), {}
-        for pool in pools:
-            with contextlib.suppress(AttributeError, TypeError):  # the publisher reports it
-                for device in (d for d in pool.devices if d.allow_multiple_allocations):
-                    amounts = {name: capacity.value for name, capacity in device.capacity.items()}
-                    found[DeviceId(self._name, pool.name, device.name)] = amounts
-        self._capacity = found
-        return pools
-
-    def capacity(self, device: DeviceId) -> Mapping[str, Quantity]:
-        return self._capacity.get(device, {})
+    def _capacity(self, wanted: DeviceId) -> Mapping[str, Quantity]:
+        for device in self._shared.get(wanted.pool, ()):
+            if device.name == wanted.device:
+                with contextlib.suppress(AttributeError):  # the publisher reports invalid devices
+                    return {name: capacity.value for name, capacity in device.capacity.items()}
+        return {}

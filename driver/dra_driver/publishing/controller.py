@@ -16,6 +16,7 @@ from typing import Final
 import structlog
 
 from dra_core.model.devices import DeviceId
+from dra_core.model.slices import Pool
 from dra_core.names import NodeName
 from dra_core.publishing import features, node_allocatable
 from dra_driver.api import PoolSource
@@ -64,6 +65,7 @@ class SliceController:
         metrics: Registry,
         identity: str,
         prepared: Callable[[], Collection[DeviceId]] = frozenset,
+        on_pool: Callable[[Pool], None] = lambda _: None,
         record: PublishedRecord | None = None,
     ) -> None:
         driver = settings.driver_name
@@ -93,7 +95,9 @@ class SliceController:
             watch_shared=self._watch_shared,
         )
         enqueue = self._publisher.enqueue
-        self._discovery = Discovery(source.pools, enqueue, rescan=settings.rescan_interval)
+        self._discovery = Discovery(
+            source.pools, enqueue, rescan=settings.rescan_interval, on_pool=on_pool
+        )
         scopes = Scope if node else (Scope.SHARED,)
         self._watches = {scope: SliceWatch(slices, scope) for scope in scopes}
         if node is None:

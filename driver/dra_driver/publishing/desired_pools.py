@@ -37,7 +37,8 @@ class DesiredPools:
         self._validator.server = Server(minor, dict.fromkeys(GATES[minor], True))
         results: dict[str, ValidatedPool | str] = dict(found.pool_errors)
         for pool in found.pools:
-            name = str(pool.name)
+            given: object = pool.name  # str() would change a member of an enum
+            name = given if isinstance(given, str) else str(given)
             twice = f"the driver reports two pools named {name!r}; names must be unique"
             results[name] = twice if name in results else self._validate(pool)
         errors = {name: error for name, error in results.items() if isinstance(error, str)}

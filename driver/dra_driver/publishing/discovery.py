@@ -45,11 +45,13 @@ class Discovery:
         handle: Callable[[DiscoveryResult], None],
         *,
         rescan: float,
+        on_pool: Callable[[Pool], None] = lambda _: None,
         clock: Callable[[], float] = time.monotonic,
     ) -> None:
         self._pools = pools
         self._handle = handle
         self._rescan = rescan
+        self._on_pool = on_pool
         self._clock = clock
         self._changed = threading.Event()
         self._stopping = threading.Event()
@@ -98,7 +100,9 @@ class Discovery:
                     )
                 name = str(pool.name)
                 try:
-                    pools.append(copies.copy_pool(pool, self._before.get(name)))
+                    copy = copies.copy_pool(pool, self._before.get(name))
+                    self._on_pool(copy)
+                    pools.append(copy)
                 except Exception as error:  # noqa: BLE001 - other pools must be published
                     errors[name] = f"pool {name!r} is not valid: {type(error).__name__}: {error}"
         except DraError as error:

@@ -12,7 +12,7 @@ from dra_core.errors import ApiError, ApiForbidden, ApiInvalid, ApiUnavailable
 from dra_core.model.slices import Pool, PublishedSlice
 from dra_core.names import PoolName
 from dra_core.publishing import planner, steps, taint_times
-from dra_core.publishing.pool_validator import ValidatedPool
+from dra_core.publishing.pool_validator import PoolValidator, ValidatedPool
 from dra_driver.publishing.events import EventRecorder
 from dra_driver.publishing.rate_limits import ConflictBackoff, PoolPacing
 from dra_driver.publishing.rejected_devices import RejectedDevices
@@ -40,6 +40,7 @@ _RETAINED: Final = (
 
 @dataclass(slots=True)
 class _PoolMemory:
+    validator: PoolValidator
     rejected: RejectedDevices
     minor: int
     times: taint_times.Times | None = None
@@ -72,15 +73,17 @@ class PoolWriter:
     def publish(self, valid: ValidatedPool, minor: int) -> None:
         """Publish a pool. Raises WriteDelayed if the rate limit does not allow a change yet."""
         pool = valid.pool
-        memory = self._memory.setdefault(
-            pool.name, _PoolMemory(RejectedDevices(self._clock), minor)
-        )
+        validator = PoolValidator(self._writer.driver, self._writer.node)
+        new = _PoolMemory(validator, RejectedDevices(self._clock), minor)
+        memory = self._memory.setdefault(pool.name, new)
         if memory.minor != minor:  # another version may accept the devices
             memory.minor, memory.rejected = minor, RejectedDevices(self._clock)
         self._report_rejected(pool.name, "validation", valid.rejected)
         for _ in range(_ATTEMPTS + len(pool.devices)):
             draft = self._draft(pool, memory)
             self._report_rejected(pool.name, "server", draft.rejected)
+            self._report_rejected(pool.name, "retention", draft.lost)
+            self._metrics.set("devices_withheld", len(draft.withheld), pool=pool.name)
             if not draft.publishable:
                 memory.times = None
                 self._delete(lambda name: name == pool.name)
@@ -92,8 +95,7 @@ class PoolWriter:
 
     def _draft(self, pool: Pool, memory: _PoolMemory) -> steps.Draft:
         facts = steps.Facts(
-            self._writer.driver,
-            self._writer.node,
+            memory.validator,
             memory.minor,
             self._clock(),
             self._features.unavailable,
@@ -208,8 +210,6 @@ class PoolWriter:
 
     def _report_published(self, draft: steps.Draft, invalid: Mapping[str, str]) -> None:
         pool, memory = draft.pool.name, self._memory[draft.pool.name]
-        self._metrics.set("devices_withheld", len(draft.withheld), pool=pool)
-        self._report_rejected(pool, "retention", draft.lost)
         reasons = {**draft.rejected, **invalid, **draft.withheld}
         retained = {d: reasons.get(d, "the driver no longer reports it") for d in draft.retained}
         self._report_devices(_RETAINED, pool, pool, retained)

@@ -13,6 +13,7 @@ import json
 import sys
 import threading
 from collections.abc import Sequence
+from dataclasses import replace
 from pathlib import Path
 from typing import Any, ClassVar
 
@@ -38,8 +39,9 @@ class PoolsDriver:
             threading.Event().wait()
         if "error" in content:
             raise RuntimeError(content["error"])
-        pools: Any = map(self._pool, content["pools"])  # can be read only once, like a generator
-        return pools if "lazy" in content else list(pools)
+        pools: Any = [self._pool(data) for data in content["pools"]]
+        lazy: Any = (replace(pool, devices=pool.devices and iter(pool.devices)) for pool in pools)
+        return lazy if "lazy" in content else list(pools)
 
     def _pool(self, data: dict[str, Any]) -> api.Pool:
         if data["devices"] is None:
