@@ -321,7 +321,7 @@ def _long(match: re.Match[str], power: int, form: Format) -> Quantity:
 
 @lru_cache(maxsize=256)
 def _text(unscaled: int, exponent: int, form: Format, *, fast: bool) -> str:
-    """Formats a quantity. The cache key is the fields, as equal values can print differently."""
+    """Formats a quantity. A Quantity cannot be the cache key: equal ones can print differently."""
     return _canonical(Quantity(unscaled, exponent, form, fast))
 
 

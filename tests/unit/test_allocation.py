@@ -116,7 +116,7 @@ def test_all_devices_are_those_that_class_and_request_select() -> None:
     ]
     assert cluster.choose({"name": "r", "firstAvailable": options}) == ["b"]
     cluster.publish({"name": "d"}, name="half", count=2)
-    with pytest.raises(Unschedulable, match="needs all devices, but pool half incomplete"):
+    with pytest.raises(Unschedulable, match="has allocationMode All, but pool half incomplete"):
         cluster.allocate(**every)
 
 
@@ -163,7 +163,7 @@ def test_a_constraint_that_excludes_one_of_all_devices_ends_the_search() -> None
     request = {"name": "r", "firstAvailable": [every, {"name": "one", "deviceClassName": "gpu"}]}
     same = [{"matchAttribute": f"{DRIVER}/numa", "requests": ["r/every"]}]
     cluster.use("other", "b")
-    with pytest.raises(Unschedulable, match="a constraint excludes some"):
+    with pytest.raises(Unschedulable, match="a device violates a constraint"):
         cluster.choose(request, constraints=same)
     cluster.use("other", "a")
     assert cluster.choose(request, constraints=same) == ["b"]

@@ -174,7 +174,7 @@ def test_a_constraint_that_excludes_one_of_all_devices_is_an_error() -> None:
         {"name": "all", "deviceClassName": "gpu", "allocationMode": "All"},
         {"name": "one", "deviceClassName": "gpu"},
     ]
-    with pytest.raises(Unschedulable, match="excludes"):
+    with pytest.raises(Unschedulable, match="violates a constraint"):
         chosen(devices, {"name": "r", "firstAvailable": options}, constraints=[same])
 
 
@@ -183,7 +183,7 @@ def test_a_long_search_is_stopped() -> None:
         *({"name": f"d{i}", "attributes": {"card": {"int": i % 2}}} for i in range(40))
     )
     same = {"matchAttribute": f"{DRIVER}/card"}
-    with pytest.raises(Unschedulable, match="steps"):
+    with pytest.raises(Unschedulable, match="attempts"):
         chosen(devices, {"name": "r", "exactly": {"count": 21}}, constraints=[same])
 
 

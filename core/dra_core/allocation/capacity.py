@@ -18,7 +18,6 @@ _NONE: Final = Quantity.parse("0")
 
 
 def wanted(request: ExactRequest) -> Mapping[str, Quantity]:
-    """Returns the requested amounts, keyed by capacity name."""
     return request.capacity.requests if request.capacity else {}
 
 
@@ -29,7 +28,7 @@ def consumption(
 
     A capacity that is not requested uses the policy's default, or else the full capacity. None
     means that the request exceeds the policy's maximum. With ``fractions`` (the feature gate
-    DRAFractionalCapacityRange), steps are computed in thousandths instead of whole numbers.
+    DRAFractionalCapacityRange), ``validRange`` is applied in thousandths, not in whole units.
     """
     amounts = wanted(request)
     return {
@@ -50,7 +49,7 @@ def _consumed(amount: Quantity | None, capacity: Capacity, fractions: bool) -> Q
 
 
 def _in_range(amount: Quantity, allowed: RequestRange, fractions: bool) -> Quantity | None:
-    """Rounds the amount up to the next step of the valid range."""
+    """Rounds the amount up to the next value that ``validRange`` allows."""
     if allowed.minimum is not None and amount < allowed.minimum:
         amount = allowed.minimum
     elif allowed.minimum is not None and allowed.step is not None:

@@ -103,7 +103,7 @@ class Devices:
         self._fields: dict[DeviceField, bool] = {}
 
     def slice_changed(self, kind: str, item: JSON) -> None:
-        """Applies a ResourceSlice watch event. Raises InvalidObject and skips an invalid slice."""
+        """Applies a ResourceSlice watch event. Drops an invalid slice and raises InvalidObject."""
         name = item["metadata"]["name"]
         before = self._pool_of_slice.pop(name, None)
         if before is not None:
@@ -135,7 +135,7 @@ class Devices:
         self._consumers.pop(pool, None)
 
     def rule_changed(self, kind: str, item: JSON) -> None:
-        """Applies a DeviceTaintRule watch event. Raises InvalidObject and skips invalid rules."""
+        """Applies a watch event. Drops an invalid DeviceTaintRule and raises InvalidObject."""
         self._rules.pop(item["metadata"]["name"], None)
         if kind != "DELETED":
             rule = wire.read(item)
@@ -143,10 +143,10 @@ class Devices:
             self._rules[rule.metadata.name] = rule
 
     def set_allocation(self, claim: str, allocation: JSON, user: str = "") -> bool:
-        """Replace the allocation of a claim. Returns whether this may have freed a device.
+        """Replaces the allocation of a claim. Returns whether this may have freed a device.
 
-        ``claim`` is any text that identifies the claim. :meth:`users` returns ``user`` instead, if
-        it is set.
+        ``claim`` is any text that identifies the claim. ``user`` is the name that :meth:`users`
+        returns for the claim; the default is ``claim``.
         """
         self._users.pop(claim, None)
         if user:
@@ -241,7 +241,7 @@ class Devices:
         return list(found)
 
     def taints_of(self, published: PublishedDevice) -> Iterator[tuple[DeviceTaint, str]]:
-        """Returns the device's taints, each with the name of its DeviceTaintRule or ""."""
+        """Yields (taint, DeviceTaintRule name). The name is "" for a taint from the slice."""
         for taint in published.device.taints:
             yield taint, ""
         for rule in self._rules.values():

@@ -28,9 +28,9 @@ _COMPARED: Final = 1000
 
 
 def explain_claims(claims: Sequence[Claim], places: Places) -> list[Finding]:
-    """Returns a finding for each request and, if each can be satisfied, one for their combination.
+    """Returns one finding if all requests fit together, and otherwise one for each request.
 
-    If the combination can be satisfied too, only that finding is returned.
+    If the requests fit only separately, an additional finding explains why.
     """
     found = [
         explain_request(claim, request, places)

@@ -1,4 +1,4 @@
-"""Groups the devices of a class by the reasons why they cannot be allocated."""
+"""Groups the devices of a request's DeviceClass by the reasons why they cannot be allocated."""
 
 from __future__ import annotations
 
@@ -45,8 +45,8 @@ class Group:
     def order(self) -> tuple[object, ...]:
         """Returns a sort key: selector errors first, then near matches, then unselected devices.
 
-        On a tie, devices that a request change would make allocatable come first. Tainted devices
-        come last, because they are often broken.
+        On a tie, tainted devices come last, because they are often broken. On a further tie,
+        devices come first if a change to the request would make them allocatable.
         """
         changeable = next(changes(self.reasons), None) is not None
         distance = max(reason.distance for reason in self.reasons)
@@ -80,7 +80,7 @@ class Group:
 
 
 def grouped(option: Option, places: Places) -> tuple[list[PublishedDevice], list[Group]]:
-    """Returns the allocatable devices of the class, and the others grouped by rejection reason."""
+    """Splits the devices of the request's DeviceClass into allocatable ones and rejected groups."""
     fitting, groups = [], dict[object, Group]()
     for published, reasons in _candidates(option, places):
         if reasons:
@@ -96,7 +96,7 @@ def grouped(option: Option, places: Places) -> tuple[list[PublishedDevice], list
 def _candidates(
     option: Option, places: Places
 ) -> Iterator[tuple[PublishedDevice, tuple[Reason, ...]]]:
-    """Yields the devices of the class, each with all reasons why it cannot be allocated."""
+    """Yields each device of the request's DeviceClass, with any reasons to reject the device."""
     for pool in places.devices.pools():
         for published in pool.devices:
             reasons = _reasons(option, published, pool, places)
@@ -116,7 +116,7 @@ def _candidates(
 def _reasons(
     option: Option, published: PublishedDevice, pool: PublishedPool, places: Places
 ) -> tuple[Reason, ...] | None:
-    """Returns why the device cannot be allocated, or None if the class does not select it."""
+    """Returns why the device cannot be allocated, or None if the DeviceClass does not select it."""
     try:
         found = list(refusals(option, published, places.devices))
     except CelError as error:

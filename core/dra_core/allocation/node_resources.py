@@ -1,6 +1,6 @@
 """Checks that a node has the cpu, memory and hugepages that the chosen devices need.
 
-kube-scheduler first chooses the devices, and then refuses the node if it has too little left.
+kube-scheduler first chooses the devices, and then rejects a node that lacks these resources.
 """
 
 from __future__ import annotations
@@ -45,7 +45,7 @@ def shortage(
 
 
 def replaces_requests(published: PublishedDevice) -> bool:
-    """Returns whether the device maps to node cpu, memory or hugepages. Pods cannot share it."""
+    """Returns whether the device counts as cpu, memory or hugepages of a single pod."""
     device = published.device
     return bool(device.node_allocatable_136) or any(
         need.mapping for need in device.node_allocatable.values()

@@ -101,7 +101,7 @@ class Option:
                 self.unavailable += reason.code in _MATCHING
 
     def consumption(self, published: PublishedDevice) -> dict[str, Quantity]:
-        """Returns the capacity that the request consumes of a device that fits."""
+        """Returns how much of each capacity the request consumes. The device must fit."""
         amounts = capacity.consumption(
             self.request, published.device, fractions=self.counts_fractions
         )
@@ -229,5 +229,5 @@ def options(
         derived = DerivedAttributes(exact.derived_attributes)
         found.append(Option(claim, name, exact, device_class, derived, off))
     if not found:
-        raise Unschedulable(f"request {request.name} is of an unsupported type")
+        raise Unschedulable(f"request {request.name} must set 'exactly' or 'firstAvailable'")
     return found

@@ -23,7 +23,7 @@ Choice = tuple[Option, PublishedDevice]
 
 
 class SearchStopped(Unschedulable):
-    """Raised if the search reaches its step limit. A solution may still exist."""
+    """Raised if the search gives up after too many attempts. A solution may still exist."""
 
 
 def search(
@@ -32,9 +32,10 @@ def search(
     pools: Sequence[PublishedPool],
     devices: Devices,
 ) -> list[Choice]:
-    """Choose devices for all claims of a pod from the pools of one node.
+    """Chooses devices for all claims of a pod from the pools of one node.
 
-    Raises Unschedulable; SelectorFailed if the pod cannot be scheduled to other nodes either.
+    Raises Unschedulable if the claims do not fit on this node. Raises SelectorFailed if a CEL
+    expression fails, which also rules out all other nodes.
     """
     wanted = []
     for claim in claims:
@@ -59,7 +60,7 @@ def search(
     if found:
         return attempt.chosen
     if attempt.steps > _STEPS_MAX:
-        raise SearchStopped(f"no combination of devices found in {_STEPS_MAX} steps")
+        raise SearchStopped(f"no combination of devices found in {_STEPS_MAX} attempts")
     raise Unschedulable(
         "no devices satisfy all requests and constraints of the pod's claims together"
     )
@@ -77,7 +78,7 @@ def _with_devices(
     for option in found:
         option.find_devices(published, devices)
     if problems and any(option.needs_all for option in found):
-        raise Unschedulable(f"a request needs all devices, but {problems[0]}")
+        raise Unschedulable(f"a request has allocationMode All, but {problems[0]}")
     if any(option.count or option.failing for option in found):
         return found
     reasons: Counter[str] = Counter()
@@ -109,7 +110,7 @@ class _Search:
         return False
 
     def _check_constraints(self, option: Option) -> None:
-        """Raises Unschedulable if a device violates a constraint of a request for all devices.
+        """For allocationMode All, raises Unschedulable if a device violates a constraint.
 
         Like kube-scheduler, stops at the first unavailable device. After a violation, it does not
         try the next subrequest.
@@ -157,7 +158,7 @@ class _Search:
             return fits
         if option.needs_all:
             raise Unschedulable(
-                f"request {option.name} needs all devices, but a constraint excludes some"
+                f"request {option.name} has allocationMode All, but a device violates a constraint"
             )
         return False
 
@@ -218,7 +219,7 @@ def _holds(constraint: DeviceConstraint, choices: Sequence[Choice]) -> bool:
 
 
 def _items(value: AttributeValue | None) -> frozenset[tuple[type, object]]:
-    """Returns pairs of type and value, since in Python 1 equals True."""
+    """Returns the attribute's values, each with its type to keep 1 and True distinct."""
     if value is None:
         return frozenset()
     found = value if isinstance(value, tuple) else (value,)

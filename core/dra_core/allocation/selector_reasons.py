@@ -64,7 +64,7 @@ def _compared(operand: str, published: PublishedDevice) -> dict[str, str]:
 
 
 def not_of_class(option: Option, devices: Sequence[PublishedDevice]) -> str:
-    """Explains why the DeviceClass does not select the device that is closest to matching."""
+    """Finds the device closest to matching the DeviceClass, and names a condition that it fails."""
     selectors = option.device_class.spec.selectors
     operands = [o for selector in selectors for o in conjuncts(selector.expression or "")]
     unmet = [[o for o in operands if not _result(o, published)] for published in devices]

@@ -58,8 +58,8 @@ class DerivedAttributeFailed(CelError):
 class DerivedAttributes:
     """Evaluates the derived attributes of a request, each one at most once per device.
 
-    Create a new object for each attempt to allocate a claim. ``deadline`` is called before each
-    evaluation.
+    Create a new object for each attempt to allocate a claim. ``deadline`` returns a new deadline
+    for each evaluation.
     """
 
     def __init__(

@@ -49,7 +49,7 @@ class DeviceInput:
 
 
 def similar_field(named: DeviceField, devices: Iterable[DeviceInput]) -> DeviceField | None:
-    """Returns the field with the most similar name, to suggest it for a name that no device has.
+    """Suggests an existing attribute or capacity whose name is similar to ``named``.
 
     A field with the same identifier in another domain comes first. If no device has the domain,
     only the domain is replaced.

@@ -135,7 +135,7 @@ def condition_state(target: AttachTarget, devices: Sequence[DeviceStatus]) -> Co
 def next_action(
     target: AttachTarget | None, state: ConditionState, failed: bool, expired: bool
 ) -> Action:
-    """Returns the next step. ``target`` is None if the device is no longer allocated.
+    """Decides what the operator does with a device. ``target`` is None after deallocation.
 
     ``failed`` means that the device cannot be attached, ``expired`` that the deadline has passed.
     """
@@ -151,10 +151,7 @@ def next_action(
 
 
 def deadline(target: AttachTarget, seen: datetime, seconds: float) -> datetime:
-    """Returns the time ``seconds`` after the allocation.
-
-    If the allocation has no timestamp, ``seen`` takes its place.
-    """
+    """Adds ``seconds`` to ``allocationTimestamp``, or to ``seen`` if the timestamp is missing."""
     return times.add_seconds(target.allocated_at or seen, seconds)
 
 

@@ -69,7 +69,7 @@ def document(
     devices: Sequence[tuple[str, ContainerEdits]],
     annotations: Mapping[str, str] = MappingProxyType({}),
 ) -> dict[str, Any]:
-    """Returns the CDI document of one claim, with the oldest version that has all its fields.
+    """Returns a claim's CDI document, with the lowest ``cdiVersion`` that supports its fields.
 
     ``devices`` are pairs of a CDI device name and the changes to the container. The keys of
     ``annotations`` are CDI device names.
@@ -105,9 +105,9 @@ def encode(document: Mapping[str, Any]) -> bytes:
 
 
 def device_ids(document: Mapping[str, Any]) -> list[tuple[str, ...]]:
-    """Returns the fully qualified CDI device IDs for each device in a CDI document.
+    """Returns one tuple of fully qualified CDI device IDs for each device in a CDI document.
 
-    Each tuple starts with the device's own ID, followed by IDs from third-party CDI specs.
+    The first ID is the device's own. The others are the third-party CDI devices that it adds.
     """
     return [
         (

@@ -1,7 +1,7 @@
 """Opaque parameters for devices, which users write in ResourceClaims and DeviceClasses.
 
-The API server does not check them. A driver uses them as root, so everything that is not expected
-is an error that names the field.
+The API server does not validate the parameters, and the driver that uses them runs as root. For
+safety, any unexpected field or value is an error. The error names the field.
 """
 
 from __future__ import annotations
@@ -25,8 +25,8 @@ def configuration(claim: Claim, result: AllocationResult, kind: type[T]) -> T:
     earlier ones; they are not merged. Without parameters, ``kind`` must have defaults.
 
     The field ``time_slice`` is ``timeSlice`` in JSON. Fields can have the types str, int, float,
-    bool, Literal, tuple[X, ...], X | None, and dataclasses. Text must be printable, and no part of
-    a path in it can be ``..``. For other rules, raise ValueError in ``__post_init__``.
+    bool, Literal, tuple[X, ...], X | None, and dataclasses. Strings must be printable and must not
+    have ``..`` as a path element. For other rules, raise ValueError in ``__post_init__``.
 
     Raises InvalidObject.
     """
@@ -66,7 +66,7 @@ def _read(kind: Any, value: object) -> Any:
     if type(value) is not kind and not (kind is float and type(value) is int):
         raise _unexpected(value, f"a value of type {kind.__name__}")
     if isinstance(value, str) and not (value.isprintable() and ".." not in value.split("/")):
-        raise _unexpected(value, "printable text, without '..' in a path")
+        raise _unexpected(value, "printable text and must not have '..' as a path element")
     return value
 
 

@@ -31,8 +31,8 @@ class DeviceNode:
     ``kind`` is 'c' for a character device and 'b' for a block device. ``permissions`` are letters
     for the device cgroup: r (read), w (write) and m (mknod).
 
-    With a ``host_path``, the runtime reads the numbers from that device node. This is for host
-    devices whose numbers can change. Symbolic links are refused.
+    With a ``host_path``, the runtime reads the major and minor numbers from that file. Use it if
+    the numbers can change. ``host_path`` must not be a symbolic link.
     """
 
     path: str
@@ -129,13 +129,13 @@ def _absolute(device: str, what: str, path: str) -> str:
 def _node(device: str, node: DeviceNode) -> dict[str, Any]:
     if node.kind not in ("b", "c") or node.major < 0 or node.minor < 0:
         raise InvalidValue(
-            f"CDI device {device!r}: device node {node.path!r} needs kind 'b' or 'c' and numbers "
-            f"of 0 or more, but has {node.kind!r} and {node.major}:{node.minor}"
+            f"CDI device {device!r}: device node {node.path!r} needs kind 'b' or 'c' and device "
+            f"numbers of 0 or more, but has {node.kind!r} and {node.major}:{node.minor}"
         )
     if not (node.permissions and set(node.permissions) <= set("rwm")):
         raise InvalidValue(
-            f"CDI device {device!r}: permissions of device node {node.path!r} must be letters of "
-            f"'rwm', but are {node.permissions!r}"
+            f"CDI device {device!r}: permissions of device node {node.path!r} must be one or more "
+            f"of the letters r, w and m, but are {node.permissions!r}"
         )
     if not 0 <= node.file_mode <= 0o777:
         raise InvalidValue(
@@ -167,8 +167,8 @@ def _mount(device: str, mount: Mount) -> dict[str, Any]:
 def _hook(device: str, hook: Hook) -> dict[str, Any]:
     if hook.moment not in _MOMENTS:
         raise InvalidValue(
-            f"CDI device {device!r}: hook {hook.path!r} cannot run at {hook.moment!r}; use one of "
-            f"{', '.join(_MOMENTS)}"
+            f"CDI device {device!r}: hook {hook.path!r} has the unknown moment {hook.moment!r}; "
+            f"use one of {', '.join(_MOMENTS)}"
         )
     if hook.timeout is not None and hook.timeout <= 0:
         raise InvalidValue(
@@ -190,7 +190,7 @@ def _hook(device: str, hook: Hook) -> dict[str, Any]:
 def _gid(device: str, gid: int) -> int:
     if not 0 < gid <= _GID_MAX:
         raise InvalidValue(
-            f"CDI device {device!r}: additional group must be from 1 to {_GID_MAX}, but is {gid}"
+            f"CDI device {device!r}: additional GID must be from 1 to {_GID_MAX}, but is {gid}"
         )
     return gid
 

@@ -55,7 +55,7 @@ def list_devices(cluster: ClusterSnapshot) -> Iterator[ListedDevice]:
 
 @dataclass(frozen=True, slots=True)
 class Counts:
-    """Counts of all devices by driver and state, and of allocated ones by namespace and class.
+    """Counts all devices by driver and state, and allocated ones by namespace and DeviceClass.
 
     The class comes from the claim's request. A shared device counts once in each namespace.
     """

@@ -102,7 +102,8 @@ class Maintenance:
     ) -> frozenset[Taint]:
         """Returns the taints to apply: NoSchedule always, and NoExecute after the deadline.
 
-        Only devices with pods created before the deadline get NoExecute, to spare diagnostic pods.
+        A device gets NoExecute only if one of its pods was created before the deadline. This lets
+        diagnostic pods that start later keep running.
         """
         overdue = (
             (result.device_id, Effect.NO_EXECUTE)
@@ -198,7 +199,7 @@ def obstacle(
 
 
 def _reason_returned(group: Group, since: datetime) -> str:
-    """Returns a message if a new pod got an already tainted device, so eviction would loop."""
+    """Returns a message if a new pod got a tainted device. Its replacement could get it too."""
     late = [pod for pod in group.running if pod.created and pod.created >= since]
     if not late:
         return ""

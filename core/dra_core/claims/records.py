@@ -1,8 +1,8 @@
 """The record of a claim on its node, from which a driver continues after a crash or a reboot.
 
-A record has two lines: the version of the format and a checksum of the second line, and then the
-data as JSON. The checksum is that of the stored bytes, so a release that knows more or fewer fields
-can verify it. Unknown fields are kept.
+A record has two lines. The first holds the format version and a checksum of the second. The second
+holds the data as JSON. The checksum covers the stored bytes, so verifying it does not depend on
+which fields a release knows. Unknown fields are kept.
 """
 
 from __future__ import annotations

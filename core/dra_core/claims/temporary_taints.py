@@ -1,7 +1,7 @@
 """DeviceTaintRules that keep new claims off a device for a while after a failed attachment.
 
-The value of the taint is its end time. Any instance of the operator can therefore delete the rule
-in time.
+The taint's value is the time at which the rule expires. Any instance of the operator can read this
+time and delete the expired rule.
 """
 
 from __future__ import annotations

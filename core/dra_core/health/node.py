@@ -20,7 +20,7 @@ KUBELET_SOCKET: Final = "kubelet.sock"
 
 @dataclass(frozen=True, slots=True)
 class Folder:
-    """A folder on the node. ``error`` says why it is not writable, or is empty."""
+    """A folder on the node. If the folder is not writable, ``error`` says why."""
 
     path: PurePath
     exists: bool
@@ -98,7 +98,7 @@ def _sockets(node: NodeFolders) -> Iterator[Finding]:
 
 
 def _cdi(files: Mapping[PurePath, Any]) -> Iterator[Finding]:
-    """Reports invalid CDI files, and devices defined twice in a folder, which runtimes ignore."""
+    """Reports invalid CDI files, and CDI devices that several files in one folder define."""
     having: dict[tuple[PurePath, str], list[str]] = defaultdict(list)
     for path, content in files.items():
         try:

@@ -1,7 +1,7 @@
 """Warnings about objects that are valid but probably wrong, alone or in combination.
 
-Some checks compare objects of two kinds, e.g. DeviceClasses with ResourceSlices. These checks are
-skipped if no object of one kind is given.
+Some checks compare objects of two kinds, e.g. DeviceClasses with ResourceSlices. These checks run
+only if the input has objects of both kinds.
 """
 
 from __future__ import annotations
@@ -115,8 +115,8 @@ def _device(where: str, device: Device, driver: str) -> Iterator[_Finding]:
                 yield _Finding(
                     "shadowed-name",
                     f"{where}.{kind}[{name}]",
-                    f"{name!r} and {short!r} are the same name, because the driver is the default "
-                    "domain; remove one",
+                    f"{name!r} and {short!r} are the same name, because the domain defaults to the "
+                    "driver name; remove one",
                 )
     # The API documentation requires min >= 0; servers check that only if there is a step.
     for name, capacity in device.capacity.items():
@@ -140,7 +140,7 @@ def _device(where: str, device: Device, driver: str) -> Iterator[_Finding]:
             "counted-twice",
             f"{where}.nodeAllocatableResources[{resource}]",
             f"{resource} is set here for Kubernetes 1.37 and in nodeAllocatableResourceMappings "
-            "for 1.36; keep the field for your cluster",
+            "for 1.36; keep only the field for your Kubernetes version",
         )
 
 

@@ -64,7 +64,7 @@ class ExactRequest:
 
     @property
     def mode(self) -> AllocationMode:
-        """Returns the allocation mode. Raises InvalidValue if unknown, as the API requires."""
+        """Raises InvalidValue for an unknown mode, which the API requires clients to refuse."""
         if not self.allocation_mode:
             return AllocationMode.EXACT_COUNT
         try:

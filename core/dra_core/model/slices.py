@@ -99,14 +99,15 @@ def _never(device: Device) -> float | None:  # noqa: ARG001
 
 @dataclass(frozen=True, slots=True)
 class Pool:
-    """Devices that a driver publishes. The scheduler prefers devices at the beginning.
+    """Devices that a driver publishes. The scheduler tries them in the order of ``devices``.
 
     If ``nodes`` is not ``Nodes.THIS``, no other instance of the driver may use the pool's name. The
     keys of ``fallbacks`` are names of feature gates.
 
-    ``evict_after`` is for removed devices that claims still use: it returns after how many seconds
-    their pods are evicted (taint effect NoExecute), or None for never. ``problems`` are errors that
-    users must correct, by subject; they are logged and recorded as Events.
+    ``evict_after`` is called for a device that was removed from ``devices`` while a claim uses it.
+    It returns the seconds from the removal until the pods are evicted (taint effect NoExecute), or
+    None for never. ``problems`` maps a subject, such as a device name, to an error that users must
+    correct. Problems are logged and recorded as Events.
     """
 
     name: PoolName

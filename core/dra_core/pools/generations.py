@@ -23,7 +23,7 @@ def current(slices: Collection[S]) -> list[S]:
 
 
 def is_complete(newest: Sequence[Slice]) -> bool:
-    """Compares the number of slices with the first ``resourceSliceCount``, like the scheduler."""
+    """Like the scheduler, uses only the ``resourceSliceCount`` of the first slice."""
     return bool(newest) and len(newest) == newest[0].slice_count
 
 

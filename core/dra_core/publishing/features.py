@@ -94,7 +94,7 @@ def _has_lists(device: Device) -> bool:
 
 
 def _strip_lists(device: Device) -> Device:
-    """Removes attributes with lists, for API servers without them.
+    """Removes list attributes, for API servers that do not support them.
 
     A list of one value becomes that value, since constraints treat the two as equal.
     """

@@ -4,7 +4,8 @@ A slice has devices or counter sets, never both. Counter sets come first: their 
 changes, so slices of devices keep their index. A slice may have 128 devices, but only 64 if one of
 them has taints, consumes counters or has a list attribute. Devices keep the vendor's order.
 
-Only node selectors of devices have no limit in the API. With long ones a slice gets fewer devices.
+The API does not limit the size of a device's node selector. If the selectors are large, a slice
+gets fewer devices, to stay below the object size limit of etcd.
 """
 
 from __future__ import annotations

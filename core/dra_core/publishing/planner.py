@@ -53,7 +53,7 @@ Write = Create | Update | Delete
 
 @dataclass(frozen=True, slots=True)
 class Plan:
-    """The caller must make the writes one after the other, in the given order."""
+    """The ResourceSlice writes for a pool. The caller must send them one at a time, in order."""
 
     generation: int
     writes: tuple[Write, ...]
@@ -71,7 +71,7 @@ def plan(
     """Returns the writes that make the slices in the cluster match the pool.
 
     ``name`` returns the name of a slice from its index. ``last_generation`` and ``taint_memory``
-    matter only if somebody deleted slices.
+    preserve the pool's generation and the ``timeAdded`` of taints if somebody deleted slices.
     """
     mine = sorted((s for s in actual if s.pool == pool.name), key=lambda s: (s.generation, s.name))
     known = dict(taint_memory or {}) | taint_times.times(d for s in mine for d in s.devices)
@@ -125,7 +125,7 @@ def _same_generation(
 def _changed_in_place(pool: Pool, current: Sequence[PublishedSlice]) -> Layout | None:
     """Returns the new content of the existing slices, by index.
 
-    Returns None if slices are missing, or if it is not enough to change one of them.
+    Returns None if slices are missing, or if the change does not fit into one slice.
     """
     present = _indexed(current)
     count = len(current)

@@ -157,7 +157,7 @@ class PoolValidator:
 
 
 def _sentences(problems: Sequence[Problem]) -> str:
-    """Leaves out ``spec.devices[0]`` in field paths, because vendors define no slices."""
+    """Joins problems into one message, with field paths relative to the device or the pool."""
     return "; ".join(
         f"{p.field.removeprefix('spec.').removeprefix('devices[0].')}: {p.detail}" for p in problems
     )
@@ -181,7 +181,7 @@ def _unknown_counter(device: Device, sets: Sequence[CounterSet]) -> str:
 
 
 def _named_twice(device: Device, driver: DriverName) -> str:
-    """The API server accepts both names, and selectors then get either value."""
+    """Reports a name set both with and without the driver's domain: selectors get either value."""
     for kind, named in (("attribute", device.attributes), ("capacity", device.capacity)):
         for name in named:
             if f"{driver}/{name}" in named:
@@ -213,9 +213,9 @@ _other_fields = attrgetter(
 
 
 def has_same_verdict(device: Device, valid: Device) -> bool:
-    """Whether ``device`` is valid because it hardly differs from ``valid``, a valid device.
+    """Returns whether ``device`` equals ``valid`` except for a valid name and attribute values.
 
-    False means that the device has to be validated itself.
+    If so, ``device`` is valid too. Otherwise it needs a full validation.
     """
     try:
         return (

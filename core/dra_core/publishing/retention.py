@@ -1,4 +1,4 @@
-"""Keeps a removed device published, with a taint, while the device is allocated.
+"""Keeps an allocated device published, with a taint, after the driver removes it from its pool.
 
 The scheduler computes free shared counters from the allocated devices in ResourceSlices. Without
 the removed device, the scheduler would allocate the device's counters a second time.
@@ -79,7 +79,7 @@ def retained_devices(
 
 
 def _placed(device: Device, last: Pool, pool: Pool, node: NodeName | None) -> Device:
-    """Adapt the node fields, which only devices in a pool with ``Nodes.EACH_DEVICE`` may have."""
+    """Sets the device's node selection if ``pool`` has ``Nodes.EACH_DEVICE``, else clears it."""
     if (last.nodes is Nodes.EACH_DEVICE) == (pool.nodes is Nodes.EACH_DEVICE):
         return device
     if pool.nodes is not Nodes.EACH_DEVICE:

@@ -1,7 +1,7 @@
 """The steps that turn a valid pool of the driver into a pool that the API server can store.
 
-Each step is a function of the draft and of facts about the cluster. When an answer of the API
-server changes the facts, the publisher runs all steps again.
+Each step is a function that takes a :class:`Draft` of the pool and :class:`Facts` about the
+cluster. When a response of the API server changes the facts, the publisher runs all steps again.
 """
 
 from __future__ import annotations
@@ -20,7 +20,7 @@ from dra_core.publishing.pool_validator import PoolValidator
 
 @dataclass(frozen=True, slots=True)
 class Rejection:
-    """Versions of one device that the API server has rejected."""
+    """The definitions of one device that the API server has rejected."""
 
     versions: tuple[Device, ...]
     reason: str
@@ -49,7 +49,7 @@ class Facts:
 
 @dataclass(frozen=True, slots=True)
 class Draft:
-    """A pool, and what the steps have changed in it. The mappings have reasons by device name."""
+    """A pool that is being adapted to the API server. Each mapping has reasons by device name."""
 
     pool: Pool
     publishable: bool = True
@@ -90,7 +90,7 @@ def drop_rejected_devices(draft: Draft, facts: Facts) -> Draft:
 
 
 def retain_devices_in_use(draft: Draft, facts: Facts) -> Draft:
-    """Adds removed devices that claims use, with a taint and without unsupported fields."""
+    """Adds back, with a taint, devices that the driver no longer reports but claims still use."""
     if not facts.in_use:
         return draft
     driver, node = facts.validator.driver, facts.validator.node

@@ -96,7 +96,7 @@ def _reserved(status: Object, before: Object, *, deleted: bool) -> Problems:
     yield from check_items(consumers, path, check, PODS_MAX)
     yield from check_unique([c["uid"] for c in consumers], path, PODS_MAX)
     if consumers and "allocation" not in status:
-        yield forbidden(path, "cannot be set without allocation")
+        yield forbidden(path, "cannot be set without status.allocation")
     elif deleted and any(c not in before.get("reservedFor", ()) for c in consumers):
         yield forbidden(path, "cannot have new consumers while the claim is being deleted")
 

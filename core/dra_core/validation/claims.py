@@ -90,7 +90,7 @@ def validate_template_update(new: Object, old: Object, server: Server) -> list[P
 def immutable(path: Path, shape: Shape, new: Any, old: Any, server: Server) -> Problems:
     if not gates.equal(shape, new, old, server):
         yield invalid(
-            path, "this value", "differs from the immutable stored value: create a new object"
+            path, "this value", "is immutable: to change it, delete and recreate the object"
         )
 
 

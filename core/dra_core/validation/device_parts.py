@@ -65,4 +65,4 @@ def operations(words: Sequence[str], path: Path, stored: Sequence[str] = ()) -> 
 
 def paired_operations(words: Sequence[str], path: Path) -> Problems:
     if "NodePrepareResources" in words and not {"NodeUnprepareResources", "*"} & set(words):
-        yield invalid(path, words, "must name NodeUnprepareResources as well, or '*'")
+        yield invalid(path, words, "must also contain NodeUnprepareResources or '*'")

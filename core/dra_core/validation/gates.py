@@ -116,13 +116,13 @@ def _drop_deallocated(status: JSON, before: Mapping[str, Any]) -> None:
 
 
 def _reset_time(taint: JSON, before: Mapping[str, Any]) -> None:
-    """Replaces ``timeAdded`` of a taint whose effect has changed, as the API server does."""
+    """Removes the old ``timeAdded`` if the effect has changed. The API server sets a new time."""
     if taint["effect"] != before["effect"] and taint.get("timeAdded") == before.get("timeAdded"):
         taint.pop("timeAdded", None)
 
 
 def _gates(shape: Shape) -> Iterator[tuple[str, str]]:
-    """Yields the gate and the name of each field that needs one."""
+    """Yields (feature gate, field name) for each field that needs a feature gate."""
     if isinstance(shape, ListOf | MapOf):
         yield from _gates(shape.item)
     elif isinstance(shape, Struct):

@@ -90,7 +90,7 @@ def _owners(owners: list[JSON], server: Server) -> Problems:
         elif version == "v1" and owner.get("kind") == "Event":
             yield invalid(where, "v1 Event", "cannot own objects")
     if sum(1 for owner in owners if owner.get("controller")) > 1:
-        yield invalid(path, len(owners), "owners are set, but only one can be the controller")
+        yield invalid(path, len(owners), "owners are set, but only one can have controller: true")
 
 
 def _finalizers(finalizers: list[str]) -> Problems:

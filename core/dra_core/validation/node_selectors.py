@@ -23,7 +23,7 @@ def node_selector(selector: JSON, path: Path) -> Problems:
 
 
 def slice_node_selector(selector: JSON, path: Path) -> Problems:
-    """Validates a slice's node selector. It needs exactly one term, so that it can be merged."""
+    """Requires exactly one term, because the scheduler merges the terms of allocated devices."""
     yield from node_selector(selector, path)
     count = len(selector.get("nodeSelectorTerms", []))
     if count != 1:

@@ -130,7 +130,7 @@ def _partition_type(spec: JSON) -> Problems:
     consuming = [(i, d) for i, d in enumerate(spec.get("devices", [])) if d.get("consumesCounters")]
     where = _SPEC.child("partitionTypeAttribute")
     if not consuming:
-        yield invalid(where, name, "needs devices that consume counters in the same slice")
+        yield invalid(where, name, "requires a device with consumesCounters in this slice")
         return
     if names.fully_qualified_name(name, where):
         return  # the declarative rules report it
@@ -140,9 +140,9 @@ def _partition_type(spec: JSON) -> Problems:
         at = _SPEC.child("devices").index(i).child("attributes").key(name)
         attribute = attributes.get(name, attributes.get(bare))
         if attribute is None:
-            yield required(at, "must be set for partitionTypeAttribute")
+            yield required(at, "must be set, because spec.partitionTypeAttribute names it")
         elif "string" not in attribute:
-            yield invalid(at, attribute, "must be a string for partitionTypeAttribute")
+            yield invalid(at, attribute, "must be a string: spec.partitionTypeAttribute names it")
 
 
 def _declared_spec(spec: JSON, old: JSON | None, server: Server) -> Problems:

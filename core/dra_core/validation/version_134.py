@@ -29,7 +29,6 @@ def applies(server: Server) -> bool:
 
 
 def effect(item: Item, path: Path) -> Problems:
-    """For a taint or a toleration."""
     if item.get("effect") == "None":
         yield not_supported(path.child("effect"), "None", ["NoExecute", "NoSchedule"])
 
@@ -40,7 +39,7 @@ def taint(item: Item, path: Path) -> Problems:
 
 
 def slice_spec(spec: Item, path: Path) -> Problems:
-    """Devices can consume only the counters of their own slice."""
+    """Validates taints and counters. Devices can consume only the counters of their own slice."""
     sets, at = spec.get("sharedCounters", []), path.child("sharedCounters")
     yield from _sets(sets, "name", at)
     known = {one["name"]: one.get("counters", {}) for one in sets}
@@ -71,4 +70,4 @@ def _sets(sets: list[Item], key: str, path: Path) -> Problems:
 def _total(sets: list[Item], path: Path, limit: int) -> Problems:
     count = sum(len(one.get("counters", {})) for one in sets)
     if count > limit:
-        yield invalid(path, count, f"counters: at most {limit} are allowed together")
+        yield invalid(path, count, f"counters in total exceed the limit of {limit}")

@@ -141,7 +141,7 @@ def listed(data: Mapping[str, Any]) -> JSON:
 
 
 def rule(data: Mapping[str, Any]) -> DeviceTaintRule:
-    """Reads a DeviceTaintRule, without annotations and conditions that evictions do not need."""
+    """Reads a DeviceTaintRule. Keeps only the annotations and conditions that evictions need."""
     v1 = to_v1(data)
     whole = _object(v1.get("metadata"), "metadata")
     annotations = _object(whole.get("annotations"), "metadata.annotations")

@@ -55,7 +55,7 @@ def _issues(checked: Checked) -> Iterator[tuple[int, str]]:
 def _pattern(node: Call) -> Iterator[tuple[int, str]]:
     """Checks whether the first argument of ``matches`` is a valid pattern.
 
-    cel-go also does this for ``matches(text, pattern)``, although the text is not a pattern.
+    In ``matches(text, pattern)``, the first argument is the text. cel-go checks it anyway.
     """
     if node.function != "matches" or not node.args or not isinstance(node.args[0], Const):
         return

@@ -2,8 +2,8 @@
 
 A scheduler evaluates stored expressions, so it knows all fields and functions, whatever its feature
 gates are. An API server checks new expressions. It rejects fields and functions of disabled feature
-gates, so that it stores no expression that the previous version could not evaluate. Libraries and
-macros that this module does not mention are the same in 1.36 and 1.37.
+gates, because stored expressions must still work after a downgrade. Libraries and macros that this
+module does not mention are the same in 1.36 and 1.37.
 """
 
 from __future__ import annotations

@@ -1,4 +1,4 @@
-"""Selects the overload of a call at run time if the argument types were unknown before."""
+"""Selects the overload of a call at run time if the argument types were unknown at compile time."""
 
 from __future__ import annotations
 

@@ -24,8 +24,8 @@ _RESULTS: Final = ("__result__", "@result")
 class Path:
     """The path from a variable to a value, such as ``device.driver``.
 
-    ``to`` can change other paths, just as ``append`` in Go can change other slices. The estimates
-    of Kubernetes depend on this.
+    Paths share storage, like slices in Go, so :meth:`to` can overwrite a part of another path. This
+    side effect is needed to get the same estimates as Kubernetes.
     """
 
     __slots__ = ("_cells", "_length")

@@ -1,7 +1,7 @@
 """Compiles the text of an expression to Python functions that evaluate it.
 
-This module imports the parser, the checker and the function libraries. So
-:mod:`dra_core.cel.program` imports it only when the first expression is compiled.
+Importing this module loads the parser, the checker and the function libraries. To save startup
+time, :mod:`dra_core.cel.program` delays the import until the first expression is compiled.
 """
 
 from __future__ import annotations

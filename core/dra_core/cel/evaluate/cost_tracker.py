@@ -1,6 +1,7 @@
 """Counts the exact cost of an evaluation.
 
-The cost depends on a stack with the values of steps; :mod:`.costed` explains why.
+A step is one operation of the expression (:mod:`.steps`). The cost depends on a stack that holds
+the results of the steps; :mod:`.costed` explains why.
 """
 
 from __future__ import annotations

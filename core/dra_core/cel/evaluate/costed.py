@@ -1,8 +1,8 @@
 """Evaluates expressions with exact cost accounting: the cost is the one that Kubernetes computes.
 
-cel-go pushes the value of every step on a stack, and charges a call only if the values of all
-arguments are on the stack. Values can be missing after an error, or because another step removed
-them. This evaluator therefore keeps the same stack.
+cel-go pushes the result of every operation (step) on a stack, and charges a call only if the values
+of all arguments are on the stack. Values can be missing after an error, or because another step
+removed them. This evaluator therefore keeps the same stack.
 
 Errors are values here (``Failure``), since cel-go continues to evaluate and to charge after an
 error.

@@ -48,7 +48,7 @@ class Paths:
     def attribute(self, attribute: steps.Attribute) -> Run:
         """Returns the function that reads a path.
 
-        The function charges only the parts of the path. ``step`` charges the path itself.
+        The function charges for each part of the path. :meth:`step` charges for the whole path.
         """
         if isinstance(attribute, steps.Conditional):
             return self._conditional(attribute)

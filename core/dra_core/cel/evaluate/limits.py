@@ -58,7 +58,6 @@ class Deadline:
             raise CostExceeded(f"actual cost limit exceeded: {self._copied} items were copied")
 
     def check(self) -> None:
-        """Raises ``DeadlineExceeded`` after the deadline."""
         if self._now is not None and self._now() > self._until:
             raise DeadlineExceeded("operation interrupted: deadline exceeded")
 
@@ -79,7 +78,7 @@ class CostLimitNear(Exception):
 class CostBound:
     """An upper bound of an evaluation's cost, which is faster to compute than the exact cost.
 
-    ``fixed`` is the greatest cost of all steps outside of loops.
+    ``fixed`` is the greatest cost of all operations outside of loops.
     """
 
     __slots__ = ("_left",)

@@ -1,4 +1,4 @@
-"""Operations on values that both evaluators share: fields and items, literals, loops."""
+"""Operations on fields, items, literals and loops, shared by :mod:`.plain` and :mod:`.costed`."""
 
 from __future__ import annotations
 
@@ -130,7 +130,7 @@ def get_item(container: Value, key: Value) -> Value:
 
 
 def find_item(container: Value, key: Value) -> tuple[Value] | None:
-    """Returns a tuple with ``container[key]``, or None if the key is missing.
+    """Returns ``(container[key],)``, or None if the key is missing.
 
     Raises ``EvalError`` for an invalid list index or an undeclared field.
     """

@@ -1,7 +1,7 @@
 """Evaluates expressions without exact cost accounting.
 
-Each step becomes a Python function of the variables, and errors are exceptions. A ``CostBound``
-keeps an upper bound of the cost.
+Each operation (see :mod:`.steps`) becomes a Python function of the variables, and errors are
+exceptions. A ``CostBound`` keeps an upper bound of the cost.
 """
 
 from __future__ import annotations

@@ -1,4 +1,4 @@
-"""Converts a checked expression to steps. Parts with constant values are computed here."""
+"""Converts a checked expression to the operations in :mod:`.steps`, and computes constant parts."""
 
 from __future__ import annotations
 
@@ -27,10 +27,7 @@ _BINARY: Final = standard.SINGLETONS | {"@sortByAssociatedKeys"}
 
 
 def build_steps(checked: Checked, declarations: Declarations) -> Steps:
-    """Converts a checked expression to steps.
-
-    Raises ``InvalidConstant`` if a constant part fails, such as an invalid regular expression.
-    """
+    """Raises ``InvalidConstant`` if a constant part fails, such as an invalid pattern."""
     builder = _StepBuilder(checked, declarations)
     return Steps(builder.step(checked.root), builder.slots, builder.needs_costs)
 

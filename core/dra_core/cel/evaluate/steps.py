@@ -1,8 +1,8 @@
-"""The steps of an expression. Both evaluators, ``plain`` and ``costed``, compile them to functions.
+"""A step is one operation of an expression. :mod:`.plain` and :mod:`.costed` evaluate steps.
 
 Constants are already computed, a path such as ``device.attributes["d"].x`` is a single step, and
-each call knows its Python function. Costs are counted by step, so the steps are exactly those of
-cel-go.
+each call knows its Python function. cel-go charges for each step. To get the same costs, the steps
+here must be exactly those of cel-go.
 """
 
 from __future__ import annotations

@@ -25,14 +25,12 @@ LAST_SECOND: Final = 253_402_300_799
 
 
 def checked_int(number: int) -> int:
-    """Returns ``number``. Raises ``EvalError`` if the number does not fit into 64 bits."""
     if INT_MIN <= number <= INT_MAX:
         return number
     raise EvalError("integer overflow")
 
 
 def checked_uint(number: int) -> Uint:
-    """Returns ``number`` as a ``Uint``. Raises ``EvalError`` if it is out of the uint64 range."""
     if 0 <= number <= UINT_MAX:
         return Uint(number)
     raise EvalError("unsigned integer overflow")

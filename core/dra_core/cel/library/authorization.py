@@ -1,7 +1,7 @@
-"""Authorization checks, which always fail for devices.
+"""The functions of the Kubernetes ``authorizer`` library, which device expressions cannot use.
 
-Kubernetes declares these functions, but device expressions have no variable of their types. So a
-call compiles only if the type of its target is unknown, and then fails when it runs.
+Kubernetes declares these functions, but no variable on which to call them. A call compiles only on
+a value of unknown type, and then fails at run time.
 """
 
 from __future__ import annotations

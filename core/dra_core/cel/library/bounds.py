@@ -1,8 +1,8 @@
 """Limits for the size of values and for the work of a single call.
 
-cel-go shares memory between lists, and does not charge for some strings that it creates. Here a few
-nested calls could use up all memory. So no function creates a value that costs more than
-``MAX_COST`` to read: the cost limit would end every evaluation that reads it.
+The cost limit alone does not limit memory: lists that cel-go shares are copied here, and some new
+strings cost nothing. Functions therefore refuse to create a value that costs more than ``MAX_COST``
+to read. An evaluation that read such a value would exceed the cost limit anyway.
 """
 
 from __future__ import annotations
@@ -18,13 +18,11 @@ MAX_TEXT: Final = 10_000_000
 
 
 def check_items(count: int) -> None:
-    """Raises ``CostExceeded`` for a list with more than ``MAX_ITEMS`` items."""
     if count > MAX_ITEMS:
         raise CostExceeded(f"actual cost limit exceeded: a list of {count} items")
 
 
 def check_text(length: int) -> None:
-    """Raises ``CostExceeded`` for a string longer than ``MAX_TEXT``."""
     if length > MAX_TEXT:
         raise CostExceeded(f"actual cost limit exceeded: a string of length {length}")
 
@@ -34,6 +32,5 @@ MAX_COMPARISONS: Final = 1_000_000
 
 
 def check_comparisons(count: int) -> None:
-    """Raises ``CostExceeded`` if a function is about to compare too many items."""
     if count > MAX_COMPARISONS:
         raise CostExceeded(f"actual cost limit exceeded: {count} comparisons of items")

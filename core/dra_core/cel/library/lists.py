@@ -1,6 +1,6 @@
 """Functions of lists: those of Kubernetes, and those of version 3 of cel-go's list library.
 
-The checker does not see the item types of some lists. The type of the first item then selects the
+If the item type of a list is unknown at compile time, the type of the first item selects the
 overload. An item of another type is not always an error: ``[dyn(1), dyn("a")].max()`` is 1.
 """
 

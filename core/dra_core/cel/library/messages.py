@@ -47,7 +47,7 @@ class ObjectValue:
     defaults: Mapping[str, Value]
 
     def find(self, name: Value) -> tuple[Value] | None:
-        """Returns a tuple with the value of a field, or None if the field is not set.
+        """Returns ``(value,)`` for the field ``name``, or None if the field is not set.
 
         Raises ``EvalError`` if the object does not declare the field.
         """

@@ -1,8 +1,8 @@
 """Named formats: ``format.dns1123Label().validate(text)`` and ``format.named(name)``.
 
 For a valid text ``validate`` returns ``optional.none()``, otherwise the error messages of
-Kubernetes. Kubernetes validates the bytes of most formats, so their texts are first converted to
-one character for each byte.
+Kubernetes. Where Kubernetes validates bytes rather than code points, the text is first converted to
+a string with one character for each byte.
 """
 
 from __future__ import annotations

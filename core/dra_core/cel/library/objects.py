@@ -92,7 +92,7 @@ def _duration(fields: dict[str, Value]) -> Value:
 def _json_value(fields: dict[str, Value]) -> Value:
     """Returns the value inside a ``google.protobuf.Value``.
 
-    If several fields are set, the last one counts. In cel-go, any of them can count.
+    If several fields are set, the last one is used. cel-go uses an arbitrary one.
     """
     name = next(reversed(fields), "null_value")
     return None if name == "null_value" else fields[name]

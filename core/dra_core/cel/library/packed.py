@@ -1,7 +1,7 @@
 """Decodes the packed message inside a ``google.protobuf.Any``.
 
 Only the well-known messages are supported. Fields that are unknown or have another encoding are
-ignored. Only for ``Empty`` the bytes of such fields are kept, since they count in comparisons.
+ignored. The exception is ``Empty``, which keeps such fields because they affect comparisons.
 """
 
 from __future__ import annotations

@@ -100,8 +100,8 @@ def _zone(offset: int) -> str:
 class Civil:
     """A date and a time of day, in any year.
 
-    ``day`` has the right month, day and weekday, but often another year, because Python supports
-    only the years 1 to 9999.
+    Use ``year``, not ``day.year``. Python supports only the years 1 to 9999, so ``day`` is the same
+    date in a supported year with the same calendar.
     """
 
     year: int
@@ -172,7 +172,7 @@ def _nanos(found: re.Match[str]) -> int | None:
 
 
 def _fraction(digits: str) -> tuple[int, float]:
-    """Returns the digits after a decimal point as a fraction, such as ``(25, 100.0)``.
+    """Converts decimal places to numerator and denominator: ``"25"`` becomes ``(25, 100.0)``.
 
     Ignores digits that do not fit into 63 bits.
     """

@@ -2,7 +2,7 @@
 
 A time zone is an offset such as ``+02:00`` or a name such as ``Europe/Berlin``. For names,
 ``zoneinfo`` reads the time zone database of the machine, as cel-go does. (The core reads no other
-files.) Without that database names are an error. ``Local`` always means UTC, as it does for
+files.) If the database is missing, named zones fail. ``Local`` always means UTC, as it does for
 Kubernetes in a container.
 """
 
