@@ -83,8 +83,8 @@ class RetryLater(DraError):
 class AttachmentOwner:
     """The ResourceClaim for which a device is attached.
 
-    ``cluster`` is the UID of the namespace kube-system, because several clusters can share a
-    fabric.
+    Several clusters can share a fabric. ``cluster`` identifies the claim's cluster by the UID of
+    the namespace kube-system.
     """
 
     cluster: str
@@ -148,7 +148,7 @@ class Attacher(Protocol):
         """
 
     def attach(self, request: AttachRequest, timeout: float) -> AttachProgress:
-        """Attach the device to the requested node, exactly once, for the requested owner.
+        """Ensure that the device has exactly one attachment for the owner, on the requested node.
 
         Remove other attachments of the device for the same owner. If the device is attached for
         another owner, change nothing and raise RetryLater: the operator may detach the device soon.
@@ -169,8 +169,8 @@ class Attacher(Protocol):
     def list_attachments(self, timeout: float) -> Sequence[Attachment]:
         """Return all attachments of the driver's devices, including those of other clusters.
 
-        Raise RetryLater if the list may be incomplete. Otherwise the operator would attach the
-        missing devices again.
+        Raise RetryLater if the list may be incomplete. If an attached device is missing from the
+        list, the operator attaches it again.
         """
 
 

@@ -1,7 +1,7 @@
 """Writes the binding conditions of devices to claims.
 
-The claim is read before each write, and its resourceVersion is a precondition. So a new allocation
-of the device cannot get the conditions of the previous allocation.
+A new allocation of a device must not get the conditions of the previous allocation. To ensure this,
+the claim is read and checked before each write. The write fails if the claim has changed since.
 """
 
 from __future__ import annotations

@@ -6,8 +6,8 @@ the operator first taints the device, then sets the failure condition, then deta
 this order the scheduler cannot allocate the same device again. When the claim is deallocated or
 deleted, the operator detaches the device.
 
-The operator keeps no record of attachments but regularly lists those in the fabric. So it also
-detaches devices whose claim was deleted while no operator ran.
+The operator regularly lists the attachments in the fabric and removes those that no claim needs.
+This includes attachments whose claim was deleted while the operator was not running.
 
 Watches call :meth:`AttachmentController.update` from their threads, and the main loop calls
 :meth:`AttachmentController.run_due`. Attachers are called in the threads of ``submit_for``, one

@@ -1,6 +1,6 @@
-"""Attaches or detaches one device of one claim, step by step.
+"""Attaches or detaches one device of one claim.
 
-Each step returns the seconds until the next step. Steps of one record never run at the same time.
+A step is one call of :meth:`Reconciler.reconcile`. Steps for the same record never overlap.
 The lock is held only while records change, never during a call to an attacher or the API server.
 """
 
@@ -58,7 +58,7 @@ class Reconciler:
         self._forbidden: set[str] = set()
 
     def reconcile(self, record: AttachmentRecord, target: AttachTarget | None) -> float:
-        """Run one attach or detach step. Returns the seconds until the next step, or NEVER."""
+        """Continue to attach or detach. Returns the seconds until the next call, or NEVER."""
         try:
             return self._run_step(record, target)
         except ClaimChanged as changed:
@@ -258,7 +258,6 @@ class Reconciler:
     def _report_progress(
         self, record: AttachmentRecord, target: AttachTarget, reason: str, message: str
     ) -> None:
-        """Write the progress to the claim. Most errors are only logged, so attaching continues."""
         report = StatusReport(ReportedState.WAITING, reason, message)
         recent = self._clock.monotonic() < record.reported_at + _PROGRESS_PERIOD
         if record.reported == report or recent:
@@ -268,7 +267,7 @@ class Reconciler:
         except (ApiForbidden, ConditionConflict):
             raise
         except ApiError as error:
-            _log.info("failed to report progress", **_fields(record), error=str(error))
+            _log.info("failed to write progress to claim", **_fields(record), error=str(error))
 
     def _log_api_error(self, record: AttachmentRecord, error: ApiError) -> None:
         driver = record.device.driver
@@ -287,7 +286,7 @@ class Reconciler:
     def _warn_once(self, record: AttachmentRecord, reason: str, note: str) -> None:
         if reason not in record.reported_reasons:
             record.reported_reasons.add(reason)
-            _log.warning("unexpected state", **_fields(record), reason=reason, note=note)
+            _log.warning("problem with attachment", **_fields(record), reason=reason, note=note)
             self._record_event(record, "Warning", reason, note)
 
     def _record_event(self, record: AttachmentRecord, kind: str, reason: str, note: str) -> None:

@@ -28,7 +28,7 @@ NOW: Final = float("-inf")
 
 @dataclass(slots=True)
 class AttachmentRecord:
-    """A device of a claim to attach or detach. Times are in monotonic seconds, except ``seen``."""
+    """A device of a claim to attach or detach. Times of type float are monotonic seconds."""
 
     device: DeviceId
     owner: AttachmentOwner
@@ -108,7 +108,7 @@ class AttachmentRecords:
         return frozenset(self._devices_by_claim)
 
     def update(self, claim: ClaimInUse, now: datetime) -> bool:
-        """Sync the records with the claim. Returns whether it has or had devices to attach."""
+        """Update the claim's records. Returns whether the claim has or had devices to attach."""
         targets = binding.attach_targets(claim, self._external)
         before = self._devices_by_claim.pop(claim.uid, frozenset())
         for device in before - targets.keys():
@@ -144,14 +144,14 @@ class AttachmentRecords:
         record.target, record.due = None, NOW
 
     def remove_released(self) -> None:
-        """Forget the devices to detach, because another instance is the leader."""
+        """Forget the devices to detach. Call this while another instance is the leader."""
         for record in [r for r in self.records.values() if r.target is None and not r.busy]:
             del self.records[record.key]
 
     def compare(
         self, driver: str, attachments: Iterable[Attachment], listed_at: float, now: datetime
     ) -> None:
-        """Compare the records with the fabric's attachments, to find lost and unneeded ones."""
+        """Find attachments that are missing from the fabric, and those that no claim needs."""
         listed: dict[Key, list[Attachment]] = {}
         for item in attachments:
             if item.device.driver == driver and self._is_ours(item.owner):

@@ -259,7 +259,7 @@ class ClusterCache:
         return [pod for pod in pods if pod.node and not pod.finished]
 
     def allocated_devices(self, driver: str, pool: str) -> set[DeviceId]:
-        """Returns all devices of the claims that use a pool. An empty name matches all names."""
+        """Returns all devices of the claims that use the pool. "" matches any driver or pool."""
         pools: Iterable[Pool] = [(DriverName(driver), PoolName(pool))]
         if not driver or not pool:
             pools = (p for p in self._claims_by_pool if driver in ("", p[0]) and pool in ("", p[1]))

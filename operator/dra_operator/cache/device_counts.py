@@ -122,4 +122,4 @@ def _ignoring_invalid(uid: str) -> Iterator[None]:
     try:
         yield
     except Exception as error:  # noqa: BLE001 - objects can contain anything
-        _log.warning("invalid object not counted", uid=uid, error=str(error))
+        _log.warning("invalid object left out of device metrics", uid=uid, error=str(error))

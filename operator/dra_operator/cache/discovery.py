@@ -145,6 +145,6 @@ class ResourceDiscovery:
 
 
 def resource_version(metadata: Mapping[str, Any]) -> int:
-    """Returns resourceVersion as a number, which can be compared (KEP-5504), or 0."""
+    """Returns resourceVersion as a comparable number (KEP-5504); 0 if it is missing or invalid."""
     text = str(metadata.get("resourceVersion"))
     return int(text) if text.isdecimal() and len(text) <= _DIGITS else 0

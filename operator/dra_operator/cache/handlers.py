@@ -154,7 +154,7 @@ def settings() -> kopf.OperatorSettings:
 
 
 class _ObservedGeneration(kopf.DiffBaseStorage):
-    """Tells kopf by ``status.observedGeneration`` whether an object is new or was updated."""
+    """Makes kopf use ``status.observedGeneration`` to detect new and updated objects."""
 
     def build(self, *, body: kopf.Body, **_: Any) -> kopf.BodyEssence:
         return {"spec": {"generation": body["metadata"].get("generation")}}

@@ -4,8 +4,8 @@ kopf has an event loop of its own, because it cancels all newer tasks of the loo
 is restarted when a watch ends for any reason, such as expired credentials, and when the served
 resources or the operator's RBAC permissions change. A restart keeps caches and scheduled evictions.
 
-A resync compares the caches with the API server. It finds deletions that a watch has missed because
-it had to list its objects again, and watches that have lost their connection without an error.
+A resync compares the caches with the API server. It finds objects that were deleted while a watch
+was interrupted. It also finds watches that have lost their connection without an error.
 """
 
 from __future__ import annotations
@@ -226,7 +226,7 @@ class Watches:
                     changes.result()
                     return
                 if self.must_restart(unwatched, started_at):
-                    _log.warning("watches lost", resources=unwatched)
+                    _log.warning("watches lost, will restart them", resources=unwatched)
                     return
         finally:
             changes.cancel()
@@ -253,7 +253,7 @@ class Watches:
                 self._handle_error(error)
 
     def _handle_error(self, error: ApiError) -> None:
-        """Record rejected credentials: open watches still work, but new requests fail."""
+        """Record when credentials are first rejected. Open watches keep working and hide this."""
         if not isinstance(error, ApiUnauthorized):
             _log.debug("failed to discover API resources", error=str(error))
         elif self._unauthorized_since is None:

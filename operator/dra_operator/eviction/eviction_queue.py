@@ -123,7 +123,7 @@ class EvictionQueue:
             self._promote(uid, entry)
 
     def next_due(self) -> Iterator[PlannedEviction]:
-        """Yields the next due eviction for each combination of taint source and pool."""
+        """Yields the next due eviction for each pair of taint source (rule or slice) and pool."""
         for group, queue in list(self._due.items()):
             while queue and not self._is_current(queue[0][2], queue[0][1], EvictionState.DUE):
                 heapq.heappop(queue)

@@ -1,6 +1,6 @@
-"""Puts DeviceTaintRules on hold until a user confirms them, if they would evict too many pods.
+"""Keeps a DeviceTaintRule that selects too many devices by mistake from draining the cluster.
 
-Otherwise a rule that selects too many devices by mistake would drain the cluster.
+Such a rule is "held": it evicts no pods until a user confirms it with an annotation.
 """
 
 from __future__ import annotations
@@ -90,7 +90,7 @@ class HeldRules:
             f"share of {self._share:g} (--hold-share): it evicts no pod until it has the "
             f'annotation {CONFIRMED}: "true" or its spec is changed'
         )
-        _log.warning("rule held until confirmed", rule=source.name, reason=note)
+        _log.warning("rule evicts no pods until a user annotates it", rule=source.name, reason=note)
         self._dependencies.metrics.add("rules_held_total")
         events = self._dependencies.events
         self._dependencies.submit(lambda: events.record(source, "Warning", HELD, note))

@@ -39,7 +39,7 @@ _HINT: Final = (
 class Decision:
     """Whether the operator evicts pods in mode auto, and why.
 
-    ``probed`` is false if the operator could not create a DeviceTaintRule as a test.
+    ``probed`` is false if the operator could not check whether kube-controller-manager evicts pods.
     """
 
     mode: Mode
@@ -131,7 +131,7 @@ class InTreeEvictorProbe:
         except ApiError as error:
             # The rule has no effect, and the next detection deletes it.
             _log.warning(
-                "failed to delete the DeviceTaintRule created as a test",
+                "failed to delete the temporary DeviceTaintRule of --mode=auto",
                 rule=name,
                 error=str(error),
             )
@@ -193,7 +193,7 @@ class ModeSelector:
 
     @property
     def in_tree_evictor_is_off(self) -> bool:
-        """Returns whether a test has shown that kube-controller-manager evicts no pods."""
+        """Whether the operator has detected that kube-controller-manager evicts no pods."""
         return self._configured is Mode.AUTO and self.mode is Mode.EVICT
 
     def __str__(self) -> str:

@@ -1,4 +1,4 @@
-"""Limits how many pods of a pool terminate at a time because of one rule or slice."""
+"""Limits concurrent evictions from a device pool, per DeviceTaintRule or ResourceSlice."""
 
 from __future__ import annotations
 
@@ -30,7 +30,7 @@ class _PoolCount:
 class PoolShares:
     """Allows a rule to evict ``share`` of a pool's pods at a time, but at least one pod.
 
-    A pod counts until it has terminated, or should have terminated. Not thread-safe.
+    An evicted pod counts toward this limit until it terminates or is overdue. Not thread-safe.
     """
 
     def __init__(self, cluster: ClusterCache, share: float) -> None:

@@ -2,7 +2,7 @@
 
 Type, statuses and reasons are those of the device taint eviction controller of
 kube-controller-manager (API constant DeviceTaintConditionEvictionInProgress), plus the reason
-``Held``.
+``Held`` for a rule that evicts no pods until a user annotates it (:mod:`.held_rules`).
 ``kubectl wait --for=condition=EvictionInProgress=false`` returns once all evicted pods have
 terminated. A held rule keeps the reason ``Held`` even if there is no pod to evict: after a restart
 the operator knows only from this reason that the rule is held.

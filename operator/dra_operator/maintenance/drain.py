@@ -1,7 +1,8 @@
 """Drains the devices of one DeviceMaintenance: taints them, then evicts their pods.
 
 A pod is written to ``status.evicting`` before it is evicted. Another instance can therefore take
-over at any moment without exceeding ``maxTerminating`` or evicting only part of a pod group.
+over at any moment without exceeding ``maxTerminating`` or splitting a group (pods that
+share claims and are evicted together).
 """
 
 from __future__ import annotations
@@ -135,7 +136,7 @@ class Drain:
         return ""
 
     def _observe(self) -> _Observed:
-        """Read the state from the cache. Tainted devices stay selected even if unpublished."""
+        """Read the cache. A device that this drain has tainted stays selected without its slice."""
         maintenance, prefix = self._maintenance, self._maintenance.rule_prefix
         selection = self.selection or Selection(())
         with self._dependencies.cache() as cache:
@@ -162,7 +163,7 @@ class Drain:
         """Taint the devices and evict their pods. Returns the new status, or None if unchanged."""
         if len(seen.devices) > MAX_SELECTED:
             text = f"{len(seen.devices)} devices are selected, the limit is {MAX_SELECTED}"
-            return Report(Phase.REFUSED, f"{text}; drain them in several parts")
+            return Report(Phase.REFUSED, f"{text}; use several DeviceMaintenances")
         if self._maintenance.dry_run:
             return self._preview(seen)
         if not seen.devices:
@@ -185,7 +186,7 @@ class Drain:
         return Report(Phase.DRY_RUN, f"would drain {devices} with {pods}", details)
 
     def _taint(self, seen: _Observed) -> list[str]:
-        """Delete outdated rules and create missing ones. Returns errors."""
+        """Delete outdated DeviceTaintRules and create missing ones. Returns error messages."""
         client = self._dependencies.client
         try:
             for taint in islice(seen.rules.keys() - seen.taints, _RULES_MAX):
@@ -227,7 +228,7 @@ class Drain:
                     yield group
 
     def _is_due(self, group: Group) -> bool:
-        """Returns whether to retry a refused eviction now. The delay grows as the drain stalls."""
+        """Whether to retry a refused eviction now. The delay grows while no eviction succeeds."""
         now = self._dependencies.clock.monotonic()
         pause = min(_RETRY + (now - self._evicted_at) // 10, _RETRY_MAX)
         return now >= self._refused_at(group) + pause

@@ -1,8 +1,8 @@
 """The kopf handlers for DeviceMaintenances.
 
-They run on every replica and only tell the controller, which writes if this replica leads. There is
-no timer, daemon or ``on.delete``: each needs a finalizer, which would block deletions once the
-operator is uninstalled (ADR 20).
+The handlers run on every replica and pass changes to the controller. Only the leader's controller
+writes to the API server. kopf's timers, daemons and ``on.delete`` are not used: they need a
+finalizer, which would block deletions once the operator is uninstalled (ADR 20).
 """
 
 from __future__ import annotations

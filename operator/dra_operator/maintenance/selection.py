@@ -1,6 +1,7 @@
 """The published devices that a DeviceMaintenance selects.
 
-The operator's cache has no attributes, so each slice is evaluated when it arrives.
+Selectors run on each ResourceSlice as it arrives: they need device attributes, which are not
+cached.
 """
 
 from __future__ import annotations

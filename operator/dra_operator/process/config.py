@@ -87,16 +87,16 @@ def _parameters() -> list[click.Parameter]:
             "--pool-share",
             0.25,
             (0.0, 1.0),
-            "Maximum share of a pool's pods that terminate at a time because of one rule or slice; "
-            "at least one pod.",
+            "Maximum share of the pods using a device pool that one DeviceTaintRule or "
+            "ResourceSlice evicts at a time. One pod is always allowed.",
             "SHARE",
         ),
         number(
             "--hold-share",
             0.5,
             (0.0, 1.0),
-            "Hold a rule that would evict more than this share of all pods that use devices, and "
-            f'more than 10, until it has the annotation {CONFIRMED}: "true".',
+            "If a DeviceTaintRule would evict over 10 pods and over this share of all pods with "
+            f'devices, it evicts none until it has the annotation {CONFIRMED}: "true".',
             "SHARE",
         ),
         number(

@@ -74,7 +74,7 @@ class EventRecorder(Protocol):
 
 
 class ProbeApi(Protocol):
-    """Manages DeviceTaintRules that only test whether kube-controller-manager handles rules."""
+    """Manages temporary DeviceTaintRules that detect if kube-controller-manager evicts pods."""
 
     def create(self) -> str:
         """Create a DeviceTaintRule that taints nothing; returns its name."""

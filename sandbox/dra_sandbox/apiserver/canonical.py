@@ -181,13 +181,15 @@ def _time(value: Any) -> str:
             return value
         if _TIME.fullmatch(value):
             return _utc(value).strftime("%Y-%m-%dT%H:%M:%SZ")
-    raise WrongFormat(f"{value!r:.80} is not a time such as 2026-01-31T23:59:59Z")
+    raise WrongFormat(f"{value!r:.80} is not a time; use the format 2026-01-31T23:59:59Z")
 
 
 def _micro_time(value: Any) -> str:
     found = _TIME.fullmatch(value) if isinstance(value, str) else None
     if found is None or len(found[2] or "") != 7:
-        raise WrongFormat(f"{value!r:.80} is not a time such as 2026-01-31T23:59:59.000000Z")
+        raise WrongFormat(
+            f"{value!r:.80} is not a time; use the format 2026-01-31T23:59:59.000000Z"
+        )
     return _utc(value).strftime("%Y-%m-%dT%H:%M:%S.%fZ")
 
 

@@ -33,7 +33,7 @@ def definition_problems(definition: JSON) -> Iterator[Problem]:
     """Validate a CRD, checking only its name and that each version has a schema."""
     spec, name = definition["spec"], definition["metadata"].get("name")
     if name != f"{spec['names']['plural']}.{spec['group']}":
-        yield problems.invalid(Path("metadata.name"), name, "must be PLURAL.GROUP of the spec")
+        yield problems.invalid(Path("metadata.name"), name, "must be <plural>.<group>")
     for number, version in enumerate(spec["versions"] or [{}]):
         if not version.get("schema", {}).get("openAPIV3Schema"):
             yield problems.required(Path(f"spec.versions[{number}].schema.openAPIV3Schema"))
@@ -100,7 +100,7 @@ def _entry(name: str, schema: JSON, found: dict[str, dict[str, JSON]]) -> JSON:
 
 
 def object_problems(schema: JSON, value: Any, path: Path) -> Iterator[Problem]:
-    """Validate a custom resource against its schema, except for types, patterns and CEL rules."""
+    """Validate a custom resource against its schema. Ignores types, patterns and CEL rules."""
     yield from _value_problems(schema, value, path)
     if isinstance(value, list):
         for number, item in enumerate(value):
@@ -125,7 +125,7 @@ def _value_problems(schema: JSON, value: Any, path: Path) -> Iterator[Problem]:
         try:
             times.parse(str(value).upper())
         except ValueError:
-            yield problems.invalid(path, value, "is not a time such as 2026-01-31T23:59:59Z")
+            yield problems.invalid(path, value, "must have the format 2026-01-31T23:59:59Z")
 
 
 def openapi_parts(definition: JSON, version: JSON) -> tuple[JSON, JSON]:

@@ -1,6 +1,6 @@
 """Sets the default values that Kubernetes sets in Go code.
 
-The other defaults are part of the recorded types (:mod:`.schema`). Defaults are missing here for
+The other defaults come from the type definitions (:mod:`.schema`). Defaults are missing here for
 kinds that neither the sandbox nor DRA drivers use.
 """
 

@@ -1,7 +1,7 @@
 """Kind-specific rules for creating, updating and deleting objects.
 
-The tables correspond to the strategies in ``pkg/registry`` of Kubernetes. Kinds that are in none of
-the tables behave like ConfigMap.
+The rules correspond to the strategies in ``pkg/registry`` of Kubernetes. Kinds that this module
+does not mention behave like ConfigMap.
 """
 
 from __future__ import annotations

@@ -1,6 +1,6 @@
 """Decodes ``application/vnd.kubernetes.protobuf``, which Go clients send for built-in kinds.
 
-Field numbers come from the recorded table of types, so no generated code is needed.
+The field numbers come from the type definitions (:mod:`.schema`) instead of generated code.
 """
 
 from __future__ import annotations

@@ -58,7 +58,7 @@ class Schema:
 
     @cached_property
     def required(self) -> list[tuple[str, Schema]]:
-        """The fields that JSON contains even if they are empty."""
+        """The fields that the API server returns even if they are empty."""
         return [(name, field) for name, field in self.fields.items() if not field.optional]
 
     @cached_property
@@ -84,7 +84,7 @@ class Schema:
 
     @cached_property
     def omits_empty(self) -> bool:
-        """Returns whether JSON omits this field if its value is an empty list or map."""
+        """Whether the API server omits this field if its value is an empty list or map."""
         return self.optional and self.type in {"list", "map"}
 
     @cached_property
@@ -102,7 +102,7 @@ class Schema:
 
     @cached_property
     def optional(self) -> bool:
-        """Whether JSON omits the field if it is empty. Go ignores ``omitempty`` for structs."""
+        """Whether the API server omits the field if empty. Go ignores ``omitempty`` for structs."""
         return self.omit == "zero" or (
             self.omit == "empty" and (self.pointer or self.type not in _STRUCTS)
         )

@@ -119,7 +119,7 @@ def requirement(key: str, operator: str, values: set[str]) -> Callable[[Labels],
 def matches(selector: JSON | None, labels: Labels) -> bool:
     """Returns whether a LabelSelector matches.
 
-    An empty selector matches all labels. None matches no labels.
+    An empty selector always matches. If ``selector`` is None, the result is False.
     """
     if selector is None:
         return False

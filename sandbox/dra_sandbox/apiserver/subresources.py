@@ -187,10 +187,7 @@ def is_review(kind: str) -> bool:
 
 
 def review(request: JSON) -> JSON:
-    """Returns a SubjectAccessReview, TokenReview, … with its status.
-
-    The sandbox allows everything.
-    """
+    """Answer a review, such as a SubjectAccessReview. The sandbox allows everything."""
     return {**request, "status": _REVIEWS[request["kind"]]}
 
 

@@ -18,7 +18,7 @@ _DELETION_TIMEOUT: Final = timedelta(minutes=2)
 
 
 class Disruption:
-    """Updates the status of PodDisruptionBudgets. Without it, the API server rejects evictions."""
+    """Updates the status of PodDisruptionBudgets. A budget without a status blocks evictions."""
 
     def __init__(self, api: AsyncApiClient, informers: Informers) -> None:
         self._api = api

@@ -1,4 +1,4 @@
-"""Garbage collection: deletes objects whose owners are gone, and orders cascading deletions."""
+"""Deletes objects whose owners are gone, and implements cascading deletion."""
 
 from __future__ import annotations
 
@@ -172,7 +172,7 @@ class GarbageCollector:
     async def _delete(self, item: _Item, policy: str) -> None:
         uid = item.object["metadata"]["uid"]
         options = {"propagationPolicy": policy, "preconditions": {"uid": uid}}
-        _log.debug("deleting object without owner", path=item.path)
+        _log.debug("deleting dependent of deleted owner", path=item.path)
         with contextlib.suppress(ApiNotFound, ApiConflict):  # deleted or replaced
             await self._api.request("DELETE", item.path, options)
 

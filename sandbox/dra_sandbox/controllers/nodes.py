@@ -1,4 +1,4 @@
-"""Taints nodes that are not ready or cordoned, and deletes the pods of deleted nodes."""
+"""Taints nodes that are cordoned or not ready, and deletes the pods of deleted nodes."""
 
 from __future__ import annotations
 

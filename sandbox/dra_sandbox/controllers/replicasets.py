@@ -93,5 +93,4 @@ def _pod(replica_set: JSON) -> JSON:
 
 
 def _deletion_order(pod: JSON) -> tuple[bool, bool, str]:
-    """Sorts pods without a node first, then pods that are not ready, then ready pods."""
     return bool(pod["spec"].get("nodeName")), is_ready(pod), pod["metadata"]["name"]

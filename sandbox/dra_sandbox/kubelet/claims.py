@@ -72,8 +72,8 @@ class Claims:
 def claim_names(pod: JSON) -> Iterator[tuple[str, str]]:
     """Yields each name in ``spec.resourceClaims`` with the name of the ResourceClaim.
 
-    For extended resources, the name in ``spec.resourceClaims`` is empty. Raises PreparationFailed
-    if a claim has not been created from its template yet.
+    The claim for extended resources has no entry there and is paired with "". Raises
+    PreparationFailed if a claim has not been created from its template yet.
     """
     status = pod.get("status") or {}
     made = {

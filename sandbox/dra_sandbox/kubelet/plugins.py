@@ -51,7 +51,7 @@ class _Plugin:
 
 
 class Plugins:
-    """Registers a driver as long as its socket is in the folder ``registry``.
+    """Keeps a driver registered while its socket is in the folder ``registry``.
 
     ``changed`` is called with the name of a driver and whether the driver is now registered.
     """

@@ -170,7 +170,7 @@ def is_ready(claim: Claim, timeout: timedelta, now: datetime) -> bool:
     if waiting and since and since + timeout < now:
         raise NotBound(
             f"device {waiting[0].device} of claim {claim.metadata.name} not ready within "
-            f"{timeout.total_seconds():g} s: {', '.join(waiting[0].binding_conditions)}"
+            f"{timeout.total_seconds():g} s; it needs {', '.join(waiting[0].binding_conditions)}"
         )
     return not waiting
 

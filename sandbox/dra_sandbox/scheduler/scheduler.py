@@ -148,7 +148,7 @@ class Scheduler:
             yield claim
 
     async def _handle_unschedulable(self, pod: JSON, reason: str, claims: list[JSON]) -> None:
-        """Deallocate claims that only this pod uses, so that it can get devices on another node."""
+        """Mark the pod unschedulable. Deallocate its unshared claims to let it try other nodes."""
         self._waiting.add(key(pod))
         if not reason:
             return

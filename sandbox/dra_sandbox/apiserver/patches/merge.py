@@ -16,7 +16,7 @@ _MISSING: Final = object()
 def merge_patch(current: JSON, patch: Any) -> JSON:
     """Apply a JSON merge patch. Raises InvalidPatch if ``patch`` is not an object."""
     if not isinstance(patch, dict):
-        raise InvalidPatch(f"a merge patch is a JSON object, not {patch!r:.80}")
+        raise InvalidPatch(f"a merge patch must be a JSON object, not {patch!r:.80}")
     merged: JSON = _merged(current, patch)
     return merged
 
@@ -46,7 +46,7 @@ def json_patch(current: JSON, operations: Any) -> JSON:
     Raises InvalidPatch if the patch is malformed, and PatchFailed if an operation fails.
     """
     if not isinstance(operations, list) or not all(isinstance(o, dict) for o in operations):
-        raise InvalidPatch("a JSON patch is a list of operations such as "
+        raise InvalidPatch("a JSON patch must be a list of operations such as "
                            '{"op": "add", "path": "/metadata/labels/a", "value": "b"}')  # fmt: skip
     document = dict(current)
     for operation in operations:
@@ -100,7 +100,7 @@ def _find(document: JSON, path: str) -> tuple[Any, str]:
     """
     _, *parts = [part.replace("~1", "/").replace("~0", "~") for part in path.split("/")]
     if not parts:
-        raise PatchFailed(f"{path!r}: not a path such as /metadata/labels/a")
+        raise PatchFailed(f"path {path!r} must start with a slash, as in /metadata/labels/a")
     holder: Any = document
     for part in parts[:-1]:
         found = _get(holder, part, path)

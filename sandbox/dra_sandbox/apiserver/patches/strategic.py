@@ -20,7 +20,7 @@ _UNKNOWN: Final = Schema({"type": "any"}, lambda _: {})
 def strategic_merge(types: Types, gvk: Kind, current: JSON, patch: Any) -> JSON:
     """Apply a strategic merge patch. Raises InvalidPatch."""
     if not isinstance(patch, dict):
-        raise InvalidPatch(f"a strategic merge patch is a JSON object, not {patch!r:.80}")
+        raise InvalidPatch(f"a strategic merge patch must be a JSON object, not {patch!r:.80}")
     return _merge_object(types.schema(gvk), current, patch)
 
 
@@ -115,7 +115,7 @@ def _without_deleted(
     left, merged, replace = list(current), [], False
     for item in patch:
         if not isinstance(item, dict):
-            raise Unmergeable(f"{item!r:.80} is not an object, as all items of its list must be")
+            raise Unmergeable(f"{item!r:.80}: items of this list must be objects")
         directive = item.get(_DIRECTIVE)
         if directive == "delete":
             left = [old for old in left if identity(old) != identity(item)]
@@ -145,7 +145,7 @@ def _identity(schema: Schema) -> Callable[[Any], Any]:
 def _ordered(
     items: list[Any], order: list[Any], current: list[Any], identity: Callable[[Any], Any]
 ) -> list[Any]:
-    """Sort ``items`` as in ``order``. Items missing there keep their places in ``current``."""
+    """Sort ``items`` as in ``order``. Unlisted items keep the position they have in ``current``."""
     wanted = [identity(item) for item in order]
     before = [identity(item) for item in current]
     named = sorted(
