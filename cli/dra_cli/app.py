@@ -65,7 +65,7 @@ def _print_error(text: str) -> int:
 
 
 class _Commands(click.Group):
-    """Imports only the command that runs, so that it starts sooner."""
+    """A command group that imports a command only when it is used, to reduce startup time."""
 
     def list_commands(self, ctx: click.Context) -> list[str]:
         return sorted({*super().list_commands(ctx), *_MODULES})

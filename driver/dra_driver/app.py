@@ -227,7 +227,7 @@ class _KubeletPlugin:
     def _end_claims(self, claims: ClaimController) -> None:
         if not claims.stop(_CLAIM_GRACE):
             self._lifetime.control.threads_left = True
-            _log.warning("claims interrupted: prepare() or unprepare() took too long")
+            _log.warning("stopping although prepare() or unprepare() is still running")
 
 
 def _capacity(api: ApiClient, node: NodeName) -> Mapping[str, str]:

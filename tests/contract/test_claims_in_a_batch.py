@@ -211,7 +211,7 @@ def test_a_bug_in_a_driver_fails_only_that_claim_without_details(
     assert {path.name for path in vendor.cdi.iterdir()} == {
         vendor.cdi_file(c[2]).name for c in fine
     }
-    (record,) = [r for r in driver.events("claim failed") if r["uid"] == wrong["bug"][2]]
+    (record,) = [r for r in driver.events("claim operation failed") if r["uid"] == wrong["bug"][2]]
     assert record["level"] == "error"
     assert record["exception"]
 
@@ -258,7 +258,7 @@ def test_values_of_variables_are_not_logged(
 
     vendor.kubelet().prepare(claim)
 
-    record = driver.wait_for("claim failed")
+    record = driver.wait_for("claim operation failed")
     (exception,) = record["exception"]
     assert exception["exc_type"] == "ValueError"
     assert exception["frames"]

@@ -170,5 +170,7 @@ def test_damaged_requests_affect_no_prepared_claim(
     assert codes == {grpc.StatusCode.OK, grpc.StatusCode.INTERNAL}, f"DRAGOMAN_SEED={SEED}"
     assert node.unprepare((namespace, name, uid)) == ""
     assert (node.files(), node.device_ids(kept)) == (files, names)
-    assert not [item for item in driver.events("claim failed") if item["level"] == "error"]
+    assert not [
+        item for item in driver.events("claim operation failed") if item["level"] == "error"
+    ]
     node.claims.delete_all()

@@ -531,8 +531,7 @@ def test_options_of_file_and_flags_are_merged_and_sighup_reloads_them(
         "other devices", lambda: published(harness, cluster) == [("NEW", "40Gi")] * 3, timeout=5
     )
     assert (
-        driver.events("SIGHUP reloads only options; restart the driver to apply other settings")
-        == []
+        driver.events("SIGHUP reloads only profile options; restart to apply other settings") == []
     )
 
 
@@ -581,10 +580,10 @@ def test_a_reload_does_not_change_the_profile(short_path: Path, start_driver: St
     file.write_text("profile: plain\noptions: {colour: blue}\n")
     driver.signal(signal.SIGHUP)
 
-    driver.wait_for("SIGHUP reloads only options; restart the driver to apply other settings")
+    driver.wait_for("SIGHUP reloads only profile options; restart to apply other settings")
     # The next reload shows that this one has ended.
     driver.signal(signal.SIGHUP)
-    driver.wait_for("SIGHUP reloads only options; restart the driver to apply other settings", 2)
+    driver.wait_for("SIGHUP reloads only profile options; restart to apply other settings", 2)
     assert harness.kubelet().unprepare(("default", "claim", "some-uid"))["some-uid"].error == ""
 
 

@@ -1,4 +1,4 @@
-"""A command group that imports a command only when it is used, to reduce startup time."""
+"""``dra cel``: evaluates CEL expressions for devices, without a cluster."""
 
 from __future__ import annotations
 
@@ -46,7 +46,7 @@ _COST_WIDTH: Final = len(str(MAX_COST))
 @click.option(
     "--new",
     is_flag=True,
-    help="Compile as for a new object, which allows fewer functions than a stored one.",
+    help="Allow only the CEL functions that the API server accepts in new objects.",
 )
 @server_options
 @click.option(

@@ -54,7 +54,7 @@ from dra_service.kube import snapshots
     "page",
     type=click.File("w", "utf-8", lazy=True),
     metavar="FILE",
-    help="Write a web page with a map of all nodes and their devices instead.",
+    help="Instead of printing a list, write a web page that shows the devices of each node.",
 )
 @cluster.source_options
 def devices(
@@ -88,10 +88,10 @@ def devices(
     \b
     kubectl get -A -o json deviceclasses,resourceslices,resourceclaims,devicetaintrules
 
-    Exit status: 0, 1 if the objects cannot be read, 2 for invalid options.
+    Exit status: 0 on success, 1 if the objects cannot be read, 2 for invalid options.
     """
     if watch and (files or page):
-        raise click.UsageError("--watch needs a cluster, and cannot be combined with --html")
+        raise click.UsageError("--watch cannot be combined with --filename or --html")
 
     def notice(text: str) -> None:
         click.echo(f"dra: {text}", err=True)

@@ -56,7 +56,7 @@ _FOLDER: Final = click.Path(path_type=Path)
     default=300,
     show_default=True,
     metavar="SECONDS",
-    help="Ignore possibly transient problems, such as incomplete pools, newer than this.",
+    help="Report problems that can be transient, such as incomplete pools, only after this time.",
 )
 @click.option(
     "-o", "--output", type=click.Choice(["text", "json"]), default="text", show_default=True

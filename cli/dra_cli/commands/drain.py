@@ -88,7 +88,7 @@ def drain(
     If you stop the command, the drain continues. Run the command again to follow the drain or to
     change its options, or end it with dra undrain.
 
-    Exit status: 0 when the devices are empty, 1 if they are not, 2 for invalid options.
+    Exit status: 0 when the devices are drained, 1 if they are not, 2 for invalid options.
     """
     if not (devices or node or driver):
         raise click.UsageError("specify a DEVICE, --node or --driver")
@@ -132,7 +132,7 @@ def undrain(
 
     Name the devices as for dra drain, or the DeviceMaintenance with --name.
 
-    Exit status: 0, 1 if one of the devices is still under maintenance, 2 for invalid options.
+    Exit status: 0 on success, 1 if a device is still under maintenance, 2 for invalid options.
     """
     if bool(devices or node or driver) == bool(name):
         raise click.UsageError("specify either devices (DEVICE, --node, --driver) or --name")
@@ -152,9 +152,7 @@ def undrain(
             client.request("DELETE", f"{PATH}/{one}")
             click.echo(f"devicemaintenance/{one} deleted")
         for one in others:
-            _warn(
-                f"still under maintenance {one}; to end that maintenance: dra undrain --name {one}"
-            )
+            _warn(f"devices are still under maintenance {one}; to end it: dra undrain --name {one}")
         return int(not _wait_untainted(client, ended) or bool(others))
 
 
@@ -176,7 +174,7 @@ def _maintenances(client: ApiClient) -> list[Maintenance]:
         return [Maintenance.read(item) for page in client.pages(PATH) for item in page["items"]]
     except ApiNotFound as error:
         raise ApiNotFound(
-            "the cluster has no resource DeviceMaintenance; install the operator with: "
+            "the DeviceMaintenance CRD is not installed; install the operator with: "
             "kubectl apply -k manifests/overlays/operator"
         ) from error
 
@@ -276,14 +274,14 @@ def _follow(client: ApiClient, name: str, timeout: int | None, *, dry_run: bool 
             break
         time.sleep(_POLL)
     if not printed:
-        _warn(f"{name} has no status; is dra-operator running, and for all namespaces?")
+        _warn(f"{name} has no status; is dra-operator running, and does it watch all namespaces?")
     if not dry_run:
         _warn(f"timed out; the drain stays in effect until you run: dra undrain --name {name}")
     return 1
 
 
 def _current_status(client: ApiClient, name: str) -> JSON:
-    """Returns the DeviceMaintenance's status; empty if outdated or the server is unavailable."""
+    """Returns the DeviceMaintenance's status, or {} if it is outdated or the API server is down."""
     try:
         found = Maintenance.read(client.request("GET", f"{PATH}/{name}"))
     except ApiNotFound as error:

@@ -60,7 +60,7 @@ def _names(context: click.Context, _: click.Parameter, incomplete: str) -> list[
     "--feature-gates",
     default="",
     metavar="NAME=true,…",
-    help="Feature gates of kube-scheduler. Default: on, except DRAFractionalCapacityRange.",
+    help="Feature gates of kube-scheduler. Default: all on, except DRAFractionalCapacityRange.",
 )
 def explain(
     *,

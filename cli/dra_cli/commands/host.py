@@ -19,7 +19,7 @@ _file = click.option(
     "--filename",
     "file",
     type=click.Path(exists=True, dir_okay=False, path_type=Path),
-    help="Device sets, or the configuration of generic-device-plugin. Default: the default sets.",
+    help="File with device sets or a generic-device-plugin configuration. Default: built-in sets.",
 )
 
 
@@ -67,7 +67,7 @@ def list_devices(*, file: Path | None, dev: Path, sysfs: Path, folders: Sequence
     "domains",
     multiple=True,
     help="Domain of the extended resources, e.g. squat.ai for pods that used generic-device-plugin "
-    f"before 0.2.0. Can be repeated.  [default: that of the file, or {sets.DOMAIN}]",
+    f"before 0.2.0. Can be repeated.  [default: 'domain' in the file of -f, or {sets.DOMAIN}]",
 )
 def classes(*, file: Path | None, domains: Sequence[str]) -> int:
     """Print a DeviceClass for each device set, for kubectl apply -f -.

@@ -101,7 +101,7 @@ def _print_settings(found: Sandbox) -> None:
     "--without",
     multiple=True,
     metavar="COMPONENT",
-    help="Do not start a component, to see which step needs it. Can be repeated.",
+    help="Do not start a component, to see where the demo fails without it. Can be repeated.",
 )
 @click.option(
     "--kubeconfig",
@@ -111,7 +111,7 @@ def _print_settings(found: Sandbox) -> None:
 @click.option(
     "--kubelet-certificate",
     type=click.Path(path_type=Path),
-    help="With --kubeconfig: PEM file with certificate and key, to serve container logs.",
+    help="With --kubeconfig: PEM file with the serving certificate and key of the kubelets.",
 )
 def demo(
     keep: bool, without: tuple[str, ...], kubeconfig: Path | None, kubelet_certificate: Path | None

@@ -79,7 +79,7 @@ def verify(*, folder: Path, cdi_dir: Path, driver_name: str | None) -> int:
     multiple=True,
     metavar="UID",
     help="Delete all files of this claim, to release its devices. Make sure that no "
-    "container uses them. Can be repeated.",
+    "container uses these devices. Can be repeated.",
 )
 @click.option("--yes", is_flag=True, help="Change files. Without it, only say what would change.")
 def repair(

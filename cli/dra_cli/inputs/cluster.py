@@ -46,7 +46,6 @@ class Subject:
 
 
 def source_options(command: Callable[..., int]) -> Callable[..., int]:
-    """Adds the options --filename, --kubeconfig and --context to a command."""
     files = click.option(
         "-f",
         "--filename",
@@ -138,5 +137,5 @@ def from_files(
         known = ", ".join("/".join(key) for key in cluster.objects.get(subject.kind, {})) or "none"
         raise InvalidValue(f"{subject} is not in the files; they contain: {known}")
     if not cluster.knows_nodes:
-        notice("the files contain no Nodes: taints, labels and size of nodes are not checked")
+        notice("the files contain no Nodes: taints, labels and resources of nodes are not checked")
     return found

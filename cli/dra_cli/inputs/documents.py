@@ -33,7 +33,7 @@ _ENCODINGS: Final = {
 
 @dataclass(frozen=True, slots=True)
 class Limits:
-    """The maximum file size in bytes, and number of values per document after alias expansion."""
+    """Limits on input: bytes per file, and values per document after YAML aliases are expanded."""
 
     size: int
     values: int

@@ -87,7 +87,7 @@ def _is_served(path: Path) -> bool:
 
 
 def _decoded(path: Path) -> Any:
-    """Returns the content of a CDI file, or an InvalidObject."""
+    """Parses a CDI file. For a syntax error, returns an InvalidObject instead of raising it."""
     content = path.read_bytes()
     try:
         return json.loads(content) if path.suffix == ".json" else yaml.safe_load(content)

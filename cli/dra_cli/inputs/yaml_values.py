@@ -166,10 +166,7 @@ def _object(pairs: list[tuple[str, object]]) -> dict[str, object]:
 
 
 def reject_constant(name: str) -> object:
-    """Raises ValueError for NaN and Infinity.
-
-    Pass this function to :func:`json.loads` as ``parse_constant``.
-    """
+    """Rejects NaN and Infinity. Pass it to :func:`json.loads` as ``parse_constant``."""
     raise ValueError(f"{name} is not a JSON number")
 
 

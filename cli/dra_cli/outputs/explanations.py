@@ -9,7 +9,6 @@ from dra_core.allocation.reasons import Finding
 
 
 def lines(finding: Finding, depth: int = 0) -> Iterator[str]:
-    """Yields one line for the finding, and indented lines for its details."""
     yield "  " * depth + " ".join(finding.text.split())
     for detail in finding.details:
         yield from lines(detail, depth + 1)

@@ -22,7 +22,7 @@ class CdiFolder:
         self._driver = driver
 
     def open(self) -> None:
-        """Create the folder, and delete unfinished files of drivers that have crashed."""
+        """Create the folder, and delete temporary files that a crash of the driver left behind."""
         try:
             self._folder.mkdir(mode=0o755, parents=True, exist_ok=True)
             for path in self._folder.glob(f".*{TEMPORARY_SUFFIX}"):
@@ -65,7 +65,7 @@ class CdiFolder:
         return self._path(claim).exists()
 
     def devices(self, claim: ClaimUID) -> frozenset[DeviceId] | None:
-        """Returns the devices in the file of a claim, or None if they are not known."""
+        """Returns the devices in the claim's CDI file, or None if they cannot be read from it."""
         try:
             return cdi.allocated_devices(self._path(claim).read_bytes(), self._driver)
         except OSError:

@@ -46,8 +46,8 @@ class DeviceHolds:
     def reserve(self, uid: ClaimUID, claim: str, results: Sequence[AllocationResult]) -> bool:
         """Reserve devices atomically. Raises DeviceInUse if another claim uses one of them.
 
-        Returns False if the claim already had a reservation. Its devices are then not checked
-        again: the shares of other claims may be unknown, or the capacity may have been reduced.
+        Returns False if the claim already had a reservation. Devices that it already had are not
+        checked again, because other claims' shares may be unknown or the capacity may have shrunk.
         """
         with self._lock:
             before = self._holds.get(uid)
@@ -74,7 +74,7 @@ class DeviceHolds:
             self._remove(uid)
 
     def release_unknown(self, uid: ClaimUID) -> None:
-        """Allow new reservations again, although the devices of this claim are still unknown."""
+        """A claim whose devices are unknown blocks all new reservations. Lift that block."""
         with self._lock:
             self._unknown.discard(uid)
 

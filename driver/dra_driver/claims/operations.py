@@ -1,13 +1,13 @@
-"""Runs the operations on claims: one at a time for each claim, in the order of the calls.
+"""Runs prepare and unprepare operations: one at a time for each claim, in order of arrival.
 
 A call of the kubelet can contain several claims; each claim succeeds or fails on its own. If the
 kubelet repeats a call after a timeout, the new call waits for the operation that is still running.
 
-An operation cannot be interrupted. If it takes longer than the limit, its calls get an error, so
-that a hanging driver does not block the kubelet. The claim stays locked until the operation ends.
+An operation cannot be interrupted. After ``--claim-timeout``, the kubelet gets an error instead of
+waiting for a driver that hangs. The claim stays locked until the operation ends.
 
-An operation whose calls have all ended does not start: the kubelet may have called another instance
-of the driver meanwhile, and does not expect a late effect.
+A queued operation is skipped if the kubelet no longer waits for it. The kubelet may have called
+another instance of the driver meanwhile, and a late operation could undo that instance's work.
 """
 
 from __future__ import annotations
@@ -62,7 +62,7 @@ class ClaimResult(Generic[T]):
 class ClaimOperations:
     """Runs operations in threads of their own. Thread-safe.
 
-    ``limit`` is the time in seconds that an operation may take before its calls get an error.
+    ``limit`` is the time in seconds that an operation may take before the kubelet gets an error.
     """
 
     def __init__(self, limit: float, metrics: Registry) -> None:
@@ -174,10 +174,12 @@ def _logged(name: str, work: Work[T], claim: ClaimReference, check: Check) -> T:
             value = work(claim, check)
         except DraError as error:
             cause = repr(error.__cause__) if error.__cause__ else None
-            _log.warning("claim failed", error=str(error), retryable=error.retryable, cause=cause)
+            _log.warning(
+                "claim operation failed", error=str(error), retryable=error.retryable, cause=cause
+            )
             raise
         except BaseException:
-            _log.exception("claim failed")
+            _log.exception("claim operation failed")
             raise
         _log.info("claim operation completed", seconds=round(time.monotonic() - started, 3))
         return value
@@ -205,7 +207,7 @@ class _Operation(Generic[T]):
         self.abandoned = False
 
     def result(self, deadline: float, limit: float) -> T:
-        """Wait for the result. Raises TimeoutError if ``deadline`` or ``limit`` is exceeded."""
+        """Wait for the result. Times out at ``deadline``, or ``limit`` seconds after work began."""
         while True:
             began, now = self.began, time.monotonic()
             end = deadline if began is None else min(deadline, began + limit)

@@ -1,7 +1,8 @@
 """Manages the records, CDI files and reserved devices of the claims prepared on this node.
 
-Another instance of the driver may use the same files during a rolling update. Devices are held in
-memory, so each instance reads the records of the other one, before and after it reserves devices.
+Another instance of the driver may use the same files during a rolling update. An instance cannot
+see the reservations in the other's memory. To detect conflicts, it reads the other's records before
+and after it reserves devices.
 """
 
 from __future__ import annotations
@@ -79,7 +80,7 @@ class PreparedClaims:
             _log.error("claim record damaged", uid=claim, error=str(error))
             self._report(
                 "ClaimRecordDamaged",
-                f"{error}. It was renamed. The devices of the claim stay in use, and the driver "
+                f"{error}. The file was renamed. The claim's devices stay in use, and the driver "
                 "prepares the claim again with data from the API server.",
             )
             return None
@@ -150,7 +151,7 @@ class PreparedClaims:
         self._holds.add(reference.uid, Hold(str(reference), record.claim.results_of(self._driver)))
 
     def release_unknown(self, claim: ClaimUID) -> None:
-        """Stop blocking new claims because of a deleted claim whose record is damaged or lost.
+        """Unblock new claims after a claim with a damaged or lost record turns out to be deleted.
 
         A lost record means that the kubelet's folders were deleted. The kubelet will then never
         unprepare the claim, so this method also removes the claim's files.

@@ -2,11 +2,11 @@
 
 To prepare a claim, :class:`Preparer` reads the claim, reserves its devices, writes a record, calls
 the driver, writes the CDI file, and completes the record. If a step fails, the previous ones are
-undone. To unprepare a claim, it marks the record, calls the driver, and deletes the files. If the
+undone. To unprepare a claim, it renames the record, calls the driver, and deletes the files. If the
 driver fails, the record stays: the devices still count as in use.
 
-A claim that is prepared already gets the same answer again. The driver is called again only after a
-reboot, or after it reports a changed device node, so that restarted containers get the new one.
+For an already prepared claim, the kubelet gets the same response as before. The driver is called
+again only after a reboot, or after it reports that container edits have changed.
 """
 
 from __future__ import annotations

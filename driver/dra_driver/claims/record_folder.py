@@ -32,7 +32,7 @@ class RecordFolder:
         self._folder = folder
 
     def open(self) -> None:
-        """Create the folder, and delete unfinished files of drivers that have crashed."""
+        """Create the folder, and delete temporary files that a crash of the driver left behind."""
         try:
             self._folder.mkdir(mode=0o700, parents=True, exist_ok=True)
             for path in self._folder.glob(f".*{TEMPORARY_SUFFIX}"):

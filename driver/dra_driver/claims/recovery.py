@@ -1,9 +1,9 @@
 """Prepares claims again if necessary, without waiting for the kubelet.
 
-The kubelet does not call again for a running pod, nor when only the driver restarts. A claim is
-prepared again after a reboot, if its record is damaged, if its CDI file is missing, or if the
-driver reports that its container edits have changed. A claim that was half prepared when the driver
-ended is unprepared.
+The kubelet does not repeat NodePrepareResources for a running pod, or after a driver restart. A
+claim is prepared again after a reboot, if its record is damaged, if its CDI file is missing, or if
+the driver reports that its container edits have changed. A claim that was half prepared when the
+driver ended is unprepared.
 """
 
 from __future__ import annotations
@@ -96,7 +96,9 @@ class Recovery:
         try:
             found = self._claims.find(asked)
         except ApiError as error:
-            _log.warning("failed to look up claims without a record", error=str(error))
+            _log.warning(
+                "failed to look up claims whose local record is unusable", error=str(error)
+            )
             return
         for reference in found:
             self._preparer.recover(reference)

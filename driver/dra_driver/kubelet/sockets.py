@@ -1,8 +1,8 @@
 """Paths and locks of the unix sockets that the kubelet connects to.
 
-When gRPC creates a socket it deletes any file at that path, even the socket of another instance. So
-an instance of the driver first locks a file beside its service socket; the kernel releases the lock
-when the process ends. An existing socket is removed only if it refuses connections.
+When gRPC creates a socket it deletes any file at that path, even the socket of another instance. To
+prevent this, an instance first locks a file next to its DRAPlugin socket. The lock ends with the
+process. An existing socket is removed only if it refuses connections.
 """
 
 from __future__ import annotations

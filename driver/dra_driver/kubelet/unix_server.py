@@ -1,8 +1,8 @@
 """A gRPC server on a unix socket, which creates its socket again if somebody removes it.
 
 Sockets are removed when a kubelet is reinstalled or its folders are cleaned up. If the folder was
-removed, too, a container still has the old folder mounted and cannot create the socket before it
-restarts. So :attr:`UnixServer.last_error` stays set, and the liveness probe fails.
+removed, too, the driver's container still mounts the deleted folder and cannot create the socket.
+:attr:`UnixServer.last_error` then fails the liveness probe, which restarts the container.
 """
 
 from __future__ import annotations

@@ -20,9 +20,9 @@ def write_atomically(
 ) -> None:
     """Replace a file in a single step; raises StorageError.
 
-    After a crash, the file has either the old or the new content; after a power failure only if it
-    is ``durable``. The temporary file is locked, so that :func:`remove_abandoned` does not remove
-    it. With ``folder_mode``, a missing folder is created.
+    After a crash, the file has either the old or the new content. With ``durable``, this also holds
+    after a power failure. The temporary file is locked, so that :func:`remove_abandoned` does not
+    remove it. With ``folder_mode``, a missing folder is created.
     """
     # Each system call lets other threads run, which is expensive: Python's files make three more.
     temporary = path.with_name(f".{path.name}.{time.time_ns():x}{TEMPORARY_SUFFIX}")

@@ -9,7 +9,7 @@ from dra_service.process.settings import PATH, choice, flag, number
 
 def parameters(profile: str | None) -> list[click.Parameter]:
     return [
-        flag("--profile", profile, "Driver to run, see below."),
+        flag("--profile", profile, "Driver to run. The profiles are listed below."),
         click.Option(["--driver-name"], help="Name of the driver.  [default: set by the profile]"),
         *_on_node(),
         *_without_node(),
@@ -31,8 +31,8 @@ def _on_node() -> list[click.Parameter]:
             "--claim-timeout",
             40.0,
             (0.1, 44.0),
-            "If the driver needs longer to prepare or unprepare a claim, the kubelet gets an "
-            "error and calls again; the driver continues. The kubelet waits 45 seconds.",
+            "Time to prepare or unprepare a claim before the kubelet gets an error and retries. "
+            "The operation keeps running. Must be below the kubelet's own timeout of 45 seconds.",
         ),
         choice(
             "--on-orphan",
@@ -44,7 +44,8 @@ def _on_node() -> list[click.Parameter]:
             "--orphan-interval",
             600.0,
             (0.1, 86400.0),
-            "Interval between checks for orphaned claims. A claim must be found twice in a row.",
+            "Interval between checks for orphaned claims. --on-orphan applies when two "
+            "consecutive checks find the same claim.",
         ),
         click.Option(
             ["--pod-uid"],
@@ -95,7 +96,7 @@ def _publishing() -> list[click.Parameter]:
             "--rescan-interval",
             60.0,
             (0.1, 86400.0),
-            "Interval between discoveries of the devices.",
+            "Interval between scans for devices.",
         ),
         choice(
             "--generations",

@@ -102,7 +102,7 @@ class Lifetime:
         if not isinstance(settings, Settings):
             return
         if settings.fixed_part() != self._settings.fixed_part():
-            _log.warning("SIGHUP reloads only options; restart the driver to apply other settings")
+            _log.warning("SIGHUP reloads only profile options; restart to apply other settings")
         if settings.profile != self._settings.profile:
             return
         self._options = settings.options

@@ -1,1 +1,1 @@
-"""Example drivers for simulated devices, one file for each."""
+"""The built-in drivers that ``--profile`` selects."""

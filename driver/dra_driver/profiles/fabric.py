@@ -53,9 +53,9 @@ class FabricProfile:
         api.Option("url", "http://127.0.0.1:8600", "URL of the fabric manager", Client),
         api.Option("pool", "fabric", "name of the pool of the fabric"),
         api.Option(
-            "confirm", "no", "yes: the node must confirm that it has found the device", _yes
+            "confirm", "no", "yes: bind a pod only after its node has found the device", _yes
         ),
-        api.Option("local", "0", "number of devices of the node itself", _count),
+        api.Option("local", "0", "number of node-local devices outside the fabric", _count),
     )
 
     def __init__(self, context: api.Context) -> None:

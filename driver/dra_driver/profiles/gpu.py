@@ -1,6 +1,6 @@
 """Profile ``gpu``: simulated GPUs.
 
-Each GPU has a device file in ``/dev``, but no kernel driver. So no container can open the file: the
+Each GPU has a device file in ``/dev``, but no kernel driver. Opening the file always fails: the
 error is ENXIO if the container may access the device, and EPERM if it may not.
 """
 

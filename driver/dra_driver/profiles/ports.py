@@ -39,7 +39,10 @@ class PortsProfile:
     OPTIONS: ClassVar[Sequence[api.Option]] = (
         api.Option("count", "8", f"number of ports in each pool, 0 to {_COUNT_MAX}", _count),
         api.Option(
-            "zones", "", f"values of {_ZONE}, separated by commas; empty: all nodes", _zones
+            "zones",
+            "",
+            f"values of {_ZONE}, separated by commas; empty: one pool for all nodes",
+            _zones,
         ),
     )
 

@@ -10,9 +10,9 @@ pool:
   the pool is named after (``NODE`` or ``NODE/…``), otherwise the node that published it first.
 
 Two machines with the same ``--node-name``, or two publishers without a node that do not share a
-Lease, would overwrite each other's slices. To prevent this, :class:`PublisherConflicts` puts a mark
-on each slice: start time, identity and host of the publisher. When a publisher finds the marks of
-an older publisher, it replaces the mark of one slice and writes nothing else. If the older
+Lease, would overwrite each other's slices. To prevent this, :class:`PublisherConflicts` marks each
+slice with an annotation: the publisher's start time, identity and host. When a publisher finds the
+marks of an older publisher, it replaces the mark of one slice and writes nothing else. If the older
 publisher is still running, it restores its mark, and the younger publisher does not publish.
 Otherwise the younger publisher takes over: the machine may have been replaced.
 """
@@ -105,12 +105,10 @@ class PoolNames:
         return [pool for pool in pools if pool.name not in errors]
 
     def confirm(self) -> bool:
-        """Check again whether other nodes use names of our pools.
+        """Check whether another node published a pool of the same name at the same time.
 
-        Must be called after publishing. Returns False if the conflicts have changed.
-
-        Another node may have published a pool of the same name at the same time. The pools must
-        then be published again.
+        Call this after publishing. If it returns False, the name conflicts have changed, and the
+        caller must publish the pools again.
         """
         if self._node and self._has_new:
             self._refresh()
@@ -182,7 +180,7 @@ class PublisherConflicts:
     def delay(
         self, slices: Iterable[Mapping[str, Any]], write_mark: Callable[[str], None]
     ) -> float:
-        """Returns 0 if this publisher may write now, otherwise the seconds until the next call.
+        """Returns 0 if this publisher may write now, otherwise the seconds to wait.
 
         ``write_mark(name)`` must mark the slice ``name`` as written by this publisher.
         """

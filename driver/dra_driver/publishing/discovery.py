@@ -28,7 +28,7 @@ DELAY, MIN_INTERVAL = 0.02, 0.2
 class DiscoveryResult:
     """The pools that the driver returned.
 
-    ``error`` is set if the driver failed, ``pool_errors`` if single pools are invalid.
+    ``error`` is set if the driver failed, ``pool_errors`` if individual pools are invalid.
     """
 
     pools: tuple[Pool, ...] = ()

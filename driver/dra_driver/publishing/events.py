@@ -52,7 +52,10 @@ class EventRecorder:
         self._logged: dict[tuple[str, str], Mapping[str, str]] = {}
 
     def log_new(self, event: str, errors: Mapping[str, str], group: str = "") -> None:
-        """Log the errors, given by subject, that the last call for this event and group lacked."""
+        """Log errors that are new since the last call with the same ``event`` and ``group``.
+
+        ``errors`` maps a subject, such as a pool, to its error message.
+        """
         before = self._logged.pop((event, group), {})
         for subject, error in errors.items():
             if error and error != before.get(subject):
@@ -61,7 +64,7 @@ class EventRecorder:
             self._logged[event, group] = errors
 
     def record_all(self, reason: str, notes: Mapping[str, str]) -> None:
-        """Record an Event for each subject. Problems of other subjects count as solved."""
+        """Record an Event per subject in ``notes``. Mark the reason's other subjects as solved."""
         solved = {subject: "" for known, subject in self._recorded if known == reason}
         for subject, note in {**solved, **notes}.items():
             self.record(reason, subject, note)

@@ -169,7 +169,7 @@ class Publisher:
                 until = min(until, self._clock() + delay)
 
     def handle(self, message: Message) -> float | None:
-        """Returns the seconds until :meth:`step` should run; None if nothing has changed."""
+        """Process a message. Returns the seconds until :meth:`step` is due; None if it is not."""
         try:
             return self._handle(message)
         except Exception:  # noqa: BLE001 - an invalid object must not end publishing

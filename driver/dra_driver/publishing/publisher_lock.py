@@ -21,10 +21,7 @@ class PublisherLock:
         """Blocks until the first attempt to get the lock has ended, or until :meth:`stop`."""
 
     def is_held(self) -> bool:
-        """Whether this instance has the lock.
-
-        Must not block, because it is called before each write.
-        """
+        """Whether this instance has the lock. Must not block: it is called before each write."""
         return True
 
     def stop(self) -> None:
@@ -64,10 +61,7 @@ class LeaseLock(PublisherLock):
         self._thread: threading.Thread | None = None
 
     def start(self, thread: Callable[[str, Callable[[], None]], threading.Thread]) -> None:
-        """Start to acquire the lock.
-
-        ``thread(name, function)`` must start a thread that calls ``function``.
-        """
+        """Start to acquire the lock in the background, by calling ``thread(name, function)``."""
         self._thread = thread("leader-election", self._run)
 
     def _run(self) -> None:

@@ -26,7 +26,7 @@ CORRECTION_DELAY, CORRECTION_DELAY_MAX = 0.25, 4.0
 
 
 def backoff(failures: int) -> float:
-    """Returns the seconds until a retry. They are partly random, so that nodes retry apart."""
+    """Returns the seconds until a retry, with jitter so that nodes do not all retry at once."""
     return Backoff(RETRY_MIN, RETRY_MAX).delay(max(failures, 1)) * random.uniform(0.5, 1.0)  # noqa: S311
 
 
@@ -50,7 +50,7 @@ class RetrySchedule:
         self._failures = {task: n for task, n in self._failures.items() if task in tasks}
 
     def record_failures(self, errors: Mapping[str, Exception], other_delay: float) -> float:
-        """Returns the seconds until the next attempt."""
+        """Count a failure for each task in ``errors``. Returns the seconds until the next retry."""
         for task in errors:
             self._failures[task] = self._failures.get(task, 0) + 1
         retry_after = max(
@@ -63,7 +63,7 @@ class RetrySchedule:
 
 
 class WriteDelayed(Exception):
-    """The pool must not change for ``seconds``; if ``others`` is set, no pool may change."""
+    """The caller must wait ``seconds`` to write this pool, or any pool if ``others`` is true."""
 
     def __init__(self, seconds: float, *, others: bool) -> None:
         super().__init__(f"write delayed by {seconds:g} s")
@@ -72,7 +72,7 @@ class WriteDelayed(Exception):
 
 
 class NotPublishing(Exception):
-    """This instance stops, or another instance has become the publisher."""
+    """Raised if this instance is stopping, or another instance has become the publisher."""
 
 
 class ConflictBackoff:
@@ -114,10 +114,7 @@ class PoolPacing:
         self.first = ""
 
     def begin(self, pool: str, writes: int) -> None:
-        """Start to change a pool with a number of ``writes``.
-
-        Raises WriteDelayed if it is too early to change the pool.
-        """
+        """Start a pool update that needs ``writes`` requests. Raises WriteDelayed if too early."""
         if self.first == pool:
             self.first = ""
         if not writes:

@@ -28,7 +28,7 @@ class RejectedDevices:
         self.by_name: dict[DeviceName, Rejection] = {}
 
     def add(self, rejected: PublishedSlice, causes: Sequence[tuple[str, str]]) -> bool:
-        """Remember the devices that the causes of an ApiInvalid name. Returns False for none."""
+        """Record the devices named in an error's ``causes``. Returns whether there were any."""
         reasons: dict[int, list[str]] = {}
         for field, message in causes:
             found = _DEVICE.match(field)

@@ -38,10 +38,10 @@ _RECORD_VERSION: Final = 1
 
 
 class DeviceUsage:
-    """Finds out whether claims use removed devices. Not thread-safe.
+    """Checks whether claims still use devices that were removed from their pool. Not thread-safe.
 
-    ``prepared`` returns the devices of the claims that are prepared on this node. ``allocated``
-    lists all claims of the cluster, so it is called only while there are removed devices.
+    ``prepared`` returns the devices of the claims that are prepared on this node. ``allocated`` is
+    expensive, because it lists all claims of the cluster. It is called only for removed devices.
     """
 
     def __init__(
@@ -95,7 +95,7 @@ class DeviceUsage:
         return frozenset(devices) - unused
 
     def seconds_removed(self, device: DeviceId) -> float:
-        """Returns the seconds since the removal of the device, or since this process started."""
+        """Returns the seconds since this process noticed that the device was removed."""
         return self._clock() - self._removed[device]
 
     def forget_unused(self, device: DeviceId) -> bool:
@@ -149,7 +149,7 @@ class PublishedRecord:
         except FileNotFoundError:
             return []
         except (OSError, DraError, ValueError, LookupError, TypeError) as error:
-            _log.error("failed to read published pools", path=str(self._path), error=str(error))
+            _log.error("failed to read local pool file", path=str(self._path), error=str(error))
             return []
         return [retention.merge_published(None, [item]) for item in slices]
 
@@ -176,7 +176,7 @@ class PublishedRecord:
         try:
             files.write_atomically(self._path, content, 0o600)
         except StorageError as error:
-            _log.error("failed to record published pools", error=str(error))
+            _log.error("failed to write local pool file", error=str(error))
 
 
 class Retention:
@@ -215,7 +215,7 @@ class Retention:
         pools: Mapping[PoolName, Pool],
         invalid: Collection[PoolName],
     ) -> list[Pool]:
-        """Returns pools, without devices, that claims use but the driver no longer reports.
+        """Returns an empty pool for each pool that claims use but the driver no longer reports.
 
         Pools in ``invalid`` are ignored, because they stay published unchanged.
         """
@@ -235,7 +235,7 @@ class Retention:
         return self._last.get(name) or Pool(name, ())
 
     def in_use(self, pool: Pool) -> dict[DeviceName, float]:
-        """Returns the used devices that ``pool`` lacks, with the seconds since their removal."""
+        """Maps devices that left ``pool`` but are still in use to the seconds since they left."""
         used = self.usage.in_use(self._removed(pool.name, pool))
         return {device.device: self.usage.seconds_removed(device) for device in used}
 
@@ -258,7 +258,7 @@ class Retention:
             self._save()
 
     def _save(self) -> None:
-        """Write the record, unless only attributes have changed: they change too often."""
+        """Save the pools to the file on the node. Frequent attribute-only changes are skipped."""
         consumption = _consumption(self._last)
         if self._record and consumption != self._recorded:
             self._record.write(list(self._last.values()))

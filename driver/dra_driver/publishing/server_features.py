@@ -1,11 +1,11 @@
 """Detects features that the API server lacks, from its answers.
 
-If a feature gate is off, the API server silently drops the fields of the feature. So before a slice
-uses a feature for the first time, the slice is sent as a dry run. If the answer lacks fields of the
-feature, the feature is unavailable. The pool is then published without it, in the way that the
-pool's ``fallbacks`` or :mod:`dra_core.publishing.features` define. So no device is ever published
-with a different meaning. Answers to real writes are checked in the same way. An unavailable feature
-is reported once, and tried again from time to time.
+If a feature gate is off, the API server silently drops the fields of the feature. To detect this,
+the first slice that uses a feature is sent as a dry run. If the answer lacks fields of the feature,
+the feature is unavailable. The pool is then published without it, in the way that the pool's
+``fallbacks`` or :mod:`dra_core.publishing.features` define. This keeps dropped fields from changing
+what a device means. Answers to real writes are checked in the same way. An unavailable feature is
+reported once, and tried again from time to time.
 
 With two features the server rejects the slice instead of dropping fields. An attribute whose list
 was dropped has no value, which is invalid. And node-allocatable resources are forbidden for Nodes
@@ -68,7 +68,7 @@ class ServerFeatures:
             _log.info("connected to API server", version=f"1.{self.minor}")
 
     def expire(self) -> None:
-        """Forget which features were unavailable some time ago, so that they are tried again."""
+        """Allow unavailable features to be tried again once their retry time has passed."""
         now = self._clock()
         self.unavailable = {gate: until for gate, until in self.unavailable.items() if until > now}
 

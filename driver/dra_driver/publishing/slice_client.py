@@ -54,7 +54,9 @@ class SliceClient:
             raise ApiNotFound(f"Node {self._node!r} does not exist; check --node-name") from error
         metadata = found.get("metadata") or {}
         if not metadata.get("uid") or not metadata.get("name"):
-            raise ApiUnavailable(f"the answer for Node {self._node!r} is not a Node")
+            raise ApiUnavailable(
+                f"the API server returned Node {self._node!r} without a name or UID"
+            )
         return {
             "apiVersion": "v1",
             "kind": "Node",
@@ -132,10 +134,10 @@ class Relisted:
 
 
 class SliceWatch:
-    """Lists and watches the slices of one scope.
+    """Lists and watches either the slices with this node's ``nodeName``, or those without one.
 
-    On a node, slices without ``nodeName`` are watched only if the driver publishes such slices.
-    This watch also reports the slices of other nodes.
+    On a node, slices without ``nodeName`` are watched only if the driver publishes such slices,
+    because that watch also receives such slices from all other nodes.
     """
 
     def __init__(self, api: SliceClient, scope: Scope) -> None:

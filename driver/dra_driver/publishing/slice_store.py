@@ -79,10 +79,7 @@ class SliceStore:
         self._items[item["metadata"]["name"]] = item
 
     def delete(self, name: str) -> None:
-        """Remove a slice from memory.
-
-        Must be called after this publisher has deleted the slice in the cluster.
-        """
+        """Remove a slice from memory. Call this after deleting the slice in the cluster."""
         self._deleted.add(self._items.pop(name)["metadata"]["uid"])
 
 
@@ -101,7 +98,7 @@ def _scope(item: Mapping[str, Any]) -> Scope:
 
 
 def _unless_changed(item: Item, known: Mapping[str, Item]) -> Item:
-    """Returns the known object if it is the same version, so that it is not parsed again."""
+    """Returns the cached slice if ``item`` has the same version, to avoid parsing it again."""
     before = known.get(item["metadata"]["name"])
     return item if before is None or _identity(before) != _identity(item) else before
 

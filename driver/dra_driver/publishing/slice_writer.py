@@ -127,7 +127,7 @@ class SliceWriter:
             raise
 
     def name(self, pool: PoolName, index: int) -> str:
-        """Returns a slice name that no other client uses. ``index`` counts the slices of a pool."""
+        """Returns the name of the pool's slice ``index``, skipping names that caused a conflict."""
         attempt = self._name_conflicts.get((pool, index), 0)
         return names.slice_name(index, self.node or "", self.driver, pool, attempt)
 
@@ -145,7 +145,7 @@ class SliceWriter:
         return bool(owners(item))
 
     def parse(self, item: Mapping[str, Any]) -> PublishedSlice:
-        """If the slice in the cluster is invalid, the result has no devices."""
+        """Parse a ResourceSlice. An invalid slice is logged and returned without devices."""
         name = item["metadata"]["name"]
         known = self._parsed.get(name)
         if known is not None and known[0] is item["spec"]:
@@ -162,7 +162,10 @@ class SliceWriter:
         return found
 
     def as_sent(self, item: Mapping[str, Any]) -> PublishedSlice:
-        """Adds the fields that the API server dropped, unless another client changed the slice."""
+        """Returns the slice as it was sent, including fields that the API server dropped.
+
+        If another client has changed the slice since, returns the stored slice.
+        """
         published = self.parse(item)
         write, spec = self._writes.get(published.name), item["spec"]
         if write is None or (write.stored is not spec and write.stored != spec):

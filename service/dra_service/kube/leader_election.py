@@ -121,7 +121,7 @@ class LeaderElection:
 
     @property
     def term(self) -> int | None:
-        """How often this instance has become the leader; None while it is not the leader."""
+        """How many times this instance has become the leader; None while it is not the leader."""
         terms = self._terms
         return terms if self.is_leader else None
 

@@ -28,7 +28,7 @@ def read(client: ApiClient, cluster: ClusterSnapshot, namespace: str, notice: No
     Raises ApiError. Missing permissions for optional objects are only reported to ``notice``.
     """
     read_devices(client, cluster, namespace, notice)
-    missing = "taints, labels and size of nodes are not checked"
+    missing = "taints, labels and resources of nodes are not checked"
     read_if_allowed(client, cluster, f"{CORE}/nodes", "Node", notice, missing=missing)
     missing = "the CPU and memory requests of other pods are ignored"
     for node in cluster.nodes_with_needed_resources()[:_NODES]:
@@ -88,7 +88,7 @@ def read_if_allowed(
     query: Mapping[str, str] | None = None,
     wanted: Callable[[JSON], bool] | None = None,
 ) -> None:
-    """Load objects into ``cluster``. If access is denied, report the consequence, ``missing``."""
+    """Load objects into ``cluster``. ``missing`` tells the user the effect of denied access."""
     try:
         cluster.add(filter(wanted, _items(client, path, kind, query)))
     except ApiForbidden:

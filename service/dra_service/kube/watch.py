@@ -87,7 +87,7 @@ def list_and_watch(
 def follow(
     api: ApiClient, path: str, kind: str, pause: Callable[[float], None] = time.sleep
 ) -> Iterator[WatchEvent]:
-    """Yields all objects of a kind, and then their changes. Raises a permanent ApiError."""
+    """Yields all objects of a kind, then their changes. Raises ApiError if a retry cannot help."""
 
     def failed(error: Exception, failures: int) -> None:
         if not isinstance(error, ApiError) or not error.retryable:

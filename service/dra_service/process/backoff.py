@@ -18,7 +18,7 @@ class RateLimiter:
         )
 
     def next_start(self, now: float) -> float:
-        """Returns the monotonic time from which the next start is allowed."""
+        """Returns the earliest monotonic time at which the next operation may start."""
         full = len(self._starts) == self._starts.maxlen
         return max(now, self._starts[0] + self._window) if full else now
 
@@ -39,7 +39,7 @@ class TokenBucket:
         return self._tokens
 
     def delay(self, count: int) -> float:
-        """Returns the seconds until ``count`` actions, or a full burst, need no pause."""
+        """Returns the seconds until ``count`` tokens are available or the bucket is full."""
         return max(0.0, (min(count, self._burst) - self.available()) / self._rate)
 
     def take(self, count: int = 1) -> float:

@@ -133,7 +133,7 @@ def _identity(hardware: Hardware, repeated: frozenset[str]) -> str:
 
 
 def _numbered(found: Sequence[HostDevice]) -> list[HostDevice]:
-    """Append a number to duplicate names, such as those of a camera's several device nodes."""
+    """Append a number to duplicate names, as when one camera has several device nodes."""
     count, seen = Counter(device.name for device in found), Counter[str]()
     numbered = []
     for device in found:

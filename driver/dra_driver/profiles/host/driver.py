@@ -107,12 +107,12 @@ class HostProfile:
         return Path(name) if name else None
 
     def _files(self) -> list[Path]:
-        """Returns the files to watch, because changing them can change the published devices."""
+        """Returns the files whose changes can affect the published devices."""
         file = self._file()
         return [*([file] if file else []), *(self._specs.files() if self._sets.use_cdi else [])]
 
     def _read_sets(self) -> dict[str, str]:
-        """Reload the device sets and return any errors. An invalid file keeps the old sets."""
+        """Reload the device sets and return errors. Keep the old sets if the file is invalid."""
         try:
             self._sets = sets.read(self._file())
         except api.InvalidValue as error:
@@ -135,7 +135,7 @@ class HostProfile:
     def _advertised(self, found: Sequence[HostDevice]) -> dict[str, str]:
         """Returns, for each set, the extended resource that a device plugin still advertises.
 
-        Plugins usually name a resource like the kind of the CDI devices: ``nvidia.com/gpu``.
+        Device plugins usually use the CDI kind, such as ``nvidia.com/gpu``, as the resource name.
         """
         kinds = {d.origin.name: d.origin.cdi.partition("=")[0] for d in found if d.origin.exclusive}
         if not kinds:
@@ -187,8 +187,8 @@ class HostProfile:
             device = present.get(result.device) or present.get(_COPY.sub("", result.device))
             if device is None:
                 raise api.PreparationFailed(
-                    f"device {result.device!r} is not plugged in, or its set or CDI spec was "
-                    "removed; restore it, or delete the pod to get another device allocated"
+                    f"device {result.device!r} is not plugged in, or its device set or CDI spec "
+                    "was removed; restore it, or delete the pod to get another device allocated"
                 )
             edits.append(_edits(device))
         return edits

@@ -75,12 +75,12 @@ def _path(value: object) -> str:
 def _cdi(value: object) -> str:
     if not isinstance(value, str) or not _CDI_NAME.fullmatch(value):
         raise ValueError(
-            f"{value!r} must be the full name of CDI devices, such as nvidia.com/gpu=*"
+            f"{value!r} must be a CDI device name or pattern, such as nvidia.com/gpu=*"
         )
     if value.startswith(OF_PLUGINS):
         raise ValueError(
             f"{value!r} belongs to a DRA driver, which allocates its devices itself; use devices "
-            "whose kind does not start with 'k8s.'"
+            "whose CDI name does not start with 'k8s.'"
         )
     return value
 

@@ -26,7 +26,7 @@ def sets(devices: object) -> list[tuple[str, object]]:
         try:
             found += [(name, _group(group)) for group in device["groups"]]
         except (TypeError, KeyError):
-            error = ValueError("groups is missing; add a list of groups, each with paths or usb")
+            error = ValueError("'groups' must be a list, with 'paths' or 'usb' in each item")
             found.append((name, error))
         except ValueError as error:
             found.append((name, error))

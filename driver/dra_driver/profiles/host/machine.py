@@ -163,7 +163,7 @@ def _nodes_below(folder: Path) -> Iterator[Node]:
 
 
 def _driver(folder: Path | None) -> str:
-    """Returns the driver of the nearest device in sysfs that has one."""
+    """Returns the kernel driver of a sysfs device, or of its nearest parent that has one."""
     for above in (folder, *folder.parents) if folder else ():
         if name := _link_name(above / "driver"):
             return name
@@ -185,7 +185,7 @@ def _text(path: Path) -> str:
 
 
 def _serial_ports_first(node: Node) -> tuple[bool, list[str | int]]:
-    """Sort key that puts raw USB device nodes last, because the first node gets the alias."""
+    """Sort key that puts raw USB nodes last. A set's ``alias`` names the first device node."""
     return subsystem(node) == "usb", _natural_order(Path(node.path))
 
 

@@ -147,7 +147,7 @@ def _device_set(name: str, value: object) -> DeviceSet:
         )
     values = device_set_fields(value)
     if not any(values.get(key) for key in ("nodes", "usb", "cdi")):
-        raise ValueError("a set needs the key nodes, usb or cdi, e.g. nodes: [/dev/fuse]")
+        raise ValueError("a set needs the key 'nodes', 'usb' or 'cdi', e.g. nodes: [/dev/fuse]")
     if "cdi" in values and (others := _NOT_WITH_CDI & values.keys()):
         raise ValueError(
             f"cdi cannot be used with {min(others)}, because the CDI spec says what a container "

@@ -23,7 +23,10 @@ def watch(changed: Callable[[], None], files: Callable[[], list[Path]]) -> None:
 
 
 def _run(changed: Callable[[], None], files: Callable[[], list[Path]]) -> None:
-    """Watch uevents and ``files``. Without uevents (user namespaces), only rescans find devices."""
+    """Watch uevents and ``files``.
+
+    A user namespace may receive no uevents. New devices are then found by the periodic rescan.
+    """
     with socket.socket(socket.AF_NETLINK, socket.SOCK_DGRAM, _NETLINK_KOBJECT_UEVENT) as events:
         events.bind((0, _KERNEL_GROUP))
         events.settimeout(_QUIET)
