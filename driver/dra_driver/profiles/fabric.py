@@ -51,7 +51,7 @@ class FabricProfile:
     DRIVER_NAME: ClassVar[str] = "fabric.example.com"
     OPTIONS: ClassVar[Sequence[api.Option]] = (
         api.Option("url", "http://127.0.0.1:8600", "URL of the fabric manager", Client),
-        api.Option("pool", "fabric", "name of the pool of the fabric"),
+        api.Option("pool", "fabric", "pool name in the ResourceSlices"),
         api.Option(
             "confirm", "no", "yes: bind a pod only after its node has found the device", _yes
         ),

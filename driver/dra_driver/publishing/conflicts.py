@@ -118,7 +118,7 @@ class PoolNames:
         return self._conflicts == self._names & self._in_use.keys()
 
     def _refresh(self) -> None:
-        """Read the pool names of other nodes. On a node, an error does not prevent publishing."""
+        """Read the pool names of other nodes. Raises ApiError only with ``--no-node``."""
         try:
             self._in_use, error = self._read_in_use(), ""
         except ApiError as failure:

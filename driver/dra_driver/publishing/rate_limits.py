@@ -76,7 +76,7 @@ class NotPublishing(Exception):
 
 
 class ConflictBackoff:
-    """Corrects slices less and less often while another client keeps changing them."""
+    """The delay before restoring a slice. It grows while another client keeps changing slices."""
 
     def __init__(self, clock: Callable[[], float]) -> None:
         self._clock = clock

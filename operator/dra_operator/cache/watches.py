@@ -164,7 +164,7 @@ class Watches:
     def _report_resources(self, served: ServedResources) -> None:
         for plural, reason in served.unwatched.items():
             if self._reported.get(plural) != reason:
-                effect = _EFFECTS.get(plural, "some or all pods are not evicted")
+                effect = _EFFECTS.get(plural, "the operator may miss pods that it should evict")
                 _log.warning("resource not watched", resource=plural, reason=reason, effect=effect)
             self._metrics.set("unwatched", 1.0, resource=plural)
         for plural in served.watched:

@@ -304,5 +304,5 @@ class Drain:
 
 
 def _reason(error: ApiError) -> str:
-    """Returns the error's message, without the request method and path if the status is 429."""
+    """Returns the message of the error. For a refused eviction, returns only the reason."""
     return str(error).rpartition(": 429: ")[2]

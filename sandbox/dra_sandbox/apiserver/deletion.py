@@ -51,7 +51,7 @@ class DeleteOptions:
 
 
 def delete(registry: Registry, target: Target, options: DeleteOptions) -> tuple[Record, bool]:
-    """Returns the object and whether it is already removed.
+    """Returns the object and whether this call removed it immediately.
 
     Finalizers or a grace period delay the removal.
     """

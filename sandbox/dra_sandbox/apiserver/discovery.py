@@ -115,7 +115,7 @@ class Catalog:
             raise statuses.unknown_path() from None
 
     def stored(self, resource: Resource) -> Resource:
-        """Returns the resource used for storage. For example, all Events are stored as ``v1``."""
+        """Returns the storage version. For example, all Events are stored as ``v1``."""
         if resource.group_resource == (resource.group, resource.plural):
             return resource
         return self.find(resource.group_resource[0], "v1", resource.group_resource[1])

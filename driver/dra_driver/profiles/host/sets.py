@@ -124,7 +124,7 @@ def _content(text: str) -> dict[str, Any]:
 
 
 def _given(content: Mapping[str, Any]) -> list[tuple[str, object]]:
-    """Returns the sets as (name, value) pairs, since generic-device-plugin can repeat a name."""
+    """Returns the device sets. Not a dict, because generic-device-plugin allows a name twice."""
     sets = content.get("sets") or {}
     if not isinstance(sets, dict):
         raise api.InvalidValue(f"sets: {sets!r} must be a mapping from names to sets")

@@ -32,7 +32,7 @@ class Comparison:
     """Finds the differences between two objects.
 
     ``changed`` contains the fields that ``new`` adds or changes. ``removed`` contains the fields
-    that ``new`` lacks. With ``stored``, an empty list or map equals a missing one.
+    that ``new`` lacks. If ``stored`` is true, an empty list or map equals a missing one.
     """
 
     def __init__(self, schema: Schema, old: Any, new: Any, *, stored: bool) -> None:
