@@ -83,6 +83,10 @@ def test_too_large_a_request_fits_with_the_capacity_that_is_suggested(explained:
         "    2 of 3: memory 40Gi, requested 80Gi",
         "      would fit with memory: 40Gi (tried)",
         f"    1 of 3: memory 40Gi, requested 80Gi; in use by pod {harness.name}/user",
+        (
+            "changes were only simulated; to apply one, recreate ResourceClaimTemplate large "
+            "and the pod"
+        ),
     ]
     harness.template("smaller", harness.request(capacity={"requests": {"memory": "40Gi"}}))
     harness.pod("train-2", from_template("smaller"), **ANYWHERE)

@@ -82,7 +82,7 @@ nvidia.yaml:
   request: {count: 2}
   constraints: [{matchAttribute: resource.kubernetes.io/pcieRoot}]
   code: combination
-  says: 'matchAttribute resource.kubernetes.io/pcieRoot needs one value; main has "pci0000:64", "pci0000:e2"'
+  says: 'matchAttribute resource.kubernetes.io/pcieRoot needs equal values; devices for main have "pci0000:64", "pci0000:e2"'
   change: without this constraint
 - mistake: the domain of the extended resource as a class
   request: {deviceClassName: nvidia.com}
@@ -101,7 +101,7 @@ nvidia.yaml:
 - mistake: a label that no node has
   pod: {nodeSelector: {nvidia.com/gpu.product: A100}}
   code: no-node
-  says: "no node has the label nvidia.com/gpu.product: A100; others have NVIDIA-A100-PCIE-40GB"
+  says: "no node has the label nvidia.com/gpu.product: A100; existing values: NVIDIA-A100-PCIE-40GB"
 - mistake: alternatives that are both too large
   requests:
   - name: main
@@ -159,7 +159,7 @@ mig.yaml:
   request: {deviceClassName: mig.nvidia.com, count: 2}
   constraints: [{matchAttribute: gpu.nvidia.com/parentUuid}]
   code: combination
-  says: "matchAttribute gpu.nvidia.com/parentUuid needs one value; main has no such attribute"
+  says: "matchAttribute gpu.nvidia.com/parentUuid needs equal values; devices for main have no such attribute"
   change: with gpu.nvidia.com/parentUUID instead of gpu.nvidia.com/parentUuid
 - mistake: more multiprocessors than a free partition has
   request: {deviceClassName: mig.nvidia.com, capacity: {requests: {multiprocessors: "28"}}}
@@ -177,7 +177,7 @@ amd.yaml:
   select: device.attributes["gpu.amd.com"].type == "amdgpu-partition"
   constraints: [{matchAttribute: gpu.amd.com/deviceID}]
   code: combination
-  says: "matchAttribute gpu.amd.com/deviceID needs one value; main has no such attribute"
+  says: "matchAttribute gpu.amd.com/deviceID needs equal values; devices for main have no such attribute"
   change: with gpu.amd.com/parentDeviceID instead of gpu.amd.com/deviceID
 - mistake: an attribute that partitions do not have
   select: device.attributes["gpu.amd.com"].pciAddr == "0000:05:00.0"
@@ -199,7 +199,7 @@ amd.yaml:
   select: device.attributes["gpu.amd.com"].type == "amdgpu"
   code: not-all-devices
   says: all devices are requested, but only 1 of 2 fit
-  change: "with allocationMode: ExactCount"
+  change: "with allocationMode: ExactCount and count: 1"
 - mistake: the parts of the class's name in another order
   request: {deviceClassName: amd.gpu.com}
   code: class-missing
@@ -242,7 +242,7 @@ intel.yaml:
   request: {adminAccess: true, allocationMode: All}
   code: not-all-devices
   says: untolerated taint UnboundUnmanaged:NoSchedule
-  change: "with allocationMode: ExactCount"
+  change: "with allocationMode: ExactCount and count: 1"
 sriov.yaml:
 - mistake: an attribute that starts with capital letters
   select: device.attributes["sriovnetwork.k8snetworkplumbingwg.io"].pfName == "ens1f0"
@@ -267,7 +267,7 @@ sriov.yaml:
   request: {count: 3}
   constraints: [{distinctAttribute: sriovnetwork.k8snetworkplumbingwg.io/PFName}]
   code: combination
-  says: 'distinctAttribute sriovnetwork.k8snetworkplumbingwg.io/PFName needs different values; main has "ens1f0", "ens1f1"'
+  says: 'distinctAttribute sriovnetwork.k8snetworkplumbingwg.io/PFName needs different values; devices for main have "ens1f0", "ens1f1"'
   change: without this constraint
 - mistake: more virtual functions than the port has
   request: {count: 2}
@@ -282,7 +282,7 @@ sriov.yaml:
   - {name: vf, exactly: {deviceClassName: sriovnetwork.k8snetworkplumbingwg.io}}
   constraints: [{matchAttribute: resource.kubernetes.io/pcieRoot}]
   code: combination
-  says: gpu has "pci0000:64", "pci0000:e2"; vf has "pci0000:15"
+  says: gpu have "pci0000:64", "pci0000:e2"; devices for vf have "pci0000:15"
   change: without this constraint
 tpu.yaml:
 - mistake: a generation that the cluster does not have

@@ -268,7 +268,7 @@ def test_counts_that_no_node_can_satisfy() -> None:
     (request,) = explain(every, both, resource_claim("user", device="a")).details
     assert request.text.endswith("all devices are requested, but only 1 of 2 fit")
     assert list(texts(request))[1:] == [
-        "would fit with allocationMode: ExactCount (tried)",
+        "would fit with allocationMode: ExactCount and count: 1 (tried)",
         "1 of 2: in use by claim default/user (no pods)",
     ]
 
@@ -359,7 +359,10 @@ def test_a_constraint_that_excludes_the_combination() -> None:
     assert [request.code for request in requests] == [Code.FITS, Code.FITS]
     assert list(texts(together)) == [
         "devices match, but no node has enough devices that satisfy the constraints",
-        f"matchAttribute {DRIVER}/numa needs one value; r0 has 0, 1; r1 has 0, 1",
+        (
+            f"matchAttribute {DRIVER}/numa needs equal values; devices for r0 have 0, 1; "
+            "devices for r1 have 0, 1"
+        ),
         "would fit without this constraint (tried)",
     ]
 
@@ -479,7 +482,7 @@ PODS: dict[str, tuple[Any, list[Any], Code, str]] = {
         pod(MINE, nodeSelector={"zone": "9"}),
         [*FREE, resource_claim("mine", wanted())],
         Code.NODE,
-        "no node has the label zone: 9; others have 1",
+        "no node has the label zone: 9; existing values: 1",
     ),
     "claim that is being deleted": (
         pod(MINE),
@@ -511,6 +514,15 @@ PODS: dict[str, tuple[Any, list[Any], Code, str]] = {
         [*FREE, event("FailedPrepareDynamicResources", "no such device")],
         Code.PREPARE_FAILED,
         "its devices are not prepared: no such device",
+    ),
+    "no driver on the node": (
+        pod(MINE, nodeName="node-1", status={"phase": "Pending"}),
+        [
+            resource_claim(MINE["resourceClaimName"], device="a"),
+            event("FailedPrepareDynamicResources", f"DRA driver {DRIVER} is not registered"),
+        ],
+        Code.DRIVER_MISSING,
+        f"driver {DRIVER} does not run on node-1; if it stays so, ask an administrator",
     ),
     "prepared at last": (
         pod(nodeName="node-1", status={"phase": "Pending"}),
@@ -556,8 +568,8 @@ def test_how_far_a_pod_has_come(case: str) -> None:
     cluster = ClusterSnapshot(whole=True)
     cluster.add([device_class(), *objects, subject])
     found = explain_pod(subject, cluster)
-    while found.details:
-        found = found.details[-1]
+    while details := [detail for detail in found.details if detail.code is not Code.ADVICE]:
+        found = details[-1]
     assert found.code is code
     assert text in found.text
 

@@ -109,12 +109,12 @@ def explain(
             found = cluster.from_server(client, subject, snapshot, notice)
         with cluster.valid(str(subject)):
             explained = (explain_pod if subject.kind == "Pod" else explain_claim)(found, snapshot)
+            lines = [*explanations.lines(explained), *explanations.how_to_apply(explained, found)]
     except DraError as error:
         notice(str(error))
         return 1
     if output == "json":
         click.echo(json.dumps(explanations.to_json(explained), indent=2))
     else:
-        for line in explanations.lines(explained):
-            click.echo(line)
+        click.echo("\n".join(lines))
     return 0

@@ -2,16 +2,36 @@
 
 from __future__ import annotations
 
-from collections.abc import Iterator
+from collections.abc import Iterator, Mapping
 from typing import Any
 
-from dra_core.allocation.reasons import Finding
+from dra_core.allocation.reasons import Code, Finding
 
 
 def lines(finding: Finding, depth: int = 0) -> Iterator[str]:
     yield "  " * depth + " ".join(finding.text.split())
     for detail in finding.details:
         yield from lines(detail, depth + 1)
+
+
+def how_to_apply(finding: Finding, subject: Mapping[str, Any]) -> Iterator[str]:
+    """Names the objects to recreate for the suggested changes, because requests are immutable."""
+    entries = subject["spec"].get("resourceClaims") or []
+    templates = {entry["name"]: entry.get("resourceClaimTemplateName") for entry in entries}
+    objects = {entry.get("resourceClaimName"): "" for entry in entries}
+    for made in (subject.get("status") or {}).get("resourceClaimStatuses") or []:
+        objects[made.get("resourceClaimName")] = templates.get(made["name"]) or ""
+    for claim in dict.fromkeys(_changed_claims(finding)):
+        if (template := objects.get(claim)) is not None:
+            name = f"ResourceClaimTemplate {template}" if template else f"ResourceClaim {claim}"
+            yield f"changes were only simulated; to apply one, recreate {name} and the pod"
+
+
+def _changed_claims(finding: Finding) -> Iterator[object]:
+    if finding.code is Code.CHANGE:
+        yield finding.facts["claim"]
+    for detail in finding.details:
+        yield from _changed_claims(detail)
 
 
 def to_json(finding: Finding) -> dict[str, Any]:

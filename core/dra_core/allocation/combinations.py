@@ -116,8 +116,10 @@ def _constraint(
     for option, device in devices:
         text = _value(attribute, option, device) or "no such attribute"
         values.setdefault(option.name, {})[text] = None
-    shown = "; ".join(f"{name} has {_listed(list(found))}" for name, found in values.items())
-    kind, needed = ("matchAttribute", "one value") if constraint.match_attribute else _DISTINCT
+    shown = "; ".join(
+        f"devices for {name} have {_listed(list(found))}" for name, found in values.items()
+    )
+    kind, needed = ("matchAttribute", "equal values") if constraint.match_attribute else _DISTINCT
     facts = {"attribute": attribute, "values": {name: list(v) for name, v in values.items()}}
     return Finding(Code.CONSTRAINT, f"{kind} {attribute} needs {needed}; {shown}", facts, (change,))
 

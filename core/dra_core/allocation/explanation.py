@@ -164,12 +164,12 @@ def _too_few(
 ) -> Finding:
     """Explains why the matching devices are not enough for the request, and suggests a change."""
     nodes = list(trial.nodes(fitting))
+    best, wanted = trial.most_on_one_node(fitting), option.request.device_count
     if option.needs_all:
         text = f"all devices are requested, but only {len(fitting)} of {total} fit"
         if len(fitting) == total:
             text = trial.error(option.request, nodes)
-        return Finding(Code.NOT_ALL, text, details=trial.any_device(nodes))
-    best, wanted = trial.most_on_one_node(fitting), option.request.device_count
+        return Finding(Code.NOT_ALL, text, details=trial.exact_count(best, nodes))
     text = f"{_fit(len(fitting), total)}, at most {best} on one node"
     if 1 < wanted <= best:
         text = f"{_fit(len(fitting), total)} alone, but not {wanted} together"

@@ -101,7 +101,7 @@ def missing_labels(pod: JSON, nodes: Iterable[JSON]) -> Iterator[str]:
         found = sorted({known[key] for known in labels if key in known})
         if value not in found:
             more = f" and {len(found) - _VALUES} more" if len(found) > _VALUES else ""
-            others = f"; others have {', '.join(found[:_VALUES])}{more}" if found else ""
+            others = f"; existing values: {', '.join(found[:_VALUES])}{more}" if found else ""
             yield f"no node has the label {key}: {value}{others}"
 
 

@@ -67,6 +67,8 @@ class Code(enum.StrEnum):
     POD_FINISHED = "pod-finished"
     POD_STARTING = "pod-starting"
     POD_RUNNING = "pod-running"
+    ADVICE = "advice"
+    DRIVER_MISSING = "driver-missing"
     PREPARE_FAILED = "prepare-failed"
     NO_NODE = "no-node"
     NO_CLAIMS = "no-claims"

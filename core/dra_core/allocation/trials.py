@@ -4,7 +4,7 @@ from __future__ import annotations
 
 import itertools
 from collections import Counter
-from collections.abc import Iterable, Iterator
+from collections.abc import Iterable, Iterator, Sequence
 from dataclasses import replace
 from typing import Final
 
@@ -69,10 +69,14 @@ class Trial:
         nodes = (node["metadata"]["name"] for item in devices for node in self._places.of(item))
         return max(Counter(nodes).values())
 
-    def any_device(self, nodes: Iterable[JSON]) -> tuple[Finding, ...]:
-        """Suggests requesting one device instead of all, if that allocation succeeds."""
-        changed = replace(self._exact, allocation_mode="ExactCount", count=1)
-        return self._tried("with allocationMode: ExactCount", changed, nodes)
+    def exact_count(self, most: int, nodes: Sequence[JSON]) -> tuple[Finding, ...]:
+        """Suggests requesting ``most`` devices, or else one, instead of all."""
+        for count in (most, 1):
+            changed = replace(self._exact, allocation_mode="ExactCount", count=count)
+            text = f"with allocationMode: ExactCount and count: {count}"
+            if found := self._tried(text, changed, nodes):
+                return found
+        return ()
 
     def fewer_devices(self, count: int, nodes: Iterable[JSON]) -> tuple[Finding, ...]:
         name = self._request.name if self._is_resource else "count"

@@ -59,11 +59,8 @@ def _deleted(name: str, status: JSON) -> Finding:
 
 def _on_node(name: str, pod: JSON, cluster: ClusterSnapshot) -> Finding:
     node = pod["spec"]["nodeName"]
-    devices = tuple(
-        _allocated(claim)
-        for claim in _claims(pod, cluster)
-        if isinstance(claim, Claim) and claim.results is not None
-    )
+    claims = [c for c in _claims(pod, cluster) if isinstance(c, Claim) and c.results is not None]
+    devices = tuple(map(_allocated, claims))
     if (pod.get("status") or {}).get("phase") == "Running":
         return Finding(Code.POD_RUNNING, f"{name} runs on {node}", {"node": node}, devices)
     scheduling = ("Scheduled", "FailedScheduling")
@@ -73,10 +70,33 @@ def _on_node(name: str, pod: JSON, cluster: ClusterSnapshot) -> Finding:
         reason, message = events[-1].get("reason"), events[-1].get("message")
         if reason == "FailedPrepareDynamicResources":
             text = f"{name} is on {node}, but its devices are not prepared: {message}"
-            return Finding(Code.PREPARE_FAILED, text, {"node": node}, devices)
+            advice = _advice(str(message), node, claims, cluster)
+            return Finding(Code.PREPARE_FAILED, text, {"node": node}, (*devices, *advice))
         latest = f"; last Event: {reason}: {message}"
     text = f"{name} is starting on {node}{latest}"
     return Finding(Code.POD_STARTING, text, {"node": node}, devices)
+
+
+def _advice(
+    message: str, node: str, claims: Sequence[Claim], cluster: ClusterSnapshot
+) -> Iterator[Finding]:
+    """Says what to do about the kubelet's message that preparing has failed."""
+    drivers = sorted({result.driver for claim in claims for result in claim.results or ()})
+    missing = [driver for driver in drivers if f"driver {driver} is not registered" in message]
+    if not missing:
+        text = f"the kubelet retries; see the log of the DRA driver on {node}"
+        yield Finding(Code.ADVICE, text)
+        return
+    text = f"driver {missing[0]} does not run on {node}; if it stays so, ask an administrator"
+    yield Finding(Code.DRIVER_MISSING, text, {"driver": missing[0]})
+    requests = [request for claim in claims for request in claim.spec.devices.requests]
+    used = {o.device_class_name for r in requests for o in (r.exactly, *r.first_available) if o}
+    if others := difflib.get_close_matches(missing[0], cluster.classes.keys() - used, cutoff=0):
+        text = (
+            "or recreate the claim or its template, and the pod, with another deviceClassName "
+            f"than {', '.join(sorted(used))} (not tried): {', '.join(others)}"
+        )
+        yield Finding(Code.ADVICE, text, {"classes": others})
 
 
 def _events(pod: JSON, cluster: ClusterSnapshot) -> list[JSON]:
