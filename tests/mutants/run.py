@@ -16,6 +16,7 @@ import sys
 import tempfile
 import time
 import tomllib
+from collections.abc import Iterator
 from pathlib import Path
 from typing import Any
 
@@ -37,9 +38,11 @@ def main() -> int:
     for number, mutant in enumerate(chosen, start=1):
         began = time.monotonic()
         print(f"[{number}/{len(chosen)}] {mutant['fault']}", flush=True)
-        for test, noticed in _tried(mutant).items():
+        for test, done in _tried(mutant):
+            noticed = done.returncode == FAILED
             survivors += not noticed
             print(f"    {'noticed' if noticed else 'SURVIVED'}: {test}", flush=True)
+            print(f"        {_reason(done)}", flush=True)
         print(f"    {time.monotonic() - began:.0f} s", flush=True)
     print(f"{len(chosen)} mutants, {survivors} tests that did not notice")
     return 1 if survivors or not chosen else 0
@@ -114,22 +117,23 @@ def _form(node: ast.AST) -> tuple[str, list[str]]:
     return _WORD.sub("", text), _WORD.findall(text)
 
 
-def _tried(mutant: dict[str, Any]) -> dict[str, bool]:
-    """Whether each test of the mutant failed, run by itself."""
+def _tried(mutant: dict[str, Any]) -> Iterator[tuple[str, subprocess.CompletedProcess[str]]]:
+    """Each test of the mutant with its result, run by itself."""
     file, text = mutated(mutant)
     with tempfile.TemporaryDirectory(prefix="mut") as name:
         copy = Path(name) / "tree"
         ignored = shutil.ignore_patterns(".git", ".venv", "dist", "__pycache__", ".*_cache")
         shutil.copytree(ROOT, copy, ignore=ignored)
         (copy / file).write_text(text)
-        return {test: _run(copy, test, mutant.get("soak")) == FAILED for test in mutant["tests"]}
+        for test in mutant["tests"]:
+            yield test, _run(copy, test, mutant.get("soak"))
 
 
-def _run(copy: Path, test: str, soak: int | None) -> int:
+def _run(copy: Path, test: str, soak: int | None) -> subprocess.CompletedProcess[str]:
     project = tomllib.loads((copy / "pyproject.toml").read_text())
     packages = project["tool"]["hatch"]["build"]["targets"]["wheel"]["packages"]
     sources = os.pathsep.join(str((copy / package).parent) for package in packages)
-    done = subprocess.run(
+    return subprocess.run(
         [sys.executable, "-m", "pytest", "-q", "-x", "-p", "no:cacheprovider", f"tests/{test}"],
         cwd=copy,
         env=os.environ | {"PYTHONPATH": sources} | ({"DRAGOMAN_SOAK": str(soak)} if soak else {}),
@@ -138,9 +142,15 @@ def _run(copy: Path, test: str, soak: int | None) -> int:
         text=True,
         check=False,
     )
+
+
+def _reason(done: subprocess.CompletedProcess[str]) -> str:
+    """Pytest's summary and first error: a test can also fail in its set-up, or be skipped."""
     if done.returncode not in (PASSED, FAILED):
-        print(done.stdout[-2000:], done.stderr[-2000:])
-    return done.returncode
+        return done.stdout[-2000:] + done.stderr[-2000:]
+    lines = (done.stdout or done.stderr).splitlines()
+    errors = [line[:300] for line in lines if line.startswith("E ")]
+    return ": ".join(lines[-1:] + errors[:1])
 
 
 if __name__ == "__main__":
