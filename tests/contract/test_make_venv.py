@@ -1,8 +1,9 @@
-"""``make venv`` without ensurepip, as on Debian, and after its installation."""
+"""First steps: ``make venv`` with and without ensurepip, and the documented ``pip install``."""
 
 from __future__ import annotations
 
 import os
+import re
 import subprocess
 import sys
 from pathlib import Path
@@ -84,3 +85,17 @@ def test_an_incomplete_environment_is_replaced(project: Path, left: str) -> None
     assert done.returncode == 0, done.stderr
     subprocess.run([venv / "bin" / "python", "-m", "pip", "--version"], check=True)
     assert make_venv(project, PYTHON).stdout.count("setting up") == 0, "it is complete"
+
+
+@pytest.mark.parametrize("pages", ["README.md", "docs/*.md"])
+def test_the_documented_pip_commands_need_no_release(pages: str) -> None:
+    text = "".join(page.read_text() for page in ROOT.glob(pages))
+    wanted = re.findall(r"pip install '?([^'`\s]+)", text)
+    offline = ["--no-index", "--no-deps", "--no-build-isolation", "--ignore-installed"]
+    command = [sys.executable, "-m", "pip", "install", "--dry-run", *offline]
+    assert wanted
+    for name in wanted:
+        done = subprocess.run(
+            [*command, name], cwd=ROOT, capture_output=True, text=True, check=False
+        )
+        assert "Would install dragoman" in done.stdout, done.stderr

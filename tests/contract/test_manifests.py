@@ -145,6 +145,7 @@ def test_the_driver_has_no_unnecessary_privileges(control_plane: Cluster, overla
 
 def test_the_driver_reads_devices_and_cdi_specs_of_the_host(control_plane: Cluster) -> None:
     (container,) = driver_pod(render(control_plane, "overlays/default"))["containers"]
+    assert "--profile=host" in container["args"], "no simulated devices"
     mounts = {m["mountPath"]: m.get("readOnly", False) for m in container["volumeMounts"]}
     options = dict(a.split("=", 2)[1:] for a in container["args"] if a.startswith("--option"))
     assert options == {

@@ -491,6 +491,9 @@ def test_an_unusual_object_affects_no_other(harness: EvictionHarness, unusual: s
         harness.cluster.api("POST", harness.rules, {"metadata": metadata, "spec": spec})
         wait_for("the other pod is evicted", lambda: harness.remaining() == {"unusual"})
         wait_for("its rule is completed", partial(is_completed, harness, "r"), timeout=30)
+        whole_pool = {"spec": {"deviceSelector": {"device": None}}}
+        harness.cluster.api("PATCH", f"{harness.rules}/{harness.name}-r", whole_pool)
+        wait_for("the unusual pod is evicted, too", lambda: not harness.remaining())
         assert operator.get("/healthz")[0] == 200
 
 

@@ -196,7 +196,7 @@ def test_label_annotate_taint_and_cordon(kubectl: Run, api: Api) -> None:
 
 
 def test_drain_evicts(kubectl: Run, api: Api, pod: str) -> None:
-    kubectl("drain", "node-1", "--force", "--timeout=20s")
+    assert f"pod/{pod} evicted" in kubectl("drain", "node-1", "--force", "--timeout=20s")
     assert api.call("GET", f"{PODS}/{pod}").code == 404
     kubectl("uncordon", "node-1")
 
