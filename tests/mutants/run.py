@@ -39,7 +39,7 @@ def main() -> int:
         began = time.monotonic()
         print(f"[{number}/{len(chosen)}] {mutant['fault']}", flush=True)
         for test, done in _tried(mutant):
-            noticed = done.returncode == FAILED
+            noticed = done.returncode == FAILED and "Failed: Timeout" not in done.stdout
             survivors += not noticed
             print(f"    {'noticed' if noticed else 'SURVIVED'}: {test}", flush=True)
             print(f"        {_reason(done)}", flush=True)
@@ -145,12 +145,12 @@ def _run(copy: Path, test: str, soak: int | None) -> subprocess.CompletedProcess
 
 
 def _reason(done: subprocess.CompletedProcess[str]) -> str:
-    """Pytest's summary and first error: a test can also fail in its set-up, or be skipped."""
+    """Pytest's summary and errors: a test can also fail in its set-up, or be skipped."""
     if done.returncode not in (PASSED, FAILED):
         return done.stdout[-2000:] + done.stderr[-2000:]
     lines = (done.stdout or done.stderr).splitlines()
     errors = [line[:300] for line in lines if line.startswith("E ")]
-    return ": ".join(lines[-1:] + errors[:1])
+    return "\n        ".join(lines[-1:] + errors[:1] + errors[1:][-8:])
 
 
 if __name__ == "__main__":
