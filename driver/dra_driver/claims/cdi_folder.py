@@ -2,6 +2,7 @@
 
 from __future__ import annotations
 
+import contextlib
 import os
 from collections.abc import Mapping
 from pathlib import Path
@@ -51,9 +52,12 @@ class CdiFolder:
 
         The file is not synced to disk, because it can be restored from the claim's record.
         """
-        if not self.has_document(claim, document):
-            content = cdi.encode(document)
-            write_atomically(self._path(claim), content, durable=False, folder_mode=0o755)
+        if self.has_document(claim, document):
+            return
+        if not self._folder.exists():
+            with contextlib.suppress(OSError):
+                self._folder.mkdir(mode=0o755, parents=True, exist_ok=True)
+        write_atomically(self._path(claim), cdi.encode(document), durable=False)
 
     def has_document(self, claim: ClaimUID, document: Mapping[str, Any]) -> bool:
         try:

@@ -12,7 +12,6 @@ another instance of the driver meanwhile, and a late operation could undo that i
 
 from __future__ import annotations
 
-import contextlib
 import threading
 import time
 from collections.abc import Callable, Mapping, Sequence
@@ -212,8 +211,7 @@ class _Operation(Generic[T]):
             began, now = self.began, time.monotonic()
             end = deadline if began is None else min(deadline, began + limit)
             look = end if began is not None else min(end, now + _LOOK)
-            with contextlib.suppress(FutureTimeout):
-                self.future.exception(max(0.0, look - now))
+            wait([self.future], max(0.0, look - now))
             if self.future.done() or time.monotonic() >= end:
                 return self.future.result(0)
 

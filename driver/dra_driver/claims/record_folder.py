@@ -7,6 +7,7 @@ read. All files of a claim are deleted when it is unprepared.
 
 from __future__ import annotations
 
+import contextlib
 import errno
 from collections.abc import Collection
 from dataclasses import replace
@@ -81,9 +82,11 @@ class RecordFolder:
 
     def write(self, record: ClaimRecord) -> None:
         """Write the record atomically. It is synced to disk only once the claim is prepared."""
+        if not self._folder.exists():
+            with contextlib.suppress(OSError):
+                self._folder.mkdir(mode=0o700, parents=True, exist_ok=True)
         path = self._path(record.claim.reference.uid, _RECORD)
-        content = records.encode(record)
-        write_atomically(path, content, 0o600, durable=bool(record.cdi), folder_mode=0o700)
+        write_atomically(path, records.encode(record), 0o600, durable=bool(record.cdi))
 
     def mark_unprepared(self, claim: ClaimUID) -> None:
         """Rename the record to ``UID.undo``, which marks the claim as being unprepared."""

@@ -6,7 +6,7 @@ import contextlib
 import fcntl
 import hashlib
 import os
-import time
+import uuid
 from pathlib import Path
 
 from dra_core.errors import StorageError
@@ -16,26 +16,22 @@ TEMPORARY_SUFFIX = ".tmp"
 
 
 def write_atomically(
-    path: Path, content: bytes, mode: int = 0o644, *, durable: bool = True, folder_mode: int = 0
+    path: Path, content: bytes, mode: int = 0o644, *, durable: bool = True
 ) -> None:
     """Replace a file in a single step; raises StorageError.
 
     After a crash, the file has either the old or the new content. With ``durable``, this also holds
     after a power failure. The temporary file is locked, so that :func:`remove_abandoned` does not
-    remove it. With ``folder_mode``, a missing folder is created.
+    remove it.
     """
-    # Each system call lets other threads run, which is expensive: Python's files make three more.
-    temporary = path.with_name(f".{path.name}.{time.time_ns():x}{TEMPORARY_SUFFIX}")
+    temporary = path.with_name(f".{path.name}.{uuid.uuid4().hex}{TEMPORARY_SUFFIX}")
     try:
-        descriptor = _create_locked(temporary, mode, folder_mode)
-        try:
-            while content:
-                content = content[os.write(descriptor, content) :]
+        with os.fdopen(_create_locked(temporary, mode), "wb") as file:
+            file.write(content)
+            file.flush()
             if durable:
-                os.fsync(descriptor)
+                os.fsync(file.fileno())
             temporary.replace(path)
-        finally:
-            os.close(descriptor)
         if durable:
             sync_folder(path.parent)
     except OSError as error:
@@ -44,15 +40,9 @@ def write_atomically(
         raise StorageError(f"cannot write {path}: {error.strerror}") from error
 
 
-def _create_locked(path: Path, mode: int, folder_mode: int) -> int:
+def _create_locked(path: Path, mode: int) -> int:
     while True:
-        try:
-            descriptor = os.open(path, os.O_WRONLY | os.O_CREAT | os.O_EXCL | os.O_CLOEXEC, mode)
-        except FileNotFoundError:
-            if not folder_mode:
-                raise
-            path.parent.mkdir(folder_mode, parents=True, exist_ok=True)
-            return _create_locked(path, mode, 0)
+        descriptor = os.open(path, os.O_WRONLY | os.O_CREAT | os.O_EXCL | os.O_CLOEXEC, mode)
         fcntl.flock(descriptor, fcntl.LOCK_EX)
         if os.fstat(descriptor).st_nlink:
             return descriptor

@@ -39,8 +39,8 @@ METADATA_ONLY: Final = (
 )
 #: Timeouts in seconds: to connect, and to receive a complete response.
 _CONNECT, _ANSWER = 5.0, 20.0
-#: Connections that are kept open for parallel requests. A TLS handshake costs more than a request.
-_CONNECTIONS: Final = 64
+#: Connections that are kept open for parallel requests.
+_CONNECTIONS: Final = 16
 _PAGE: Final = 500
 _NOT_CONNECTED: Final = (
     urllib3.exceptions.NewConnectionError,
