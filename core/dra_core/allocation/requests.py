@@ -13,7 +13,7 @@ from dra_core.allocation.devices import Devices, PublishedDevice
 from dra_core.allocation.reasons import Code, Reason, Unschedulable
 from dra_core.cel import CelError, DerivedAttributes
 from dra_core.model.claims import Claim
-from dra_core.model.devices import DeviceId
+from dra_core.model.devices import Device, DeviceId
 from dra_core.model.requests import (
     AllocationMode,
     DeviceClass,
@@ -61,6 +61,7 @@ class Option:
     reasons: Counter[str] = field(default_factory=Counter)
     unavailable: int = 0
     reachable: int = 0
+    _last_total: tuple[object, tuple[Reason, ...]] = None, ()
 
     @property
     def needs_all(self) -> bool:
@@ -107,6 +108,14 @@ class Option:
         )
         return {name: amount for name, amount in amounts.items() if amount is not None}
 
+    def total_refusals(self, device: Device, consumed: Counter[str]) -> tuple[Reason, ...]:
+        """Returns why the device is too small. Most devices are as large as the previous one."""
+        key, fractions = (device.capacity, dict(consumed)), self.counts_fractions
+        if key != self._last_total[0]:
+            found = capacity.total_refusals(self.request, device, consumed, fractions=fractions)
+            self._last_total = key, tuple(found)
+        return self._last_total[1]
+
     def has_capacity(self, published: PublishedDevice, consumed: Counter[str]) -> bool:
         """Whether the device has enough capacity left. ``consumed`` is in units of 10^-9."""
         return capacity.has_capacity(
@@ -141,9 +150,7 @@ def refusals(option: Option, published: PublishedDevice, devices: Devices) -> It
     yield from gates.refusals(published.device, published.slice, option.off)
     fractions = option.counts_fractions
     consumed = devices.consumed(published.id)
-    yield from capacity.total_refusals(
-        option.request, published.device, consumed, fractions=fractions
-    )
+    yield from option.total_refusals(published.device, consumed)
     if is_taken:
         yield _in_use(published, devices, option.request)
     yield from _taints(option.request, published, devices)
