@@ -64,6 +64,21 @@ def test_the_manifests_have_the_classes_of_the_default_sets(
     assert [*yaml.safe_load_all(shipped)] == [*yaml.safe_load_all(output)]
 
 
+def test_classes_for_another_domain_do_not_replace_those_of_the_manifests(
+    tmp_path: Path, capsys: pytest.CaptureFixture[str]
+) -> None:
+    file = tmp_path / "config.yaml"
+    file.write_text("domain: squat.ai")
+    for options in (["--domain", "squat.ai"], ["-f", str(file)]):
+        _, output, _ = printed(capsys, "classes", *options)
+        found = {c["metadata"]["name"]: c["spec"] for c in yaml.safe_load_all(output)}
+        assert found["host-fuse"]["extendedResourceName"] == "devic.es/fuse"
+        assert found["host-fuse.squat.ai"]["extendedResourceName"] == "squat.ai/fuse"
+    status, output, errors = printed(capsys, "classes", "--domain", "squat.ai/")
+    assert (status, output) == (2, "")
+    assert "domain 'squat.ai/'" in errors
+
+
 @pytest.mark.control_plane
 @pytest.mark.sandbox
 @pytest.mark.parametrize("text", CONFIGURATIONS, ids=lambda text: text.partition("\n")[0])
@@ -75,14 +90,12 @@ def test_classes_for_generic_device_plugin_are_valid(
     content = yaml.safe_load(file.read_text())
     status, output, errors = printed(capsys, "classes", "-f", str(file))
     assert (status, errors) == (0, "")
-    classes = {item["metadata"]["name"]: item for item in yaml.safe_load_all(output)}
+    classes = {item["spec"]["extendedResourceName"]: item for item in yaml.safe_load_all(output)}
     domain = content.get("domain", "devic.es")
     strict = {"dryRun": "All", "fieldValidation": "Strict"}
     for device in content.get("devices") or content["device"]:
-        name = device["name"]
-        made = classes[f"host-{name}"]
-        assert made["spec"]["extendedResourceName"] == f"{domain}/{name}"
+        made = classes[f"{domain}/{device['name']}"]
         control_plane.client.ok("POST", CLASSES, made, **strict)
-        request = {"name": "a", "exactly": {"deviceClassName": f"host-{name}"}}
+        request = {"name": "a", "exactly": {"deviceClassName": made["metadata"]["name"]}}
         claim = {"metadata": {"name": "c"}, "spec": {"devices": {"requests": [request]}}}
         control_plane.client.ok("POST", CLAIMS, claim, **strict)

@@ -143,6 +143,9 @@ def test_a_new_configuration_applies_without_a_restart(host: Host) -> None:
         ("{nodes: [/dev/x], shares: 0}", "shares: 0 must be a number from 1 to 10000"),
         ("{usb: [{vendor: 1209}]}", "usb: vendor: 1209 must be four hexadecimal digits in quotes"),
         ("{usb: [{vendor: '1209'}], give: [disk]}", "give: 'disk' is not known; use tty, usb"),
+        ("{usb: [{vendor: '403'}]}", "usb: vendor: '403' must be four hexadecimal digits"),
+        ("{usb: [{vendor: '1209'}], give: [[tty]]}", "give: ['tty'] is not known; use tty, usb"),
+        ("{nodes: [2026-13-45]}", "nodes: '2026-13-45' must be a path below /dev/"),
         ("{nodes: [/dev/x], env: {A-B: c}}", "env: 'A-B' is not a valid variable name"),
         ("{nodes: [/dev/x], alias: zigbee}", "alias: 'zigbee' must be a path below /dev/"),
         ("{nodes: [/dev/x], unplugged: {evictAfter: 5}}", "unplugged: evictAfter: 5 must be a"),
@@ -157,6 +160,23 @@ def test_an_error_names_set_key_value_and_fix(host: Host, value: str, problem: s
     pool = host.pool()
     assert pool.problems["set wrong"].startswith(problem)
     assert [device.name for device in pool.devices] == ["fuse", "kvm", "disk"]
+
+
+def test_numbers_with_leading_zeros_are_read_as_written() -> None:
+    """To YAML, 0403 is the octal number 259."""
+    *_, stick = sets.parse("sets: {stick: {usb: [{vendor: 0403, serial: 0001}]}}").sets
+    assert stick.usb[0].matches("0403", "6001", "0001", "1-1")
+
+
+def test_a_device_of_two_sets_is_reported_unless_both_share_it(host: Host) -> None:
+    host.config.write_text(
+        "sets: {disks: {nodes: [/dev/sd*]}, root: {nodes: [/dev/sda], shares: 2},"
+        " mounts: {nodes: [/dev/fuse], shares: 2}}"
+    )
+    assert host.pool().problems == {
+        "set root": "/dev/sda is also in set disks, so two pods can get it at the same time; "
+        "remove it from one of the sets"
+    }
 
 
 def test_an_exclusive_device_that_a_device_plugin_offers_is_withheld(host: Host) -> None:
@@ -347,36 +367,86 @@ def test_gpus_that_a_device_plugin_offers_are_withheld(gpus: Host) -> None:
     assert "gpu-0000-00-00-0" not in [device.name for device in pool.devices]
 
 
+#: Groups of generic-device-plugin, and for each device the nodes on the host by their path in a
+#: container. The plugin gives the same, except that we keep a node's own path, too.
+GROUPS: dict[str, tuple[str, list[dict[str, str]]]] = {
+    "a device for each group": (
+        "{paths: [{path: /dev/kvm}]}, {paths: [{path: /dev/sda}]}, {paths: [{path: /dev/no}]}",
+        [{"kvm": "kvm"}, {"sda": "sda"}],
+    ),
+    "a mountPath for each path": (
+        (
+            "{paths: [{path: /dev/snd/controlC1, mountPath: /dev/snd/controlC0},"
+            " {path: /dev/snd/pcmC1D0c, mountPath: /dev/snd/pcmC0D0c}]}"
+        ),
+        [
+            {f"snd/controlC{n}": "snd/controlC1" for n in (0, 1)}
+            | {f"snd/pcmC{n}D0c": "snd/pcmC1D0c" for n in (0, 1)}
+        ],
+    ),
+    "into a folder": (
+        "{paths: [{path: /dev/sd*, mountPath: /dev/disks/}]}",
+        [{"sda": "sda", "disks/sda": "sda"}],
+    ),
+    "a folder under its own name": (
+        "{paths: [{path: /dev/net, mountPath: /dev/net}]}",
+        [{"net/tun": "net/tun"}],
+    ),
+    "matches in pairs": (
+        "{paths: [{path: /dev/snd/control*}, {path: /dev/snd/pcm*}]}",
+        [{p: p for p in (f"snd/controlC{n}", f"snd/pcmC{n}D0c")} for n in (0, 1)],
+    ),
+    "one node for several devices": (
+        "{paths: [{path: /dev/kvm, limit: 5}, {path: /dev/snd/pcm*}]}",
+        [{p: p for p in ("kvm", f"snd/pcmC{n}D0c")} for n in (0, 1)],
+    ),
+    "a missing path": ("{paths: [{path: /dev/kvm}, {path: /dev/no}]}", []),
+    "a missing optional path": (
+        "{paths: [{path: /dev/no, optional: true}, {path: /dev/kvm}]}",
+        [{"kvm": "kvm"}],
+    ),
+}
+
+
+@pytest.mark.parametrize("case", GROUPS)
+def test_a_group_of_generic_device_plugin_gives_the_same_nodes(host: Host, case: str) -> None:
+    groups, expected = GROUPS[case]
+    names = ("snd/controlC0", "snd/pcmC0D0c", "snd/controlC1", "snd/pcmC1D0c", "net/tun")
+    for minor, name in enumerate(names):
+        host.tree.node(f"{MISC}/{name}", name, 116, minor)
+    host.config.write_text(f"devices: [{{name: mine, groups: [{groups}]}}]")
+    given = [host.prepared(name).device_nodes for name in host.names() if name.startswith("mine")]
+    assert [{n.path[5:]: n.host_path[5:] for n in nodes} for nodes in given] == expected
+
+
+def test_permissions_of_generic_device_plugin_are_not_extended(host: Host) -> None:
+    group = "{paths: [{path: /dev/sda, permissions: r, mountPath: /dev/disk}]}"
+    host.config.write_text(f"devices: [{{name: disk, groups: [{group}]}}]")
+    assert "disk" in host.names()
+    assert [node.permissions for node in host.prepared("disk").device_nodes] == ["r", "r"]
+
+
 PLUGIN = """
 domain: squat.ai
 log-level: info
 devices:
-- name: serial
-  groups:
-  - paths: [{path: "/dev/ttyUSB*"}]
-  - paths: [{path: "/dev/ttyACM*", mountPath: /dev/modem}]
-- name: kvm
-  groups:
-  - count: 7
-    paths: [{path: /dev/kvm}, {path: /dev/fuse}]
-- name: ch340
-  groups: [{usb: [{vendor: "0x1A86", product: "7523"}]}]
-- name: files
-  groups: [{paths: [{path: /etc/hosts, type: Mount}]}]
-- name: nothing
+- {name: kvm, groups: [{count: 7, paths: [{path: /dev/kvm}]}]}
+- {name: ch340, groups: [{usb: [{vendor: 0x1A86, product: 7523}, {vendor: 0403, product: "1"}]}]}
+- {name: files, groups: [{paths: [{path: /etc/hosts, type: Mount}]}]}
+- {name: nothing}
+- {name: text, groups: [/dev/kvm]}
+- {name: empty, groups: [{paths: []}]}
+- {name: typo, groups: [{paths: [{path: /dev/kvm, permissions: rwx}]}]}
 """
 
 
 def test_the_configuration_of_generic_device_plugin_is_read() -> None:
     read = sets.parse(PLUGIN)
     assert read.domain == "squat.ai"
-    given = [s for s in read.sets if s.name not in ("fuse", "tun", "render")]
-    assert [(s.name, s.nodes, s.optional, s.alias, s.shares) for s in given] == [
-        ("serial", ("/dev/ttyUSB*",), (), "", 1),
-        ("serial", ("/dev/ttyACM*",), (), "/dev/modem", 1),
-        ("kvm", ("/dev/kvm",), ("/dev/fuse",), "", 7),
-        ("ch340", (), (), "", 1),
-    ]
-    assert given[-1].usb[0].matches("1a86", "7523", "", "1-1")
-    assert set(read.problems) == {"set files", "set nothing"}
+    kvm, ch340 = (s for s in read.sets if s.name not in ("fuse", "tun", "render"))
+    assert (kvm.shares, ch340.shares) == (7, 1)
+    assert [(usb.vendor, usb.product) for usb in ch340.usb] == [("1a86", "7523"), ("0403", "0001")]
     assert "use a hostPath volume instead" in read.problems["set files"]
+    assert "permissions: 'rwx' must be" in read.problems["set typo"]
+    for name in ("nothing", "text", "empty"):
+        assert "with 'paths' or 'usb' in each item" in read.problems[f"set {name}"]

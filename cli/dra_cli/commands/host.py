@@ -9,6 +9,7 @@ from typing import Any, Final
 import click
 import yaml
 
+from dra_core.names import check_dns_subdomain
 from dra_driver.profiles.host import HostProfile, devices, sets
 from dra_driver.profiles.host.cdi_specs import CdiSpecs
 from dra_driver.profiles.host.machine import Machine
@@ -44,12 +45,13 @@ def host() -> None:
 def list_devices(*, file: Path | None, dev: Path, sysfs: Path, folders: Sequence[Path]) -> int:
     """List the devices of this machine that the driver would publish.
 
-    Exit status: 1 if a set in the file, or a CDI spec, is not valid; the others are listed.
+    Exit status: 1 if a set in the file, or a CDI spec, has a problem; the others are listed.
     """
     found, specs = sets.read(file), CdiSpecs(folders)
     rows = [("DEVICE", "SHARES", "NODES", "MODEL")]
-    for device in devices.offered(devices.find(Machine(dev, sysfs), found.sets, specs)):
-        paths = [node.path for node in device.nodes] + list(device.names)
+    offered = devices.offered(devices.find(Machine(dev, sysfs), found.sets, specs))
+    for device in offered:
+        paths = dict.fromkeys([*(node.path for node in device.nodes), *device.names])
         shares = device.origin.shares
         model = device.hardware.model or device.hardware.driver
         rows.append((device.name, str(shares or "unlimited"), device.cdi or " ".join(paths), model))
@@ -57,7 +59,8 @@ def list_devices(*, file: Path | None, dev: Path, sysfs: Path, folders: Sequence
     for row in rows:
         line = "  ".join(text.ljust(width) for text, width in zip(row, widths, strict=True))
         click.echo(line.rstrip())
-    return _print_problems({**found.problems, **(specs.problems() if found.use_cdi else {})})
+    problems = {**devices.overlaps(offered), **found.problems}
+    return _print_problems({**problems, **(specs.problems() if found.use_cdi else {})})
 
 
 @host.command()
@@ -66,8 +69,8 @@ def list_devices(*, file: Path | None, dev: Path, sysfs: Path, folders: Sequence
     "--domain",
     "domains",
     multiple=True,
-    help="Domain of the extended resources, e.g. squat.ai for pods that used generic-device-plugin "
-    f"before 0.2.0. Can be repeated.  [default: 'domain' in the file of -f, or {sets.DOMAIN}]",
+    help=f"Domain of extended resources besides {sets.DOMAIN} and 'domain' in the file, e.g. "
+    "squat.ai for pods that used generic-device-plugin before 0.2.0. Can be repeated.",
 )
 def classes(*, file: Path | None, domains: Sequence[str]) -> int:
     """Print a DeviceClass for each device set, for kubectl apply -f -.
@@ -77,14 +80,14 @@ def classes(*, file: Path | None, domains: Sequence[str]) -> int:
     """
     found = sets.read(file)
     names = dict.fromkeys(item.name for item in found.sets)
-    first, *others = domains or [found.domain]
-    printed = [_device_class(name, f"host-{name}", first) for name in names]
-    printed += [_device_class(n, f"host-{n}.{domain}", domain) for domain in others for n in names]
+    wanted = dict.fromkeys([sets.DOMAIN, found.domain, *domains])
+    printed = [_device_class(n, check_dns_subdomain("domain", d)) for d in wanted for n in names]
     click.echo(yaml.safe_dump_all(printed, sort_keys=False, width=1000), nl=False)
     return _print_problems(found.problems)
 
 
-def _device_class(name: str, class_name: str, domain: str) -> dict[str, Any]:
+def _device_class(name: str, domain: str) -> dict[str, Any]:
+    class_name = f"host-{name}" if domain == sets.DOMAIN else f"host-{name}.{domain}"
     driver = HostProfile.DRIVER_NAME
     selector = f"device.driver == '{driver}' && device.attributes['{driver}'].set == '{name}'"
     return {

@@ -10,12 +10,13 @@ from __future__ import annotations
 import hashlib
 import re
 from collections import Counter
-from collections.abc import Iterable, Iterator, Sequence
-from dataclasses import dataclass, replace
+from collections.abc import Iterable, Iterator, Mapping, Sequence
+from dataclasses import dataclass, field, replace
 from glob import escape
 from typing import Final
 
 from dra_driver.profiles.host.cdi_specs import CdiDevice, CdiSpecs
+from dra_driver.profiles.host.fields import GroupPath
 from dra_driver.profiles.host.machine import Hardware, Machine, Node, subsystem
 from dra_driver.profiles.host.sets import DeviceSet
 
@@ -30,7 +31,7 @@ _CHARACTERS_MIN: Final = 3
 class HostDevice:
     """A device of the host that the driver offers.
 
-    ``names`` are additional paths in the container for the first device node. ``cdi`` is the fully
+    ``names`` are additional paths in the container for its device nodes. ``cdi`` is the fully
     qualified CDI name, if the device comes from a CDI spec.
     """
 
@@ -38,7 +39,7 @@ class HostDevice:
     origin: DeviceSet
     hardware: Hardware
     nodes: tuple[Node, ...]
-    names: tuple[str, ...] = ()
+    names: Mapping[str, Node] = field(default_factory=dict)
     cdi: str = ""
 
 
@@ -47,8 +48,9 @@ class _Found:
     identity: str
     hardware: Hardware
     nodes: tuple[Node, ...]
-    names: tuple[str, ...] = ()
+    names: Mapping[str, Node] = field(default_factory=dict)
     cdi: str = ""
+    path: str = ""
 
 
 def find(machine: Machine, sets: Iterable[DeviceSet], specs: CdiSpecs) -> list[HostDevice]:
@@ -57,16 +59,16 @@ def find(machine: Machine, sets: Iterable[DeviceSet], specs: CdiSpecs) -> list[H
     repeated = frozenset(s for s, n in Counter(h.serial for h, _ in usb).items() if n > 1)
     for origin in sets:
         matches = [
-            *_by_path(machine, origin, repeated),
+            *_by_path(machine, origin.nodes, repeated),
+            *_by_group(machine, origin.group, repeated),
             *_by_usb(usb, origin, repeated),
             *_by_cdi(machine, specs.find(origin.cdi)),
         ]
         more = tuple(n for p in origin.optional for _, nodes in machine.matches(p) for n in nodes)
-        alias = (origin.alias,) if origin.alias else ()
         for match in matches:
             name = _name(origin.name, match.identity)
             nodes = tuple(dict.fromkeys((*match.nodes, *more)))
-            names = tuple(dict.fromkeys((*match.names, *alias)))
+            names = {**match.names, origin.alias: nodes[0]} if origin.alias else match.names
             found.append(HostDevice(name, origin, match.hardware, nodes, names, match.cdi))
     return _numbered(found)
 
@@ -77,13 +79,29 @@ def offered(found: Sequence[HostDevice]) -> list[HostDevice]:
     return [device for device in found if device.cdi or device.hardware.pci not in taken]
 
 
-def _by_path(machine: Machine, origin: DeviceSet, repeated: frozenset[str]) -> Iterator[_Found]:
+def overlaps(found: Iterable[HostDevice]) -> dict[str, str]:
+    """Returns a problem for each set that offers an exclusive device of another set again."""
+    problems, first = {}, dict[str, DeviceSet]()
+    for device in found:
+        for node in device.nodes[:1]:
+            origin, other = device.origin, first.setdefault(node.path, device.origin)
+            if other.name != origin.name and (other.exclusive or origin.exclusive):
+                problems[f"set {origin.name}"] = (
+                    f"{node.path} is also in set {other.name}, so two pods can get it at the same "
+                    "time; remove it from one of the sets"
+                )
+    return problems
+
+
+def _by_path(
+    machine: Machine, patterns: Iterable[str], repeated: frozenset[str]
+) -> Iterator[_Found]:
     """Yields a device for each matching path. Links to the same device node count once."""
     seen: dict[tuple[Node, ...], list[str]] = {}
     fixed = set()
-    for pattern in origin.nodes:
+    for pattern in patterns:
         for path, nodes in machine.matches(pattern):
-            seen.setdefault(nodes, []).extend([path] if path != nodes[0].path else [])
+            seen.setdefault(nodes, []).append(path)
             if path == pattern:
                 fixed.add(nodes)
     for nodes, paths in seen.items():
@@ -91,8 +109,34 @@ def _by_path(machine: Machine, origin: DeviceSet, repeated: frozenset[str]) -> I
         identity = _identity(hardware, repeated)
         if not identity and not (len(seen) == 1 and nodes in fixed):
             identity = nodes[0].path.rpartition("/")[2]
-        links = [path for path in paths if not nodes[0].path.startswith(f"{path}/")]
-        yield _Found(identity, hardware, nodes, tuple(links))
+        links = [path for path in paths if not f"{nodes[0].path}/".startswith(f"{path}/")]
+        yield _Found(identity, hardware, nodes, dict.fromkeys(links, nodes[0]), path=paths[0])
+
+
+def _by_group(
+    machine: Machine, group: Iterable[GroupPath], repeated: frozenset[str]
+) -> Iterator[_Found]:
+    """Like generic-device-plugin: the n-th device consists of the n-th match of each path."""
+    matches = {path: list(_by_path(machine, [path.path], repeated)) for path in group}
+    matches = {path: found for path, found in matches.items() if found or not path.optional}
+    count = min((len(found) * path.limit for path, found in matches.items()), default=0)
+    longest: list[_Found] = max(matches.values(), key=len, default=[])
+    for index, device in enumerate(longest[:count]):
+        parts = [_mounted(found[index % len(found)], path) for path, found in matches.items()]
+        nodes = tuple(node for part in parts for node in part.nodes)
+        names = {name: node for part in parts for name, node in part.names.items()}
+        yield replace(device, nodes=nodes, names=names)
+
+
+def _mounted(found: _Found, path: GroupPath) -> _Found:
+    nodes = tuple(replace(node, permissions=path.permissions) for node in found.nodes)
+    names, place = dict.fromkeys(found.names, nodes[0]), path.mount_path
+    if place.endswith("/"):
+        place += found.path.rpartition("/")[2]
+    for node in nodes if place else ():
+        in_folder = node.path.startswith(f"{found.path}/")
+        names[place + node.path.removeprefix(found.path) if in_folder else place] = node
+    return replace(found, nodes=nodes, names=names)
 
 
 def _by_usb(

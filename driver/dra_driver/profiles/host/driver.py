@@ -81,6 +81,7 @@ class HostProfile:
         self._withdrawn -= names
         self._present = names
         self._report_changed_edits(found)
+        problems = devices.overlaps(devices.offered(found)) | problems
         advertised = self._advertised(found)
         for name in sorted(advertised):
             problems[f"set {name}"] = (
@@ -219,12 +220,11 @@ def _copies(device: api.Device) -> Sequence[api.Device]:
 def _edits(device: HostDevice) -> api.ContainerEdits:
     if device.cdi:
         return api.ContainerEdits(env=device.origin.env, cdi_devices=(device.cdi,))
-    named = {node.path: node for node in device.nodes}
-    named |= dict.fromkeys(device.names, device.nodes[0])
+    named = {**{node.path: node for node in device.nodes}, **device.names}
     return api.ContainerEdits(
         env=device.origin.env,
         device_nodes=tuple(
-            api.DeviceNode(path, node.kind, node.major, node.minor, host_path=node.path)
-            for path, node in named.items()
+            api.DeviceNode(path, n.kind, n.major, n.minor, n.permissions, host_path=n.path)
+            for path, n in named.items()
         ),
     )

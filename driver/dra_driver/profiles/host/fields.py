@@ -17,6 +17,7 @@ UNTIL_EVICTION: Final = 30.0
 _SHARES_MAX: Final = 10_000
 _DURATION: Final = re.compile(r"(\d{1,6})(s|m|h)")
 _CDI_NAME: Final = re.compile(r"[A-Za-z][\w.-]*/[A-Za-z][\w.-]*=[\w.:*?-]+", re.ASCII)
+_USB_ID: Final = re.compile(r"[0-9a-f?]{4}|(?=.*\*)[0-9a-f?*]{1,4}", re.IGNORECASE)
 _SECONDS: Final = {"s": 1, "m": 60, "h": 3600}
 
 
@@ -34,6 +35,24 @@ class UsbPattern:
         return all(fnmatch.fnmatchcase(a.lower(), b.lower()) for a, b in pairs) and (
             fnmatch.fnmatchcase(port, self.port)
         )
+
+
+@dataclass(frozen=True, slots=True)
+class GroupPath:
+    """A path in a group of generic-device-plugin.
+
+    Each match can be part of ``limit`` devices. A ``mount_path`` that ends in "/" is a folder.
+    """
+
+    path: str
+    mount_path: str = ""
+    permissions: str = "rw"
+    optional: bool = False
+    limit: int = 1
+
+
+def group_path(value: object) -> GroupPath:
+    return GroupPath(**_mapping(value, _GROUP_KEYS))
 
 
 def device_set_fields(value: object) -> dict[str, Any]:
@@ -86,13 +105,13 @@ def _cdi(value: object) -> str:
 
 
 def _give(value: object) -> str:
-    if value not in SUBSYSTEMS:
+    if str(value) not in SUBSYSTEMS:
         raise ValueError(f"{value!r} is not known; use {', '.join(SUBSYSTEMS)}")
     return SUBSYSTEMS[str(value)]
 
 
 def _usb_id(value: object) -> str:
-    if not isinstance(value, str) or not re.fullmatch(r"[0-9A-Fa-f?*]{1,4}", value):
+    if not isinstance(value, str) or not _USB_ID.fullmatch(value):
         raise ValueError(f'{value!r} must be four hexadecimal digits in quotes, such as "10c4"')
     return value
 
@@ -120,6 +139,12 @@ def _shares(value: object) -> int | None:
     return value
 
 
+def _permissions(value: object) -> str:
+    if not re.fullmatch("[rwm]+", str(value)):
+        raise ValueError(f"{value!r} must be one or more of the letters r, w and m")
+    return str(value)
+
+
 def _unplugged(value: object) -> float:
     seconds: float = _mapping(value, {"evictAfter": ("seconds", _duration)}).get(
         "seconds", UNTIL_EVICTION
@@ -139,6 +164,13 @@ _USB_KEYS: Final = {
     "product": ("product", _usb_id),
     "serial": ("serial", _text),
     "port": ("port", _text),
+}
+_GROUP_KEYS: Final = {
+    "path": ("path", _path),
+    "mountPath": ("mount_path", _path),
+    "permissions": ("permissions", _permissions),
+    "optional": ("optional", bool),
+    "limit": ("limit", lambda value: _shares(value) or _SHARES_MAX),
 }
 _KEYS: Final = {
     "nodes": ("nodes", _list(_path)),

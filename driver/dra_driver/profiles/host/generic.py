@@ -1,15 +1,21 @@
 """Converts a generic-device-plugin configuration to device sets, so that users can reuse it.
 
-Each entry in ``groups`` becomes one set. Each match of its first path becomes a device. The other
-paths are added to each of these devices, if they exist.
+Each entry in ``groups`` becomes one set.
 """
 
 from __future__ import annotations
 
 from typing import Any, Final
 
+from dra_driver.profiles.host.fields import device_set_fields, group_path
+
 #: What our device sets call the keys of a group and of a USB device.
 _USB_KEYS: Final = ("vendor", "product", "serial")
+_FOR_FILES: Final = ("type", "readOnly")
+
+
+class Group(dict[str, Any]):
+    """Keyword arguments for ``DeviceSet``, which are already parsed."""
 
 
 def sets(devices: object) -> list[tuple[str, object]]:
@@ -25,7 +31,7 @@ def sets(devices: object) -> list[tuple[str, object]]:
         name = str(given or f"devices[{number}]")
         try:
             found += [(name, _group(group)) for group in device["groups"]]
-        except (TypeError, KeyError):
+        except (AttributeError, TypeError, KeyError):
             error = ValueError("'groups' must be a list, with 'paths' or 'usb' in each item")
             found.append((name, error))
         except ValueError as error:
@@ -33,17 +39,17 @@ def sets(devices: object) -> list[tuple[str, object]]:
     return found
 
 
-def _group(group: dict[str, Any]) -> dict[str, Any]:
-    value: dict[str, Any] = {"shares": group.get("count", 1)}
+def _group(group: dict[str, Any]) -> Group:
+    value: dict[str, Any] = {"shares": group.get("count") or 1}
     if usb := group.get("usb"):
         # The plugin gives the container the raw USB node alone.
-        return value | {"give": ["usb"], "usb": [_usb(item) for item in usb]}
-    paths = group["paths"]
+        return Group(device_set_fields(value | {"give": ["usb"], "usb": list(map(_usb, usb))}))
+    if not (paths := group["paths"]):
+        raise KeyError("paths")
     if any(path.get("type", "Device") != "Device" for path in paths):
         raise ValueError("type Mount is for files, not devices; use a hostPath volume instead")
-    first, *others = paths
-    value |= {"nodes": [first["path"]], "optional": [path["path"] for path in others]}
-    return value | ({"alias": first["mountPath"]} if first.get("mountPath") else {})
+    given = ({k: v for k, v in path.items() if v and k not in _FOR_FILES} for path in paths)
+    return Group(device_set_fields(value), group=tuple(map(group_path, given)))
 
 
 def _usb(item: dict[str, Any]) -> dict[str, str]:

@@ -25,6 +25,7 @@ class Node:
     major: int
     minor: int
     sysfs: Path | None = None
+    permissions: str = "rw"
 
 
 @dataclass(frozen=True, slots=True)

@@ -15,7 +15,7 @@ import yaml
 
 from dra_driver import api
 from dra_driver.profiles.host import generic
-from dra_driver.profiles.host.fields import UNTIL_EVICTION, UsbPattern, device_set_fields
+from dra_driver.profiles.host.fields import UNTIL_EVICTION, GroupPath, UsbPattern, device_set_fields
 
 #: Offered without a configuration: none of them gives access to data of the host.
 DEFAULTS: Final = """\
@@ -34,17 +34,30 @@ _NOT_WITH_CDI: Final = {"nodes", "optional", "usb", "give", "alias"}
 _OF_THE_PLUGIN: Final = ("devices", "device", "listen", "log-level", "plugin-directory")
 
 
+class _Loader(yaml.SafeLoader):
+    """Reads only plain decimal numbers as numbers: the USB vendor 0403 is not 259."""
+
+    def number_or_text(self, node: yaml.ScalarNode) -> int | str:
+        return int(node.value) if re.fullmatch("0|[1-9][0-9]{0,17}", node.value) else node.value
+
+
+for _tag in ("int", "float", "timestamp"):
+    _Loader.add_constructor(f"tag:yaml.org,2002:{_tag}", _Loader.number_or_text)
+
+
 @dataclass(frozen=True, slots=True)
 class DeviceSet:
     """Devices of one kind that the driver offers.
 
-    ``shares`` is None if any number of claims can use a device at the same time.
+    ``shares`` is None if any number of claims can use a device at the same time. ``group`` comes
+    only from a configuration of generic-device-plugin.
     """
 
     name: str
     nodes: tuple[str, ...] = ()
     optional: tuple[str, ...] = ()
     usb: tuple[UsbPattern, ...] = ()
+    group: tuple[GroupPath, ...] = ()
     cdi: str = ""
     give: tuple[str, ...] = ()
     alias: str = ""
@@ -110,8 +123,8 @@ def parse(text: str) -> Sets:
 
 def _content(text: str) -> dict[str, Any]:
     try:
-        content = yaml.safe_load(text) or {}
-    except yaml.YAMLError as error:
+        content = yaml.load(text, _Loader) or {}  # noqa: S506
+    except (yaml.YAMLError, RecursionError) as error:
         place = " ".join(str(error).split())
         raise api.InvalidValue(f"the file is not valid YAML: {place}") from error
     if not isinstance(content, dict):
@@ -145,6 +158,8 @@ def _device_set(name: str, value: object) -> DeviceSet:
             f"name {name!r} is not valid; use at most {_NAME_MAX} lower-case letters, digits and "
             "hyphens, with a letter or digit at both ends"
         )
+    if isinstance(value, generic.Group):
+        return DeviceSet(name, **value)
     values = device_set_fields(value)
     if not any(values.get(key) for key in ("nodes", "usb", "cdi")):
         raise ValueError("a set needs the key 'nodes', 'usb' or 'cdi', e.g. nodes: [/dev/fuse]")
