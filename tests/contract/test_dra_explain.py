@@ -144,6 +144,18 @@ def test_devices_on_nodes_that_the_pod_excludes_are_no_choice(explained: Explain
     )
 
 
+def test_a_pod_with_a_node_name_gets_devices_with_a_node_selector(explained: Explained) -> None:
+    harness = explained.harness
+    harness.slice(explained.node, "gpu-0")
+    harness.template("one", harness.request())
+    harness.pod("train", from_template("one"), **ANYWHERE, nodeName=explained.node)
+    fix = f"replace nodeName with nodeSelector: {{kubernetes.io/hostname: {explained.node}}}"
+    explained.pod("train", "only the scheduler allocates", fix)
+    selector = {"kubernetes.io/hostname": explained.node}
+    harness.pod("train-2", from_template("one"), **ANYWHERE, nodeSelector=selector)
+    harness.wait_scheduled("train-2")
+
+
 def test_a_pod_that_waits_for_its_device_to_be_attached(explained: Explained) -> None:
     harness = explained.harness
     binds = {"bindingConditions": ["Attached"], "bindingFailureConditions": ["Failed"]}

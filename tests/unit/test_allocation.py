@@ -179,6 +179,24 @@ def test_each_device_of_a_count_needs_the_capacity() -> None:
         cluster.allocate(count=3, **large)
 
 
+@pytest.mark.case("ALLOC-02")
+def test_a_device_that_was_tried_and_given_up_keeps_no_counters() -> None:
+    cluster = Cluster()
+    half = [{"counterSet": "card", "counters": {"memory": {"value": "2"}}}]
+    devices = [
+        {"name": name, "consumesCounters": half, "attributes": {"port": {"int": port}}}
+        for name, port in (("tainted", 1), ("alone", 0), ("a", 1), ("b", 1))
+    ]
+    devices[0]["taints"] = [{"key": "bad", "effect": "NoSchedule"}]
+    card = {"name": "card", "counters": {"memory": {"value": "4"}}}
+    cluster.publish(count=2, sharedCounters=[card])
+    cluster.publish(*devices, count=2)
+    requests = [{"name": name, "exactly": {"deviceClassName": "gpu"}} for name in ("r", "s")]
+    same = [{"matchAttribute": f"{DRIVER}/port"}]
+    assert cluster.choose(*requests, constraints=same) == ["a", "b"]
+    assert cluster.choose(*requests) == ["alone", "a"]
+
+
 @pytest.mark.case("ALLOC-04")
 def test_shares_of_a_device_consume_its_counters_once() -> None:
     cluster = Cluster()

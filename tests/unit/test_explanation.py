@@ -305,6 +305,25 @@ def test_a_feature_gate_of_the_scheduler_that_is_off() -> None:
     assert "gate DRADerivedAttributes, which is off" in request_needs.text
 
 
+@pytest.mark.case("ALLOC-09")
+@pytest.mark.parametrize(
+    ("counts", "devices", "text"),
+    [
+        ([10, 10], 16, "no node has enough devices for all of them together"),
+        ([1] * 9, 8, "no node has enough devices for all of them together"),
+        ([8] * 5, 128, "claim c requests 40 devices, but a claim can have at most 32"),
+    ],
+)
+def test_too_many_devices_together_need_no_search(
+    counts: list[int], devices: int, text: str
+) -> None:
+    claim = resource_claim("c", *(wanted(count=count) for count in counts))
+    found = explain(claim, resource_slice(*({"name": f"d{i}"} for i in range(devices))))
+    assert found.details[-1].code is Code.COMBINATION
+    assert text in found.details[-1].text
+
+
+@pytest.mark.case("ALLOC-09")
 def test_too_many_combinations_are_left_to_the_scheduler() -> None:
     """Of forty devices any eight have different values, nine do not."""
     devices = ({"name": f"d{i}", "attributes": {"port": {"int": i % 8}}} for i in range(40))
@@ -416,6 +435,10 @@ def pod(*claims: Any, status: Any = None, **spec: Any) -> Any:
     return {"kind": "Pod", "metadata": {"name": "p"}, "spec": body, "status": status or {}}
 
 
+def limited(resource: str) -> Any:
+    return {"name": "main", "resources": {"limits": {resource: "1"}}}
+
+
 MINE = {"name": "gpu", "resourceClaimName": "mine"}
 FROM_TEMPLATE = {"name": "gpu", "resourceClaimTemplateName": "one"}
 FREE = [node(), resource_slice({"name": "a"})]
@@ -510,10 +533,40 @@ PODS: dict[str, tuple[Any, list[Any], Code, str]] = {
     ),
     "gated": (pod(schedulingGates=[{"name": "queue"}]), FREE, Code.POD_GATED, "gates: queue"),
     "failed on the node": (
-        pod(MINE, nodeName="node-1", status={"phase": "Pending"}),
+        pod(nodeName="node-1", status={"phase": "Pending"}),
         [*FREE, event("FailedPrepareDynamicResources", "no such device")],
         Code.PREPARE_FAILED,
         "its devices are not prepared: no such device",
+    ),
+    "nodeName with a missing claim": (
+        pod(MINE, nodeName="node-1"),
+        [*FREE, event("FailedPrepareDynamicResources", "not found")],
+        Code.CLAIM_MISSING,
+        "mine does not exist in namespace",
+    ),
+    "nodeName with a claim on another node": (
+        pod(MINE, nodeName="node-2"),
+        [*FREE, node("node-2"), ELSEWHERE],
+        Code.OTHER_NODES,
+        "claim mine is allocated on another node; remove nodeName",
+    ),
+    "a resource that a device plugin may have": (
+        pod(nodeName="node-1", containers=[limited("deviceclass.resource.kubernetes.io/gpu")]),
+        FREE,
+        Code.POD_STARTING,
+        "is starting on node-1",
+    ),
+    "a resource without a class": (
+        pod(containers=[limited("example.com/gpus")]),
+        [*FREE, {**device_class("backing"), "spec": {"extendedResourceName": "example.com/gpu"}}],
+        Code.CLASS_MISSING,
+        "example.com/gpus, and no device plugin offers it; did you mean example.com/gpu?",
+    ),
+    "another scheduler": (
+        pod(schedulerName="volcano"),
+        FREE,
+        Code.NO_CLAIMS,
+        "scheduler volcano has not reported a reason",
     ),
     "no driver on the node": (
         pod(MINE, nodeName="node-1", status={"phase": "Pending"}),

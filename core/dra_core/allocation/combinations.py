@@ -14,7 +14,7 @@ from dra_core.allocation.requests import Option, options
 from dra_core.allocation.selector_reasons import value_text
 from dra_core.allocation.trials import change_finding, with_devices
 from dra_core.cel import CelError
-from dra_core.model.claims import Claim
+from dra_core.model.claims import DEVICES_MAX, Claim
 from dra_core.model.requests import DeviceConstraint
 
 #: How many values of an attribute are shown.
@@ -24,6 +24,13 @@ _DISTINCT = "distinctAttribute", "different values"
 
 def explain_together(claims: Sequence[Claim], places: Places) -> Finding:
     """Reports a node that has devices for all claims, or the constraints that prevent this."""
+    for claim in claims:
+        requests = claim.spec.devices.requests
+        choices = (filter(None, (r.exactly, *r.first_available)) for r in requests)
+        count = sum(min(item.device_count for item in items) for items in choices)
+        if count > DEVICES_MAX:
+            text = f"requests {count} devices, but a claim can have at most {DEVICES_MAX}"
+            return Finding(Code.COMBINATION, f"claim {claim.metadata.name} {text}; use two claims")
     found = places.find_node(claims, places.nodes.values())
     if found.node:
         text = f"node {found.node} has devices for all requests"

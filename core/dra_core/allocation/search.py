@@ -54,7 +54,7 @@ def search(
                 raise Unschedulable(f"{place}: {error}") from error
     attempt = _Search(wanted, devices)
     try:
-        found = attempt.satisfy(0)
+        found = not _too_few(wanted) and attempt.satisfy(0)
     except CelError as error:
         raise SelectorFailed(str(error)) from error
     if found:
@@ -86,6 +86,23 @@ def _with_devices(
         reasons |= option.reasons + Counter(free=len(option.devices))
     needs = " or ".join(map(str, found))
     raise Unschedulable("; ".join([f"request {needs}", *problems]), reasons)
+
+
+def _too_few(wanted: Sequence[Sequence[Option]]) -> bool:
+    """Whether the requests need more exclusive devices than there are. False if an expression may
+    fail during the search, since that has to be found.
+    """
+    needed, devices = 0, set[int]()
+    for alternatives in wanted:
+        if any(option.failing or option.request.derived_attributes for option in alternatives):
+            return False
+        possible = [option for option in alternatives if option.count]
+        found = [device for option in possible for device in option.devices]
+        shared = any(device.device.allow_multiple_allocations for device in found)
+        if not shared and not any(option.request.admin_access for option in possible):
+            needed += min(option.count for option in possible)
+            devices.update(map(id, found))
+    return needed > len(devices)
 
 
 class _Search:

@@ -15,7 +15,13 @@ from typing import Final
 from dra_core.allocation.explanation import explain_claims
 from dra_core.allocation.extended_resources import request_mappings
 from dra_core.allocation.node_resources import replaces_requests
-from dra_core.allocation.nodes import check_node, matches_node, missing_labels
+from dra_core.allocation.nodes import (
+    check_node,
+    matches_node,
+    missing_labels,
+    requests,
+    unknown_node,
+)
 from dra_core.allocation.places import Places
 from dra_core.allocation.reasons import Code, Finding, Unschedulable
 from dra_core.claims.binding import binding_state
@@ -63,6 +69,9 @@ def _on_node(name: str, pod: JSON, cluster: ClusterSnapshot) -> Finding:
     devices = tuple(map(_allocated, claims))
     if (pod.get("status") or {}).get("phase") == "Running":
         return Finding(Code.POD_RUNNING, f"{name} runs on {node}", {"node": node}, devices)
+    if obstacles := tuple(_not_scheduled(pod, cluster)):
+        text = f"{name} is on {node}, but cannot start"
+        return Finding(Code.POD_BLOCKED, text, {"node": node}, obstacles)
     scheduling = ("Scheduled", "FailedScheduling")
     events = [event for event in _events(pod, cluster) if event.get("reason") not in scheduling]
     latest = ""
@@ -77,6 +86,28 @@ def _on_node(name: str, pod: JSON, cluster: ClusterSnapshot) -> Finding:
     return Finding(Code.POD_STARTING, text, {"node": node}, devices)
 
 
+def _not_scheduled(pod: JSON, cluster: ClusterSnapshot) -> Iterator[Finding]:
+    """Finds what kube-scheduler would have waited for, if the pod got its node without it."""
+    name = pod["spec"]["nodeName"]
+    node = cluster.find("Node", "default", name) or unknown_node(name)
+    fix = f"replace nodeName with nodeSelector: {{kubernetes.io/hostname: {name}}}"
+    # Without the containers: a device plugin may serve their extended resources.
+    spec = {"containers": [], "resourceClaims": pod["spec"].get("resourceClaims")}
+    for claim in _claims({**pod, "spec": spec}, cluster):
+        if isinstance(claim, Finding):
+            if cluster.whole and claim.code is not Code.CLAIM_DELETED:
+                yield claim
+            continue
+        allocation = claim.status.allocation if claim.status else None
+        title, facts = f"claim {claim.metadata.name}", {"claim": claim.metadata.name}
+        if allocation is None:
+            text = f"{title} has no devices: only the scheduler allocates them; {fix}"
+            yield Finding(Code.NOT_ALLOCATED, text, facts)
+        elif allocation.node_selector and not matches_node(allocation.node_selector, node):
+            text = f"{title} is allocated on another node; remove nodeName, or use another claim"
+            yield Finding(Code.OTHER_NODES, text, facts)
+
+
 def _advice(
     message: str, node: str, claims: Sequence[Claim], cluster: ClusterSnapshot
 ) -> Iterator[Finding]:
@@ -89,8 +120,8 @@ def _advice(
         return
     text = f"driver {missing[0]} does not run on {node}; if it stays so, ask an administrator"
     yield Finding(Code.DRIVER_MISSING, text, {"driver": missing[0]})
-    requests = [request for claim in claims for request in claim.spec.devices.requests]
-    used = {o.device_class_name for r in requests for o in (r.exactly, *r.first_available) if o}
+    wanted = [request for claim in claims for request in claim.spec.devices.requests]
+    used = {o.device_class_name for r in wanted for o in (r.exactly, *r.first_available) if o}
     if others := difflib.get_close_matches(missing[0], cluster.classes.keys() - used, cutoff=0):
         text = (
             "or recreate the claim or its template, and the pod, with another deviceClassName "
@@ -115,6 +146,7 @@ def _pending(pod: JSON, cluster: ClusterSnapshot) -> Iterator[Finding]:
     places = _places(pod, cluster)
     if not places.nodes:
         yield _no_node(places, missing_labels(pod, cluster.nodes()))
+        yield from _unknown_resources(pod, cluster)
         return
     waiting, stopped = [], False
     for claim in _claims(pod, cluster):
@@ -136,6 +168,17 @@ def _pending(pod: JSON, cluster: ClusterSnapshot) -> Iterator[Finding]:
         yield _scheduler(pod, uses_claims=bool(waiting or pod["spec"].get("resourceClaims")))
 
 
+def _unknown_resources(pod: JSON, cluster: ClusterSnapshot) -> Iterator[Finding]:
+    known = {found["resourceName"] for _, found in request_mappings(pod, cluster.classes)}
+    known.update(*(_complete(node)["status"]["allocatable"] for node in cluster.nodes()))
+    known.update(item.spec.extended_resource_name or "" for item in cluster.classes.values())
+    for name in sorted(name for name in requests(pod).keys() - known if "/" in name):
+        near = difflib.get_close_matches(name, known, 1, cutoff=0.85)
+        hint = f"did you mean {near[0]}?" if near else "create such a class"
+        text = f"no DeviceClass has extendedResourceName {name}, and no device plugin offers it"
+        yield Finding(Code.CLASS_MISSING, f"{text}; {hint}", {"resource": name})
+
+
 def _restricted(places: Places, claim: Claim) -> Places:
     """Returns the nodes on which an allocated claim can be used."""
     allocation = claim.status.allocation if claim.status else None
@@ -151,7 +194,9 @@ def _restricted(places: Places, claim: Claim) -> Places:
 def _scheduler(pod: JSON, *, uses_claims: bool) -> Finding:
     conditions = (pod.get("status") or {}).get("conditions") or []
     found = [c.get("message") for c in conditions if c.get("type") == "PodScheduled"]
-    said = f"the scheduler says: {found[0]}" if found else "the scheduler has not reported a reason"
+    name = pod["spec"].get("schedulerName") or "default-scheduler"
+    who = "the scheduler" if name == "default-scheduler" else f"scheduler {name}"
+    said = f"{who} says: {found[0]}" if found else f"{who} has not reported a reason"
     if uses_claims:
         return Finding(Code.SCHEDULER, f"devices do not block scheduling; {said}")
     return Finding(Code.NO_CLAIMS, f"the pod uses no ResourceClaim; {said}")
@@ -221,8 +266,8 @@ def _claims(pod: JSON, cluster: ClusterSnapshot) -> Iterator[Claim | Finding]:
     if name := (status.get("extendedResourceClaimStatus") or {}).get("resourceClaimName"):
         yield _claim(namespace, name, cluster)
     elif mappings := request_mappings(pod, cluster.classes):
-        requests = [{**request, "name": found["resourceName"]} for request, found in mappings]
-        yield _made_up("for extended resources", {"devices": {"requests": requests}})
+        wanted = [{**request, "name": found["resourceName"]} for request, found in mappings]
+        yield _made_up("for extended resources", {"devices": {"requests": wanted}})
 
 
 def _made_up(name: str, spec: JSON) -> Claim:
