@@ -141,6 +141,26 @@ def test_two_claims_with_the_same_device_are_reported(node: Node, run: Run) -> N
     assert any(line.startswith(f"{title(first)}: claim {shared}") for line in problems)
 
 
+def test_a_copy_under_another_name_needs_the_name_of_the_driver(node: Node, run: Run) -> None:
+    """Otherwise repair would write each CDI device into a second file, which runtimes refuse."""
+    node.start()
+    assert node.prepare(node.claim("plain-0")) == ""
+    before = contents(node)
+    status, (error,) = run("repair", "--yes", "--driver-name=backup")
+    assert status == 2
+    assert f"use --driver-name={node.harness.plugin_dir.name}" in error
+    assert contents(node) == before
+
+
+def test_the_cdi_folder_is_that_of_the_drivers_variable(
+    node: Node, monkeypatch: pytest.MonkeyPatch
+) -> None:
+    node.start()
+    assert node.prepare(node.claim("plain-0")) == ""
+    monkeypatch.setenv("DRA_DRIVER_CDI_DIR", str(node.harness.cdi))
+    assert app.main(["state", "verify", str(node.harness.plugin_dir)]) == 0
+
+
 def test_another_folder_is_refused(tmp_path: Path, capsys: pytest.CaptureFixture[str]) -> None:
     folder = tmp_path / "gpu.example.com"
     folder.mkdir()

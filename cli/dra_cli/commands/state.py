@@ -34,6 +34,8 @@ def _folder_options(command: _Command) -> _Command:
             type=click.Path(path_type=Path),
             default="/var/run/cdi",
             show_default=True,
+            envvar="DRA_DRIVER_CDI_DIR",
+            show_envvar=True,
             help="CDI folder of the container runtime.",
         ),
         click.option("--driver-name", help="Name of the driver.  [default: name of FOLDER]"),

@@ -14,7 +14,7 @@ from typing import Final
 
 from dra_core.claims import exclusivity
 from dra_core.claims.records import ClaimRecord
-from dra_core.errors import InvalidObject, StorageError
+from dra_core.errors import InvalidObject, InvalidValue, StorageError
 from dra_core.model.claims import AllocationResult
 from dra_core.model.devices import DeviceId
 from dra_core.names import ClaimUID, DriverName
@@ -82,6 +82,11 @@ class Inspection:
             return ClaimFiles(uid, State.NO_RECORD, _NO_RECORD)
         reference, results = record.claim.reference, record.claim.results_of(self._driver)
         name = f"{reference.namespace}/{reference.name}"
+        if not results and record.claim.results:
+            raise InvalidValue(
+                f"claim {name} has no device of driver {self._driver}; "
+                f"use --driver-name={record.claim.results[0].driver}"
+            )
         return ClaimFiles(uid, *self._state(uid, record), name, results)
 
     def _state(self, uid: ClaimUID, record: ClaimRecord) -> tuple[State, str]:
