@@ -111,6 +111,7 @@ class Sandbox:
                 f"the package {missing[0]!r} is missing; install it with: "
                 "pip install 'dragoman[sandbox]'"
             )
+        nodes = [names.check_node_name(node) for node in nodes]
         folder = folder_of(name)
         _create_private(folder)
         if _MAIN in processes.running(folder):

@@ -25,6 +25,7 @@ from dra_testing.claim_objects import Maker
 from dra_testing.embedded_api import serve
 from testcluster import start
 from testcluster.fixtures import unique_name
+from testcluster.polling import wait_for
 from testcluster.progress import Progress
 from testcluster.record import Options
 
@@ -83,6 +84,29 @@ def test_an_apply_that_changes_nothing_is_not_written_a_second_later(servers: Se
     assert pair.send(request) == {}
     time.sleep(1)
     assert pair.send(request) == {}
+
+
+def test_an_apply_adds_an_empty_list_to_a_custom_resource(servers: Servers) -> None:
+    texts = {"type": "array", "items": {"type": "string"}}
+    rows = {"type": "array", "items": {"type": "object", "properties": {"tags": texts}}}
+    schema = {"openAPIV3Schema": {"type": "object", "properties": {"rows": rows}}}
+    spec = {
+        "group": "example.com",
+        "names": {"kind": "Table", "plural": "tables"},
+        "scope": "Cluster",
+        "versions": [{"name": "v1", "served": True, "storage": True, "schema": schema}],
+    }
+    definition = {"metadata": {"name": "tables.example.com"}, "spec": spec}
+    path = "/apis/example.com/v1/tables"
+    table = {"apiVersion": "example.com/v1", "kind": "Table", "metadata": {"name": "t"}}
+    for api in (server.api for server in servers[1:]):
+        api.ok("POST", "/apis/apiextensions.k8s.io/v1/customresourcedefinitions", definition)
+        wait_for("tables are served", lambda api=api: api.call("GET", path).code == 200)
+        row: dict[str, list[str]]
+        for row in ({}, {"tags": []}):
+            body = {**table, "rows": [row]}
+            found = api.ok("PATCH", f"{path}/t", body, patch="apply", fieldManager="a")
+            assert found["rows"] == [row]
 
 
 def test_a_wrong_implementation_is_found(servers: Servers, monkeypatch: pytest.MonkeyPatch) -> None:

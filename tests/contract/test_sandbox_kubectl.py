@@ -139,6 +139,12 @@ def test_server_side_apply_takes_over_from_client_side_apply(kubectl: Run, pod: 
                 text=POD % {"name": pod, "label": "taken"})  # fmt: skip
 
 
+def test_apply_accepts_the_list_that_get_prints(kubectl: Run) -> None:
+    items = [{"apiVersion": "v1", "kind": "ConfigMap", "metadata": {"name": n}} for n in "ab"]
+    listed = json.dumps({"apiVersion": "v1", "kind": "List", "items": items})
+    assert kubectl("apply", "-f", "-", text=listed).count("created") == 2
+
+
 def test_replace_updates_the_whole_object(kubectl: Run, pod: str) -> None:
     found = json.loads(kubectl("get", "pod", pod, "-o", "json"))
     found["metadata"]["labels"] = {"replaced": "yes"}

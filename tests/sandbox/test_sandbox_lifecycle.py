@@ -32,6 +32,14 @@ def test_without_its_extra_it_names_the_package_to_install(monkeypatch: pytest.M
         Sandbox.start("incomplete")
 
 
+def test_a_node_that_could_not_register_is_refused() -> None:
+    with (
+        pytest.raises(InvalidValue, match="'Node_1' is not valid"),
+        Sandbox.start("misnamed", nodes=["Node_1"]),
+    ):
+        pass
+
+
 def test_a_failed_start_reports_its_cause_and_leaves_no_files() -> None:
     with socket.create_server(("127.0.0.1", 0)) as used:
         port = used.getsockname()[1]

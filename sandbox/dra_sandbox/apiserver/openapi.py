@@ -53,6 +53,9 @@ class Types:
         return found
 
     def stored(self, gvk: Kind, obj: JSON) -> JSON:
+        """Returns the object without empty lists. Only custom resources keep them, as JSON."""
+        if "/".join(gvk) == self._kinds["/".join(gvk)]:
+            return obj
         found: JSON = canonical.without_empty_lists(self.schema(gvk), obj)
         return found
 

@@ -201,8 +201,6 @@ class Registry:
             admin_namespace=bool(namespace and namespace.labels.get(_ADMIN_LABEL) == "true"),
             now=now(),
         )
-        if target.resource.custom:  # stored as JSON, with its empty lists
-            return valid
         return self._types.stored(target.resource.gvk, valid)
 
     def write(self, resource: GroupResource, obj: JSON, *, dry_run: bool = False) -> Record:

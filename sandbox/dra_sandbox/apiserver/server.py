@@ -158,7 +158,8 @@ class ApiServer:
             return _http_response(Response(200, text), discovery.CACHEABLE)
         if discovery.is_document(path):
             return _http_response(Response.of(self._catalog.document(path)))
-        return None
+        # kubectl needs OpenAPI v2 for a file with a List, and accepts an empty document.
+        return web.Response(body=b"") if path == "/openapi/v2" else None
 
     def _respond(self, target: Target, request: Request) -> Response:
         dry_run = request.is_dry_run

@@ -28,6 +28,7 @@ class Server:
     """One of the two API servers. ``live`` has its current objects by name."""
 
     def __init__(self, api: Api) -> None:
+        self.api = api
         self._connection = api.connect()
         self.live: dict[str, JSON] = {}
         self._former: dict[str, JSON] = {}
