@@ -83,13 +83,13 @@ def overlaps(found: Iterable[HostDevice]) -> dict[str, str]:
     """Returns a problem for each set that offers an exclusive device of another set again."""
     problems, first = {}, dict[str, DeviceSet]()
     for device in found:
-        for node in device.nodes[:1]:
-            origin, other = device.origin, first.setdefault(node.path, device.origin)
-            if other.name != origin.name and (other.exclusive or origin.exclusive):
-                problems[f"set {origin.name}"] = (
-                    f"{node.path} is also in set {other.name}, so two pods can get it at the same "
-                    "time; remove it from one of the sets"
-                )
+        name = device.cdi or device.nodes[0].path  # partitions of a GPU have the same first node
+        origin, other = device.origin, first.setdefault(name, device.origin)
+        if other.name != origin.name and (other.exclusive or origin.exclusive):
+            problems[f"set {origin.name}"] = (
+                f"{name} is also in set {other.name}, so two pods can get it at the same time; "
+                "remove it from one of the sets"
+            )
     return problems
 
 

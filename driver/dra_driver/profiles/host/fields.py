@@ -165,7 +165,7 @@ _USB_KEYS: Final = {
     "serial": ("serial", _text),
     "port": ("port", _text),
 }
-_GROUP_KEYS: Final = {
+_GROUP_KEYS: Final[Mapping[str, tuple[str, Callable[[Any], Any]]]] = {
     "path": ("path", _path),
     "mountPath": ("mount_path", _path),
     "permissions": ("permissions", _permissions),
