@@ -322,6 +322,28 @@ def test_two_instances_do_not_prepare_the_same_device(node: Node) -> None:
     assert len(node.files()) == 2 + 2 * errors.count("")
 
 
+@pytest.mark.case("REG-02")
+def test_a_late_prepare_of_the_old_instance_runs_neither_beside_nor_after_the_new(
+    node: Node,
+) -> None:
+    old = node.start("--pod-uid=old")
+    node.start("--pod-uid=new")
+    claim, gate = node.claim("slow-a"), node.harness.gate("a")
+    with concurrent.futures.ThreadPoolExecutor(1) as pool:
+        running = pool.submit(node.prepare, claim, "new")
+        wait_for("the new instance calls the vendor", node.harness.calls)
+        assert "the kubelet will retry" in node.prepare(claim, "old", timeout=2.0)
+        old.signal(signal.SIGSTOP)
+        open_gate(gate)
+        assert running.result() == ""
+    assert node.unprepare(claim, "new") == ""
+    old.signal(signal.SIGCONT)
+
+    assert node.unprepare(claim, "old", timeout=10.0) == "", "it waits for the late prepare"
+    assert node.harness.calls() == [f"prepare {claim[2]}", *[f"unprepare {claim[2]}"] * 2]
+    assert node.files() == set()
+
+
 def test_a_device_can_be_released_by_deleting_the_files_of_its_claim(node: Node) -> None:
     """For claims that the kubelet has forgotten."""
     node.start()

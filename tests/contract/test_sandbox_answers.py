@@ -14,6 +14,7 @@ import secrets
 import time
 from collections.abc import Iterator
 from contextlib import closing
+from functools import partial
 from typing import Final
 
 import pytest
@@ -24,6 +25,7 @@ from dra_testing.api_requests import SELECTORS, Request, Requests, Resource, res
 from dra_testing.claim_objects import Maker
 from dra_testing.embedded_api import serve
 from testcluster import start
+from testcluster.errors import ApiError
 from testcluster.fixtures import unique_name
 from testcluster.polling import wait_for
 from testcluster.progress import Progress
@@ -99,11 +101,11 @@ def test_an_apply_adds_an_empty_list_to_a_custom_resource(servers: Servers) -> N
     definition = {"metadata": {"name": "tables.example.com"}, "spec": spec}
     path = "/apis/example.com/v1/tables"
     table = {"apiVersion": "example.com/v1", "kind": "Table", "metadata": {"name": "t"}}
+    without: dict[str, list[str]] = {}
     for api in (server.api for server in servers[1:]):
         api.ok("POST", "/apis/apiextensions.k8s.io/v1/customresourcedefinitions", definition)
-        wait_for("tables are served", lambda api=api: api.call("GET", path).code == 200)
-        row: dict[str, list[str]]
-        for row in ({}, {"tags": []}):
+        wait_for("tables are served", partial(api.ok, "GET", path), forgiving=(ApiError,))
+        for row in (without, without | {"tags": []}):
             body = {**table, "rows": [row]}
             found = api.ok("PATCH", f"{path}/t", body, patch="apply", fieldManager="a")
             assert found["rows"] == [row]
