@@ -4,6 +4,7 @@ from __future__ import annotations
 
 import gc
 import re
+import time
 import tracemalloc
 from typing import Any
 
@@ -90,3 +91,18 @@ def test_objects_that_are_gone_take_no_memory() -> None:
         assert come_and_go(range(100, 1100)) - before < 1000 * 20
     finally:
         tracemalloc.stop()
+
+
+def test_rules_for_other_devices_cost_no_time() -> None:
+    registry = metrics.registry()
+    counts = DeviceCounts(registry)
+    counts.change("slice", a_slice(4_000))
+    for number in range(2_000):
+        selector = {"driver": DRIVER, "pool": "p", "device": f"gpu-{number}"}
+        spec = {"deviceSelector": selector, "taint": {"key": "k", "effect": "NoSchedule"}}
+        counts.change(f"rule-{number}", an_object("DeviceTaintRule", f"r{number}", spec=spec))
+    counts.report(export=False)
+    before = time.process_time()
+    counts.report(export=True)
+    assert time.process_time() - before < 1.0
+    assert 'state="tainted"} 2000.0' in registry.text()

@@ -14,7 +14,8 @@ from dra_core.model.objects import Metadata
 from dra_core.model.taints import DeviceTaint, DeviceTaintRule, DeviceTaintSelector, RuleSpec
 from dra_core.model.usage import ClaimInUse, Controller, Pod, PodClaim, SliceTaints
 from dra_core.names import ClaimUID, DeviceName, DriverName, PodUID, PoolName
-from dra_operator.cache.cluster import NO_PODS, ClusterCache
+from dra_core.pools.taints import Rules
+from dra_operator.cache.cluster import NO_PODS, ClusterCache, RulePreview
 from dra_operator.process.resources import CLAIMS, PODS, RULES, SLICES
 
 T0 = datetime(2026, 1, 1, 12, 0, tzinfo=UTC)
@@ -156,7 +157,8 @@ def test_removed_objects_leave_nothing_in_memory() -> None:
     for kind, uid in ((PODS, "u1"), (CLAIMS, "c1"), (SLICES, "s1"), (RULES, "r1")):
         assert cache.uids(kind) == {uid}
         cache.remove(kind, uid)
-    assert not any(value for name, value in vars(cache).items() if isinstance(value, dict))
+    (rules,) = (value for value in vars(cache).values() if isinstance(value, Rules))
+    assert not any(v for v in (vars(cache) | vars(rules)).values() if isinstance(v, dict))
     assert cache.decide("u1") is None
 
 
@@ -179,3 +181,17 @@ def test_rules_for_other_devices_cost_no_time() -> None:
     assert len(cache.update(a_rule(device="d"))) == 2_000
     assert all(evict_at(cache, f"u{n}") == T0 for n in range(2_000))
     assert time.process_time() - before < 1.0
+
+
+def test_a_rule_for_one_device_does_not_visit_the_other_devices_of_its_pool() -> None:
+    names = [f"d{n}" for n in range(2_000)]
+    cache = cluster(a_slice(*names))
+    for name in names:
+        cache.update(a_pod(name, name))
+        cache.update(a_claim(name, uid=name, name=name, device=name))
+    before = time.process_time()
+    for name in names:
+        rule = a_rule(name, driver=DRIVER, pool=POOL, device=name)
+        assert cache.update(rule) == {name}
+        assert cache.preview(rule) == RulePreview(published=1, allocated=1, pods=1, namespaces=1)
+    assert time.process_time() - before < 2.0

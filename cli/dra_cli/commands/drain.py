@@ -200,7 +200,7 @@ def _tainted(snapshot: ClusterSnapshot) -> list[tuple[DeviceId, str]]:
     """Returns the devices under maintenance, each with the name of the maintenance."""
     return [
         (device, rule.spec.taint.value)
-        for rule in snapshot.devices.taint_rules
+        for rule in snapshot.devices.rules.by_key.values()
         if rule.spec.taint.key == TAINT_KEY and (device := single_device(rule.spec))
     ]
 

@@ -91,7 +91,7 @@ class Devices:
         self._pools: dict[PoolId, PublishedPool] = {}
         self._node_pools: dict[str, set[PoolId]] = {}
         self._shared_pools: set[PoolId] = set()
-        self._rules: dict[str, DeviceTaintRule] = {}
+        self.rules = taints.Rules()
         self._allocations: dict[str, list[tuple[DeviceId, Counter[str] | None]]] = {}
         #: The claims that use a whole device, and those that use shares, with their number.
         self._in_use: dict[DeviceId, str] = {}
@@ -136,11 +136,11 @@ class Devices:
 
     def rule_changed(self, kind: str, item: JSON) -> None:
         """Applies a watch event. Drops an invalid DeviceTaintRule and raises InvalidObject."""
-        self._rules.pop(item["metadata"]["name"], None)
+        self.rules.pop(item["metadata"]["name"])
         if kind != "DELETED":
             rule = wire.read(item)
             assert isinstance(rule, DeviceTaintRule)  # noqa: S101 - for the type checker
-            self._rules[rule.metadata.name] = rule
+            self.rules.add(rule.metadata.name, rule)
 
     def set_allocation(self, claim: str, allocation: JSON, user: str = "") -> bool:
         """Replaces the allocation of a claim. Returns whether this may have freed a device.
@@ -244,13 +244,8 @@ class Devices:
         """Yields (taint, DeviceTaintRule name). The name is "" for a taint from the slice."""
         for taint in published.device.taints:
             yield taint, ""
-        for rule in self._rules.values():
-            if taints.selects(rule.spec, published.id):
-                yield rule.spec.taint, rule.metadata.name
-
-    @property
-    def taint_rules(self) -> list[DeviceTaintRule]:
-        return list(self._rules.values())
+        for name in self.rules.selecting(published.id):
+            yield self.rules.by_key[name].spec.taint, name
 
     def pool(self, pool: PoolId) -> PublishedPool:
         found = self._pools.get(pool)

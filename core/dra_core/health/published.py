@@ -2,7 +2,7 @@
 
 from __future__ import annotations
 
-from collections import defaultdict
+from collections import Counter, defaultdict
 from collections.abc import Iterator
 from typing import Final
 
@@ -12,7 +12,6 @@ from dra_core.health.findings import Code, Finding
 from dra_core.health.view import View, listed, writes
 from dra_core.model.requests import DeviceClass
 from dra_core.model.taints import Effect
-from dra_core.pools.taints import selects
 from dra_core.quantity import Quantity
 
 _PCI_ADDRESS: Final = "resource.kubernetes.io/pciBusID"
@@ -130,14 +129,12 @@ def classes(view: View) -> Iterator[Finding]:
 
 def taint_rules(view: View) -> Iterator[Finding]:
     devices = [device.id for device in view.devices()]
-    for rule in view.cluster.devices.taint_rules:
-        subject, taint = f"DeviceTaintRule {rule.metadata.name}", rule.spec.taint
-        if not any(selects(rule.spec, device) for device in devices):
+    rules = view.cluster.devices.rules
+    selected = Counter(name for device in devices for name in rules.selecting(device))
+    for name, rule in rules.by_key.items():
+        subject, taint = f"DeviceTaintRule {name}", rule.spec.taint
+        if not selected[name]:
             yield Finding(Code.RULE_WITHOUT_DEVICES, subject, "selects no published device")
-        elif (
-            len(devices) > 1
-            and taint.known_effect is not Effect.NONE
-            and all(selects(rule.spec, device) for device in devices)
-        ):
+        elif 1 < len(devices) == selected[name] and taint.known_effect is not Effect.NONE:
             text = f"taints all {len(devices)} devices of the cluster with {taint.effect}"
             yield Finding(Code.RULE_FOR_ALL_DEVICES, subject, text)

@@ -6,6 +6,7 @@ import math
 from collections.abc import Iterable, Mapping, Sequence
 from dataclasses import dataclass
 from datetime import datetime
+from itertools import product
 from typing import Final
 
 from dra_core.model.devices import DeviceId
@@ -59,6 +60,8 @@ class TolerationSemantics:
 
 API_SEMANTICS: Final = TolerationSemantics()
 Taints = Mapping[DeviceName, tuple[EffectiveTaint, ...]]
+#: The driver, pool and device that a rule selects; None selects all.
+Selection = tuple[str | None, str | None, str | None]
 
 
 # -- taints of devices -----------------------------------------------------------------------------
@@ -128,23 +131,52 @@ def rule_taint(rule: DeviceTaintRule, seen: datetime) -> EffectiveTaint:
     return EffectiveTaint(taint, TaintSource("DeviceTaintRule", metadata.name, metadata.uid), since)
 
 
-def selects(spec: RuleSpec, device: DeviceId) -> bool:
-    """Returns whether the rule applies to the device.
+def selection(spec: RuleSpec) -> Selection | None:
+    """Returns what the rule selects, or None if it selects no device.
 
     A missing ``deviceSelector`` selects no device, an empty ``deviceSelector`` selects all devices.
     A rule with unknown fields selects no device.
     """
     selector = spec.selector
     if selector is None or selector.unknown or spec.unknown:
-        return False
-    return all(
-        wanted is None or wanted == actual
-        for wanted, actual in (
-            (selector.driver, device.driver),
-            (selector.pool, device.pool),
-            (selector.device, device.device),
-        )
-    )
+        return None
+    return selector.driver, selector.pool, selector.device
+
+
+def _selections(device: DeviceId) -> Iterable[Selection | None]:
+    return product((device.driver, None), (device.pool, None), (device.device, None))
+
+
+def selects(spec: RuleSpec, device: DeviceId) -> bool:
+    return selection(spec) in _selections(device)
+
+
+class Rules:
+    """DeviceTaintRules by name or UID. Rules for other devices do not slow down a lookup."""
+
+    def __init__(self) -> None:
+        self.by_key: dict[str, DeviceTaintRule] = {}
+        self._keys: dict[Selection | None, set[str]] = {}
+
+    def add(self, key: str, rule: DeviceTaintRule) -> None:
+        self.pop(key)
+        self.by_key[key] = rule
+        self._keys.setdefault(selection(rule.spec), set()).add(key)
+
+    def pop(self, key: str) -> DeviceTaintRule | None:
+        rule = self.by_key.pop(key, None)
+        if rule is not None:
+            keys = self._keys.pop(selected := selection(rule.spec))
+            keys.remove(key)
+            if keys:
+                self._keys[selected] = keys
+        return rule
+
+    def selecting(self, device: DeviceId) -> list[str]:
+        """Returns the sorted keys of the rules that apply to the device."""
+        if not self._keys:
+            return []
+        return sorted([key for one in _selections(device) for key in self._keys.get(one, ())])
 
 
 def single_device(spec: RuleSpec) -> DeviceId | None:

@@ -8,10 +8,9 @@ object and of a new one with the same name can arrive in any order. Not thread-s
 
 from __future__ import annotations
 
-from collections.abc import Callable, Collection, Iterable
+from collections.abc import Callable, Collection, Iterable, Iterator
 from dataclasses import dataclass, replace
 from datetime import datetime, timedelta
-from itertools import product
 from typing import Final, TypeVar
 
 from dra_core.claims import eviction
@@ -20,9 +19,9 @@ from dra_core.claims.maintenance import Use
 from dra_core.model.devices import DeviceId
 from dra_core.model.taints import DeviceTaintRule, Effect
 from dra_core.model.usage import ClaimInUse, Pod, SliceTaints
-from dra_core.names import DriverName, PodUID, PoolName
+from dra_core.names import DeviceName, DriverName, PodUID, PoolName
 from dra_core.pools import taints
-from dra_core.pools.taints import EffectiveTaint, TolerationSemantics
+from dra_core.pools.taints import EffectiveTaint, Selection, TolerationSemantics
 from dra_operator.process.resources import CLAIMS, PODS, RULES, SLICES
 
 K = TypeVar("K")
@@ -32,8 +31,6 @@ Pool = tuple[DriverName, PoolName]
 #: The UID of a rule or slice, and a pool. ``--pool-share`` applies to each group separately.
 EvictionGroup = tuple[str, Pool]
 NamespacedName = tuple[str, str]
-#: The driver, pool and device that a rule selects; None selects all.
-Selection = tuple[str | None, str | None, str | None]
 CachedObject = Pod | ClaimInUse | SliceTaints | DeviceTaintRule
 PodUIDs = frozenset[PodUID]
 
@@ -61,13 +58,13 @@ class ClusterCache:
         self._terminating_since: dict[str, datetime] = {}
         self._claims: dict[str, ClaimInUse] = {}
         self._slices: dict[str, SliceTaints] = {}
-        self._rules: dict[str, tuple[DeviceTaintRule, EffectiveTaint]] = {}
+        self._rules = taints.Rules()
+        self._rule_taints: dict[str, EffectiveTaint] = {}
         # Indexes.
         self._claim_by_name: dict[NamespacedName, str] = {}
         self._pods_by_claim: dict[NamespacedName, set[PodUID]] = {}
-        self._claims_by_pool: dict[Pool, set[str]] = {}
+        self._claims_by_device: dict[Pool, dict[str, set[str]]] = {}
         self._slices_by_pool: dict[Pool, set[str]] = {}
-        self._rules_by_selection: dict[Selection, set[str]] = {}
         self._taints_by_pool: dict[Pool, taints.Taints] = {}
 
     # -- updates
@@ -89,18 +86,15 @@ class ClusterCache:
         if plural == SLICES:
             old_slice = self._slices.pop(uid, None)
             return NO_PODS if old_slice is None else self._slice_changed(old_slice, None)
-        old = self._rules.pop(uid, None)
-        if old is None:
-            return NO_PODS
-        _discard(self._rules_by_selection, _selection(old[0]), uid)
-        return self._selected_by(old[0])
+        self._rule_taints.pop(uid, None)
+        return self._selected_by(self._rules.pop(uid))
 
     def uids(self, plural: str) -> frozenset[str]:
         objects: dict[str, Iterable[str]] = {
             PODS: self.pods,
             CLAIMS: self._claims,
             SLICES: self._slices,
-            RULES: self._rules,
+            RULES: self._rules.by_key,
         }
         return frozenset(objects[plural])
 
@@ -138,7 +132,8 @@ class ClusterCache:
         self._claims[claim.uid] = claim
         self._claim_by_name[claim.namespace, claim.name] = claim.uid
         for result in claim.results:
-            self._claims_by_pool.setdefault((result.driver, result.pool), set()).add(claim.uid)
+            devices = self._claims_by_device.setdefault((result.driver, result.pool), {})
+            devices.setdefault(result.device, set()).add(claim.uid)
         return self._pods_of_claim(claim)
 
     def _remove_claim(self, uid: str) -> PodUIDs:
@@ -152,7 +147,10 @@ class ClusterCache:
 
     def _unindex_claim(self, claim: ClaimInUse) -> None:
         for result in claim.results:
-            _discard(self._claims_by_pool, (result.driver, result.pool), str(claim.uid))
+            pool = result.driver, result.pool
+            _discard(self._claims_by_device.get(pool, {}), str(result.device), str(claim.uid))
+            if not self._claims_by_device.get(pool):
+                self._claims_by_device.pop(pool, None)
 
     def _pods_of_claim(self, claim: ClaimInUse) -> PodUIDs:
         return frozenset(self._pods_by_claim.get((claim.namespace, claim.name), ()))
@@ -181,20 +179,16 @@ class ClusterCache:
             self._taints_by_pool.pop(pool, None)
         old = old or {}
         changed = {name for name in {*old, *new} if old.get(name) != new.get(name)}
-        if not changed:
-            return NO_PODS
-        return self._pods_with_device(pool, lambda device: device.device in changed)
+        return self._pods_with(DeviceId(*pool, name) for name in changed)
 
     def _update_rule(self, rule: DeviceTaintRule) -> PodUIDs:
         uid = rule.metadata.uid
-        before = self._rules.get(uid)
-        if before is not None and before[0] == rule:
+        before = self.find_rule(uid)
+        if before == rule:
             return NO_PODS
-        if before is not None:
-            _discard(self._rules_by_selection, _selection(before[0]), uid)
-        self._rules[uid] = rule, taints.rule_taint(rule, self._now())
-        self._rules_by_selection.setdefault(_selection(rule), set()).add(uid)
-        return self._selected_by(rule) | (self._selected_by(before[0]) if before else NO_PODS)
+        self._rules.add(uid, rule)
+        self._rule_taints[uid] = taints.rule_taint(rule, self._now())
+        return self._selected_by(rule) | self._selected_by(before)
 
     # -- queries
 
@@ -219,15 +213,8 @@ class ClusterCache:
         return None if uid is None else self._claims.get(uid)
 
     def taints_of(self, device: DeviceId) -> list[EffectiveTaint]:
-        found = list(
-            self._taints_by_pool.get((device.driver, device.pool), {}).get(device.device, ())
-        )
-        for selection in product((device.driver, None), (device.pool, None), (device.device, None)):
-            for uid in self._rules_by_selection.get(selection, ()):
-                rule, taint = self._rules[uid]
-                if taints.selects(rule.spec, device):
-                    found.append(taint)
-        return found
+        in_slice = self._taints_by_pool.get((device.driver, device.pool), {}).get(device.device, ())
+        return [*in_slice, *(self._rule_taints[uid] for uid in self._rules.selecting(device))]
 
     def eviction_groups(self, pod: Pod) -> frozenset[EvictionGroup]:
         """Returns a (rule or slice UID, pool) pair for each taint that evicted the pod.
@@ -255,38 +242,30 @@ class ClusterCache:
         ]
 
     def pods_using(self, pool: Pool) -> list[Pod]:
-        pods = (self.pods[uid] for uid in self._pods_with_device(pool, lambda _: True))
+        pods = (self.pods[uid] for uid in self._pods_with(self._allocated((*pool, None))))
         return [pod for pod in pods if pod.node and not pod.finished]
 
     def allocated_devices(self, driver: str, pool: str) -> set[DeviceId]:
-        """Returns all devices of the claims that use the pool. "" matches any driver or pool."""
-        pools: Iterable[Pool] = [(DriverName(driver), PoolName(pool))]
-        if not driver or not pool:
-            pools = (p for p in self._claims_by_pool if driver in ("", p[0]) and pool in ("", p[1]))
-        return {result.device_id for claim in self._claims_in(pools) for result in claim.results}
+        """Returns the allocated devices of the pool. "" matches any driver or pool."""
+        return set(self._allocated((driver or None, pool or None, None)))
 
     def uses(self, devices: Collection[DeviceId]) -> list[Use]:
         """Returns the claims that use the devices, with their pods. Admin access is ignored."""
         return [
             (claim, [pod for pod in pods if eviction.uses(claim, pod)])
-            for claim in self._claims_in({device[:2] for device in devices})
+            for claim in self._claims_with(devices)
             if any(r.device_id in devices and not r.admin_access for r in claim.results)
             for pods in [map(self.pods.__getitem__, self._pods_of_claim(claim))]
         ]
-
-    def _claims_in(self, pools: Iterable[Pool]) -> list[ClaimInUse]:
-        uids = {uid for pool in pools for uid in self._claims_by_pool.get(pool, ())}
-        return [self._claims[uid] for uid in uids]
 
     def is_published(self, pool: Pool) -> bool:
         return pool in self._slices_by_pool
 
     def rules(self) -> list[DeviceTaintRule]:
-        return [rule for rule, _ in self._rules.values()]
+        return list(self._rules.by_key.values())
 
     def find_rule(self, uid: str) -> DeviceTaintRule | None:
-        found = self._rules.get(uid)
-        return None if found is None else found[0]
+        return self._rules.by_key.get(uid)
 
     def count_pods(self) -> int:
         return sum(1 for pod in self.pods.values() if pod.node and not pod.finished)
@@ -300,53 +279,48 @@ class ClusterCache:
         def only_this(device: DeviceId) -> list[EffectiveTaint]:
             return [evicting] if taints.selects(rule.spec, device) else []
 
-        published = sum(
-            taints.selects(rule.spec, DeviceId(*pool, device))
-            for pool, uids in self._slices_by_pool.items()
-            for device in taints.device_names(self._slices[uid] for uid in uids)
-        )
-        allocated = {
-            result.device_id
-            for claim in self._claims.values()
-            for result in claim.results
-            if taints.selects(rule.spec, result.device_id)
-        }
+        selection = taints.selection(rule.spec)
+        if selection is None:
+            return RulePreview(0, 0, 0, 0)
+        published, name = 0, selection[2]
+        for pool in _pools(self._slices_by_pool, selection):
+            names = taints.device_names(self._slices[uid] for uid in self._slices_by_pool[pool])
+            published += len(names) if name is None else name in names
+        allocated = list(self._allocated(selection))
         evicted = [
             pod
-            for pod in map(self.pods.__getitem__, self._selected_by(rule))
+            for pod in map(self.pods.__getitem__, self._pods_with(allocated))
             if any(d.evict_at is not None for d in self._decide_by_claim(pod, only_this))
         ]
         namespaces = {pod.namespace for pod in evicted}
         return RulePreview(published, len(allocated), len(evicted), len(namespaces))
 
-    def _selected_by(self, rule: DeviceTaintRule) -> PodUIDs:
-        selector = rule.spec.selector
-        if selector is None:
-            return NO_PODS
-        found: set[PodUID] = set()
-        pools: Iterable[Pool] = self._claims_by_pool
-        if selector.driver is not None and selector.pool is not None:
-            pools = [(DriverName(selector.driver), PoolName(selector.pool))]
-        for pool in pools:
-            if selector.driver in (None, pool[0]) and selector.pool in (None, pool[1]):
-                found |= self._pods_with_device(pool, lambda d: taints.selects(rule.spec, d))
-        return frozenset(found)
+    def _selected_by(self, rule: DeviceTaintRule | None) -> PodUIDs:
+        selection = None if rule is None else taints.selection(rule.spec)
+        return NO_PODS if selection is None else self._pods_with(self._allocated(selection))
 
-    def _pods_with_device(self, pool: Pool, selects: Callable[[DeviceId], bool]) -> PodUIDs:
-        found: set[PodUID] = set()
-        for uid in self._claims_by_pool.get(pool, ()):
-            claim = self._claims[uid]
-            if any(
-                (result.driver, result.pool) == pool and selects(result.device_id)
-                for result in claim.results
-            ):
-                found |= self._pods_of_claim(claim)
-        return frozenset(found)
+    def _allocated(self, selection: Selection) -> Iterator[DeviceId]:
+        name = selection[2]
+        for pool in _pools(self._claims_by_device, selection):
+            names = self._claims_by_device[pool].keys()
+            for found in names if name is None else names & {name}:
+                yield DeviceId(*pool, DeviceName(found))
+
+    def _claims_with(self, devices: Iterable[DeviceId]) -> list[ClaimInUse]:
+        index = self._claims_by_device
+        uids = {uid for d in devices for uid in index.get(d[:2], {}).get(d.device, ())}
+        return [self._claims[uid] for uid in uids]
+
+    def _pods_with(self, devices: Iterable[DeviceId]) -> PodUIDs:
+        return NO_PODS.union(*map(self._pods_of_claim, self._claims_with(devices)))
 
 
-def _selection(rule: DeviceTaintRule) -> Selection:
-    selector = rule.spec.selector
-    return (selector.driver, selector.pool, selector.device) if selector else (None, None, None)
+def _pools(known: Collection[Pool], selection: Selection) -> list[Pool]:
+    driver, name, _ = selection
+    if driver is None or name is None:
+        return [pool for pool in known if driver in (None, pool[0]) and name in (None, pool[1])]
+    pool = DriverName(driver), PoolName(name)
+    return [pool] if pool in known else []
 
 
 def _discard(index: dict[K, set[T]], key: K, item: T) -> None:
