@@ -106,3 +106,13 @@ def test_rules_for_other_devices_cost_no_time() -> None:
     counts.report(export=True)
     assert time.process_time() - before < 1.0
     assert 'state="tainted"} 2000.0' in registry.text()
+
+
+def test_admin_access_leaves_a_device_free() -> None:
+    registry, watching = metrics.registry(), a_claim(1)
+    watching["status"]["allocation"]["devices"]["results"][0]["adminAccess"] = True
+    counts = DeviceCounts(registry)
+    for uid, item in {"slice": a_slice(3), "using": a_claim(0), "watching": watching}.items():
+        counts.change(uid, item)
+    counts.report(export=True)
+    assert 'state="free"} 2.0' in registry.text()

@@ -161,11 +161,7 @@ class Devices:
                     del self._shares[device], self._consumed[device]
             elif self._in_use.get(device) == claim:
                 del self._in_use[device]
-        current = [
-            (DeviceId(result["driver"], result["pool"], result["device"]), _consumed(result))
-            for result in (allocation.get("devices") or {}).get("results") or []
-            if not result.get("adminAccess")
-        ]
+        current = [(device, _consumed(result)) for device, result in pool_state.in_use(allocation)]
         for device, amounts in current:
             self._use_changed(device[:2])
             if amounts is None:

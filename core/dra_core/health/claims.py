@@ -9,6 +9,7 @@ from dra_core.health.findings import Code, Finding
 from dra_core.health.view import View, listed, writes
 from dra_core.model.claims import AllocationResult
 from dra_core.model.taints import Effect
+from dra_core.pools.pool_state import in_use
 from dra_core.pools.taints import tolerates
 from dra_core.wire import JSON
 from dra_core.wire.tables import ALLOCATION
@@ -76,9 +77,9 @@ def _allocated(view: View) -> Iterator[tuple[AllocationResult, str]]:
     """Yields each device in use with its claim."""
     for key, claim in view.cluster.objects.get("ResourceClaim", {}).items():
         if allocation := (claim.get("status") or {}).get("allocation"):
-            for result in ALLOCATION.read(allocation, "status.allocation").devices.results:
-                if not result.admin_access:
-                    yield result, "/".join(key)
+            used = {"devices": {"results": [result for _, result in in_use(allocation)]}}
+            for result in ALLOCATION.read(used, "status.allocation").devices.results:
+                yield result, "/".join(key)
 
 
 def preparation(view: View) -> Iterator[Finding]:

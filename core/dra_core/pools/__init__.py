@@ -1,1 +1,1 @@
-"""Pools as their ResourceSlices describe them: completeness, devices, taints."""
+"""Pools as their ResourceSlices describe them: completeness, devices in use, taints."""

@@ -1,4 +1,4 @@
-"""Determines whether the scheduler can allocate from a pool.
+"""Determines whether the scheduler can allocate from a pool, and which devices are in use.
 
 The scheduler uses only the slices with the pool's highest generation. A pool is complete if the
 number of these slices equals ``resourceSliceCount``. The scheduler reads ``resourceSliceCount``
@@ -8,9 +8,11 @@ from the first slice. ``PoolState.problems`` is stricter: all slices must have t
 from __future__ import annotations
 
 from collections import Counter
-from collections.abc import Iterable, Sequence
+from collections.abc import Iterable, Mapping, Sequence
 from dataclasses import dataclass
+from typing import Any
 
+from dra_core.model.devices import DeviceId
 from dra_core.model.slices import ResourceSlice
 from dra_core.names import DriverName, PoolName
 from dra_core.pools import generations
@@ -41,6 +43,15 @@ def pool_states(slices: Iterable[ResourceSlice]) -> list[PoolState]:
     for item in slices:
         grouped.setdefault((item.spec.driver, item.spec.pool.name), []).append(item)
     return [_state(driver, name, found) for (driver, name), found in sorted(grouped.items())]
+
+
+def in_use(allocation: Mapping[str, Any]) -> list[tuple[DeviceId, dict[str, Any]]]:
+    """Returns the devices of a claim's allocation with their results, except admin access."""
+    return [
+        (DeviceId(result["driver"], result["pool"], result["device"]), result)
+        for result in (allocation.get("devices") or {}).get("results") or []
+        if not result.get("adminAccess")
+    ]
 
 
 def _state(driver: DriverName, name: PoolName, found: Sequence[ResourceSlice]) -> PoolState:

@@ -12,11 +12,10 @@ from typing import Any, Final
 
 from dra_core.model import usage
 from dra_core.model.claims import Allocation
-from dra_core.model.devices import DeviceId
 from dra_core.model.nodes import NodeSelector
 from dra_core.model.objects import Metadata
 from dra_core.model.taints import DeviceTaintRule
-from dra_core.names import ClaimUID, DeviceName, DriverName, PodUID, PoolName
+from dra_core.names import ClaimUID, DeviceName, DriverName, PodUID
 from dra_core.wire import tables
 from dra_core.wire.codec import INT, JSON, STRING, TIME, ListOf, wrong_type
 from dra_core.wire.versions import to_v1
@@ -43,8 +42,10 @@ _FINISHED: Final = frozenset({"Succeeded", "Failed"})
 def claim(data: Mapping[str, Any]) -> usage.ClaimInUse:
     v1 = to_v1(data)
     metadata = _metadata(v1)
-    status, allocation, listed = _allocation(v1)
-    results = [_only(result, _RESULT) for result in listed]
+    status = _object(v1.get("status"), "status")
+    allocation = _object(status.get("allocation"), "status.allocation")
+    listed = _object(allocation.get("devices"), "status.allocation.devices").get("results")
+    results = [_only(result, _RESULT) for result in _list(listed, "results")]
     reduced: JSON = {"reservedFor": status.get("reservedFor")}
     if allocation:
         reduced["allocation"] = {"devices": {"results": results}}
@@ -65,22 +66,6 @@ def claim(data: Mapping[str, Any]) -> usage.ClaimInUse:
         allocated_at=allocated.allocation_timestamp,
         devices=read.devices,
     )
-
-
-def allocated_devices(data: Mapping[str, Any], driver: DriverName) -> set[DeviceId]:
-    """Returns the driver's devices in the claim, except those with admin access."""
-    return {
-        DeviceId(driver, PoolName(result.get("pool", "")), DeviceName(result.get("device", "")))
-        for result in _allocation(data)[2]
-        if result.get("driver") == driver and not result.get("adminAccess")
-    }
-
-
-def _allocation(data: Mapping[str, Any]) -> tuple[JSON, JSON, list[JSON]]:
-    status = _object(data.get("status"), "status")
-    allocation = _object(status.get("allocation"), "status.allocation")
-    devices = _object(allocation.get("devices"), "status.allocation.devices")
-    return status, allocation, _list(devices.get("results"), "results")
 
 
 def single_node(selector: NodeSelector | None) -> str:

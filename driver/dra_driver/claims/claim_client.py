@@ -11,7 +11,7 @@ from dra_core.errors import ApiNotFound, ApiUnavailable, ClaimGone
 from dra_core.model.claims import Claim, ClaimReference, DeviceStatus
 from dra_core.model.devices import DeviceId
 from dra_core.names import ClaimUID, DriverName
-from dra_core.wire import reduced
+from dra_core.pools.pool_state import in_use
 from dra_service.kube import conditions
 from dra_service.kube.client import JSON, ApiClient
 
@@ -50,7 +50,8 @@ class ClaimClient:
         found: set[DeviceId] = set()
         for page in self._api.pages(f"{_GROUP}/resourceclaims"):
             for item in page.get("items") or []:
-                found |= reduced.allocated_devices(item, driver)
+                allocation = (item.get("status") or {}).get("allocation") or {}
+                found.update(device for device, _ in in_use(allocation) if device.driver == driver)
         return frozenset(found)
 
     def find(self, uids: Collection[ClaimUID]) -> list[ClaimReference]:
