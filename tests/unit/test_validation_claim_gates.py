@@ -211,3 +211,15 @@ def test_1_34_has_selectors_in_rules_and_no_effect_none() -> None:
     made = [{"kind": kind, "metadata": {"name": "a"}, "spec": s} for kind, s in specs.items()]
     fields = [p.field.split(".")[-1] for obj in made for p in objects.validate_create(obj, old)]
     assert fields == ["deviceClassName", "expression", "effect", "effect"]
+
+
+def test_1_34_counts_the_time_of_an_allocation_as_a_binding_condition() -> None:
+    plain = claim({"name": "r", "exactly": {"deviceClassName": "c"}})
+    result = {"request": "r", "driver": "d", "pool": "p", "device": "x", "bindingConditions": ["A"]}
+    time = {"allocationTimestamp": "2026-01-01T00:00:00Z"}
+    new = {**plain, "status": {"allocation": {"devices": {"results": [result]}, **time}}}
+    for old, kept in ((plain, False), ({**plain, "status": {"allocation": time}}, True)):
+        found = drop_disabled("ResourceClaim", new, old, Server(34, OFF), subresource="status")
+        allocation = found["status"]["allocation"]
+        assert ("allocationTimestamp" in allocation) is kept
+        assert ("bindingConditions" in allocation["devices"]["results"][0]) is kept

@@ -12,11 +12,9 @@ from typing import Any, Final
 from dra_core.schema import types
 from dra_core.schema.servers import Server
 from dra_core.schema.shapes import JSON, ListOf, MapOf, Presence, Shape, Struct
+from dra_core.validation import version_134
 from dra_core.validation.decoding import Reader
 from dra_core.validation.problems import Path, Problem
-
-#: Fields that a version stores although their gate is off.
-_NEVER_DROPPED: Final = {34: ("distinctAttribute", "tolerations")}
 
 #: Driver, pool, device and shareID.
 DeviceKey = tuple[str, str, str, str]
@@ -72,7 +70,7 @@ def drop_disabled(
     else:
         if "status" in new:
             new = {**new, "status": before.get("status", {})}
-        used = before if server.minor == 34 else {"spec": before.get("spec", {})}
+        used = before if version_134.applies(server) else {"spec": before.get("spec", {})}
         drop_gated_fields(kind, new, used, server)
     if kind == "ResourceClaim" and subresource == "status":
         _drop_deallocated(new["status"], before.get("status", {}))
@@ -89,14 +87,12 @@ def drop_gated_fields(kind: str, new: JSON, old: JSON, server: Server, part: str
     shape = types.KINDS[kind]
     disabled = frozenset(g for g in _GATES[kind] if not server.has(g))
     if disabled:
-        kept = _NEVER_DROPPED.get(server.minor, ())
         disabled -= _used(shape, old)
-        stored = "allocationTimestamp" in old.get("status", {}).get("allocation", {})
-        if server.minor == 34 and stored:
-            disabled -= {"DRADeviceBindingConditions"}
+        kept: tuple[str, ...] = ()
+        if version_134.applies(server):
+            disabled = version_134.drop_timestamp(new[part], old, disabled)
+            kept = version_134.NEVER_DROPPED
         _drop(shape.fields[part].shape, new[part], disabled, kept)
-        if server.minor == 34 and "DRADeviceBindingConditions" in disabled:
-            new[part].get("allocation", {}).pop("allocationTimestamp", None)
 
 
 def device_key(device: Mapping[str, Any]) -> DeviceKey:

@@ -20,12 +20,24 @@ from dra_core.validation.problems import (
 TAINTS_MAX: Final = 4
 #: Counters of all sets in a slice, or of one device; and of all devices in a slice.
 COUNTERS_MAX, CONSUMED_MAX = 32, 1024
+#: Fields that are stored although their gate is off.
+NEVER_DROPPED: Final = ("distinctAttribute", "tolerations")
 
 Item = Mapping[str, Any]
 
 
 def applies(server: Server) -> bool:
     return server.minor == 34
+
+
+def drop_timestamp(status: Item, old: Item, disabled: frozenset[str]) -> frozenset[str]:
+    """Treats ``allocationTimestamp`` as a field of binding conditions; returns the unused gates."""
+    gate = "DRADeviceBindingConditions"
+    if "allocationTimestamp" in old.get("status", {}).get("allocation", {}):
+        return disabled - {gate}
+    if gate in disabled:
+        status.get("allocation", {}).pop("allocationTimestamp", None)
+    return disabled
 
 
 def effect(item: Item, path: Path) -> Problems:
