@@ -9,6 +9,7 @@ from typing import Any
 from unittest import mock
 
 import pytest
+import structlog.testing
 
 from dra_core import times
 from dra_core.model.claims import DeviceStatus
@@ -79,6 +80,22 @@ def test_a_call_that_hangs_fails_and_blocks_only_its_own_device() -> None:
     assert attacher.detach(device("gpu-1"), owner, 30).done
     end.set()
     wait_for("it is detached", lambda: attacher.detach(GPU, owner, 30), forgiving=(RetryLater,))
+
+
+@pytest.mark.parametrize("error", [None, OSError("no route")])
+def test_the_late_end_of_a_call_is_logged(error: Exception | None) -> None:
+    end, owner = threading.Event(), AttachmentOwner(CLUSTER, "ns", "c", "uid")
+    call = mock.Mock(side_effect=error)
+    attacher = TimeLimitedAttacher(mock.Mock(attach=lambda *_: end.wait(60) and call()))
+    with structlog.testing.capture_logs() as logs:
+        attacher.detach(GPU, owner, 30)
+        with pytest.raises(RetryLater):
+            attacher.attach(AttachRequest(GPU, "node-1", owner), 0.01)
+        end.set()
+        (late,) = wait_for("it is logged", lambda: logs, timeout=10.0)
+    assert late["event"] == "attacher returned after its timeout, result ignored"
+    assert (late["device"], late["uid"]) == (str(GPU), "uid")
+    assert late["error"] == (error and repr(error))
 
 
 def test_the_device_is_detached_when_the_claim_is_deallocated_or_gone() -> None:

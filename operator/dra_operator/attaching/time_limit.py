@@ -3,9 +3,11 @@
 from __future__ import annotations
 
 import threading
-from collections.abc import Callable, Hashable, Sequence
+from collections.abc import Callable, Sequence
 from concurrent.futures import Future, wait
 from typing import Final, TypeVar
+
+import structlog
 
 from dra_core.model.devices import DeviceId
 from dra_operator.api import (
@@ -18,7 +20,12 @@ from dra_operator.api import (
 )
 from dra_service.process import threads
 
+_log = structlog.get_logger(__name__)
+
 T = TypeVar("T")
+
+#: The device and claim of a call; None for the list of attachments.
+_Key = tuple[DeviceId, AttachmentOwner] | None
 
 #: An attacher gets this multiple of the timeout, so that it can report its own error first.
 _MARGIN: Final = 1.25
@@ -32,7 +39,7 @@ class TimeLimitedAttacher:
         self.EXTERNAL_CONDITIONS = attacher.EXTERNAL_CONDITIONS
         self._attacher = attacher
         self._lock = threading.Lock()
-        self._running: set[Hashable] = set()
+        self._running: set[_Key] = set()
 
     def attach(self, request: AttachRequest, timeout: float) -> AttachProgress:
         return self._call((request.device, request.owner), timeout, self._attacher.attach, request)
@@ -44,9 +51,9 @@ class TimeLimitedAttacher:
         return self._call((device, owner), timeout, self._attacher.detach, device, owner)
 
     def list_attachments(self, timeout: float) -> Sequence[Attachment]:
-        return self._call("list", timeout, self._attacher.list_attachments)
+        return self._call(None, timeout, self._attacher.list_attachments)
 
-    def _call(self, key: Hashable, timeout: float, method: Callable[..., T], *values: object) -> T:
+    def _call(self, key: _Key, timeout: float, method: Callable[..., T], *values: object) -> T:
         future: Future[T] = Future()
 
         def run() -> None:
@@ -65,5 +72,12 @@ class TimeLimitedAttacher:
         done = wait([future], _MARGIN * timeout).done
         future.add_done_callback(lambda _: self._running.discard(key))
         if not done:
+            future.add_done_callback(lambda _: _log_late(key, future.exception()))
             raise RetryLater(f"the attacher has not returned within its timeout of {timeout:g} s")
         return future.result()
+
+
+def _log_late(key: _Key, error: BaseException | None) -> None:
+    about = {"device": str(key[0]), "uid": key[1].uid} if key else {}
+    text = repr(error) if error else None
+    _log.warning("attacher returned after its timeout, result ignored", error=text, **about)
