@@ -60,7 +60,11 @@ def main(arguments: Sequence[str] | None = None) -> int:
 
 
 def _print_error(text: str) -> int:
-    click.echo(f"{PROGRAM}: {' '.join(text.split())}", err=True)
+    try:
+        click.echo(f"{PROGRAM}: {' '.join(text.split())}", err=True)
+    except OSError:
+        with contextlib.suppress(OSError):
+            sys.stderr.close()  # or Python would try again when it exits
     return _USAGE
 
 

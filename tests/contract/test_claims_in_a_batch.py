@@ -444,3 +444,6 @@ def test_130_calls_that_hang_leave_the_driver_alive(
     assert [call.result()[slow[2]].error for call in calls].count("") == 112
     counted = 'dra_driver_claim_operation_seconds_count{operation="prepare",result="done"} 1.0'
     wait_for("the histogram", lambda: counted in driver.get("/metrics")[1])
+    vendor.kubelet().unprepare(slow)
+    counted = counted.replace("prepare", "unprepare")
+    wait_for("the histogram of unprepare", lambda: counted in driver.get("/metrics")[1])

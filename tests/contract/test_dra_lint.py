@@ -6,6 +6,7 @@ import json
 import resource
 import subprocess
 import sys
+from importlib import metadata
 from pathlib import Path
 from typing import Any
 
@@ -67,6 +68,16 @@ def test_an_unusable_stream_is_one_line_and_status_2(redirection: str, message: 
     done = subprocess.run(command, input=CLASS, capture_output=True, text=True, check=False)
     assert (done.returncode, done.stderr.count("\n")) == (2, 1), done.stderr
     assert message in done.stderr
+
+
+def test_a_full_disk_under_standard_error_is_status_2() -> None:
+    command = ["sh", "-c", '"$0" -m dra_cli lint - 2>/dev/full', sys.executable]
+    assert subprocess.run(command, input=CLASS, text=True, check=False).returncode == 2
+
+
+def test_version_is_that_of_the_package() -> None:
+    done = dra("version")
+    assert (done.returncode, done.stdout) == (0, f"dra, version {metadata.version('dragoman')}\n")
 
 
 def test_common_mistakes_in_selectors_have_a_hint() -> None:
