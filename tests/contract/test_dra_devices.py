@@ -2,6 +2,7 @@
 
 from __future__ import annotations
 
+import contextlib
 import json
 import re
 import signal
@@ -13,6 +14,7 @@ from typing import Any
 import pytest
 
 from dra_testing import operator_harness
+from dra_testing.fault_proxy import FaultProxy
 from dra_testing.scheduling_harness import RESOURCES, Harness, from_template
 from testcluster.cluster import Cluster
 from testcluster.polling import wait_for
@@ -113,6 +115,16 @@ def test_a_device_is_attached_when_its_binding_conditions_are_true(control_plane
     path = f"{RESOURCES}/namespaces/{harness.name}/resourceclaims/c/status"
     harness.api("PATCH", path, {"status": {"devices": [entry]}})
     assert "/p  attached" in run(control_plane, driver)
+
+
+def test_warnings_of_the_server_stay_out_of_the_output(
+    control_plane: Cluster, tmp_path: Path
+) -> None:
+    with contextlib.closing(FaultProxy(control_plane.kubeconfig, tmp_path)) as proxy:
+        headers = {"Warning": '299 - "deprecated"'}
+        rule = proxy.add(lambda call: "deviceclasses" in call.path, status=200, headers=headers)
+        output = run(control_plane, f"--kubeconfig={proxy.kubeconfig}", "--pool=none", "-o", "json")
+    assert (rule.used, json.loads(output)["devices"]) == (1, [])
 
 
 def test_changes_are_printed_until_it_is_interrupted(control_plane: Cluster) -> None:

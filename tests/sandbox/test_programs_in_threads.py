@@ -1,4 +1,4 @@
-"""Driver and operator can run inside another program, such as a test."""
+"""Driver, operator and ``dra`` can run inside another program, such as a test."""
 
 from __future__ import annotations
 
@@ -13,12 +13,14 @@ from testcluster.api import Api
 from testcluster.polling import wait_for
 
 HOST = """
-import concurrent.futures, os, signal, sys, structlog
-import dra_driver.app as driver, dra_operator.app as operator
+import concurrent.futures, gc, logging, os, signal, sys, structlog
+import dra_cli.app as cli, dra_driver.app as driver, dra_operator.app as operator
 from dra_service.process.program import Control
 
 def state():
-    return signal.getsignal(signal.SIGTERM), dict(os.environ), structlog.is_configured()
+    handlers = [signal.getsignal(number) for number in signal.valid_signals()]
+    logs = structlog.is_configured(), [*logging.root.handlers, *logging.getLogger("kopf").handlers]
+    return handlers, dict(os.environ), logs, gc.isenabled(), gc.get_threshold()
 
 before, controls, profiles = state(), [Control(), Control()], driver.Profiles(None)
 settings = driver.config.parse(sys.argv[1:], profiles)
@@ -29,13 +31,14 @@ with concurrent.futures.ThreadPoolExecutor() as threads:
         threads.submit(driver.run, settings, driver.Lifetime(settings, profiles, [], controls[1])),
     ]
     sys.stdin.read()
+    runs.append(threads.submit(cli.main, ["devices", flags[0]]))
     for control in controls:
         control.stop()
-assert ([run.result() for run in runs], state()) == ([0, 0], before)
+assert ([run.result() for run in runs], state()) == ([0, 0, 0], before)
 """
 
 
-def test_both_work_and_stop_without_changing_the_process(short_path: Path) -> None:
+def test_programs_work_and_stop_without_changing_the_process(short_path: Path) -> None:
     with Sandbox.start(f"threads{os.getpid()}", nodes=()) as sandbox:
         api, harness = Api(sandbox.url), DriverHarness(short_path, sandbox.kubeconfig)
         api.ok("POST", "/api/v1/nodes", {"metadata": {"name": harness.node}})

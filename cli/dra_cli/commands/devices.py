@@ -2,7 +2,6 @@
 
 from __future__ import annotations
 
-import gc
 from collections.abc import Callable, Iterator, Sequence
 from datetime import UTC, datetime
 from pathlib import Path
@@ -111,7 +110,6 @@ def devices(
 
     snapshot = ClusterSnapshot(whole=not files)
     changed: Iterator[None] = iter(())
-    gc.disable()  # it takes a third of the time in a large cluster, and finds nothing to free
     try:
         if files:
             cluster.read_files(files, snapshot)
@@ -141,7 +139,6 @@ def _watch(
     printed: DeviceChanges,
     listed: Callable[[ListedDevice], bool],
 ) -> NoReturn:
-    gc.enable()
     while True:
         for line in printed.lines(list_devices(snapshot), listed):
             click.echo(line)

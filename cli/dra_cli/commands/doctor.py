@@ -2,7 +2,6 @@
 
 from __future__ import annotations
 
-import gc
 import time
 from collections.abc import Sequence
 from datetime import UTC, datetime, timedelta
@@ -89,7 +88,6 @@ def doctor(
     """
     notices: list[str] = []
     server: ApiFacts | None = None
-    gc.disable()  # it takes a third of the time in a large cluster, and finds nothing to free
     if node:
         found = _node(kubelet_root, cdi, containerd)
     elif files:

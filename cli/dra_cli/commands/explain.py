@@ -2,7 +2,6 @@
 
 from __future__ import annotations
 
-import gc
 import json
 from collections.abc import Sequence
 from pathlib import Path
@@ -98,7 +97,6 @@ def explain(
         click.echo(f"dra: {text}", err=True)
 
     snapshot = ClusterSnapshot(whole=not files, gates_off=gates_off(feature_gates))
-    gc.disable()  # it takes a third of the time in a large cluster, and finds nothing to free
     try:
         if files:
             subject = Subject(_KINDS[kind.lower()], namespace or "default", name)

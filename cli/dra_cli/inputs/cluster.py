@@ -70,10 +70,9 @@ def connect(kubeconfig: Path | None, context: str | None) -> tuple[ApiClient, st
     # Imported here because it takes half a second, and other commands need no cluster.
     from dra_service.kube import credentials  # noqa: PLC0415
     from dra_service.kube.client import ApiClient  # noqa: PLC0415
-    from dra_service.process import logs  # noqa: PLC0415
 
-    logs.configure("error", "text")
     client = ApiClient.connect(kubeconfig, "dra", context)
+    client.logs_warnings = False  # dra sets up no logging: they would go to standard output
     return client, credentials.namespace(kubeconfig, context)
 
 

@@ -64,6 +64,7 @@ class ApiClient:
         configuration.connection_pool_maxsize = _CONNECTIONS
         self._configuration = configuration
         self.user_agent = user_agent
+        self.logs_warnings = True
         self._http: urllib3.PoolManager = kubernetes.client.rest.RESTClientObject(
             configuration
         ).pool_manager
@@ -122,7 +123,7 @@ class ApiClient:
             method, path, query, body, content=content, accept=accept, silence=_ANSWER
         ) as response:
             whole = _content(what, response)
-        for warning in response.headers.getlist("Warning"):
+        for warning in response.headers.getlist("Warning") if self.logs_warnings else ():
             _log.warning("API server warning", path=path, warning=warning)
         return json_object(what, whole)
 
