@@ -5,6 +5,7 @@ from __future__ import annotations
 import itertools
 
 import pytest
+import structlog.testing
 
 from dra_core.errors import ApiConflict, ApiForbidden, ApiUnavailable
 from dra_service.kube.leader_election import LeaderElection, LeaseClient, LeaseRecord
@@ -142,3 +143,16 @@ def test_of_two_concurrent_writes_one_succeeds(server: Server, a: Instance, b: I
         server.write("b", seen, 15)
     b.election.renew()
     assert (a.is_leader, b.is_leader) == (True, False)
+
+
+def test_a_server_too_slow_for_the_lease_is_reported(
+    server: Server, a: Instance, monkeypatch: pytest.MonkeyPatch
+) -> None:
+    def read() -> None:
+        server.seconds += 12.0
+
+    monkeypatch.setattr(server, "read", read)
+    with structlog.testing.capture_logs() as logs:
+        a.election.renew()
+    assert not a.is_leader
+    assert [(log["event"], log["seconds"]) for log in logs] == [("lease renewed too late", 12)]

@@ -170,6 +170,9 @@ class LeaderElection:
         self._seen_at = started
         self._terms += not self.is_leader
         self._leader_until = started + _TRUST
+        if not self.is_leader:
+            seconds = round(self._monotonic() - started)
+            _log.warning("lease renewed too late", seconds=seconds, limit=_TRUST)
 
     def _report_change(self) -> None:
         is_leader = self.is_leader
