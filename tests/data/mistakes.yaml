@@ -341,4 +341,4 @@ cpu.yaml:
   select: device.attributes["resource.kubernetes.io"].numaNode == 2
   code: selector
   says: found numaNode 0, numaNode 1
-  change: with 0 instead of 2
+  change: with device.attributes["resource.kubernetes.io"].numaNode == 0

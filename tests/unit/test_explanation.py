@@ -418,9 +418,21 @@ def test_classes_that_do_not_exist_or_select_nothing() -> None:
     claim = resource_claim("c", wanted(deviceClassName="nic"))
     (request,) = explain(claim, nic, resource_slice({"name": "a"})).details
     assert request.text.endswith(
-        'no device belongs to the class: device.driver == "nic.example.com" is false; there are '
-        "devices of gpu.example.com"
+        'no device belongs to the class: its selector device.driver == "nic.example.com" is false; '
+        "is that driver running? Only gpu.example.com publishes devices"
     )
+    large = device_class("nic", f'device.driver == "{DRIVER}" && has({ATTRIBUTES}.port)')
+    (request,) = explain(claim, large, resource_slice({"name": "a"})).details
+    assert request.text.endswith(f"its selector has({ATTRIBUTES}.port) is false (found no port)")
+
+
+def test_if_the_selected_devices_are_in_use_the_advice_is_to_wait() -> None:
+    user = resource_claim("user", wanted(), device="a")
+    (request,) = explain(resource_claim("c", wanted()), user, resource_slice({"name": "a"})).details
+    assert list(texts(request))[2:] == ["wait, or delete a pod or claim that uses such a device"]
+    two = resource_claim("c", wanted(count=2))
+    (request,) = explain(two, user, resource_slice({"name": "a"})).details
+    assert not list(texts(request))[2:]
 
 
 # -- pods ------------------------------------------------------------------------------------------
@@ -576,6 +588,20 @@ PODS: dict[str, tuple[Any, list[Any], Code, str]] = {
         ],
         Code.DRIVER_MISSING,
         f"driver {DRIVER} does not run on node-1; if it stays so, ask an administrator",
+    ),
+    "a driver that has crashed": (
+        pod(MINE, nodeName="node-1", status={"phase": "Pending"}),
+        [
+            resource_claim(MINE["resourceClaimName"], device="a"),
+            event(
+                "FailedPrepareDynamicResources",
+                "rpc error: code = Unavailable desc = connection error: desc = transport: Error "
+                f"while dialing: dial unix /var/lib/kubelet/plugins/{DRIVER}/dra.sock: connect: "
+                "connection refused",
+            ),
+        ],
+        Code.DRIVER_MISSING,
+        f"driver {DRIVER} does not run on node-1",
     ),
     "prepared at last": (
         pod(nodeName="node-1", status={"phase": "Pending"}),

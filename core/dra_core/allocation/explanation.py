@@ -138,8 +138,13 @@ def _no_devices(option: Option, places: Places) -> str:
     if not drivers:
         return "there are no ResourceSlices; is a DRA driver running on the nodes?"
     devices = [device for pool in places.devices.pools() for device in pool.devices]
-    why = not_of_class(option, devices[:_COMPARED]) if devices else "the ResourceSlices are empty"
-    return f"no device belongs to the class: {why}; there are devices of {', '.join(drivers)}"
+    if not devices:
+        return f"the ResourceSlices of {', '.join(drivers)} have no devices"
+    why = not_of_class(option, devices[:_COMPARED])
+    if why.startswith("device.driver"):
+        verb = "publish" if drivers[1:] else "publishes"
+        why += f"; is that driver running? Only {', '.join(drivers)} {verb} devices"
+    return f"no device belongs to the class: its selector {why}"
 
 
 def _details(
@@ -152,6 +157,8 @@ def _details(
         if group.codes not in tried and len(tried) < _TRIED:
             tried.add(group.codes)
             change = trial.change(group, fitting)
+        if not fitting and group is ordered[0] and group.codes == {Code.IN_USE}:
+            change = trial.waiting(group)
         text = f"{len(group.devices)} of {total}: {group}"
         details = (change,) if change else ()
         yield Finding(group.reasons[0].code, text, group.facts(), details)

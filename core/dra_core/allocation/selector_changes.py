@@ -21,7 +21,9 @@ def for_false_operand(reason: Reason) -> Iterator[Change]:
     if value := reason.facts.get("value"):
         old = reason.facts["compared"]
         new = value.join(operand.rsplit(old, 1))
-        yield Change(f"with {value} instead of {old}", lambda r: _with_operand(r, operand, new))
+        # A number alone could be taken for a count.
+        text = " ".join(new.split()) if old.isdigit() else f"{value} instead of {old}"
+        yield Change(f"with {text}", lambda r: _with_operand(r, operand, new))
     yield Change("without this condition", lambda r: _with_operand(r, operand, ""))
 
 

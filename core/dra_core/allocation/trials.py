@@ -69,6 +69,13 @@ class Trial:
         nodes = (node["metadata"]["name"] for item in devices for node in self._places.of(item))
         return max(Counter(nodes).values())
 
+    def waiting(self, in_use: Group) -> Finding | None:
+        """Advises to wait, if the devices would be enough once they are free."""
+        count = self._exact.device_count
+        if count > 1 and self.most_on_one_node(in_use.devices) < count:
+            return None
+        return Finding(Code.ADVICE, "wait, or delete a pod or claim that uses such a device")
+
     def exact_count(self, most: int, nodes: Sequence[JSON]) -> tuple[Finding, ...]:
         """Suggests requesting ``most`` devices, or else one, instead of all."""
         for count in (most, 1):

@@ -113,7 +113,13 @@ def _advice(
 ) -> Iterator[Finding]:
     """Says what to do about the kubelet's message that preparing has failed."""
     drivers = sorted({result.driver for claim in claims for result in claim.results or ()})
-    missing = [driver for driver in drivers if f"driver {driver} is not registered" in message]
+    # A driver that has crashed is still registered: the kubelet fails to connect to its socket.
+    dialed = message.partition("dial unix ")[2]
+    missing = [
+        driver
+        for driver in drivers
+        if f"driver {driver} is not registered" in message or f"/{driver}/" in dialed
+    ]
     if not missing:
         text = f"the kubelet retries; see the log of the DRA driver on {node}"
         yield Finding(Code.ADVICE, text)
