@@ -225,7 +225,7 @@ def main(arguments: Sequence[str]) -> int:
         sys.stdin.read()
         return 0
     rounds = 5
-    oracle = cel_oracle.provide()
+    oracle = cel_oracle.Oracle.build().program
     print(f"Python {platform.python_version()}, {os.cpu_count()} CPUs, {platform.machine()}")
     speed = selectors(oracle, rounds)
     head = ["selector", "matches", "Go/s", "ours/s", "ratio", "ours/s, converting each time"]

@@ -13,7 +13,6 @@ of the oracle with ``-declarations``.
 from __future__ import annotations
 
 import json
-import subprocess
 from collections.abc import Mapping
 from pathlib import Path
 from typing import Any
@@ -52,14 +51,7 @@ def main() -> None:
     expressions = [line[0] for line in json.loads(OBJECTS.read_text("utf-8"))]
     answers = oracle.ask([question(expression) for expression in expressions])
     _write(OBJECTS, [row(*pair) for pair in zip(expressions, answers, strict=True)])
-    said = subprocess.run(
-        [str(oracle.program), "-declarations"],
-        stdin=subprocess.DEVNULL,
-        capture_output=True,
-        encoding="utf-8",
-        check=True,
-    ).stdout
-    _write(DECLARATIONS, [json.loads(line) for line in said.splitlines()])
+    _write(DECLARATIONS, oracle.declarations())
 
 
 if __name__ == "__main__":

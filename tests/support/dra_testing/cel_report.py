@@ -10,7 +10,6 @@ from __future__ import annotations
 import collections
 import json
 import random
-import subprocess
 import sys
 from collections.abc import Iterable, Sequence
 from dataclasses import dataclass, field
@@ -77,12 +76,6 @@ def mix(oracle: Oracle, samples: Iterable[Sample], *, repeat: int = 1) -> Mix:
     return result
 
 
-def declared_overloads(oracle: Oracle) -> set[str]:
-    """The ids of all overloads in the scheduler's environment."""
-    done = subprocess.run([oracle.program, "-declarations"], capture_output=True, check=True)
-    return {json.loads(line)["id"] for line in done.stdout.decode().splitlines()}
-
-
 def unused_overloads(oracle: Oracle, expressions: Sequence[str]) -> set[str]:
     """Overloads that no tree of ``expressions`` refers to."""
     used = {
@@ -91,7 +84,7 @@ def unused_overloads(oracle: Oracle, expressions: Sequence[str]) -> set[str]:
         for node in tree.get("nodes", ())
         for overload in node.get("overloads", ())
     }
-    return declared_overloads(oracle) - used
+    return {overload["id"] for overload in oracle.declarations()} - used
 
 
 def main(arguments: Sequence[str]) -> None:
