@@ -5,9 +5,10 @@ from __future__ import annotations
 import http.client
 import json
 import ssl
+import threading
+import time
 from collections.abc import Iterator, Mapping
-from contextlib import contextmanager
-from dataclasses import dataclass
+from contextlib import AbstractContextManager, closing, contextmanager
 from typing import Any, NamedTuple
 from urllib.parse import urlencode, urlsplit
 
@@ -22,6 +23,8 @@ PATCHES = {
 }
 #: For ``Accept``: objects without spec and status, which cost both sides less.
 METADATA = "application/json;as=PartialObjectMetadata;g=meta.k8s.io;v=v1"
+#: Seconds after which a connection is not used again, since the server closes idle ones.
+_IDLE = 20.0
 
 
 class Reply(NamedTuple):
@@ -32,12 +35,12 @@ class Reply(NamedTuple):
     headers: Mapping[str, str]
 
 
-@dataclass(frozen=True)
 class Api:
     """Sends requests to the server at ``url``, each over a new connection."""
 
-    url: str
-    tls: ssl.SSLContext | None = None
+    def __init__(self, url: str, tls: ssl.SSLContext | None = None) -> None:
+        self.url = url
+        self.tls = tls
 
     def connect(self, timeout: float = 30) -> http.client.HTTPConnection:
         """A new connection; ``timeout`` is in seconds and applies to each read."""
@@ -45,6 +48,9 @@ class Api:
         if self.tls is None:
             return http.client.HTTPConnection(address, timeout=timeout)
         return http.client.HTTPSConnection(address, context=self.tls, timeout=timeout)
+
+    def _connection(self) -> AbstractContextManager[http.client.HTTPConnection]:
+        return closing(self.connect())
 
     def call(
         self,
@@ -63,8 +69,7 @@ class Api:
         kind = PATCHES[patch] if method == "PATCH" else "application/json"
         data = body if isinstance(body, bytes | None) else json.dumps(body).encode()
         sent = {"Content-Type": kind, "User-Agent": "test/1", **(headers or {})}
-        connection = self.connect()
-        try:
+        with self._connection() as connection:
             connection.request(method, f"{path}?{urlencode(query)}" if query else path, data, sent)
             response = connection.getresponse()
             answer: Any = response.read().decode()
@@ -73,8 +78,6 @@ class Api:
             elif answer and response.headers.get_content_type() == "application/json":
                 answer = json.loads(answer)
             return Reply(response.status, answer, dict(response.headers))
-        finally:
-            connection.close()
 
     def ok(
         self, method: str, path: str, body: Any = None, *, patch: str = "merge", **options: Any
@@ -90,11 +93,34 @@ class Api:
     @contextmanager
     def watch(self, path: str, **query: str) -> Iterator[Iterator[dict[str, Any]]]:
         """The events of a watch."""
-        connection = self.connect()
-        try:
+        with closing(self.connect()) as connection:
             connection.request("GET", f"{path}?{urlencode({'watch': 'true', **query})}")
             response = connection.getresponse()
             assert response.status == 200, response.read()
             yield (json.loads(line) for line in response)
-        finally:
+
+
+class Session(Api):
+    """Keeps a connection open for each thread, for tests that send many requests."""
+
+    def __init__(self, api: Api) -> None:
+        super().__init__(api.url, api.tls)
+        #: The connection of each thread, and when it was last used.
+        self._kept: dict[int, tuple[http.client.HTTPConnection, float]] = {}
+
+    @contextmanager
+    def _connection(self) -> Iterator[http.client.HTTPConnection]:
+        thread, now = threading.get_ident(), time.monotonic()
+        connection, used = self._kept.get(thread) or (self.connect(timeout=60), now)
+        self._kept[thread] = connection, now
+        if now - used > _IDLE:
+            connection.close()  # the next request opens it again
+        try:
+            yield connection
+        except BaseException:
+            connection.close()
+            raise
+
+    def close(self) -> None:
+        for connection, _ in self._kept.values():
             connection.close()

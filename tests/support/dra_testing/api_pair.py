@@ -8,10 +8,10 @@ import time
 from collections.abc import Iterator
 from dataclasses import dataclass
 from typing import Any, Final
-from urllib.parse import quote, urlencode
+from urllib.parse import quote
 
 from dra_testing.api_requests import NAMES, Request, Resource
-from testcluster.api import PATCHES, Api
+from testcluster.api import Api, Session
 
 JSON = dict[str, Any]
 #: Different values by path: that of the first server and that of the second.
@@ -28,24 +28,20 @@ class Server:
     """One of the two API servers. ``live`` has its current objects by name."""
 
     def __init__(self, api: Api) -> None:
-        self.api = api
-        self._connection = api.connect()
+        self.api = Session(api)
         self.live: dict[str, JSON] = {}
         self._former: dict[str, JSON] = {}
 
     def close(self) -> None:
-        self._connection.close()
+        self.api.close()
 
     def send(self, request: Request) -> tuple[int, Any]:
         """The status and the decoded body of the response."""
         body = self._onto_live(request) if request.onto_live else request.body
         data = None if body is None else _text(request, body)
-        path = f"{request.path}?{urlencode(request.query)}"
-        kind = PATCHES.get(request.patch, "application/json")
-        headers = {"Accept": "application/json", "Content-Type": kind, "User-Agent": "pair/1"}
-        self._connection.request(request.method, path, data, headers)
-        answer = self._connection.getresponse()
-        return answer.status, json.loads(answer.read())
+        query: dict[str, Any] = request.query
+        reply = self.api.call(request.method, request.path, data, patch=request.patch, **query)
+        return reply.code, reply.body
 
     def answer(self, request: Request) -> JSON:
         """The comparable response, with its status as ``code``."""
@@ -64,10 +60,9 @@ class Server:
 
     def events(self, path: str, version: str, selector: dict[str, str]) -> list[JSON]:
         """The events of a resource since a resourceVersion."""
-        query = {"watch": "1", "resourceVersion": version, "timeoutSeconds": "1", **selector}
-        self._connection.request("GET", f"{path}?{urlencode(query)}")
-        lines = self._connection.getresponse().read().splitlines()
-        return [json.loads(line) for line in lines]
+        query = {"resourceVersion": version, "timeoutSeconds": "1", **selector}
+        with self.api.watch(path, **query) as events:
+            return list(events)
 
     def plain(self, value: Any) -> Any:
         """A response without values that always differ between servers."""

@@ -6,17 +6,13 @@ reserves the claims. Each pod has its own claim and device.
 
 from __future__ import annotations
 
-import http.client
-import json
-import threading
-import time
 from collections.abc import Callable, Iterable, Sequence
 from concurrent.futures import ThreadPoolExecutor
 from dataclasses import dataclass
 from typing import Any
 
 from dra_testing.operator_harness import GROUP, NODE
-from testcluster.api import METADATA, PATCHES
+from testcluster.api import METADATA, Session
 from testcluster.cluster import Cluster
 from testcluster.errors import ApiError
 
@@ -24,8 +20,6 @@ DRIVER = "load.example.com"
 #: Devices to a slice.
 DEVICES = 8
 _CONNECTIONS = 8
-#: Seconds after which a connection is not used again.
-_IDLE = 20.0
 _HEADERS = {"Accept": f"{METADATA},application/json"}
 
 
@@ -33,9 +27,7 @@ class Requests:
     """Sends requests as administrator, over one connection for each thread."""
 
     def __init__(self, cluster: Cluster) -> None:
-        self._api = cluster.client
-        self._own = threading.local()
-        self._opened: list[http.client.HTTPConnection] = []
+        self._api = Session(cluster.client)
         self._pool = ThreadPoolExecutor(_CONNECTIONS)
 
     def send(self, method: str, path: str, body: Any = None) -> Any:
@@ -43,30 +35,8 @@ class Requests:
 
         A PATCH is a JSON patch if the body is a list, else a strategic one.
         """
-        connection = self._connection()
-        kind = "application/json"
-        if method == "PATCH":
-            kind = PATCHES["json" if isinstance(body, list) else "strategic"]
-        data = None if body is None else json.dumps(body).encode()
-        connection.request(method, path, data, _HEADERS | {"Content-Type": kind})
-        answer = connection.getresponse()
-        value = json.loads(answer.read())
-        if answer.status >= 400:
-            raise ApiError(method, path, answer.status, value)
-        return value
-
-    def _connection(self) -> http.client.HTTPConnection:
-        """This thread's; a new one after a pause, since the server closes idle connections."""
-        now = time.monotonic()
-        kept: http.client.HTTPConnection | None = getattr(self._own, "connection", None)
-        if kept is not None and now - self._own.used > _IDLE:
-            kept.close()
-            kept = None
-        if kept is None:
-            kept = self._api.connect(timeout=60)
-            self._opened.append(kept)
-        self._own.connection, self._own.used = kept, now
-        return kept
+        patch = "json" if isinstance(body, list) else "strategic"
+        return self._api.ok(method, path, body, patch=patch, headers=_HEADERS)
 
     def each(self, work: Callable[[Any], None], items: Iterable[Any]) -> None:
         """Do the work for all items in parallel; raises the first error."""
@@ -76,8 +46,7 @@ class Requests:
     def close(self) -> None:
         """End threads and connections."""
         self._pool.shutdown(wait=True, cancel_futures=True)
-        for connection in self._opened:
-            connection.close()
+        self._api.close()
 
 
 @dataclass(frozen=True)
@@ -210,7 +179,7 @@ def claim_status(pool: str, device: str, pod: str, uid: str) -> dict[str, Any]:
     }
 
 
-def slice_body(name: str, pool: str, devices: Iterable[int], serial: int = 0) -> dict[str, Any]:
+def slice_body(name: str, pool: str, devices: Iterable[int]) -> dict[str, Any]:
     """Each device has six attributes and a capacity."""
     listed = [
         {
@@ -221,7 +190,7 @@ def slice_body(name: str, pool: str, devices: Iterable[int], serial: int = 0) ->
                 "driverVersion": {"version": "550.54.1"},
                 "index": {"int": n},
                 "numa": {"int": n % 2},
-                "serial": {"int": serial},
+                "serial": {"int": 0},
             },
             "capacity": {"memory": {"value": "80Gi"}},
         }

@@ -22,17 +22,16 @@ import contextlib
 import http.client
 import json
 import os
-import ssl
 import urllib.parse
 from collections.abc import Iterable, Iterator, Mapping
 from dataclasses import dataclass
-from types import TracebackType
 from typing import Any, Self
 
 from dra_core import wire
 from dra_core.schema.servers import GATES, Server
 from dra_core.validation.problems import Problem
 from testcluster import versions
+from testcluster.api import Api, Session
 from testcluster.cluster import Cluster
 
 JSON = dict[str, Any]
@@ -45,7 +44,7 @@ KINDS = {
     "ResourceClaim": ("resourceclaims", True),
     "ResourceClaimTemplate": ("resourceclaimtemplates", True),
 }
-#: The ``status`` where the server closed the connection twice without an answer, as it does after a
+#: The ``status`` where the server closed the connection without an answer, as it does after a
 #: panic in its own rules.
 PANIC = 0
 #: ``make soak NAME=older`` compares with 1.34 and 1.35. Their errors name other fields at times,
@@ -67,7 +66,6 @@ class Verdict:
     accepted: bool
     causes: frozenset[tuple[str, str]]
     stored: JSON | None
-    warnings: tuple[str, ...]
     status: int
     message: str = ""
 
@@ -120,57 +118,40 @@ class ApiServer:
     def __init__(self, cluster: Cluster) -> None:
         self.cluster = cluster
         self.server = server_of(cluster)
-        pki = cluster.layout.pki
-        tls = ssl.create_default_context(cafile=str(pki / "ca.crt"))
-        tls.load_cert_chain(pki / "admin.crt", pki / "admin.key")
-        parts = urllib.parse.urlsplit(cluster.url)
-        host = parts.hostname or ""
-        self._api = http.client.HTTPSConnection(host, parts.port, context=tls, timeout=60)
-        self._etcd = http.client.HTTPConnection("127.0.0.1", cluster.record.ports["etcd"])
+        self._api = Session(cluster.client)
+        self._etcd = Session(Api(f"http://127.0.0.1:{cluster.record.ports['etcd']}"))
 
     def __enter__(self) -> Self:
         return self
 
-    def __exit__(
-        self,
-        kind: type[BaseException] | None,
-        error: BaseException | None,
-        trace: TracebackType | None,
-    ) -> None:
-        self.close()
-
-    def close(self) -> None:
+    def __exit__(self, *_: object) -> None:
         self._api.close()
         self._etcd.close()
 
     def create(self, path: str, obj: Any, *, dry_run: bool = True) -> Verdict:
         return self.request("POST", path, obj, dry_run=dry_run)
 
-    def update(self, path: str, obj: Any, *, dry_run: bool = True) -> Verdict:
-        return self.request("PUT", path, obj, dry_run=dry_run)
+    def update(self, path: str, obj: Any) -> Verdict:
+        return self.request("PUT", path, obj)
 
     def request(
         self, method: str, path: str, obj: Any, *, dry_run: bool = True, strict: bool = False
     ) -> Verdict:
         """``obj`` is JSON data or bytes; ``strict`` refuses unknown and duplicate fields."""
-        options = {"dryRun": "All"} if dry_run else {}
-        options |= {"fieldValidation": "Strict"} if strict else {}
-        query = f"?{urllib.parse.urlencode(options)}" if options else ""
+        query: JSON = {"dryRun": "All"} if dry_run else {}
+        query |= {"fieldValidation": "Strict"} if strict else {}
         try:
-            status, headers, answer = _exchange(self._api, method, path + query, obj)
+            status, body, _ = self._api.call(method, path, obj, **query)
         except http.client.RemoteDisconnected:
-            self._api.close()
-            return Verdict(
-                False, frozenset(), None, (), PANIC, "closed the connection: it panicked"
-            )
-        warnings = tuple(v for k, v in headers if k.lower() == "warning")
+            return Verdict(False, frozenset(), None, PANIC, "closed the connection: it panicked")
+        answer = body if isinstance(body, dict) else {"message": body}
         if status < 300:
-            return Verdict(True, frozenset(), answer, warnings, status)
+            return Verdict(True, frozenset(), answer, status)
         details = answer.get("details") or {}
         causes = frozenset(
             (str(c.get("field", "")), str(c.get("reason", ""))) for c in details.get("causes") or []
         )
-        return Verdict(False, causes, None, warnings, status, str(answer.get("message", answer)))
+        return Verdict(False, causes, None, status, str(answer.get("message", answer)))
 
     def store(self, obj: JSON) -> JSON:
         """Write an object into etcd; returns it with uid, creationTimestamp and namespace."""
@@ -178,17 +159,13 @@ class ApiServer:
         if KINDS[obj["kind"]][1]:
             metadata["namespace"] = _namespace(obj)
         stored = {**obj, "metadata": metadata}
-        self._kv("put", {"key": _encoded(_key(obj)), "value": _encoded(json.dumps(stored))})
+        entry = {"key": _encoded(_key(obj)), "value": _encoded(json.dumps(stored))}
+        self._etcd.ok("POST", "/v3/kv/put", entry)
         return stored
 
     def delete(self, obj: JSON) -> None:
         """Delete an object from etcd."""
-        self._kv("deleterange", {"key": _encoded(_key(obj))})
-
-    def _kv(self, action: str, body: JSON) -> None:
-        status, _, answer = _exchange(self._etcd, "POST", f"/v3/kv/{action}", body)
-        if status != 200:
-            raise RuntimeError(f"etcd answers {status} to {action}: {answer}")
+        self._etcd.ok("POST", "/v3/kv/deleterange", {"key": _encoded(_key(obj))})
 
 
 @contextlib.contextmanager
@@ -204,46 +181,14 @@ def nodes(cluster: Cluster, *names: str) -> Iterator[None]:
             cluster.api("DELETE", f"/api/v1/nodes/{name}")
 
 
-def update_verdict(api: ApiServer, old: JSON, new: JSON, *, subresource: str = "") -> Verdict:
+def update_verdict(api: ApiServer, old: JSON, new: JSON) -> Verdict:
     """The verdict on an update from ``old``, which may be invalid, to ``new`` of the same name."""
     before = api.store(old)
     try:
         body = {**new, "metadata": {"uid": before["metadata"]["uid"], **new["metadata"]}}
-        tail = f"/{subresource}" if subresource else ""
-        return api.update(path_of(old) + tail, body)
+        return api.update(path_of(old), body)
     finally:
         api.delete(old)
-
-
-def _exchange(
-    connection: http.client.HTTPConnection, method: str, path: str, body: Any
-) -> tuple[int, list[tuple[str, str]], Any]:
-    """One request; once again on a new connection if the server has closed the idle one."""
-    data = body if isinstance(body, bytes) else json.dumps(body).encode()
-    headers = {"Accept": "application/json", "Content-Type": "application/json"}
-    try:
-        status, got, text = _exchange_once(connection, method, path, data, headers)
-    except (http.client.RemoteDisconnected, BrokenPipeError, ConnectionResetError):
-        connection.close()
-        status, got, text = _exchange_once(connection, method, path, data, headers)
-    decoded: Any = text.decode()
-    with contextlib.suppress(ValueError):
-        decoded = json.loads(text)
-    if not isinstance(decoded, dict):
-        decoded = {"message": decoded}
-    return status, got, decoded
-
-
-def _exchange_once(
-    connection: http.client.HTTPConnection,
-    method: str,
-    path: str,
-    data: bytes,
-    headers: Mapping[str, str],
-) -> tuple[int, list[tuple[str, str]], bytes]:
-    connection.request(method, path, data, dict(headers))
-    answer = connection.getresponse()
-    return answer.status, answer.getheaders(), answer.read()
 
 
 def _namespace(obj: Mapping[str, Any]) -> str:
