@@ -16,8 +16,8 @@ import pytest
 from dra_core.wire import dropped_fields
 from dra_testing.driver_process import DriverProcess
 from dra_testing.publishing_harness import FEATURE, PublishingHarness, devices, numbered
-from dra_testing.slices import Cluster
 from testcluster import start
+from testcluster.cluster import Cluster
 from testcluster.fixtures import unique_name
 from testcluster.polling import wait_for
 from testcluster.progress import Progress

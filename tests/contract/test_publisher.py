@@ -9,7 +9,7 @@ import pytest
 
 from dra_testing.driver_process import DriverProcess
 from dra_testing.publishing_harness import SLICES, PublishingHarness, names, numbered
-from dra_testing.slices import Cluster
+from testcluster.cluster import Cluster
 from testcluster.polling import wait_for
 
 pytestmark = [pytest.mark.control_plane, pytest.mark.sandbox]

@@ -19,7 +19,7 @@ import pytest
 from dra_testing.driver_process import DriverProcess
 from dra_testing.fault_proxy import Call, Rule
 from dra_testing.publishing_harness import PublishingHarness, devices, names, numbered
-from dra_testing.slices import Cluster
+from testcluster.cluster import Cluster
 from testcluster.polling import wait_for
 
 pytestmark = pytest.mark.control_plane

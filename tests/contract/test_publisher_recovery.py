@@ -10,7 +10,8 @@ import pytest
 
 from dra_testing.driver_process import DriverProcess
 from dra_testing.publishing_harness import SLICES, PublishingHarness, devices, numbered
-from dra_testing.slices import Cluster, make_node
+from dra_testing.slices import make_node
+from testcluster.cluster import Cluster
 from testcluster.polling import wait_for
 
 pytestmark = pytest.mark.control_plane

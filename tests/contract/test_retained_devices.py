@@ -16,7 +16,7 @@ from dra_testing.driver_harness import Claims, Result
 from dra_testing.driver_process import DriverProcess
 from dra_testing.kubelet import Kubelet
 from dra_testing.publishing_harness import DRIVER, PublishingHarness, devices, numbered
-from dra_testing.slices import Cluster
+from testcluster.cluster import Cluster
 from testcluster.polling import wait_for
 
 pytestmark = pytest.mark.control_plane

@@ -12,11 +12,12 @@ import uuid
 from collections.abc import Mapping, Sequence
 from dataclasses import dataclass, field
 from pathlib import Path
-from typing import Any, Protocol
+from typing import Any
 
 from dra_testing.driver_process import PROGRAM, plain_environment
 from dra_testing.kubelet import Kubelet
 from testcluster import build, kubeconfig
+from testcluster.cluster import Cluster
 
 GPU = "gpu.example.com"
 VENDOR = "vendor.example.com"
@@ -159,12 +160,6 @@ def open_gate(path: Path) -> None:
     path.write_bytes(b"")
 
 
-class Server(Protocol):
-    """A control plane to which the test sends requests."""
-
-    def api(self, method: str, path: str, body: Any = None) -> Any: ...
-
-
 @dataclass(frozen=True)
 class Result:
     """An allocation result. ``request`` may be ``main/sub``. An empty ``pool`` means the node's."""
@@ -181,7 +176,7 @@ class Result:
 class Claims:
     """Claims in the cluster, in the namespace ``default``."""
 
-    server: Server
+    server: Cluster
     node: str
     _made: list[str] = field(default_factory=list)
 

@@ -14,7 +14,8 @@ from typing import Any
 from dra_testing.driver_harness import VENDOR_PROGRAM
 from dra_testing.driver_process import DriverProcess
 from dra_testing.fault_proxy import FaultProxy
-from dra_testing.slices import Cluster, Watcher, driver_kubeconfig, make_node
+from dra_testing.slices import Watcher, driver_kubeconfig, make_node
+from testcluster.cluster import Cluster
 from testcluster.polling import wait_for
 
 DRIVER = "pools.example.com"

@@ -6,31 +6,18 @@ import threading
 import time
 from dataclasses import dataclass
 from pathlib import Path
-from typing import Any, Protocol
+from typing import Any
 
 from dra_core import wire
 from dra_core.errors import ApiError
 from dra_service.kube.client import ApiClient
 from dra_service.kube.watch import list_all, watch
+from testcluster.cluster import Cluster
 from testcluster.polling import wait_for
 
 _PATH = f"/apis/{wire.API_VERSION}/resourceslices"
 _ROLE = Path(__file__).parents[3] / "manifests" / "base" / "driver-rbac.yaml"
 _NAMESPACE = _ROLE.with_name("namespace.yaml")
-
-
-class Cluster(Protocol):
-    """The methods of a test cluster that this module calls."""
-
-    kubeconfig: Path
-
-    def api(self, method: str, path: str, body: Any = None, *, patch: str = ...) -> Any: ...
-
-    def apply(self, *files: Path) -> None: ...
-
-    def service_account_kubeconfig(
-        self, namespace: str, name: str, *, node: str | None = None
-    ) -> Path: ...
 
 
 def driver_kubeconfig(cluster: Cluster, node: str) -> Path:
