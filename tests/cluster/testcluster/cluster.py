@@ -7,7 +7,6 @@ import json
 import os
 import re
 import ssl
-import subprocess
 import sys
 from collections.abc import Iterable
 from pathlib import Path
@@ -70,23 +69,9 @@ class Cluster:
         check: bool = True,
         kubeconfig: Path | None = None,
     ) -> str:
-        """Run kubectl and return its standard output.
-
-        ``kubeconfig`` is another user's. With ``check`` a failure raises :class:`ClusterError` with
-        the error output; without, what it printed to either stream is returned.
-        """
-        done = subprocess.run(
-            self.kubectl_command(*arguments, kubeconfig=kubeconfig),
-            input=input,
-            stdin=subprocess.DEVNULL if input is None else None,
-            capture_output=True,
-            text=True,
-            timeout=KUBECTL_SECONDS,
-            check=False,
-        )
-        if check and done.returncode != 0:
-            raise ClusterError(f"kubectl {' '.join(arguments)}: {done.stderr.strip()}")
-        return done.stdout if check else done.stdout + done.stderr
+        """Run kubectl like :func:`.processes.output`. ``kubeconfig`` is another user's."""
+        command = self.kubectl_command(*arguments, kubeconfig=kubeconfig)
+        return processes.output(command, check=check, text=input or "", timeout=KUBECTL_SECONDS)
 
     def kubectl_command(self, *arguments: str, kubeconfig: Path | None = None) -> list[str]:
         """The command line for ``kubectl ARGUMENTS``."""

@@ -15,7 +15,7 @@ from collections.abc import Iterator
 from contextlib import contextmanager
 from pathlib import Path
 
-from . import cgroups, locks, network, packages, paths, start
+from . import cgroups, locks, network, packages, paths, processes, start
 from .cluster import Cluster
 from .errors import ClusterError
 from .polling import wait_for
@@ -42,22 +42,8 @@ class Engine:
         }
 
     def __call__(self, *command: str, text: str = "") -> str:
-        """Run a program with this engine and return its output.
-
-        Raises :class:`ClusterError` with the end of the output if it fails.
-        """
-        done = subprocess.run(
-            command,
-            env={**os.environ, **self.environment},
-            input=text,
-            capture_output=True,
-            text=True,
-            check=False,
-        )
-        if done.returncode != 0:
-            end = "\n".join((done.stdout + done.stderr).splitlines()[-20:])
-            raise ClusterError(f"{' '.join(command)}: status {done.returncode}:\n{end}")
-        return done.stdout
+        """Run a program with this engine, like :func:`.processes.output`."""
+        return processes.output([*command], text=text, env={**os.environ, **self.environment})
 
     def answers(self) -> bool:
         return bool(self("docker", "version", "--format={{.Server.Version}}"))

@@ -17,13 +17,11 @@ import itertools
 import json
 import random
 import socket
-import subprocess
 from collections.abc import Iterable
 from dataclasses import dataclass
 from pathlib import Path
-from typing import Any
 
-from . import packages
+from . import packages, processes
 from .errors import ClusterError
 
 LOOPBACK = "127.0.0.1"
@@ -125,8 +123,8 @@ def _free_networks() -> tuple[ipaddress.IPv4Network, ipaddress.IPv4Network]:
     used = [ipaddress.IPv4Network(SERVICES)]
     used += [
         ipaddress.IPv4Network(route["dst"])
-        for route in _ip_json("-4", "route", "show", "table", "all")
-        if route.get("type", "unicast") == "unicast" and "/" in route["dst"]
+        for route in json.loads(_ip("-json", "-4", "route", "show", "table", "all") or "[]")
+        if route.get("type", "unicast") == "unicast" and "/" in route.get("dst", "")
     ]
     wide = [ipaddress.IPv4Network(f"10.{n}.0.0/16") for n in range(97, 250)]
     free = [network for network in wide if not any(network.overlaps(other) for other in used)]
@@ -171,13 +169,4 @@ def _ip(*arguments: str, check: bool = True) -> str:
     program = packages.program("ip")
     if not program:
         raise ClusterError("needs ip (Debian: iproute2)")
-    done = subprocess.run([program, *arguments], capture_output=True, text=True, check=False)
-    if check and done.returncode != 0:
-        raise ClusterError(f"ip {' '.join(arguments)}: {done.stderr.strip()}")
-    return done.stdout
-
-
-def _ip_json(*arguments: str) -> list[dict[str, Any]]:
-    text = _ip("-json", *arguments)
-    answer = json.loads(text) if text.strip() else []
-    return [entry for entry in answer if entry]
+    return processes.output([program, *arguments], check=check)

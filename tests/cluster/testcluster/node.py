@@ -3,7 +3,6 @@
 from __future__ import annotations
 
 import shutil
-import subprocess
 from pathlib import Path
 from typing import TYPE_CHECKING
 
@@ -117,19 +116,6 @@ class Node:
         return any(c["type"] == "Ready" and c["status"] == "True" for c in conditions)
 
     def _run(self, program: str, *arguments: str, check: bool) -> str:
-        done = subprocess.run(
-            # exec and port-forward use a port that containerd opens in the namespace.
-            [
-                *network.inside(self._cluster.name),
-                self._cluster.record.program(program),
-                *arguments,
-            ],
-            stdin=subprocess.DEVNULL,
-            capture_output=True,
-            text=True,
-            timeout=SECONDS,
-            check=False,
-        )
-        if check and done.returncode != 0:
-            raise ClusterError(f"{program} {' '.join(arguments)}: {done.stderr.strip()}")
-        return done.stdout if check else done.stdout + done.stderr
+        # exec and port-forward use a port that containerd opens in the namespace.
+        command = [*network.inside(self._cluster.name), self._cluster.record.program(program)]
+        return processes.output([*command, *arguments], check=check, timeout=SECONDS)

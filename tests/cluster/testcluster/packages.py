@@ -5,20 +5,22 @@ On other distributions, or without root, it raises an error that names the missi
 
 from __future__ import annotations
 
+import functools
 import os
 import shutil
 import subprocess
-from collections.abc import Iterable, Sequence
+from collections.abc import Sequence
 from pathlib import Path
 from tempfile import TemporaryDirectory
 
-from .errors import Unavailable
+from . import processes
+from .errors import ClusterError, Unavailable
 from .progress import Progress
 
 SBIN = "/usr/local/sbin:/usr/sbin:/sbin"
 
 # A program or file of each package, which exists if the package is installed.
-_CONTROL_PLANE = {"openssl": "openssl"}
+FOR_CONTROL_PLANE = {"openssl": "openssl"}
 _NODE = {
     "runc": "runc",
     "containernetworking-plugins": "/usr/lib/cni/bridge",
@@ -31,13 +33,11 @@ _NODE = {
     "gcc": "gcc",
     "libc6-dev": "/usr/include/stdio.h",
 }
-_BROWSER = {"chromium": "chromium"}
+FOR_PAGES = {"chromium": "chromium"}
 _TOOLS = {"debootstrap": "debootstrap", "buildah": "buildah", "curl": "curl", "strace": "strace"}
 
-FOR_CONTROL_PLANE = _CONTROL_PLANE
-FOR_NODE = _CONTROL_PLANE | _NODE
-FOR_PAGES = _BROWSER
-FOR_EVERYTHING = _CONTROL_PLANE | _NODE | _TOOLS | _BROWSER
+FOR_NODE = FOR_CONTROL_PLANE | _NODE
+FOR_EVERYTHING = FOR_NODE | _TOOLS | FOR_PAGES
 
 
 def search_path() -> str:
@@ -80,12 +80,7 @@ def ensure(wanted: dict[str, str], progress: Progress) -> None:
     if os.geteuid() != 0:
         raise Unavailable(f"needs {', '.join(lacking)} and root to install them: {fix}")
     with progress.step(f"installing {' '.join(lacking)}"):
-        # Try without "apt-get update" first, which takes 10 s.
-        if _apt_get(["install", *lacking]).returncode != 0:
-            _apt_get(["update"])
-            done = _apt_get(["install", *lacking])
-            if done.returncode != 0:
-                raise Unavailable(f"apt-get install {' '.join(lacking)} failed: {_end(done)}")
+        _apt_get(["install", *lacking])
     if still := missing(wanted):
         raise Unavailable(f"apt-get installed {', '.join(still)}, yet they are not found")
 
@@ -93,28 +88,21 @@ def ensure(wanted: dict[str, str], progress: Progress) -> None:
 def unpack(names: Sequence[str], folder: Path, progress: Progress) -> None:
     """Download the packages ``names`` and unpack them into ``folder`` without installing them."""
     with progress.step(f"downloading {' '.join(names)}"), TemporaryDirectory() as temporary:
-        if _apt_get(["download", *names], temporary).returncode != 0:
-            _apt_get(["update"])
-            done = _apt_get(["download", *names], temporary)
-            if done.returncode != 0:
-                raise Unavailable(f"apt-get download {' '.join(names)} failed: {_end(done)}")
+        _apt_get(["download", *names], temporary)
         for package in Path(temporary).glob("*.deb"):
             subprocess.run(["dpkg-deb", "--extract", package, folder], check=True)
 
 
-def _apt_get(
-    arguments: Iterable[str], folder: str | None = None
-) -> subprocess.CompletedProcess[str]:
-    return subprocess.run(
-        ["apt-get", "-y", "-qq", "-o", "Dpkg::Use-Pty=0", "--no-install-recommends", *arguments],
-        cwd=folder,
-        env={**os.environ, "DEBIAN_FRONTEND": "noninteractive"},
-        stdin=subprocess.DEVNULL,
-        capture_output=True,
-        text=True,
-        check=False,
-    )
-
-
-def _end(done: subprocess.CompletedProcess[str]) -> str:
-    return "\n".join((done.stdout + done.stderr).strip().splitlines()[-5:])
+def _apt_get(arguments: list[str], folder: str | None = None) -> None:
+    """Tries without "apt-get update" first, which takes 10 s. Raises :class:`Unavailable`."""
+    program = ["apt-get", "-y", "-qq", "-o", "Dpkg::Use-Pty=0", "--no-install-recommends"]
+    environment = {**os.environ, "DEBIAN_FRONTEND": "noninteractive"}
+    run = functools.partial(processes.output, cwd=folder, env=environment)
+    try:
+        run([*program, *arguments])
+    except ClusterError:
+        run([*program, "update"], check=False)
+        try:
+            run([*program, *arguments])
+        except ClusterError as error:
+            raise Unavailable(str(error)) from error

@@ -3,12 +3,11 @@
 from __future__ import annotations
 
 import os
-import subprocess
 import tempfile
 from collections.abc import Iterable
 from pathlib import Path
 
-from . import packages
+from . import packages, processes
 from .errors import ClusterError, Unavailable
 
 DAYS = 30
@@ -100,7 +99,4 @@ def _openssl(*arguments: Iterable[str | Path]) -> None:
     program = packages.program("openssl")
     if not program:
         raise Unavailable("needs openssl for certificates: as root: apt-get install openssl")
-    command = [program, *(str(argument) for part in arguments for argument in part)]
-    done = subprocess.run(command, capture_output=True, text=True, check=False)
-    if done.returncode != 0:
-        raise ClusterError(f"openssl {command[1]} failed: {done.stderr.strip()}")
+    processes.output([program, *(str(argument) for part in arguments for argument in part)])

@@ -11,12 +11,15 @@ from __future__ import annotations
 import os
 import select
 import signal
+import subprocess
 import time
 from collections.abc import Iterable, Iterator
-from contextlib import contextmanager, suppress
+from contextlib import ExitStack, contextmanager, suppress
 from dataclasses import dataclass
 from pathlib import Path
+from typing import Any
 
+from .errors import ClusterError
 from .polling import wait_for
 
 MARK = "TESTCLUSTER_RUN"
@@ -94,6 +97,22 @@ def signals_held() -> Iterator[None]:
         signal.pthread_sigmask(signal.SIG_SETMASK, before)
 
 
+def output(command: list[str], *, check: bool = True, text: str = "", **options: Any) -> str:
+    """Run a program to its end, with ``text`` as its input, and return its standard output.
+
+    With ``check`` a failure raises :class:`ClusterError` with the end of what it printed. Without,
+    the result is what it printed to both streams. ``options`` are those of ``subprocess.run``.
+    """
+    done = subprocess.run(
+        command, input=text, capture_output=True, text=True, check=False, **options
+    )
+    printed: str = done.stdout + done.stderr
+    if check and done.returncode != 0:
+        end = "\n".join(printed.splitlines()[-20:])
+        raise ClusterError(f"{' '.join(command)}: status {done.returncode}:\n{end}")
+    return str(done.stdout) if check else printed
+
+
 def spawn(
     command: list[str],
     *,
@@ -136,25 +155,27 @@ def spawn(
         return wait_for(f"{pid_file} of {command[0]}", recorded, 10, interval=0.02)
 
 
-def send(identity: Identity, number: int) -> bool:
-    """Send a signal to this process; returns False if it has ended.
+@contextmanager
+def _descriptor(identity: Identity) -> Iterator[int | None]:
+    """A pid descriptor of this process; None if it has ended.
 
-    The pid descriptor is opened before the start time is compared, so that a new process with the
-    same pid never gets the signal.
+    It is opened before the start time is compared, so it never is of a new process with that pid.
     """
-    try:
-        descriptor = os.pidfd_open(identity.pid)
-    except ProcessLookupError:
-        return False
-    try:
-        if of_pid(identity.pid) != identity:
-            return False
-        signal.pidfd_send_signal(descriptor, number)
-    except ProcessLookupError:
-        return False
-    finally:
-        os.close(descriptor)
-    return True
+    with ExitStack() as stack:
+        descriptor = None
+        with suppress(ProcessLookupError):
+            descriptor = os.pidfd_open(identity.pid)
+            stack.callback(os.close, descriptor)
+        yield descriptor if of_pid(identity.pid) == identity else None
+
+
+def send(identity: Identity, number: int) -> bool:
+    """Send a signal to this process; returns False if it has ended."""
+    with _descriptor(identity) as descriptor, suppress(ProcessLookupError):
+        if descriptor is not None:
+            signal.pidfd_send_signal(descriptor, number)
+            return True
+    return False
 
 
 def stop(identities: Iterable[Identity], *, grace: float) -> list[Identity]:
@@ -166,24 +187,10 @@ def stop(identities: Iterable[Identity], *, grace: float) -> list[Identity]:
         for identity in left:
             send(identity, number)
         end = time.monotonic() + seconds
-        while left and time.monotonic() < end:
-            _pause_until_one_ends(left, min(0.1, max(0.0, end - time.monotonic())))
-            left = [identity for identity in left if alive(identity)]
+        for identity in left:
+            wait_for_end(identity, max(0.0, end - time.monotonic()))
+        left = [identity for identity in left if alive(identity)]
     return left
-
-
-def _pause_until_one_ends(identities: list[Identity], seconds: float) -> None:
-    descriptors = []
-    try:
-        for identity in identities:
-            try:
-                descriptors.append(os.pidfd_open(identity.pid))
-            except ProcessLookupError:
-                return
-        select.select(descriptors, [], [], seconds)
-    finally:
-        for descriptor in descriptors:
-            os.close(descriptor)
 
 
 def marked(run: Path) -> list[Identity]:
@@ -200,14 +207,8 @@ def marked(run: Path) -> list[Identity]:
     return found
 
 
-def wait_for_end(identity: Identity) -> None:
-    """Wait until a process ends, which need not be a child of this one."""
-    try:
-        descriptor = os.pidfd_open(identity.pid)
-    except ProcessLookupError:
-        return
-    try:
-        if of_pid(identity.pid) == identity:
-            select.select([descriptor], [], [])
-    finally:
-        os.close(descriptor)
+def wait_for_end(identity: Identity, seconds: float | None = None) -> None:
+    """Wait until a process ends, which need not be a child of this one, or for ``seconds``."""
+    with _descriptor(identity) as descriptor:
+        if descriptor is not None:
+            select.select([descriptor], [], [], seconds)
