@@ -84,7 +84,6 @@ def _parser() -> argparse.ArgumentParser:
         help="do not start a component",
     )
     one.add_argument("--node", action="store_true", help="with a real node (root)")
-    one.add_argument("--node-name", default="node-1")
     one.set_defaults(run=_up)
 
     one = commands.add_parser("down", help="remove a cluster, also one that is not running")
@@ -158,7 +157,6 @@ def _up(given: argparse.Namespace) -> int:
         controllers=given.controllers,
         without=tuple(given.without),
         node=given.node,
-        node_name=given.node_name,
     )
     progress = Progress()
     cluster = start.up(options, progress)

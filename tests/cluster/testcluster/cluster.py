@@ -18,7 +18,7 @@ from .errors import ApiError, ClusterError, StartFailed
 from .node import Node
 from .pki import Authority
 from .polling import DeadlineExceeded, wait_for
-from .record import Layout, Record
+from .record import Record
 
 KUBECTL_SECONDS = 120.0
 
@@ -28,16 +28,13 @@ class Cluster:
 
     def __init__(self, content: Record) -> None:
         self.record = content
+        self.layout = content.layout
         self.name = content.options.name
         self.run = content.layout.run
         self.url = content.url
         self.version = content.options.version
         self.kubeconfig = content.layout.kubeconfigs / "admin"
         self.node = Node(self) if content.options.node else None
-
-    @property
-    def layout(self) -> Layout:
-        return self.record.layout
 
     @property
     def authority(self) -> Authority:
@@ -93,22 +90,16 @@ class Cluster:
         return kubeconfig.issue(file, self.url, self.authority, user, groups)
 
     def service_account_token(
-        self,
-        namespace: str,
-        name: str,
-        *,
-        node: str | None = None,
-        pod: str | None = None,
-        seconds: int = 3600,
+        self, namespace: str, name: str, *, node: str | None = None, pod: str | None = None
     ) -> str:
         """A token of a service account, bound to ``node`` or ``pod`` if one of them is given.
 
         Like a token that is mounted into a pod, a token for a pod also contains the pod's node. It
-        is valid for ``seconds``, at least 600.
+        is valid for an hour.
         """
         if node and pod:
             raise ClusterError("a token is bound to a node or to a pod, not to both")
-        spec: dict[str, Any] = {"expirationSeconds": seconds}
+        spec: dict[str, Any] = {"expirationSeconds": 3600}
         if node or pod:
             path = f"nodes/{node}" if node else f"namespaces/{namespace}/pods/{pod}"
             bound = self.api("GET", f"/api/v1/{path}")["metadata"]
@@ -145,10 +136,12 @@ class Cluster:
         """Whether the cluster has started and all components are running."""
         return self.record.ready and all(self.components().values())
 
-    def start_component(self, component: str, *, seconds: float = 120) -> None:
-        """Start a component unless it is running, and wait until it is ready."""
-        self.spawn(component)
-        self.wait_ready(component, seconds=seconds)
+    def start_component(self, *components: str) -> None:
+        """Start components unless they are running, and wait until they are ready."""
+        for component in components:
+            self.spawn(component)
+        for component in components:
+            self.wait_ready(component)
 
     def stop_component(self, component: str, *, kill: bool = False) -> None:
         """Stop a component with SIGTERM, and after 10 s (immediately if ``kill``) with SIGKILL."""
@@ -168,7 +161,7 @@ class Cluster:
             path=control_plane.search_path(self.record),
         )
 
-    def wait_ready(self, component: str, *, seconds: float = 120) -> None:
+    def wait_ready(self, component: str) -> None:
         """Return once the component is ready; :class:`StartFailed` with its log if it is not."""
 
         def probe() -> bool:
@@ -180,7 +173,7 @@ class Cluster:
 
         what = f"{component} ready"
         try:
-            wait_for(what, probe, seconds, forgiving=(OSError, ApiError))
+            wait_for(what, probe, 120, forgiving=(OSError, ApiError))
         except DeadlineExceeded as error:
             log = self.tail(component)
             raise StartFailed(f"{error}; the end of its log:\n{log}") from error
@@ -200,13 +193,13 @@ class Cluster:
         address = f"{self.record.node_address}:{node_setup.HEALTH_PORTS[component]}"
         return Api(f"http://{address}").call("GET", "/healthz").code == 200
 
-    def tail(self, component: str, lines: int = 20) -> str:
+    def tail(self, component: str) -> str:
         """The last lines of a component's log."""
         try:
             text = self.layout.log(component).read_text(errors="replace")
         except FileNotFoundError:
             return "(no log)"
-        return "\n".join(text.splitlines()[-lines:])
+        return "\n".join(text.splitlines()[-20:])
 
     def require_node(self) -> Node:
         """The node; :class:`ClusterError` if the cluster has none."""

@@ -57,13 +57,13 @@ _KEEP = 3
 """Images that stay in the cache: those of other checkouts may be in use."""
 
 
-def ensure_driver_image(progress: Progress | None = None) -> Path:
+def ensure_driver_image() -> Path:
     """The OCI archive of :data:`IMAGE` for the current source, which is built if it is missing.
 
     Raises :class:`Unavailable` if this machine cannot build images, and :class:`BuildFailed` with
     the end of the log if the build fails.
     """
-    progress = progress or Progress()
+    progress = Progress()
     folder = paths.cache() / "images"
     archive = folder / f"dragoman-{_key()}.tar"
     if not archive.exists():
@@ -77,7 +77,7 @@ def ensure_driver_image(progress: Progress | None = None) -> Path:
                 _remove(folder.glob(".build-*"))  # of runs that were killed
                 _build(archive, progress)
     archive.touch()
-    newest_first = sorted(folder.glob("dragoman-*.tar"), key=_age)
+    newest_first = sorted(folder.glob("dragoman-*.tar"), key=lambda file: -file.stat().st_mtime)
     _remove(newest_first[_KEEP:])
     return archive
 
@@ -207,10 +207,7 @@ def pack_debian(included: Sequence[str], work: Path, progress: Progress) -> Path
     root, layer = work / "root", work / "root.tar"
     # Its mounts end with its mount namespace.
     debootstrap = ["unshare", "--mount", "debootstrap", "--variant=minbase"]
-    if mirror := os.environ.get("DRAGOMAN_DEBIAN_MIRROR"):
-        where = [SUITE, str(root), mirror]
-    else:
-        where = [SUITE, str(root)]
+    where = [SUITE, str(root), *os.environ.get("DRAGOMAN_DEBIAN_MIRROR", "").split()]
     _run(
         [*debootstrap, f"--include={','.join(included)}", *where],
         f"base: Debian {SUITE} by debootstrap, about a minute",
@@ -353,10 +350,6 @@ def _end(process: subprocess.Popen[bytes]) -> None:
     except subprocess.TimeoutExpired:
         os.killpg(process.pid, signal.SIGKILL)
         process.wait()
-
-
-def _age(path: Path) -> float:
-    return -path.stat().st_mtime
 
 
 def _remove(found: Iterable[Path]) -> None:

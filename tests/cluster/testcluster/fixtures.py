@@ -45,13 +45,6 @@ def unique_name(prefix: str = "t") -> str:
     return f"{prefix}{os.getpid()}-{next(_numbers)}"
 
 
-def _need(options: Options) -> None:
-    if sys.platform != "linux":
-        pytest.skip("needs Linux: components are started and found through /proc")
-    if options.node and (reason := node_setup.unavailable()):
-        pytest.skip(reason)
-
-
 @contextlib.contextmanager
 def _on_terminal(config: pytest.Config) -> Iterator[None]:
     """Output goes to the terminal, not into a test's captured output."""
@@ -61,7 +54,10 @@ def _on_terminal(config: pytest.Config) -> Iterator[None]:
 
 
 def _started(config: pytest.Config, options: Options) -> Cluster:
-    _need(options)
+    if sys.platform != "linux":
+        pytest.skip("needs Linux: components are started and found through /proc")
+    if options.node and (reason := node_setup.unavailable()):
+        pytest.skip(reason)
     try:
         modules = control_plane_parts.modules(versions.find(options.version))
         if not all(result(module).exists() for module in modules):

@@ -56,9 +56,9 @@ class Node:
         uids = [{pod["metadata"]["uid"] for pod in pods} for pods in (wanted, known)]
         return uids[0] <= uids[1]
 
-    def restart_kubelet(self, *, kill: bool = False) -> None:
+    def restart_kubelet(self) -> None:
         """Stop and start the kubelet, which then reads prepared claims from its checkpoint."""
-        self.stop_kubelet(kill=kill)
+        self.stop_kubelet()
         self.start_kubelet()
 
     def reboot(self) -> None:
@@ -96,10 +96,10 @@ class Node:
         options = ["--config=/dev/null", f"-r={endpoint}", f"-i={endpoint}"]
         return self._run("crictl", *options, *arguments, check=check)
 
-    def ctr(self, *arguments: str, check: bool = True) -> str:
+    def ctr(self, *arguments: str) -> str:
         """Run ctr in the namespace of the kubelet's containers and return its output."""
         options = [f"--address={self.containerd_socket}", "--namespace=k8s.io"]
-        return self._run("ctr", *options, *arguments, check=check)
+        return self._run("ctr", *options, *arguments, check=True)
 
     def import_image(self, archive: Path) -> None:
         """Import the images of an OCI or Docker archive."""

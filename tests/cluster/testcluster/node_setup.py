@@ -89,11 +89,6 @@ def absent_host_folders() -> list[str]:
     return [folder for folder in HOST_FOLDERS if not Path(folder).exists()]
 
 
-def image_archives() -> list[Path]:
-    """The images that every node has."""
-    return images.ensure()
-
-
 def _write(path: Path, content: Any) -> None:
     path.parent.mkdir(mode=0o700, exist_ok=True)
     path.write_text(json.dumps(content, indent=2) + "\n")

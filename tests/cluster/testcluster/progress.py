@@ -5,30 +5,20 @@ from __future__ import annotations
 import sys
 import time
 from collections.abc import Callable, Iterator
-from contextlib import contextmanager
-from typing import TextIO
+from contextlib import contextmanager, suppress
 
 
 class Progress:
     """Prints lines such as ``[  3.2 s] text`` with the time since the object was created."""
 
-    def __init__(self, stream: TextIO | None = None) -> None:
-        self._stream = stream
+    def __init__(self) -> None:
         self._start = time.monotonic()
-
-    @property
-    def elapsed(self) -> float:
-        """Seconds since the start."""
-        return time.monotonic() - self._start
 
     def say(self, text: str) -> None:
         """Print one line; ignores a closed stream."""
-        stream = self._stream or sys.stderr
-        try:
-            stream.write(f"[{self.elapsed:6.1f} s] {text}\n")
-            stream.flush()
-        except (OSError, ValueError):
-            self._stream = None
+        with suppress(OSError, ValueError):
+            sys.stderr.write(f"[{time.monotonic() - self._start:6.1f} s] {text}\n")
+            sys.stderr.flush()
 
     @contextmanager
     def step(self, text: str) -> Iterator[None]:

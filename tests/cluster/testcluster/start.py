@@ -12,6 +12,7 @@ from contextlib import AbstractContextManager
 from . import (
     build,
     control_plane,
+    images,
     locks,
     network,
     node_setup,
@@ -163,10 +164,7 @@ def _start_control_plane(cluster: Cluster, progress: Progress) -> None:
     rest = [name for name in record.OPTIONAL if name in cluster.record.commands]
     if rest:
         with progress.step(f"cluster {cluster.name}: {' and '.join(rest)}"):
-            for component in rest:
-                cluster.spawn(component)
-            for component in rest:
-                cluster.wait_ready(component)
+            cluster.start_component(*rest)
     if "kube-controller-manager" in rest and options.controllers == "*":
         # Until it exists, pods without a service account of their own are rejected.
         _await(
@@ -179,14 +177,11 @@ def _start_node(cluster: Cluster, progress: Progress) -> None:
     machine = cluster.require_node()
     with progress.step(f"cluster {cluster.name}: containerd and its images"):
         cluster.wait_ready("containerd")
-        for archive in node_setup.image_archives():
+        for archive in images.ensure():
             machine.import_image(archive)
     with progress.step(f"cluster {cluster.name}: kubelet, node {machine.name}"):
         rest = [name for name in ("kubelet", "kube-proxy") if name in cluster.record.commands]
-        for component in rest:
-            cluster.spawn(component)
-        for component in rest:
-            cluster.wait_ready(component)
+        cluster.start_component(*rest)
         try:
             _await(machine.ready, f"node {machine.name} ready")
         except DeadlineExceeded as error:

@@ -116,19 +116,12 @@ def _remove_host_folders(folders: list[str]) -> None:
         top = Path(folder)
         if not top.is_dir() or top.is_symlink():
             continue
-        for path in sorted(top.rglob("*"), reverse=True):
+        for path in [*sorted(top.rglob("*"), reverse=True), top]:
             if path.is_socket() or path.name in {
                 "cpu_manager_state",
                 "kubelet_internal_checkpoint",
             }:
                 path.unlink()
             elif path.is_dir() and not path.is_symlink():
-                _remove_if_empty(path)
-        _remove_if_empty(top)
-
-
-def _remove_if_empty(folder: Path) -> None:
-    try:
-        folder.rmdir()
-    except OSError:
-        return
+                with contextlib.suppress(OSError):  # not empty
+                    path.rmdir()

@@ -27,14 +27,12 @@ class Sample(NamedTuple):
     libraries: frozenset[str]
 
 
-def selectors(
-    rng: random.Random, devices: Sequence[Device], count: int, *, wrong: float = 0.2
-) -> Iterator[Sample]:
-    """Selectors for each library in turn; a share of them is invalid on purpose."""
+def selectors(rng: random.Random, devices: Sequence[Device], count: int) -> Iterator[Sample]:
+    """Selectors for each library in turn; a fifth of them is invalid on purpose."""
     for number in range(count):
         library = LIBRARIES[number % len(LIBRARIES)]
         device = rng.choice(devices)
-        if rng.random() < wrong:
+        if rng.random() < 0.2:
             expression, writer = a_wrong_selector(rng, device, library)
         else:
             writer = Writer(rng, device)
@@ -53,14 +51,12 @@ _FORBIDDEN = (
 )  # fmt: skip
 
 
-def derived(
-    rng: random.Random, devices: Sequence[Device], count: int, *, forbidden: float = 0.1
-) -> Iterator[Sample]:
+def derived(rng: random.Random, devices: Sequence[Device], count: int) -> Iterator[Sample]:
     """Derived attributes of every valid type, and some of invalid ones."""
     for number in range(count):
         device = rng.choice(devices)
         writer = Writer(rng, device)
-        kind = parse_type(rng.choice(_FORBIDDEN if rng.random() < forbidden else _DERIVED))
+        kind = parse_type(rng.choice(_FORBIDDEN if rng.random() < 0.1 else _DERIVED))
         roll = rng.random()
         if roll < 0.1:
             text = rng.choice(["", "dyn"]) + f"({writer.make(kind, 2).text})"

@@ -39,8 +39,8 @@ class Maker:
     def maybe(self, chance: float = 0.5) -> bool:
         return self.rng.random() < chance
 
-    def some(self, make: Callable[[], T], most: int = 3, least: int = 0) -> list[T]:
-        return [make() for _ in range(self.rng.randint(least, most))]
+    def some(self, make: Callable[[], T], most: int = 3) -> list[T]:
+        return [make() for _ in range(self.rng.randint(0, most))]
 
     def metadata(self, name: str) -> JSON:
         made: JSON = {"name": name}

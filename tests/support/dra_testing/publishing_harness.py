@@ -105,10 +105,10 @@ class PublishingHarness:
 
     # -- the cluster
 
-    def declare_feature(self, feature: str = FEATURE) -> None:
-        """Declare a feature of the Node, as a kubelet does."""
+    def declare_feature(self) -> None:
+        """Declare ``FEATURE`` for the Node, as a kubelet does."""
         path = f"/api/v1/nodes/{self.node}/status"
-        patch = {"status": {"declaredFeatures": [feature]}}
+        patch = {"status": {"declaredFeatures": [FEATURE]}}
         self.cluster.api("PATCH", path, patch, patch="merge")
 
     def slices(self) -> list[JSON]:

@@ -72,7 +72,7 @@ class Changed:
 # -- valid slices
 
 
-def valid_slice(rng: random.Random, minor: int, name: str = "s") -> JSON:
+def valid_slice(rng: random.Random, minor: int) -> JSON:
     """A slice that is valid on a server of that minor version with all gates on."""
     spec: JSON = {"driver": DRIVER, "pool": _pool(rng)}
     place = rng.choice(["nodeName", "nodeName", "nodeSelector", "allNodes", "perDevice"])
@@ -93,7 +93,7 @@ def valid_slice(rng: random.Random, minor: int, name: str = "s") -> JSON:
         spec["skipNodeOperations"] = list(rng.choice(SKIPPED[:3]))
     if minor >= 37 and rng.random() < 0.3:
         _typed_partitions(rng, spec)
-    metadata: JSON = {"name": name}
+    metadata: JSON = {"name": "s"}
     if rng.random() < 0.1:
         metadata |= {"labels": {"k": "v"}, "annotations": {"Example.com/k": "any thing"}}
     return {
