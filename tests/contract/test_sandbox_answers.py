@@ -20,7 +20,7 @@ from typing import Final
 import pytest
 
 from dra_sandbox.apiserver.patches import merge
-from dra_testing.api_pair import ALLOWED, Allowed, Differences, Pair, Server, unexplained
+from dra_testing.api_pair import ALLOWED, Allowed, Differences, Pair, Server
 from dra_testing.api_requests import SELECTORS, Request, Requests, Resource, resources
 from dra_testing.claim_objects import Maker
 from dra_testing.embedded_api import serve
@@ -138,14 +138,14 @@ def compared(pair: Pair, resource: Resource, count: int) -> list[str]:
     for number in range(1, count + 1):
         request = requests.next(pair.live)
         differences = pair.send(request)
-        if wrong := unexplained(request, differences):
-            found.append(f"{request}\n{described(wrong)}")
+        if differences:
+            found.append(f"{request}\n{described(differences)}")
         elif number % _ROUND == 0:
             selector = {"labelSelector": maker.rng.choice(SELECTORS)} if maker.maybe() else {}
             watch = Request("GET", resource.path, {"watch": "1", **selector})
-            if differing := unexplained(watch, pair.events(selector)):
+            if differing := pair.events(selector):
                 found.append(f"{watch}\n{described(differing)}")
-        if wrong or "code" in differences or number % _ROUND == 0:
+        if differences or number % _ROUND == 0:
             pair.reset()
     return found
 

@@ -3,7 +3,6 @@
 from __future__ import annotations
 
 import json
-import re
 import time
 from collections.abc import Iterator
 from dataclasses import dataclass
@@ -183,19 +182,10 @@ def _differences(real: Any, ours: Any, path: str) -> Iterator[tuple[str, tuple[A
 
 @dataclass(frozen=True)
 class Allowed:
-    """A known difference between the servers. The response to the last of ``requests`` shows it.
-
-    In the responses to random requests, differences are allowed if the request matches the pattern
-    ``about`` and the path of the differing field matches the pattern ``path``.
-    """
+    """A known difference between the servers. The response to the last of ``requests`` shows it."""
 
     reason: str
     requests: tuple[Request, ...]
-    about: str = "^$"
-    path: str = ""
-
-    def explains(self, request: Request, path: str) -> bool:
-        return bool(re.search(self.about, str(request)) and re.search(self.path, path))
 
 
 _CLAIMS: Final = "/apis/resource.k8s.io/v1/namespaces/default/resourceclaims"
@@ -258,12 +248,3 @@ ALLOWED: Final = (
         ),
     ),
 )
-
-
-def unexplained(request: Request, found: Differences) -> Differences:
-    """The differences that are not allowed."""
-    return {
-        path: values
-        for path, values in found.items()
-        if not any(allowed.explains(request, path) for allowed in ALLOWED)
-    }
