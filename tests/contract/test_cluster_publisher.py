@@ -17,12 +17,11 @@ from dra_testing.cluster_publisher_harness import (
     DRIVER,
     NAMESPACE,
     POD_UID,
-    SLICES,
     ClusterPublisherHarness,
 )
 from dra_testing.driver_harness import Claims, Result
 from dra_testing.driver_process import DriverProcess
-from dra_testing.publishing_harness import devices, names, numbered
+from dra_testing.publishing_harness import SLICES, devices, names, numbered
 from testcluster.cluster import Cluster
 from testcluster.polling import wait_for
 

@@ -6,7 +6,6 @@ The nodes have no kubelets: pods are bound to nodes but never start.
 from __future__ import annotations
 
 import contextlib
-import itertools
 import json
 import sys
 from collections.abc import Iterator
@@ -14,9 +13,9 @@ from pathlib import Path
 from typing import Any
 
 from dra_sandbox.fabric.client import Attachment, Client
-from dra_testing import operator_harness
+from dra_testing import operator_harness, pods
 from dra_testing.driver_process import DriverProcess
-from dra_testing.operator_harness import GROUP, Operator
+from dra_testing.operator_harness import GROUP, NamespaceHarness, Operator
 from testcluster.cluster import Cluster
 from testcluster.errors import ApiError
 from testcluster.polling import wait_for
@@ -27,7 +26,6 @@ NODES = ("node-a", "node-b")
 #: Seconds: bindingTimeout of the scheduler, and --attach-deadline of the operator.
 TIMEOUT, DEADLINE = 30, 20
 _COMPONENT = operator_harness.MANIFESTS.parent / "operator-attaching"
-_numbers = itertools.count(1)
 
 
 def install(cluster: Cluster) -> None:
@@ -37,9 +35,7 @@ def install(cluster: Cluster) -> None:
     for name in NODES:
         _create_node(cluster, name)
     for driver in (DRIVER, OTHER):
-        selector = {"cel": {"expression": f"device.driver == '{driver}'"}}
-        body = {"metadata": {"name": driver}, "spec": {"selectors": [selector]}}
-        cluster.api("POST", f"{GROUP}/deviceclasses", body)
+        cluster.api("POST", f"{GROUP}/deviceclasses", pods.device_class(driver, driver))
     _configure_scheduler(cluster)
 
 
@@ -106,17 +102,13 @@ def operator(
         yield running
 
 
-class AttachingHarness:
+class AttachingHarness(NamespaceHarness):
     """Creates slices, and pods and claims in a new namespace."""
 
+    claim = NamespaceHarness.read_claim
+
     def __init__(self, cluster: Cluster) -> None:
-        self.cluster = cluster
-        self.name = f"bind-{next(_numbers)}"
-        cluster.api("POST", "/api/v1/namespaces", {"metadata": {"name": self.name}})
-        path = f"/api/v1/namespaces/{self.name}/serviceaccounts/default"
-        wait_for("the service account exists", lambda: cluster.api("GET", path))
-        self._pods = f"/api/v1/namespaces/{self.name}/pods"
-        self._claims = f"{GROUP}/namespaces/{self.name}/resourceclaims"
+        super().__init__(cluster, "bind")
 
     def slice(self, count: int, driver: str = DRIVER, *more: str) -> None:
         """Create or replace the pool of a fabric with this many devices."""
@@ -139,21 +131,13 @@ class AttachingHarness:
 
     def pod(self, name: str, *drivers: str, node: str = "") -> None:
         """A pod, and a claim of the same name with a device of each driver."""
-        requests = [
-            {"name": f"r{i}", "exactly": {"deviceClassName": driver}}
-            for i, driver in enumerate(drivers or (DRIVER,))
-        ]
-        claim = {"metadata": {"name": name}, "spec": {"devices": {"requests": requests}}}
-        self.cluster.api("POST", self._claims, claim)
-        self.pod_with_claim(name, name, node)
-
-    def pod_with_claim(self, name: str, claim: str, node: str = "") -> None:
-        """A pod that uses an existing claim."""
+        requests = [pods.request(f"r{i}", driver) for i, driver in enumerate(drivers or [DRIVER])]
+        self.cluster.api("POST", self._claims, pods.claim(name, *requests))
         container = {"name": "c", "image": "none", "resources": {"claims": [{"name": "x"}]}}
         spec: dict[str, Any] = {
             "automountServiceAccountToken": False,
             "containers": [container],
-            "resourceClaims": [{"name": "x", "resourceClaimName": claim}],
+            "resourceClaims": [{"name": "x", "resourceClaimName": name}],
         }
         if node:
             spec["nodeSelector"] = {"kubernetes.io/hostname": node}
@@ -167,10 +151,6 @@ class AttachingHarness:
     def delete_pod(self, pod: str) -> None:
         options = {"gracePeriodSeconds": 0}
         self.cluster.api("DELETE", f"{self._pods}/{pod}", options)
-
-    def claim(self, name: str) -> dict[str, Any]:
-        found: dict[str, Any] = self.cluster.api("GET", f"{self._claims}/{name}")
-        return found
 
     def delete_claim(self, name: str) -> None:
         self.cluster.api("DELETE", f"{self._claims}/{name}")
@@ -204,13 +184,8 @@ class AttachingHarness:
 
     def events(self, claim: str) -> list[str]:
         """Reasons of the Events about a claim, in order."""
-        path = f"/apis/events.k8s.io/v1/namespaces/{self.name}/events"
-        items = [
-            (item["eventTime"], item["reason"])
-            for item in self.cluster.api("GET", path)["items"]
-            if item["regarding"]["name"] == claim and item["regarding"]["kind"] == "ResourceClaim"
-        ]
-        return [reason for _, reason in sorted(items)]
+        items = [e for e in self._events(claim) if e["regarding"]["kind"] == "ResourceClaim"]
+        return [reason for _, reason in sorted((e["eventTime"], e["reason"]) for e in items)]
 
     def taints(self) -> list[dict[str, Any]]:
         """The DeviceTaintRules of temporary taints."""

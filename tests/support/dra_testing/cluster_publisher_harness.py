@@ -4,7 +4,6 @@ from __future__ import annotations
 
 import contextlib
 import itertools
-import json
 import signal
 from collections.abc import Callable
 from dataclasses import dataclass
@@ -13,7 +12,7 @@ from typing import Any
 
 from dra_testing.driver_process import DriverProcess
 from dra_testing.fault_proxy import FaultProxy
-from dra_testing.publishing_harness import PROGRAM
+from dra_testing.publishing_harness import PROGRAM, SLICES, write
 from dra_testing.slices import Watcher, driver_kubeconfig, make_node
 from testcluster.cluster import Cluster
 from testcluster.errors import ApiError
@@ -25,7 +24,6 @@ DRIVER = "ports.example.com"
 ACCOUNT = "dragoman-cluster-publisher"
 NAMESPACE = "dragoman-publisher"
 LEASE = f"/apis/coordination.k8s.io/v1/namespaces/{NAMESPACE}/leases/{DRIVER}-publisher"
-SLICES = "/apis/resource.k8s.io/v1/resourceslices"
 POD_UID = "5d2c1b5e-0f55-4c39-9d0c-7a1e5c2b9f01"
 
 JSON = dict[str, Any]
@@ -72,12 +70,6 @@ class Publisher:
             lambda: self.process.conditions()["Published"] == wanted,
             timeout=30.0,
         )
-
-
-def write(file: Path, content: JSON) -> None:
-    temporary = file.with_suffix(".tmp")
-    temporary.write_text(json.dumps(content))
-    temporary.replace(file)
 
 
 class ClusterPublisherHarness:

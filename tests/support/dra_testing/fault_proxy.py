@@ -15,7 +15,7 @@ import socket
 import ssl
 import threading
 import time
-from collections.abc import Callable, Iterator
+from collections.abc import Callable
 from dataclasses import dataclass, field
 from pathlib import Path
 from typing import Any, Final
@@ -23,6 +23,7 @@ from urllib.parse import urlsplit
 
 import yaml
 
+from testcluster.api import Api
 from testcluster.pki import Authority
 
 WRITES: Final = ("POST", "PUT", "PATCH", "DELETE")
@@ -97,7 +98,7 @@ class FaultProxy:
         data = yaml.safe_load(original.read_text())
         cluster = data["clusters"][0]["cluster"]
         self.upstream = urlsplit(cluster["server"])
-        self._trust = _trust(cluster) if self.upstream.scheme == "https" else None
+        self._trust = None
         self._lock = threading.Lock()
         self._rules: list[Rule] = []
         self._streams: set[socket.socket] = set()
@@ -105,13 +106,14 @@ class FaultProxy:
         self.closed = threading.Event()
         handler = type("_Handler", (_Handler,), {"proxy": self})
         self._server = _Server(("127.0.0.1", 0), handler)
-        if self._trust is not None:
+        if self.upstream.scheme == "https":
+            trusted = base64.b64decode(cluster.pop("certificate-authority-data")).decode()
+            self._trust = ssl.create_default_context(cadata=trusted)
             authority = Authority(folder / "proxy-pki")
             authority.create()
             certificate, key = authority.issue("proxy", user="proxy", addresses=["127.0.0.1"])
             self._server.context = ssl.SSLContext(ssl.PROTOCOL_TLS_SERVER)
             self._server.context.load_cert_chain(certificate, key)
-            cluster.pop("certificate-authority-data")
             cluster["certificate-authority"] = str(authority.certificate)
         threading.Thread(target=self._server.serve_forever, daemon=True).start()
         port = self._server.server_address[1]
@@ -166,24 +168,14 @@ class FaultProxy:
         return None
 
     def connect(self) -> http.client.HTTPConnection:
-        host, port = self.upstream.hostname, self.upstream.port
-        assert host is not None
-        if self._trust is None:
-            return http.client.HTTPConnection(host, port, timeout=180)
-        return http.client.HTTPSConnection(host, port, timeout=180, context=self._trust)
+        return Api(self.upstream.geturl(), self._trust).connect(timeout=180)
 
     def streaming(self, connection: socket.socket, *, on: bool) -> None:
         with self._lock:
             (self._streams.add if on else self._streams.discard)(connection)
 
 
-def _trust(cluster: dict[str, Any]) -> ssl.SSLContext:
-    text = base64.b64decode(cluster["certificate-authority-data"]).decode()
-    return ssl.create_default_context(cadata=text)
-
-
 class _Server(http.server.ThreadingHTTPServer):
-    daemon_threads = True
     request_queue_size = 128
     context: ssl.SSLContext | None = None
 
@@ -274,7 +266,7 @@ class _Handler(http.server.BaseHTTPRequestHandler):
         self.end_headers()
         self.proxy.streaming(self.connection, on=True)
         try:
-            for part in _parts(answer):
+            while part := answer.read1(2**16):
                 self.wfile.write(b"%x\r\n%s\r\n" % (len(part), part))
             self.wfile.write(b"0\r\n\r\n")
         finally:
@@ -283,11 +275,6 @@ class _Handler(http.server.BaseHTTPRequestHandler):
 
     def log_message(self, format: str, *args: Any) -> None:  # noqa: A002 - its names
         """Do not log; see ``calls``."""
-
-
-def _parts(answer: http.client.HTTPResponse) -> Iterator[bytes]:
-    while part := answer.read1(2**16):
-        yield part
 
 
 def _stripped(data: Any, names: tuple[str, ...]) -> Any:

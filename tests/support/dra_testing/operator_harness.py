@@ -88,21 +88,38 @@ def running(
         operator.finish()
 
 
-class EvictionHarness:
-    """Creates pods, claims, taint rules and slices, in a new namespace and a new pool."""
+class NamespaceHarness:
+    """A new namespace for pods and claims."""
 
-    def __init__(self, cluster: Cluster, folder: Path) -> None:
+    def __init__(self, cluster: Cluster, prefix: str) -> None:
         self.cluster = cluster
-        self.folder = folder
-        self.name = f"evict-{next(_numbers)}"
+        self.name = f"{prefix}-{next(_numbers)}"
         cluster.api("POST", "/api/v1/namespaces", {"metadata": {"name": self.name}})
         account = f"/api/v1/namespaces/{self.name}/serviceaccounts/default"
         wait_for("the service account exists", lambda: cluster.api("GET", account))
+        self._pods = f"/api/v1/namespaces/{self.name}/pods"
+        self._claims = f"{GROUP}/namespaces/{self.name}/resourceclaims"
+
+    def read_claim(self, name: str) -> dict[str, Any]:
+        found: dict[str, Any] = self.cluster.api("GET", f"{self._claims}/{name}")
+        return found
+
+    def _events(self, about: str, namespace: str = "") -> list[dict[str, Any]]:
+        path = f"/apis/events.k8s.io/v1/namespaces/{namespace or self.name}/events"
+        return [
+            e for e in self.cluster.api("GET", path)["items"] if e["regarding"]["name"] == about
+        ]
+
+
+class EvictionHarness(NamespaceHarness):
+    """Creates pods, claims, taint rules and slices, in a new namespace and a new pool."""
+
+    def __init__(self, cluster: Cluster, folder: Path) -> None:
+        super().__init__(cluster, "evict")
+        self.folder = folder
         minor = int(cluster.version.split(".")[1])
         version = "v1" if minor >= 37 else "v1beta2"
         self.rules = f"/apis/resource.k8s.io/{version}/devicetaintrules"
-        self._pods = f"/api/v1/namespaces/{self.name}/pods"
-        self._claims = f"{GROUP}/namespaces/{self.name}/resourceclaims"
 
     def operator(self, *arguments: str, **options: Any) -> AbstractContextManager[Operator]:
         """See :func:`running`."""
@@ -113,10 +130,6 @@ class EvictionHarness:
         """Of the operator's service account."""
         return self.cluster.service_account_kubeconfig(NAMESPACE, "dragoman-operator")
 
-    def read_claim(self, name: str) -> dict[str, Any]:
-        found: dict[str, Any] = self.cluster.api("GET", f"{self._claims}/{name}")
-        return found
-
     def claim(self, name: str, device: str, **result: Any) -> dict[str, Any]:
         """A claim with a device of the pool, as the scheduler allocates it."""
         request = {"name": "r", "exactly": {"deviceClassName": "any"}}
@@ -126,8 +139,7 @@ class EvictionHarness:
         made["status"] = {"allocation": {"devices": {"results": [one]}}}
         made["metadata"]["finalizers"] = ["resource.kubernetes.io/delete-protection"]
         self.cluster.api("PUT", f"{self._claims}/{name}", made)
-        current = self.cluster.api("GET", f"{self._claims}/{name}")
-        current["status"] = made["status"]
+        current = self.read_claim(name) | {"status": made["status"]}
         found: dict[str, Any] = self.cluster.api("PUT", f"{self._claims}/{name}/status", current)
         return found
 
@@ -169,7 +181,10 @@ class EvictionHarness:
             }
         path = f"{self._pods}/{name}/status"
         self.cluster.api("PATCH", path, {"status": status}, patch="strategic")
-        wait_for(f"claim {claim} is reserved for {name}", lambda: self._reserved(claim, uid))
+        wait_for(
+            f"claim {claim} is reserved for {name}",
+            lambda: uid in [one["uid"] for one in self.read_claim(claim)["status"]["reservedFor"]],
+        )
         return uid
 
     def _reserve(self, claim: str, pod: str, uid: str) -> None:
@@ -179,10 +194,6 @@ class EvictionHarness:
         self.cluster.api("PATCH", path, {"metadata": {"ownerReferences": [owner]}})
         consumer = {"resource": "pods", "name": pod, "uid": uid}
         self.cluster.api("PATCH", f"{path}/status", {"status": {"reservedFor": [consumer]}})
-
-    def _reserved(self, claim: str, uid: str) -> bool:
-        status = self.cluster.api("GET", f"{self._claims}/{claim}").get("status") or {}
-        return any(item["uid"] == uid for item in status.get("reservedFor") or [])
 
     def rule(self, name: str, effect: str = "NoExecute", **selector: Any) -> None:
         """A rule for devices of the pool; ``selector`` adds fields, or removes them with None."""
@@ -260,22 +271,15 @@ class EvictionHarness:
 
     def events(self, pod: str, namespace: str = "") -> list[tuple[str, str]]:
         """Type and reason of the operator's Events about a pod or another object."""
-        path = f"/apis/events.k8s.io/v1/namespaces/{namespace or self.name}/events"
         return [
             (item["type"], item["reason"])
-            for item in self.cluster.api("GET", path)["items"]
+            for item in self._events(pod, namespace)
             if item.get("reportingController") == "dragoman-operator"
-            and item["regarding"]["name"] == pod
         ]
 
     def notes(self, pod: str, reason: str) -> list[str]:
         """Of the operator's Events about a pod with this reason."""
-        path = f"/apis/events.k8s.io/v1/namespaces/{self.name}/events"
-        return [
-            item["note"]
-            for item in self.cluster.api("GET", path)["items"]
-            if item["reason"] == reason and item["regarding"]["name"] == pod
-        ]
+        return [item["note"] for item in self._events(pod) if item["reason"] == reason]
 
     def close(self) -> None:
         """Delete all objects; without a kubelet pods need a grace period of zero."""

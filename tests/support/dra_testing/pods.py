@@ -30,36 +30,24 @@ def request(name: str, device_class: str = "gpu.example.com", **exactly: Any) ->
     return {"name": name, "exactly": {"deviceClassName": device_class, **exactly}}
 
 
+def _object(kind: str, name: str, **spec: Any) -> dict[str, Any]:
+    return {"apiVersion": _API, "kind": kind, "metadata": {"name": name}, "spec": spec}
+
+
 def device_class(name: str, driver: str) -> dict[str, Any]:
     """A class of all devices of one driver."""
-    expression = f"device.driver == '{driver}'"
-    return {
-        "apiVersion": _API,
-        "kind": "DeviceClass",
-        "metadata": {"name": name},
-        "spec": {"selectors": [{"cel": {"expression": expression}}]},
-    }
+    selector = {"cel": {"expression": f"device.driver == '{driver}'"}}
+    return _object("DeviceClass", name, selectors=[selector])
 
 
 def claim(name: str, *requests: dict[str, Any]) -> dict[str, Any]:
     """A ResourceClaim."""
-    return {
-        "apiVersion": _API,
-        "kind": "ResourceClaim",
-        "metadata": {"name": name},
-        "spec": {"devices": {"requests": list(requests)}},
-    }
+    return _object("ResourceClaim", name, devices={"requests": list(requests)})
 
 
 def template(name: str, *requests: dict[str, Any]) -> dict[str, Any]:
     """A ResourceClaimTemplate."""
-    spec = {"spec": {"devices": {"requests": list(requests)}}}
-    return {
-        "apiVersion": _API,
-        "kind": "ResourceClaimTemplate",
-        "metadata": {"name": name},
-        "spec": spec,
-    }
+    return _object("ResourceClaimTemplate", name, spec=claim(name, *requests)["spec"])
 
 
 def pod(

@@ -48,6 +48,13 @@ def names(count: int) -> tuple[str, ...]:
     return tuple(f"d-{n}" for n in range(count))
 
 
+def write(file: Path, content: JSON) -> None:
+    """Replace the file of :mod:`dra_testing.pools_driver` atomically."""
+    temporary = file.with_suffix(".tmp")
+    temporary.write_text(json.dumps(content))
+    temporary.replace(file)
+
+
 class PublishingHarness:
     def __init__(self, cluster: Cluster, folder: Path, start: Callable[..., DriverProcess]) -> None:
         self.cluster = cluster
@@ -71,9 +78,7 @@ class PublishingHarness:
         self.write({"error": why})
 
     def write(self, content: JSON) -> None:
-        temporary = self.file.with_suffix(".tmp")
-        temporary.write_text(json.dumps(content))
-        temporary.replace(self.file)
+        write(self.file, content)
 
     def run(self, *more: str, rescan: float = 60.0) -> DriverProcess:
         """Start another driver process."""

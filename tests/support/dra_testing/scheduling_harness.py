@@ -11,6 +11,7 @@ from typing import Any, Protocol
 
 from dra_sandbox import controllers, scheduler
 from dra_sandbox.client import AsyncApiClient
+from dra_testing import pods
 from testcluster.errors import NotFound
 from testcluster.polling import wait_for
 
@@ -64,9 +65,7 @@ class Harness:
         api("POST", "/api/v1/namespaces", {"metadata": {"name": self.name}})
         account = f"/api/v1/namespaces/{self.name}/serviceaccounts/default"
         wait_for("the service account exists", lambda: self.found(account))
-        selector = {"cel": {"expression": f"device.driver == '{self.driver}'"}}
-        body = {"metadata": {"name": self.driver}, "spec": {"selectors": [selector]}}
-        api("POST", f"{RESOURCES}/deviceclasses", body)
+        api("POST", f"{RESOURCES}/deviceclasses", pods.device_class(self.driver, self.driver))
 
     # -- making objects
 
@@ -93,7 +92,7 @@ class Harness:
 
     def request(self, name: str = "gpu", **exactly: Any) -> dict[str, Any]:
         """A request for devices of the driver."""
-        return {"name": name, "exactly": {"deviceClassName": self.driver, **exactly}}
+        return pods.request(name, self.driver, **exactly)
 
     def template(self, name: str, *requests: dict[str, Any], **devices: Any) -> str:
         """Create a ResourceClaimTemplate; returns its name."""
@@ -103,9 +102,7 @@ class Harness:
         return name
 
     def claim(self, name: str, *requests: dict[str, Any]) -> None:
-        spec = {"devices": {"requests": list(requests)}}
-        path = f"{RESOURCES}/namespaces/{self.name}/resourceclaims"
-        self.api("POST", path, {"metadata": {"name": name}, "spec": spec})
+        self.create(pods.claim(name, *requests))
 
     def pod(self, pod_name: str, *claims: dict[str, str], **spec: Any) -> None:
         """Create a pod; ``claims`` are entries of ``spec.resourceClaims``."""
