@@ -14,6 +14,7 @@ from dataclasses import dataclass, field
 from typing import Any
 
 from dra_cli.inputs.devices import attribute_to_json, from_data
+from dra_cli.outputs.cel_results import compile_expression
 from dra_core.cel import (
     CompileError,
     Environment,
@@ -21,8 +22,6 @@ from dra_core.cel import (
     ExpressionKind,
     InvalidConstant,
     Program,
-    compile_derived,
-    compile_selector,
 )
 from dra_core.cel.check.environment import SCHEDULER_1_37
 from dra_core.model.devices import AttributeValue
@@ -64,8 +63,7 @@ def plain_answer(question: Mapping[str, Any], environment: Environment = SCHEDUL
 
 def _compiled(question: Mapping[str, Any], environment: Environment) -> Program:
     kind = ExpressionKind(question.get("kind", "selector"))
-    make = compile_selector if kind is ExpressionKind.SELECTOR else compile_derived
-    return make(question["expression"], environment)
+    return compile_expression(kind, question["expression"], environment)
 
 
 def _value(program: Program, value: AttributeValue) -> JSON:

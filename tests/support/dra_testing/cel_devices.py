@@ -101,36 +101,26 @@ def _qualified(rng: random.Random, driver: str, domain: str | None, name: str) -
     return f"{domain}/{name}"
 
 
+#: The field of an attribute of each type, and its values.
+_SCALARS: dict[str, tuple[str, list[Any]]] = {
+    "string": ("string", STRINGS),
+    "int": ("int", INTS),
+    "bool": ("bool", [True, False]),
+    "semver": ("version", VERSIONS),
+}
+#: The type of an attribute by its field.
+_KINDS = {field: kind for kind, (field, _) in _SCALARS.items()}
+_KINDS |= {f"{field}s": f"list({kind})" for field, kind in _KINDS.items()}
+
+
 def a_value(rng: random.Random, kind: str) -> Device:
     """An attribute of the type ``kind`` (as the keys of :data:`NAMES`)."""
-    if kind.startswith("list("):
-        inner = kind[5:-1]
-        # A device has at most 48 values in lists; every one may have a list or two.
-        size = rng.choice([1, 2, 3, 4, rng.randint(0, 8)])
-        values = [_scalar(rng, inner) for _ in range(size)]
-        key = {"string": "strings", "int": "ints", "bool": "bools", "semver": "versions"}[inner]
-        return {key: values}
-    key = {"string": "string", "int": "int", "bool": "bool", "semver": "version"}[kind]
-    return {key: _scalar(rng, kind)}
-
-
-def _scalar(rng: random.Random, kind: str) -> Any:
-    pools: dict[str, list[Any]] = {
-        "string": STRINGS,
-        "int": INTS,
-        "bool": [True, False],
-        "semver": VERSIONS,
-    }
-    return rng.choice(pools[kind])
-
-
-def kind_of(value: Device) -> str:
-    """The type of an attribute, as the keys of :data:`NAMES`."""
-    return {
-        "string": "string", "int": "int", "bool": "bool", "version": "semver",
-        "strings": "list(string)", "ints": "list(int)", "bools": "list(bool)",
-        "versions": "list(semver)",
-    }[next(iter(value))]  # fmt: skip
+    field, values = _SCALARS[kind.removeprefix("list(").removesuffix(")")]
+    if kind in _SCALARS:
+        return {field: rng.choice(values)}
+    # A device has at most 48 values in lists; every one may have a list or two.
+    size = rng.choice([1, 2, 3, 4, rng.randint(0, 8)])
+    return {f"{field}s": [rng.choice(values) for _ in range(size)]}
 
 
 def paths(device: Device, part: str) -> list[tuple[str, str, str]]:
@@ -138,6 +128,6 @@ def paths(device: Device, part: str) -> list[tuple[str, str, str]]:
     found = []
     for qualified, value in device.get(part, {}).items():
         domain, _, name = qualified.rpartition("/")
-        kind = "quantity" if part == "capacity" else kind_of(value)
+        kind = "quantity" if part == "capacity" else _KINDS[next(iter(value))]
         found.append((domain or device["driver"], name, kind))
     return found

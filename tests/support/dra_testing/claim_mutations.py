@@ -326,10 +326,5 @@ def _repeated(item: Any, count: int) -> list[Any]:
 
 
 def _shown(value: Any) -> str:
-    text = {DELETE: "deleted", TWICE: "last item twice"}.get(value) if _is_word(value) else None
-    text = text or repr(value)
+    text = "deleted" if value is DELETE else "last item twice" if value is TWICE else repr(value)
     return text if len(text) < 60 else f"{text[:50]}... ({len(text)})"
-
-
-def _is_word(value: Any) -> bool:
-    return value is DELETE or value is TWICE

@@ -96,12 +96,7 @@ def valid_slice(rng: random.Random, minor: int) -> JSON:
     metadata: JSON = {"name": "s"}
     if rng.random() < 0.1:
         metadata |= {"labels": {"k": "v"}, "annotations": {"Example.com/k": "any thing"}}
-    return {
-        "apiVersion": "resource.k8s.io/v1",
-        "kind": "ResourceSlice",
-        "metadata": metadata,
-        "spec": spec,
-    }
+    return _whole() | {"metadata": metadata, "spec": spec}
 
 
 def _pool(rng: random.Random) -> JSON:
@@ -334,19 +329,16 @@ _MAPS = (
 )
 
 
-def _spec_of(rng: random.Random, obj: JSON) -> JSON:
-    spec: JSON = obj["spec"]
-    return spec
+def _spec_of(rng: random.Random, obj: JSON) -> Any:
+    return obj["spec"]
 
 
-def _pool_of(rng: random.Random, obj: JSON) -> JSON | None:
-    pool: JSON | None = obj["spec"].get("pool")
-    return pool
+def _pool_of(rng: random.Random, obj: JSON) -> Any:
+    return obj["spec"].get("pool")
 
 
-def _metadata_of(rng: random.Random, obj: JSON) -> JSON:
-    metadata: JSON = obj["metadata"]
-    return metadata
+def _metadata_of(rng: random.Random, obj: JSON) -> Any:
+    return obj["metadata"]
 
 
 def _selector_of(rng: random.Random, obj: JSON) -> JSON | None:
@@ -449,6 +441,10 @@ def _duplicate(rng: random.Random, obj: JSON) -> str | None:
     return f"duplicate an item of {path}"
 
 
+def _consuming() -> JSON:
+    return {"consumesCounters": [{"counterSet": "s", "counters": {"c": {"value": "1"}}}]}
+
+
 def _many_devices(rng: random.Random, obj: JSON) -> str | None:
     devices = obj["spec"].get("devices")
     if not devices:
@@ -458,16 +454,12 @@ def _many_devices(rng: random.Random, obj: JSON) -> str | None:
     devices[1:] = [{"name": f"x-{i}", **extra} for i in range(count - 1)]
     kind = rng.choice(["taints", "attributes", "consumesCounters", "bad", "none", "none"])
     given: JSON = {
-        "taints": [{"key": "k", "effect": rng.choice(["None", "", "Bad"])}],
-        "attributes": {"l": {"ints": [1]}},
-        "consumesCounters": [{"counterSet": "s", "counters": {"c": {"value": "1"}}}],
-        "bad": {},
-        "none": {},
+        "taints": {"taints": [{"key": "k", "effect": rng.choice(["None", "", "Bad"])}]},
+        "attributes": {"attributes": {"l": {"ints": [1]}}},
+        "consumesCounters": _consuming(),
+        "bad": {"attributes": {"m": {}}},
     }
-    if kind in {"taints", "attributes", "consumesCounters"}:
-        devices[-1][kind] = given[kind]
-    if kind == "bad":
-        devices[-1]["attributes"] = {"m": {}}
+    devices[-1] |= given.get(kind, {})
     return f"{count} devices, the last with {kind}"
 
 
@@ -856,13 +848,12 @@ def _date_taints(obj: JSON) -> None:
 
 
 def _policy_slice(total: str, **policy: Any) -> JSON:
-    return _one_device(
-        allowMultipleAllocations=True, capacity={"c": {"value": total, "requestPolicy": policy}}
-    )
+    capacity = {"c": {"value": total, "requestPolicy": policy}}
+    return _whole(devices=[{"name": "d", "allowMultipleAllocations": True, "capacity": capacity}])
 
 
-def _one_device(**fields: Any) -> JSON:
-    return _whole(devices=[{"name": "d", **fields}])
+def _range_slice(total: str, default: str, **limits: str) -> JSON:
+    return _policy_slice(total, default=default, validRange=limits)
 
 
 def _whole(**spec: Any) -> JSON:
@@ -886,30 +877,16 @@ def corner_creates(minor: int) -> dict[str, JSON]:
     most, fine = 2**63 - 1, "9223372036854775.807"
     owner = {"apiVersion": "v1", "kind": "Node", "name": "n", "uid": "u"}
     made = {
-        "min and step are the capacity": _policy_slice(
-            "20", default="5", validRange={"min": "5", "step": "15"}
-        ),
-        "min and step are one more": _policy_slice(
-            "20", default="5", validRange={"min": "5", "step": "16"}
-        ),
-        "a fine step": _policy_slice(
-            "20", default="500m", validRange={"min": "500m", "step": "0.001"}
-        ),
-        "a too fine step": _policy_slice(
-            "20", default="500m", validRange={"min": "500m", "step": "0.0001"}
-        ),
-        "64 bits": _policy_slice("20E", default="1", validRange={"min": "1", "max": str(most)}),
-        "64 bits of steps": _policy_slice(
-            "20E", default="1", validRange={"min": "1", "max": str(most), "step": "1"}
-        ),
-        "beyond 64 bits without step": _policy_slice(
-            "20E", default="1", validRange={"min": "1", "max": str(most + 1)}
-        ),
-        "64 bits of thousandths": _policy_slice(
-            "20E", default="1", validRange={"min": "0.5", "max": fine}
-        ),
-        "beyond 64 bits of thousandths": _policy_slice(
-            "20E", default="1", validRange={"min": "0.5", "max": "9223372036854775.808"}
+        "min and step are the capacity": _range_slice("20", "5", min="5", step="15"),
+        "min and step are one more": _range_slice("20", "5", min="5", step="16"),
+        "a fine step": _range_slice("20", "500m", min="500m", step="0.001"),
+        "a too fine step": _range_slice("20", "500m", min="500m", step="0.0001"),
+        "64 bits": _range_slice("20E", "1", min="1", max=str(most)),
+        "64 bits of steps": _range_slice("20E", "1", min="1", max=str(most), step="1"),
+        "beyond 64 bits without step": _range_slice("20E", "1", min="1", max=str(most + 1)),
+        "64 bits of thousandths": _range_slice("20E", "1", min="0.5", max=fine),
+        "beyond 64 bits of thousandths": _range_slice(
+            "20E", "1", min="0.5", max="9223372036854775.808"
         ),
         "annotations of 256 Ki": _with_metadata(annotations={"k": "v" * (256 * 1024 - 1)}),
         "annotations of 256 Ki and 1": _with_metadata(annotations={"k": "v" * (256 * 1024)}),
@@ -945,7 +922,7 @@ def corner_creates(minor: int) -> dict[str, JSON]:
     made |= _corner_counts()
     if minor >= 37:
         steps = {"min": "1", "max": str(most + 1), "step": "1"}
-        made["beyond 64 bits of steps"] = _policy_slice("20E", default="1", validRange=steps)
+        made["beyond 64 bits of steps"] = _range_slice("20E", "1", **steps)
     for one, other in (
         *(("1", "1.0"), ("1", "1000m"), ("1k", "1000"), ("1e3", "1000"), ("1e3", "1k")),
         *(("0.5Gi", "512Mi"), ("1500m", "1.5"), ("1.50", "1.5"), ("1Ki", "1024"), ("0", "0.0")),
@@ -961,10 +938,7 @@ def _corner_counts() -> dict[str, JSON]:
     lasts: dict[str, tuple[int, JSON]] = {
         "plain ones": (128, {}),
         "a taint": (64, {"taints": [{"key": "k", "effect": "None"}]}),
-        "consumed counters": (
-            64,
-            {"consumesCounters": [{"counterSet": "s", "counters": {"c": {"value": "1"}}}]},
-        ),
+        "consumed counters": (64, _consuming()),
         **{
             f"a list of {kind}": (64, {"attributes": {"l": {kind: values}}})
             for kind, values in (
@@ -1002,7 +976,7 @@ def corner_updates() -> dict[str, tuple[JSON, JSON]]:
         "a prefix with a percent sign": (_whole(), _with_metadata(generateName="a%b")),
         "another prefix": (_whole(), _with_metadata(generateName="A-")),
         "a fraction of a policy below 0": (
-            _policy_slice("20", default="1", validRange={"min": "2"}),
-            _policy_slice("20.0", default="1000m", validRange={"min": "2000m"}),
+            _range_slice("20", "1", min="2"),
+            _range_slice("20.0", "1000m", min="2000m"),
         ),
     }
