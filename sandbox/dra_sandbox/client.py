@@ -20,7 +20,6 @@ import ssl
 from collections.abc import AsyncIterator, Callable, Mapping
 from datetime import UTC, datetime
 from pathlib import Path
-from types import TracebackType
 from typing import Any, Final, Self
 
 import aiohttp
@@ -88,12 +87,7 @@ class AsyncApiClient:
     async def __aenter__(self) -> Self:
         return self
 
-    async def __aexit__(
-        self,
-        kind: type[BaseException] | None,
-        error: BaseException | None,
-        traceback: TracebackType | None,
-    ) -> None:
+    async def __aexit__(self, *_: object) -> None:
         await self._session.close()
         await asyncio.sleep(0.05)  # lets the event loop close aborted connections
 
@@ -217,6 +211,28 @@ class Informer:
         newest = self._version if known is None else int(version_of(known))
         if int(version_of(item)) > newest:
             self._apply("MODIFIED" if known else "ADDED", item)
+
+    async def create(self, namespace: str, item: JSON) -> JSON:
+        """Create an object. All three kinds of writes store the response and return it."""
+        root, _, plural = self._path.rpartition("/")
+        return await self._write("POST", f"{root}/namespaces/{namespace}/{plural}", item)
+
+    async def update_status(self, item: JSON, status: JSON) -> JSON:
+        """Replace the status. Raises ApiConflict if ``item`` is outdated."""
+        path = f"{object_path(self._path, item)}/status"
+        return await self._write("PUT", path, item | {"status": status})
+
+    async def patch(self, item: JSON, patch: JSON, content: str = MERGE_PATCH) -> JSON:
+        """Patch the object, or its subresource ``status`` if the patch has a status."""
+        path = object_path(self._path, item) + ("/status" if "status" in patch else "")
+        return await self._write("PATCH", path, patch, content)
+
+    async def _write(
+        self, method: str, path: str, body: JSON, content: str = "application/json"
+    ) -> JSON:
+        item = await self._api.request(method, path, body, content=content)
+        self.store(item)
+        return item
 
     async def run(self) -> None:
         version = ""

@@ -5,15 +5,7 @@ from __future__ import annotations
 from typing import Final
 
 from dra_core.errors import ApiError
-from dra_sandbox.client import (
-    JSON,
-    STRATEGIC_PATCH,
-    AsyncApiClient,
-    Informers,
-    Key,
-    key,
-    object_path,
-)
+from dra_sandbox.client import JSON, STRATEGIC_PATCH, AsyncApiClient, Informers, Key, key
 from dra_sandbox.controllers.objects import (
     PODS,
     ControlledObjects,
@@ -87,9 +79,7 @@ class ClaimTemplates:
                 "metadata": {"uid": pod["metadata"]["uid"]},
                 "status": {"resourceClaimStatuses": statuses},
             }
-            path = object_path(PODS, pod) + "/status"
-            pod = await self._api.request("PATCH", path, patch, content=STRATEGIC_PATCH)
-            self._pods.store(pod)
+            pod = await self._pods.patch(pod, patch, STRATEGIC_PATCH)
         if pod["spec"].get("nodeName"):
             await self._reserve(pod)
 
@@ -103,14 +93,11 @@ class ClaimTemplates:
             )
             return None
         try:
-            path = f"/apis/resource.k8s.io/v1/namespaces/{namespace}/resourceclaims"
-            claim = await self._api.request("POST", path, claim_of(pod, entry["name"], template))
+            return await self._claims.create(namespace, claim_of(pod, entry["name"], template))
         except ApiError as error:
             if not error.retryable:
                 await self._record_failure(pod, entry, str(error))
             raise
-        self._claims.store(claim)
-        return claim
 
     async def _record_failure(self, pod: JSON, entry: JSON, problem: str) -> None:
         message = f"PodResourceClaim {entry['name']}: {problem}"
@@ -128,9 +115,7 @@ class ClaimTemplates:
             users = status.get("reservedFor") or []
             if claim and status.get("allocation") and all(user["uid"] != uid for user in users):
                 users = [*users, {"resource": "pods", "name": name, "uid": uid}]
-                changed = claim | {"status": status | {"reservedFor": users}}
-                path = object_path(CLAIMS, claim) + "/status"
-                self._claims.store(await self._api.request("PUT", path, changed))
+                await self._claims.update_status(claim, status | {"reservedFor": users})
 
 
 def claim_of(pod: JSON, entry: str, template: JSON) -> JSON:

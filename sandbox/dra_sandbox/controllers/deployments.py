@@ -8,16 +8,7 @@ import math
 from collections.abc import Iterable
 from typing import Final
 
-from dra_sandbox.client import (
-    JSON,
-    MERGE_PATCH,
-    AsyncApiClient,
-    Informers,
-    Key,
-    key,
-    now,
-    object_path,
-)
+from dra_sandbox.client import JSON, AsyncApiClient, Informers, Key, key, now
 from dra_sandbox.controllers.objects import (
     ControlledObjects,
     controller_of,
@@ -40,8 +31,7 @@ class Deployments:
     time. ``maxSurge``, ``paused`` and rollbacks are not supported.
     """
 
-    def __init__(self, api: AsyncApiClient, informers: Informers) -> None:
-        self._api = api
+    def __init__(self, _api: AsyncApiClient, informers: Informers) -> None:
         self._reconciler = Reconciler("deployments", self._reconcile)
         self.run = self._reconciler.run
         self._deployments = informers.get(_DEPLOYMENTS, self._deployment_changed)
@@ -69,9 +59,7 @@ class Deployments:
         current = known.pop(version, None)
         if current is None:
             made = _replica_set(deployment, version, len(known) + 1)
-            path = f"/apis/apps/v1/namespaces/{name[0]}/replicasets"
-            current = await self._api.request("POST", path, made)
-            self._sets.store(current)
+            current = await self._sets.create(name[0], made)
         wanted = deployment["spec"].get("replicas", 1)
         strategy = deployment["spec"]["strategy"]
         if strategy["type"] == "Recreate":
@@ -90,10 +78,7 @@ class Deployments:
 
     async def _scale(self, replica_set: JSON, replicas: int) -> JSON:
         if replica_set["spec"]["replicas"] != replicas:
-            path = object_path(REPLICA_SETS, replica_set)
-            patch = {"spec": {"replicas": replicas}}
-            replica_set = await self._api.request("PATCH", path, patch, content=MERGE_PATCH)
-            self._sets.store(replica_set)
+            return await self._sets.patch(replica_set, {"spec": {"replicas": replicas}})
         return replica_set
 
     async def _update_status(self, deployment: JSON, current: JSON, old: Iterable[JSON]) -> None:
@@ -116,10 +101,7 @@ class Deployments:
             return
         if not same:
             conditions = [_available(is_available)]
-        path = object_path(_DEPLOYMENTS, deployment) + "/status"
-        patch = {"status": status | {"conditions": conditions}}
-        answer = await self._api.request("PATCH", path, patch, content=MERGE_PATCH)
-        self._deployments.store(answer)
+        await self._deployments.patch(deployment, {"status": status | {"conditions": conditions}})
 
 
 def template_hash(deployment: JSON) -> str:

@@ -7,7 +7,7 @@ from datetime import UTC, datetime, timedelta
 from typing import Final
 
 from dra_sandbox.apiserver.selection import matches
-from dra_sandbox.client import JSON, AsyncApiClient, Informers, Key, key, object_path
+from dra_sandbox.client import JSON, AsyncApiClient, Informers, Key, key
 from dra_sandbox.controllers.objects import PODS, controller_of, is_deleting, is_ready, scaled_value
 from dra_sandbox.controllers.replicasets import REPLICA_SETS
 from dra_sandbox.reconciling import Reconciler
@@ -20,8 +20,7 @@ _DELETION_TIMEOUT: Final = timedelta(minutes=2)
 class Disruption:
     """Updates the status of PodDisruptionBudgets. A budget without a status blocks evictions."""
 
-    def __init__(self, api: AsyncApiClient, informers: Informers) -> None:
-        self._api = api
+    def __init__(self, _api: AsyncApiClient, informers: Informers) -> None:
         self._reconciler = Reconciler("disruption", self._reconcile)
         self.run = self._reconciler.run
         self._budgets = informers.get(_BUDGETS, self._budget_changed)
@@ -52,9 +51,7 @@ class Disruption:
             self._reconciler.request(name, after=_DELETION_TIMEOUT.total_seconds())
         before = budget.get("status") or {}
         if status != {"disruptedPods": {}} | before:
-            changed = budget | {"status": status}
-            path = object_path(_BUDGETS, budget) + "/status"
-            self._budgets.store(await self._api.request("PUT", path, changed))
+            await self._budgets.update_status(budget, status)
 
     def _replicas(self, pods: Iterable[JSON]) -> int:
         owners = {

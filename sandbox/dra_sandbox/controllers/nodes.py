@@ -6,7 +6,7 @@ import contextlib
 from typing import Final
 
 from dra_core.errors import ApiNotFound
-from dra_sandbox.client import JSON, MERGE_PATCH, AsyncApiClient, Informers, object_path
+from dra_sandbox.client import JSON, AsyncApiClient, Informers, object_path
 from dra_sandbox.controllers.objects import PODS, is_ready
 from dra_sandbox.reconciling import Reconciler
 
@@ -47,9 +47,7 @@ class Nodes:
         if {taint["key"] for taint in taints} != {taint["key"] for taint in before}:
             version = node["metadata"]["resourceVersion"]
             patch = {"metadata": {"resourceVersion": version}, "spec": {"taints": taints}}
-            path = object_path(_NODES, node)
-            node = await self._api.request("PATCH", path, patch, content=MERGE_PATCH)
-            self._nodes.store(node)
+            await self._nodes.patch(node, patch)
 
     async def _delete_pods_of(self, node: str) -> None:
         with contextlib.suppress(ApiNotFound):

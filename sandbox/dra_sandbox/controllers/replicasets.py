@@ -6,7 +6,7 @@ import contextlib
 from typing import Final
 
 from dra_core.errors import ApiNotFound
-from dra_sandbox.client import JSON, MERGE_PATCH, AsyncApiClient, Informers, Key, key, object_path
+from dra_sandbox.client import JSON, AsyncApiClient, Informers, Key, key, object_path
 from dra_sandbox.controllers.objects import (
     PODS,
     ControlledObjects,
@@ -49,10 +49,7 @@ class ReplicaSets:
         pods = [pod for pod in pods if not is_deleting(pod)]
         wanted = replica_set["spec"].get("replicas", 1)
         for _ in range(wanted - len(pods)):
-            path = f"/api/v1/namespaces/{name[0]}/pods"
-            pod = await self._api.request("POST", path, _pod(replica_set))
-            self._pods.store(pod)
-            pods.append(pod)
+            pods.append(await self._pods.create(name[0], _pod(replica_set)))
         pods.sort(key=_deletion_order)
         while len(pods) > wanted:
             await self._delete(pods.pop(0))
@@ -76,9 +73,7 @@ class ReplicaSets:
         }
         before = replica_set.get("status") or {}
         if any(before.get(field, 0) != value for field, value in status.items()):
-            path = object_path(REPLICA_SETS, replica_set) + "/status"
-            patch = {"status": status}
-            self._sets.store(await self._api.request("PATCH", path, patch, content=MERGE_PATCH))
+            await self._sets.patch(replica_set, {"status": status})
 
 
 def _pod(replica_set: JSON) -> JSON:

@@ -72,9 +72,9 @@ class Binder:
         if (allocation is None) != ("allocation" in status):
             raise NotBound(f"claim {metadata['name']} was allocated or deallocated meanwhile")
         finalizers = metadata.get("finalizers") or []
-        path = object_path(CLAIMS, claim)
         if allocation is not None and FINALIZER not in finalizers:
             protected = metadata | {"finalizers": [*finalizers, FINALIZER]}
+            path = object_path(CLAIMS, claim)
             claim = await self._api.request("PUT", path, claim | {"metadata": protected})
         user = {"resource": "pods", "name": pod["metadata"]["name"], "uid": pod["metadata"]["uid"]}
         status = {
@@ -82,9 +82,7 @@ class Binder:
             "allocation": status.get("allocation") or allocation,
             "reservedFor": [*(status.get("reservedFor") or []), user],
         }
-        self._claims.store(
-            await self._api.request("PUT", f"{path}/status", claim | {"status": status})
-        )
+        await self._claims.update_status(claim, status)
 
     async def _read(self, claim: JSON) -> JSON:
         while True:
@@ -146,11 +144,8 @@ class Binder:
         users = status.get("reservedFor") or []
         others = [user for user in users if user["uid"] != pod["metadata"]["uid"]]
         if "allocation" in status and (not others or others != users):
-            status = {**status, "reservedFor": others}
-            if not others:
-                status = {}
-            path = object_path(CLAIMS, claim) + "/status"
-            self._claims.store(await self._api.request("PUT", path, claim | {"status": status}))
+            kept = {**status, "reservedFor": others} if others else {}
+            await self._claims.update_status(claim, kept)
 
 
 def is_reserved_for(claim: JSON, pod: JSON) -> bool:

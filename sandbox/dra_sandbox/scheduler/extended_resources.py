@@ -8,14 +8,13 @@ from typing import Final
 from dra_core.allocation.extended_resources import request_mappings
 from dra_core.allocation.reasons import Unschedulable
 from dra_core.model.requests import DeviceClass
-from dra_sandbox.client import JSON, STRATEGIC_PATCH, AsyncApiClient, Informer, object_path
-from dra_sandbox.scheduler.binding import CLAIMS, PODS
+from dra_sandbox.client import JSON, STRATEGIC_PATCH, Informer
 
 _ANNOTATION: Final = "resource.kubernetes.io/extended-resource-claim"
 
 
 async def with_claim(
-    api: AsyncApiClient, pod: JSON, claims: Informer, classes: Mapping[str, DeviceClass]
+    pod: JSON, pods: Informer, claims: Informer, classes: Mapping[str, DeviceClass]
 ) -> JSON:
     """Create a ResourceClaim for the pod's extended resources, and return the updated pod.
 
@@ -25,17 +24,15 @@ async def with_claim(
     mappings = request_mappings(pod, classes)
     if not mappings or (pod.get("status") or {}).get("extendedResourceClaimStatus"):
         return pod
-    uid = pod["metadata"]["uid"]
+    uid, namespace = pod["metadata"]["uid"], pod["metadata"]["namespace"]
     made = (item for item in claims.objects.values() if _is_for(item, uid))
-    claim = next(made, None) or await _create(api, pod, mappings)
-    claims.store(claim)
+    claim = next(made, None) or await claims.create(namespace, _claim(pod, mappings))
     status = {
         "resourceClaimName": claim["metadata"]["name"],
         "requestMappings": [mapping for _, mapping in mappings],
     }
     patch = {"metadata": {"uid": uid}, "status": {"extendedResourceClaimStatus": status}}
-    path = object_path(PODS, pod) + "/status"
-    pod = await api.request("PATCH", path, patch, content=STRATEGIC_PATCH)
+    pod = await pods.patch(pod, patch, STRATEGIC_PATCH)
     if "extendedResourceClaimStatus" not in pod["status"]:
         raise Unschedulable(
             "the API server does not support extended resources backed by a DeviceClass"
@@ -49,7 +46,7 @@ def _is_for(claim: JSON, pod_uid: str) -> bool:
     return _ANNOTATION in (metadata.get("annotations") or {}) and owners[0]["uid"] == pod_uid
 
 
-async def _create(api: AsyncApiClient, pod: JSON, mappings: Iterable[tuple[JSON, JSON]]) -> JSON:
+def _claim(pod: JSON, mappings: Iterable[tuple[JSON, JSON]]) -> JSON:
     metadata = pod["metadata"]
     owner = {
         "apiVersion": "v1",
@@ -58,7 +55,7 @@ async def _create(api: AsyncApiClient, pod: JSON, mappings: Iterable[tuple[JSON,
         "uid": metadata["uid"],
         "controller": True,
     }
-    claim = {
+    return {
         "apiVersion": "resource.k8s.io/v1",
         "kind": "ResourceClaim",
         "metadata": {
@@ -68,5 +65,3 @@ async def _create(api: AsyncApiClient, pod: JSON, mappings: Iterable[tuple[JSON,
         },
         "spec": {"devices": {"requests": [request for request, _ in mappings]}},
     }
-    root, _, plural = CLAIMS.rpartition("/")
-    return await api.request("POST", f"{root}/namespaces/{metadata['namespace']}/{plural}", claim)

@@ -13,16 +13,7 @@ from dra_core.allocation.reasons import Unschedulable
 from dra_core.errors import ApiError, ApiNotFound, DraError, InvalidValue
 from dra_core.model.claims import PODS_MAX
 from dra_core.wire import claim_from_json, reduced
-from dra_sandbox.client import (
-    JSON,
-    STRATEGIC_PATCH,
-    AsyncApiClient,
-    Informers,
-    Key,
-    key,
-    now,
-    object_path,
-)
+from dra_sandbox.client import JSON, STRATEGIC_PATCH, AsyncApiClient, Informers, Key, key, now
 from dra_sandbox.events import record_event
 from dra_sandbox.reconciling import Reconciler
 from dra_sandbox.scheduler.binding import CLAIMS, PODS, SCHEDULER_NAME, Binder, is_reserved_for
@@ -108,8 +99,7 @@ class Scheduler:
             return
         claims: list[JSON] = []
         try:
-            pod = await with_claim(self._api, pod, self._claims, self._cluster.classes)
-            self._pods.store(pod)
+            pod = await with_claim(pod, self._pods, self._claims, self._cluster.classes)
             claims += self._claims_of(pod)
             placement = place(pod, [claim_from_json(claim) for claim in claims], self._cluster)
         except (Unschedulable, InvalidValue) as error:
@@ -206,9 +196,8 @@ class Scheduler:
         }
         uid = pod["metadata"]["uid"]
         patch = {"metadata": {"uid": uid}, "status": {"conditions": [condition]}}
-        path = object_path(PODS, pod) + "/status"
         try:
-            self._pods.store(await self._api.request("PATCH", path, patch, content=STRATEGIC_PATCH))
+            await self._pods.patch(pod, patch, STRATEGIC_PATCH)
         except ApiNotFound:
             return
         except ApiError as error:
