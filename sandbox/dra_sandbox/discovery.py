@@ -2,12 +2,17 @@
 
 from __future__ import annotations
 
+import asyncio
 from collections.abc import Iterator
 from dataclasses import dataclass
 from typing import Final
 
+import structlog
+
+from dra_core.errors import ApiError
 from dra_sandbox.client import JSON, AsyncApiClient
 
+_log = structlog.get_logger(__name__)
 _AGGREGATED: Final = "application/json;g=apidiscovery.k8s.io;v=v2;as=APIGroupDiscoveryList"
 
 
@@ -35,6 +40,16 @@ class Resource:
     def group(self) -> str:
         """The API group. It is empty for core resources such as pods."""
         return self.root.split("/")[2] if self.root.startswith("/apis/") else ""
+
+
+async def wait_for_resources(api: AsyncApiClient) -> list[Resource]:
+    """Like :func:`resources`, but retries until the API server answers."""
+    while True:
+        try:
+            return await resources(api)
+        except ApiError as error:
+            _log.debug("failed to discover resources, will retry", error=str(error))
+            await asyncio.sleep(0.5)
 
 
 async def resources(api: AsyncApiClient) -> list[Resource]:

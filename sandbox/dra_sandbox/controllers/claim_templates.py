@@ -6,19 +6,22 @@ from typing import Final
 
 from dra_core.errors import ApiError
 from dra_sandbox.client import JSON, STRATEGIC_PATCH, AsyncApiClient, Informers, Key, key
-from dra_sandbox.controllers.objects import (
+from dra_sandbox.events import record_event
+from dra_sandbox.objects import (
+    CLAIMS,
     PODS,
     ControlledObjects,
+    claim_for,
     claim_names,
     controller_of,
     generated_claims,
     is_deleting,
     is_finished,
+    is_reserved_for,
+    with_reservation,
 )
-from dra_sandbox.events import record_event
 from dra_sandbox.reconciling import Reconciler
 
-CLAIMS: Final = "/apis/resource.k8s.io/v1/resourceclaims"
 _TEMPLATES: Final = "/apis/resource.k8s.io/v1/resourceclaimtemplates"
 _ANNOTATION: Final = "resource.kubernetes.io/pod-claim-name"
 #: Maximum characters of ``generateName``. A name has up to 63; 6 are left for the random suffix.
@@ -108,14 +111,11 @@ class ClaimTemplates:
 
     async def _reserve(self, pod: JSON) -> None:
         """Reserve claims for a pod that bypassed the scheduler by setting ``spec.nodeName``."""
-        name, uid = pod["metadata"]["name"], pod["metadata"]["uid"]
         for claim_name in claim_names(pod):
             claim = self._claims.objects.get((pod["metadata"]["namespace"], claim_name))
             status = (claim or {}).get("status") or {}
-            users = status.get("reservedFor") or []
-            if claim and status.get("allocation") and all(user["uid"] != uid for user in users):
-                users = [*users, {"resource": "pods", "name": name, "uid": uid}]
-                await self._claims.update_status(claim, status | {"reservedFor": users})
+            if claim and status.get("allocation") and not is_reserved_for(claim, pod):
+                await self._claims.update_status(claim, with_reservation(claim, pod))
 
 
 def claim_of(pod: JSON, entry: str, template: JSON) -> JSON:
@@ -125,21 +125,10 @@ def claim_of(pod: JSON, entry: str, template: JSON) -> JSON:
     if len(base) > _BASE_MAX:  # shorten both parts, not only the end
         size = len(base)
         base = f"{name[: len(name) * _BASE_MAX // size]}-{entry[: len(entry) * _BASE_MAX // size]}"
-    owner = {
-        "apiVersion": "v1",
-        "kind": "Pod",
-        "name": name,
-        "uid": pod["metadata"]["uid"],
-        "controller": True,
-    }
-    return {
-        "apiVersion": "resource.k8s.io/v1",
-        "kind": "ResourceClaim",
-        "metadata": {
-            "generateName": base,
-            "annotations": {**(metadata.get("annotations") or {}), _ANNOTATION: entry},
-            "labels": metadata.get("labels") or {},
-            "ownerReferences": [owner],
-        },
-        "spec": template["spec"]["spec"],
-    }
+    return claim_for(
+        pod,
+        template["spec"]["spec"],
+        generateName=base,
+        annotations={**(metadata.get("annotations") or {}), _ANNOTATION: entry},
+        labels=metadata.get("labels") or {},
+    )

@@ -9,14 +9,14 @@ from collections.abc import Iterable
 from typing import Final
 
 from dra_sandbox.client import JSON, AsyncApiClient, Informers, Key, key, now
-from dra_sandbox.controllers.objects import (
+from dra_sandbox.controllers.replicasets import REPLICA_SETS
+from dra_sandbox.objects import (
     ControlledObjects,
     controller_of,
     controller_reference,
     is_deleting,
     scaled_value,
 )
-from dra_sandbox.controllers.replicasets import REPLICA_SETS
 from dra_sandbox.reconciling import Reconciler
 
 _DEPLOYMENTS: Final = "/apis/apps/v1/deployments"

@@ -8,8 +8,8 @@ from typing import Final
 
 from dra_sandbox.apiserver.selection import matches
 from dra_sandbox.client import JSON, AsyncApiClient, Informers, Key, key
-from dra_sandbox.controllers.objects import PODS, controller_of, is_deleting, is_ready, scaled_value
 from dra_sandbox.controllers.replicasets import REPLICA_SETS
+from dra_sandbox.objects import PODS, controller_of, is_deleting, is_ready, scaled_value
 from dra_sandbox.reconciling import Reconciler
 
 _BUDGETS: Final = "/apis/policy/v1/poddisruptionbudgets"

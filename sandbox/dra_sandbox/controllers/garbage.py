@@ -10,11 +10,11 @@ from typing import NamedTuple
 
 import structlog
 
-from dra_core.errors import ApiConflict, ApiError, ApiNotFound
+from dra_core.errors import ApiConflict, ApiNotFound
 from dra_sandbox import discovery
 from dra_sandbox.client import JSON, MERGE_PATCH, AsyncApiClient, Informer, object_path
-from dra_sandbox.controllers.objects import is_deleting
 from dra_sandbox.discovery import Resource
+from dra_sandbox.objects import is_deleting
 from dra_sandbox.reconciling import Reconciler
 
 _log = structlog.get_logger(__name__)
@@ -57,13 +57,7 @@ class GarbageCollector:
         async with asyncio.TaskGroup() as group:
             started = False
             while True:
-                try:
-                    found = await discovery.resources(self._api)
-                except ApiError as error:
-                    _log.debug("failed to discover resources, will retry", error=str(error))
-                    await asyncio.sleep(1.0)
-                    continue
-                for informer in self._add(found):
+                for informer in self._add(await discovery.wait_for_resources(self._api)):
                     group.create_task(informer.run())
                 if not started:
                     await self._wait_for_lists()

@@ -7,7 +7,7 @@ from typing import Final
 
 from dra_core.errors import ApiNotFound
 from dra_sandbox.client import JSON, AsyncApiClient, Informers, object_path
-from dra_sandbox.controllers.objects import PODS, is_ready
+from dra_sandbox.objects import PODS, is_ready
 from dra_sandbox.reconciling import Reconciler
 
 _NODES: Final = "/api/v1/nodes"

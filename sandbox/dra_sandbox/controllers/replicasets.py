@@ -7,7 +7,7 @@ from typing import Final
 
 from dra_core.errors import ApiNotFound
 from dra_sandbox.client import JSON, AsyncApiClient, Informers, Key, key, object_path
-from dra_sandbox.controllers.objects import (
+from dra_sandbox.objects import (
     PODS,
     ControlledObjects,
     controller_of,

@@ -2,16 +2,19 @@
 
 from __future__ import annotations
 
-from typing import Final
-
 from dra_core.errors import ApiNotFound
 from dra_sandbox.client import JSON, AsyncApiClient, Informers, Key, key, object_path
-from dra_sandbox.controllers.claim_templates import CLAIMS
-from dra_sandbox.controllers.objects import PODS, claim_names, controller_of, is_deleting, is_done
+from dra_sandbox.objects import (
+    CLAIMS,
+    FINALIZER,
+    PODS,
+    claim_names,
+    controller_of,
+    is_deleting,
+    is_done,
+    reserved_for,
+)
 from dra_sandbox.reconciling import Reconciler
-
-#: The scheduler adds this finalizer to claims, so that they are deallocated before deletion.
-FINALIZER: Final = "resource.kubernetes.io/delete-protection"
 
 
 class Reservations:
@@ -35,7 +38,7 @@ class Reservations:
         claim = self._claims.objects.get(name)
         if claim is None:
             return
-        users = (claim.get("status") or {}).get("reservedFor") or []
+        users = reserved_for(claim)
         remaining = [user for user in users if await self._needs(name[0], user)]
         if len(remaining) < len(users) or (is_deleting(claim) and not remaining):
             claim = await self._release(claim, remaining)

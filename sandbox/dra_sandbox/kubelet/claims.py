@@ -9,6 +9,7 @@ from dataclasses import dataclass, field
 from dra_core.errors import PreparationFailed
 from dra_sandbox.client import JSON, AsyncApiClient
 from dra_sandbox.kubelet.plugins import Plugins, PreparedDevice
+from dra_sandbox.objects import is_reserved_for
 
 CLAIMS = "/apis/resource.k8s.io/v1/namespaces/{}/resourceclaims/{}"
 
@@ -42,7 +43,8 @@ class Claims:
         devices = {}
         for name, claim_name in claim_names(pod):
             claim = await self._api.request("GET", CLAIMS.format(namespace, claim_name))
-            _check_reserved(claim, uid)
+            if not is_reserved_for(claim, pod):
+                raise PreparationFailed(f"ResourceClaim {claim_name} is not reserved for the pod")
             known = self._prepared.setdefault(claim["metadata"]["uid"], _Prepared(claim))
             async with known.lock:
                 known.pods.add(uid)
@@ -114,14 +116,6 @@ def cdi_ids(
         for cdi_id in device.cdi_ids
     )
     yield from dict.fromkeys(ids)
-
-
-def _check_reserved(claim: JSON, pod_uid: str) -> None:
-    reserved = (claim.get("status") or {}).get("reservedFor") or []
-    if not any(user.get("uid") == pod_uid for user in reserved):
-        raise PreparationFailed(
-            f"ResourceClaim {claim['metadata']['name']} is not reserved for the pod"
-        )
 
 
 def _drivers(claim: JSON) -> list[str]:

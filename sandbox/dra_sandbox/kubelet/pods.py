@@ -11,10 +11,19 @@ from typing import Final
 import structlog
 
 from dra_core.errors import ApiConflict, ApiError, ApiNotFound, DraError
-from dra_sandbox.client import JSON, STRATEGIC_PATCH, AsyncApiClient, Informer, now
+from dra_sandbox.client import (
+    JSON,
+    STRATEGIC_PATCH,
+    AsyncApiClient,
+    Informer,
+    key,
+    now,
+    object_path,
+)
 from dra_sandbox.events import record_event
 from dra_sandbox.kubelet import cdi
 from dra_sandbox.kubelet.claims import Claims, cdi_ids
+from dra_sandbox.objects import PODS, is_deleting, is_finished
 
 _log = structlog.get_logger(__name__)
 
@@ -37,7 +46,7 @@ class Pods:
         self._tasks: dict[str, asyncio.Task[None]] = {}
         self._group = asyncio.TaskGroup()
         self._informer = Informer(
-            api, "/api/v1/pods", self._changed, {"fieldSelector": f"spec.nodeName={node}"}
+            api, PODS, self._changed, {"fieldSelector": f"spec.nodeName={node}"}
         )
         self.logs: Logs = {}
 
@@ -47,13 +56,13 @@ class Pods:
 
     def _changed(self, kind: str, pod: JSON) -> None:
         uid = pod["metadata"]["uid"]
-        ending = kind == "DELETED" or "deletionTimestamp" in pod["metadata"]
+        ending = kind == "DELETED" or is_deleting(pod)
         task = self._tasks.get(uid)
         if ending and (task is None or task.get_name() != "end"):
             if task is not None:
                 task.cancel()
             self._tasks[uid] = self._group.create_task(self._end(pod, task), name="end")
-        elif task is None and (pod.get("status") or {}).get("phase") not in ("Succeeded", "Failed"):
+        elif task is None and not is_finished(pod):
             self._tasks[uid] = self._group.create_task(self._start(pod), name="start")
         if kind == "DELETED":
             self._tasks.pop(uid, None)
@@ -61,14 +70,15 @@ class Pods:
     async def _start(self, pod: JSON) -> None:
         reported = ""
         while True:
-            key = (pod["metadata"]["namespace"], pod["metadata"]["name"])
-            pod = self._informer.objects.get(key, pod)
+            pod = self._informer.objects.get(key(pod), pod)
             try:
                 devices = await self._claims.prepare(pod)
                 for container in pod["spec"]["containers"]:
                     lines = cdi.edits(self._cdi, cdi_ids(pod, container, devices))
-                    self.logs[*key, container["name"]] = _log_text(lines)
-                await self._set_status(pod, _running(pod, self._node))
+                    self.logs[*key(pod), container["name"]] = _log_text(lines)
+                same = {"metadata": {"uid": pod["metadata"]["uid"]}}
+                patch = same | {"status": _running(pod, self._node)}
+                await self._informer.patch(pod, patch, STRATEGIC_PATCH)
             except ApiNotFound as error:
                 problem = str(error)
             except DraError as error:
@@ -93,7 +103,7 @@ class Pods:
                 _log.warning("failed to unprepare claims", pod=metadata["name"], error=str(error))
                 await asyncio.sleep(_RETRY)
         for container in pod["spec"]["containers"]:
-            self.logs.pop((metadata["namespace"], metadata["name"], container["name"]), None)
+            self.logs.pop((*key(pod), container["name"]), None)
         await self._delete(pod)
 
     async def _delete(self, pod: JSON) -> None:
@@ -101,20 +111,12 @@ class Pods:
         while True:
             try:
                 with contextlib.suppress(ApiNotFound, ApiConflict):  # deleted or replaced
-                    await self._api.request("DELETE", _path(pod), options)
+                    await self._api.request("DELETE", object_path(PODS, pod), options)
             except ApiError as error:
                 _log.warning("failed to delete pod", pod=pod["metadata"]["name"], error=str(error))
                 await asyncio.sleep(_RETRY)
             else:
                 return
-
-    async def _set_status(self, pod: JSON, status: JSON) -> None:
-        body = {"metadata": {"uid": pod["metadata"]["uid"]}, "status": status}
-        await self._api.request("PATCH", _path(pod) + "/status", body, content=STRATEGIC_PATCH)
-
-
-def _path(pod: JSON) -> str:
-    return f"/api/v1/namespaces/{pod['metadata']['namespace']}/pods/{pod['metadata']['name']}"
 
 
 def _log_text(lines: list[str]) -> str:

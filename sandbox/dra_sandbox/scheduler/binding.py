@@ -16,12 +16,10 @@ from dra_core.model.claims import AllocationResult, Claim
 from dra_core.wire import claim_from_json
 from dra_sandbox.client import JSON, AsyncApiClient, Informer, key, object_path, version_of
 from dra_sandbox.events import record_event
+from dra_sandbox.objects import CLAIMS, FINALIZER, PODS, is_reserved_for, with_reservation
 
 #: The default ``schedulerName`` of pods.
 SCHEDULER_NAME: Final = "default-scheduler"
-CLAIMS: Final = "/apis/resource.k8s.io/v1/resourceclaims"
-PODS: Final = "/api/v1/pods"
-FINALIZER: Final = "resource.kubernetes.io/delete-protection"
 #: Seconds between checks of binding conditions, and until a failed request is repeated.
 _POLL, _RETRY = 0.05, 0.5
 
@@ -76,11 +74,8 @@ class Binder:
             protected = metadata | {"finalizers": [*finalizers, FINALIZER]}
             path = object_path(CLAIMS, claim)
             claim = await self._api.request("PUT", path, claim | {"metadata": protected})
-        user = {"resource": "pods", "name": pod["metadata"]["name"], "uid": pod["metadata"]["uid"]}
-        status = {
-            **status,
-            "allocation": status.get("allocation") or allocation,
-            "reservedFor": [*(status.get("reservedFor") or []), user],
+        status = with_reservation(claim, pod) | {
+            "allocation": status.get("allocation") or allocation
         }
         await self._claims.update_status(claim, status)
 
@@ -146,11 +141,6 @@ class Binder:
         if "allocation" in status and (not others or others != users):
             kept = {**status, "reservedFor": others} if others else {}
             await self._claims.update_status(claim, kept)
-
-
-def is_reserved_for(claim: JSON, pod: JSON) -> bool:
-    users = (claim.get("status") or {}).get("reservedFor") or []
-    return any(user["uid"] == pod["metadata"]["uid"] for user in users)
 
 
 def is_ready(claim: Claim, timeout: timedelta, now: datetime) -> bool:

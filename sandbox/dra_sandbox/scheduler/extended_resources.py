@@ -2,13 +2,14 @@
 
 from __future__ import annotations
 
-from collections.abc import Iterable, Mapping
+from collections.abc import Mapping
 from typing import Final
 
 from dra_core.allocation.extended_resources import request_mappings
 from dra_core.allocation.reasons import Unschedulable
 from dra_core.model.requests import DeviceClass
 from dra_sandbox.client import JSON, STRATEGIC_PATCH, Informer
+from dra_sandbox.objects import claim_for
 
 _ANNOTATION: Final = "resource.kubernetes.io/extended-resource-claim"
 
@@ -26,7 +27,10 @@ async def with_claim(
         return pod
     uid, namespace = pod["metadata"]["uid"], pod["metadata"]["namespace"]
     made = (item for item in claims.objects.values() if _is_for(item, uid))
-    claim = next(made, None) or await claims.create(namespace, _claim(pod, mappings))
+    spec = {"devices": {"requests": [request for request, _ in mappings]}}
+    prefix = f"{pod['metadata']['name']}-extended-resources-"
+    new = claim_for(pod, spec, generateName=prefix, annotations={_ANNOTATION: "true"})
+    claim = next(made, None) or await claims.create(namespace, new)
     status = {
         "resourceClaimName": claim["metadata"]["name"],
         "requestMappings": [mapping for _, mapping in mappings],
@@ -44,24 +48,3 @@ def _is_for(claim: JSON, pod_uid: str) -> bool:
     metadata = claim["metadata"]
     owners = metadata.get("ownerReferences") or []
     return _ANNOTATION in (metadata.get("annotations") or {}) and owners[0]["uid"] == pod_uid
-
-
-def _claim(pod: JSON, mappings: Iterable[tuple[JSON, JSON]]) -> JSON:
-    metadata = pod["metadata"]
-    owner = {
-        "apiVersion": "v1",
-        "kind": "Pod",
-        "name": metadata["name"],
-        "uid": metadata["uid"],
-        "controller": True,
-    }
-    return {
-        "apiVersion": "resource.k8s.io/v1",
-        "kind": "ResourceClaim",
-        "metadata": {
-            "generateName": f"{metadata['name']}-extended-resources-",
-            "annotations": {_ANNOTATION: "true"},
-            "ownerReferences": [owner],
-        },
-        "spec": {"devices": {"requests": [request for request, _ in mappings]}},
-    }

@@ -15,8 +15,9 @@ from dra_core.model.claims import PODS_MAX
 from dra_core.wire import claim_from_json, reduced
 from dra_sandbox.client import JSON, STRATEGIC_PATCH, AsyncApiClient, Informers, Key, key, now
 from dra_sandbox.events import record_event
+from dra_sandbox.objects import CLAIMS, PODS, is_finished, is_reserved_for, reserved_for
 from dra_sandbox.reconciling import Reconciler
-from dra_sandbox.scheduler.binding import CLAIMS, PODS, SCHEDULER_NAME, Binder, is_reserved_for
+from dra_sandbox.scheduler.binding import SCHEDULER_NAME, Binder
 from dra_sandbox.scheduler.cluster import Cluster
 from dra_sandbox.scheduler.extended_resources import with_claim
 from dra_sandbox.scheduler.placement import Placement, place
@@ -55,7 +56,7 @@ class Scheduler:
 
     def _pod_changed(self, kind: str, pod: JSON) -> None:
         node = pod["spec"].get("nodeName")
-        ended = (pod.get("status") or {}).get("phase") in ("Succeeded", "Failed")
+        ended = is_finished(pod)
         if node or ended or kind == "DELETED":
             self._binding.discard(pod["metadata"]["uid"])
             self._waiting.discard(key(pod))
@@ -130,8 +131,7 @@ class Scheduler:
                 )
             if claim["metadata"]["uid"] in self._allocating:
                 raise Unschedulable("")
-            users = (claim.get("status") or {}).get("reservedFor") or []
-            if len(users) >= PODS_MAX and not is_reserved_for(claim, pod):
+            if len(reserved_for(claim)) >= PODS_MAX and not is_reserved_for(claim, pod):
                 raise Unschedulable(
                     f"ResourceClaim {named.name!r} has reached the limit of {PODS_MAX} pods"
                 )

@@ -1,4 +1,4 @@
-"""Properties of pods and owner references that several controllers use."""
+"""Properties of pods, claims and owners, for the controllers, the scheduler and kubelets."""
 
 from __future__ import annotations
 
@@ -10,6 +10,9 @@ from dra_core.wire import reduced
 from dra_sandbox.client import JSON, Informer, Key, key
 
 PODS: Final = "/api/v1/pods"
+CLAIMS: Final = "/apis/resource.k8s.io/v1/resourceclaims"
+#: The scheduler adds this finalizer to claims, so that they are deallocated before deletion.
+FINALIZER: Final = "resource.kubernetes.io/delete-protection"
 
 
 def is_deleting(item: JSON) -> bool:
@@ -43,6 +46,20 @@ def claim_names(pod: JSON) -> list[str]:
     return [claim.name for claim in reduced.pod(pod).claims]
 
 
+def reserved_for(claim: JSON) -> list[JSON]:
+    return (claim.get("status") or {}).get("reservedFor") or []
+
+
+def is_reserved_for(claim: JSON, pod: JSON) -> bool:
+    return any(user["uid"] == pod["metadata"]["uid"] for user in reserved_for(claim))
+
+
+def with_reservation(claim: JSON, pod: JSON) -> JSON:
+    """Returns the status of the claim with the pod in ``reservedFor``."""
+    user = {"resource": "pods", "name": pod["metadata"]["name"], "uid": pod["metadata"]["uid"]}
+    return {**(claim.get("status") or {}), "reservedFor": [*reserved_for(claim), user]}
+
+
 def scaled_value(value: int | str, total: int, rounded: Callable[[float], int] = math.ceil) -> int:
     """Returns an amount such as ``maxUnavailable`` as a number.
 
@@ -69,6 +86,14 @@ def controller_reference(owner: JSON) -> JSON:
         "controller": True,
         "blockOwnerDeletion": True,
     }
+
+
+def claim_for(pod: JSON, spec: JSON, **metadata: object) -> JSON:
+    """Returns a new ResourceClaim that the pod owns."""
+    names = {name: pod["metadata"][name] for name in ("name", "uid")}
+    owner = {"apiVersion": "v1", "kind": "Pod", **names, "controller": True}
+    kind = {"apiVersion": "resource.k8s.io/v1", "kind": "ResourceClaim"}
+    return {**kind, "metadata": {**metadata, "ownerReferences": [owner]}, "spec": spec}
 
 
 class ControlledObjects:
