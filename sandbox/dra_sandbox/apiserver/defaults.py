@@ -10,7 +10,10 @@ import copy
 import datetime as dt
 import re
 from collections.abc import Callable
+from functools import partial
 from typing import Any, Final
+
+from dra_core.schema.shapes import fill_count
 
 from .schema import JSON
 
@@ -87,14 +90,9 @@ def _container(container: JSON) -> None:
     container.setdefault("imagePullPolicy", "Always" if latest else "IfNotPresent")
 
 
-def _deployment_strategy(strategy: JSON) -> None:
+def _strategy(rolling_update: str, strategy: JSON) -> None:
     if strategy["type"] == "RollingUpdate":
-        strategy.setdefault("rollingUpdate", {"maxUnavailable": "25%", "maxSurge": "25%"})
-
-
-def _daemon_set_strategy(strategy: JSON) -> None:
-    if strategy["type"] == "RollingUpdate":
-        strategy.setdefault("rollingUpdate", {"maxUnavailable": 1, "maxSurge": 0})
+        strategy.setdefault("rollingUpdate", dict(_VALUES[rolling_update]))
 
 
 def _job(job: JSON) -> None:
@@ -153,12 +151,6 @@ def _pod_status(status: JSON) -> None:
         status["podIP"] = addresses[0]["ip"]
 
 
-def _request(request: JSON) -> None:
-    request.setdefault("allocationMode", "ExactCount")
-    if request["allocationMode"] == "ExactCount":
-        request.setdefault("count", 1)
-
-
 def _service(service: JSON) -> None:
     spec = service["spec"]
     if spec["type"] != "ExternalName":
@@ -178,8 +170,8 @@ def _volume(volume: JSON) -> None:
 
 
 _RULES: Final[dict[str, Callable[[Any], None]]] = {
-    "apps.v1.DaemonSetUpdateStrategy": _daemon_set_strategy,
-    "apps.v1.DeploymentStrategy": _deployment_strategy,
+    "apps.v1.DaemonSetUpdateStrategy": partial(_strategy, "apps.v1.RollingUpdateDaemonSet"),
+    "apps.v1.DeploymentStrategy": partial(_strategy, "apps.v1.RollingUpdateDeployment"),
     "batch.v1.Job": _job,
     "core.v1.Container": _container,
     "core.v1.EphemeralContainer": _container,
@@ -190,7 +182,7 @@ _RULES: Final[dict[str, Callable[[Any], None]]] = {
     "core.v1.PodStatus": _pod_status,
     "core.v1.Service": _service,
     "core.v1.Volume": _volume,
-    "resource.v1.DeviceSubRequest": _request,
+    "resource.v1.DeviceSubRequest": fill_count,
     "resource.v1.DeviceTaint": _taint,
-    "resource.v1.ExactDeviceRequest": _request,
+    "resource.v1.ExactDeviceRequest": fill_count,
 }

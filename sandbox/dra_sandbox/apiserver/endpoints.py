@@ -11,7 +11,7 @@ from dra_sandbox.apiserver.discovery import Catalog
 from dra_sandbox.apiserver.openapi import Types
 from dra_sandbox.apiserver.registry import Registry, Target, UpdateFunction, WriteOptions
 from dra_sandbox.apiserver.requests import Request, parse_body
-from dra_sandbox.apiserver.schema import JSON
+from dra_sandbox.apiserver.schema import JSON, encode
 
 
 @dataclass(frozen=True, slots=True)
@@ -21,7 +21,7 @@ class Response:
 
     @classmethod
     def of(cls, value: JSON, code: int = 200) -> Response:
-        return cls(code, views.encode(value))
+        return cls(code, encode(value))
 
 
 class Endpoints:

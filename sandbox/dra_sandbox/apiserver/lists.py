@@ -9,14 +9,15 @@ import json
 import random
 import time
 from collections.abc import AsyncIterator, Mapping
+from dataclasses import replace
 from typing import Final
 
 from dra_sandbox.apiserver import selection, statuses
 from dra_sandbox.apiserver.registry import Registry, Target
-from dra_sandbox.apiserver.schema import JSON
+from dra_sandbox.apiserver.schema import JSON, encode
 from dra_sandbox.apiserver.selection import Selector
 from dra_sandbox.apiserver.store import ADDED, DELETED, MODIFIED, Change, Key, Record
-from dra_sandbox.apiserver.views import View, encode
+from dra_sandbox.apiserver.views import View
 
 #: Seconds between bookmarks.
 _BOOKMARK: Final = 60.0
@@ -75,7 +76,8 @@ async def _watch(
     collection = registry.collection(target.resource)
     bookmarks = query.get("allowWatchBookmarks") == "true"
     end = time.monotonic() + timeout
-    changed = collection.watch()
+    changed = asyncio.Event()
+    collection.watchers.add(changed)
     try:
         initial = query.get("sendInitialEvents") == "true"
         if initial or not version:
@@ -102,7 +104,7 @@ async def _watch(
     except statuses.StatusError as error:
         yield _line("ERROR", encode(error.status()))
     finally:
-        collection.unwatch(changed)
+        collection.watchers.discard(changed)
 
 
 def _event(change: Change, selected: Selector, view: View) -> bytes:
@@ -117,7 +119,7 @@ def _event(change: Change, selected: Selector, view: View) -> bytes:
     if change.type != DELETED:  # changed so that it is no longer selected
         obj = change.previous.decode()
         obj["metadata"]["resourceVersion"] = str(last.version)
-        last = Record(last.key, last.version, last.labels, last.fields, encode(obj))
+        last = replace(last, body=encode(obj))
     return _line(DELETED, view.encode_one(last))
 
 
@@ -139,7 +141,7 @@ def _selector(target: Target, query: Mapping[str, str]) -> Selector:
     return lambda record: (
         (not namespace or record.key[0] == namespace)
         and (not name or record.key[1] == name)
-        and (selected is None or selected(record))
+        and selected(record)
     )
 
 

@@ -10,22 +10,7 @@ from dra_sandbox.apiserver.discovery import GroupResource
 from dra_sandbox.apiserver.registry import Registry, Target
 
 _NODES: GroupResource = ("", "nodes")
-
-
-class Logs:
-    def __init__(self, registry: Registry) -> None:
-        self._registry = registry
-        self._session: aiohttp.ClientSession | None = None
-
-    async def close(self) -> None:
-        if self._session is not None:
-            await self._session.close()
-
-    async def forward(self, target: Target, request: web.BaseRequest) -> web.StreamResponse:
-        url = _location(self._registry, target, request.query.get("container", ""))
-        if self._session is None:
-            self._session = aiohttp.ClientSession(timeout=aiohttp.ClientTimeout(total=None))
-        return await _forward(self._session, request, url)
+_UNLIMITED = aiohttp.ClientTimeout(total=None)
 
 
 def _location(registry: Registry, target: Target, container: str) -> str:
@@ -51,12 +36,13 @@ def _location(registry: Registry, target: Target, container: str) -> str:
     return f"http://127.0.0.1:{port}/containerLogs/{target.namespace}/{target.name}/{container}"
 
 
-async def _forward(
-    session: aiohttp.ClientSession, request: web.BaseRequest, url: str
+async def forward(
+    registry: Registry, target: Target, request: web.BaseRequest
 ) -> web.StreamResponse:
+    url = _location(registry, target, request.query.get("container", ""))
     query = {name: value for name, value in request.query.items() if name != "container"}
     try:
-        async with session.get(url, params=query) as log:
+        async with aiohttp.request("GET", url, params=query, timeout=_UNLIMITED) as log:
             if log.status != 200:
                 raise statuses.StatusError(log.status, "NotFound", (await log.text()).strip())
             response = web.StreamResponse(headers={"Content-Type": "text/plain"})

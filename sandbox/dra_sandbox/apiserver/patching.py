@@ -3,6 +3,7 @@
 from __future__ import annotations
 
 from collections.abc import Callable, Mapping
+from functools import partial
 from typing import Any, Final
 
 from dra_sandbox.apiserver import statuses
@@ -17,25 +18,19 @@ from dra_sandbox.apiserver.schema import JSON
 APPLY: Final = "application/apply-patch+yaml"
 #: The only type of patch after which kube-apiserver does not check the object's ``kind``.
 _STRATEGIC: Final = "application/strategic-merge-patch+json"
-_PATCHES: Final[Mapping[str, Callable[[Types, Target, JSON, Any], JSON]]] = {
-    "application/json-patch+json": lambda _types, _target, old, patch: merge.json_patch(old, patch),
-    "application/merge-patch+json": (
-        lambda _types, _target, old, patch: merge.merge_patch(old, patch)
-    ),
-    _STRATEGIC: (
-        lambda types, target, old, patch: strategic.strategic_merge(
-            types, target.resource.gvk, old, patch
-        )
-    ),
-}
 
 
 def patched(types: Types, target: Target, old: JSON, body: bytes, media_type: str) -> JSON:
     """Apply a patch of any type except server-side apply. Raises StatusError if the patch fails."""
-    if media_type not in _PATCHES:
-        raise statuses.unsupported_media_type([*_PATCHES, APPLY])
+    patches: Mapping[str, Callable[[JSON, Any], JSON]] = {
+        "application/json-patch+json": merge.json_patch,
+        "application/merge-patch+json": merge.merge_patch,
+        _STRATEGIC: partial(strategic.strategic_merge, types, target.resource.gvk),
+    }
+    if media_type not in patches:
+        raise statuses.unsupported_media_type([*patches, APPLY])
     try:
-        new = _PATCHES[media_type](types, target, old, parse_body(body))
+        new = patches[media_type](old, parse_body(body))
     except InvalidPatch as error:
         raise _status_error(error) from error
     kind = new.get("kind"), new.get("apiVersion")

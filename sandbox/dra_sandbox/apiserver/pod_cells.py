@@ -124,10 +124,6 @@ def _restarts(pod: JSON) -> str:
     return str(sum(int(container.get("restartCount") or 0) for container in containers))
 
 
-def _address(pod: JSON) -> str:
-    return str(_status(pod).get("podIP") or _NONE)
-
-
 def _gates(pod: JSON) -> str:
     gates = pod["spec"].get("readinessGates") or ()
     ready = sum(1 for gate in gates if condition(pod, gate["conditionType"]) == "True")
@@ -138,7 +134,7 @@ CELLS: Final[Mapping[str, Callable[[JSON], Any]]] = {
     "Ready": _ready,
     "Status": _summary,
     "Restarts": _restarts,
-    "IP": _address,
+    "IP": lambda pod: _status(pod).get("podIP") or _NONE,
     "Node": lambda pod: pod["spec"].get("nodeName") or _NONE,
     "Nominated Node": lambda pod: _status(pod).get("nominatedNodeName") or _NONE,
     "Readiness Gates": _gates,

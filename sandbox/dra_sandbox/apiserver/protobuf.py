@@ -14,7 +14,7 @@ from typing import Any, Final
 
 from dra_core.errors import InvalidValue
 
-from .openapi import Kind, Types
+from .openapi import Types
 from .schema import JSON, Numbers, Schema
 
 MEDIA_TYPE: Final = "application/vnd.kubernetes.protobuf"
@@ -33,18 +33,14 @@ def decode(types: Types, body: bytes) -> JSON:
         envelope = dict(_wire(body[len(_MAGIC) :]))
         type_meta = dict(_wire(envelope[1]))
         api_version, kind = type_meta.get(1, b"").decode(), type_meta.get(2, b"").decode()
-        schema = types.schema(_gvk(api_version, kind))
+        group, _, version = api_version.rpartition("/")
+        schema = types.schema((group, version, kind))
         fields = _message(schema.numbers, envelope.get(2, b""))
     except (IndexError, KeyError, ValueError, struct.error) as error:
         raise InvalidProtobuf(
             f"the body is not a Kubernetes protobuf message: {error!r}"
         ) from error
     return {"apiVersion": api_version, "kind": kind, **fields}
-
-
-def _gvk(api_version: str, kind: str) -> Kind:
-    group, _, version = api_version.rpartition("/")
-    return group, version, kind
 
 
 def _wire(data: bytes) -> Iterator[tuple[int, Any]]:

@@ -20,6 +20,7 @@ proto      field numbers in protobuf; two where Go embeds a struct that JSON doe
 
 from __future__ import annotations
 
+import json
 from collections.abc import Callable, Mapping
 from functools import cached_property
 from typing import Any, Final, Literal
@@ -34,6 +35,17 @@ _STRUCTS: Final = {"object", "any", "time", "microtime", "quantity", "int-or-str
 
 #: ``(name, schema)`` of fields by protobuf number; an embedded struct is a dict of its fields.
 Numbers = dict[int, Any]
+
+
+def encode(value: Any) -> bytes:
+    return json.dumps(value, separators=(",", ":"), ensure_ascii=False).encode()
+
+
+def value_at(obj: Any, path: str, default: Any = None) -> Any:
+    """Returns the value at a path such as ``spec.nodeName``."""
+    for name in path.split("."):
+        obj = obj.get(name) if isinstance(obj, dict) else None
+    return default if obj is None else obj
 
 
 class Schema:

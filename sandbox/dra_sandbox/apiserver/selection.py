@@ -7,8 +7,8 @@ from collections.abc import Callable, Iterator, Mapping
 from typing import Any, Final
 
 from dra_sandbox.apiserver.discovery import GroupResource, Resource
-from dra_sandbox.apiserver.schema import JSON
-from dra_sandbox.apiserver.statuses import StatusError, bad_request
+from dra_sandbox.apiserver.schema import JSON, value_at
+from dra_sandbox.apiserver.statuses import bad_request
 from dra_sandbox.apiserver.store import Record
 
 Selector = Callable[[Record], bool]
@@ -50,17 +50,11 @@ _KEY: Final = re.compile(r"(!?)\s*([^=!\s()]+)")
 
 def selectable(resource: GroupResource, obj: JSON) -> Mapping[str, str]:
     """Returns the values that field selectors can test, such as ``spec.nodeName``."""
-    found = {path: _text(path, _value(obj, path)) for path in _FIELDS.get(resource, ())}
+    found = {path: _text(path, value_at(obj, path)) for path in _FIELDS.get(resource, ())}
     if resource == ("", "events"):
-        component = _value(obj, "source.component") or _value(obj, "reportingComponent")
+        component = value_at(obj, "source.component") or value_at(obj, "reportingComponent")
         found["source"] = component or ""
     return found
-
-
-def _value(obj: Any, path: str) -> Any:
-    for name in path.split("."):
-        obj = obj.get(name) if isinstance(obj, dict) else None
-    return obj
 
 
 def _text(path: str, value: Any) -> str:
@@ -69,20 +63,13 @@ def _text(path: str, value: Any) -> str:
     return value if isinstance(value, str) else ""
 
 
-def parse(resource: Resource, query: Mapping[str, str]) -> Selector | None:
-    """Combine the label selector and the field selector of a request.
-
-    Returns None if both are empty.
-    """
-    tests = [
-        *(_on_labels(test) for test in label_tests(query.get("labelSelector", ""))),
-        *_field_tests(resource, query.get("fieldSelector", "")),
-    ]
-    return (lambda record: all(test(record) for test in tests)) if tests else None
-
-
-def _on_labels(test: Callable[[Labels], bool]) -> Selector:
-    return lambda record: test(record.labels)
+def parse(resource: Resource, query: Mapping[str, str]) -> Selector:
+    """Combine the label selector and the field selector of a request."""
+    labels = list(label_tests(query.get("labelSelector", "")))
+    fields = list(_field_tests(resource, query.get("fieldSelector", "")))
+    if not labels and not fields:
+        return lambda _: True
+    return lambda record: all(t(record.labels) for t in labels) and all(t(record) for t in fields)
 
 
 def label_tests(text: str) -> Iterator[Callable[[Labels], bool]]:
@@ -148,10 +135,6 @@ def _field_test(resource: Resource, name: str, value: str, *, equal: bool) -> Se
         for new, old in _EVENT_FIELDS.items():
             name = old + name.removeprefix(new) if name.startswith(new) else name
     if name not in _FIELDS.get(resource.group_resource, ()):
-        raise _unsupported(resource, name)
+        where = f"{resource.api_version}, Resource={resource.plural}"
+        raise bad_request(f'Unable to find "{where}": field label not supported: {name}')
     return lambda record: (record.fields[name] == value) is equal
-
-
-def _unsupported(resource: Resource, name: str) -> StatusError:
-    where = f"{resource.api_version}, Resource={resource.plural}"
-    return bad_request(f'Unable to find "{where}": field label not supported: {name}')

@@ -55,7 +55,6 @@ class ApiServer:
         self._registry = Registry(Store(selectable), self._server, self._types)
         self._endpoints = Endpoints(self._catalog, self._types, self._registry)
         self._runner: web.ServerRunner | None = None
-        self._logs = logs.Logs(self._registry)
         self._hosts: frozenset[str] = frozenset()
         self._defined: set[discovery.GroupResource] = set()
         for namespace in _NAMESPACES:
@@ -73,22 +72,21 @@ class ApiServer:
         options = WriteOptions(manager="kube-apiserver")
         self._registry.create(Target(resource, namespace), obj, options)
 
-    async def start(self, host: str = "127.0.0.1", port: int = 0) -> str:
+    async def start(self, port: int = 0) -> str:
         """Listen on ``port``, or on any free port if ``port`` is 0. Returns the URL."""
         self._runner = web.ServerRunner(
             web.Server(self._handle, access_log=None, handler_cancellation=True),
             shutdown_timeout=0.1,
         )
         await self._runner.setup()
-        await web.TCPSite(self._runner, host, port).start()
+        await web.TCPSite(self._runner, "127.0.0.1", port).start()
         port = self._runner.addresses[0][1]
         self._hosts = frozenset(f"{name}:{port}" for name in _HOSTS)
-        return f"http://{host}:{port}"
+        return f"http://127.0.0.1:{port}"
 
     async def close(self) -> None:
         if self._runner is not None:
             await self._runner.cleanup()
-        await self._logs.close()
 
     async def _handle(self, http: web.BaseRequest) -> web.StreamResponse:
         try:
@@ -122,7 +120,7 @@ class ApiServer:
         request = Request(http.method, path, http.query, http.headers, await _read_body(http))
         _check_verb(target, request)
         if target.subresource == "log":
-            return await self._logs.forward(target, http)
+            return await logs.forward(self._registry, target, http)
         if http.method == "GET" and request.is_watch:
             view = self._endpoints.view(target, request)
             return await _stream(http, lists.watch(self._registry, target, request.query, view))

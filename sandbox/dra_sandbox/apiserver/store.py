@@ -17,7 +17,7 @@ from typing import Final
 
 from dra_sandbox.apiserver import statuses
 from dra_sandbox.apiserver.discovery import GroupResource
-from dra_sandbox.apiserver.schema import JSON
+from dra_sandbox.apiserver.schema import JSON, encode
 
 #: Namespace (empty for cluster-scoped objects) and name.
 Key = tuple[str, str]
@@ -65,7 +65,8 @@ class Collection:
         self._changes: list[Change] = []
         #: All changes after this version are available.
         self._complete_after = started
-        self._watchers: set[asyncio.Event] = set()
+        #: Events that are set after each change.
+        self.watchers: set[asyncio.Event] = set()
 
     def changes_after(self, version: int) -> list[Change]:
         """Raises StatusError (410) if the changes after ``version`` are no longer in memory."""
@@ -99,20 +100,8 @@ class Collection:
         if len(self._changes) >= 2 * _HISTORY:
             self._complete_after = self._changes[_HISTORY - 1].record.version
             del self._changes[:_HISTORY]
-        for watcher in self._watchers:
+        for watcher in self.watchers:
             watcher.set()
-
-    def watch(self) -> asyncio.Event:
-        """Returns an event that is set after each change.
-
-        Call :meth:`unwatch` when the event is no longer needed.
-        """
-        changed = asyncio.Event()
-        self._watchers.add(changed)
-        return changed
-
-    def unwatch(self, changed: asyncio.Event) -> None:
-        self._watchers.discard(changed)
 
 
 class Store:
@@ -152,7 +141,7 @@ class Store:
             version=self.version,
             labels=obj["metadata"].get("labels") or {},
             fields=self._selectable(resource, obj),
-            body=encode(obj),
+            body=encode({k: v for k, v in obj.items() if k not in {"kind", "apiVersion"}}),
         )
 
     def _change(
@@ -163,11 +152,6 @@ class Store:
         record = self.preview(resource, obj)
         self._collections[resource].apply(Change(kind, record, before))
         return record
-
-
-def encode(obj: JSON) -> bytes:
-    fields = {name: value for name, value in obj.items() if name not in {"kind", "apiVersion"}}
-    return json.dumps(fields, separators=(",", ":"), ensure_ascii=False).encode()
 
 
 def _key(obj: JSON) -> Key:

@@ -12,7 +12,7 @@ from typing import Any, Final
 
 from dra_sandbox.apiserver import pod_cells
 from dra_sandbox.apiserver.discovery import Catalog, GroupResource, Resource
-from dra_sandbox.apiserver.schema import JSON
+from dra_sandbox.apiserver.schema import JSON, value_at
 
 Cell = Callable[[JSON], Any]
 
@@ -44,7 +44,7 @@ def custom_row(resource: Resource, obj: JSON) -> list[Any]:
     """Returns the table row of a custom resource. Only paths like ``.spec.size`` are supported."""
     cells = []
     for column in _printer_columns(resource):
-        found = value(obj, column["jsonPath"].removeprefix("."))
+        found = value_at(obj, column["jsonPath"].removeprefix("."))
         cells.append(since(found) if found and column["type"] == "date" else found)
     return [_name(obj), *(cells or [_age(obj)])]
 
@@ -53,14 +53,8 @@ def _printer_columns(resource: Resource) -> list[JSON]:
     return (resource.custom or {}).get("additionalPrinterColumns") or []
 
 
-def value(obj: Any, path: str, default: Any = None) -> Any:
-    for name in path.split("."):
-        obj = obj.get(name) if isinstance(obj, dict) else None
-    return default if obj is None else obj
-
-
 def _at(path: str, default: Any = "") -> Cell:
-    return lambda obj: value(obj, path, default)
+    return lambda obj: value_at(obj, path, default)
 
 
 def _name(obj: JSON) -> str:
@@ -102,7 +96,7 @@ def _two(large: int, unit: str, small: int, smaller_unit: str) -> str:
 def _node_status(node: JSON) -> str:
     ready = pod_cells.condition(node, "Ready")
     status = "Unknown" if ready is None else "Ready" if ready == "True" else "NotReady"
-    return status + (",SchedulingDisabled" if value(node, "spec.unschedulable") else "")
+    return status + (",SchedulingDisabled" if value_at(node, "spec.unschedulable") else "")
 
 
 def _node_roles(node: JSON) -> str:
@@ -113,23 +107,23 @@ def _node_roles(node: JSON) -> str:
 
 def _node_address(kind: str) -> Cell:
     def address(node: JSON) -> str:
-        found = value(node, "status.addresses", [])
+        found = value_at(node, "status.addresses", [])
         return next((str(a["address"]) for a in found if a.get("type") == kind), _NONE)
 
     return address
 
 
 def _kernel(node: JSON) -> str:
-    architecture = value(node, "status.nodeInfo.architecture")
-    kernel = value(node, "status.nodeInfo.kernelVersion") or _UNKNOWN
+    architecture = value_at(node, "status.nodeInfo.architecture")
+    kernel = value_at(node, "status.nodeInfo.kernelVersion") or _UNKNOWN
     return f"{kernel} ({architecture})" if architecture else str(kernel)
 
 
 def _claim_state(claim: JSON) -> str:
     deleted = "deletionTimestamp" in claim["metadata"]
-    if not value(claim, "status.allocation"):
+    if not value_at(claim, "status.allocation"):
         return "deleted" if deleted else "pending"
-    reserved = ["reserved"] if value(claim, "status.reservedFor") else []
+    reserved = ["reserved"] if value_at(claim, "status.reservedFor") else []
     return ",".join([*(["deleted"] if deleted else []), "allocated", *reserved])
 
 
@@ -138,12 +132,12 @@ def _first_seen(event: JSON) -> str:
 
 
 def _last_seen(event: JSON) -> str:
-    last = value(event, "series.lastObservedTime") or event.get("lastTimestamp")
+    last = value_at(event, "series.lastObservedTime") or event.get("lastTimestamp")
     return since(last) if last else _first_seen(event)
 
 
 def _event_count(event: JSON) -> int:
-    return int(value(event, "series.count") or event.get("count") or 1)
+    return int(value_at(event, "series.count") or event.get("count") or 1)
 
 
 def _event_target(event: JSON) -> str:
@@ -152,25 +146,27 @@ def _event_target(event: JSON) -> str:
 
 
 def _event_source(event: JSON) -> str:
-    component = value(event, "source.component") or event.get("reportingComponent")
-    instance = value(event, "source.host") or event.get("reportingInstance")
+    component = value_at(event, "source.component") or event.get("reportingComponent")
+    instance = value_at(event, "source.host") or event.get("reportingInstance")
     return ", ".join(filter(None, [component, instance]))
 
 
 def _ready_replicas(workload: JSON) -> str:
-    return f"{value(workload, 'status.readyReplicas', 0)}/{value(workload, 'spec.replicas', 0)}"
+    return (
+        f"{value_at(workload, 'status.readyReplicas', 0)}/{value_at(workload, 'spec.replicas', 0)}"
+    )
 
 
 def _containers(field: str) -> Cell:
     def joined(workload: JSON) -> str:
-        containers = value(workload, "spec.template.spec.containers", [])
+        containers = value_at(workload, "spec.template.spec.containers", [])
         return ",".join(str(container.get(field, "")) for container in containers)
 
     return joined
 
 
 def _selector(workload: JSON) -> str:
-    labels = value(workload, "spec.selector.matchLabels", {})
+    labels = value_at(workload, "spec.selector.matchLabels", {})
     return ",".join(f"{key}={labels[key]}" for key in sorted(labels)) or _NONE
 
 
@@ -198,10 +194,10 @@ _CELLS: Final[Mapping[GroupResource, Mapping[str, Cell]]] = {
         "Version": _at("status.nodeInfo.kubeletVersion"),
         "Internal-IP": _node_address("InternalIP"),
         "External-IP": _node_address("ExternalIP"),
-        "OS-Image": lambda node: value(node, "status.nodeInfo.osImage") or _UNKNOWN,
+        "OS-Image": lambda node: value_at(node, "status.nodeInfo.osImage") or _UNKNOWN,
         "Kernel-Version": _kernel,
         "Container-Runtime": (
-            lambda node: value(node, "status.nodeInfo.containerRuntimeVersion") or _UNKNOWN
+            lambda node: value_at(node, "status.nodeInfo.containerRuntimeVersion") or _UNKNOWN
         ),
     },
     ("", "pods"): pod_cells.CELLS,
@@ -219,8 +215,8 @@ _CELLS: Final[Mapping[GroupResource, Mapping[str, Cell]]] = {
     },
     ("coordination.k8s.io", "leases"): {"Holder": _at("spec.holderIdentity")},
     ("policy", "poddisruptionbudgets"): {
-        "Min Available": lambda budget: str(value(budget, "spec.minAvailable", "N/A")),
-        "Max Unavailable": lambda budget: str(value(budget, "spec.maxUnavailable", "N/A")),
+        "Min Available": lambda budget: str(value_at(budget, "spec.minAvailable", "N/A")),
+        "Max Unavailable": lambda budget: str(value_at(budget, "spec.maxUnavailable", "N/A")),
         "Allowed Disruptions": _at("status.disruptionsAllowed", 0),
     },
     ("resource.k8s.io", "resourceclaims"): {"State": _claim_state},

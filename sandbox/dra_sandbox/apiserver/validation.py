@@ -6,30 +6,17 @@ checked.
 
 from __future__ import annotations
 
-from collections.abc import Callable, Mapping
 from typing import Final
 
 from dra_core.schema import types
 from dra_core.schema.servers import Server
-from dra_core.validation import (
-    claim_status,
-    claims,
-    gates,
-    metadata,
-    objects,
-    taint_rules,
-)
+from dra_core.validation import claim_status, gates, metadata, objects, taint_rules
 from dra_core.validation.problems import ErrorType, Path, Problem
 from dra_sandbox.apiserver import custom_resources, kinds, pods, statuses
 from dra_sandbox.apiserver.discovery import Resource
 from dra_sandbox.apiserver.schema import JSON
 
 _DEVICES: Final = "resource.k8s.io"
-#: Validators of kinds that may have ``adminAccess``, depending on a label of their namespace.
-_ADMIN_ACCESS: Final[Mapping[str, Callable[..., list[Problem]]]] = {
-    "ResourceClaim": claims.validate_create,
-    "ResourceClaimTemplate": claims.validate_template_create,
-}
 
 
 def validated(
@@ -80,18 +67,15 @@ def _taints(obj: JSON) -> list[JSON]:
 def _problems(
     new: JSON, old: JSON | None, server: Server, subresource: str, *, admin_namespace: bool
 ) -> list[Problem]:
-    kind = new["kind"]
     if subresource == "status" and old is not None:
-        if kind == "ResourceClaim":
+        if new["kind"] == "ResourceClaim":
             return claim_status.validate_status_update(
                 new, old, server, admin_namespace=admin_namespace
             )
         return taint_rules.validate_status_update(new, old, server)
     if old is not None:
         return objects.validate_update(new, old, server)
-    if kind in _ADMIN_ACCESS:
-        return _ADMIN_ACCESS[kind](new, server, admin_namespace=admin_namespace)
-    return objects.validate_create(new, server)
+    return objects.validate_create(new, server, admin_namespace=admin_namespace)
 
 
 def _metadata_problems(new: JSON, old: JSON | None, server: Server) -> list[Problem]:

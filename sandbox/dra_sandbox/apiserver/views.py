@@ -2,13 +2,12 @@
 
 from __future__ import annotations
 
-import json
 from collections.abc import Iterable, Mapping
-from typing import Any, Final, Protocol
+from typing import Final, Protocol
 
 from dra_sandbox.apiserver import tables
 from dra_sandbox.apiserver.discovery import Catalog, Resource
-from dra_sandbox.apiserver.schema import JSON
+from dra_sandbox.apiserver.schema import JSON, encode
 from dra_sandbox.apiserver.store import Record
 
 _META: Final = "meta.k8s.io/v1"
@@ -39,10 +38,6 @@ def to_stored(resource: Resource, obj: JSON) -> JSON:
     if resource.group != _NEW_EVENTS:
         return obj
     return {_OLD_NAMES.get(name, name): value for name, value in obj.items()}
-
-
-def encode(value: Any) -> bytes:
-    return json.dumps(value, separators=(",", ":"), ensure_ascii=False).encode()
 
 
 class View(Protocol):

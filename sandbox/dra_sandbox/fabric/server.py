@@ -17,7 +17,6 @@ from __future__ import annotations
 import json
 import threading
 import time
-from collections.abc import Callable
 from http.server import BaseHTTPRequestHandler, ThreadingHTTPServer
 from typing import Any, Final
 from urllib.parse import parse_qs, urlsplit
@@ -35,9 +34,8 @@ class _NoResponse(Exception):
 class Service:
     """Handles requests to the simulated fabric. Thread-safe."""
 
-    def __init__(self, fabric: Fabric, now: Callable[[], float] = time.monotonic) -> None:
+    def __init__(self, fabric: Fabric) -> None:
         self._fabric = fabric
-        self._now = now
         self._lock = threading.Lock()
 
     def handle(self, method: str, path: str, query: dict[str, list[str]], body: JSON) -> JSON:
@@ -61,7 +59,7 @@ class Service:
 
     def _list(self, node: str) -> JSON:
         with self._lock:
-            now = self._now()
+            now = time.monotonic()
             items = [i for i in self._fabric.attachments(now) if node in ("", i.node)]
             return {"attachments": [self._fabric.to_json(item, now) for item in items]}
 
@@ -73,7 +71,7 @@ class Service:
             )
         fault = self._simulate_fault("attach", device)
         with self._lock:
-            now = self._now()
+            now = time.monotonic()
             twice = fault == "twice"
             item = self._fabric.attach(device, node, tag, now, twice=twice)
             answer = self._fabric.to_json(item, now)
@@ -85,10 +83,12 @@ class Service:
         if not number.isdecimal():
             raise RequestError(404, "NotFound", f"attachment {number!r} does not exist")
         with self._lock:
-            found = [i for i in self._fabric.attachments(self._now()) if i.number == int(number)]
+            found = [
+                i for i in self._fabric.attachments(time.monotonic()) if i.number == int(number)
+            ]
         fault = self._simulate_fault("detach", found[0].device if found else "")
         with self._lock:
-            self._fabric.detach(int(number), self._now())
+            self._fabric.detach(int(number), time.monotonic())
         if fault == "lose-answer":
             raise _NoResponse
         return {}
@@ -134,7 +134,6 @@ class Service:
 
 
 class Server(ThreadingHTTPServer):
-    daemon_threads = True
     request_queue_size = 128
 
     def __init__(self, address: tuple[str, int], service: Service) -> None:
