@@ -11,8 +11,9 @@ from dra_cli.inputs.documents import ErrorHandler, load
 from dra_core import wire
 from dra_core.cel import DeviceInput, device_input
 from dra_core.errors import DraError, InvalidObject, InvalidValue
-from dra_core.model.devices import AttributeValue, Device, Version
+from dra_core.model.devices import AttributeValue, Device
 from dra_core.model.slices import ResourceSlice
+from dra_core.wire import tables
 
 #: Fields that input devices have in addition to those in ``spec.devices`` of a ResourceSlice.
 _IDENTITY: Final = ("driver", "pool")
@@ -114,17 +115,5 @@ def _subject(driver: str, pool: str, device: Device) -> InputDevice:
 
 
 def attribute_to_json(value: AttributeValue) -> dict[str, Any]:
-    if isinstance(value, tuple):
-        key = f"{_kind(value[0])}s" if value else "strings"
-        return {key: [_plain(item) for item in value]}
-    return {_kind(value): _plain(value)}
-
-
-def _kind(value: object) -> str:
-    if isinstance(value, Version):
-        return "version"
-    return {bool: "bool", int: "int"}.get(type(value), "string")
-
-
-def _plain(value: object) -> object:
-    return value.text if isinstance(value, Version) else value
+    """An empty list, which only an expression can produce, counts as a list of strings."""
+    return {"strings": []} if value == () else tables.ATTRIBUTE.write(value)

@@ -100,6 +100,7 @@ class _Selector:
 _CEL: Final = Record(
     requests.DeviceSelector, (Field("expression", "expression", STRING, required=True),)
 )
+ATTRIBUTE: Final = _Attribute()
 _CODECS: Final[Mapping[shapes.Shape, Codec[Any]]] = {
     Leaf.STRING: STRING,
     Leaf.INTEGER: INT,
@@ -107,7 +108,7 @@ _CODECS: Final[Mapping[shapes.Shape, Codec[Any]]] = {
     Leaf.TIME: TIME,
     Leaf.QUANTITY: QUANTITY,
     Leaf.JSON: ANYTHING,
-    types.DEVICE_ATTRIBUTE: _Attribute(),
+    types.DEVICE_ATTRIBUTE: ATTRIBUTE,
     types.DEVICE_SELECTOR: _Selector(),
 }
 #: Fields that are required although their dataclass has a default.
