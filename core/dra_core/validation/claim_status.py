@@ -23,11 +23,11 @@ from dra_core.validation.problems import (
     Path,
     Problem,
     Problems,
+    check_choice,
     check_items,
     check_unique,
     forbidden,
     invalid,
-    not_supported,
     required,
     too_long,
     unique,
@@ -117,9 +117,7 @@ def _devices(status: Object, server: Server) -> Problems:
 
 
 def _device(device: Object, path: Path, server: Server) -> Problems:
-    yield from names.driver_name(device["driver"], path.child("driver"))
-    yield from names.pool_name(device["pool"], path.child("pool"))
-    yield from names.dns_label(device["device"], path.child("device"))
+    yield from device_parts.identity(device, path)
     if "shareID" in device:
         yield from names.share_id(device["shareID"], path.child("shareID"))
     yield from configurations.conditions(device["conditions"], path.child("conditions"), server)
@@ -181,19 +179,13 @@ def _allocation(
 
 
 def _config(config: Object, path: Path, known: requests.References) -> Problems:
-    source = config["source"]
-    if not source:
-        yield required(path.child("source"), f"must be one of: {', '.join(SOURCES)}")
-    elif source not in SOURCES:
-        yield not_supported(path.child("source"), source, SOURCES)
+    yield from check_choice(config["source"], path.child("source"), SOURCES)
     yield from requests.configuration(config, path, known)
 
 
 def _result(result: Object, path: Path, known: requests.References, server: Server) -> Problems:
     yield from requests.request_reference(result["request"], path.child("request"), known)
-    yield from names.driver_name(result["driver"], path.child("driver"))
-    yield from names.pool_name(result["pool"], path.child("pool"))
-    yield from names.dns_label(result["device"], path.child("device"))
+    yield from device_parts.identity(result, path)
     yield from device_parts.binding_conditions(result, path)
     if server.minor >= 37:
         tolerations = result.get("tolerations", ())

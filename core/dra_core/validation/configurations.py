@@ -12,13 +12,13 @@ from dra_core.validation import expressions, names
 from dra_core.validation.problems import (
     Path,
     Problems,
+    check_count,
     check_items,
     check_unique,
     invalid,
     not_supported,
     required,
     too_long,
-    too_many,
 )
 
 SELECTORS_MAX: Final = 32
@@ -75,8 +75,7 @@ def document(value: Any, path: Path, limit: int | None) -> Problems:
 
 
 def conditions(items: Sequence[Mapping[str, Any]], path: Path, server: Server) -> Problems:
-    if len(items) > CONDITIONS_MAX:
-        yield too_many(path, len(items), CONDITIONS_MAX)
+    yield from check_count(items, path, CONDITIONS_MAX)
     keys = [item["type"] for item in items]
     for problem in check_unique(keys, path):
         # The field path of a duplicate is that of its type in 1.36, and of the condition in 1.37.

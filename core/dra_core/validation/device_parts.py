@@ -9,11 +9,11 @@ from dra_core.validation import names
 from dra_core.validation.problems import (
     Path,
     Problems,
+    check_choice,
     check_items,
     check_unique,
     invalid,
     not_supported,
-    required,
 )
 
 EFFECTS: Final = ["NoExecute", "NoSchedule", "None"]
@@ -30,14 +30,15 @@ def taint(value: Item, path: Path, *, stored_effect: str | None = None) -> Probl
     yield from names.label_key(value["key"], path.child("key"))
     yield from names.label_value(value.get("value", ""), path.child("value"))
     if value["effect"] != stored_effect:
-        yield from effect(value["effect"], path.child("effect"))
+        yield from check_choice(value["effect"], path.child("effect"), EFFECTS)
 
 
-def effect(text: str, path: Path) -> Problems:
-    if not text:
-        yield required(path, f"must be one of: {', '.join(EFFECTS)}")
-    elif text not in EFFECTS:
-        yield not_supported(path, text, EFFECTS)
+def identity(item: Item, path: Path) -> Problems:
+    """Validates those of the fields ``driver``, ``pool`` and ``device`` that the item has."""
+    checks = {"driver": names.driver_name, "pool": names.pool_name, "device": names.dns_label}
+    for name, check in checks.items():
+        if name in item:
+            yield from check(item[name], path.child(name))
 
 
 def binding_conditions(device: Item, path: Path) -> Problems:

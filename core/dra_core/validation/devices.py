@@ -23,6 +23,7 @@ from dra_core.validation.problems import (
     Path,
     Problem,
     Problems,
+    check_choice,
     check_count,
     check_items,
     invalid,
@@ -82,7 +83,9 @@ def declared_device(value: JSON, path: Path) -> Problems:
         yield from check_count(value.get(field, []), path.child(field), limit)
     where = path.child("taints")
     for i, taint in enumerate(value.get("taints", [])):
-        yield from device_parts.effect(taint["effect"], where.index(i).child("effect"))
+        yield from check_choice(
+            taint["effect"], where.index(i).child("effect"), device_parts.EFFECTS
+        )
     where = path.child("nodeAllocatableResources")
     for key, resource in value.get("nodeAllocatableResources", {}).items():
         if "mapping" in resource:

@@ -115,6 +115,13 @@ def check_count(items: Sized, path: Path, limit: int) -> Problems:
         yield too_many(path, len(items), limit)
 
 
+def check_choice(value: str, path: Path, known: list[str]) -> Problems:
+    if not value:
+        yield required(path, f"must be one of: {', '.join(known)}")
+    elif value not in known:
+        yield not_supported(path, value, known)
+
+
 def check_unique(keys: Sequence[Hashable], path: Path, limit: int | None = None) -> Problems:
     seen: set[Hashable] = set()
     for number, key in enumerate(keys if limit is None or len(keys) <= limit else ()):

@@ -20,11 +20,8 @@ def validate_create(rule: Object, server: Server) -> list[Problem]:
     if wrong := gates.wrong_types(KIND, {**rule, "status": None}, server=server):
         return wrong
     spec = gates.drop_disabled(KIND, rule, None, server)["spec"]
-    problems = [
-        *metadata.created_metadata(gates.metadata_of(rule), server),
-        *_spec(spec, None, server),
-    ]
-    return unique(problems)
+    meta = gates.metadata_of(rule)
+    return unique([*metadata.created_metadata(meta, server), *_spec(spec, None, server)])
 
 
 def validate_update(new: Object, old: Object, server: Server) -> list[Problem]:
@@ -73,12 +70,7 @@ def _without_version(new: Object) -> list[Problem]:
 
 def _spec(spec: Object, old: Object | None, server: Server) -> Problems:
     selector, at = spec.get("deviceSelector", {}), _SPEC.child("deviceSelector")
-    if "driver" in selector:
-        yield from names.driver_name(selector["driver"], at.child("driver"))
-    if "pool" in selector:
-        yield from names.pool_name(selector["pool"], at.child("pool"))
-    if "device" in selector:
-        yield from names.dns_label(selector["device"], at.child("device"))
+    yield from device_parts.identity(selector, at)
     if version_134.applies(server):
         if "deviceClassName" in selector:
             yield from names.class_name(selector["deviceClassName"], at.child("deviceClassName"))
