@@ -24,7 +24,6 @@ from dra_core.cel.cost.call_costs import MAY_ABORT, cost_function, is_fixed
 from dra_core.cel.cost.library_estimates import estimate_call
 from dra_core.cel.cost.ranges import (
     MAX,
-    UNKNOWN_COST,
     CallEstimate,
     CostEstimate,
     Operand,
@@ -317,6 +316,6 @@ def test_ranges_saturate() -> None:
     assert fixed_cost(MAX).multiply_by_cost_factor(0) == fixed_cost(0)
     assert SizeEstimate(3, MAX).multiply_by_cost_factor(1.1) == CostEstimate(4, MAX)
     assert SizeEstimate(71, 30).multiply_by_cost_factor(0.1) == CostEstimate(8, 3)
-    assert SizeEstimate(2, MAX).multiply_by_cost(CostEstimate(0, 2)) == UNKNOWN_COST
+    assert SizeEstimate(2, MAX).multiply_by_cost(CostEstimate(0, 2)) == CostEstimate(0, MAX)
     assert SizeEstimate(2, 5).union(SizeEstimate(1, 3)) == SizeEstimate(1, 5)
     assert CostEstimate(2, 5).union(CostEstimate(3, 9)) == CostEstimate(2, 9)

@@ -225,7 +225,7 @@ def _comparing_sets(factor: int) -> CostFunction:
     return comparing_sets
 
 
-_KINDS: Final = (INT, UINT, DOUBLE, BOOL, DURATION, TIMESTAMP, STRING, BYTES)
+SORTABLE: Final = (INT, UINT, DOUBLE, BOOL, DURATION, TIMESTAMP, STRING, BYTES)
 
 #: Functions of lists, sets and networks by overload. This table is searched first.
 _BY_OVERLOAD_FIRST: Final[dict[str, CostFunction]] = {
@@ -235,8 +235,8 @@ _BY_OVERLOAD_FIRST: Final[dict[str, CostFunction]] = {
     "list_flatten": _flatten,
     "list_flatten_int": _flatten,
     "list_distinct": _comparing_items,
-    **{f"list_{kind.name}_sort": _comparing_items for kind in _KINDS},
-    **{f"list_{kind.name}_sortByAssociatedKeys": _comparing_keys for kind in _KINDS},
+    **{f"list_{kind.name}_sort": _comparing_items for kind in SORTABLE},
+    **{f"list_{kind.name}_sortByAssociatedKeys": _comparing_keys for kind in SORTABLE},
     "list_sets_contains_list": _comparing_sets(1),
     "list_sets_intersects_list": _comparing_sets(1),
     "list_sets_equivalent_list": _comparing_sets(2),

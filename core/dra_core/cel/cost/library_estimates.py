@@ -1,33 +1,17 @@
 """Estimates for library functions: the greatest cost of a call and the size of its result.
 
-Functions of lists and sets are found by overload, functions of Kubernetes by name. There is no
-estimate (None) for other functions; :mod:`.estimate_calls` estimates them. An unknown size counts
-as unbounded.
+Functions of lists, sets and networks are found by overload, functions of Kubernetes by name. There
+is no estimate (None) for other functions; :mod:`.estimate_calls` estimates them. An unknown size
+counts as unbounded.
 """
 
 from __future__ import annotations
 
 import math
 from collections.abc import Callable, Sequence
-from typing import Final, NamedTuple
+from typing import Final
 
-from dra_core.cel.celtypes import (
-    BOOL,
-    BYTES,
-    CIDR,
-    DOUBLE,
-    DURATION,
-    INT,
-    IP,
-    NAMED_FORMAT,
-    QUANTITY,
-    SEMVER,
-    STRING,
-    TIMESTAMP,
-    UINT,
-    URL,
-    Type,
-)
+from dra_core.cel.celtypes import BYTES, CIDR, IP, NAMED_FORMAT, QUANTITY, SEMVER, STRING, URL, Type
 from dra_core.cel.cost import device_sizes
 from dra_core.cel.cost.call_costs import (
     CHARACTER,
@@ -36,6 +20,7 @@ from dra_core.cel.cost.call_costs import (
     PATTERN,
     REQUIREMENT,
     REQUIREMENTS,
+    SORTABLE,
 )
 from dra_core.cel.cost.ranges import (
     MAX,
@@ -55,7 +40,11 @@ _FORMAT_PATTERN: Final = 128
 _FORMAT_NAME: Final = 64
 #: The size of an IP address in bytes.
 _ADDRESS: Final = SizeEstimate(4, 16)
-_ONE: Final = CallEstimate(fixed_cost(1))
+_STEP: Final = fixed_cost(1)
+
+#: Estimates a call from its operands: the target, if there is one, and the arguments. The type
+#: check has made sure that they fit the overload.
+Estimate = Callable[..., CallEstimate | None]
 
 
 def estimate_call(
@@ -65,12 +54,13 @@ def estimate_call(
 
     Returns None if Kubernetes has no estimate for the function.
     """
-    call = Call(overload, target, args)
-    by_overload = BY_OVERLOAD.get(overload)
-    if by_overload is not None and (found := by_overload(call)) is not None:
-        return found
-    by_function = _BY_FUNCTION.get(function)
-    return None if by_function is None else by_function(call)
+    estimate = _BY_OVERLOAD.get(overload) or _BY_FUNCTION.get(function)
+    operands = args if target is None else [target, *args]
+    return None if estimate is None else estimate(*operands)
+
+
+def _size(operand: Operand) -> SizeEstimate:
+    return operand.computed_size or UNKNOWN_SIZE
 
 
 def _read(size: SizeEstimate) -> CostEstimate:
@@ -81,30 +71,17 @@ def _read_twice(size: SizeEstimate) -> CostEstimate:
     return size.multiply_by_cost_factor(2 * CHARACTER)
 
 
-def _one(_: Call) -> CallEstimate:
-    return _ONE
+# -- functions of Kubernetes --
 
 
-def _traversal(call: Call) -> CallEstimate | None:
-    if call.target is None:
-        return None
-    size = size_of(call.target)
-    if not call.target.type.params:
-        return CallEstimate(_read(size))
-    return CallEstimate(size.multiply_by_cost(_item(call.target)))
+def _traversal(target: Operand, *_: Operand) -> CallEstimate:
+    return _includes(target) if target.type.params else CallEstimate(_read(_size(target)))
 
 
-def _includes(call: Call) -> CallEstimate | None:
-    if call.target is None:
-        return None
-    item = _item(call.target) if call.target.type.params else fixed_cost(1)
-    return CallEstimate(size_of(call.target).multiply_by_cost(item))
-
-
-def _item(items: Operand) -> CostEstimate:
-    if items.type.params[0] not in (STRING, BYTES):
-        return fixed_cost(1)
-    return fixed_cost(1).add(_read(_item_size(items)))
+def _includes(items: Operand, *_: Operand) -> CallEstimate:
+    texts = bool(items.type.params) and items.type.params[0] in (STRING, BYTES)
+    item = _STEP.add(_read(_item_size(items))) if texts else _STEP
+    return CallEstimate(_size(items).multiply_by_cost(item))
 
 
 def _item_size(items: Operand) -> SizeEstimate:
@@ -112,32 +89,16 @@ def _item_size(items: Operand) -> SizeEstimate:
     return size or UNKNOWN_SIZE
 
 
-def _read_argument(call: Call) -> CallEstimate | None:
-    return CallEstimate(_read(size_of(call.args[0]))) if call.args else None
+def _parse(text: Operand, *_: Operand) -> CallEstimate:
+    return CallEstimate(_read(_size(text)))
 
 
-def _read_argument_twice(call: Call) -> CallEstimate | None:
-    return CallEstimate(_read_twice(size_of(call.args[0]))) if call.args else None
+def _same_size(text: Operand, *_: Operand) -> CallEstimate:
+    return CallEstimate(_read(_size(text)), _size(text))
 
 
-def _url(call: Call) -> CallEstimate | None:
-    if len(call.args) != 1:
-        return None
-    size = size_of(call.args[0])
-    return CallEstimate(_read(size), size)
-
-
-def _same_size(call: Call) -> CallEstimate | None:
-    if call.target is None:
-        return None
-    size = size_of(call.target)
-    return CallEstimate(_read(size), size)
-
-
-def _replace(call: Call) -> CallEstimate | None:
-    if call.target is None or len(call.args) < 2:
-        return None
-    text, old, new = size_of(call.target), size_of(call.args[0]), size_of(call.args[1])
+def _replace(*operands: Operand) -> CallEstimate:
+    text, old, new = map(_size, operands[:3])
     most, kept_most = _replacements(text.max, old.min, grows=new.max > old.min)
     least, kept_least = _replacements(text.min, old.max, grows=new.min < old.max)
     replaced = SizeEstimate(least, most).multiply(new)
@@ -152,85 +113,46 @@ def _replacements(text: int, old: int, *, grows: bool) -> tuple[int, int]:
     return math.ceil(float(text) / float(old)), 0
 
 
-def _split(call: Call) -> CallEstimate | None:
-    if call.target is None:
-        return None
-    size = size_of(call.target)
-    most = size.max
-    if len(call.args) > 1:
-        node = call.args[1].node
-        if isinstance(node, Const) and type(node.value) is int:
-            most = node.value & MAX
+def _split(text: Operand, _separator: Operand, limit: Operand | None = None) -> CallEstimate:
+    size, node = _size(text), limit.node if limit else None
+    most = node.value & MAX if isinstance(node, Const) and type(node.value) is int else size.max
     return CallEstimate(_read_twice(size), SizeEstimate(0, most))
 
 
-def _join(call: Call) -> CallEstimate | None:
-    if call.target is None:
-        return None
-    items = size_of(call.target)
-    size = fixed_size(0)
-    if call.target.type.params:
-        size = items.multiply(_item_size(call.target))
-    if call.args:
-        between = SizeEstimate(max(items.min - 1, 0), max(items.max - 1, 0))
-        size = size.add(size_of(call.args[0]).multiply(between))
+def _join(items: Operand, separator: Operand | None = None) -> CallEstimate:
+    count = _size(items)
+    size = count.multiply(_item_size(items)) if items.type.params else fixed_size(0)
+    if separator is not None:
+        between = SizeEstimate(max(count.min - 1, 0), max(count.max - 1, 0))
+        size = size.add(_size(separator).multiply(between))
     return CallEstimate(_read(size), size)
 
 
-def _find(call: Call) -> CallEstimate | None:
-    if call.target is None or not call.args:
-        return None
-    text = size_of(call.target)
-    pattern = size_of(call.args[0]).multiply_by_cost_factor(PATTERN)
-    cost = _read(text.add(fixed_size(1))).multiply(pattern)
+def _find(*operands: Operand) -> CallEstimate:
+    text, pattern = map(_size, operands[:2])
+    cost = _read(text.add(fixed_size(1))).multiply(pattern.multiply_by_cost_factor(PATTERN))
     return CallEstimate(cost, SizeEstimate(0, text.max))
 
 
-def _ip(call: Call) -> CallEstimate | None:
-    return _ONE if call.overload == "cidr_ip" else _read_argument(call)
+def _fixed(cost: CostEstimate) -> Estimate:
+    return lambda *_: CallEstimate(cost)
 
 
-def _contains_ip(call: Call) -> CallEstimate | None:
-    if not call.args:
-        return None
-    cost = _read(_ADDRESS.add(_ADDRESS))
-    if call.overload == "cidr_contains_ip_string":
-        cost = cost.add(_read(size_of(call.args[0])))
-    return CallEstimate(cost)
+def _and_read_text(cost: CostEstimate) -> Estimate:
+    return lambda _, text: CallEstimate(cost.add(_read(_size(text))))
 
 
-def _contains_cidr(call: Call) -> CallEstimate | None:
-    if not call.args:
-        return None
-    cost = _read(_ADDRESS.add(_ADDRESS)).add(_read(_ADDRESS)).add(fixed_cost(1))
-    if call.overload == "cidr_contains_cidr_string":
-        cost = cost.add(_read(size_of(call.args[0])))
-    return CallEstimate(cost)
-
-
-def _check(_: Call) -> CallEstimate:
-    return CallEstimate(fixed_cost(CHECK))
-
-
-def _selector(call: Call) -> CallEstimate | None:
-    if len(call.args) != 1:
-        return None
-    size = size_of(call.args[0])
+def _selector(_check: Operand, selector: Operand) -> CallEstimate:
+    size = _size(selector)
     requirements = size.multiply_by_cost_factor(REQUIREMENTS).multiply_by_cost_factor(REQUIREMENT)
     return CallEstimate(fixed_cost(NEW_LIST).add(_read(size)).add(requirements))
 
 
-def _validate(call: Call) -> CallEstimate | None:
-    if not call.args:
-        return None
-    text = _read(size_of(call.args[0]))
-    return CallEstimate(text.multiply_by_cost_factor(_FORMAT_PATTERN * PATTERN))
+def _validate(_format: Operand, text: Operand) -> CallEstimate:
+    return CallEstimate(_read(_size(text)).multiply_by_cost_factor(_FORMAT_PATTERN * PATTERN))
 
 
-def _equal(call: Call) -> CallEstimate | None:
-    if len(call.args) != 2:
-        return None
-    left, right = call.args
+def _equal(left: Operand, right: Operand) -> CallEstimate | None:
     if left.type != right.type:
         return None
     if left.type == URL:
@@ -240,56 +162,31 @@ def _equal(call: Call) -> CallEstimate | None:
 
 
 _EQUALITIES: Final = {
-    **dict.fromkeys((IP, CIDR, QUANTITY, SEMVER, *authorization.TYPES), _ONE),
+    **dict.fromkeys((IP, CIDR, QUANTITY, SEMVER, *authorization.TYPES), CallEstimate(_STEP)),
     NAMED_FORMAT: CallEstimate(_read(SizeEstimate(1, _FORMAT_NAME))),
 }
-
+#: Its other functions, such as ``major`` and ``getHost``, cost one unit like any simple call.
 _BY_FUNCTION: Final[dict[str, Estimate]] = {
     **dict.fromkeys(("isSorted", "sum", "max", "min", "indexOf", "lastIndexOf"), _traversal),
     "includes": _includes,
-    "url": _url,
-    **dict.fromkeys(("lowerAscii", "upperAscii", "substring", "trim"), _same_size),
+    **dict.fromkeys(("url", "lowerAscii", "upperAscii", "substring", "trim"), _same_size),
     "replace": _replace,
     "split": _split,
     "join": _join,
     "find": _find,
     "findAll": _find,
-    **dict.fromkeys(("cidr", "isIP", "isCIDR", "quantity", "isQuantity"), _read_argument),
-    **dict.fromkeys(("semver", "isSemver"), _read_argument),
-    "ip": _ip,
-    "ip.isCanonical": _read_argument_twice,
-    "containsIP": _contains_ip,
-    "containsCIDR": _contains_cidr,
+    **dict.fromkeys(("cidr", "ip", "isIP", "isCIDR"), _parse),
+    **dict.fromkeys(("quantity", "isQuantity", "semver", "isSemver"), _parse),
+    "ip.isCanonical": lambda text: CallEstimate(_read_twice(_size(text))),
     "validate": _validate,
-    "format.named": _one,
-    **dict.fromkeys(("masked", "prefixLength", "family", "isUnspecified", "isLoopback"), _one),
-    **dict.fromkeys(("isLinkLocalMulticast", "isLinkLocalUnicast", "isGlobalUnicast"), _one),
-    **dict.fromkeys(("sign", "asInteger", "isInteger", "asApproximateFloat"), _one),
-    **dict.fromkeys(("isGreaterThan", "isLessThan", "compareTo", "add", "sub"), _one),
-    **dict.fromkeys(("major", "minor", "patch"), _one),
-    **dict.fromkeys(("getScheme", "getHostname", "getHost"), _one),
-    **dict.fromkeys(("getPort", "getEscapedPath", "getQuery"), _one),
-    "check": _check,
+    "check": _fixed(fixed_cost(CHECK)),
     "fieldSelector": _selector,
     "labelSelector": _selector,
-    **dict.fromkeys(("serviceAccount", "path", "group", "resource", "subresource"), _one),
-    **dict.fromkeys(("namespace", "name", "allowed", "reason", "error", "errored"), _one),
     "_==_": _equal,
 }
 
 
-class Call(NamedTuple):
-    overload: str
-    target: Operand | None
-    args: Sequence[Operand]
-
-
-#: Estimates a call; returns None if the library has no estimate for its operands.
-Estimate = Callable[[Call], CallEstimate | None]
-
-
-def size_of(operand: Operand) -> SizeEstimate:
-    return operand.computed_size or UNKNOWN_SIZE
+# -- lists, sets and networks --
 
 
 def _literal(operand: Operand, otherwise: int) -> int:
@@ -300,95 +197,50 @@ def _literal(operand: Operand, otherwise: int) -> int:
 
 
 def _new_list(factor: float, size: SizeEstimate) -> CallEstimate:
-    cost = size.multiply_by_cost_factor(factor).add(fixed_cost(1)).add(fixed_cost(NEW_LIST))
+    cost = size.multiply_by_cost_factor(factor).add(_STEP).add(fixed_cost(NEW_LIST))
     return CallEstimate(cost, size)
 
 
-def _slice(call: Call) -> CallEstimate | None:
-    if call.target is None or len(call.args) != 2:
-        return None
-    start = _literal(call.args[0], 0)
-    end = _literal(call.args[1], size_of(call.target).max)
-    return _new_list(1, fixed_size((end - start) & MAX))  # wraps around, as in cel-go
+def _slice(items: Operand, start: Operand, end: Operand) -> CallEstimate:
+    length = _literal(end, _size(items).max) - _literal(start, 0)
+    return _new_list(1, fixed_size(length & MAX))  # wraps around, as in cel-go
 
 
-def _range(call: Call) -> CallEstimate | None:
-    if call.target is not None or len(call.args) != 1:
-        return None
-    return _new_list(1, fixed_size(_literal(call.args[0], MAX)))
+def _flatten(items: Operand, depth: Operand | None = None) -> CallEstimate:
+    return _new_list(float(_literal(depth, MAX) if depth else 1), _size(items))
 
 
-def _reverse(call: Call) -> CallEstimate | None:
-    if call.target is None or call.args:
-        return None
-    return _new_list(1, size_of(call.target))
-
-
-def _flatten(call: Call) -> CallEstimate | None:
-    if call.target is None or len(call.args) > 1:
-        return None
-    depth = _literal(call.args[0], MAX) if call.args else 1
-    return _new_list(float(depth), size_of(call.target))
-
-
-def _all_with_all(size: SizeEstimate, factor: float = 2.0) -> CallEstimate:
-    return _new_list(factor, size.multiply(size))
-
-
-def _distinct(call: Call) -> CallEstimate | None:
-    return None if call.target is None or call.args else _all_with_all(size_of(call.target))
-
-
-def _sort(of: Type) -> Estimate:
-    factor = _sort_factor(of)
-
-    def sort(call: Call) -> CallEstimate | None:
-        if call.target is None or call.args:
-            return None
-        return _all_with_all(size_of(call.target), factor)
-
-    return sort
-
-
-def _sort_by(of: Type) -> Estimate:
-    factor = _sort_factor(of)
-
-    def sort_by(call: Call) -> CallEstimate | None:
-        if call.target is None or len(call.args) != 1:
-            return None
-        return _all_with_all(size_of(call.args[0]), factor)
-
-    return sort_by
-
-
-def _sort_factor(of: Type) -> float:
-    return 2.0 + CHARACTER if of in (STRING, BYTES) else 2.0
+def _all_with_all(of: Type | None = None) -> Estimate:
+    """Compares the items of the last operand: the list itself, or the keys to sort it by."""
+    factor = 2.0 + CHARACTER if of in (STRING, BYTES) else 2.0
+    return lambda *lists: _new_list(factor, _size(lists[-1]).multiply(_size(lists[-1])))
 
 
 def _sets(factor: int) -> Estimate:
-    def sets(call: Call) -> CallEstimate | None:
-        if len(call.args) != 2:
-            return None
-        left, right = map(size_of, call.args)
-        pairs = left.multiply(right).multiply_by_cost_factor(factor)
-        return CallEstimate(pairs.add(fixed_cost(1)))
+    def sets(left: Operand, right: Operand) -> CallEstimate:
+        pairs = _size(left).multiply(_size(right)).multiply_by_cost_factor(factor)
+        return CallEstimate(pairs.add(_STEP))
 
     return sets
 
 
-_KINDS: Final = (INT, UINT, DOUBLE, BOOL, DURATION, TIMESTAMP, STRING, BYTES)
-
-
-BY_OVERLOAD: Final[dict[str, Estimate]] = {
+_CONTAINS_IP: Final = _read(_ADDRESS.add(_ADDRESS))
+_CONTAINS_CIDR: Final = _CONTAINS_IP.add(_read(_ADDRESS)).add(_STEP)
+_BY_OVERLOAD: Final[dict[str, Estimate]] = {
     "list_slice": _slice,
-    "lists_range": _range,
-    "list_reverse": _reverse,
+    "lists_range": lambda count: _new_list(1, fixed_size(_literal(count, MAX))),
+    "list_reverse": lambda items: _new_list(1, _size(items)),
     "list_flatten": _flatten,
     "list_flatten_int": _flatten,
-    "list_distinct": _distinct,
-    **{f"list_{of.name}_sort": _sort(of) for of in _KINDS},
-    **{f"list_{of.name}_sortByAssociatedKeys": _sort_by(of) for of in _KINDS},
+    "list_distinct": _all_with_all(),
+    **{f"list_{of.name}_sort": _all_with_all(of) for of in SORTABLE},
+    **{f"list_{of.name}_sortByAssociatedKeys": _all_with_all(of) for of in SORTABLE},
     "list_sets_contains_list": _sets(1),
     "list_sets_intersects_list": _sets(1),
     "list_sets_equivalent_list": _sets(2),
+    "cidr_ip": _fixed(_STEP),
+    "cidr_contains_ip_ip": _fixed(_CONTAINS_IP),
+    "cidr_contains_ip_string": _and_read_text(_CONTAINS_IP),
+    "cidr_contains_cidr": _fixed(_CONTAINS_CIDR),
+    "cidr_contains_cidr_string": _and_read_text(_CONTAINS_CIDR),
 }

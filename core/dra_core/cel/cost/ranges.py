@@ -56,7 +56,6 @@ class SizeEstimate(_Range):
 
 
 UNKNOWN_SIZE: Final = SizeEstimate(0, MAX)
-UNKNOWN_COST: Final = CostEstimate(0, MAX)
 
 
 def fixed_size(size: int) -> SizeEstimate:
