@@ -174,7 +174,7 @@ def _masked(network: CidrValue) -> CidrValue:
 register_equality(IpValue)
 register_equality(CidrValue)
 
-IPS: Final[tuple[Overload, ...]] = (
+OVERLOADS: Final[tuple[Overload, ...]] = (
     Overload("string_to_ip", "ip", (STRING,), IP, parse_ip),
     member("ip_family", "family", (IP,), INT, lambda address: address.family),
     Overload("ip_is_canonical", "ip.isCanonical", (STRING,), BOOL, _is_canonical),
@@ -187,9 +187,6 @@ IPS: Final[tuple[Overload, ...]] = (
     member("ip_is_global_unicast", "isGlobalUnicast", (IP,), BOOL, _is_global_unicast),
     Overload("is_ip", "isIP", (STRING,), BOOL, _reads(parse_ip)),
     Overload("ip_to_string", "string", (IP,), STRING, str),
-)
-
-CIDRS: Final[tuple[Overload, ...]] = (
     Overload("string_to_cidr", "cidr", (STRING,), CIDR, parse_cidr),
     member("cidr_contains_ip_string", "containsIP", (CIDR, STRING), BOOL, _contains_ip_text),
     member("cidr_contains_ip_ip", "containsIP", (CIDR, IP), BOOL, _contains_ip),
@@ -201,5 +198,3 @@ CIDRS: Final[tuple[Overload, ...]] = (
     Overload("is_cidr", "isCIDR", (STRING,), BOOL, _reads(parse_cidr)),
     Overload("cidr_to_string", "string", (CIDR,), STRING, str),
 )
-
-OVERLOADS: Final[tuple[Overload, ...]] = (*IPS, *CIDRS)

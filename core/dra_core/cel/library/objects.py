@@ -37,6 +37,7 @@ from dra_core.cel.library.messages import (
     members_of,
 )
 from dra_core.cel.library.packed import unpacked
+from dra_core.cel.library.strconv import wrapped
 from dra_core.cel.values import INT_MAX, INT_MIN, Duration, Map, Timestamp, Uint, Value
 
 PREFIX: Final = "google.protobuf."
@@ -68,15 +69,11 @@ def _wrapper(of: Type, convert: Convert, default: Value) -> _Kind:
     return _Kind(nullable, {"value": (of, convert)}, lambda it: it.get("value", default))
 
 
-def _wrapped(number: int) -> int:
-    return (number - INT_MIN) % 2**64 + INT_MIN
-
-
 def _timestamp(fields: dict[str, Value]) -> Value:
     # Above 9223371974719179007 seconds, cel-go compares the value as if it were the earliest
     # timestamp. That is not reproduced here.
     more, nanos = divmod(fields.get("nanos", 0), SECOND)
-    return Timestamp(_wrapped(fields.get("seconds", 0) + more) * SECOND + nanos)
+    return Timestamp(wrapped(fields.get("seconds", 0) + more) * SECOND + nanos)
 
 
 def _duration(fields: dict[str, Value]) -> Value:

@@ -8,6 +8,7 @@ This is not reproduced.
 from __future__ import annotations
 
 from collections.abc import Callable
+from functools import partial
 from typing import Final
 
 from dra_core.cel.celtypes import BOOL, DOUBLE, INT, QUANTITY, STRING
@@ -40,31 +41,20 @@ def _as_integer(value: QuantityValue) -> int:
     return whole
 
 
-def _computed(compute: Callable[[], Quantity]) -> QuantityValue:
+def _computed(
+    operation: Callable[[Quantity, Quantity], Quantity],
+    left: QuantityValue,
+    right: QuantityValue | int,
+) -> QuantityValue:
     try:
-        return QuantityValue(compute(), computed=True)
+        other = (
+            Quantity.whole(right, Format.DECIMAL_EXPONENT)
+            if isinstance(right, int)
+            else right.quantity
+        )
+        return QuantityValue(operation(left.quantity, other), computed=True)
     except InvalidQuantity as error:  # more digits than dra_core.quantity takes
         raise EvalError(str(error)) from error
-
-
-def _add(left: QuantityValue, right: QuantityValue) -> QuantityValue:
-    return _computed(lambda: left.quantity.add(right.quantity))
-
-
-def _sub(left: QuantityValue, right: QuantityValue) -> QuantityValue:
-    return _computed(lambda: left.quantity.sub(right.quantity))
-
-
-def _add_int(left: QuantityValue, right: int) -> QuantityValue:
-    return _computed(lambda: left.quantity.add(_whole(right)))
-
-
-def _sub_int(left: QuantityValue, right: int) -> QuantityValue:
-    return _computed(lambda: left.quantity.sub(_whole(right)))
-
-
-def _whole(number: int) -> Quantity:
-    return Quantity.whole(number, Format.DECIMAL_EXPONENT)
 
 
 def _compare(left: QuantityValue, right: QuantityValue) -> int:
@@ -91,8 +81,8 @@ OVERLOADS: Final[tuple[Overload, ...]] = (
     member("quantity_get_float", "asApproximateFloat", _ONE, DOUBLE, _as_float),
     member("quantity_get_int", "asInteger", _ONE, INT, _as_integer),
     member("quantity_is_integer", "isInteger", _ONE, BOOL, _is_integer),
-    member("quantity_add", "add", _TWO, QUANTITY, _add),
-    member("quantity_add_int", "add", _AND_INT, QUANTITY, _add_int),
-    member("quantity_sub", "sub", _TWO, QUANTITY, _sub),
-    member("quantity_sub_int", "sub", _AND_INT, QUANTITY, _sub_int),
+    member("quantity_add", "add", _TWO, QUANTITY, partial(_computed, Quantity.add)),
+    member("quantity_add_int", "add", _AND_INT, QUANTITY, partial(_computed, Quantity.add)),
+    member("quantity_sub", "sub", _TWO, QUANTITY, partial(_computed, Quantity.sub)),
+    member("quantity_sub_int", "sub", _AND_INT, QUANTITY, partial(_computed, Quantity.sub)),
 )

@@ -37,26 +37,26 @@ _BOOLS: Final = {
 
 def parse_int(text: str) -> int | None:
     """Parses a 64-bit integer with an optional sign. Returns None if the text is invalid."""
-    found = _INTEGER.fullmatch(text)
-    if found is None:
-        return None
-    digits = found[2].lstrip("0") or "0"
-    if len(digits) >= _TOO_MANY_DIGITS:
-        return None
-    number = -int(digits) if found[1] == "-" else int(digits)
-    return number if INT_MIN <= number <= INT_MAX else None
+    return _integer(text, INT_MIN, INT_MAX)
 
 
 def parse_uint(text: str) -> Uint | None:
     """Parses a 64-bit integer without a sign. Returns None if the text is invalid."""
+    number = None if text.startswith(("+", "-")) else _integer(text, 0, UINT_MAX)
+    return None if number is None else Uint(number)
+
+
+def _integer(text: str, least: int, most: int) -> int | None:
     found = _INTEGER.fullmatch(text)
-    if found is None or found[1]:
+    if found is None or len(digits := found[2].lstrip("0") or "0") >= _TOO_MANY_DIGITS:
         return None
-    digits = found[2].lstrip("0") or "0"
-    if len(digits) >= _TOO_MANY_DIGITS:
-        return None
-    number = int(digits)
-    return Uint(number) if number <= UINT_MAX else None
+    number = int(found[1] + digits)
+    return number if least <= number <= most else None
+
+
+def wrapped(number: int) -> int:
+    """Returns the number as Go stores it in an int64, where it can overflow."""
+    return (number - INT_MIN) % 2**64 + INT_MIN
 
 
 def parse_bool(text: str) -> bool | None:
@@ -67,41 +67,23 @@ def parse_double(text: str) -> float | None:
     """Parses a double. Returns None if the text is invalid or the number is too large."""
     if _SPECIAL.fullmatch(text):
         return float(text)
-    found = _HEX.fullmatch(text)
-    if found is not None:
-        number = _hexadecimal(text, found)
-    else:
-        found = _DECIMAL.fullmatch(text)
-        number = None if found is None else _decimal(text, found)
-    return None if number is None or math.isinf(number) else number
-
-
-def _decimal(text: str, found: re.Match[str]) -> float | None:
-    sign, whole, fraction, exponent_sign, exponent = (part or "" for part in found.groups())
-    digits = f"{whole}.{fraction}"
-    if "_" in text and _LOOSE_UNDERSCORE.search(text):
+    hexadecimal = _HEX.fullmatch(text)
+    found = hexadecimal or _DECIMAL.fullmatch(text)
+    if found is None or (_LOOSE_IN_HEX if hexadecimal else _LOOSE_UNDERSCORE).search(text):
         return None
-    if not any(digit.isdigit() for digit in digits):
+    sign, whole, fraction, exponent_sign, exponent = (
+        part.replace("_", "") for part in found.groups("")
+    )
+    if not whole and not fraction:
         return None
-    return float(f"{sign}{digits}e{exponent_sign}{_exponent(exponent)}".replace("_", ""))
-
-
-def _hexadecimal(text: str, found: re.Match[str]) -> float | None:
-    sign, whole, fraction, exponent_sign, exponent = (part or "" for part in found.groups())
-    digits = f"{whole}.{fraction}"
-    if "_" in text and _LOOSE_IN_HEX.search(text):
-        return None
-    if not digits.strip("._"):
-        return None
-    plain = f"{sign}0x{digits}p{exponent_sign}{_exponent(exponent)}".replace("_", "")
+    power = exponent_sign + (exponent.lstrip("0")[:_EXPONENT_DIGITS] or "0")
     try:
-        return float.fromhex(plain)
+        if hexadecimal:
+            return float.fromhex(f"{sign}0x{whole}.{fraction}p{power}")
     except OverflowError:
         return None
-
-
-def _exponent(digits: str) -> str:
-    return digits.replace("_", "").lstrip("0")[:_EXPONENT_DIGITS] or "0"
+    number = float(f"{sign}{whole}.{fraction}e{power}")
+    return None if math.isinf(number) else number
 
 
 def double_text(number: float) -> str:
@@ -128,7 +110,7 @@ def plain_text(number: float) -> str:
     return text.removesuffix(".0")
 
 
-_ESCAPES: Final = {
+ESCAPES: Final = {
     "\a": r"\a",
     "\b": r"\b",
     "\f": r"\f",
@@ -146,7 +128,7 @@ def quoted(text: str) -> str:
 
 
 def _character(character: str) -> str:
-    if (escape := _ESCAPES.get(character)) is not None:
+    if (escape := ESCAPES.get(character)) is not None:
         return escape
     if character.isprintable():
         return character

@@ -5,6 +5,7 @@ All positions are in code points.
 
 from __future__ import annotations
 
+import operator
 from typing import Final
 
 from dra_core.cel import celtypes
@@ -12,6 +13,7 @@ from dra_core.cel.celtypes import BOOL, DYN, INT, STRING
 from dra_core.cel.errors import EvalError
 from dra_core.cel.library.bounds import check_text
 from dra_core.cel.library.signatures import Overload, member
+from dra_core.cel.library.strconv import ESCAPES
 from dra_core.cel.library.text_format import formatted
 from dra_core.cel.values import Value
 
@@ -23,27 +25,11 @@ _SPACE: Final = (
 _UPPER: Final = "ABCDEFGHIJKLMNOPQRSTUVWXYZ"
 _TO_LOWER: Final = str.maketrans(_UPPER, _UPPER.lower())
 _TO_UPPER: Final = str.maketrans(_UPPER.lower(), _UPPER)
-_QUOTED: Final = str.maketrans(
-    {
-        "\a": "\\a",
-        "\b": "\\b",
-        "\f": "\\f",
-        "\n": "\\n",
-        "\r": "\\r",
-        "\t": "\\t",
-        "\v": "\\v",
-        "\\": "\\\\",
-        '"': '\\"',
-    }
-)
+_QUOTED: Final = str.maketrans(ESCAPES)
 
 
 def _out_of_range(place: int) -> EvalError:
     return EvalError(f"index out of range: {place}")
-
-
-def _contains(text: str, part: str) -> bool:
-    return part in text
 
 
 def _char_at(text: str, place: int) -> str:
@@ -58,10 +44,6 @@ def _index_of(text: str, part: str, start: int = 0) -> int:
     if not part:
         return min(start, len(text))
     return text.find(part, start)
-
-
-def _last_index_of(text: str, part: str) -> int:
-    return text.rfind(part)
 
 
 def _last_index_of_from(text: str, part: str, start: int) -> int:
@@ -145,13 +127,13 @@ _TWO_INT: Final = (STRING, STRING, INT)
 _STRINGS: Final = celtypes.list_of(STRING)
 
 OVERLOADS: Final[tuple[Overload, ...]] = (
-    member("contains_string", "contains", _TWO, BOOL, _contains),
+    member("contains_string", "contains", _TWO, BOOL, operator.contains),
     member("ends_with_string", "endsWith", _TWO, BOOL, str.endswith),
     member("starts_with_string", "startsWith", _TWO, BOOL, str.startswith),
     member("string_char_at_int", "charAt", _TEXT_INT, STRING, _char_at),
     member("string_index_of_string", "indexOf", _TWO, INT, _index_of),
     member("string_index_of_string_int", "indexOf", _TWO_INT, INT, _index_of),
-    member("string_last_index_of_string", "lastIndexOf", _TWO, INT, _last_index_of),
+    member("string_last_index_of_string", "lastIndexOf", _TWO, INT, str.rfind),
     member("string_last_index_of_string_int", "lastIndexOf", _TWO_INT, INT, _last_index_of_from),
     member("string_lower_ascii", "lowerAscii", _TEXT, STRING, _lower),
     member("string_replace_string_string", "replace", (STRING,) * 3, STRING, _replace),

@@ -138,12 +138,9 @@ def _clause_text(clause: Clause, value: Value, budget: _Budget) -> str:
 
 # -- %s --------------------------------------------------------------------------------------------
 def _string(value: Value, budget: _Budget) -> str:
-    kind = type(value)
-    if kind is list:
-        return _list(value, budget)
-    if kind is Map:
-        return _map(value, budget)
-    write = TEXTS.get(kind)
+    if type(value) is list or type(value) is Map:
+        return _literal(value, budget)
+    write = TEXTS.get(type(value))
     if write is None:
         raise wrong_kind("s", type_of(value).name)
     return budget.take(write(value))

@@ -17,7 +17,7 @@ from dra_core.cel.celtypes import DURATION, INT, STRING, TIMESTAMP
 from dra_core.cel.errors import EvalError
 from dra_core.cel.library.arithmetic import SECOND
 from dra_core.cel.library.signatures import Overload, member
-from dra_core.cel.library.strconv import parse_int
+from dra_core.cel.library.strconv import parse_int, wrapped
 from dra_core.cel.library.time_formats import CYCLE_DAYS, DAY, Civil, amount, civil
 from dra_core.cel.values import Duration, Timestamp
 
@@ -69,8 +69,8 @@ def _fixed_offset(zone: str) -> int:
     Like cel-go, this function accepts any number of hours and minutes.
     """
     hours, minutes = (_number(part) for part in zone.split(":", 1))
-    offset = _wrapped(hours * 60 - minutes if zone.startswith("-") else hours * 60 + minutes)
-    return int(amount(_wrapped(offset * 60 * SECOND), SECOND))
+    offset = wrapped(hours * 60 - minutes if zone.startswith("-") else hours * 60 + minutes)
+    return int(amount(wrapped(offset * 60 * SECOND), SECOND))
 
 
 def _number(text: str) -> int:
@@ -78,10 +78,6 @@ def _number(text: str) -> int:
     if number is None:
         raise EvalError(f"time zone offset: not a number: {text!r}")
     return number
-
-
-def _wrapped(number: int) -> int:
-    return (number + 2**63) % 2**64 - 2**63
 
 
 def _named_offset(zone: str, seconds: int) -> int:
