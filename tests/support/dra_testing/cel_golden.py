@@ -22,6 +22,7 @@ failed, the line has ``estimateError`` instead of ``maxCost``. ``env`` belongs t
 
 from __future__ import annotations
 
+import itertools
 import json
 import random
 import re
@@ -32,7 +33,6 @@ from typing import Any
 
 from dra_testing.cel_costly import estimated_exactly, near_limit, running_exactly
 from dra_testing.cel_devices import FULL, Device, a_device
-from dra_testing.cel_environments import CHOICES, DERIVED, SELECTORS
 from dra_testing.cel_expressions import Sample, derived, selectors
 from dra_testing.cel_hostile import edges, pairs
 from dra_testing.cel_oracle import Oracle
@@ -88,13 +88,23 @@ def files(oracle: Oracle) -> dict[str, list[JSON]]:
     ]
     found["edges"] = [_line("selector", f"edge-{n}", text) for n, text in enumerate(edges())]
     found["pairs"] = [_line("selector", f"pair-{n}", text) for n, text in enumerate(pairs())]
-    found["environments"] = [
-        _line(kind, f"env-{place}-{number}", text, env=env)
-        for place, env in enumerate(CHOICES)
-        for kind, texts in (("selector", SELECTORS), ("derived", DERIVED))
-        for number, text in enumerate(texts)
-    ]
+    found["environments"] = list(_in_all_environments())
     return found
+
+
+def _in_all_environments() -> Iterator[JSON]:
+    """Expressions whose result depends on the version and the feature gates of the API server.
+
+    They are those of the file itself: to add one, add a line with it, and update the files.
+    """
+    known = list(read("environments"))
+    choices = itertools.product(("new", "stored"), (False, True), (False, True))
+    for place, (stage, capacity, lists) in enumerate(choices):
+        env = {"type": stage, "consumableCapacity": capacity, "listTypeAttributes": lists}
+        for kind in ("selector", "derived"):
+            texts = dict.fromkeys(line["expression"] for line in known if line["kind"] == kind)
+            for number, text in enumerate(texts):
+                yield _line(kind, f"env-{place}-{number}", text, env=env)
 
 
 def answered(
