@@ -2,8 +2,7 @@
 
 from __future__ import annotations
 
-import contextlib
-from collections.abc import Iterator
+from collections.abc import Iterable
 from pathlib import Path
 from typing import Any
 
@@ -19,11 +18,9 @@ from dra_protos import (
 )
 
 
-@contextlib.contextmanager
-def channel(path: Path) -> Iterator[grpc.Channel]:
-    """A connection to a unix socket."""
-    with grpc.insecure_channel(f"unix:{path}") as opened:
-        yield opened
+def channel(path: Path) -> grpc.Channel:
+    """A connection to a unix socket, for a ``with`` block."""
+    return grpc.insecure_channel(f"unix:{path}")
 
 
 class Kubelet:
@@ -51,24 +48,22 @@ class Kubelet:
                 wait_for_ready=True,
             )
 
-    def prepare(
-        self, *claims: tuple[str, str, str], timeout: float = 45.0, version: str = "v1"
-    ) -> dict[str, Any]:
-        """Answers by UID."""
-        messages, stubs = _VERSIONS[version]
-        request = messages.NodePrepareResourcesRequest(claims=_claims(messages, claims))
-        with channel(self.service) as opened:
-            call = stubs.DRAPluginStub(opened).NodePrepareResources
-            return dict(call(request, timeout=timeout, wait_for_ready=True).claims)
+    def prepare(self, *claims: tuple[str, str, str], **options: Any) -> dict[str, Any]:
+        """Answers by UID; ``options`` are ``timeout`` and ``version``."""
+        return self._call("NodePrepareResources", claims, **options)
 
-    def unprepare(
-        self, *claims: tuple[str, str, str], timeout: float = 45.0, version: str = "v1"
+    def unprepare(self, *claims: tuple[str, str, str], **options: Any) -> dict[str, Any]:
+        """Like :meth:`prepare`."""
+        return self._call("NodeUnprepareResources", claims, **options)
+
+    def _call(
+        self, method: str, claims: Iterable[Any], timeout: float = 45.0, version: str = "v1"
     ) -> dict[str, Any]:
-        """Answers by UID."""
         messages, stubs = _VERSIONS[version]
-        request = messages.NodeUnprepareResourcesRequest(claims=_claims(messages, claims))
+        listed = [messages.Claim(namespace=ns, name=name, uid=uid) for ns, name, uid in claims]
+        request = getattr(messages, f"{method}Request")(claims=listed)
         with channel(self.service) as opened:
-            call = stubs.DRAPluginStub(opened).NodeUnprepareResources
+            call = getattr(stubs.DRAPluginStub(opened), method)
             return dict(call(request, timeout=timeout, wait_for_ready=True).claims)
 
 
@@ -76,7 +71,3 @@ _VERSIONS: dict[str, tuple[Any, Any]] = {
     "v1": (dra_v1_pb2, dra_v1_pb2_grpc),
     "v1beta1": (dra_v1beta1_pb2, dra_v1beta1_pb2_grpc),
 }
-
-
-def _claims(messages: Any, claims: tuple[tuple[str, str, str], ...]) -> list[Any]:
-    return [messages.Claim(namespace=ns, name=name, uid=uid) for ns, name, uid in claims]
