@@ -9,7 +9,6 @@ import signal
 import subprocess
 import sys
 from collections.abc import Sequence
-from pathlib import Path
 from types import FrameType
 from typing import Any
 
@@ -75,14 +74,6 @@ def _parser() -> argparse.ArgumentParser:
     one.add_argument(
         "--gates", default="all", help="A=true,B=false; all (those of DRA); none (the defaults)"
     )
-    one.add_argument("--controllers", default="*", help="the flag of kube-controller-manager")
-    one.add_argument(
-        "--without",
-        action="append",
-        default=[],
-        choices=record.CAN_BE_LEFT_OUT,
-        help="do not start a component",
-    )
     one.add_argument("--node", action="store_true", help="with a real node (root)")
     one.set_defaults(run=_up)
 
@@ -130,13 +121,14 @@ def _build(given: argparse.Namespace) -> int:
         print(f"building {given.target} in the background, log {log}")
         return 0
     progress = Progress()
-    if os.geteuid() == 0:
-        packages.ensure(packages.FOR_EVERYTHING, progress)
-    else:
-        packages.ensure(packages.FOR_CONTROL_PLANE, progress)
+    wanted = packages.FOR_EVERYTHING if os.geteuid() == 0 else packages.FOR_CONTROL_PLANE
+    packages.ensure(wanted, progress)
     for name in names:
         try:
-            print(f"{name}: {_ensure(name, progress)}")
+            folder = (
+                kind_images.ensure(progress) if name == "kind" else build.ensure(name, progress)
+            )
+            print(f"{name}: {folder}")
         except ClusterError as error:
             if name != "kind" or given.target != "all":
                 raise
@@ -145,19 +137,8 @@ def _build(given: argparse.Namespace) -> int:
     return 0
 
 
-def _ensure(name: str, progress: Progress) -> Path:
-    return kind_images.ensure(progress) if name == "kind" else build.ensure(name, progress)
-
-
 def _up(given: argparse.Namespace) -> int:
-    options = Options(
-        name=given.name,
-        version=given.version,
-        gates=given.gates or "all",
-        controllers=given.controllers,
-        without=tuple(given.without),
-        node=given.node,
-    )
+    options = Options(given.name, given.version, given.gates or "all", node=given.node)
     progress = Progress()
     cluster = start.up(options, progress)
     progress.say(f"cluster {cluster.name} is up, Kubernetes {cluster.version}")

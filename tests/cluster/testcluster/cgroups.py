@@ -49,10 +49,8 @@ def create(name: str) -> None:
 def processes(name: str) -> list[Identity]:
     pids: set[int] = set()
     for folder in _folders(name):
-        try:
+        with contextlib.suppress(OSError):
             pids.update(int(line) for line in (folder / "cgroup.procs").read_text().split())
-        except OSError:
-            continue
     return [identity for pid in pids if pid and (identity := of_pid(pid))]
 
 
@@ -61,10 +59,8 @@ def remove(name: str) -> list[Path]:
 
     def gone() -> bool:
         for folder in _folders(name):
-            try:
+            with contextlib.suppress(OSError):
                 folder.rmdir()
-            except OSError:
-                continue
         return not any(True for _ in _folders(name))
 
     try:

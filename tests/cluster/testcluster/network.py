@@ -55,12 +55,8 @@ class NodeNetwork:
 
 def free_ports(count: int, taken: Iterable[int] = ()) -> list[int]:
     """``count`` free ports that are not in ``taken``."""
-    found: list[int] = []
-    for port in random.sample(_PORTS, len(_PORTS)):
-        if len(found) == count:
-            break
-        if port not in taken and _is_free(port):
-            found.append(port)
+    shuffled = random.sample(_PORTS, len(_PORTS))
+    found = list(itertools.islice((p for p in shuffled if p not in taken and _is_free(p)), count))
     if len(found) < count:
         raise ClusterError(f"no {count} free ports between {_PORTS[0]} and {_PORTS[-1]}")
     return found
