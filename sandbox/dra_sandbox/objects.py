@@ -1,4 +1,4 @@
-"""Properties of pods, claims and owners, for the controllers, the scheduler and kubelets."""
+"""Reads and builds parts of pods, claims and owner references, for all sandbox components."""
 
 from __future__ import annotations
 

@@ -155,4 +155,6 @@ def test_a_server_too_slow_for_the_lease_is_reported(
     with structlog.testing.capture_logs() as logs:
         a.election.renew()
     assert not a.is_leader
-    assert [(log["event"], log["seconds"]) for log in logs] == [("lease renewed too late", 12)]
+    assert [(log["event"], log["seconds"]) for log in logs] == [
+        ("lease update took too long, not acting as leader", 12)
+    ]

@@ -228,10 +228,10 @@ def binding_state(
 def condition_update(
     claim: Claim, device: DeviceId, condition: Condition, now: datetime
 ) -> tuple[DeviceStatus, ...]:
-    """Returns the ``status.devices`` entries that set a condition of an allocated device.
+    """Returns the ``status.devices`` entries that set a binding condition of an allocated device.
 
-    Returns no entries if the condition already has the wanted status. Raises InvalidValue if the
-    allocation does not list the condition.
+    Returns no entries if the condition already has the wanted status. Raises InvalidValue if its
+    type is in neither ``bindingConditions`` nor ``bindingFailureConditions`` of the device.
     """
     results = [r for r in claim.results or () if r.device_id == device]
     known = {c for r in results for c in (*r.binding_conditions, *r.binding_failure_conditions)}

@@ -49,10 +49,10 @@ class EffectiveTaint:
 
 @dataclass(frozen=True, slots=True)
 class TolerationSemantics:
-    """Controls whether a toleration with an empty effect matches NoExecute taints.
+    """How tolerations match taints.
 
-    True follows the API documentation. False follows the eviction controller of Kubernetes 1.36 and
-    1.37.
+    With ``empty_effect``, a toleration without an effect matches NoExecute taints, as the API
+    documentation says. In the eviction controller of Kubernetes 1.36 and 1.37 it does not.
     """
 
     empty_effect: bool = True

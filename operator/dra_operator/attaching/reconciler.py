@@ -296,7 +296,7 @@ class Reconciler:
 def _check_node(target: AttachTarget) -> None:
     if not target.node:
         advice = "the driver must publish the device with bindsToNode: true"
-        raise AttachFailed("NoNode", f"the allocation names no single node; {advice}")
+        raise AttachFailed("NoNode", f"the claim is not allocated for one node; {advice}")
 
 
 def _fields(record: AttachmentRecord) -> dict[str, str]:

@@ -246,7 +246,7 @@ class Watches:
                 if time.monotonic() - discovered_at > _DISCOVERY:
                     discovered_at = time.monotonic()
                     if await loop.run_in_executor(None, self._discovery.discover) != served:
-                        _log.info("API resources or the operator's permissions changed")
+                        _log.info("API resources or permissions changed, restarting watches")
                         return
                     self._unauthorized_since = None
             except ApiError as error:

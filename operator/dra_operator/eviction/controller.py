@@ -158,7 +158,7 @@ class EvictionController:
             )
 
     def _plan(self, decision: EvictionDecision, plan: PlannedEviction | None) -> None:
-        """Schedule the pod's eviction, if possible for a taint that HeldRules does not block."""
+        """Schedule the pod's eviction for its earliest taint. Taints of held rules come last."""
         causes = [
             (cause.evict_at, cause) for cause in decision.causes if cause.evict_at is not None
         ]

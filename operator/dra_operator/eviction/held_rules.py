@@ -90,7 +90,11 @@ class HeldRules:
             f"share of {self._share:g} (--hold-share): it evicts no pod until it has the "
             f'annotation {CONFIRMED}: "true" or its spec is changed'
         )
-        _log.warning("rule evicts no pods until a user annotates it", rule=source.name, reason=note)
+        _log.warning(
+            "rule would evict too many pods, waiting for confirmation",
+            rule=source.name,
+            reason=note,
+        )
         self._dependencies.metrics.add("rules_held_total")
         events = self._dependencies.events
         self._dependencies.submit(lambda: events.record(source, "Warning", HELD, note))

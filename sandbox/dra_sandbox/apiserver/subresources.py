@@ -1,4 +1,4 @@
-"""Requests that store no object of their own: bindings, evictions, tokens and access reviews."""
+"""Handles pod bindings, evictions, token requests and access reviews. None of them is stored."""
 
 from __future__ import annotations
 

@@ -172,7 +172,11 @@ class LeaderElection:
         self._leader_until = started + _TRUST
         if not self.is_leader:
             seconds = round(self._monotonic() - started)
-            _log.warning("lease renewed too late", seconds=seconds, limit=_TRUST)
+            _log.warning(
+                "lease update took too long, not acting as leader",
+                seconds=seconds,
+                limit_seconds=_TRUST,
+            )
 
     def _report_change(self) -> None:
         is_leader = self.is_leader

@@ -61,9 +61,10 @@ def _common_flags() -> list[click.Parameter]:
 
 
 def parsed(command: click.Command, arguments: Sequence[str], program: str) -> Any:
-    """Add the flags that all programs have, and run the command.
+    """Parse ``arguments`` with the flags of ``command`` and those that all programs have.
 
-    Returns its result, or the exit status after ``--help`` or ``--version``.
+    Returns the result of the command's callback, or the exit status after ``--help`` or
+    ``--version``.
     """
     command.params += _common_flags()
     click.version_option(package_name="dragoman", prog_name=program, allow_from_autoenv=False)(
