@@ -5,6 +5,7 @@ Drivers are processes with the rights of their service accounts on a real contro
 
 from __future__ import annotations
 
+import time
 from collections.abc import Callable, Iterator
 from pathlib import Path
 from typing import Any
@@ -81,6 +82,26 @@ def test_of_two_nodes_that_start_with_one_pool_name_one_publishes(
     wait_for("its slices are deleted", lambda: sorted(len(s.slices()) for s in harnesses) == [0, 1])
 
 
+def test_a_node_gives_up_the_name_of_another_node_that_starts_later(
+    harnesses: tuple[PublishingHarness, PublishingHarness],
+) -> None:
+    """The other node does not look for conflicts, because its pool has its own name."""
+    first, second = harnesses
+    first.start({"name": second.node, "devices": numbered(2)}, rescan=0.2)
+    first.wait_until_published()
+
+    def lists() -> int:
+        return sum(
+            "spec.driver" in c.query and "nodeName" not in c.query for c in first.proxy.calls
+        )
+
+    wait_for("it has checked before, after, and once more", lambda: lists() == 3, timeout=30.0)
+    second.start(numbered(3))
+    wait_for("an Event", lambda: "PoolNameConflict" in reasons(first), timeout=40.0)
+    wait_for("its slices are deleted", lambda: not first.slices())
+    assert len(second.published()) == 3
+
+
 def test_two_machines_with_one_node_name_do_not_overwrite_each_other(
     harnesses: tuple[PublishingHarness, PublishingHarness], monkeypatch: pytest.MonkeyPatch
 ) -> None:
@@ -106,6 +127,24 @@ def test_two_machines_with_one_node_name_do_not_overwrite_each_other(
     names = tuple(f"d-{n}" for n in range(200))
     assert {m.devices for m in first.watcher.moments[at:]} <= {names, (*names, "new")}
     assert second.driver.stop() == 0
+
+
+def test_a_machine_without_pools_does_not_delete_the_slices_of_another_one(
+    harnesses: tuple[PublishingHarness, PublishingHarness], monkeypatch: pytest.MonkeyPatch
+) -> None:
+    first, second = harnesses
+    monkeypatch.setattr(second, "node", first.node)
+    first.start()
+    first.wait_until_published()
+    started = int(time.time())
+    wait_for("the second machine is younger", lambda: time.time() >= started + 1)
+    second.start(devices("other"))
+    wait_for(
+        "the conflict is reported",
+        lambda: "publishes nothing" in first.driver.conditions()["Published"][1],
+    )
+    second.wait_until_published()
+    assert {moment.devices for moment in first.watcher.moments} == {("other",)}
 
 
 def test_a_machine_that_replaces_another_one_publishes(

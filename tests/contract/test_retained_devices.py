@@ -5,6 +5,7 @@ The driver is a process with the rights of its service account on a real control
 
 from __future__ import annotations
 
+import signal
 import threading
 from collections.abc import Callable, Iterator
 from pathlib import Path
@@ -131,6 +132,43 @@ def test_deleted_slices_are_restored_with_removed_devices_in_use(
         harness.run(rescan=0.2)
     harness.wait_for("d-0", "d-1")
     assert tainted(harness) == {"d-1"}
+
+
+@pytest.mark.parametrize("running", [True, False], ids=["running", "killed"])
+def test_a_device_in_use_is_restored_if_its_slice_is_deleted_before_the_next_rescan(
+    harness: PublishingHarness, claims: Claims, running: bool
+) -> None:
+    harness.start(numbered(3))
+    harness.wait_until_published()
+    allocate(claims, "d-1")
+    if running:
+        harness.driver.signal(signal.SIGSTOP)
+    else:
+        harness.driver.kill()
+    at = len(harness.watcher.moments)
+    harness.delete_slices()
+    harness.watcher.saw(None, at)
+    if running:
+        harness.change_pools(devices("d-0"))
+        harness.driver.signal(signal.SIGCONT)
+    else:
+        harness.start(devices("d-0"))
+    harness.wait_for("d-0", "d-1")
+    assert tainted(harness) == {"d-1"}
+
+
+def test_a_removed_device_with_the_maximum_number_of_taints_stays(
+    harness: PublishingHarness, claims: Claims
+) -> None:
+    taints = [{"key": f"example.com/t{number}", "effect": "None"} for number in range(15)]
+    evicting = {"key": "example.com/broken", "effect": "NoExecute"}
+    harness.start([*devices("x", taints=[*taints, evicting]), *devices("y")], rescan=0.2)
+    harness.wait_for("x", "y")
+    allocate(claims, "x")
+    harness.set_pools(devices("y"))
+    harness.wait_for("y", "x")
+    assert tainted(harness) == {"x"}
+    assert evicting["key"] in [taint["key"] for taint in harness.published()["x"]["taints"]]
 
 
 def test_a_failed_write_loses_no_device_in_use(harness: PublishingHarness, claims: Claims) -> None:

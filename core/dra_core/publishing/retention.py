@@ -15,6 +15,7 @@ from dra_core.model.nodes import NodeSelector
 from dra_core.model.slices import CounterSet, Nodes, Pool, PublishedSlice
 from dra_core.model.taints import DeviceTaint, Effect
 from dra_core.names import DeviceName, DriverName, NodeName
+from dra_core.validation.devices import TAINTS_MAX
 
 #: Part of the taint's key, ``<driver>/removed``. Also the partition type of devices without one.
 REMOVED: Final = "removed"
@@ -67,7 +68,7 @@ def retained_devices(
     devices = []
     for device in last.devices:
         if device.name in names:
-            others = tuple(t for t in device.taints if t.key != key)
+            others = _with_room([t for t in device.taints if t.key != key])
             grace = pool.evict_after(device)
             evicted = grace is not None and names[device.name] >= grace
             effect = Effect.NO_EXECUTE if evicted else Effect.NO_SCHEDULE
@@ -76,6 +77,14 @@ def retained_devices(
             devices.append(replace(_typed(placed, pool), taints=(*others, taint)))
     counters = _counters(pool.shared_counters, last.shared_counters, devices)
     return replace(pool, devices=tuple(devices), shared_counters=counters, fallbacks={})
+
+
+def _with_room(taints: list[DeviceTaint]) -> list[DeviceTaint]:
+    """Returns the taints without the weakest one if a device cannot have one more."""
+    if len(taints) < TAINTS_MAX:
+        return taints
+    weakest = min(taints, key=lambda taint: list(Effect).index(taint.known_effect))
+    return [taint for taint in taints if taint is not weakest]
 
 
 def _placed(device: Device, last: Pool, pool: Pool, node: NodeName | None) -> Device:

@@ -14,7 +14,8 @@ Lease, would overwrite each other's slices. To prevent this, :class:`PublisherCo
 slice with an annotation: the publisher's start time, identity and host. When a publisher finds the
 marks of an older publisher, it replaces the mark of one slice and writes nothing else. If the older
 publisher is still running, it restores its mark, and the younger publisher does not publish.
-Otherwise the younger publisher takes over: the machine may have been replaced.
+Otherwise the younger publisher takes over: the machine may have been replaced. A publisher without
+pools has no slice to mark, so it acts as the younger one.
 """
 
 from __future__ import annotations
@@ -29,9 +30,9 @@ from dra_core.model.slices import Pool
 from dra_core.names import NodeName, PoolName
 from dra_driver.publishing.events import EventRecorder
 
-#: Seconds until a publisher reads the pool names of other nodes again. The longer interval is for
-#: nodes without a conflict, because reading the names means listing the slices of all nodes. When
-#: the driver reports a new pool, the names are read immediately.
+#: Seconds until a publisher reads the pool names of other nodes again. On a node without a conflict
+#: the interval doubles up to the longer one, because reading the names means listing the slices of
+#: all nodes. When the driver reports a new pool, the names are read immediately.
 NAMES_INTERVAL, NAMES_INTERVAL_ON_NODE = 10.0, 600.0
 #: The annotation that contains the mark of a slice.
 MARK: Final = "dragoman/publisher"
@@ -87,6 +88,7 @@ class PoolNames:
         self._conflicts: frozenset[str] = frozenset()
         self._has_new = False
         self._expires = float("-inf")
+        self._interval = NAMES_INTERVAL
         #: Which pools are not published because their names are in use; empty if there are none.
         self.last_error = ""
 
@@ -112,8 +114,6 @@ class PoolNames:
         """
         if self._node and self._has_new:
             self._refresh()
-            # Of two pools that were created in the same second, the later one may own the name.
-            self._expires = min(self._expires, self._clock() + NAMES_INTERVAL)
         self._has_new = False
         return self._conflicts == self._names & self._in_use.keys()
 
@@ -126,8 +126,10 @@ class PoolNames:
                 raise
             error = str(failure)
         self._events.log_new("failed to list pools of other nodes", {"pool names": error})
-        rare = self._node and not error and not self._names & self._in_use.keys()
-        self._expires = self._clock() + (NAMES_INTERVAL_ON_NODE if rare else NAMES_INTERVAL)
+        # A pool that is created later may own the name: in the same second, or on the named node.
+        rare = self._node and not (error or self._has_new or self._names & self._in_use.keys())
+        self._interval = min(2 * self._interval, NAMES_INTERVAL_ON_NODE) if rare else NAMES_INTERVAL
+        self._expires = self._clock() + self._interval
 
     def _error(self, pool: PoolName) -> str:
         fix = f"rename it to {f'{self._node}/{pool}'!r}" if self._node else "rename one of the two"
@@ -178,17 +180,23 @@ class PublisherConflicts:
         self.last_error = ""
 
     def delay(
-        self, slices: Iterable[Mapping[str, Any]], write_mark: Callable[[str], None]
+        self,
+        slices: Iterable[Mapping[str, Any]],
+        write_mark: Callable[[str], None],
+        *,
+        idle: bool = False,
     ) -> float:
         """Returns 0 if this publisher may write now, otherwise the seconds to wait.
 
-        ``write_mark(name)`` must mark the slice ``name`` as written by this publisher.
+        ``write_mark(name)`` must mark the slice ``name`` as written by this publisher. ``idle``
+        means that this publisher has no pools.
         """
         marks = {s["metadata"]["name"]: mark for s in slices if (mark := publisher_mark(s))}
         self.mark = self.mark or self._first_mark(marks.values())
         self._stopped &= set(marks.values())
         others = {n: m for n, m in marks.items() if _key(m) != _key(self.mark)}
-        older = {n: m for n, m in others.items() if m < self.mark and m not in self._stopped}
+        running = {n: m for n, m in others.items() if m not in self._stopped}
+        older = {n: m for n, m in running.items() if idle or m < self.mark}
         now = self._clock()
         if self._challenged:
             older = self._check_answer(older, now)

@@ -215,7 +215,8 @@ class Publisher:
         if self._retries.server_delay > 0.0 and not self._withdrawing:
             return self._retries.server_delay
         self._writer.relist_if_uncertain()
-        if delay := self._conflicts.delay(self._store.items(), self._writer.write_mark):
+        idle = self._desired.pools == {}
+        if delay := self._conflicts.delay(self._store.items(), self._writer.write_mark, idle=idle):
             self._last_error = self._conflicts.last_error
             if self._withdrawing:
                 self.withdrawn.set()  # the slices belong to another publisher
@@ -289,6 +290,7 @@ class Publisher:
                 self._retries.reset(name)  # a half-written pool must not wait for long
             if error is not None:
                 errors[name] = error
+        self._retention.remember(self._pools.published())
         self._retries.retain(tasks)
         self._metrics.set("features_unavailable", len(self.features.reasons()))
         if errors:

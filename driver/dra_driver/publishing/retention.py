@@ -192,7 +192,8 @@ class Retention:
         self._recorded: Mapping[PoolName, Any] | None = None
         self.usage = usage
 
-    def _remember(self, published: Sequence[PublishedSlice]) -> None:
+    def remember(self, published: Sequence[PublishedSlice]) -> None:
+        """Record the published devices. Call this after writes: slices can go at any time."""
         if self._recorded is None:  # not earlier: another instance may have published until now
             self._last = {pool.name: pool for pool in self._record.read()} if self._record else {}
             self._recorded = _consumption(self._last)
@@ -220,7 +221,7 @@ class Retention:
         Pools in ``invalid`` are ignored, because they stay published unchanged.
         """
         self.usage.start_round()
-        self._remember(published)
+        self.remember(published)
         removed = {
             device
             for name in self._last.keys() - invalid
