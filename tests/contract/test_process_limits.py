@@ -3,6 +3,7 @@
 from __future__ import annotations
 
 import concurrent.futures
+import contextlib
 import signal
 from collections.abc import Callable, Iterator
 from pathlib import Path
@@ -10,9 +11,10 @@ from pathlib import Path
 import grpc
 import pytest
 
-from dra_testing.driver_harness import DriverHarness, run_to_end
+from dra_testing.driver_harness import DriverHarness, SilentServer, run_to_end
 from dra_testing.driver_process import PROGRAM, DriverProcess
 from dra_testing.limited_user import User
+from testcluster import kubeconfig
 from testcluster.polling import wait_for
 
 Start = Callable[..., DriverProcess]
@@ -55,6 +57,25 @@ def test_a_call_without_a_thread_fails_and_later_ones_succeed(
     user.limit(driver.pid, nproc=1)
     assert driver.stop() == 0
     assert [path.name for path in harness.plugin_dir.iterdir()] == ["claims"]
+
+
+def test_after_refused_calls_a_slow_claim_delays_no_other(
+    short_path: Path, start_driver: Start
+) -> None:
+    with contextlib.closing(SilentServer()) as server:
+        harness = DriverHarness(short_path, kubeconfig.write(short_path / "config", server.url))
+        user = User(harness.folder, harness.credentials)
+        driver = start_driver(*harness.arguments(), program=(*user.prefix, *PROGRAM))
+        driver.wait_for("serving", timeout=60.0)
+        user.limit(driver.pid, nproc=1)
+        for number in range(5):
+            assert "pids.max" in unprepare(harness, f"uid-{number}")
+        user.limit(driver.pid, nproc=10_000)
+        assert unprepare(harness, "uid-0") == ""
+
+        slow = harness.kubelet().prepare(("default", "slow", "uid-slow"), timeout=3)
+        assert "still running" in slow["uid-slow"].error
+        assert unprepare(harness, "uid-1") == ""
 
 
 def test_a_driver_that_cannot_start_its_threads_reports_the_limit(

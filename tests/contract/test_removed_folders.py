@@ -144,6 +144,24 @@ def slow_claim(
     claims.delete_all()
 
 
+def test_claims_are_prepared_after_the_whole_kubelet_root_was_removed(
+    slow_claim: tuple[DriverHarness, str, str, str], start_driver: Start
+) -> None:
+    harness, namespace, name, uid = slow_claim
+    (harness.folder / "gate-a").touch()
+    driver = start_driver(*harness.vendor_arguments(), **VENDOR_PROGRAM)
+    driver.wait_for("serving")
+    harness.kubelet_root.rename(harness.folder / "removed")
+    shutil.rmtree(harness.folder / "removed")
+    wait_for("the service is available again", harness.service().is_socket)
+
+    harness.registry.mkdir()
+
+    wait_for("a kubelet can find the driver", harness.registration().is_socket)
+    assert harness.kubelet().prepare((namespace, name, uid))[uid].error == ""
+    assert harness.record(uid).exists()
+
+
 @pytest.mark.case("REG-01")
 def test_a_running_prepare_ends_although_its_socket_was_removed(
     slow_claim: tuple[DriverHarness, str, str, str], start_driver: Start

@@ -71,6 +71,7 @@ class ClaimOperations:
         self._running: set[Future[Any]] = set()
         # Starts a thread only when all others are busy.
         self._workers = ThreadPoolExecutor(_WORKERS, thread_name_prefix="claim")
+        self._closed = False
 
     def run(
         self,
@@ -104,6 +105,7 @@ class ClaimOperations:
 
     def close(self, grace: float) -> bool:
         """Reject new operations. Returns whether running ones ended within ``grace`` seconds."""
+        self._closed = True
         self._workers.shutdown(wait=False, cancel_futures=True)
         return not wait(list(self._running), grace).not_done
 
@@ -132,6 +134,8 @@ class ClaimOperations:
             try:
                 self._workers.submit(run, operation)
             except RuntimeError as error:
+                if not self._closed:  # Python 3.11 would count one idle thread too many from now on
+                    self._workers = ThreadPoolExecutor(_WORKERS, thread_name_prefix="claim")
                 # submit() may have queued the work although it found no thread for it. Cancel the
                 # work, so that it does not run later.
                 if operation.future.cancel():
