@@ -14,7 +14,7 @@ from typing import Any
 import pytest
 
 from dra_testing import operator_harness
-from dra_testing.operator_harness import EvictionHarness, Operator
+from dra_testing.operator_harness import DRIVER, EvictionHarness, Operator
 from testcluster import fixtures
 from testcluster.cluster import Cluster
 from testcluster.polling import wait_for
@@ -415,6 +415,33 @@ def test_the_pods_of_a_held_rule_are_evicted_because_of_other_taints(
     wait_for("both are evicted", lambda: harness.remaining() == left)
     wait_for("an Event", lambda: EVICTED in harness.events("p3"))
     assert harness.condition("wide")["reason"] == "Held"
+
+
+@pytest.mark.sandbox
+def test_a_pod_of_two_held_rules_is_evicted_when_it_no_longer_tolerates_a_third(
+    operator: Operator, harness: EvictionHarness
+) -> None:
+    """The third rule is older, and its eviction is due later than those of the held rules."""
+    harness.claim("c", "dev-0")
+    pods = {f"p{number}" for number in range(11)}
+    for name in sorted(pods):
+        harness.pod(name, "c")
+    toleration = {"key": "example.com/other", "operator": "Exists", "tolerationSeconds": 8}
+    harness.pod_with("dev-1", "tolerant", tolerations=[toleration])
+    harness.wait_received()
+    selector = {"driver": DRIVER, "pool": harness.name, "device": "dev-1"}
+    spec = {"deviceSelector": selector, "taint": {"key": toleration["key"], "effect": "NoExecute"}}
+    metadata = {"name": f"{harness.name}-narrow"}
+    harness.cluster.api("POST", harness.rules, {"metadata": metadata, "spec": spec})
+    harness.rule("wide")
+    harness.rule("wider", pool=None)
+    wait_for("the pod is evicted", lambda: harness.remaining() == pods, timeout=30)
+    (note,) = wait_for("an Event", lambda: harness.notes("tolerant", EVICTED[1]))
+    assert metadata["name"] in note
+    wait_for(
+        "both are held",
+        lambda: {harness.condition(name)["reason"] for name in ("wide", "wider")} == {"Held"},
+    )
 
 
 # -- slices, extended resources, shared claims

@@ -169,6 +169,21 @@ def test_rules_with_unsupported_selectors_evict_no_pods_and_are_reported(tmp_pat
             assert f"deviceSelector.{field}" in reports(server)[name]
 
 
+def test_an_unsupported_rule_is_reported_whatever_its_name(tmp_path: Path) -> None:
+    """The operator's own rules, which it does not report, have names that begin like this one."""
+    rule = a_rule("dragoman-test", driver=DRIVER, pool="n", device="dev-0")
+    rule["spec"]["nodeSelector"] = {}
+    with evicting(
+        tmp_path,
+        pods=[a_pod("other", "c", priority=-1), a_pod("tainted", "d")],
+        resourceclaims=[a_claim("c", "dev-0", "other"), a_claim("d", "dev-1", "tainted")],
+        devicetaintrules=[rule, a_rule("supported", device="dev-1")],
+    ) as (server, _):
+        wait_for("the supported rule evicts", lambda: "tainted" in server.evicted())
+        assert "nodeSelector" in wait_for("an Event", lambda: reports(server)["dragoman-test"])
+    assert server.evicted() == {"tainted"}
+
+
 def reports(server: ApiServer134) -> dict[str, str]:
     """Notes of the Events about unsupported rules, by rule."""
     return {

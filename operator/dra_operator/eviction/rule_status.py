@@ -42,8 +42,8 @@ PERIOD: Final = 10.0
 PREVIEW: Final = 60.0
 #: Field manager of kube-controller-manager's device taint eviction controller.
 IN_TREE: Final = "device-taint-eviction-controller"
-#: Name prefix of all rules that the operator creates; they get no condition.
-OWN_PREFIX: Final = "dragoman-"
+#: Name prefixes of the rules that the operator creates; they get no condition.
+_OWN: Final = ("dragoman-probe-", "dragoman-maintenance-", "dragoman-attach-failed-")
 #: Reason of the Event.
 UNSUPPORTED: Final = "DeviceTaintRuleNotSupported"
 
@@ -104,7 +104,7 @@ class RuleStatusWriter:
         self._unsupported: dict[str, tuple[list[str], bool]] = {}
 
     def write_due(self, may_write: bool) -> None:
-        rules = [r for r in self._evictions.rules() if not r.metadata.name.startswith(OWN_PREFIX)]
+        rules = [r for r in self._evictions.rules() if not r.metadata.name.startswith(_OWN)]
         self._report_unsupported(rules, may_write)
         if not may_write:
             self._last.clear()
