@@ -241,6 +241,26 @@ def test_wrong_references_of_pods_to_claims_are_errors(old: str, new: str, field
     assert ".cuont: unknown field" in done.stdout
 
 
+@pytest.mark.parametrize(
+    ("text", "place"),
+    [
+        (POD.replace("name: p", "name: p, lables: {}"), "metadata"),
+        ("{apiVersion: v1, kind: Namespace, metadata: {name: ops, lables: {}}}", "metadata"),
+        (
+            "{apiVersion: batch/v1, kind: Job, spec: {template: {metadata: {lables: {}}}}}",
+            "spec.template.metadata",
+        ),
+    ],
+    ids=["pod", "namespace", "job"],
+)
+def test_unknown_metadata_of_pods_workloads_and_namespaces_is_an_error(
+    text: str, place: str
+) -> None:
+    done = lint(text)
+    assert done.returncode == 1
+    assert f": {place}.lables: unknown field, did you mean 'labels'?" in done.stdout
+
+
 def test_a_pod_that_names_a_missing_template_or_request_gets_warnings() -> None:
     pod = POD.replace("{name: p}", "{name: p, namespace: ops}")
     right = pod.replace("[{name: gpu}]", "[{name: gpu, request: r}]")
@@ -296,6 +316,20 @@ def test_admin_access_beside_the_labelled_namespace(text: str) -> None:
         done = lint(f"{other}---\n{asking}")
         assert "adminAccess: needs the label" in done.stdout
         assert done.returncode == 1
+
+
+def test_admin_access_in_an_older_version_with_the_namespace_in_another_file(
+    tmp_path: Path,
+) -> None:
+    labels = {"resource.kubernetes.io/admin-access": "true"}
+    items = [{"metadata": {"name": "ops", "labels": labels}}]
+    file = tmp_path / "namespaces.json"
+    file.write_text(json.dumps({"apiVersion": "v1", "kind": "NamespaceList", "items": items}))
+    asking = CLAIM.replace("/v1", "/v1beta1").replace(
+        "exactly: {deviceClassName: gpu}", "deviceClassName: gpu, adminAccess: true"
+    )
+    assert "adminAccess: needs the label" in lint(asking).stdout
+    assert lint(asking, "-f", str(file)).returncode == 0
 
 
 @pytest.mark.parametrize("version", ["v1", "resource.k8s.oi/v1", "", "resource.k8s.io/v1alpha9"])

@@ -21,8 +21,10 @@ WORKFLOW = "name: test\non: {push: {branches: [main]}}\njobs: {}\n"
 HELM = "{{- if .Values.gpu }}\nkind: DeviceClass\nmetadata: {name: {{ .Values.gpu }}}\n{{- end }}\n"
 
 
-def lint(folder: Path, *arguments: str) -> subprocess.CompletedProcess[str]:
-    command = [sys.executable, "-m", "dra_cli", "lint", "-f", ".", *arguments]
+def lint(
+    folder: Path, *arguments: str, prefix: tuple[str, ...] = ()
+) -> subprocess.CompletedProcess[str]:
+    command = [*prefix, sys.executable, "-m", "dra_cli", "lint", "-f", ".", *arguments]
     return subprocess.run(
         command, cwd=folder, capture_output=True, text=True, timeout=60, check=False
     )
@@ -67,6 +69,8 @@ def test_excluded_files_are_not_read(tmp_path: Path, pattern: str) -> None:
 
 UNREADABLE: dict[str, Any] = {
     "no YAML": lambda path: path.write_text("a: ["),
+    "no bool": lambda path: path.write_text("a: !!bool maybe"),
+    "no int": lambda path: path.write_text("a: !!int ''"),
     "Latin-1": lambda path: path.write_bytes("a: ü".encode("latin-1")),
     "too large": lambda path: os.truncate(path, 2**40) if path.touch() is None else None,
     "a link to itself": lambda path: path.symlink_to(path),
@@ -82,6 +86,36 @@ def test_errors_name_unreadable_files(tmp_path: Path, kind: str) -> None:
     assert done.returncode == 2
     assert done.stderr.startswith("dra: a.yaml: ")
     assert "b.yaml:3: error: DeviceClass Gpu_1: metadata.name" in done.stdout
+
+
+def test_a_folder_that_can_be_listed_but_not_entered(tmp_path: Path) -> None:
+    (tmp_path / "closed").mkdir()
+    write(tmp_path / "closed", a=BAD_NAME)
+    (tmp_path / "closed").chmod(0o444)
+    write(tmp_path, b=BAD_NAME)
+    as_user = ("setpriv", "--bounding-set=-dac_override,-dac_read_search") * (os.geteuid() == 0)
+    done = lint(tmp_path, "-f", "closed/b.yaml", prefix=as_user)
+    (tmp_path / "closed").chmod(0o755)
+    assert (done.returncode, done.stdout.count("Gpu_1: metadata.name")) == (2, 1)
+    for name in "ab":
+        assert f"dra: closed/{name}.yaml: Permission denied\n" in done.stderr
+
+
+def test_a_file_name_that_is_not_utf_8(tmp_path: Path, monkeypatch: pytest.MonkeyPatch) -> None:
+    monkeypatch.setenv("PYTHONIOENCODING", "utf-8:strict")  # as with LANG=en_US.UTF-8
+    (tmp_path / os.fsdecode(b"\xfc.yaml")).write_text(BAD_NAME)
+    assert lint(tmp_path).stdout.startswith("\\xfc.yaml:3: error: DeviceClass Gpu_1: ")
+
+
+def test_a_custom_resource_that_is_called_a_list_is_skipped(tmp_path: Path) -> None:
+    write(tmp_path, a="{apiVersion: example.com/v1, kind: AllowList, items: [a, b]}")
+    assert lint(tmp_path).returncode == 0
+
+
+def test_an_empty_pattern_excludes_nothing(tmp_path: Path) -> None:
+    """As from a variable that is not set."""
+    write(tmp_path, a=BAD_NAME)
+    assert "Gpu_1: metadata.name" in lint(tmp_path, "--exclude", "").stdout
 
 
 def test_pipes_and_links_to_folders_are_ignored(tmp_path: Path) -> None:

@@ -79,9 +79,10 @@ def _served(api: ApiServer, kind: str, version: str) -> bool:
 @pytest.mark.parametrize("path", PODS)
 def test_what_pods_say_about_claims(api: ApiServer, path: str) -> None:
     version, kind, spec = PODS[path]
-    obj = {"apiVersion": version, "kind": kind, "metadata": {"name": "p"}, "spec": spec}
+    metadata = {"name": "p", "lables": {}}
+    obj = {"apiVersion": version, "kind": kind, "metadata": metadata, "spec": spec}
     found = refused(api, path, obj)
-    assert len(found) == 5
+    assert len(found) == 6
     assert ours(api, obj) == found
 
 

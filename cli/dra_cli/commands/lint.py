@@ -60,7 +60,8 @@ def lint(
     pools, ambiguous names, useless tolerations, fields whose feature gate is disabled, taint
     rules that evict all pods, pods that request the same resource twice.
 
-    In pods and workloads, only the fields for claims are checked. Other objects are skipped.
+    In pods and workloads, only the fields for claims and the names of fields in metadata are
+    checked. Other objects are skipped.
 
     If a claim uses adminAccess, include its Namespace in the files. The Namespace must have the
     label resource.kubernetes.io/admin-access=true.

@@ -7,6 +7,7 @@ from __future__ import annotations
 
 import codecs
 import os
+import stat
 import sys
 from collections.abc import Callable, Iterator, Mapping, Sequence
 from dataclasses import dataclass
@@ -76,7 +77,7 @@ def load(
     """
     if where == "-":
         yield from _parsed("standard input", standard_input().read(limits.size + 1), report, limits)
-    elif Path(where).is_dir():
+    elif os.path.isdir(where):  # noqa: PTH112 - Path.is_dir() can raise
         files = sorted(_files(where, report, exclude))
         if not files:
             report(InvalidValue(f"{where}: contains no files with suffix {', '.join(_SUFFIXES)}"))
@@ -102,24 +103,34 @@ def _files(top: str, report: ErrorHandler, exclude: Sequence[str]) -> Iterator[P
         folders[:] = [name for name in folders if not _excluded(Path(folder, name), exclude)]
         for path in (Path(folder, name) for name in names):
             wanted = path.suffix in _SUFFIXES and not _excluded(path, exclude)
-            if wanted and (path.is_file() or not path.exists()):
+            if wanted and not _is_special(path):
                 yield path
 
 
+def _is_special(path: Path) -> bool:
+    """Returns whether the file is a pipe, socket or device, which could block its reader."""
+    try:
+        return not stat.S_ISREG(path.stat().st_mode)
+    except OSError:
+        return False  # reading it reports the error
+
+
 def _excluded(path: Path, patterns: Sequence[str]) -> bool:
-    return any(path.match(p.removeprefix("**/").removesuffix("/**")) for p in patterns)
+    plain = (pattern.removeprefix("**/").removesuffix("/**") for pattern in patterns)
+    return any(path.match(pattern) for pattern in plain if Path(pattern).parts)
 
 
 def _file(
     path: Path, report: ErrorHandler, limits: Limits, *, mixed: bool = False
 ) -> Iterator[Document]:
+    name = os.fsencode(path).decode(errors="backslashreplace")
     try:
         with path.open("rb") as file:
             content = file.read(limits.size + 1)
     except OSError as error:
-        report(InvalidValue(f"{path}: {error.strerror}"))
+        report(InvalidValue(f"{name}: {error.strerror}"))
     else:
-        yield from _parsed(str(path), content, report, limits, mixed=mixed)
+        yield from _parsed(name, content, report, limits, mixed=mixed)
 
 
 def _parsed(
@@ -195,11 +206,13 @@ def _objects(source: str, data: object, place: Place, report: ErrorHandler) -> I
         return
     kind, items = str(data.get("kind")), data.get("items")
     is_dra = str(data.get("apiVersion")).startswith(f"{GROUP}/")
+    is_list = kind == "List" or (is_dra and kind.endswith("List"))
     if kind.endswith("List") and isinstance(items, list):
         for number, item in enumerate(items):
-            name = f"{source}, item {number}"
-            yield from _objects(name, _typed(item, data), place.item(number), report)
-    elif kind == "List" or (is_dra and kind.endswith("List")):
+            if is_list or isinstance(item, Mapping):  # others may be custom resources
+                name = f"{source}, item {number}"
+                yield from _objects(name, _typed(item, data), place.item(number), report)
+    elif is_list:
         report(InvalidValue(f"{source}: a {kind} must have a list of items"))
     else:
         yield Document(source, data, place)

@@ -122,7 +122,7 @@ def values(text: str) -> Iterator[Value]:
         except _NodeError as error:
             reason = f"line {line + error.line + 1}: {error}{_template(part)}"
             yield Value(InvalidValue(reason), part, line + 1)
-        except (yaml.YAMLError, RecursionError, ValueError, TypeError) as error:
+        except (yaml.YAMLError, RecursionError, ValueError, TypeError, LookupError) as error:
             reason = f"is not valid YAML: {_reason(error, line)}{_template(part)}"
             yield Value(InvalidValue(reason), part, line + 1)
 

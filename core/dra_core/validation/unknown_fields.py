@@ -26,7 +26,7 @@ _MISSPELT: Final = 0.85
 def without_unknown(obj: Mapping[str, Any], server: Server) -> tuple[Any, list[Problem]]:
     """Returns the object without unknown fields, and a problem for each of them.
 
-    Checks only objects of resource.k8s.io, pods, and objects with a pod template.
+    Checks only objects of resource.k8s.io, namespaces, pods, and objects with a pod template.
     """
     kept, unknown = _split(obj, server.minor)
     if not unknown:
@@ -43,6 +43,8 @@ def without_unknown(obj: Mapping[str, Any], server: Server) -> tuple[Any, list[P
 def _split(obj: Mapping[str, Any], minor: int) -> tuple[Any, dict[str, str]]:
     api, kind = str(obj.get("apiVersion")), str(obj.get("kind"))
     shape = _of_group(kind) if api.startswith(f"{GROUP}/") else pods.shape_of(api, kind)
+    if (api, kind) == ("v1", "Namespace"):
+        shape = pods.Part({})
     if shape is None:
         return obj, {}
     walk = _Walk(minor, basic=api == f"{GROUP}/v1beta1")
@@ -84,6 +86,8 @@ class _Walk:
             if field is not None and field.exists_in(self.minor):
                 leaf = isinstance(field.shape, Leaf)
                 yield name, item if leaf else self.known(field.shape, item, path.child(name))
+            elif isinstance(shape, pods.Part) and name == "metadata":
+                yield name, self.known(types.OBJECT_META, item, path.child(name))
             elif isinstance(shape, pods.Part) and not _is_about_claims(name, shape):
                 yield name, item
             else:
