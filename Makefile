@@ -29,8 +29,8 @@ $(VENV)/.installed: requirements/dev.txt pyproject.toml
 	@$(PY) -m pip install --quiet --disable-pip-version-check --no-build-isolation --no-deps -e .
 	@touch $@
 
-# Also once its Python has gone, as after an upgrade of the system.
-ifeq ($(realpath $(PY)),)
+# Also once its Python has gone or is another version, as after an upgrade of the system.
+ifeq ($(shell $(PY) -c 'import pip; print(1)' 2>/dev/null),)
 .PHONY: $(VENV)/.installed
 endif
 

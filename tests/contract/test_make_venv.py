@@ -72,7 +72,7 @@ def test_the_error_names_the_missing_package_and_no_environment_is_left(project:
     assert not (project / ".venv").exists()
 
 
-@pytest.mark.parametrize("left", ["without pip", "without its Python"])
+@pytest.mark.parametrize("left", ["without pip", "without its Python", "of an older Python"])
 def test_an_incomplete_environment_is_replaced(project: Path, left: str) -> None:
     venv = project / ".venv"
     subprocess.run([PYTHON, "-m", "venv", "--without-pip", venv], check=True)
@@ -80,6 +80,9 @@ def test_an_incomplete_environment_is_replaced(project: Path, left: str) -> None
         for name in ("python", "python3"):
             (venv / "bin" / name).unlink()
             (venv / "bin" / name).symlink_to("/nowhere/python3")
+    if left == "of an older Python":  # python3 is a newer version now, and finds no packages
+        next(venv.glob("lib/python3.*")).rename(venv / "lib" / "python3.0")
+    if left != "without pip":
         (venv / ".installed").touch()
     done = make_venv(project, PYTHON)
     assert done.returncode == 0, done.stderr
