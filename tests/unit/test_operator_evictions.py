@@ -581,6 +581,18 @@ def test_a_pod_whose_eviction_is_forbidden_is_deleted_in_time_too() -> None:
     assert harness.times("delete") == [30.0]
 
 
+def test_the_time_until_deletion_counts_from_the_first_refusal() -> None:
+    """The taint is an hour old, and another rule for the pod comes later."""
+    harness = Harness(delete_after=30.0)
+    harness.errors["evict"] = blocked()
+    shared(harness, "u1")
+    harness.update(a_rule(since=-3600.0))
+    harness.run(10)
+    harness.update(a_rule("r2", since=10.0))
+    harness.run(200)
+    assert harness.times("delete") == [30.0]
+
+
 def test_a_pod_is_evicted_soon_after_a_long_outage() -> None:
     harness = tainted("u1")
     harness.errors["evict"] = lambda: ApiUnreachable("no answer") if harness.seconds < 250 else None

@@ -7,7 +7,6 @@ time ``--delete-after``, the pod is deleted instead.
 from __future__ import annotations
 
 from dataclasses import dataclass
-from datetime import timedelta
 from typing import Final
 
 import structlog
@@ -109,10 +108,13 @@ class EvictionAttempts:
             pods.delete(plan.pod)
 
     def _must_delete(self, plan: PlannedEviction) -> bool:
-        seconds = self._delete_after
-        if seconds is None:
+        if self._delete_after is None:
             return False
-        return self._dependencies.clock.now() >= plan.due + timedelta(seconds=seconds)
+        # Not from ``plan.due``: a taint can be much older than the first attempt.
+        now = self._dependencies.clock.monotonic()
+        if plan.delete_at is None:
+            plan.delete_at = now + self._delete_after
+        return now >= plan.delete_at
 
     def _handle_error(self, plan: PlannedEviction, error: DraError) -> AttemptResult:
         refused = isinstance(error, EvictionRefused)

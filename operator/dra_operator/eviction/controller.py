@@ -16,7 +16,6 @@ from collections import Counter
 from collections.abc import Iterable, Iterator
 from contextlib import contextmanager
 from dataclasses import dataclass, field
-from datetime import timedelta
 from typing import Final
 
 import structlog
@@ -180,7 +179,10 @@ class EvictionController:
             _log.info(
                 "eviction scheduled", pod=str(pod), uid=pod.uid, due=str(due), reason=str(cause)
             )
-        self._queue.add(PlannedEviction(pod, due, cause, rules))
+        # If the eviction stays due, a change of its taints does not put off the deletion.
+        is_due = due <= self._dependencies.clock.now()
+        delete_at = plan.delete_at if plan is not None and is_due else None
+        self._queue.add(PlannedEviction(pod, due, cause, rules, delete_at=delete_at))
 
     def _drop(self, plan: PlannedEviction) -> None:
         self._queue.remove(plan)
@@ -285,10 +287,8 @@ class EvictionController:
             # Try again soon: an API server can recover at any moment. Only a PodDisruptionBudget
             # takes longer.
             pause = max(result.pause, min(pause, _MAX_PAUSE))
-        if self._limits.delete_after is not None:
-            delete_at = plan.due + timedelta(seconds=self._limits.delete_after)
-            left = (delete_at - clock.now()).total_seconds()
-            pause = min(pause, left) if left > 0 else pause
+        if plan.delete_at is not None and (left := plan.delete_at - clock.monotonic()) > 0:
+            pause = min(pause, left)
         self._queue.retry(plan, clock.monotonic() + pause)
         # Changes of the pod, its claims or taints were ignored during the attempt.
         self._schedule_all([plan.uid])

@@ -37,7 +37,8 @@ class PlannedEviction:
     """A scheduled eviction of a pod.
 
     ``rules`` are the UIDs of all DeviceTaintRules that evict the pod, now or later. ``entry``
-    identifies the newest queue item for this eviction; older items are ignored.
+    identifies the newest queue item for this eviction; older items are ignored. ``delete_at`` is
+    the monotonic time from which ``--delete-after`` deletes the pod; the first failure sets it.
     """
 
     pod: Pod
@@ -48,6 +49,7 @@ class PlannedEviction:
     failures: int = 0
     errors: Counter[type[DraError]] = field(default_factory=Counter)
     entry: int = 0
+    delete_at: float | None = None
 
     @property
     def uid(self) -> str:
