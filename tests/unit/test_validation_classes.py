@@ -100,6 +100,8 @@ def test_stored_parameters_may_be_too_large() -> None:
     more = device_class(config=[*old["spec"]["config"], *configs(1)])
     expected = {("spec.config[0].opaque.parameters", TOO_LONG)}
     assert found(classes.validate_update(more, old, V137)) == expected
+    assert classes.validate_update(old, old, Server(35)) == []
+    assert found(classes.validate_update(old, old, Server(34))) == expected
 
 
 def test_stored_expressions_are_trusted_since_137() -> None:

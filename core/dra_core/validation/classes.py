@@ -36,7 +36,8 @@ def validate_update(new: Object, old: Object, server: Server) -> list[Problem]:
 
     def unchanged(name: str) -> bool:
         shape = types.DEVICE_CLASS_SPEC.fields[name].shape
-        return gates.equal(shape, spec.get(name), before.get(name), server)
+        same = gates.equal(shape, spec.get(name), before.get(name), server)
+        return same and not version_134.applies(server)  # 1.34 validates it like a new object
 
     return unique(
         [
