@@ -220,13 +220,13 @@ def test_the_role_for_dra_explain_has_every_permission_that_it_uses(
     control_plane.kubectl("apply", "-k", str(MANIFESTS / "overlays" / "explain"))
     control_plane.kubectl("create", "serviceaccount", "viewer")
     binding = ("create", "clusterrolebinding", "viewer", "--serviceaccount=default:viewer")
-    control_plane.kubectl(*binding, "--clusterrole=dra-explain")
+    control_plane.kubectl(*binding, "--group=prüfer", "--clusterrole=dra-explain")
     claims = "/apis/resource.k8s.io/v1/namespaces/default/resourceclaims"
     control_plane.api("POST", claims, {"metadata": {"name": "viewed"}, "spec": {}})
     viewer = control_plane.service_account_kubeconfig("default", "viewer")
 
-    def messages(*arguments: str) -> str:
-        command = [sys.executable, "-m", "dra_cli", *arguments, "--kubeconfig", str(viewer)]
+    def messages(*arguments: str, kubeconfig: Path = viewer) -> str:
+        command = [sys.executable, "-m", "dra_cli", *arguments, "--kubeconfig", str(kubeconfig)]
         return subprocess.run(command, capture_output=True, text=True, check=False).stderr
 
     def until_in_force() -> bool:
@@ -236,6 +236,13 @@ def test_the_role_for_dra_explain_has_every_permission_that_it_uses(
 
     wait_for("nothing is forbidden", until_in_force)
     assert messages("doctor") == ""
+
+    def as_jane(*groups: str) -> str:
+        return messages("devices", "--as=jane", *groups, kubeconfig=control_plane.kubeconfig)
+
+    assert 'User "jane" cannot list' in as_jane()
+    assert as_jane("--as-group=prüfer", "--as-group=others") == ""
+    assert "--as-group needs --as" in messages("devices", "--as-group=prüfer")
 
 
 def test_the_operator_needs_no_privileges_and_has_mode_auto(control_plane: Cluster) -> None:

@@ -4,7 +4,6 @@ from __future__ import annotations
 
 from collections.abc import Callable, Iterator, Sequence
 from datetime import UTC, datetime
-from pathlib import Path
 from typing import IO, NoReturn
 
 import click
@@ -68,8 +67,7 @@ def devices(
     watch: bool,
     page: IO[str] | None,
     files: Sequence[str],
-    kubeconfig: Path | None,
-    context: str | None,
+    **connection: object,
 ) -> int:
     """List the devices of the cluster: which are free, and which pods use the others.
 
@@ -114,7 +112,7 @@ def devices(
         if files:
             cluster.read_files(files, snapshot)
         else:
-            client, default = cluster.connect(kubeconfig, context)
+            client, default = cluster.connect(connection)
             snapshots.read_devices(client, snapshot, namespace or default, notice)
             changed = changes.follow(client, snapshot, namespace or default)
         selectors = _selectors(class_name, snapshot)

@@ -70,8 +70,7 @@ def doctor(
     min_age: int,
     output: str,
     files: Sequence[str],
-    kubeconfig: Path | None,
-    context: str | None,
+    **connection: object,
 ) -> int:
     """Find out what is wrong with the devices of a cluster, and how to repair it.
 
@@ -95,7 +94,7 @@ def doctor(
         cluster.read_files(files, snapshot)
         found = _examined(snapshot, min_age, notices)
     else:
-        server, found = _server(kubeconfig, context, min_age, notices)
+        server, found = _server(connection, min_age, notices)
     if output == "json":
         click.echo(health.to_json(found, server, notices))
     else:
@@ -125,9 +124,9 @@ def _examined(snapshot: ClusterSnapshot, min_age: int, notices: list[str]) -> li
 
 
 def _server(
-    kubeconfig: Path | None, context: str | None, min_age: int, notices: list[str]
+    connection: dict[str, object], min_age: int, notices: list[str]
 ) -> tuple[ApiFacts, list[Finding]]:
-    client, namespace = cluster.connect(kubeconfig, context)
+    client, namespace = cluster.connect(connection)
     server = api_facts.read(client, notices.append)
     found = list(checks.examine_api(server))
     if "v1" not in server.versions:

@@ -9,7 +9,6 @@ import time
 from collections.abc import Callable, Iterator, Sequence
 from dataclasses import asdict
 from datetime import UTC, datetime
-from pathlib import Path
 from typing import TYPE_CHECKING, Final
 
 import click
@@ -73,12 +72,11 @@ def drain(
     node: str,
     driver: str,
     name: str | None,
-    kubeconfig: Path | None,
-    context: str | None,
     deadline: int | None,
     max_terminating: int | None,
     dry_run: bool,
     timeout: int | None,
+    **connection: object,
 ) -> int:
     """Take devices out of service, and evict their pods within PodDisruptionBudgets.
 
@@ -92,7 +90,7 @@ def drain(
     """
     if not (devices or node or driver):
         raise click.UsageError("specify a DEVICE, --node or --driver")
-    client, _ = cluster.connect(kubeconfig, context)
+    client, _ = cluster.connect(connection)
     with _api_errors():
         _maintenances(client)  # fails if the operator is not installed
         known = _known(_read_devices(client))
@@ -125,8 +123,7 @@ def undrain(
     node: str,
     driver: str,
     name: str | None,
-    kubeconfig: Path | None,
-    context: str | None,
+    **connection: object,
 ) -> int:
     """Put drained devices back into service.
 
@@ -136,7 +133,7 @@ def undrain(
     """
     if bool(devices or node or driver) == bool(name):
         raise click.UsageError("specify either devices (DEVICE, --node, --driver) or --name")
-    client, _ = cluster.connect(kubeconfig, context)
+    client, _ = cluster.connect(connection)
     with _api_errors():
         existing, snapshot = _maintenances(client), _read_devices(client)
         tainted, known = _tainted(snapshot), _known(snapshot)

@@ -4,7 +4,6 @@ from __future__ import annotations
 
 import json
 from collections.abc import Sequence
-from pathlib import Path
 from typing import Final
 
 import click
@@ -34,7 +33,7 @@ def _names(context: click.Context, _: click.Parameter, incomplete: str) -> list[
     """Returns the names of pods or claims for shell completion."""
     given = context.params
     try:
-        client, default = cluster.connect(given.get("kubeconfig"), given.get("context"))
+        client, default = cluster.connect(given)
         kind = _KINDS[given["what"].lower()]
         found = cluster.names(client, kind, given.get("namespace") or default)
     except (DraError, LookupError):
@@ -67,10 +66,9 @@ def explain(
     name: str | None,
     namespace: str | None,
     files: Sequence[str],
-    kubeconfig: Path | None,
-    context: str | None,
     output: str,
     feature_gates: str,
+    **connection: object,
 ) -> int:
     """Explain why a pod or ResourceClaim gets no devices.
 
@@ -102,7 +100,7 @@ def explain(
             subject = Subject(_KINDS[kind.lower()], namespace or "default", name)
             found = cluster.from_files(files, subject, snapshot, notice)
         else:
-            client, default = cluster.connect(kubeconfig, context)
+            client, default = cluster.connect(connection)
             subject = Subject(_KINDS[kind.lower()], namespace or default, name)
             found = cluster.from_server(client, subject, snapshot, notice)
         with cluster.valid(str(subject)):

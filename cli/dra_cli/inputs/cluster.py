@@ -3,10 +3,10 @@
 from __future__ import annotations
 
 import contextlib
-from collections.abc import Callable, Iterator, Sequence
+from collections.abc import Callable, Iterator, Mapping, Sequence
 from dataclasses import dataclass
 from pathlib import Path
-from typing import TYPE_CHECKING, Final
+from typing import TYPE_CHECKING, Any, Final
 
 import click
 from click.shell_completion import CompletionItem
@@ -62,16 +62,25 @@ def server_options(command: Callable[..., int]) -> Callable[..., int]:
     path = click.Path(path_type=Path)
     kubeconfig = click.option("--kubeconfig", type=path, help="Default: $KUBECONFIG.")
     context = click.option("--context", help="Context of the kubeconfig. Default: the current one.")
-    return kubeconfig(context(command))
+    user = click.option("--as", "user", metavar="USER", help="User to impersonate.")
+    groups = click.option(
+        "--as-group", "groups", multiple=True, metavar="GROUP", help="Group of that user."
+    )
+    return kubeconfig(context(user(groups(command))))
 
 
-def connect(kubeconfig: Path | None, context: str | None) -> tuple[ApiClient, str]:
-    """Returns a client, and the namespace of the context. Raises InvalidValue."""
+def connect(options: Mapping[str, Any]) -> tuple[ApiClient, str]:
+    """Returns a client, and the namespace of the context. Raises InvalidValue.
+
+    ``options`` has the values of :func:`server_options`.
+    """
     # Imported here because it takes half a second, and other commands need no cluster.
     from dra_service.kube import credentials  # noqa: PLC0415
     from dra_service.kube.client import ApiClient  # noqa: PLC0415
 
+    kubeconfig, context, user = map(options.get, ("kubeconfig", "context", "user"))
     client = ApiClient.connect(kubeconfig, "dra", context)
+    client.impersonate(user, options.get("groups") or ())
     client.logs_warnings = False  # dra sets up no logging: they would go to standard output
     return client, credentials.namespace(kubeconfig, context)
 

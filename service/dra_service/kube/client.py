@@ -11,7 +11,7 @@ import json
 import socket
 import ssl
 import time
-from collections.abc import Iterator, Mapping
+from collections.abc import Iterator, Mapping, Sequence
 from pathlib import Path
 from typing import Any, Final, Self
 from urllib.parse import urlencode
@@ -21,7 +21,7 @@ import kubernetes.client.rest
 import structlog
 import urllib3
 
-from dra_core.errors import ApiError, ApiUnauthorized, ApiUnavailable, ApiUnreachable
+from dra_core.errors import ApiError, ApiUnauthorized, ApiUnavailable, ApiUnreachable, InvalidValue
 from dra_service.kube import credentials
 from dra_service.kube.api_errors import api_error
 
@@ -65,6 +65,7 @@ class ApiClient:
         self._configuration = configuration
         self.user_agent = user_agent
         self.logs_warnings = True
+        self._impersonation: list[tuple[str, str]] = []
         self._http: urllib3.PoolManager = kubernetes.client.rest.RESTClientObject(
             configuration
         ).pool_manager
@@ -82,6 +83,14 @@ class ApiClient:
             return cls(configuration, user_agent)
         except Exception as error:  # e.g. for an invalid certificate
             raise credentials.unusable(kubeconfig, error) from error
+
+    def impersonate(self, user: str | None, groups: Sequence[str]) -> None:
+        """Send further requests as another user, like ``kubectl --as`` and ``--as-group``."""
+        if groups and not user:
+            raise InvalidValue("--as-group needs --as with the name of a user")
+        named = [("User", user), *(("Group", group) for group in groups)] if user else []
+        # Headers are sent as Latin-1, and the API server reads them as UTF-8.
+        self._impersonation = [(f"Impersonate-{k}", v.encode().decode("latin-1")) for k, v in named]
 
     @property
     def url(self) -> str:
@@ -169,7 +178,8 @@ class ApiClient:
 
         Reading fails after ``silence`` seconds without data.
         """
-        headers = {"Accept": accept, "User-Agent": self.user_agent}
+        headers = urllib3.HTTPHeaderDict(self._impersonation)
+        headers.update({"Accept": accept, "User-Agent": self.user_agent})
         if body is not None:
             headers["Content-Type"] = content
         if token := self.authorization():
