@@ -195,7 +195,7 @@ class _KubeletPlugin:
         self._lifetime.refresh_pools = controller.refresh
         controller.start()
 
-        registration = services.Registration(s.driver_name, own.service, services.VERSIONS)
+        registration = services.Registration(s.driver_name, own.service)
         registry = UnixServer(
             own.registration, [registration.register], workers=4, grace=_REGISTRATION_GRACE
         )

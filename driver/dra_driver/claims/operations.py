@@ -89,11 +89,9 @@ class ClaimOperations:
             for uid, (claim, operation) in started.items()
         }
 
-    def start(
-        self, name: str, work: Work[T], claim: ClaimReference, is_active: IsActive = lambda: True
-    ) -> None:
+    def start(self, name: str, work: Work[T], claim: ClaimReference) -> None:
         """Start an operation, unless the same one is already running."""
-        self._join(name, work, claim, is_active)
+        self._join(name, work, claim, is_active=lambda: True)
 
     def _join(
         self, name: str, work: Work[T], claim: ClaimReference, is_active: IsActive

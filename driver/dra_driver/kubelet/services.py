@@ -4,7 +4,7 @@ from __future__ import annotations
 
 import contextlib
 import threading
-from collections.abc import Iterator, Sequence
+from collections.abc import Iterator
 from pathlib import Path
 from types import ModuleType
 from typing import Any, Final
@@ -40,12 +40,12 @@ THREADS, _WAITING, _SHORT = 128, 112, 5.0
 class Registration(pluginregistration_v1_pb2_grpc.RegistrationServicer):
     """The gRPC service through which the kubelet discovers and registers the driver."""
 
-    def __init__(self, driver: DriverName, endpoint: Path, versions: Sequence[str]) -> None:
+    def __init__(self, driver: DriverName, endpoint: Path) -> None:
         self._info = pluginregistration_v1_pb2.PluginInfo(
             type="DRAPlugin",
             name=driver,
             endpoint=str(endpoint),
-            supported_versions=list(versions),
+            supported_versions=list(VERSIONS),
         )
         self.registered = threading.Event()
 

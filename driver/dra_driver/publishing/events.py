@@ -106,13 +106,10 @@ class EventSender:
         driver: DriverName,
         instance: str,
         pod: Mapping[str, str] | None = None,
-        *,
-        sleep: Callable[[float], None] = time.sleep,
     ) -> None:
         self._api = api
         self._source = EventSource(driver, instance, "Publish")
         self._pod = pod
-        self._sleep = sleep
         self._queue: queue.Queue[JSON] = queue.Queue(_QUEUE)
 
     def start(self) -> None:
@@ -144,6 +141,6 @@ class EventSender:
                 _log.debug("failed to send event", reason=event["reason"], error=str(error))
                 if not error.retryable:
                     return
-                self._sleep(backoff(failures))
+                time.sleep(backoff(failures))
             else:
                 return

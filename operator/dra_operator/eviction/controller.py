@@ -15,7 +15,7 @@ import threading
 from collections import Counter
 from collections.abc import Iterable, Iterator
 from contextlib import contextmanager
-from dataclasses import dataclass, field
+from dataclasses import dataclass
 from typing import Final
 
 import structlog
@@ -57,7 +57,6 @@ class Limits:
     hold_share: float = 0.5
     delete_after: float | None = None
     report_pending_after: float = 120.0
-    backoff: Backoff = field(default_factory=Backoff)
 
 
 class EvictionController:
@@ -65,7 +64,6 @@ class EvictionController:
         self._lock = threading.RLock()
         self._cluster = cluster
         self._dependencies = dependencies
-        self._limits = limits
         self._rate = RateLimiter(limits.pods_per_second)
         self._shares = PoolShares(cluster, limits.pool_share)
         self._queue = EvictionQueue()
@@ -282,7 +280,7 @@ class EvictionController:
         clock = self._dependencies.clock
         self._shares.remove(plan.group, plan.uid)
         plan.failures += 1
-        pause = self._limits.backoff.delay(plan.failures, result.pause)
+        pause = Backoff().delay(plan.failures, result.pause)
         if result.result != attempts.BLOCKED:
             # Try again soon: an API server can recover at any moment. Only a PodDisruptionBudget
             # takes longer.
