@@ -28,7 +28,7 @@ class CdiFolder:
             self._folder.mkdir(mode=0o755, parents=True, exist_ok=True)
             for path in self._folder.glob(f".*{TEMPORARY_SUFFIX}"):
                 name = path.name.removeprefix(".").removesuffix(TEMPORARY_SUFFIX).rpartition(".")[0]
-                if self._is_own(name):
+                if cdi.claim_of_file(self._driver, name) is not None:
                     remove_abandoned(path)
             if not os.access(self._folder, os.W_OK):
                 raise PermissionError(13, "not writable")
@@ -36,9 +36,6 @@ class CdiFolder:
             raise StorageError(
                 f"CDI folder {self._folder} cannot be used: {error.strerror}"
             ) from error
-
-    def _is_own(self, name: str) -> bool:
-        return cdi.claim_of_file(self._driver, name) is not None
 
     def claims(self) -> frozenset[ClaimUID]:
         try:

@@ -10,6 +10,7 @@ import importlib.metadata
 import os
 from collections.abc import Mapping, Sequence
 from dataclasses import dataclass, fields
+from functools import partial
 from pathlib import Path
 from typing import Any, Final, cast
 
@@ -172,14 +173,11 @@ def parse(arguments: Sequence[str], profiles: Profiles) -> Settings | int:
 
 
 def _command(profiles: Profiles) -> click.Command:
-    def build(**values: Any) -> Settings:
-        return _settings(profiles, **values)
-
     return _Help(
         profiles,
         name=PROGRAM,
         params=flags.parameters(profiles.default),
-        callback=build,
+        callback=partial(_settings, profiles),
         help="Kubelet plugin for Dynamic Resource Allocation: publishes the devices of a node as "
         "ResourceSlices and prepares ResourceClaims. With --no-node it only publishes devices, for "
         "the whole cluster.",
