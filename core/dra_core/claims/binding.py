@@ -191,7 +191,7 @@ def status_entries(
                 status=status,
                 reason=reason[:_REASON_MAX],
                 message=report.message[:_MESSAGE_MAX],
-                last_transition_time=_transition_time(before.get(name), status, now),
+                last_transition_time=transition_time(before.get(name), status, now),
             )
             for name, status in statuses.items()
         )
@@ -199,7 +199,8 @@ def status_entries(
     return tuple(entries)
 
 
-def _transition_time(before: Condition | None, status: str, now: datetime) -> datetime:
+def transition_time(before: Condition | None, status: str, now: datetime) -> datetime:
+    """Returns ``lastTransitionTime``, which changes only with ``status`` (API conventions)."""
     if before is None or before.status != status:
         return now
     return before.last_transition_time or now
@@ -246,7 +247,7 @@ def condition_update(
     for share in dict.fromkeys(r.share_id for r in results):
         before = _conditions(device, share, devices).get(condition.type)
         unchanged = unchanged and before is not None and before.status == condition.status
-        changed = _transition_time(before, condition.status, now)
+        changed = transition_time(before, condition.status, now)
         conditions = (replace(condition, last_transition_time=changed),)
         entries.append(DeviceStatus(*device, share_id=share, conditions=conditions))
     return () if unchanged else tuple(entries)

@@ -12,7 +12,6 @@ from __future__ import annotations
 
 from collections.abc import Sequence
 from dataclasses import dataclass
-from datetime import datetime
 from typing import Final
 
 from dra_core.model.objects import Condition
@@ -91,16 +90,6 @@ def other_effect(generation: int) -> Condition:
 
 def is_same(one: Condition | None, other: Condition) -> bool:
     return one is not None and _content(one) == _content(other)
-
-
-def transition_time(before: Condition | None, after: Condition, now: datetime) -> datetime:
-    """Returns ``lastTransitionTime`` of a new condition.
-
-    It changes only when ``status`` changes (API conventions).
-    """
-    if before is None or before.status != after.status or before.last_transition_time is None:
-        return now
-    return before.last_transition_time
 
 
 def _content(it: Condition) -> tuple[str, str, str, int | None]:

@@ -20,6 +20,7 @@ from typing import Final, Protocol
 
 import structlog
 
+from dra_core.claims.binding import transition_time
 from dra_core.errors import ApiConflict, ApiForbidden, ApiNotFound, DraError
 from dra_core.model.objects import Condition
 from dra_core.model.taints import DeviceTaintRule, Effect
@@ -169,7 +170,7 @@ class RuleStatusWriter:
         wanted = self._condition(rule, found, progress)
         if rule_conditions.is_same(found.condition, wanted):
             return
-        at = rule_conditions.transition_time(found.condition, wanted, self._clock.now())
+        at = transition_time(found.condition, wanted.status, self._clock.now())
         wanted = replace(wanted, last_transition_time=at)
         self._status.apply(name, uid, wanted, force=foreign)
         self._metrics.add("rule_condition_writes_total")

@@ -7,6 +7,7 @@ from typing import TYPE_CHECKING, Any, Final
 
 from dra_core.claims.snapshot import ClusterSnapshot
 from dra_core.errors import ApiForbidden, ApiNotFound
+from dra_core.wire.reduced import has_claims
 from dra_core.wire.versions import GROUP, VERSIONS
 
 if TYPE_CHECKING:
@@ -53,15 +54,10 @@ def read_all(client: ApiClient, cluster: ClusterSnapshot, namespace: str, notice
         path = f"{CORE}/{kind.lower()}s"
         read_if_allowed(client, cluster, path, kind, lambda _: None, missing="", **options)
 
-    read_kind("Pod", query=running, wanted=_uses_claims)
+    read_kind("Pod", query=running, wanted=has_claims)
     read_kind("Event", query=failed)
     read_devices(client, cluster, namespace, notice)
     read_kind("Node")
-
-
-def _uses_claims(pod: JSON) -> bool:
-    by_resources = (pod.get("status") or {}).get("extendedResourceClaimStatus")
-    return bool(pod["spec"].get("resourceClaims") or by_resources)
 
 
 def read_devices(
