@@ -49,20 +49,19 @@ def _create_locked(path: Path, mode: int) -> int:
         os.close(descriptor)
 
 
-def remove_abandoned(path: Path) -> bool:
-    """Remove a file unless a process has locked it. Returns False if the file is locked."""
+def remove_abandoned(path: Path) -> None:
+    """Remove a file unless a process has locked it."""
     try:
         descriptor = os.open(path, os.O_RDONLY | os.O_NOFOLLOW | os.O_CLOEXEC)
     except FileNotFoundError:
-        return True
+        return
     try:
         fcntl.flock(descriptor, fcntl.LOCK_EX | fcntl.LOCK_NB)
         path.unlink(missing_ok=True)
     except BlockingIOError:
-        return False
+        pass  # the file is in use
     finally:
         os.close(descriptor)
-    return True
 
 
 def sync_folder(folder: Path) -> None:
