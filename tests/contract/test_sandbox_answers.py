@@ -88,6 +88,23 @@ def test_an_apply_that_changes_nothing_is_not_written_a_second_later(servers: Se
     assert pair.send(request) == {}
 
 
+def test_a_field_that_is_dropped_from_a_slice_counts_as_a_change(servers: Servers) -> None:
+    minor, real, ours = servers
+    slices = resources(minor)["resourceslices"]
+    pool = {"name": "p", "generation": 1, "resourceSliceCount": 1}
+    device = {"name": "d", "attributes": {"tags": {"string": "a"}}}
+    spec = {"driver": "gpu.example.com", "pool": pool, "allNodes": True, "devices": [device]}
+    pair = Pair(real, ours, slices)
+    body = {"metadata": {"name": "gated"}, "spec": spec}
+    assert pair.send(Request("POST", slices.path, {}, body)) == {}
+    # Each version ignores the field of the other one, and drops its own.
+    gated = {"skipNodeOperations": ["*"]}
+    mapped = {"nodeAllocatableResourceMappings": {"cpu": {"allocationMultiplier": "1"}}}
+    patch = {"spec": {**gated, "devices": [device | mapped]}}
+    assert pair.send(Request("PATCH", f"{slices.path}/gated", {}, patch, "merge")) == {}
+    assert pair.send(Request("DELETE", f"{slices.path}/gated", {})) == {}
+
+
 def test_an_apply_adds_an_empty_list_to_a_custom_resource(servers: Servers) -> None:
     texts = {"type": "array", "items": {"type": "string"}}
     rows = {"type": "array", "items": {"type": "object", "properties": {"tags": texts}}}

@@ -51,7 +51,11 @@ def validated(
         what = f'{resource.kind} in version "{resource.version}"'
         raise statuses.bad_request(f"{what} cannot be handled as a {resource.kind}: {problems[0]}")
     _check(resource, new, problems)
-    new = gates.drop_disabled(resource.kind, new, old, server, subresource=subresource)
+    sent, new = new, gates.drop_disabled(resource.kind, new, old, server, subresource=subresource)
+    # Kubernetes compares the spec of a slice with the old one before it drops fields.
+    is_slice = resource.kind == "ResourceSlice"
+    if old and is_slice and new["spec"] != gates.read(resource.kind, sent, server)[0]["spec"]:
+        new["metadata"]["generation"] = old["metadata"]["generation"] + 1
     for taint in _taints(new):
         taint.setdefault("timeAdded", now)  # removed above if a rule's effect changed
     return new
