@@ -97,7 +97,8 @@ soak: venv  ## Long runs: NAME=mutants|publish|verdicts|older|values|cel|operato
 	  operator) DRAGOMAN_SOAK=1 $(PY) -m pytest -q -s --timeout=900 tests/contract/test_operator_faults.py ;; \
 	  host) DRAGOMAN_SOAK=20 $(PY) -m pytest -q --cluster=kubernetes --timeout=3000 tests/e2e/test_host_devices.py -k reboots ;; \
 	  crash) DRAGOMAN_SOAK=1 $(PY) -m pytest -q -s --timeout=3000 tests/contract/test_driver_crashes.py ;; \
-	  claims) DRAGOMAN_SOAK=60 $(PY) -m pytest -q -s --show-capture=no --timeout=3000 --cluster=sandbox tests/contract/test_claims_under_load.py tests/contract/test_damaged_claim_files.py tests/unit/test_configuration.py ;; \
+	  claims) DRAGOMAN_SOAK=60 $(PY) -m pytest -q -s --timeout=3000 --cluster=sandbox tests/contract/test_claims_under_load.py; \
+	    DRAGOMAN_SOAK=60 $(PY) -m pytest -q --show-capture=no --timeout=3000 --cluster=sandbox tests/contract/test_damaged_claim_files.py tests/unit/test_configuration.py ;; \
 	  cel) DRAGOMAN_SOAK=10000 $(PY) -m pytest -q tests/contract/test_cel.py tests/contract/test_cel_verdicts.py ;; \
 	  *) echo "make soak NAME=mutants|publish|verdicts|older|values|cel|operator|binding|crash|claims|sandbox|host|allocation|maintenance [PART=i/n]" >&2; exit 2 ;; esac
 
