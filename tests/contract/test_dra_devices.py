@@ -52,7 +52,9 @@ def publish(harness: Harness, node: str) -> None:
 
 def run(cluster: Cluster, *arguments: str) -> str:
     command = [sys.executable, "-m", "dra_cli", "devices", f"--kubeconfig={cluster.kubeconfig}"]
-    return subprocess.run([*command, *arguments], capture_output=True, text=True, check=True).stdout
+    done = subprocess.run([*command, *arguments], capture_output=True, text=True, check=False)
+    assert done.returncode == 0, done.stderr
+    return done.stdout
 
 
 def test_free_devices_are_those_that_the_scheduler_allocates(control_plane: Cluster) -> None:
@@ -122,9 +124,10 @@ def test_warnings_of_the_server_stay_out_of_the_output(
 ) -> None:
     with contextlib.closing(FaultProxy(control_plane.kubeconfig, tmp_path)) as proxy:
         headers = {"Warning": '299 - "deprecated"'}
-        rule = proxy.add(lambda call: "deviceclasses" in call.path, status=200, headers=headers)
-        output = run(control_plane, f"--kubeconfig={proxy.kubeconfig}", "--pool=none", "-o", "json")
-    assert (rule.used, json.loads(output)["devices"]) == (1, [])
+        rule = proxy.add(lambda _: True, status=200, headers=headers)
+        output = run(control_plane, f"--kubeconfig={proxy.kubeconfig}", "-o", "json")
+    assert rule.used
+    assert json.loads(output)["devices"] == []
 
 
 def test_changes_are_printed_until_it_is_interrupted(control_plane: Cluster) -> None:
