@@ -8,8 +8,11 @@ import sys
 
 def main() -> int:
     """Run ``dra``; if a Python package is missing, print the command that installs it."""
-    if sys.argv[1:2] in (["devices"], ["doctor"], ["explain"]):
-        gc.set_threshold(1_000_000)  # frequent collections take a third of the time, for nothing
+    # In a large cluster, collections take a third of the time, and find nothing to free.
+    if sys.argv[1:2] in (["doctor"], ["explain"]):
+        gc.disable()
+    elif sys.argv[1:2] == ["devices"]:
+        gc.set_threshold(1_000_000)  # with --watch it runs for long
     try:
         from dra_cli.app import main as run  # noqa: PLC0415 - its imports may fail
 
