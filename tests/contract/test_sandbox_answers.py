@@ -71,6 +71,8 @@ def servers(request: pytest.FixtureRequest) -> Iterator[Servers]:
 def test_random_requests_get_the_same_answers(servers: Servers, name: str) -> None:
     minor, real, ours = servers
     if name not in resources(minor):
+        path = resources(37)[name].path
+        assert [server.api.call("GET", path).code for server in (real, ours)] == [404, 404]
         return
     found = compared(Pair(real, ours, resources(minor)[name]), resources(minor)[name], COUNT)
     assert not found, f"DRAGOMAN_SEED={SEED}: {len(found)} of {COUNT}\n" + "\n".join(found[:5])
