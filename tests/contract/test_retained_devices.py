@@ -62,11 +62,13 @@ def tainted(harness: PublishingHarness) -> set[str]:
 def test_a_removed_device_stays_until_its_claim_is_deleted(
     harness: PublishingHarness, claims: Claims
 ) -> None:
-    harness.start(numbered(3), rescan=0.2)
+    """Without a rescan, and with a list of claims that takes time, as in a large cluster."""
+    harness.proxy.add(lambda call: "/resourceclaims" in call.path, seconds=0.05)
+    harness.start(numbered(3))
     harness.wait_for("d-0", "d-1", "d-2")
     _, name, _ = allocate(claims, "d-1")
     at = len(harness.watcher.moments)
-    harness.set_pools(devices("d-0"))
+    harness.change_pools(devices("d-0"))
     harness.wait_for("d-0", "d-1")
     assert tainted(harness) == {"d-1"}
     wait_for("an Event", lambda: "RemovedDevicesInUse" in [e["reason"] for e in harness.events()])

@@ -253,6 +253,24 @@ def test_claims_are_listed_only_while_devices_are_removed(harness: PublisherHarn
     assert harness.claim_lists <= 2 + 1 + 10.0 / CHECK_INTERVAL
 
 
+@pytest.mark.parametrize("was_allocated", [False, True])
+def test_an_unused_device_is_removed_although_lists_take_time(
+    harness: PublisherHarness, was_allocated: bool
+) -> None:
+    """``y`` is removed during the pause after a list, so that it first counts as used."""
+    harness.list_seconds = 0.1
+    harness.allocated = {identity("a", "y")} if was_allocated else set()
+    harness.publish(pool("a", "x", "y", "z"))
+    harness.publish(pool("a", "y", "z"))
+    wait = harness.publish(pool("a", "z"))
+    for _ in range(5):
+        harness.now += wait or 0.0
+        wait = harness.publisher.step()
+        harness.allocated = set()
+    assert harness.api.names("a") == ["z"]
+    assert wait is None, "the claims are not listed any more"
+
+
 def test_a_list_that_takes_long_is_followed_by_a_long_pause() -> None:
     now, lists = 0.0, 0
 

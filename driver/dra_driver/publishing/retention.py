@@ -228,7 +228,7 @@ class Retention:
             for device in self._removed(name, pools.get(name))
         }
         in_use = self.usage.in_use(removed)
-        self._forget(device for device in removed - in_use if self.usage.forget_unused(device))
+        self._forget(removed - in_use)
         names = sorted({device.pool for device in in_use} - pools.keys())
         return [replace(self._last[name], devices=(), shared_counters=()) for name in names]
 
@@ -249,7 +249,8 @@ class Retention:
         published = {(s.pool, d.name) for s in self._published.values() for d in s.devices}
         names: dict[PoolName, set[DeviceName]] = {}
         for device in devices:
-            if (device.pool, device.device) not in published:
+            # A published device would count as newly removed, and so as used, again and again.
+            if (device.pool, device.device) not in published and self.usage.forget_unused(device):
                 names.setdefault(device.pool, set()).add(device.device)
         for pool, forgotten in names.items():
             self._last[pool] = retention.without_devices(self._last[pool], forgotten)

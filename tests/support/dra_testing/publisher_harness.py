@@ -164,6 +164,7 @@ class PublisherHarness:
         self.prepared: set[str] = set()
         self.allocated: set[DeviceId] = set()
         self.claim_lists = 0
+        self.list_seconds = 0.0
         self.claim_error: Exception | None = None
         self.start()
 
@@ -172,6 +173,7 @@ class PublisherHarness:
 
     def _allocated(self) -> set[DeviceId]:
         self.claim_lists += 1
+        self.now += self.list_seconds
         if self.claim_error:
             raise self.claim_error
         return set(self.allocated)
