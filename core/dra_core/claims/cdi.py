@@ -101,7 +101,7 @@ def document(
 
 def encode(document: Mapping[str, Any]) -> bytes:
     """Returns the content of a CDI file; equal documents give equal bytes."""
-    return (json.dumps(document, indent=2) + "\n").encode()
+    return (json.dumps(document) + "\n").encode()
 
 
 def device_ids(document: Mapping[str, Any]) -> list[tuple[str, ...]]:

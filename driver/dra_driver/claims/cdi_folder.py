@@ -2,7 +2,6 @@
 
 from __future__ import annotations
 
-import contextlib
 import os
 from collections.abc import Mapping
 from pathlib import Path
@@ -39,7 +38,7 @@ class CdiFolder:
 
     def claims(self) -> frozenset[ClaimUID]:
         try:
-            found = [cdi.claim_of_file(self._driver, p.name) for p in self._folder.iterdir()]
+            found = [cdi.claim_of_file(self._driver, name) for name in os.listdir(self._folder)]
         except OSError:
             return frozenset()
         return frozenset(claim for claim in found if claim is not None)
@@ -49,12 +48,8 @@ class CdiFolder:
 
         The file is not synced to disk, because it can be restored from the claim's record.
         """
-        if self.has_document(claim, document):
-            return
-        if not self._folder.exists():
-            with contextlib.suppress(OSError):
-                self._folder.mkdir(mode=0o755, parents=True, exist_ok=True)
-        write_atomically(self._path(claim), cdi.encode(document), durable=False)
+        if not self.has_document(claim, document):
+            write_atomically(self._path(claim), cdi.encode(document), durable=False)
 
     def has_document(self, claim: ClaimUID, document: Mapping[str, Any]) -> bool:
         try:

@@ -19,7 +19,7 @@ _PAUSE: Final = 0.05
 
 
 class ClaimLocks:
-    """Per-claim locks. Each locks one byte of a shared file, so a crash leaves no stale files.
+    """Locks claims between processes. Each claim is one byte of a shared lock file.
 
     Linux releases the locks when the process ends. They do not work between threads. The file must
     be opened only once: closing a second descriptor would release all locks of the process.

@@ -1,4 +1,4 @@
-"""Creates the parts that prepare claims, and connects them."""
+"""Creates and connects the components that prepare claims for the kubelet."""
 
 from __future__ import annotations
 

@@ -74,7 +74,7 @@ class DeviceHolds:
             self._remove(uid)
 
     def release_unknown(self, uid: ClaimUID) -> None:
-        """A claim whose devices are unknown blocks all new reservations. Lift that block."""
+        """Allow new reservations again, which a claim with unknown devices has blocked."""
         with self._lock:
             self._unknown.discard(uid)
 

@@ -99,7 +99,7 @@ class Inspection:
         return State.NO_CDI_FILE, _NO_CDI_FILE
 
     def repair(self, uid: ClaimUID) -> None:
-        """Restore the claim's CDI file or rename its damaged record, even if the driver runs."""
+        """Restore the claim's CDI file or rename its damaged record. Safe while the driver runs."""
         self._locks.open()
         with self._locks.hold(uid, lambda: _busy(uid)):
             state = self._inspect(uid).state

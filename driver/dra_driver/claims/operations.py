@@ -39,7 +39,7 @@ _LOOK: Final = 0.5
 
 #: Tells whether the kubelet still waits for the result of a call.
 IsActive = Callable[[], bool]
-#: Raises CallEnded if the kubelet waits for the result of the operation no more.
+#: Raises CallEnded if the kubelet no longer waits for the result of the operation.
 Check = Callable[[], None]
 Work = Callable[[ClaimReference, Check], T]
 
@@ -59,7 +59,7 @@ class ClaimResult(Generic[T]):
 
 
 class ClaimOperations:
-    """Runs operations in threads of their own. Thread-safe.
+    """Runs each prepare or unprepare operation in a worker thread. Thread-safe.
 
     ``limit`` is the time in seconds that an operation may take before the kubelet gets an error.
     """
@@ -90,7 +90,7 @@ class ClaimOperations:
         }
 
     def start(self, name: str, work: Work[T], claim: ClaimReference) -> None:
-        """Start an operation, unless the same one is already running."""
+        """Start an operation without waiting for it, unless it already runs for this claim."""
         self._join(name, work, claim, is_active=lambda: True)
 
     def _join(
@@ -208,7 +208,7 @@ class _Operation(Generic[T]):
         self.abandoned = False
 
     def result(self, deadline: float, limit: float) -> T:
-        """Wait for the result. Times out at ``deadline``, or ``limit`` seconds after work began."""
+        """Wait for the result until ``deadline``, and at most ``limit`` seconds from its start."""
         while True:
             began, now = self.began, time.monotonic()
             end = deadline if began is None else min(deadline, began + limit)

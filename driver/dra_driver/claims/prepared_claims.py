@@ -151,7 +151,9 @@ class PreparedClaims:
         self._holds.add(reference.uid, Hold(str(reference), record.claim.results_of(self._driver)))
 
     def release_unknown(self, claim: ClaimUID) -> None:
-        """Unblock new claims after a claim with a damaged or lost record turns out to be deleted.
+        """Stop blocking other claims for a deleted claim whose record is damaged or lost.
+
+        While it is unknown which devices a claim uses, the driver prepares no other claim.
 
         A lost record means that the kubelet's folders were deleted. The kubelet will then never
         unprepare the claim, so this method also removes the claim's files.

@@ -103,7 +103,7 @@ class Preparer:
         self._outdated |= self._prepared.with_devices()
 
     def outdated(self) -> frozenset[ClaimUID]:
-        """Returns the claims that :meth:`recover` must prepare again."""
+        """Returns the claims that must be prepared again, because their edits are outdated."""
         self._outdated &= self._prepared.with_devices()
         return frozenset(self._outdated.copy())
 
@@ -239,4 +239,4 @@ class Preparer:
         try:
             self._undo(reference)
         except Exception:  # noqa: BLE001 - a vendor's error
-            _log.exception("failed to undo a preparation")
+            _log.exception("failed to clean up after a claim that is not prepared")

@@ -7,8 +7,8 @@ read. All files of a claim are deleted when it is unprepared.
 
 from __future__ import annotations
 
-import contextlib
 import errno
+import os
 from collections.abc import Collection
 from dataclasses import replace
 from pathlib import Path
@@ -42,7 +42,7 @@ class RecordFolder:
             raise self._error("use", self._folder, error) from error
 
     def claims(self) -> frozenset[ClaimUID]:
-        """Returns the claims that have any file here, including ``.undo`` and ``.damaged``."""
+        """Returns the claims that have a record, even one that is damaged or being removed."""
         return self._with(_SUFFIXES)
 
     def recorded(self) -> frozenset[ClaimUID]:
@@ -51,21 +51,20 @@ class RecordFolder:
 
     def _with(self, suffixes: Collection[str]) -> frozenset[ClaimUID]:
         try:
-            paths = list(self._folder.iterdir())
+            names = map(os.path.splitext, os.listdir(self._folder))
         except FileNotFoundError:
             return frozenset()
         except OSError as error:
             raise self._error("read", self._folder, error) from error
-        return frozenset(
-            ClaimUID(p.stem) for p in paths if p.suffix in suffixes and not p.name.startswith(".")
-        )
+        return frozenset(ClaimUID(uid) for uid, end in names if end in suffixes and uid[0] != ".")
 
     def read(self, claim: ClaimUID) -> ClaimRecord | None:
         """Returns the claim's record, or None. Raises InvalidObject if the record is damaged."""
         for suffix in (_RECORD, _UNDO):
             path = self._path(claim, suffix)
             try:
-                record = records.decode(path.read_bytes())
+                with open(path, "rb") as file:
+                    record = records.decode(file.read())
             except FileNotFoundError:
                 continue
             except OSError as error:
@@ -78,13 +77,10 @@ class RecordFolder:
         return None
 
     def has(self, claim: ClaimUID) -> bool:
-        return any(self._path(claim, suffix).exists() for suffix in _SUFFIXES)
+        return any(os.path.exists(self._path(claim, suffix)) for suffix in _SUFFIXES)
 
     def write(self, record: ClaimRecord) -> None:
         """Write the record atomically. It is synced to disk only once the claim is prepared."""
-        if not self._folder.exists():
-            with contextlib.suppress(OSError):
-                self._folder.mkdir(mode=0o700, parents=True, exist_ok=True)
         path = self._path(record.claim.reference.uid, _RECORD)
         write_atomically(path, records.encode(record), 0o600, durable=bool(record.cdi))
 
@@ -97,12 +93,12 @@ class RecordFolder:
         self._rename(claim, _UNDO, _DAMAGED)
 
     def remove(self, claim: ClaimUID) -> None:
-        paths = [p for s in _SUFFIXES if (p := self._path(claim, s)).exists()]
+        paths = [p for s in _SUFFIXES if os.path.exists(p := self._path(claim, s))]
         if not paths:
             return
         try:
             for path in paths:
-                path.unlink(missing_ok=True)
+                Path(path).unlink(missing_ok=True)
             sync_folder(self._folder)
         except OSError as error:
             raise self._error("remove", self._path(claim, _RECORD), error) from error
@@ -110,14 +106,14 @@ class RecordFolder:
     def _rename(self, claim: ClaimUID, before: str, after: str) -> None:
         path = self._path(claim, before)
         try:
-            path.rename(self._path(claim, after))
+            os.rename(path, self._path(claim, after))
         except FileNotFoundError:
             return
         except OSError as error:
             raise self._error("rename", path, error) from error
 
-    def _path(self, claim: ClaimUID, suffix: str) -> Path:
-        return self._folder / f"{claim}{suffix}"
+    def _path(self, claim: ClaimUID, suffix: str) -> str:
+        return f"{self._folder}/{claim}{suffix}"
 
-    def _error(self, verb: str, path: Path, error: OSError) -> StorageError:
+    def _error(self, verb: str, path: str | Path, error: OSError) -> StorageError:
         return StorageError(f"cannot {verb} {path}: {error.strerror}")

@@ -61,7 +61,7 @@ class Registration(pluginregistration_v1_pb2_grpc.RegistrationServicer):
     def NotifyRegistrationStatus(
         self, request: pluginregistration_v1_pb2.RegistrationStatus, context: grpc.ServicerContext
     ) -> pluginregistration_v1_pb2.RegistrationStatusResponse:
-        """Record the result. Must not raise, or the kubelet would deregister the driver."""
+        """Record whether the kubelet accepted the driver. An exception would deregister it."""
         if request.plugin_registered:
             _log.info("registered with the kubelet", driver=self._info.name)
             self.registered.set()
@@ -76,7 +76,7 @@ class Registration(pluginregistration_v1_pb2_grpc.RegistrationServicer):
 
 
 class DraPlugin:
-    """Serves one version of ``DRAPlugin``. Only v1 has the field ``share_id``."""
+    """Serves v1 or v1beta1 of the gRPC service ``DRAPlugin``. Only v1 has ``share_id``."""
 
     def __init__(self, preparer: Preparer, messages: ModuleType, *, has_share_id: bool) -> None:
         self._preparer = preparer

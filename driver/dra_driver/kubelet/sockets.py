@@ -8,6 +8,7 @@ process. An existing socket is removed only if it refuses connections.
 from __future__ import annotations
 
 import contextlib
+import fnmatch
 import os
 import socket
 import stat
@@ -105,11 +106,16 @@ class SocketLock:
 
 def others_run(own: SocketPaths) -> bool:
     """Returns whether another instance of the driver might be running on this node."""
-    return any(lock != own.lock for lock in _locks(own))
+    return bool(_locks_of_others(own))
 
 
-def _locks(own: SocketPaths) -> list[Path]:
-    return list(own.service.parent.glob("dra*.lock"))
+def _locks_of_others(own: SocketPaths) -> list[Path]:
+    folder, mine = os.path.split(own.lock)
+    try:
+        found = fnmatch.filter(os.listdir(folder), "dra*.lock")  # noqa: PTH208 - much faster
+    except (FileNotFoundError, NotADirectoryError, PermissionError):
+        return []
+    return [Path(folder, name) for name in found if name != mine]
 
 
 def remove_stale(path: Path) -> bool:
@@ -141,10 +147,9 @@ def _is_served(path: Path) -> bool:
 
 
 def remove_stale_of_others(own: SocketPaths, driver: DriverName) -> list[Path]:
-    for lock in _locks(own):
-        if lock != own.lock:
-            with contextlib.suppress(OSError):
-                files.remove_abandoned(lock)
+    for lock in _locks_of_others(own):
+        with contextlib.suppress(OSError):
+            files.remove_abandoned(lock)
     candidates = [
         p for p in own.registration.parent.iterdir() if names.is_registration_socket(driver, p.name)
     ] + [p for p in own.service.parent.glob("dra*.sock") if p.is_socket()]

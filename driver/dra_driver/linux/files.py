@@ -1,4 +1,4 @@
-"""Files that survive a crash, and locks between processes."""
+"""Writes files so that they survive a crash, and provides locks between processes."""
 
 from __future__ import annotations
 
@@ -6,7 +6,7 @@ import contextlib
 import fcntl
 import hashlib
 import os
-import uuid
+import random
 from pathlib import Path
 
 from dra_core.errors import StorageError
@@ -16,33 +16,43 @@ TEMPORARY_SUFFIX = ".tmp"
 
 
 def write_atomically(
-    path: Path, content: bytes, mode: int = 0o644, *, durable: bool = True
+    path: str | Path, content: bytes, mode: int = 0o644, *, durable: bool = True
 ) -> None:
-    """Replace a file in a single step; raises StorageError.
+    """Replace a file in a single step, and create its folder if necessary; raises StorageError.
 
     After a crash, the file has either the old or the new content. With ``durable``, this also holds
     after a power failure. The temporary file is locked, so that :func:`remove_abandoned` does not
     remove it.
     """
-    temporary = path.with_name(f".{path.name}.{uuid.uuid4().hex}{TEMPORARY_SUFFIX}")
+    folder, name = os.path.split(path)
+    temporary = f"{folder}/.{name}.{random.getrandbits(64):x}{TEMPORARY_SUFFIX}"
     try:
-        with os.fdopen(_create_locked(temporary, mode), "wb") as file:
-            file.write(content)
-            file.flush()
+        descriptor = _create_locked(temporary, mode)
+        try:
+            while content:
+                content = content[os.write(descriptor, content) :]
             if durable:
-                os.fsync(file.fileno())
-            temporary.replace(path)
+                os.fsync(descriptor)
+            os.replace(temporary, path)
+        finally:
+            os.close(descriptor)
         if durable:
-            sync_folder(path.parent)
+            sync_folder(folder)
     except OSError as error:
         with contextlib.suppress(OSError):
-            temporary.unlink()
+            os.unlink(temporary)
         raise StorageError(f"cannot write {path}: {error.strerror}") from error
 
 
-def _create_locked(path: Path, mode: int) -> int:
+def _create_locked(path: str, mode: int) -> int:
+    flags = os.O_WRONLY | os.O_CREAT | os.O_EXCL | os.O_CLOEXEC
     while True:
-        descriptor = os.open(path, os.O_WRONLY | os.O_CREAT | os.O_EXCL | os.O_CLOEXEC, mode)
+        try:
+            descriptor = os.open(path, flags, mode)
+        except FileNotFoundError:
+            with contextlib.suppress(OSError):  # whoever may read the file may enter the folder
+                os.makedirs(os.path.dirname(path), mode | (mode & 0o444) >> 2)
+            descriptor = os.open(path, flags, mode)
         fcntl.flock(descriptor, fcntl.LOCK_EX)
         if os.fstat(descriptor).st_nlink:
             return descriptor
@@ -64,7 +74,7 @@ def remove_abandoned(path: Path) -> None:
         os.close(descriptor)
 
 
-def sync_folder(folder: Path) -> None:
+def sync_folder(folder: str | Path) -> None:
     """Sync ``folder`` to disk, so that renames and deletions survive a power failure."""
     descriptor = os.open(folder, os.O_RDONLY | os.O_DIRECTORY | os.O_CLOEXEC)
     try:
@@ -82,7 +92,7 @@ def boot_id() -> str:
 
 
 def machine_identity(folder: Path) -> str:
-    """Returns an ID that two processes share only if they see the same folder in the same boot."""
+    """Returns an ID of this machine, derived from the inode of ``folder`` and the boot ID."""
     found = folder.stat()
     text = f"{found.st_dev} {found.st_ino} {boot_id()}"
     return hashlib.sha256(text.encode()).hexdigest()[:12]

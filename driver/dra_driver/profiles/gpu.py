@@ -122,10 +122,10 @@ class GpuProfile:
 
     def _write_description(self, index: int) -> Path:
         path = self._context.plugin_dir / _RUNTIME_DIR / f"gpu-{index}.json"
-        text = json.dumps({"index": index, "uuid": f"GPU-{self._uuid(index)}"}) + "\n"
         try:
-            path.parent.mkdir(mode=0o755, exist_ok=True)
             if not path.exists():
+                text = json.dumps({"index": index, "uuid": f"GPU-{self._uuid(index)}"}) + "\n"
+                path.parent.mkdir(mode=0o755, exist_ok=True)
                 temporary = path.with_suffix(f".{uuid.uuid4().hex}.tmp")
                 temporary.write_text(text)
                 temporary.replace(path)

@@ -142,7 +142,7 @@ class ApiClient:
             return _content(f"GET {path}", response)
 
     def minor_version(self) -> int:
-        """Returns 34 for Kubernetes 1.34."""
+        """Returns the minor version of the API server, for example 34 for Kubernetes 1.34."""
         found = self.request("GET", "/version")
         digits = "".join(c for c in str(found.get("minor")) if c.isascii() and c.isdigit())
         if not digits:
@@ -206,7 +206,7 @@ class ApiClient:
 
 
 def _content(what: str, response: urllib3.BaseHTTPResponse) -> bytes:
-    """Raises ApiUnavailable if reading the response takes more than 20 seconds."""
+    """Returns the response body. Raises ApiUnavailable if reading takes more than 20 seconds."""
     until = time.monotonic() + _ANSWER
     parts = []
     try:

@@ -1,4 +1,4 @@
-"""Structured logs: JSON, or text on a terminal.
+"""Configures structured logging: JSON, or text on a terminal. The levels mean:
 
 debug    details of a single request or event
 info     something was changed: pool published, claim prepared, pod evicted, leader elected
