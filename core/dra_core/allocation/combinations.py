@@ -14,11 +14,10 @@ from dra_core.allocation.requests import Option, options
 from dra_core.allocation.selector_reasons import value_text
 from dra_core.allocation.trials import change_finding, with_devices
 from dra_core.cel import CelError
+from dra_core.errors import listed
 from dra_core.model.claims import DEVICES_MAX, Claim
 from dra_core.model.requests import DeviceConstraint
 
-#: How many values of an attribute are shown.
-_VALUES = 3
 _DISTINCT = "distinctAttribute", "different values"
 
 
@@ -123,14 +122,7 @@ def _constraint(
     for option, device in devices:
         text = _value(attribute, option, device) or "no such attribute"
         values.setdefault(option.name, {})[text] = None
-    shown = "; ".join(
-        f"devices for {name} have {_listed(list(found))}" for name, found in values.items()
-    )
+    shown = "; ".join(f"devices for {name} have {listed(found)}" for name, found in values.items())
     kind, needed = ("matchAttribute", "equal values") if constraint.match_attribute else _DISTINCT
     facts = {"attribute": attribute, "values": {name: list(v) for name, v in values.items()}}
     return Finding(Code.CONSTRAINT, f"{kind} {attribute} needs {needed}; {shown}", facts, (change,))
-
-
-def _listed(values: Sequence[str]) -> str:
-    more = f" and {len(values) - _VALUES} more" if len(values) > _VALUES else ""
-    return ", ".join(values[:_VALUES]) + more

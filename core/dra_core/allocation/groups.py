@@ -13,9 +13,10 @@ from dra_core.allocation.places import Places
 from dra_core.allocation.reasons import Code, Reason
 from dra_core.allocation.requests import Option, refusals
 from dra_core.cel import CelError
+from dra_core.errors import listed
 
-#: How many values of a reason are shown.
-_VALUES: Final = 3
+#: How many devices of a group are named as examples.
+_EXAMPLES: Final = 3
 #: Reasons against a device that depend on the request alone. Of a device that the request does not
 #: select, others do not matter.
 _OF_REQUEST: Final = frozenset(
@@ -63,7 +64,7 @@ class Group:
     def facts(self) -> dict[str, object]:
         return {
             "devices": len(self.devices),
-            "examples": [str(item.id) for item in self.devices[:_VALUES]],
+            "examples": [str(item.id) for item in self.devices[:_EXAMPLES]],
             "reasons": [
                 {"code": reason.code.value, **reason.facts, "values": list(filter(None, values))}
                 for reason, values in zip(self.reasons, self.values, strict=True)
@@ -71,12 +72,10 @@ class Group:
         }
 
     def __str__(self) -> str:
-        texts = []
-        for reason, values in zip(self.reasons, self.values, strict=True):
-            shown = [value for value in values if value]
-            more = f" and {len(shown) - _VALUES} more" if len(shown) > _VALUES else ""
-            texts.append(" ".join([reason.text, ", ".join(shown[:_VALUES])]).strip() + more)
-        return "; ".join(texts)
+        return "; ".join(
+            f"{reason.text} {listed(filter(None, values))}".strip()
+            for reason, values in zip(self.reasons, self.values, strict=True)
+        )
 
 
 def grouped(option: Option, places: Places) -> tuple[list[PublishedDevice], list[Group]]:

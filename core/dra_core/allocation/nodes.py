@@ -7,6 +7,7 @@ from collections.abc import Iterable, Iterator, Mapping
 from typing import Any, Final
 
 from dra_core.allocation.reasons import Unschedulable
+from dra_core.errors import listed
 from dra_core.model.nodes import NodeSelector, NodeSelectorRequirement, NodeSelectorTerm
 from dra_core.model.taints import DeviceTaint, DeviceToleration
 from dra_core.pools.taints import tolerates
@@ -17,8 +18,6 @@ _CORDONED: Final = {"key": "node.kubernetes.io/unschedulable", "effect": "NoSche
 #: Amounts by resource name, in units of 10^-9.
 Amounts = Counter[str]
 _UNKNOWN: Final[JSON] = {}
-#: How many values of a label are shown.
-_VALUES: Final = 3
 
 
 def unknown_node(name: str) -> JSON:
@@ -100,8 +99,7 @@ def missing_labels(pod: JSON, nodes: Iterable[JSON]) -> Iterator[str]:
     for key, value in (pod["spec"].get("nodeSelector") or {}).items():
         found = sorted({known[key] for known in labels if key in known})
         if value not in found:
-            more = f" and {len(found) - _VALUES} more" if len(found) > _VALUES else ""
-            others = f"; existing values: {', '.join(found[:_VALUES])}{more}" if found else ""
+            others = f"; existing values: {listed(found)}" if found else ""
             yield f"no node has the label {key}: {value}{others}"
 
 

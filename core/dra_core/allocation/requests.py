@@ -183,11 +183,9 @@ def _taints(
         ):
             continue
         summary = f"untolerated taint {taint.key}:{taint.effect}"
-        value = f"={taint.value}" if taint.value else ""
         source = f" of DeviceTaintRule {rule}" if rule else ""
         facts = {"key": taint.key, "value": taint.value, "effect": taint.effect, "rule": rule}
-        text = f"untolerated taint {taint.key}{value}:{taint.effect}{source}"
-        yield Reason(Code.TAINT, summary, text, facts=facts)
+        yield Reason(Code.TAINT, summary, f"untolerated taint {taint}{source}", facts=facts)
 
 
 def _counters(published: PublishedDevice, devices: Devices) -> Iterator[Reason]:

@@ -100,9 +100,7 @@ def _listed(
     claims = tuple(devices.claims(published.id))
     pods = tuple(dict.fromkeys(pod for claim in claims for pod in _pods(claim, cluster)))
     taints = tuple(
-        f"{taint.key}{f'={taint.value}' if taint.value else ''}:{taint.effect}"
-        for taint, _ in devices.taints_of(published)
-        if taint.effect != Effect.NONE.value
+        str(taint) for taint, _ in devices.taints_of(published) if taint.effect != Effect.NONE.value
     )
     if claims:
         left = _capacity_left(published, devices)

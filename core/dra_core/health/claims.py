@@ -5,8 +5,9 @@ from __future__ import annotations
 from collections import defaultdict
 from collections.abc import Iterator
 
+from dra_core.errors import listed
 from dra_core.health.findings import Code, Finding
-from dra_core.health.view import View, listed, writes
+from dra_core.health.view import View, writes
 from dra_core.model.claims import AllocationResult
 from dra_core.model.taints import Effect
 from dra_core.pools.pool_state import in_use

@@ -8,8 +8,9 @@ from typing import Final
 
 from dra_core.allocation.devices import PublishedDevice
 from dra_core.cel import CelError
+from dra_core.errors import listed
 from dra_core.health.findings import Code, Finding
-from dra_core.health.view import View, listed, writes
+from dra_core.health.view import View, writes
 from dra_core.model.requests import DeviceClass
 from dra_core.model.taints import Effect
 from dra_core.quantity import Quantity

@@ -49,10 +49,3 @@ def writes(metadata: Mapping[str, Any]) -> Iterator[str | None]:
     yield metadata.get("creationTimestamp")
     for entry in metadata.get("managedFields") or ():
         yield entry.get("time")
-
-
-def listed(names: Iterable[str], most: int = 3) -> str:
-    """Joins names into a shortened list such as ``a, b, c and 5 more``."""
-    found = list(names)
-    more = f" and {len(found) - most} more" if len(found) > most else ""
-    return ", ".join(found[:most]) + more

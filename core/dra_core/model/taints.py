@@ -38,6 +38,9 @@ class DeviceTaint:
         except ValueError:
             return Effect.NONE
 
+    def __str__(self) -> str:
+        return f"{self.key}{f'={self.value}' if self.value else ''}:{self.effect}"
+
 
 @dataclass(frozen=True, slots=True)
 class DeviceToleration:

@@ -42,9 +42,7 @@ class EffectiveTaint:
     since: datetime
 
     def __str__(self) -> str:
-        t = self.taint
-        value = f"={t.value}" if t.value else ""
-        return f"{t.key}{value}:{t.effect} of {self.source}"
+        return f"{self.taint} of {self.source}"
 
 
 @dataclass(frozen=True, slots=True)
