@@ -3,7 +3,6 @@
 from __future__ import annotations
 
 import difflib
-from collections import Counter
 from collections.abc import Iterator, Mapping
 from typing import Final
 
@@ -178,16 +177,6 @@ def left_refusals(
             },
             distance=_ratio(amount, left),
         )
-
-
-def has_capacity(
-    request: ExactRequest, device: Device, consumed: Counter[str], *, fractions: bool = False
-) -> bool:
-    amounts = consumption(request, device, fractions=fractions)
-    return wanted(request).keys() <= amounts.keys() and all(
-        amount is not None and consumed[name] + amount.nanos <= device.capacity[name].value.nanos
-        for name, amount in amounts.items()
-    )
 
 
 def of_nanos(nanos: int, like: Quantity) -> Quantity:

@@ -20,9 +20,10 @@ def changes(reasons: Sequence[Reason]) -> Iterator[Change]:
     Yields nothing if no change can help (e.g. the device is in use), or if several selector
     conditions are false, which suggests that the user wants a different device.
     """
-    if sum(reason.code is Code.SELECTOR for reason in reasons) > 1:
+    codes = [reason.code for reason in reasons]
+    if codes.count(Code.SELECTOR) > 1 or any(code not in _CHANGES for code in codes):
         return
-    alternatives = [list(_CHANGES.get(reason.code, _none)(reason)) for reason in reasons]
+    alternatives = [_CHANGES[reason.code](reason) for reason in reasons]
     for combination in itertools.product(*alternatives):
         yield Change(" and ".join(item.text for item in combination), _all(combination))
 
@@ -34,10 +35,6 @@ def _all(combination: Sequence[Change]) -> Callable[[ExactRequest], ExactRequest
         return request
 
     return apply
-
-
-def _none(_: Reason) -> Iterator[Change]:
-    yield from ()
 
 
 def _amount(reason: Reason) -> Iterator[Change]:

@@ -12,7 +12,7 @@ from dra_core.allocation.devices import Devices, PublishedDevice
 from dra_core.allocation.node_resources import shortage
 from dra_core.allocation.nodes import Amounts
 from dra_core.allocation.reasons import Code, Reason, SelectorFailed, Unschedulable
-from dra_core.allocation.search import Choice, SearchStopped, search
+from dra_core.allocation.search import SearchStopped, search
 from dra_core.model.claims import Claim
 from dra_core.model.objects import empty_map
 from dra_core.model.requests import DeviceClass
@@ -69,16 +69,11 @@ class Places:
                 error = str(reason)
             else:
                 name = node["metadata"]["name"]
-                lack = self._shortage(node, self.used.get(name, Counter()), found)
-                if not lack:
+                lack = shortage(self.pod, node, self.used.get(name, Counter()), found)
+                if not lack or gates.NODE_ALLOCATABLE in self.devices.gates_off:
                     return Result(name)
                 short = short or lack
         return Result(complete=not stopped, error=error, short=short)
-
-    def _shortage(self, node: JSON, used: Amounts, found: Sequence[Choice]) -> str:
-        if gates.NODE_ALLOCATABLE in self.devices.gates_off:
-            return ""
-        return shortage(self.pod, node, used, found)
 
 
 @dataclass(frozen=True, slots=True)

@@ -116,12 +116,6 @@ class Option:
             self._last_total = key, tuple(found)
         return self._last_total[1]
 
-    def has_capacity(self, published: PublishedDevice, consumed: Counter[str]) -> bool:
-        """Whether the device has enough capacity left. ``consumed`` is in units of 10^-9."""
-        return capacity.has_capacity(
-            self.request, published.device, consumed, fractions=self.counts_fractions
-        )
-
     def __str__(self) -> str:
         count = "all devices" if self.needs_all else f"{self.request.device_count} device(s)"
         return f"{self.name} needs {count} of class {self.request.device_class_name}"

@@ -194,10 +194,9 @@ class _Search:
         if not users or not device.device.allow_multiple_allocations:
             return True
         consumed = Counter(self._devices.consumed(device.id))
-        for user in users:
-            amounts = user.consumption(device) or {}
-            consumed.update({name: amount.nanos for name, amount in amounts.items()})
-        return option.has_capacity(device, consumed)
+        for user in (*users, option):
+            consumed.update({n: amount.nanos for n, amount in user.consumption(device).items()})
+        return all(consumed[n] <= total.value.nanos for n, total in device.device.capacity.items())
 
     def _has_counters(self, device: PublishedDevice) -> bool:
         """Returns whether the pool has enough ``sharedCounters`` left for this device.
