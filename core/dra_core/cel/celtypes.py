@@ -1,8 +1,8 @@
-"""The types of CEL expressions.
+"""The types of CEL expressions, such as ``int`` or ``list(string)``.
 
-Two types are equal if their ``kind``, ``name`` and ``params`` are equal. ``DYN`` is the type of
-values whose type is only known when the expression runs. ``Kind.PARAM`` is a type parameter, such
-as ``T`` in ``list(T)``. A nullable type is a protobuf wrapper, such as ``wrapper(int)``.
+``DYN`` is the type of values whose type is only known when the expression runs. ``Kind.PARAM`` is a
+type parameter, such as ``T`` in ``list(T)``. A nullable type, such as ``wrapper(int)``, also
+accepts null. Comparisons of types ignore ``nullable``.
 """
 
 from __future__ import annotations
@@ -48,7 +48,7 @@ class Type:
 
     @property
     def display_name(self) -> str:
-        """Returns the type's name as cel-go writes it in error messages."""
+        """Returns the name of the type as it appears in error messages of Kubernetes."""
         if self.kind in _SHORT_NAMES:
             return _SHORT_NAMES[self.kind]
         if self.kind is Kind.PARAM:
@@ -102,7 +102,7 @@ def optional_of(item: Type) -> Type:
 
 
 def opaque(name: str, *params: Type) -> Type:
-    """Returns a type without fields, such as ``net.IP``."""
+    """Returns a CEL type whose values have functions but no fields, such as ``net.IP``."""
     return Type(Kind.OPAQUE, name, params)
 
 
@@ -115,7 +115,7 @@ def param(name: str) -> Type:
 
 
 def type_of(item: Type) -> Type:
-    """Returns the type of a type, such as ``type(int)`` for ``int``."""
+    """Returns the CEL type of a type name: the expression ``int`` has the type ``type(int)``."""
     return Type(Kind.TYPE, "type", (item,))
 
 

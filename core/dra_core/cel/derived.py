@@ -1,8 +1,8 @@
-"""Finds the attributes that a claim's constraints compare, including derived attributes.
+"""Looks up the device attributes that the constraints of a claim compare.
 
-A request can define attributes by CEL expressions (``derivedAttributes``). A constraint first looks
-for a derived attribute with its full name, then for an attribute that the driver published.
-Selectors and other derived attributes do not see derived attributes.
+A request can compute additional attributes with CEL expressions (``derivedAttributes``). A
+constraint uses such a derived attribute if there is one, otherwise the attribute that the driver
+published. Selectors and other derived attributes cannot read derived attributes.
 """
 
 from __future__ import annotations
@@ -28,7 +28,7 @@ class Candidate:
 
     @functools.cached_property
     def input(self) -> DeviceInput:
-        """Returns the CEL variable ``device``. Built lazily, since many devices never need it."""
+        """Returns the device as the CEL variable ``device``. It is converted on first use."""
         return device_input(self.driver, self.device)
 
     @property

@@ -1,4 +1,4 @@
-"""Converts devices to the CEL variable ``device``, and values of expressions to attributes."""
+"""Converts devices to the CEL variable ``device``, and results of expressions to attributes."""
 
 from __future__ import annotations
 
@@ -30,9 +30,9 @@ class DeviceField:
 
 @dataclass(frozen=True, slots=True)
 class DeviceInput:
-    """The value of the CEL variable ``device``.
+    """A device, converted to the CEL variable ``device``.
 
-    If ``error`` is set, every expression fails with this text.
+    If the conversion failed, ``error`` has the reason, and every expression fails with it.
     """
 
     value: Map
@@ -49,10 +49,10 @@ class DeviceInput:
 
 
 def similar_field(named: DeviceField, devices: Iterable[DeviceInput]) -> DeviceField | None:
-    """Suggests an existing attribute or capacity whose name is similar to ``named``.
+    """Suggests an existing attribute or capacity for ``named``, which may be misspelt.
 
-    A field with the same identifier in another domain comes first. If no device has the domain,
-    only the domain is replaced.
+    Prefers the same name in another domain, then a similar name in the same domain. If no device
+    has the domain, suggests a similar domain.
     """
     domains: dict[str, set[str]] = {}
     for device in devices:

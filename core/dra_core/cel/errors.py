@@ -1,4 +1,4 @@
-"""Errors when a CEL expression is compiled (:class:`CompileError`) or evaluated."""
+"""Errors that occur while a CEL expression is compiled or evaluated."""
 
 from __future__ import annotations
 
@@ -9,7 +9,7 @@ from dra_core.errors import DraError
 
 @dataclass(frozen=True, slots=True)
 class Issue:
-    """A reason why an expression does not compile. ``offset`` counts code points."""
+    """One compile error. ``offset`` is its position in the expression, in characters."""
 
     offset: int
     text: str
@@ -41,15 +41,15 @@ class CompileError(CelError):
 
     @property
     def summary(self) -> str:
-        """Returns the first issue in one line, and the number of further issues."""
+        """Returns the first compile error in one line, with the number of further errors."""
         more = len(self.issues) - 1
         return self.issues[0].located(self.source) + (f" (and {more} more)" if more else "")
 
 
 class InvalidConstant(CompileError):
-    """Raised if a constant part of an expression fails, such as ``int("x")``.
+    """Raised if a constant subexpression, such as ``int("x")``, fails at compile time.
 
-    An API server reports an internal error in this case, not an invalid value.
+    An API server reports such an expression as an internal error, not as an invalid value.
     """
 
 
@@ -67,11 +67,11 @@ class EvaluationFailed(CelError):
 
 
 class EvalError(EvaluationFailed):
-    """An error that ``||``, ``&&`` and loops can ignore: ``1 / 0 == 1 || true`` is true."""
+    """An evaluation error that ``||`` and ``&&`` can ignore: ``1 / 0 == 1 || true`` is true."""
 
 
 class Aborted(EvaluationFailed):
-    """An error that ``||``, ``&&`` and loops cannot ignore."""
+    """An error that ends the whole evaluation at once, such as exceeding the cost limit."""
 
 
 class CostExceeded(Aborted): ...

@@ -1,4 +1,4 @@
-"""Compiled expressions: device selectors and derived attributes."""
+"""Compiles the CEL expressions of device selectors and derived attributes, and evaluates them."""
 
 from __future__ import annotations
 
@@ -28,7 +28,7 @@ if TYPE_CHECKING:
 
 @dataclass(frozen=True, slots=True)
 class Outcome:
-    """The exact cost and the result of an evaluation.
+    """The result of evaluating an expression for one device, with its exact cost.
 
     ``value`` is only valid if ``error`` is None.
     """
@@ -48,7 +48,7 @@ class Program:
 
     @property
     def max_cost(self) -> int:
-        """Returns the greatest cost of an evaluation, as an API server estimates it."""
+        """Returns the maximum cost of evaluating the expression, as an API server estimates it."""
         return self._compiled.max_cost
 
     @functools.cached_property
@@ -84,7 +84,7 @@ class Program:
         return Outcome(tracker.cost, value)
 
     def value(self, device: DeviceInput, deadline: Deadline | None = None) -> Value:
-        """Returns the result as a CEL value. Raises ``EvaluationFailed``."""
+        """Evaluates the expression for a device, to a CEL value. Raises ``EvaluationFailed``."""
         if device.error:
             raise EvaluationFailed(device.error)
         if not self._compiled.steps.needs_costs:
@@ -148,7 +148,7 @@ def _compile(kind: ExpressionKind, expression: str, environment: Environment) ->
 
 @functools.lru_cache(maxsize=1024)
 def conjuncts(expression: str) -> tuple[str, ...]:
-    """Returns the conditions that ``&&`` joins; see :mod:`dra_core.cel.syntax.conjunctions`."""
+    """Splits an expression such as ``a && b`` into its conditions, ``a`` and ``b``."""
     from dra_core.cel.syntax import conjunctions  # noqa: PLC0415 - imported late, as above
 
     return tuple(conjunctions.conjuncts(expression))

@@ -87,9 +87,9 @@ NONE: Final = Optional(has_value=False)
 
 @dataclass(frozen=True, slots=True, eq=False)
 class QuantityValue:
-    """A Kubernetes quantity. ``computed`` marks the result of ``add`` or ``sub``.
+    """A Kubernetes quantity in CEL. ``computed`` is set for results of ``add`` and ``sub``.
 
-    As in Kubernetes, ``a == b`` raises an error if ``b`` is such a result.
+    As in Kubernetes, ``a == b`` fails with an error if ``b`` is such a result.
     """
 
     cel_type: ClassVar[Type] = celtypes.QUANTITY
@@ -104,10 +104,10 @@ class SemverValue:
 
 
 def key_of(key: Value) -> Any:
-    """Converts a key of a CEL map to a key of a Python dict.
+    """Converts a key of a CEL map to a key for the Python dict that stores the map.
 
-    The keys ``1`` and ``true`` are different in CEL, but ``1`` and ``True`` are equal in Python.
-    Raises ``Aborted`` for types that cannot be keys.
+    The result includes the type, because ``1`` and ``true`` are different keys in CEL but equal in
+    Python. Raises ``Aborted`` for types that cannot be keys.
     """
     kind = type(key)
     if kind is str:
@@ -208,7 +208,7 @@ def type_of(value: Value) -> Type:
 
 
 def size_of(value: Value) -> int:
-    """Returns the size on which costs depend: the number of items, code points or bytes."""
+    """Returns the size of a value for computing costs: its length, or 1 if it has no length."""
     kind = type(value)
     if kind is str or kind is list or kind is bytes or kind is Map:
         return len(value)
@@ -219,10 +219,10 @@ def size_of(value: Value) -> int:
 
 
 def equal(left: Value, right: Value) -> bool:
-    """Returns whether two values are equal. Numbers of different types can be equal.
+    """Implements ``==`` of CEL. Numbers of different types can be equal.
 
-    Raises ``EvalError`` if ``left`` has a type of Kubernetes, such as ``net.IP``, and the type of
-    ``right`` is different.
+    Raises ``EvalError`` if ``left`` has a type that Kubernetes adds to CEL, such as a quantity, and
+    ``right`` has another type.
     """
     if left is None or right is None:
         return left is right
@@ -258,7 +258,10 @@ def _equal_containers(left: Value, right: Value, seen: _Seen) -> bool:
 
 
 def _alike(left: Value, right: Value, seen: _Seen) -> bool:
-    """Returns whether two items are equal. A failed comparison counts as equal, as in cel-go."""
+    """Returns whether two items of lists or maps are equal.
+
+    As in Kubernetes, items count as equal if comparing them fails with an error.
+    """
     if type(left) in _SIMPLE and type(left) is type(right):
         return left == right  # type: ignore[no-any-return]
     try:
@@ -317,9 +320,10 @@ _EQUALITY: Final[dict[type, Callable[[Any, Any], bool]]] = {}
 def register_equality(
     kind: type, compare: Callable[[Any, Any], bool] = operator.eq, *, is_key: bool = True
 ) -> None:
-    """Defines how ``==`` compares values of the type ``kind``.
+    """Defines how ``==`` in CEL compares two values of the Python class ``kind``.
 
-    A comparison with a value of another type fails. ``is_key`` allows the values as keys of maps.
+    Comparing such a value with one of another class is an error. ``is_key`` says whether the values
+    can be map keys.
     """
 
     def equality(left: Value, right: Value) -> bool:

@@ -1,1 +1,1 @@
-"""The type check of expressions, and the variables and functions that they can use."""
+"""Checks the types in a CEL expression, and declares the variables and functions it can use."""

@@ -1,8 +1,8 @@
-"""Checks the types of an expression.
+"""Checks the types in a parsed CEL expression, and reports all type errors together.
 
-The checker finds the variable, type or constant that each name means, the overloads that each call
-can mean, and the type of each node. It collects all issues. The variables of a loop hide others
-with the same name. ``a.b.c`` is first looked up as one name, then as fields of ``a``.
+The checker resolves each name to a variable, type or constant, selects the possible overloads of
+each call, and finds the type of each subexpression. A loop variable hides other variables with the
+same name. ``a.b.c`` is first looked up as one name, then as fields of ``a``.
 """
 
 from __future__ import annotations
@@ -24,9 +24,10 @@ _LOGICAL: Final = ("_&&_", "_||_")
 
 
 def check(parsed: Parsed, declarations: Declarations) -> Checked:
-    """Checks the types of an expression. Raises ``CompileError`` with all issues found.
+    """Checks the types in an expression. Raises ``CompileError`` with all errors found.
 
-    In the tree, a qualified name such as ``a.b.c`` can become a single node.
+    This changes the syntax tree of ``parsed``: a name with dots, such as ``net.IP``, becomes a
+    single node.
     """
     return _Checker(parsed, declarations).run()
 

@@ -1,7 +1,7 @@
-"""Checks the constants in an expression when the expression is compiled.
+"""Checks the literals in a CEL expression at compile time, as Kubernetes does.
 
-As in cel-go, invalid patterns, format strings, durations and timestamps are errors. Lists and maps
-of mixed types are errors, too.
+Invalid regular expressions, format strings, durations and timestamps are errors. So are list and
+map literals that mix types, such as ``[1, "a"]``.
 """
 
 from __future__ import annotations
@@ -27,7 +27,7 @@ _EXEMPT: Final = frozenset(("format",))
 
 
 def check_constants(checked: Checked) -> None:
-    """Raises ``CompileError`` for invalid constants, such as the text in ``duration("x")``."""
+    """Raises ``CompileError`` if the expression has an invalid literal, as in ``duration("x")``."""
     issues = [Issue(checked.parsed.positions.get(node, 0), text) for node, text in _issues(checked)]
     issues += format_issues(checked)
     if issues:
@@ -53,9 +53,10 @@ def _issues(checked: Checked) -> Iterator[tuple[int, str]]:
 
 
 def _pattern(node: Call) -> Iterator[tuple[int, str]]:
-    """Checks whether the first argument of ``matches`` is a valid pattern.
+    """Yields an error if a call of ``matches`` has an invalid literal regular expression.
 
-    In ``matches(text, pattern)``, the first argument is the text. cel-go checks it anyway.
+    Kubernetes always checks the first argument in the parentheses. That is the pattern in
+    ``text.matches(pattern)``, but the text in ``matches(text, pattern)``.
     """
     if node.function != "matches" or not node.args or not isinstance(node.args[0], Const):
         return
@@ -116,7 +117,7 @@ _ACCEPTED: Final = {
 
 
 def format_issues(checked: Checked) -> list[Issue]:
-    """Returns the first issue of each format string."""
+    """Checks calls such as ``"%d".format([1])``, and returns the first error of each call."""
     issues = []
     for call, pattern, items in _literal_formats(checked.root):
         issue = _first_issue(checked, call, pattern, items)

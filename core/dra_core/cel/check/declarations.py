@@ -1,4 +1,4 @@
-"""The variables, types, functions and fields that an expression can use in an ``Environment``."""
+"""Declares the variables, types and functions that CEL expressions can use in each environment."""
 
 from __future__ import annotations
 
@@ -77,7 +77,7 @@ def device_fields(environment: Environment) -> Mapping[str, Type]:
 
 @functools.lru_cache(maxsize=16)
 def overloads(environment: Environment) -> Mapping[str, tuple[Overload, ...]]:
-    """Returns the overloads of each function, in the order in which a call tries them."""
+    """Returns the overloads of each CEL function by name, in the order in which they are tried."""
     found: dict[str, list[Overload]] = {}
     for library in _libraries(environment):
         for overload in library:
@@ -88,9 +88,10 @@ def overloads(environment: Environment) -> Mapping[str, tuple[Overload, ...]]:
 
 
 def _libraries(environment: Environment) -> Iterator[tuple[Overload, ...]]:
-    """Yields the function libraries in the order in which Kubernetes declares them.
+    """Yields the libraries of CEL functions in the order in which Kubernetes declares them.
 
-    In Kubernetes 1.37, the place of the list library depends on ``environment.stored``.
+    The order decides which overload a call uses. Kubernetes 1.37 declares its list library later
+    for stored expressions than for new ones.
     """
     moved = environment.stored and environment.version >= (1, 37)
     for module in (standard, arithmetic, comparisons, conversions, times, urls, regexps):

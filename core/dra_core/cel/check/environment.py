@@ -1,9 +1,8 @@
-"""The fields and functions that expressions can use, by Kubernetes version and feature gates.
+"""Decides which fields and functions CEL expressions can use, by Kubernetes version and features.
 
-A scheduler evaluates stored expressions, so it knows all fields and functions, whatever its feature
-gates are. An API server checks new expressions. It rejects fields and functions of disabled feature
-gates, because stored expressions must still work after a downgrade. Libraries and macros that this
-module does not mention are the same in 1.36 and 1.37.
+Expressions that are already stored in the cluster can use all fields and functions, so that they
+still work after a feature gate is disabled. In new expressions, the API server rejects the fields
+and functions of disabled feature gates.
 """
 
 from __future__ import annotations
@@ -29,7 +28,8 @@ class ExpressionKind(enum.Enum):
 class Environment:
     """The Kubernetes version and the feature gates for which an expression is compiled.
 
-    ``stored`` is false only while an API server checks a new expression.
+    ``stored`` is true for an expression that is already stored in the cluster. It is false for a
+    new expression, which may use only enabled features.
     """
 
     version: tuple[int, int] = (1, 37)
@@ -48,10 +48,11 @@ class Environment:
         list_attributes: bool,
         unchanged: bool = False,
     ) -> Environment | None:
-        """Returns the environment in which an API server checks an expression.
+        """Returns the environment in which an API server validates an expression.
 
-        Returns None if the API server does not check it. When a DeviceClass is updated,
-        Kubernetes 1.37 checks only the changed selectors, and 1.34 checks all as new ones.
+        ``unchanged`` means that an update of a DeviceClass keeps the expression. Kubernetes 1.37
+        does not validate it again, so the result is None. Kubernetes 1.34 validates it like a new
+        one.
         """
         if unchanged and minor >= 37:
             return None
@@ -59,9 +60,9 @@ class Environment:
 
     @property
     def attribute_type(self) -> Type:
-        """Returns ``dyn`` if device attributes can be lists, else ``any``.
+        """Returns the CEL type of device attributes: ``dyn`` if they can be lists, else ``any``.
 
-        Loops such as ``exists`` accept ``dyn``, but not ``any``.
+        Both types can hold any value, but loops such as ``exists`` compile only on ``dyn``.
         """
         lists = self.list_attributes or (self.stored and self.version >= (1, 37))
         return celtypes.DYN if lists else celtypes.ANY
@@ -78,9 +79,10 @@ class Environment:
 
     @property
     def includes_overload(self) -> str:
-        """Returns the overload of ``includes``, or "" if Kubernetes does not declare the function.
+        """Returns the ID of the implementation of the CEL function ``includes``.
 
-        Kubernetes 1.36 has its own overload, which searches only the first 48 items of a list.
+        Kubernetes 1.36 and 1.37 have different ones: 1.36 searches only the first 48 items of a
+        list. Returns "" if the function is not available.
         """
         if self.version < (1, 36) or not (self.stored or self.list_attributes):
             return ""
@@ -98,14 +100,14 @@ class Environment:
 
     @property
     def costly_matches(self) -> bool:
-        """Whether the estimated cost of ``matches(text, pattern)`` depends on the arguments.
+        """Returns whether the cost estimate of ``matches(text, pattern)`` grows with the arguments.
 
-        Kubernetes 1.36 always estimates one unit.
+        Kubernetes 1.36 and older always estimate a cost of 1 for this call.
         """
         return self.version >= (1, 37)
 
     def type_error(self, kind: ExpressionKind, of: Type) -> str:
-        """Returns an error text, or "" if an expression of this kind can have the type ``of``."""
+        """Returns an error message if ``of`` is not a valid result type for ``kind``, else ""."""
         if kind is ExpressionKind.SELECTOR:
             if of in self.selector_types:
                 return ""

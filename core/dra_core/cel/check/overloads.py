@@ -1,4 +1,4 @@
-"""Selects the overload of a call at run time if the argument types were unknown at compile time."""
+"""Selects the overload of a CEL function at run time, if the argument types were unknown before."""
 
 from __future__ import annotations
 
@@ -27,9 +27,11 @@ _PYTHON: Final[dict[Kind, type]] = {
 def bind_overload(
     overloads: Sequence[Overload], chosen: Sequence[str], operands: Sequence[Type]
 ) -> Function:
-    """Returns the Python function that runs a call.
+    """Returns the Python function that implements a call of a CEL function.
 
-    The function raises ``EvalError`` if no overload accepts the arguments.
+    ``chosen`` has the IDs of the overloads that fit the argument types, ``operands``. If several
+    fit, the returned function selects one at run time, and raises ``EvalError`` if none accepts the
+    values.
     """
     if len(chosen) == 1:
         overload = next(one for one in overloads if one.id == chosen[0])
@@ -96,10 +98,9 @@ def _certain(param: Type, operand: Type) -> bool:
 
 
 def type_test(of: Type) -> Test | None:
-    """Returns a function that tests whether a value has the type ``of``.
+    """Returns a function that tests whether a value has the CEL type ``of``.
 
-    Returns None if every value has this type. The function looks only at the first item of a list
-    and at the first entry of a map.
+    Returns None if any value fits, as for ``dyn``. Of a list or map, only the first item is tested.
     """
     if of.is_dyn or of.kind is Kind.PARAM:
         return None

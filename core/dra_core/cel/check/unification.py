@@ -1,4 +1,4 @@
-"""Decides whether types are assignable to each other, and what their type parameters stand for."""
+"""Decides whether CEL types are compatible, and infers type parameters: ``T`` in ``list(T)``."""
 
 from __future__ import annotations
 
@@ -15,9 +15,9 @@ _TAKE_NULL: Final = frozenset(
 
 
 class Bindings:
-    """Remembers which type each type parameter stands for.
+    """The types inferred so far for type parameters, such as ``int`` for ``T`` in ``list(T)``.
 
-    ``assignable`` remembers new types only if it returns True.
+    A call of ``assignable`` that returns False leaves them unchanged.
     """
 
     def __init__(self) -> None:
@@ -38,9 +38,9 @@ class Bindings:
         self._known[parameter] = to
 
     def resolved(self, of: Type, *, open_as_dyn: bool) -> Type:
-        """Replaces the type parameters in ``of`` by the types that they stand for.
+        """Replaces the type parameters in ``of``, such as ``T`` in ``list(T)``, by inferred types.
 
-        A parameter that stands for no type yet becomes ``dyn`` if ``open_as_dyn`` is set.
+        If no type was inferred for a parameter, it stays, or becomes ``dyn`` with ``open_as_dyn``.
         """
         if not of.params and of.kind is not Kind.PARAM:
             return of

@@ -1,1 +1,1 @@
-"""The cost of expressions as Kubernetes counts it: static estimates, and the cost of calls."""
+"""Computes the cost of CEL expressions like Kubernetes: estimated in advance, and at run time."""

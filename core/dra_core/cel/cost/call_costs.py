@@ -1,14 +1,10 @@
-"""The cost of a function call at run time, in cost units. A simple operation costs one unit.
+"""Computes the run-time cost of CEL function calls, which counts towards the cost limit.
 
-The cost is looked up in three tables, in this order:
+Three tables are searched in this order: list, set and network functions by overload ID; functions
+that Kubernetes adds, by name; standard CEL functions by overload ID. Any other call costs 1.
 
-* functions of lists, sets and networks by overload;
-* functions of Kubernetes by name, so ``x.min()`` costs the same even if ``x`` is no list;
-* functions and operators of the CEL language by overload.
-
-All other calls cost one unit. The overload is empty if the checker could not determine it. A failed
-call is charged as if its result had size 1. cel-go panics while it computes the cost of some failed
-calls; here the evaluation then ends with ``Aborted``.
+A failed call costs as much as one whose result has size 1. For some failed calls, Kubernetes panics
+while it computes the cost. This module then raises ``Aborted``.
 """
 
 from __future__ import annotations
@@ -149,9 +145,9 @@ def _traversal(args: Sequence[Value], _result: Value) -> int:
 
 
 def traversal_cost(value: Value) -> int:
-    """Returns the cost of visiting a value and everything inside it.
+    """Returns the CEL cost of reading a value, including all items of lists and maps.
 
-    A string costs a tenth of a unit per byte. Numbers and other simple values cost one unit.
+    A string costs 0.1 per byte. Numbers and other simple values cost 1.
     """
     kind = type(value)
     if kind is str:
@@ -164,9 +160,9 @@ def traversal_cost(value: Value) -> int:
 
 
 def _walk(value: Value, seen: dict[int, int]) -> int:
-    """Returns the cost of visiting a list or map.
+    """Returns the CEL cost of reading all items of a list or map.
 
-    ``seen`` has the costs of the lists and maps that were visited before.
+    ``seen`` caches the costs of nested lists and maps by their ``id``.
     """
     cost = 0
     for item in value if type(value) is list else chain.from_iterable(value.items()):

@@ -1,7 +1,7 @@
-"""The maximum sizes of a device's fields, for the static cost estimate.
+"""The maximum sizes of a device's fields, from which the cost of an expression is estimated.
 
-The API group resource.k8s.io defines these limits. Without them an API server would reject every
-expression that reads a string, list or map of a device.
+The API group resource.k8s.io defines these limits. Without them, reading a string, list or map of a
+device would have an unlimited estimated cost.
 """
 
 from __future__ import annotations
@@ -57,9 +57,9 @@ _DEVICE: Final = _Part(
 
 
 def estimate_size(path: Sequence[str]) -> SizeEstimate | None:
-    """Returns the size limits of the value at a path such as ``device.driver``.
+    """Returns the minimum and maximum size of a device field, such as ``("device", "driver")``.
 
-    Returns None if Kubernetes declares no limit for the path.
+    Returns None if Kubernetes declares no limit for the field.
     """
     if not path or path[0] != "device":
         return None

@@ -1,9 +1,8 @@
-"""The static cost estimate: the most that an expression can cost for any device.
+"""Estimates the maximum cost of a CEL expression for any device, without evaluating it.
 
 An API server rejects expressions whose estimate is above its limit. This module computes the same
-estimate, which is that of cel-go 0.29.2 with the cost rules of Kubernetes. Each kind of syntax node
-has a generator that yields the child nodes and receives their costs. Deep trees therefore need no
-deep Python stack.
+number as the server's CEL library, cel-go 0.29.2. It visits the syntax tree with generators instead
+of recursion, so that deep trees do not exceed Python's recursion limit.
 """
 
 from __future__ import annotations
@@ -38,9 +37,9 @@ _Rule = Generator[Node, CostEstimate, CostEstimate]
 
 
 def estimate_cost(checked: Checked, environment: Environment = SCHEDULER_1_37) -> CostEstimate:
-    """Returns the least and the greatest cost of an evaluation.
+    """Returns the minimum and maximum cost of evaluating an expression for any device.
 
-    The greatest cost is ``MAX`` if the cost has no limit.
+    The maximum is ``MAX`` if the cost has no limit.
     """
     return _Estimate(checked, environment).run()
 
@@ -205,7 +204,7 @@ class _Estimate:
 
 
 def _is_bind(node: tree.Fold) -> bool:
-    """Returns whether the loop only defines a variable, as ``cel.bind`` does."""
+    """Returns whether the node is a ``cel.bind``, which is parsed as a loop over an empty list."""
     return (
         type(node.range) is tree.ListNode
         and not node.range.items

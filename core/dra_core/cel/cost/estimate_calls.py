@@ -1,6 +1,6 @@
-"""Estimates the cost of functions and operators of the CEL language.
+"""Estimates the cost of the standard functions and operators of CEL, without evaluating them.
 
-Kubernetes has its own estimates for some of them. Those are in :mod:`.library_estimates`.
+Where :mod:`.library_estimates` has an estimate for a function, that estimate is used instead.
 """
 
 from __future__ import annotations
@@ -44,9 +44,9 @@ class Calls:
         args: Sequence[Argument],
         costs: Sequence[CostEstimate],
     ) -> CallEstimate:
-        """Returns the estimated cost of a call and its arguments.
+        """Returns the estimated cost of a function call, including the cost of its arguments.
 
-        The cost of ``a`` in ``a.f(b)`` is not included.
+        For a method call ``a.f(b)``, the caller must add the cost of ``a``.
         """
         found = self._library(node, overload, target, args)
         if found is None:

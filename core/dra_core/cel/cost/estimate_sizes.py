@@ -1,4 +1,4 @@
-"""Estimates the sizes of the parts of an expression for any device.
+"""Estimates how long the strings, lists and maps in an expression can be, for the cost estimate.
 
 Literals have a fixed size, the fields of a device have limits, and the results of some functions
 have a known size.
@@ -22,10 +22,10 @@ _RESULTS: Final = ("__result__", "@result")
 
 
 class Path:
-    """The path from a variable to a value, such as ``device.driver``.
+    """The names that lead to a value, such as ``device.driver``, for looking up its size limit.
 
-    Paths share storage, like slices in Go, so :meth:`to` can overwrite a part of another path. This
-    side effect is needed to get the same estimates as Kubernetes.
+    Like ``append`` in Go, :meth:`to` can overwrite the end of another path with the same prefix.
+    Kubernetes has this side effect too, and its cost estimates depend on it.
     """
 
     __slots__ = ("_cells", "_length")
@@ -53,7 +53,7 @@ _NOWHERE: Final = Path([], 0)
 
 
 class EntrySize(NamedTuple):
-    """The sizes of a map's keys and values, or of a list's indexes and items."""
+    """The estimated sizes of a map's keys and values, or of a list's indexes and items."""
 
     is_list: bool
     keys: SizeEstimate
@@ -140,10 +140,10 @@ class Sizes:
         self._push(name, _Local(path, self.size(node), entries))
 
     def bind_items(self, var: str, var2: str, over: Node) -> None:
-        """Defines the variables of a loop over the list or map ``over``.
+        """Records the estimated sizes of the variables of a loop over the list or map ``over``.
 
-        One variable stands for the item or the key. Two variables stand for index and item, or for
-        key and value.
+        Without ``var2``, ``var`` is the list item or the map key. With ``var2``, the two variables
+        are index and item, or key and value.
         """
         if not var2:
             self._bind_item(var, over, keys=not self._over_list(over))

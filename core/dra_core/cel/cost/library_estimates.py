@@ -1,8 +1,7 @@
-"""Estimates for library functions: the greatest cost of a call and the size of its result.
+"""Estimates the cost and the result size of calls to library functions, such as ``split``.
 
-Functions of lists, sets and networks are found by overload, functions of Kubernetes by name. There
-is no estimate (None) for other functions; :mod:`.estimate_calls` estimates them. An unknown size
-counts as unbounded.
+This covers the functions that Kubernetes adds to CEL, and the list, set and network functions.
+:mod:`.estimate_calls` covers the others. A value of unknown size counts as infinitely large.
 """
 
 from __future__ import annotations
@@ -50,9 +49,9 @@ Estimate = Callable[..., CallEstimate | None]
 def estimate_call(
     function: str, overload: str, target: Operand | None, args: Sequence[Operand]
 ) -> CallEstimate | None:
-    """Returns the estimated cost of a call without its arguments.
+    """Returns the estimated cost of a function call, excluding the cost of its arguments.
 
-    Returns None if Kubernetes has no estimate for the function.
+    Returns None if Kubernetes has no special estimate for the function.
     """
     estimate = _BY_OVERLOAD.get(overload) or _BY_FUNCTION.get(function)
     operands = args if target is None else [target, *args]
@@ -165,7 +164,7 @@ _EQUALITIES: Final = {
     **dict.fromkeys((IP, CIDR, QUANTITY, SEMVER, *authorization.TYPES), CallEstimate(_STEP)),
     NAMED_FORMAT: CallEstimate(_read(SizeEstimate(1, _FORMAT_NAME))),
 }
-#: Its other functions, such as ``major`` and ``getHost``, cost one unit like any simple call.
+#: Functions that Kubernetes adds to CEL. Those not listed, such as ``getHost``, cost one unit.
 _BY_FUNCTION: Final[dict[str, Estimate]] = {
     **dict.fromkeys(("isSorted", "sum", "max", "min", "indexOf", "lastIndexOf"), _traversal),
     "includes": _includes,
@@ -211,7 +210,7 @@ def _flatten(items: Operand, depth: Operand | None = None) -> CallEstimate:
 
 
 def _all_with_all(of: Type | None = None) -> Estimate:
-    """Compares the items of the last operand: the list itself, or the keys to sort it by."""
+    """Returns the cost rule for ``sort``, ``sortBy`` and ``distinct``: quadratic in list size."""
     factor = 2.0 + CHARACTER if of in (STRING, BYTES) else 2.0
     return lambda *lists: _new_list(factor, _size(lists[-1]).multiply(_size(lists[-1])))
 

@@ -1,7 +1,7 @@
-"""Ranges of sizes and costs.
+"""Ranges (minimum and maximum) of sizes and costs, for estimating the cost of an expression.
 
-In cel-go all numbers are 64-bit unsigned integers. Larger results become ``MAX``, which also means
-"unbounded".
+As in Kubernetes, the numbers are unsigned 64-bit integers. Larger results become ``MAX``, which
+also means "unlimited".
 """
 
 from __future__ import annotations
@@ -19,7 +19,7 @@ _TWO_TO_64: Final = 2.0**64
 
 
 def scaled(number: int, factor: float) -> int:
-    """Returns ``number * factor``, rounded up. The product is a double, as in cel-go."""
+    """Returns ``number * factor``, rounded up. Multiplies as floats, to round like Kubernetes."""
     product = math.ceil(float(number) * factor)
     return product if product < _TWO_TO_64 else MAX
 
@@ -47,7 +47,7 @@ class CostEstimate(_Range):
 
 
 class SizeEstimate(_Range):
-    """The least and the greatest size of a value in code points, bytes, items or entries."""
+    """The minimum and maximum length of a string, bytes, list or map."""
 
     __slots__ = ()
 
@@ -68,7 +68,7 @@ def fixed_cost(cost: int) -> CostEstimate:
 
 @dataclass(frozen=True, slots=True)
 class CallEstimate:
-    """The cost of a call without its arguments, and the size of its result."""
+    """The estimated cost of a function call, and the estimated size of its result."""
 
     cost: CostEstimate
     result_size: SizeEstimate | None = None

@@ -1,1 +1,1 @@
-"""Evaluates checked expressions."""
+"""Evaluates CEL expressions after they have been parsed and type-checked."""

@@ -1,4 +1,7 @@
-"""Counts the cost of function calls in evaluations that need only an upper bound of the cost."""
+"""Counts the cost of CEL function calls for the fast evaluator, :mod:`.plain`.
+
+That evaluator only needs to know that the cost stays below the limit, so it may count too much.
+"""
 
 from __future__ import annotations
 
@@ -16,16 +19,16 @@ _FAILED: Final = Failure(EvalError(""))
 
 
 def call_charge(step: CallStep) -> CostFunction | None:
-    """Returns the function that computes a call's cost, or None if the call costs one unit."""
+    """Returns a function that computes the cost of a CEL call, or None if it always costs 1."""
     if is_fixed(step.function, step.overload):
         return None
     return cost_function(step.function, step.overload)
 
 
 def equality_charge(step: EqualStep) -> tuple[int, CostFunction | None]:
-    """Returns the cost of ``a == b`` as a pair of fixed cost and cost function.
+    """Returns how to count the cost of ``a == b``: as a fixed number, or with a function.
 
-    The pair is ``(maximum cost, None)`` if one side is constant, otherwise ``(0, function)``.
+    If one side is constant, the result is ``(maximum cost, None)``, otherwise ``(0, function)``.
     """
     cost = cost_function(step.function, step.overload)
     for arg in step.args:
@@ -37,10 +40,10 @@ def equality_charge(step: EqualStep) -> tuple[int, CostFunction | None]:
 def charged(
     call: Callable[..., Value], cost: CostFunction, runs: list[Run], *, copies: bool
 ) -> Run:
-    """Returns a function that runs a call and charges its cost.
+    """Wraps a CEL function call so that its cost counts towards the cost limit.
 
-    If an argument fails, the function raises ``CostLimitNear``. The evaluation is then repeated
-    with exact cost accounting.
+    ``runs`` evaluate the arguments. If one fails, the cost is unknown, so the wrapper raises
+    ``CostLimitNear`` to have the expression evaluated again with exact costs.
     """
 
     def run_charged(env: Env) -> Value:

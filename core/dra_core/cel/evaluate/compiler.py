@@ -43,7 +43,7 @@ class Compiled:
 
 
 def compile_expression(kind: ExpressionKind, expression: str, environment: Environment) -> Compiled:
-    """Raises ``CompileError`` if the expression is invalid."""
+    """Parses and type-checks a CEL expression. Raises ``CompileError`` if it is invalid."""
     size = len(expression.encode("utf-8", "surrogatepass"))
     if size > MAX_LENGTH:
         text = f"expression is {size} bytes long, at most {MAX_LENGTH} are allowed"

@@ -1,7 +1,7 @@
-"""Counts the exact cost of an evaluation.
+"""Counts the exact cost of evaluating a CEL expression, in the same way as Kubernetes.
 
-A step is one operation of the expression (:mod:`.steps`). The cost depends on a stack that holds
-the results of the steps; :mod:`.costed` explains why.
+The result of each operation ("step") is kept on a stack. A function call adds to the cost only if
+the results of all its arguments are still on that stack.
 """
 
 from __future__ import annotations
@@ -25,7 +25,7 @@ _MANY: Final = 8
 
 
 class Failure:
-    """An error that is passed on like a value, so that the evaluation can continue."""
+    """Holds an evaluation error as a value, so that the rest of the expression can still run."""
 
     __slots__ = ("error",)
 
@@ -34,9 +34,10 @@ class Failure:
 
 
 class CostTracker:
-    """Counts the cost of an evaluation, and keeps the values of its steps on a stack.
+    """Counts the cost of one evaluation of a CEL expression.
 
-    A value is removed together with all values above it, as in cel-go.
+    The cost of a call depends on its arguments, so the tracker keeps the result of each operation
+    on a stack. Removing a result also removes all later ones, as in Kubernetes.
     """
 
     __slots__ = ("_before", "_ids", "_latest", "_values", "cost", "limit")
@@ -55,7 +56,10 @@ class CostTracker:
         self._latest: dict[int, int] = {}
 
     def push(self, step: int, value: Value) -> None:
-        """Records the value of a step. Raises ``CostExceeded`` if the cost is above the limit."""
+        """Pushes the result of the operation with the ID ``step`` on the stack of results.
+
+        Raises ``CostExceeded`` if the cost so far is above the limit.
+        """
         latest, ids = self._latest, self._ids
         self._before.append(latest.get(step, -1))
         latest[step] = len(ids)
@@ -65,7 +69,10 @@ class CostTracker:
             raise CostExceeded("operation cancelled: actual cost limit exceeded")
 
     def push_all(self, steps: Sequence[int], values: Sequence[Value]) -> None:
-        """Pushes the values of several distinct steps on the stack without adding any cost."""
+        """Pushes the results of several operations on the stack, without checking the cost.
+
+        ``steps`` has the IDs of the operations, which must all differ.
+        """
         latest, ids = self._latest, self._ids
         self._before.extend([latest.get(step, -1) for step in steps])
         latest.update(zip(steps, range(len(ids), len(ids) + len(steps)), strict=True))
@@ -78,9 +85,9 @@ class CostTracker:
             self._cut(place)
 
     def pop(self, steps: tuple[int, ...]) -> list[Value] | None:
-        """Removes the values of a call's arguments from the stack, and returns them.
+        """Removes the arguments of a function call from the stack of results, and returns them.
 
-        Returns None if the value of an argument is missing.
+        ``steps`` has the IDs of the arguments. Returns None if one of them is not on the stack.
         """
         if len(steps) > _MANY and self._ids[-len(steps) :] == list(steps):
             return self._pop_top(steps)

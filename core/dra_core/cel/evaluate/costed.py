@@ -1,11 +1,10 @@
-"""Evaluates expressions with exact cost accounting: the cost is the one that Kubernetes computes.
+"""The exact evaluator: evaluates a CEL expression and counts the same cost as Kubernetes.
 
-cel-go pushes the result of every operation (step) on a stack, and charges a call only if the values
-of all arguments are on the stack. Values can be missing after an error, or because another step
-removed them. This evaluator therefore keeps the same stack.
+Kubernetes pushes the result of every operation on a stack, and counts the cost of a call only if
+all its arguments are still there. This evaluator therefore keeps the same stack.
 
-Errors are values here (``Failure``), since cel-go continues to evaluate and to charge after an
-error.
+Errors are returned as values (``Failure``) instead of being raised, because Kubernetes continues to
+evaluate and to count costs after an error.
 """
 
 from __future__ import annotations

@@ -1,4 +1,4 @@
-"""Function calls, with cost accounting."""
+"""Evaluates the function calls in a CEL expression, and counts their exact cost."""
 
 from __future__ import annotations
 
@@ -51,9 +51,9 @@ def unary(step: CallStep, run: Run, charge: Charge) -> Run:
 
 
 def binary(step: CallStep, left: Run, right: Run, charge: Charge) -> Run:
-    """Returns the function for a call with two arguments.
+    """Returns a Python function that evaluates a CEL call with two arguments.
 
-    The second argument is evaluated even if the first one fails, as in cel-go.
+    The second argument is evaluated even if the first one fails, as in Kubernetes.
     """
     call, step_id, copies = step.call, step.id, step.copies
 
@@ -77,9 +77,9 @@ def binary(step: CallStep, left: Run, right: Run, charge: Charge) -> Run:
 
 
 def any_arity(step: CallStep, runs: Sequence[Run], charge: Charge) -> Run:
-    """Returns the function for a call with any number of arguments.
+    """Returns a Python function that evaluates a CEL call with any number of arguments.
 
-    After an argument fails, the remaining arguments are not evaluated, as in cel-go.
+    After an argument fails, the remaining arguments are not evaluated, as in Kubernetes.
     """
     call, step_id, copies = step.call, step.id, step.copies
 

@@ -1,4 +1,4 @@
-"""List, map and object literals, with cost accounting."""
+"""Evaluates the list, map and object literals in a CEL expression, and counts their exact cost."""
 
 from __future__ import annotations
 
@@ -18,9 +18,9 @@ _Part = Callable[[Env], "list[Value] | Failure"]
 
 
 def in_parts(items: Sequence[Step], runs: Sequence[Run]) -> list[_Part]:
-    """Groups consecutive constants of a list, because a group is evaluated faster.
+    """Splits a list literal into parts, so that consecutive constants are evaluated at once.
 
-    Returns an empty list if grouping would save little time.
+    Returns an empty list if there are too few such constants to save time.
     """
     parts: list[_Part] = []
     for constant, group in groupby(zip(items, runs, strict=True), key=_is_constant):

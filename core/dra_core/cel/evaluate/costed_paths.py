@@ -1,6 +1,6 @@
-"""Paths such as ``device.attributes["d"].x``, with cost accounting.
+"""Evaluates field accesses such as ``device.attributes["d"].x``, and counts their exact cost.
 
-Each part of a path costs one unit, and the whole path one more.
+Such a chain of accesses is called a path. It costs 1, plus 1 for each ``.name`` or ``[key]``.
 """
 
 from __future__ import annotations
@@ -46,9 +46,10 @@ class Paths:
         return observed
 
     def attribute(self, attribute: steps.Attribute) -> Run:
-        """Returns the function that reads a path.
+        """Returns a function that evaluates a field access such as ``device.attributes["d"].x``.
 
-        The function charges for each part of the path. :meth:`step` charges for the whole path.
+        The function counts a cost of 1 for each ``.name`` or ``[key]``. :meth:`step` adds the cost
+        of the access as a whole.
         """
         if isinstance(attribute, steps.Conditional):
             return self._conditional(attribute)

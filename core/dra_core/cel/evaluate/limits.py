@@ -1,4 +1,4 @@
-"""Limits of one evaluation: cost, time, copied items, and depth of the Python stack."""
+"""Limits the cost, time, memory and recursion depth of evaluating a CEL expression."""
 
 from __future__ import annotations
 
@@ -27,10 +27,10 @@ _T = TypeVar("_T")
 
 
 class Deadline:
-    """Ends an evaluation that runs too long or copies too many items.
+    """Ends a CEL evaluation that runs too long or copies too much data.
 
-    The time is over when ``now`` returns more than ``until``. Without ``now`` there is no time
-    limit.
+    ``now`` is a clock, and ``until`` is the time on that clock at which the evaluation is
+    interrupted. Without ``now`` there is no time limit.
     """
 
     __slots__ = ("_copied", "_iterations", "_now", "_until")
@@ -42,7 +42,7 @@ class Deadline:
         self._copied = 0
 
     def start(self) -> None:
-        """Resets the number of copied items. Call this method before each evaluation."""
+        """Resets the count of copied data, which has a limit. Call this before each evaluation."""
         self._copied = 0
 
     def count_copy(self, value: object) -> None:
@@ -52,7 +52,7 @@ class Deadline:
             self.count_items(len(value) // _CHARACTERS)
 
     def count_items(self, items: int) -> None:
-        """Raises ``CostExceeded`` if the evaluation has copied more than ``MAX_COPIED`` items."""
+        """Counts copied list items. Raises ``CostExceeded`` above a total of ``MAX_COPIED``."""
         self._copied += items
         if self._copied > MAX_COPIED:
             raise CostExceeded(f"actual cost limit exceeded: {self._copied} items were copied")
@@ -62,23 +62,23 @@ class Deadline:
             raise DeadlineExceeded("operation interrupted: deadline exceeded")
 
     def count_iteration(self) -> None:
-        """Raises ``DeadlineExceeded`` after the deadline. Reads the clock every 100 iterations."""
+        """Counts a loop iteration. Every 100th call raises ``DeadlineExceeded`` if time is up."""
         self._iterations += 1
         if self._iterations % CHECK_INTERVAL == 0:
             self.check()
 
 
 class CostLimitNear(Exception):
-    """Raised if an evaluation may have reached its cost limit.
+    """Raised if the fast evaluator cannot be sure that the cost is still below the limit.
 
-    The evaluation is then repeated with exact cost accounting.
+    The expression is then evaluated again by the slower evaluator, which counts the exact cost.
     """
 
 
 class CostBound:
-    """An upper bound of an evaluation's cost, which is faster to compute than the exact cost.
+    """Counts an upper bound of an evaluation's cost, which is faster than counting exactly.
 
-    ``fixed`` is the greatest cost of all operations outside of loops.
+    ``fixed`` is the maximum cost of all operations outside of loops.
     """
 
     __slots__ = ("_left",)
@@ -88,7 +88,7 @@ class CostBound:
         self._left = MAX_COST - fixed
 
     def charge(self, cost: int) -> None:
-        """Raises ``CostLimitNear`` if the evaluation may have cost more than ``MAX_COST``."""
+        """Adds ``cost`` to the total. Raises ``CostLimitNear`` if the total exceeds the limit."""
         self._left -= cost
         if self._left < 0:
             raise CostLimitNear

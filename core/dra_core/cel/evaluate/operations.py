@@ -1,4 +1,4 @@
-"""Operations on fields, items, literals and loops, shared by :mod:`.plain` and :mod:`.costed`."""
+"""Implements field access, literals and loops for both the fast and the exact CEL evaluator."""
 
 from __future__ import annotations
 
@@ -41,9 +41,9 @@ def has_value(value: Value) -> bool:
 def put_entry(
     entries: dict[Any, tuple[Value, Value]], key: Value, value: Value, *, optional: bool
 ) -> None:
-    """Adds an entry to a new map.
+    """Adds an entry to the ``entries`` of a map literal that is being evaluated.
 
-    The entry ``?key: optional.none()`` removes the key instead.
+    An optional entry without a value, ``?key: optional.none()``, removes the key instead.
     """
     if type(key) is Optional and key.has_value:
         key = copy.copy(key)  # each use of an optional is a different key
@@ -72,15 +72,15 @@ def construct(step: ObjectStep, values: list[Value], deadline: Deadline) -> Valu
 
 
 def is_member(value: Value, keys: frozenset[object]) -> bool:
-    """Returns whether ``keys`` contains the value.
+    """Evaluates ``value in [...]`` for a constant list, whose items are given as ``keys``.
 
-    Raises ``Aborted`` for types that cannot be keys, such as bytes.
+    Raises ``Aborted`` if the value has a type that cannot be a map key, such as bytes.
     """
     return key_of(value) in keys
 
 
 def loop_items(value: Value, *, pairs: bool) -> list[Value]:
-    """Returns the items of a list or the keys of a map.
+    """Returns what a CEL loop iterates over: the items of a list or the keys of a map.
 
     With ``pairs``, returns pairs of index and item, or of key and value.
     """
@@ -92,7 +92,10 @@ def loop_items(value: Value, *, pairs: bool) -> list[Value]:
 
 
 def extend_list(call: Callable[..., Value], accu: Value, more: Value) -> Value:
-    """Returns ``accu + more``. If ``accu`` is a list, it is extended in place."""
+    """Appends ``more`` to ``accu``, the list that a CEL loop is building, without a copy.
+
+    If either value is not a list, returns the result of ``call``, the ordinary ``+``.
+    """
     if type(accu) is not list or type(more) is not list:
         return call(accu, more)
     check_items(len(accu) + len(more))
@@ -101,7 +104,10 @@ def extend_list(call: Callable[..., Value], accu: Value, more: Value) -> Value:
 
 
 def insert_entries(call: Callable[..., Value], accu: Value, *more: Value) -> Value:
-    """Adds entries to the map ``accu`` in place, to save a copy."""
+    """Adds entries to ``accu``, the map that a CEL loop is building, without a copy.
+
+    ``more`` is a key and a value, or a map. Other arguments go to ``call``, the ordinary function.
+    """
     if type(accu) is not Map:
         return call(accu, *more)
     if len(more) == 2:
@@ -114,7 +120,7 @@ KEYS: Final = frozenset((str, int, Uint, bool, float))
 
 
 def check_key(value: Value) -> Value:
-    """Returns ``value``. Raises ``EvalError`` if its type cannot be a key."""
+    """Returns ``value`` if it can be a map key or list index, and raises ``EvalError`` if not."""
     if type(value) not in KEYS:
         raise EvalError(f"invalid qualifier type: {type_of(value).name}")
     return value
@@ -130,9 +136,10 @@ def get_item(container: Value, key: Value) -> Value:
 
 
 def find_item(container: Value, key: Value) -> tuple[Value] | None:
-    """Returns ``(container[key],)``, or None if the key is missing.
+    """Looks up ``container[key]``. Returns the value in a tuple, or None if the key is missing.
 
-    Raises ``EvalError`` for an invalid list index or an undeclared field.
+    The tuple distinguishes a null value from a missing key. Raises ``EvalError`` if the key cannot
+    be a list index, or is not a field of the object.
     """
     if type(container) is Map:
         entry = container.find(key)

@@ -1,7 +1,7 @@
-"""Evaluates expressions without exact cost accounting.
+"""The fast evaluator: evaluates a CEL expression, and counts only an upper bound of its cost.
 
-Each operation (see :mod:`.steps`) becomes a Python function of the variables, and errors are
-exceptions. A ``CostBound`` keeps an upper bound of the cost.
+Each operation of the expression becomes a Python function. If the upper bound exceeds the cost
+limit, the caller repeats the evaluation with the exact evaluator, :mod:`.costed`.
 """
 
 from __future__ import annotations

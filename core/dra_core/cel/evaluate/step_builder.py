@@ -1,4 +1,4 @@
-"""Converts a checked expression to the operations in :mod:`.steps`, and computes constant parts."""
+"""Converts a type-checked syntax tree to the operations ("steps") that the evaluators run."""
 
 from __future__ import annotations
 
@@ -27,7 +27,11 @@ _BINARY: Final = standard.SINGLETONS | {"@sortByAssociatedKeys"}
 
 
 def build_steps(checked: Checked, declarations: Declarations) -> Steps:
-    """Raises ``InvalidConstant`` if a constant part fails, such as an invalid pattern."""
+    """Converts a type-checked expression to the operations that the evaluators run.
+
+    Constant subexpressions are computed now. Raises ``InvalidConstant`` if one fails, such as
+    ``int("x")``.
+    """
     builder = _StepBuilder(checked, declarations)
     return Steps(builder.step(checked.root), builder.slots, builder.needs_costs)
 
@@ -126,7 +130,7 @@ class _StepBuilder:
         return self._specialised(step)
 
     def _certain_type(self, node: Node) -> Type:
-        """Returns the node's type, or ``dyn`` if its value can have another type at runtime."""
+        """Returns the type of a subexpression if it is guaranteed at run time, else ``dyn``."""
         return self._checked.types[node.id] if self._is_certain(node) else DYN
 
     def _is_certain(self, node: Node) -> bool:
@@ -288,7 +292,7 @@ def _member(step: steps.CallStep, items: list[Value]) -> Step:
 
 
 def _other_kinds(item: Value) -> list[object]:
-    """Returns equal numbers of other types, such as ``1u`` and ``1.0`` for ``1``."""
+    """Returns map keys for the same number in other types: ``1u`` and ``1.0`` for ``1``."""
     kind = type(item)
     if kind in (str, bool) or (kind is float and not item.is_integer()):
         return []

@@ -1,8 +1,8 @@
-"""A step is one operation of an expression. :mod:`.plain` and :mod:`.costed` evaluate steps.
+"""The operations ("steps") of a compiled CEL expression, which the evaluators run.
 
-Constants are already computed, a path such as ``device.attributes["d"].x`` is a single step, and
-each call knows its Python function. cel-go charges for each step. To get the same costs, the steps
-here must be exactly those of cel-go.
+Unlike in the syntax tree, constants are already computed, a field access such as
+``device.attributes["d"].x`` is a single step, and each call has its Python function. Kubernetes
+counts the cost by step, so these steps must be exactly those of its CEL library, cel-go.
 """
 
 from __future__ import annotations
@@ -34,7 +34,7 @@ class ConstStep(Step):
 
 @dataclass(slots=True, eq=False)
 class Qualifier:
-    """A part of a path: ``.name``, ``[key]``, ``.?name`` or ``[?key]``."""
+    """One field or index access in CEL: ``.name``, ``[key]``, ``.?name`` or ``[?key]``."""
 
     id: int
     optional: bool
@@ -49,7 +49,10 @@ class Qualifier:
 
 
 class Attribute:
-    """A path such as ``device.driver``. cel-go calls it an attribute."""
+    """A value followed by field or index accesses, such as ``device.driver``; also called a path.
+
+    The class has the name that the CEL library of Kubernetes uses. It is not a device attribute.
+    """
 
     __slots__ = ("node", "qualifiers")
 
@@ -66,10 +69,10 @@ class Attribute:
 
 
 class Variable(Attribute):
-    """A path that starts at a variable.
+    """A variable, followed by any number of field or index accesses: ``device.driver``.
 
-    ``rooted`` marks a path that starts with ``.device`` in a loop whose variable is also named
-    ``device``. cel-go does not charge such a path.
+    ``rooted`` is set for ``.device``, which means the device even inside a loop whose variable is
+    also named ``device``. Kubernetes counts no cost for its field accesses.
     """
 
     __slots__ = ("accu", "rooted", "slot")
@@ -84,7 +87,7 @@ class Variable(Attribute):
 
 
 class Relative(Attribute):
-    """A path that starts at the result of another step, such as ``f(x).name``."""
+    """Field or index accesses on a computed value, such as ``f(x).name``."""
 
     __slots__ = ("operand",)
 
@@ -94,7 +97,7 @@ class Relative(Attribute):
 
 
 class Conditional(Attribute):
-    """A path with two possible starts, such as ``(condition ? a : b).name``."""
+    """The operator ``?:``, followed by any number of field accesses: ``(c ? a : b).name``."""
 
     __slots__ = ("condition", "falsy", "truthy")
 
@@ -115,7 +118,7 @@ class Conditional(Attribute):
 
 @dataclass(slots=True, eq=False)
 class AttributeStep(Step):
-    """Reads the value of a path. With ``presence`` it tests whether the value exists."""
+    """Reads a variable or field. With ``presence``, it tests if the field exists: ``has(a.b)``."""
 
     attribute: Attribute
     presence: bool = False
@@ -160,7 +163,7 @@ class CallStep(Step):
 
 @dataclass(slots=True, eq=False)
 class ExtendStep(CallStep):
-    """Extends the list or map that a loop builds, without making a copy."""
+    """Adds items to the result of a loop such as ``map`` or ``filter``, without copying it."""
 
     slots: Slots = field(kw_only=True)
     extend_in_place: ExtendInPlace = field(kw_only=True)
@@ -168,7 +171,7 @@ class ExtendStep(CallStep):
 
 @dataclass(slots=True, eq=False)
 class NotFalseStep(Step):
-    """Tests the condition of a loop. An error counts as true."""
+    """Decides whether ``all`` or ``exists`` goes on to the next item. Errors do not stop it."""
 
     function: str
     overload: str
@@ -177,7 +180,7 @@ class NotFalseStep(Step):
 
 @dataclass(slots=True, eq=False)
 class MemberStep(Step):
-    """Tests ``x in [1, 2]`` by a search in a set of constants."""
+    """Evaluates ``x in [1, 2]`` for a constant list, with a fast lookup in a set."""
 
     arg: Step
     keys: frozenset[object]

@@ -1,1 +1,1 @@
-"""The functions that expressions can call, one module for each library of Kubernetes or cel-go."""
+"""The functions that CEL expressions can call, with one module for each group of functions."""

@@ -1,7 +1,7 @@
-"""IP addresses and networks, as Go's ``net/netip`` parses and formats them.
+"""The CEL functions for IP addresses and networks, such as ``ip()`` and ``cidr()``.
 
 Kubernetes rejects zones (``fe80::1%eth0``) and IPv4 addresses mapped to IPv6 (``::ffff:1.2.3.4``).
-The address of a network is not masked: ``cidr("10.0.0.1/8").ip()`` is ``10.0.0.1``.
+A network keeps the host bits of its address: ``cidr("10.0.0.1/8").ip()`` is ``10.0.0.1``.
 """
 
 from __future__ import annotations
@@ -39,7 +39,7 @@ class IpValue:
 
 @dataclass(frozen=True, slots=True)
 class CidrValue:
-    """A network. ``address`` can be any address in the network, not only the first one."""
+    """An IP network in CEL. ``address`` can be any address in it, as in ``10.0.0.1/8``."""
 
     cel_type: ClassVar[Type] = celtypes.CIDR
     address: IpValue
@@ -63,7 +63,7 @@ def _python(value: IpValue) -> ipaddress.IPv4Address | ipaddress.IPv6Address:
 
 
 def parse_ip(text: str) -> IpValue:
-    """Raises ``EvalError`` if the text is not a valid IP address."""
+    """Parses an IPv4 or IPv6 address. Raises ``EvalError`` if the text is invalid."""
     try:
         address = ipaddress.ip_address(text)
     except ValueError as error:
@@ -77,7 +77,7 @@ def parse_ip(text: str) -> IpValue:
 
 
 def parse_cidr(text: str) -> CidrValue:
-    """Raises ``EvalError`` if the text is not a valid network."""
+    """Parses a network such as ``10.0.0.0/8``. Raises ``EvalError`` if the text is invalid."""
     host, slash, length = text.rpartition("/")
     if not slash or _PREFIX_LENGTH.fullmatch(length) is None:
         raise EvalError(f"network address {text!r} parse error during conversion from string")
@@ -135,7 +135,7 @@ def _is_link_local_unicast(address: IpValue) -> bool:
 
 
 def _is_global_unicast(address: IpValue) -> bool:
-    """Implements Go's ``IsGlobalUnicast``, which is also true for private addresses."""
+    """Implements the CEL function ``isGlobalUnicast``. Private addresses count as global."""
     if _is_unspecified(address) or address == _BROADCAST:
         return False
     return not (_is_loopback(address) or _is_multicast(address) or _is_link_local_unicast(address))

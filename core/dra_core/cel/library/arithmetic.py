@@ -1,4 +1,4 @@
-"""The operators ``+ - * / %`` and negation.
+"""The arithmetic operators of CEL: ``+ - * / %`` and negation.
 
 Integers have 64 bits, and overflow is an error. Doubles follow IEEE 754, so division by zero gives
 an infinity or NaN.
@@ -37,7 +37,10 @@ def checked_uint(number: int) -> Uint:
 
 
 def checked_timestamp(nanos: int, offset: int = 0) -> Timestamp:
-    """Raises ``EvalError`` if the time is not in the years 1 to 9999."""
+    """Creates a timestamp from nanoseconds since 1970.
+
+    Raises ``EvalError`` if the time is not in the years 1 to 9999.
+    """
     if FIRST_SECOND <= nanos // SECOND <= LAST_SECOND:
         return Timestamp(nanos, offset)
     raise EvalError("timestamp overflow")
@@ -73,7 +76,7 @@ def _divide_int(left: int, right: int) -> int:
 
 
 def _modulo_int(left: int, right: int) -> int:
-    """Returns a remainder with the sign of ``left``, unlike Python's ``%``."""
+    """Returns the remainder of a division. Unlike in Python, it has the sign of ``left``."""
     if right == 0:
         raise EvalError("modulus by zero")
     if right == -1:
@@ -138,9 +141,10 @@ def _earlier(start: Timestamp, span: Duration) -> Timestamp:
 
 
 def _between(end: Timestamp, start: Timestamp) -> Duration:
-    """Returns ``end - start``.
+    """Returns the duration from ``start`` to ``end``.
 
-    Like cel-go, this function reports an overflow even for some differences that fit into 64 bits.
+    Raises ``EvalError`` if the nanoseconds overflow 64 bits. As in Kubernetes, an overflow of the
+    whole seconds alone is enough.
     """
     seconds = end.nanos // SECOND - start.nanos // SECOND
     fraction = end.nanos % SECOND - start.nanos % SECOND

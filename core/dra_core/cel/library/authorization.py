@@ -1,7 +1,7 @@
-"""The functions of the Kubernetes ``authorizer`` library, which device expressions cannot use.
+"""Declares the CEL ``authorizer`` functions of Kubernetes, which device expressions cannot use.
 
-Kubernetes declares these functions, but no variable on which to call them. A call compiles only on
-a value of unknown type, and then fails at run time.
+Device expressions have no variable ``authorizer``. The declarations are still needed to accept the
+same expressions as Kubernetes: a call on a value of unknown type compiles, and fails at run time.
 """
 
 from __future__ import annotations

@@ -1,8 +1,7 @@
-"""Limits for the size of values and for the work of a single call.
+"""Limits the size of the lists and strings that CEL functions create, to bound memory use.
 
-The cost limit alone does not limit memory: lists that cel-go shares are copied here, and some new
-strings cost nothing. Functions therefore refuse to create a value that costs more than ``MAX_COST``
-to read. An evaluation that read such a value would exceed the cost limit anyway.
+The cost limit is not enough, because some functions create large values at little cost. These
+limits reject only values that would exceed the cost limit as soon as the expression reads them.
 """
 
 from __future__ import annotations

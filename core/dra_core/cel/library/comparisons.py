@@ -1,7 +1,7 @@
-"""The operators ``< <= > >=`` and ``in``, ``size``, and comparisons for list functions.
+"""The CEL operators ``< <= > >=`` and ``in``, the function ``size``, and helpers to compare items.
 
-Numbers are compared across their types. If one of them is a double, the other one is converted to
-double and can lose precision, as in cel-go. Comparing NaN is an error.
+Numbers of different types can be compared. If one is a double, the other is converted to a double
+and can lose precision, as in Kubernetes. Comparing NaN is an error.
 """
 
 from __future__ import annotations

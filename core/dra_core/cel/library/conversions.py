@@ -1,4 +1,4 @@
-"""The type conversions ``int(x)``, ``string(x)`` and so on, ``type(x)`` and ``dyn(x)``."""
+"""The CEL type conversions, such as ``int(x)`` and ``string(x)``, and the function ``type(x)``."""
 
 from __future__ import annotations
 
@@ -40,7 +40,7 @@ def _same(value: Value) -> Value:
 
 
 def _double_to_int(number: float) -> int:
-    """Truncates a double to an integer. Rejects -2^63, as cel-go does."""
+    """Truncates a double to an int64. As in Kubernetes, exactly -2^63 counts as an overflow."""
     if -_INT_LIMIT < number < _INT_LIMIT:
         return int(number)
     raise EvalError("integer overflow")

@@ -1,7 +1,10 @@
-"""Functions of lists: those of Kubernetes, and those of version 3 of cel-go's list library.
+"""The CEL functions for lists, such as ``sum``, ``indexOf``, ``slice`` and ``sort``.
 
-If the item type of a list is unknown at compile time, the type of the first item selects the
-overload. An item of another type is not always an error: ``[dyn(1), dyn("a")].max()`` is 1.
+They come from two libraries: that of Kubernetes, and version 3 of the list extension of cel-go, the
+CEL implementation that Kubernetes uses.
+
+If the item type is unknown at compile time, the first item selects the overload. A later item of
+another type is not always an error: ``[dyn(1), dyn("a")].max()`` is 1.
 """
 
 from __future__ import annotations
@@ -130,9 +133,9 @@ def _includes(target: Value, value: Value) -> bool:
 
 
 def _includes_at_most(target: Value, value: Value) -> bool:
-    """Searches the first 48 items of a list, as Kubernetes 1.36 does.
+    """Implements the CEL function ``includes`` of Kubernetes 1.36, which reads at most 48 items.
 
-    Raises ``EvalError`` if they do not contain the value, but there are more items.
+    Raises ``EvalError`` if the list is longer and the value is not among its first 48 items.
     """
     if type(target) is list and len(target) > _MAX_INCLUDES:
         if _includes(target[:_MAX_INCLUDES], value):

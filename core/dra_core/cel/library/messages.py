@@ -1,7 +1,7 @@
-"""Converts values to the field types of protobuf messages, and defines objects with fields.
+"""Converts CEL values for the fields of protobuf literals: ``google.protobuf.Value{...}``.
 
-The checker compares the types of fields and values as far as it knows them. Other values are
-converted or rejected here. A number is never converted to another numeric type.
+A value whose type was unknown at compile time is converted or rejected here, at run time. A number
+is never converted to another numeric type.
 """
 
 from __future__ import annotations
@@ -110,7 +110,7 @@ _as_byte: Final = _ranged(as_uint64, 0, 2**8 - 1, "unsigned integer overflow")
 
 
 def as_string(value: Value) -> Value:
-    """Returns the text of a string, a quantity, an IP address or a similar value."""
+    """Converts a string, quantity, version, IP address or URL for a protobuf string field."""
     content = _content(value)
     text = _TEXTS.get(type(content))
     if text is None:
@@ -119,7 +119,7 @@ def as_string(value: Value) -> Value:
 
 
 def as_float(value: Value) -> Value:
-    """Rounds a double to 32 bits."""
+    """Rounds a double to 32 bits, for a protobuf float field."""
     number = as_double(value)
     try:
         return struct.unpack("<f", struct.pack("<f", number))[0]
@@ -128,7 +128,7 @@ def as_float(value: Value) -> Value:
 
 
 def as_bytes(value: Value) -> Value:
-    """Converts a value for a bytes field. Accepts bytes or a list of unsigned integers."""
+    """Converts bytes, or a list of unsigned integers, for a protobuf bytes field."""
     content = _content(value)
     if type(content) is list:
         return bytes([_as_byte(item) for item in content])

@@ -1,8 +1,7 @@
-"""Named formats: ``format.dns1123Label().validate(text)`` and ``format.named(name)``.
+"""The CEL functions that validate strings, such as ``format.dns1123Label().validate(text)``.
 
-For a valid text ``validate`` returns ``optional.none()``, otherwise the error messages of
-Kubernetes. Where Kubernetes validates bytes rather than code points, the text is first converted to
-a string with one character for each byte.
+``validate`` returns ``optional.none()`` for a valid text, otherwise the same error messages as
+Kubernetes. The length limits of names and labels count bytes, not characters.
 """
 
 from __future__ import annotations
@@ -177,7 +176,10 @@ def _is_date(text: str) -> bool:
 
 
 def _is_datetime(text: str) -> bool:
-    """Returns whether the text is a date and a time. Text after a second ``T`` is ignored."""
+    """Returns whether the text is a date and time such as ``2026-01-02T03:04:05Z``.
+
+    As in Kubernetes, a second ``T`` and everything after it is ignored.
+    """
     date, *rest = text.lower().split("t")
     if not rest or not _is_date(date):
         return False

@@ -1,11 +1,10 @@
-"""Objects that an expression constructs, such as ``google.protobuf.Empty{}``.
+"""Evaluates protobuf message literals in CEL, such as ``google.protobuf.Int64Value{value: 1}``.
 
-cel-go always declares the well-known messages of protobuf. Most of them become the plain value that
-they wrap. Values inside ``ListValue``, ``Struct`` and ``Value`` become JSON: numbers become doubles
-(or text if a double is not exact), bytes become base64, timestamps and durations become text.
+Kubernetes accepts the well-known protobuf types in any expression. Most of them evaluate to the
+plain value that they wrap. Values inside ``ListValue``, ``Struct`` and ``Value`` are converted as
+for JSON: numbers to doubles (large integers to strings), bytes to base64, times to strings.
 
-Some names pass the type check although their objects cannot be constructed, such as
-``kubernetes.DRADevice``. Such expressions fail when they run.
+Some literals, such as ``kubernetes.DRADevice{}``, compile but fail at run time.
 """
 
 from __future__ import annotations
@@ -77,7 +76,10 @@ def _timestamp(fields: dict[str, Value]) -> Value:
 
 
 def _duration(fields: dict[str, Value]) -> Value:
-    """Builds a duration from message fields, clamped to the range of 64-bit nanoseconds."""
+    """Converts the fields of a ``google.protobuf.Duration`` to a CEL duration.
+
+    A duration that overflows 64-bit nanoseconds becomes the longest one with the same sign.
+    """
     seconds = fields.get("seconds", 0)
     whole = seconds * SECOND
     total = whole + fields.get("nanos", 0)
@@ -89,7 +91,7 @@ def _duration(fields: dict[str, Value]) -> Value:
 def _json_value(fields: dict[str, Value]) -> Value:
     """Returns the value inside a ``google.protobuf.Value``.
 
-    If several fields are set, the last one is used. cel-go uses an arbitrary one.
+    If several fields are set, the last one is used. Kubernetes uses an arbitrary one.
     """
     name = next(reversed(fields), "null_value")
     return None if name == "null_value" else fields[name]

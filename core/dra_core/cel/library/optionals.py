@@ -1,7 +1,7 @@
-"""Functions of optional values.
+"""The CEL functions for optional values, such as ``optional.of`` and ``hasValue``.
 
-``or`` and ``orValue`` evaluate their argument only if the optional has no value. They return that
-argument unchanged, whether it is optional or not. ``[?key]`` and ``.?name`` are parts of paths.
+``or``, ``orValue``, ``[?key]`` and ``.?name`` are only declared here. The evaluators implement
+them.
 """
 
 from __future__ import annotations
@@ -28,9 +28,9 @@ def _of_non_zero(value: Value) -> Optional:
 
 
 def _is_zero(value: Value) -> bool:
-    """Returns whether ``optional.ofNonZeroValue(value)`` returns ``optional.none()``.
+    """Returns whether a value is the zero value of its type, such as 0, "" or an empty list.
 
-    Quantities, IP addresses and other values of Kubernetes libraries never count as zero.
+    Quantities, IP addresses and the other types that Kubernetes adds to CEL never count as zero.
     """
     kind = type(value)
     if kind in _PLAIN:

@@ -1,7 +1,7 @@
-"""Decodes the packed message inside a ``google.protobuf.Any``.
+"""Decodes the serialized protobuf message inside a ``google.protobuf.Any``.
 
-Only the well-known messages are supported. Fields that are unknown or have another encoding are
-ignored. The exception is ``Empty``, which keeps such fields because they affect comparisons.
+Only the well-known protobuf types are supported. Unknown fields and fields with the wrong wire type
+are ignored, except in ``google.protobuf.Empty``, where they affect ``==``.
 """
 
 from __future__ import annotations
@@ -28,7 +28,10 @@ _Field = tuple[str, int, Callable[[Value, Value, int], Value]]
 
 
 def unpacked(url: str, data: bytes) -> tuple[str, dict[str, Value]] | None:
-    """Returns the name and the fields of a message, or None if the message cannot be decoded."""
+    """Decodes a serialized protobuf message, whose type is named by ``url``.
+
+    Returns the type name and the fields, or None if the type is unknown or the data is invalid.
+    """
     name = url.rpartition("/")[2]
     fields = _MESSAGES.get(name)
     if fields is None:

@@ -1,7 +1,6 @@
-r"""Translates patterns of Go's ``regexp`` for RE2.
+r"""Translates regular expressions from Go's syntax, which Kubernetes uses, for the library RE2.
 
-Both use the same syntax with the same meaning, except for these patterns. They are rewritten or
-refused here:
+Go and RE2 agree except in the following cases, which this module rewrites or rejects:
 
 * Only RE2 accepts ``\C`` (any byte) and group names with characters beyond ASCII letters, digits
   and ``_``.
@@ -24,7 +23,7 @@ Ranges = Callable[[str], str]
 
 
 class BadPattern(ValueError):
-    """Raised for a pattern that RE2 accepts, but Go refuses."""
+    """Raised for a regular expression that Kubernetes rejects, although RE2 would accept it."""
 
 
 _SPECIAL: Final = re.compile(r"\\[pPC]|\(\?P?<[^>]*[^\x00-\x7f]")
@@ -36,7 +35,10 @@ _CLASS_START: Final = re.compile(r"\[\^?\]?")
 
 
 def translated(pattern: str, ranges: Ranges) -> str:
-    """Rewrites a Go pattern for RE2. Raises ``BadPattern`` if Go refuses the pattern."""
+    """Rewrites a regular expression from Go's syntax, which Kubernetes uses, for the library RE2.
+
+    Raises ``BadPattern`` if Go rejects the expression.
+    """
     if pattern.count("(") >= _DEPTH and _depth(pattern) >= _DEPTH:
         raise BadPattern("expression nests too deeply")
     return _Rewriting(pattern, ranges).result() if _SPECIAL.search(pattern) else pattern

@@ -1,8 +1,8 @@
-"""Quantities: ``quantity("1.5Gi")`` and the functions of its result.
+"""The CEL functions for Kubernetes quantities, such as ``quantity("1.5Gi").asInteger()``.
 
-``isInteger`` and ``asInteger`` depend on how Go stores the quantity: ``1000m`` is no integer. In Go
-a comparison can change how its left side is stored, and so the result of a later ``isInteger``.
-This is not reproduced.
+As in Kubernetes, ``isInteger`` and ``asInteger`` depend on how a quantity is written: ``1000m`` is
+not an integer. One difference remains: in Kubernetes, comparing a quantity can change the result of
+a later ``isInteger``.
 """
 
 from __future__ import annotations

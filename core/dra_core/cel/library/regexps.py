@@ -1,11 +1,10 @@
-r"""Regular expressions with the syntax of Go. google-re2 matches them in linear time.
+r"""The CEL functions ``matches``, ``find`` and ``findAll``, implemented with google-re2.
 
-:mod:`.patterns` rewrites patterns that RE2 would read differently. Two differences to Go remain.
-RE2 refuses patterns that need more than 8 MiB when compiled, such as ``\pL{400}``; Go's limit is
-128 MiB. And RE2 knows characters of newer Unicode versions than Go's 15.0.
+Kubernetes uses the regular expressions of Go, and :mod:`.patterns` translates them for RE2. Two
+differences remain. RE2 rejects patterns that need more than 8 MiB when compiled, such as
+``\pL{400}``; Go's limit is 128 MiB. And RE2 knows Unicode characters newer than Go's version 15.0.
 
-The cache keeps 32 compiled patterns. They need at most 256 MiB, usually a few KiB each. Nothing
-else keeps compiled patterns, so an expression with many patterns cannot use more memory.
+Only the 32 most recently used patterns stay compiled, so they need at most 256 MiB.
 """
 
 from __future__ import annotations
@@ -69,9 +68,10 @@ def find_all(text: str, pattern: str, limit: int = -1) -> list[str]:
 def precompiled(
     function: str, overload: str, constants: Sequence[tuple[Value] | None]
 ) -> Callable[..., Value] | None:
-    """Returns the function for a call with a constant pattern, or None for any other call.
+    """Compiles the constant pattern in a call of ``matches``, ``find`` or ``findAll``.
 
-    Raises ``EvalError`` for an invalid pattern.
+    Returns a function that runs the call, or None for other calls and for computed patterns. Raises
+    ``EvalError`` for an invalid pattern.
     """
     call = _SEARCHES.get(function)
     if call is None or len(constants) < 2 or (constant := constants[1]) is None:
@@ -112,7 +112,7 @@ def _search(match: _Matcher, encoded: bytes, position: int) -> tuple[int, int]:
 
 @functools.lru_cache(maxsize=_KEPT)
 def compiled(pattern: str) -> _Matcher:
-    """Raises ``EvalError`` for an invalid pattern."""
+    """Compiles a regular expression, with a cache. Raises ``EvalError`` if it is invalid."""
     try:
         return _compile(translated(pattern, _ranges), pattern)
     except BadPattern as error:
@@ -158,9 +158,9 @@ def _invalid(pattern: str, why: str) -> EvalError:
 
 @functools.cache
 def _ranges(expression: str) -> str:
-    r"""Returns the characters of a class such as ``\pL`` as ranges.
+    r"""Expands a character class of a regular expression, such as ``\pL``, to explicit ranges.
 
-    The function tries all characters, because RE2 cannot list them.
+    Every Unicode character is tested against the class, because RE2 cannot list its members.
     """
     match = _compile(f"(?:{expression})+", expression)
     ranges: list[str] = []

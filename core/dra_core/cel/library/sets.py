@@ -1,4 +1,4 @@
-"""Functions that treat lists as sets. Items that cannot be compared count as different."""
+"""The CEL functions ``sets.contains``, ``sets.equivalent`` and ``sets.intersects`` for lists."""
 
 from __future__ import annotations
 

@@ -1,7 +1,6 @@
-"""Declarations of functions and their overloads.
+"""Declares the overloads of CEL functions: ID, argument types, result type and implementation.
 
-Overloads have the same identifiers in all implementations of CEL. Costs depend on these
-identifiers.
+The IDs are the same as in Kubernetes, because the cost of a call is looked up by its overload ID.
 """
 
 from __future__ import annotations

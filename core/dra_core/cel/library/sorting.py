@@ -1,9 +1,8 @@
-"""Sorts like Go's ``sort.Slice``, which the functions ``sort`` and ``sortBy`` use.
+"""Sorts lists for the CEL functions ``sort`` and ``sortBy``, in the same order as Kubernetes.
 
-With more than 12 items that sort is not stable: the swaps of its algorithm decide the order of
-items with equal keys. Expressions can see this order (``xs.sortBy(x, x.size())[0]``), so the same
-swaps are made here. The algorithm is pattern-defeating quicksort (arxiv.org/abs/2106.05123), with
-insertion sort for up to 12 items, heap sort after too many bad pivots, and Go's choice of pivots.
+Kubernetes uses Go's ``sort.Slice``, which can reorder equal items in lists of more than 12.
+Expressions such as ``xs.sortBy(x, x.size())[0]`` depend on that order, so this module implements
+the same algorithm: pattern-defeating quicksort (arxiv.org/abs/2106.05123), with Go's pivots.
 """
 
 from __future__ import annotations
@@ -23,9 +22,9 @@ _UINT64: Final = 2**64 - 1
 
 
 def sorted_places(keys: Sequence[Any]) -> list[int]:
-    """Returns the indexes of the keys in the order in which Go sorts them.
+    """Returns the indexes of ``keys`` in sorted order. All keys must have the same type.
 
-    All keys must have the same type.
+    Equal keys get the same order as from Go's ``sort.Slice``, which Kubernetes uses.
     """
     if not any(type(key) is float and math.isnan(key) for key in keys):
         places = sorted(range(len(keys)), key=keys.__getitem__)
@@ -89,7 +88,7 @@ class _Sorting:
     # -- the pivot --
 
     def _pivot(self, start: int, end: int) -> tuple[int, bool]:
-        """Returns the index of the pivot, and whether the items seem to be sorted."""
+        """Chooses the quicksort pivot. Returns its index, and whether the items look sorted."""
         quarter = (end - start) // 4
         swaps = 0
 
@@ -119,7 +118,7 @@ class _Sorting:
             items[start:end] = items[start:end][::-1]
 
     def _scatter(self, start: int, size: int) -> None:
-        """Swaps some items after a bad pivot, so that the next pivot is better."""
+        """Swaps three items with pseudo-random ones, so that quicksort finds a better pivot."""
         random = size
         limit = 1 << size.bit_length()
         middle = start + size // 4 * 2
@@ -133,9 +132,9 @@ class _Sorting:
     # -- partitions --
 
     def _split(self, start: int, end: int, pivot: int) -> tuple[int, bool]:
-        """Moves all items that are less than the pivot before the pivot.
+        """Partitions the items for quicksort: those less than the pivot are moved before it.
 
-        Returns the new index of the pivot, and whether no other item was moved.
+        Returns the new index of the pivot, and whether the items were already partitioned.
         """
         self._swap(start, pivot)
         low, high = self._misplaced(start + 1, end - 1, start)
@@ -154,7 +153,7 @@ class _Sorting:
         return low, high
 
     def _split_equal(self, start: int, end: int, pivot: int) -> int:
-        """Moves items that equal the pivot to the start. Returns the index after them."""
+        """Moves the items that equal the quicksort pivot to the front. Returns the next index."""
         self._swap(start, pivot)
         low, high = start + 1, end - 1
         while True:

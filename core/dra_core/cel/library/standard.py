@@ -1,7 +1,7 @@
-"""The operator ``!``, and the declarations of operators that the evaluators implement.
+"""Declares the CEL operators for logic, equality and indexing, such as ``&&``, ``==`` and ``[]``.
 
-These operators do not always need all of their operands. ``x || true`` and ``x && false`` have a
-value even if ``x`` fails, and ``?:`` evaluates only one branch. ``_[_]`` is part of a path.
+The evaluators implement most of these operators themselves, because they are not ordinary calls:
+``x || true`` is true even if ``x`` fails, and ``?:`` evaluates only one branch.
 """
 
 from __future__ import annotations

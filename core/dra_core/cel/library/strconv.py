@@ -1,4 +1,4 @@
-"""Numbers and quoted text, by the rules of Go's ``strconv``.
+"""Parses and formats numbers and quoted strings like Go's ``strconv``, which Kubernetes uses.
 
 Differences to Python: Go accepts hexadecimal floats. It accepts ``_`` between the digits of floats,
 but not of integers. A float that is too large is an error. A million is written as ``1e+06``.
@@ -55,7 +55,7 @@ def _integer(text: str, least: int, most: int) -> int | None:
 
 
 def wrapped(number: int) -> int:
-    """Returns the number as Go stores it in an int64, where it can overflow."""
+    """Wraps an integer around to the range of int64, as an overflow does in Go."""
     return (number - INT_MIN) % 2**64 + INT_MIN
 
 
@@ -87,7 +87,7 @@ def parse_double(text: str) -> float | None:
 
 
 def double_text(number: float) -> str:
-    """Writes a double as Go does: a million is ``1e+06``."""
+    """Formats a double like CEL's ``string(x)``: a million is ``1e+06``."""
     if math.isnan(number):
         return "NaN"
     if math.isinf(number):

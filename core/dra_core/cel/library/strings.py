@@ -1,6 +1,6 @@
-"""Functions of strings: those of the CEL language, and version 2 of cel-go's string library.
+"""The CEL functions for strings, such as ``contains``, ``split`` and ``substring``.
 
-All positions are in code points.
+Positions count Unicode code points. Kubernetes uses version 2 of the string extension of cel-go.
 """
 
 from __future__ import annotations

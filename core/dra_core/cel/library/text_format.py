@@ -1,7 +1,7 @@
-"""``string.format`` of version 2 of cel-go's string library.
+"""The CEL function ``format``, as in ``"%d GPUs".format([2])``.
 
 ``%f`` and ``%e`` write numbers for the locale ``en-US``: ``1,234.500000``, ``∞``, and powers of ten
-with superscript digits. The quirks of the Go package for this are reproduced:
+with superscript digits. This module also reproduces these quirks of Kubernetes:
 
 * the number in ``%.9e`` is the minimum width, not the precision;
 * the precision of ``%f`` is truncated to 8 bits for trailing zeros and to 16 bits for rounding;
@@ -55,9 +55,10 @@ class Clause:
 
 
 def clauses(pattern: str, given: int) -> Iterator[str | Clause]:
-    """Splits a format string into clauses such as ``%d`` and the text between them.
+    """Splits a format string into placeholders, such as ``%d``, and the text between them.
 
-    Raises ``EvalError`` for an invalid clause, and for a clause without an argument.
+    ``given`` is the number of arguments. Raises ``EvalError`` if a placeholder is invalid or has no
+    argument.
     """
     place = argument = 0
     while (percent := pattern.find("%", place)) >= 0:
@@ -99,10 +100,10 @@ def _unreadable(text: str) -> EvalError:
 
 
 def formatted(pattern: str, args: list[Value]) -> str:
-    """Replaces the clauses of a format string, such as ``%d``, by the arguments.
+    """Implements the CEL function ``format``: replaces placeholders such as ``%d`` by ``args``.
 
-    Raises ``EvalError`` for an invalid clause or argument, and ``CostExceeded`` if the result is
-    too long.
+    Raises ``EvalError`` for an invalid placeholder or argument, and ``CostExceeded`` if the result
+    is too long.
     """
     budget = _Budget()
     parts = []
@@ -115,7 +116,7 @@ def formatted(pattern: str, args: list[Value]) -> str:
 
 
 class _Budget:
-    """Limits the length of the formatted string."""
+    """Counts the length of a formatted string, and raises ``CostExceeded`` if it gets too long."""
 
     def __init__(self) -> None:
         self._written = 0

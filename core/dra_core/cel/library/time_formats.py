@@ -1,4 +1,4 @@
-"""Parses and formats timestamps and durations, by the rules of Go's ``time``.
+"""Parses and formats timestamps and durations like Go's ``time``, which Kubernetes uses.
 
 Go accepts more than RFC 3339: an hour with one digit, a comma before the fraction, and offsets up
 to ``+24:60``. It ignores digits of a fraction after the ninth.
@@ -98,10 +98,10 @@ def _zone(offset: int) -> str:
 
 @dataclass(frozen=True, slots=True)
 class Civil:
-    """A date and a time of day, in any year.
+    """A calendar date and a time of day, also for years that Python's ``date`` does not support.
 
-    Use ``year``, not ``day.year``. Python supports only the years 1 to 9999, so ``day`` is the same
-    date in a supported year with the same calendar.
+    ``year`` is the real year. ``day`` has the right month, day and weekday, but its year can differ
+    by a multiple of 400.
     """
 
     year: int
@@ -191,7 +191,7 @@ def duration_text(span: Duration) -> str:
 
 
 def amount(nanos: int, unit: int) -> float:
-    """Converts nanoseconds to a larger unit, with the same rounding as in Go."""
+    """Converts nanoseconds to a larger unit, such as seconds. Rounds like Go's ``Duration``."""
     whole, rest = divmod(abs(nanos), unit)
     size = float(whole) + rest / unit
     return -size if nanos < 0 else size

@@ -1,9 +1,8 @@
-"""Functions for the parts of a timestamp, such as its month, and for durations in hours or minutes.
+"""The CEL functions that read timestamps and durations, such as ``getMonth`` and ``getHours``.
 
-A time zone is an offset such as ``+02:00`` or a name such as ``Europe/Berlin``. For names,
-``zoneinfo`` reads the time zone database of the machine, as cel-go does. (The core reads no other
-files.) If the database is missing, named zones fail. ``Local`` always means UTC, as it does for
-Kubernetes in a container.
+A time zone is an offset such as ``+02:00`` or a name such as ``Europe/Berlin``. Names need the time
+zone database of the machine, the only file that dra_core reads. ``Local`` always means UTC, as it
+does for Kubernetes in a container.
 """
 
 from __future__ import annotations
@@ -66,7 +65,7 @@ def local_seconds(time: Timestamp, zone: str) -> int:
 def _fixed_offset(zone: str) -> int:
     """Returns the seconds east of UTC for a time zone such as ``+02:00``.
 
-    Like cel-go, this function accepts any number of hours and minutes.
+    As in Kubernetes, any number of hours and minutes is accepted.
     """
     hours, minutes = (_number(part) for part in zone.split(":", 1))
     offset = wrapped(hours * 60 - minutes if zone.startswith("-") else hours * 60 + minutes)
@@ -134,7 +133,7 @@ def _milliseconds(time: Timestamp) -> int:
 
 
 def _milliseconds_in(time: Timestamp, zone: str) -> int:
-    """Returns the milliseconds of a timestamp. Raises ``EvalError`` for an unknown time zone."""
+    """Implements ``getMilliseconds(zone)``. The zone has no effect, but must be valid."""
     local_seconds(time, zone)
     return _milliseconds(time)
 

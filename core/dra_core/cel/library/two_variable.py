@@ -1,6 +1,7 @@
-"""The function ``cel.@mapInsert``, which the macros ``transformMap`` and ``transformMapEntry`` use.
+"""Builds the result of the CEL macros ``transformMap`` and ``transformMapEntry``.
 
-It fails if the map already has the key.
+The macros call the internal function ``cel.@mapInsert`` for each entry. A duplicate key is an
+error.
 """
 
 from __future__ import annotations
@@ -18,7 +19,7 @@ _MAP: Final = map_of(_K, _V)
 
 
 def insert_in_place(target: Map, key: Value, value: Value) -> Map:
-    """Adds an entry to a map that a loop is still building.
+    """Adds an entry to ``target``, the map that a CEL loop is building, without a copy.
 
     Raises ``EvalError`` if the map already has the key.
     """

@@ -1,8 +1,10 @@
-"""Parses URLs like Go's ``net/url`` (Go 1.26). Strings here have one character for each byte.
+"""Parses URLs like ``net/url`` of Go 1.26, which Kubernetes uses.
 
-Go follows RFC 3986 with exceptions: hosts may contain ``<>"``; spaces and some other characters in
-a path are escaped; hosts may contain several ``:``, except for http and https; an invalid ``%`` in
-the query is no error.
+Go works on bytes, so the strings in this module hold UTF-8 bytes, one in each character.
+
+Go deviates from RFC 3986: hosts may contain ``<>"``; spaces and some other characters in a path are
+escaped; hosts may contain several ``:``, except for http and https; an invalid ``%`` in the query
+is not an error.
 """
 
 from __future__ import annotations
@@ -66,7 +68,7 @@ class Url:
 
     @cached_property
     def escaped_path(self) -> str:
-        """Returns the escaped path, like ``EscapedPath`` in Go."""
+        """Returns the URL's path with escapes such as ``%20``, for ``getEscapedPath`` in CEL."""
         if self.path == "*" and not self.raw_path:
             return "*"
         return _escaped(self.path, self.raw_path, _PATH)
@@ -107,7 +109,10 @@ class Url:
 
 
 def shown(text: str) -> str:
-    """Decodes UTF-8 from a string with one character per byte. Invalid bytes become U+FFFD."""
+    """Converts a part of a parsed URL, which holds one UTF-8 byte per character, to normal text.
+
+    Invalid bytes become U+FFFD.
+    """
     if text.isascii():
         return text
     decoded = text.encode("latin-1").decode("utf-8", "surrogateescape")
@@ -115,7 +120,7 @@ def shown(text: str) -> str:
 
 
 def parse_with_fragment(text: str) -> Url:
-    """Parses an absolute or relative URL with a fragment. Raises ``BadUrl``."""
+    """Parses an absolute or relative URL that may end in ``#fragment``. Raises ``BadUrl``."""
     before, _, fragment = text.partition("#")
     url = parse(before, absolute=False)
     if not fragment:
@@ -126,7 +131,7 @@ def parse_with_fragment(text: str) -> Url:
 
 
 def parse(text: str, *, absolute: bool) -> Url:
-    """Parses a URL in which ``#`` does not start a fragment. Raises ``BadUrl``.
+    """Parses a URL, treating ``#`` as an ordinary character. Raises ``BadUrl``.
 
     If ``absolute`` is set, the URL must have a scheme or start with ``/``.
     """

@@ -1,7 +1,7 @@
-"""Functions of URLs. Like in Go, a URL must be absolute or an absolute path.
+"""The CEL functions for URLs, such as ``url("https://example.com").getHost()``.
 
-If a part of a URL is not UTF-8 after its escapes are replaced (``%ff``), Go keeps the bytes. Here
-each invalid byte becomes U+FFFD.
+A URL must have a scheme or start with ``/``. If an escape such as ``%ff`` is not valid UTF-8, it
+becomes U+FFFD here, while Kubernetes keeps the byte.
 """
 
 from __future__ import annotations
@@ -34,9 +34,9 @@ class UrlValue:
 
 
 def parse_request(text: str) -> Url:
-    """Parses the URL of an HTTP request. Raises ``BadUrl``.
+    """Parses a URL that has a scheme or starts with ``/``. Raises ``BadUrl``.
 
-    A ``#`` does not start a fragment in this URL.
+    As in an HTTP request, ``#`` is an ordinary character and does not start a fragment.
     """
     return url_syntax.parse(_bytes(text), absolute=True)
 

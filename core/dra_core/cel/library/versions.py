@@ -1,4 +1,4 @@
-"""Semantic versions: ``semver("1.2.3")`` and its functions."""
+"""The CEL functions for semantic versions, such as ``semver("1.2.3").major()``."""
 
 from __future__ import annotations
 

@@ -1,4 +1,4 @@
-"""Creates the nodes of a syntax tree, and collects the issues that the parser finds."""
+"""Creates the nodes of a CEL syntax tree, and collects the syntax errors that the parser finds."""
 
 from __future__ import annotations
 
@@ -38,7 +38,7 @@ class Builder:
         return dict(enumerate(self._offsets, 1))
 
     def add_issue(self, at: int, text: str) -> Node:
-        """Reports an issue, and returns a placeholder node with which parsing can continue."""
+        """Records a syntax error at offset ``at``. Returns a dummy node, so parsing can go on."""
         self.issues.append(Issue(at, text))
         if len(self.issues) >= MAX_ISSUES:
             self.raise_issues()

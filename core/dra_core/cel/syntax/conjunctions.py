@@ -1,4 +1,4 @@
-"""Splits ``a && b`` into ``a`` and ``b``."""
+"""Splits a CEL expression such as ``a && b`` into its conditions, ``a`` and ``b``."""
 
 from __future__ import annotations
 
@@ -6,9 +6,9 @@ from dra_core.cel.syntax.lexer import tokenize
 
 
 def conjuncts(source: str) -> list[str]:
-    """Returns the conditions that ``&&`` joins outside of parentheses.
+    """Splits an expression at each ``&&`` outside of brackets, and returns the conditions.
 
-    An expression with ``||`` or ``?:`` outside of parentheses is returned as a whole.
+    An expression with ``||`` or ``?:`` outside of brackets is not split.
     """
     found, start, end, depth, before = [], 0, 0, 0, "&&"
     for kind, text, at in tokenize(source):

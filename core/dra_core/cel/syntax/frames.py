@@ -1,4 +1,8 @@
-"""The frames of the parser: brackets, calls, literals and ``?:`` that are still open."""
+"""Parses the nested parts of a CEL expression: brackets, calls, lists, maps and ``?:``.
+
+Instead of using recursion, the parser keeps an object ("frame") on a stack for each unfinished
+part.
+"""
 
 from __future__ import annotations
 
@@ -97,7 +101,7 @@ class Index(Frame):
 
 
 class Then(Frame):
-    """Parses ``b`` in ``a ? b : c``."""
+    """Parses the first branch of a conditional expression: ``b`` in ``a ? b : c``."""
 
     __slots__ = ("at",)
     expected = "an operator or ':'"
@@ -114,7 +118,7 @@ class Then(Frame):
 
 
 class Else(Frame):
-    """Parses ``c`` in ``a ? b : c``."""
+    """Parses the second branch of a conditional expression: ``c`` in ``a ? b : c``."""
 
     __slots__ = ("_at",)
     expected = "an operator or end of expression"
@@ -123,7 +127,7 @@ class Else(Frame):
         self._at = at
 
     def end(self, state: ParserState, sign: str) -> bool:  # noqa: ARG002 - signature of Frame
-        """Never called, because the parser calls ``finish`` instead."""
+        """Reports a syntax error. Unused: the parser ends this branch with :meth:`finish`."""
         state.unexpected(self.expected)
 
     def finish(self, state: ParserState) -> None:
@@ -136,7 +140,7 @@ class Else(Frame):
 
 
 class _Container(Frame):
-    """Parses a list, a map or an object. ``[,]`` is an empty list."""
+    """Base class for parsing list, map and object literals. ``[,]`` is a valid empty list."""
 
     __slots__ = ("_at", "_height", "_is_optional")
 
@@ -207,7 +211,7 @@ class Items(_Container):
 
 
 class Entries(_Container):
-    """Parses a map such as ``{a: b, ?c: d}``."""
+    """Parses a map literal such as ``{"a": 1}``. A ``?`` before a key marks an optional entry."""
 
     __slots__ = ("_colon", "_entries", "_key")
     expected = "an operator, ',', ':' or '}'"
@@ -238,7 +242,7 @@ class Entries(_Container):
 
 
 class Fields(_Container):
-    """Parses an object such as ``a.Type{b: c, ?d: e}``."""
+    """Parses a protobuf message literal such as ``google.protobuf.Duration{seconds: 1}``."""
 
     __slots__ = ("_colon", "_fields", "_name", "_type_name")
     expected = "an operator, ',' or '}'"

@@ -1,7 +1,6 @@
-"""Splits an expression into tokens.
+"""Splits a CEL expression into tokens: names, numbers, strings and operators.
 
-Each token is as long as possible: ``index-1`` has three tokens, ``1.e5`` has the tokens ``1``,
-``.`` and ``e5``, and ``rb"x"`` is a name followed by a string.
+The longest valid token wins. ``1.e5`` is not a valid number, so it becomes ``1``, ``.`` and ``e5``.
 """
 
 from __future__ import annotations
@@ -78,9 +77,9 @@ _VALID_START: Final = {
 
 
 def tokenize(source: str) -> list[Token]:
-    """Splits an expression into tokens.
+    """Splits a CEL expression into tokens.
 
-    The last token is ``END``, or ``INVALID`` at the first character that cannot start a token.
+    The last token has the kind ``END``, or ``INVALID`` if a character cannot start any token.
     """
     found: list[Token] = []
     for match in _TOKEN.finditer(source):

@@ -1,4 +1,4 @@
-"""The values of number, string and bytes literals."""
+"""Converts the text of CEL number, string and bytes literals to their values."""
 
 from __future__ import annotations
 
@@ -81,7 +81,7 @@ def _character(match: re.Match[str]) -> str:
 
 
 def _unescaped_bytes(content: str) -> bytes:
-    """Encodes text as UTF-8. An octal or hexadecimal escape becomes a single byte."""
+    """Converts the text of a bytes literal to UTF-8. An octal or hex escape becomes one byte."""
     parts: list[bytes] = []
     done = 0
     for match in _ESCAPE.finditer(content):

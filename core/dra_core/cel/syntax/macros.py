@@ -1,8 +1,7 @@
-"""Macros: calls such as ``exists`` that the parser replaces by other expressions, mostly by loops.
+"""Expands CEL macros such as ``exists`` and ``map``, which look like calls but are mostly loops.
 
-The new nodes are exactly those of cel-go, since costs depend on them. Their variables are named
-``@result`` and ``@__sortBy_input__``. No expression can contain these names, so they hide none of
-its variables.
+The expansions are exactly those of Kubernetes, because the cost depends on them. Their internal
+variables start with ``@``, so they cannot hide a variable of the expression.
 """
 
 from __future__ import annotations
@@ -72,7 +71,7 @@ class _NodeFactory:
         return Fold(number, over.range, var, var2, ACCUMULATOR, init, condition, step, result)
 
     def let(self, name: str, value: Node, result: Node) -> Fold:
-        """Returns the expansion of ``cel.bind(name, value, result)``."""
+        """Returns the syntax tree for ``cel.bind(name, value, result)``, a local variable."""
         return Fold(
             self.builder.new_id(self.at),
             range=self.items(),
@@ -131,7 +130,7 @@ def _over(target: Node, variable: Node) -> _Range:
 
 
 def _one(loop: _Loop) -> _Expander:
-    """Reads the arguments of a macro with one variable, such as ``a.exists(x, x > 1)``."""
+    """Returns the function that expands a macro with one loop variable: ``a.exists(x, x > 1)``."""
 
     def expander(make: _NodeFactory, target: Node, args: list[Node]) -> Node:
         return loop(make, _over(target, args[0]), args[1:])
@@ -140,7 +139,7 @@ def _one(loop: _Loop) -> _Expander:
 
 
 def _two(loop: _Loop) -> _Expander:
-    """Reads the arguments of a macro with two variables, such as ``a.exists(i, x, x > i)``."""
+    """Returns the function that expands a macro with two loop variables: ``a.all(i, x, x > i)``."""
 
     def expander(make: _NodeFactory, target: Node, args: list[Node]) -> Node:
         first, second = _name_of(args[0]), _name_of(args[1])
@@ -206,7 +205,7 @@ def _filter(make: _NodeFactory, target: Node, args: list[Node]) -> Node:
 
 
 def _bind(make: _NodeFactory, target: Node, args: list[Node]) -> Node | None:
-    """Expands ``cel.bind(x, value, result)``. Any other ``a.bind(…)`` is an ordinary call."""
+    """Expands the macro ``cel.bind(x, value, result)``. Returns None for any other ``bind``."""
     if not (isinstance(target, Ident) and target.name == "cel"):
         return None
     return make.let(_name_of(args[0]), args[1], args[2])

@@ -1,15 +1,14 @@
-"""The operands and operators of the parser, and the limits for nested expressions.
+"""Applies operator precedence while a CEL expression is parsed, and limits its nesting.
 
-The parser is not recursive, so Python's recursion limit does not matter. There are two limits, both
-from cel-go:
+Kubernetes rejects expressions that are nested more than 250 levels deep. It counts levels in two
+ways, and this module reproduces both.
 
-* While parsing, grammar rules can be nested 250 deep. Brackets and the part after ``:`` count as
-  one level of ``depth``. A comparison counts as one level of ``relations``, and its right side as
-  another one. Sums and products count the same way in ``calcs``. So ``1+(1+(1+…`` ends at 124
-  levels and ``((((…`` at 249.
-* In the tree, operands can have a height of 250. Member access, member calls, indexes, comparisons,
-  sums, products and ``?:`` count. Function calls, lists, maps, ``!``, ``&&`` and the nodes that
-  macros add do not.
+While parsing, brackets and the last part of ``?:`` count in ``_depth``, comparisons in
+``_relations``, sums and products in ``_calcs``. Brackets count in all three, so ``((((…`` can have
+249 levels, but ``1+(1+(1+…`` only 124.
+
+In the syntax tree, field accesses, method calls, indexes, comparisons, sums, products and ``?:``
+count. Function calls, lists, maps, ``!``, ``&&`` and the nodes that macros add do not.
 """
 
 from __future__ import annotations
@@ -96,7 +95,7 @@ class Operands:
         operators[-1][3].append((node, height, at))
 
     def reduce(self, strength: int) -> None:
-        """Applies the pending operators whose precedence is ``strength`` or higher."""
+        """Builds syntax nodes for the pending operators of precedence ``strength`` or higher."""
         operators = self.operators
         while operators and operators[-1][0] >= strength:
             level, function, at, chain = operators.pop()
@@ -121,7 +120,7 @@ class Operands:
         )
 
     def _join(self, function: str, chain: _Chain) -> None:
-        """Joins the terms of ``&&`` or ``||`` to a balanced tree, as in cel-go."""
+        """Builds a balanced syntax tree for ``a && b && …`` or ``a || b || …``, like Kubernetes."""
         last, height = self.nodes.pop()
         terms = [node for node, _, _ in chain]
         terms.append(last)

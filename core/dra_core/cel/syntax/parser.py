@@ -1,13 +1,11 @@
-"""Parses an expression to a syntax tree, and replaces its macros.
+"""Parses a CEL expression to a syntax tree, and expands macros such as ``exists``.
 
-The language is that of cel-go 0.29.2 as Kubernetes configures it. At each token the parser expects
-either an operand, or an operator after a complete operand. Open brackets, calls, lists and ``?:``
-are frames on a stack. Parsing ends at the first unexpected token. Before that it collects all
-invalid literals, reserved identifiers and invalid arguments of macros.
+The syntax is that of cel-go 0.29.2, the CEL library of Kubernetes. The parser is not recursive: it
+keeps unfinished brackets, calls and ``?:`` on a stack. It stops at the first unexpected token, and
+reports it together with all invalid literals, identifiers and macro arguments before it.
 
-Nodes have the same offsets as in cel-go: an operator has the offset of its sign, a call or macro
-that of its opening bracket, a field that of the dot, a map entry that of the colon, an identifier
-or literal that of its first character.
+Errors have the same positions as in Kubernetes: a call or macro is located at its opening bracket,
+a field at the dot, a map entry at the colon, and anything else at its first character.
 """
 
 from __future__ import annotations
@@ -51,9 +49,9 @@ _SURROGATES: Final = re.compile("[\ud800-\udfff]")
 
 
 def parse(source: str) -> Parsed:
-    """Parses an expression. Raises ``CompileError`` with all issues found.
+    """Parses a CEL expression. Raises ``CompileError`` with all syntax errors found.
 
-    A lone surrogate is read as U+FFFD, as in Go's JSON decoder.
+    An unpaired UTF-16 surrogate is read as U+FFFD, as the API server does when it decodes JSON.
     """
     if len(source) > MAX_CODE_POINTS:
         text = f"expression has {len(source)} characters, at most {MAX_CODE_POINTS} are allowed"

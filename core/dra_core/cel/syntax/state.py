@@ -1,4 +1,4 @@
-"""The state of the parser: its tokens, operands, and open brackets."""
+"""The state of the CEL parser: its tokens, the operands read so far, and the open brackets."""
 
 from __future__ import annotations
 
@@ -12,7 +12,7 @@ from dra_core.cel.syntax.operands import Operands
 
 
 class Frame(ABC):
-    """A bracket, a call or a ``?:`` that the parser has not read to the end yet."""
+    """Base class for parsing a nested part of an expression: brackets, a call or ``?:``."""
 
     __slots__ = ()
 

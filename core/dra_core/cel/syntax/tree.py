@@ -1,8 +1,6 @@
-"""The syntax tree of an expression. Its macros are already replaced.
+"""The syntax tree of a CEL expression, with macros such as ``exists`` already expanded.
 
-The offset, the type and the resolved name or function of a node are not stored in the node, but in
-``Parsed`` and ``Checked`` by its identifier. The checker changes the tree: if ``a.b.c`` is the name
-of a variable, it becomes a single node.
+Nodes do not store their position or type. ``Parsed`` and ``Checked`` keep those by node ID.
 """
 
 from __future__ import annotations
@@ -26,7 +24,7 @@ class Const(Node):
 
 @dataclass(slots=True, eq=False)
 class Ident(Node):
-    """A name such as ``device``. A name with a leading dot is never a loop variable."""
+    """A name in an expression, such as ``device``. A leading dot bypasses loop variables."""
 
     name: str
 
@@ -84,9 +82,11 @@ class StructNode(Node):
 
 @dataclass(slots=True, eq=False)
 class Fold(Node):
-    """A loop over a list or map. Most macros become loops.
+    """A loop over a list or map, to which macros such as ``exists`` and ``map`` expand.
 
-    For each item the loop sets ``accu`` to ``step``. It ends early if ``condition`` is false.
+    The variable named ``accu`` starts with the value of ``init``. For each item, while
+    ``condition`` is not false, it is set to the value of ``step``. ``result`` is the value of the
+    whole loop.
     """
 
     range: Node
@@ -102,7 +102,7 @@ class Fold(Node):
 
 @dataclass(slots=True)
 class Parsed:
-    """A syntax tree, and the offset of each node in code points."""
+    """A parsed expression: its text, its syntax tree, and the position of each node in the text."""
 
     source: str
     root: Node
@@ -111,7 +111,7 @@ class Parsed:
 
 @dataclass(frozen=True, slots=True)
 class Reference:
-    """The variable, type or constant that a name means, or the overloads that a call can use."""
+    """What the type checker resolved a name or call to: a variable, a constant, or overloads."""
 
     name: str = ""
     value: Any = None
@@ -134,7 +134,7 @@ class Checked:
 
 
 def children(node: Node) -> Iterator[Node]:
-    """Yields the children of a node in the order in which the checker visits them."""
+    """Yields the direct subexpressions of a node of the syntax tree."""
     match node:
         case Select():
             yield node.operand
