@@ -1,4 +1,4 @@
-"""The program ``kubectl_complete-dra``, which completes words after ``kubectl dra``."""
+"""The program ``kubectl_complete-dra``, which provides shell completion for ``kubectl dra``."""
 
 from __future__ import annotations
 

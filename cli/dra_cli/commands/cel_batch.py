@@ -75,7 +75,7 @@ def _result(line: bytes, environment: Environment, timeout: float) -> JSON:
         result["id"] = _id(request)
         kind, expression = _kind(request), request.get("expression")
         if not isinstance(expression, str):
-            raise InvalidValue("expression is missing or not a string")
+            raise InvalidValue("the field expression is missing or not a string")
         data = request.get("device")
         device = from_data({} if data is None else data)
         program = compile_expression(kind, expression, environment)
@@ -111,7 +111,7 @@ def _id(request: JSON) -> str | float | None:
     found = request.get("id")
     if found is None or isinstance(found, str | int | float):
         return found
-    raise InvalidValue(f"id must be a string or a number, not {_brief(found)}")
+    raise InvalidValue(f"the field id must be a string or a number, not {_brief(found)}")
 
 
 def _kind(request: JSON) -> ExpressionKind:
@@ -119,7 +119,7 @@ def _kind(request: JSON) -> ExpressionKind:
     if kind is None:
         return ExpressionKind.SELECTOR
     if not isinstance(kind, str) or kind not in _KINDS:
-        raise InvalidValue(f"kind must be {' or '.join(_KINDS)}, not {_brief(kind)}")
+        raise InvalidValue(f"the field kind must be {' or '.join(_KINDS)}, not {_brief(kind)}")
     return _KINDS[kind]
 
 

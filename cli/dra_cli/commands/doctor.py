@@ -20,7 +20,7 @@ from dra_core.health.findings import Finding, Severity
 from dra_core.health.view import ApiFacts, View
 from dra_service.kube import snapshots
 
-#: Seconds after which the cluster is read again, to drop what was under way.
+#: Seconds after which the cluster is read again. Only findings that persist are reported.
 _PAUSE: Final = 3.0
 _FOLDER: Final = click.Path(path_type=Path)
 

@@ -1,4 +1,4 @@
-"""``dra drain`` creates a DeviceMaintenance and follows it; ``dra undrain`` deletes it."""
+"""``dra drain`` creates a DeviceMaintenance and prints its progress; ``dra undrain`` deletes it."""
 
 from __future__ import annotations
 
@@ -149,7 +149,7 @@ def undrain(
             client.request("DELETE", f"{PATH}/{one}")
             click.echo(f"devicemaintenance/{one} deleted")
         for one in others:
-            _warn(f"devices are still under maintenance {one}; to end it: dra undrain --name {one}")
+            _warn(f"another DeviceMaintenance still drains devices; run: dra undrain --name {one}")
         return int(not _wait_untainted(client, ended) or bool(others))
 
 
@@ -183,7 +183,7 @@ def _read_devices(client: ApiClient) -> ClusterSnapshot:
 
 
 def _known(snapshot: ClusterSnapshot) -> dict[DeviceId, str]:
-    """Maps each known device to its node name, or to "" if it has none.
+    """Maps each published, allocated or drained device to its node name, or to "" without one.
 
     For devices that are no longer published, the pool name is assumed to be the node name.
     """
@@ -194,7 +194,7 @@ def _known(snapshot: ClusterSnapshot) -> dict[DeviceId, str]:
 
 
 def _tainted(snapshot: ClusterSnapshot) -> list[tuple[DeviceId, str]]:
-    """Returns the devices under maintenance, each with the name of the maintenance."""
+    """Returns the devices that a DeviceMaintenance has tainted, each with that object's name."""
     return [
         (device, rule.spec.taint.value)
         for rule in snapshot.devices.rules.by_key.values()
@@ -209,7 +209,10 @@ def _within(known: dict[DeviceId, str], node: str, driver: str) -> list[DeviceId
 def _selectors(
     names: Sequence[str], node: str, driver: str, known: dict[DeviceId, str]
 ) -> list[Selector]:
-    """Converts the arguments to selectors. Raises InvalidValue for unknown or ambiguous names."""
+    """Converts the device names on the command line to selectors for a DeviceMaintenance.
+
+    Raises InvalidValue for an unknown or ambiguous name.
+    """
     found: set[DeviceId] = set()
     for name in names:
         matches = [d for d in _within(known, node, driver) if f"/{d}".endswith(f"/{name}")]
@@ -271,7 +274,10 @@ def _follow(client: ApiClient, name: str, timeout: int | None, *, dry_run: bool 
             break
         time.sleep(_POLL)
     if not printed:
-        _warn(f"{name} has no status; is dra-operator running, and does it watch all namespaces?")
+        _warn(
+            f"DeviceMaintenance {name} has no status; "
+            "check that dra-operator is running and watches all namespaces"
+        )
     if not dry_run:
         _warn(f"timed out; the drain stays in effect until you run: dra undrain --name {name}")
     return 1
@@ -296,5 +302,5 @@ def _wait_untainted(client: ApiClient, names: set[str]) -> bool:
         if not any(owner in names for _, owner in _tainted(rules)):
             return True
         time.sleep(_POLL)
-    _warn("the DeviceTaintRules still exist; is kube-controller-manager running?")
+    _warn("the DeviceTaintRules were not deleted; check that kube-controller-manager is running")
     return False

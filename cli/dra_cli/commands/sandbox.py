@@ -1,4 +1,4 @@
-"""``dra sandbox`` manages an embedded Kubernetes; ``dra demo`` shows DRA in it."""
+"""``dra sandbox`` starts and stops a simulated Kubernetes cluster; ``dra demo`` shows DRA in it."""
 
 from __future__ import annotations
 

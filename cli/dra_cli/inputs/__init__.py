@@ -1,1 +1,1 @@
-"""Inputs of commands: files, devices, versions."""
+"""Reads the inputs of ``dra`` commands from files, an API server or the local node."""

@@ -1,4 +1,4 @@
-"""Reads the API versions and feature gates of an API server, and the clocks of its nodes."""
+"""Reads the API versions and feature gates of an API server, and the clock skew of its nodes."""
 
 from __future__ import annotations
 
@@ -20,7 +20,7 @@ _LEASES: Final = "/apis/coordination.k8s.io/v1/namespaces/kube-node-lease/leases
 
 
 def read(client: ApiClient, notice: Notice) -> ApiFacts:
-    """Queries the API server for versions, feature gates and node clocks. Raises ApiError."""
+    """Queries the API server for versions, feature gates and node clock skew. Raises ApiError."""
     try:
         group = client.request("GET", f"/apis/{GROUP}")
     except ApiNotFound:

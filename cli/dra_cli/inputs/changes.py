@@ -17,7 +17,7 @@ if TYPE_CHECKING:
     from dra_service.kube.client import ApiClient
     from dra_service.kube.watch import WatchEvent
 
-#: Seconds in which changes are collected, since many belong together.
+#: Seconds to wait for further changes after the first one, since related changes arrive together.
 _PAUSE: Final = 0.5
 
 

@@ -70,9 +70,9 @@ def server_options(command: Callable[..., int]) -> Callable[..., int]:
 
 
 def connect(options: Mapping[str, Any]) -> tuple[ApiClient, str]:
-    """Returns a client, and the namespace of the context. Raises InvalidValue.
+    """Returns an API client and the namespace of the kubeconfig context. Raises InvalidValue.
 
-    ``options`` has the values of :func:`server_options`.
+    ``options`` has the values of ``--kubeconfig``, ``--context``, ``--as`` and ``--as-group``.
     """
     # Imported here because it takes half a second, and other commands need no cluster.
     from dra_service.kube import credentials  # noqa: PLC0415
@@ -88,7 +88,10 @@ def connect(options: Mapping[str, Any]) -> tuple[ApiClient, str]:
 def from_server(
     client: ApiClient, subject: Subject, cluster: ClusterSnapshot, notice: Notice
 ) -> JSON:
-    """Read the pod or claim, and the objects that its allocation depends on. Raises ApiError."""
+    """Returns the pod or claim, and adds the objects that its allocation needs to ``cluster``.
+
+    Raises ApiError.
+    """
     try:
         found = client.request("GET", f"{_path(subject.kind, subject.namespace)}/{subject.name}")
     except ApiNotFound as error:
@@ -104,7 +107,7 @@ def from_server(
 
 
 def names(client: ApiClient, kind: str, namespace: str) -> list[str]:
-    """Returns the names of all pods or claims. Raises ApiError."""
+    """Returns the names of all pods, or all claims, in a namespace. Raises ApiError."""
     pages = client.pages(_path(kind, namespace), {})
     return [item["metadata"]["name"] for page in pages for item in page["items"]]
 
@@ -128,7 +131,7 @@ def valid(source: str) -> Iterator[None]:
 
 
 def read_files(files: Sequence[str], cluster: ClusterSnapshot) -> None:
-    """Read all objects in files. Raises InvalidValue."""
+    """Adds all Kubernetes objects in the files to ``cluster``. Raises InvalidValue."""
     for name in files:
         for document in load(name, limits=CLUSTER):
             with valid(document.source):
@@ -138,7 +141,10 @@ def read_files(files: Sequence[str], cluster: ClusterSnapshot) -> None:
 def from_files(
     files: Sequence[str], subject: Subject, cluster: ClusterSnapshot, notice: Notice
 ) -> JSON:
-    """Loads the files and returns the pod or claim. Raises InvalidValue if it is not found."""
+    """Loads the files into ``cluster``, and returns the pod or claim that ``subject`` names.
+
+    Raises InvalidValue if the files do not contain it.
+    """
     read_files(files, cluster)
     found = cluster.find(subject.kind, subject.namespace, subject.name)
     if found is None:

@@ -1,4 +1,4 @@
-"""Devices for ``dra cel``: from ResourceSlices, from a file with one device, or from JSON."""
+"""Reads the devices for ``dra cel`` from ResourceSlices, a file with one device, or JSON."""
 
 from __future__ import annotations
 
@@ -30,7 +30,7 @@ class InputDevice:
 
 
 def from_slices(files: Sequence[str], report: ErrorHandler) -> Iterator[InputDevice]:
-    """Yields the devices of all ResourceSlices.
+    """Yields the devices of all ResourceSlices in the files.
 
     Invalid files and slices are skipped. ``report`` is called with the error for each.
     """
@@ -72,7 +72,7 @@ def from_file(name: str) -> InputDevice:
 
 
 def from_data(data: object) -> InputDevice:
-    """Read a device with the fields that it has in a ResourceSlice.
+    """Converts parsed JSON to a device, with the same fields as in a ResourceSlice.
 
     It can also have the fields ``driver`` and ``pool``. A capacity can be ``"1Gi"`` instead of
     ``{"value": "1Gi"}``. Raises InvalidObject.
@@ -115,5 +115,5 @@ def _subject(driver: str, pool: str, device: Device) -> InputDevice:
 
 
 def attribute_to_json(value: AttributeValue) -> dict[str, Any]:
-    """An empty list, which only an expression can produce, counts as a list of strings."""
+    """Converts an attribute value to JSON as in a ResourceSlice. An empty list is ``strings``."""
     return {"strings": []} if value == () else tables.ATTRIBUTE.write(value)

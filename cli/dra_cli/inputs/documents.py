@@ -151,17 +151,17 @@ def _parsed(
 
 def _text(content: bytes, limits: Limits) -> str:
     if len(content) > limits.size:
-        raise InvalidValue(f"larger than {limits.size // 2**20} MiB; split it")
+        raise InvalidValue(f"the file is larger than {limits.size // 2**20} MiB; split it")
     mark = next((mark for mark in _ENCODINGS if content.startswith(mark)), b"")
     try:
         return content[len(mark) :].decode(_ENCODINGS.get(mark, "utf-8"))
     except UnicodeDecodeError as error:
         encoding = error.encoding.upper()
-        raise InvalidValue(f"is not valid {encoding} (byte {error.start})") from error
+        raise InvalidValue(f"the file is not valid {encoding} (byte {error.start})") from error
 
 
 def _is_within(data: object, limits: Limits) -> bool:
-    """Quickly checks a document's size and depth, without reporting which limit is exceeded."""
+    """Returns whether a parsed YAML or JSON document is within the limits of size and nesting."""
     level: list[Any] = [data]
     count = 1
     for _ in range(MAX_DEPTH + 1):
@@ -174,7 +174,7 @@ def _is_within(data: object, limits: Limits) -> bool:
 
 
 def _excess(data: object, limits: Limits) -> str:
-    """Returns why a document is too large, or an empty string."""
+    """Returns an error message if a parsed document is too large or too deeply nested, else ""."""
     if _is_within(data, limits):
         return ""
     sizes: dict[int, int] = {}
@@ -183,26 +183,26 @@ def _excess(data: object, limits: Limits) -> str:
         if not isinstance(value, _NESTED):
             return 1
         if depth > MAX_DEPTH:
-            raise InvalidValue(f"is nested deeper than {MAX_DEPTH} levels")
+            raise InvalidValue(f"the document is nested deeper than {MAX_DEPTH} levels")
         known = sizes.get(id(value))
         if known is None:
             sizes[id(value)] = 0
             parts = value.values() if isinstance(value, dict) else value
             known = sizes[id(value)] = 1 + sum(size(part, depth + 1) for part in parts)
         if not known:
-            raise InvalidValue("contains a recursive YAML alias")
+            raise InvalidValue("the document contains a recursive YAML alias")
         return known
 
     try:
         size(data, 1)
     except InvalidValue as error:
         return str(error)
-    return f"has more than {limits.values} values after expanding YAML aliases"
+    return f"the document has more than {limits.values} values after expanding YAML aliases"
 
 
 def _objects(source: str, data: object, place: Place, report: ErrorHandler) -> Iterator[Document]:
     if not isinstance(data, Mapping) or not all(isinstance(key, str) for key in data):
-        report(InvalidValue(f"{source}: is not a Kubernetes object"))
+        report(InvalidValue(f"{source}: the content is not a Kubernetes object"))
         return
     kind, items = str(data.get("kind")), data.get("items")
     is_dra = str(data.get("apiVersion")).startswith(f"{GROUP}/")
@@ -219,7 +219,7 @@ def _objects(source: str, data: object, place: Place, report: ErrorHandler) -> I
 
 
 def _typed(item: object, of: Mapping[str, Any]) -> object:
-    """Add ``kind`` and ``apiVersion``, which the items of a ResourceSliceList lack."""
+    """Adds ``kind`` and ``apiVersion`` to an item of a list such as a ResourceSliceList."""
     kind = of.get("kind")
     if not isinstance(item, Mapping) or not isinstance(kind, str) or kind == "List":
         return item

@@ -1,4 +1,4 @@
-"""Finds the lines of fields in YAML and JSON files."""
+"""Finds the line number of a field in a YAML or JSON file, for the messages of ``dra lint``."""
 
 from __future__ import annotations
 
@@ -18,7 +18,11 @@ _PART: Final = re.compile(r"\[([^\]]*)\]|([^.\[\]]+)")
 
 @dataclass(frozen=True, slots=True)
 class Place:
-    """The location of an object in a file: its YAML document and, inside a List, its path."""
+    """The location of a Kubernetes object in a file.
+
+    ``text`` is the YAML document that contains the object. If that document is a List, ``path``
+    names the item, such as ``.items[2]``.
+    """
 
     file: str
     text: str
@@ -29,7 +33,7 @@ class Place:
         return Place(self.file, self.text, self.first_line, f"{self.path}.items[{number}]")
 
     def line(self, field: str) -> int:
-        """Returns the line of a field, or of the innermost existing field that contains it."""
+        """Returns the line number of a field, or of its closest parent if the field is missing."""
         node = _root(self.text) if len(self.text) <= _MAX_LENGTH else None
         line = node.start_mark.line if node else 0
         for match in _PART.finditer(f"{self.path}.{field}"):

@@ -1,4 +1,4 @@
-"""Reads the folders of kubelet, drivers and container runtime on this node. Changes nothing."""
+"""Reads the folders of the kubelet, DRA drivers and container runtime for ``dra doctor --node``."""
 
 from __future__ import annotations
 
@@ -48,7 +48,10 @@ def read(kubelet_root: Path, cdi: Sequence[Path]) -> NodeFolders:
 
 
 def read_containerd(path: Path, cdi: Sequence[Path]) -> Containerd:
-    """Reads the CDI settings, with containerd 2 defaults. Raises OSError or InvalidValue."""
+    """Reads the CDI settings from a containerd configuration. Raises OSError or InvalidValue.
+
+    Missing settings get the defaults of containerd 2.
+    """
     try:
         plugins = tomllib.loads(path.read_text()).get("plugins", {})
     except ValueError as error:

@@ -42,7 +42,7 @@ _PLAIN: Final = {
 
 
 class _Strict(_Loader):  # type: ignore[misc]
-    """Rejects duplicate keys in YAML, as the API server does, and converts all keys to strings."""
+    """A YAML loader that rejects duplicate keys, like the API server. All keys become strings."""
 
     yaml_implicit_resolvers: Final[dict[str, Any]] = {}
     yaml_constructors: Final = dict(_Loader.yaml_constructors)
@@ -71,14 +71,14 @@ class _Strict(_Loader):  # type: ignore[misc]
             node.value = list({key.value: (key, value) for key, value in node.value}.values())
 
     def construct_yaml_float(self, node: Any) -> float | str:
-        """Returns ``1e3`` as an integer, and numbers too large for a float as strings."""
+        """Parses a YAML float like kubectl: ``1e3`` becomes an integer, ``1e999`` a string."""
         value: float = super().construct_yaml_float(node)
         if math.isinf(value) and "." not in node.value:
             return str(node.value)
         return int(value) if value.is_integer() and abs(value) < _INT64 else value
 
     def construct_tagged(self, _: str, node: Any) -> Any:
-        """Custom YAML tags are ignored: ``!Ref x`` is read as ``x``."""
+        """Parses a value with a custom YAML tag, and ignores the tag: ``!Ref x`` becomes ``x``."""
         if isinstance(node, yaml.ScalarNode):
             return self.construct_scalar(node)
         if isinstance(node, yaml.SequenceNode):
@@ -115,7 +115,7 @@ class Value(NamedTuple):
 
 
 def values(text: str) -> Iterator[Value]:
-    """Yields the value of each YAML document, or an InvalidValue if the document has an error."""
+    """Parses each YAML document in the text. For an invalid one, ``data`` is an InvalidValue."""
     for line, part in _documents(text):
         try:
             yield from (Value(data, part, line + 1) for data in _read(part) if data is not None)
@@ -123,7 +123,7 @@ def values(text: str) -> Iterator[Value]:
             reason = f"line {line + error.line + 1}: {error}{_template(part)}"
             yield Value(InvalidValue(reason), part, line + 1)
         except (yaml.YAMLError, RecursionError, ValueError, TypeError, LookupError) as error:
-            reason = f"is not valid YAML: {_reason(error, line)}{_template(part)}"
+            reason = f"the document is not valid YAML: {_reason(error, line)}{_template(part)}"
             yield Value(InvalidValue(reason), part, line + 1)
 
 

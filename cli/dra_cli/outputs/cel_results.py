@@ -1,4 +1,4 @@
-"""Results of CEL expressions in the JSON of ``dra cel``."""
+"""Compiles and evaluates expressions for ``dra cel``, and converts the results to JSON."""
 
 from __future__ import annotations
 
@@ -24,7 +24,7 @@ _EXACT: Final = 2**53
 
 
 def compile_expression(kind: ExpressionKind, expression: str, environment: Environment) -> Program:
-    """Raises CompileError for an invalid expression."""
+    """Compiles a selector or a derived attribute. Raises CompileError if it is invalid."""
     make = compile_selector if kind is ExpressionKind.SELECTOR else compile_derived
     return make(expression, environment)
 

@@ -9,7 +9,7 @@ from dra_cli.outputs import device_lists
 from dra_core.claims.inventory import ListedDevice
 from dra_core.model.devices import DeviceId
 
-#: Instead of the state of a device that is not published any more.
+#: The state shown for a device that is no longer published.
 _REMOVED = "removed"
 
 

@@ -1,4 +1,4 @@
-"""The result of ``dra devices`` as a table, CSV or JSON."""
+"""Formats the result of ``dra devices`` as a table, CSV or JSON."""
 
 from __future__ import annotations
 

@@ -1,4 +1,4 @@
-"""Explanations as indented text or JSON."""
+"""Formats the result of ``dra explain`` as indented text or JSON."""
 
 from __future__ import annotations
 
@@ -15,7 +15,10 @@ def lines(finding: Finding, depth: int = 0) -> Iterator[str]:
 
 
 def how_to_apply(finding: Finding, subject: Mapping[str, Any]) -> Iterator[str]:
-    """Names the objects to recreate for the suggested changes, because requests are immutable."""
+    """Yields a hint on how to apply the changes to a claim that ``dra explain`` suggests.
+
+    The requests of a claim are immutable, so the hint names the claim or template to recreate.
+    """
     entries = subject["spec"].get("resourceClaims") or []
     templates = {entry["name"]: entry.get("resourceClaimTemplateName") for entry in entries}
     objects = {entry.get("resourceClaimName"): "" for entry in entries}

@@ -1,4 +1,4 @@
-"""The errors and warnings of ``dra lint``."""
+"""Checks Kubernetes objects for ``dra lint``, and collects the errors and warnings."""
 
 from __future__ import annotations
 
@@ -34,8 +34,8 @@ _NOT_VALIDATED: Final = "ResourcePoolStatusRequest"
 class Finding:
     """An error or warning of ``dra lint``.
 
-    The ``type`` of an error is the same as in the API server. ``file`` is empty and ``line`` is 0
-    for a warning about several objects.
+    For an error, ``type`` is the error type that the API server would report. For a warning about
+    several objects, ``file`` is empty and ``line`` is 0.
     """
 
     level: str

@@ -1,4 +1,4 @@
-"""The findings of ``dra doctor`` as text or JSON."""
+"""Formats the findings of ``dra doctor`` as text or JSON."""
 
 from __future__ import annotations
 
@@ -11,7 +11,7 @@ from dra_core.health.cluster import dropped_fields
 from dra_core.health.findings import Finding, Severity
 from dra_core.health.view import ApiFacts
 
-#: Findings with the same code that are listed as text.
+#: Maximum number of findings with the same code in the text output.
 _MOST: Final = 10
 _ORDER: Final = list(Severity)
 

@@ -104,7 +104,7 @@ def _sarif_result(finding: Finding) -> dict[str, Any]:
     }
 
 
-#: Returns the lines of a report by format.
+#: For each output format, the function that yields the lines of a report.
 FORMATS: Final[Mapping[str, Callable[[Report], Iterator[str]]]] = {
     "text": _text, "json": _json, "github": _github, "sarif": _sarif,
 }  # fmt: skip
