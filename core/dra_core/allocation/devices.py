@@ -149,8 +149,6 @@ class Devices:
         returns for the claim; the default is ``claim``.
         """
         self._users.pop(claim, None)
-        if user:
-            self._users[claim] = user
         before = self._allocations.pop(claim, [])
         for device, amounts in before:
             self._use_changed(device[:2])
@@ -171,6 +169,7 @@ class Devices:
                 self._shares.setdefault(device, Counter())[claim] += 1
         if current:
             self._allocations[claim] = current
+            self._users[claim] = user or claim
         return bool(before) and before != current
 
     def allocated(self) -> set[DeviceId]:
@@ -191,7 +190,7 @@ class Devices:
         return sorted(self._shares.get(device, ())) if whole is None else [whole]
 
     def users(self, device: DeviceId) -> list[str]:
-        return [self._users.get(claim, claim) for claim in self.claims(device)]
+        return [self._users[claim] for claim in self.claims(device)]
 
     def consumed(self, device: DeviceId) -> Counter[str]:
         """Returns the consumed capacity of a shared device, in units of 10^-9."""
@@ -254,7 +253,7 @@ class Devices:
         return list(self._slices[pool].values())
 
     def pools(self) -> list[PublishedPool]:
-        return [self.pool(pool) for pool in sorted(self._slices) if self._slices[pool]]
+        return [self.pool(pool) for pool in sorted(self._slices)]
 
     def find(self, device: DeviceId) -> PublishedDevice | None:
         if not self._slices.get(device[:2]):

@@ -11,7 +11,7 @@ from typing import Final
 
 from dra_core.allocation.capacity import of_nanos
 from dra_core.allocation.devices import PublishedDevice
-from dra_core.allocation.nodes import Amounts, requests
+from dra_core.allocation.nodes import Amounts, allocatable_of, requests
 from dra_core.allocation.requests import Option
 from dra_core.quantity import Quantity
 from dra_core.wire import JSON
@@ -26,7 +26,7 @@ def shortage(
     """Describes the resource that the node lacks for the pod and its devices. Returns "" if the pod
     fits or the node's capacity is unknown. ``used`` is the total requested by other pods.
     """
-    allocatable: JSON = (node.get("status") or {}).get("allocatable") or {}
+    allocatable = allocatable_of(node)
     needs: Amounts = Counter()
     for option, published in chosen:
         for resource, amount in _needs(pod, option, published):

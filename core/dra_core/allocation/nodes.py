@@ -82,7 +82,7 @@ def check_node(pod: JSON, node: JSON, used: Amounts) -> None:
     required = affinity.get("requiredDuringSchedulingIgnoredDuringExecution")
     if required and not matches_node(tables.NODE_SELECTOR.read(required, "nodeAffinity"), node):
         raise Unschedulable("not selected by the pod's node affinity")
-    allocatable = node["status"]["allocatable"] or {}
+    allocatable = allocatable_of(node)
     backed = (pod.get("status") or {}).get("extendedResourceClaimStatus") or {}
     by_devices = {mapping["resourceName"] for mapping in backed.get("requestMappings") or []}
     for name, amount in requests(pod).items():
@@ -91,6 +91,10 @@ def check_node(pod: JSON, node: JSON, used: Amounts) -> None:
             and used[name] + amount > Quantity.parse(allocatable.get(name, "0")).nanos
         ):
             raise Unschedulable(f"insufficient {name}")
+
+
+def allocatable_of(node: JSON) -> JSON:
+    return (node.get("status") or {}).get("allocatable") or {}
 
 
 def missing_labels(pod: JSON, nodes: Iterable[JSON]) -> Iterator[str]:
@@ -104,17 +108,11 @@ def missing_labels(pod: JSON, nodes: Iterable[JSON]) -> Iterator[str]:
 
 
 def _untolerated(tolerations: Iterable[JSON], node: JSON) -> Iterable[JSON]:
-    known = [
-        DeviceToleration(
-            item.get("key", ""),
-            item.get("operator", ""),
-            item.get("value", ""),
-            item.get("effect", ""),
-        )
-        for item in tolerations
-    ]
-    taints = list(node["spec"].get("taints") or [])
-    if node["spec"].get("unschedulable"):
+    fields = ("key", "operator", "value", "effect")
+    known = [DeviceToleration(*(item.get(name, "") for name in fields)) for item in tolerations]
+    spec = node.get("spec") or {}
+    taints = list(spec.get("taints") or [])
+    if spec.get("unschedulable"):
         taints.append(_CORDONED)
     for taint in taints:
         placed = DeviceTaint(taint["key"], taint["effect"], taint.get("value", ""))

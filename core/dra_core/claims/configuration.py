@@ -30,10 +30,9 @@ def configuration(claim: Claim, result: AllocationResult, kind: type[T]) -> T:
 
     Raises InvalidObject.
     """
-    allocation = claim.status.allocation if claim.status else None
     found = [
         config
-        for config in (allocation.devices.config if allocation else ())
+        for config in (claim.allocation.devices.config if claim.allocation else ())
         if config.opaque is not None
         and config.opaque.driver == result.driver
         and (not config.requests or {result.request, result.main_request} & {*config.requests})

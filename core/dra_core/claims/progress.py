@@ -16,6 +16,7 @@ from dra_core.allocation.explanation import explain_claims
 from dra_core.allocation.extended_resources import request_mappings
 from dra_core.allocation.node_resources import replaces_requests
 from dra_core.allocation.nodes import (
+    allocatable_of,
     check_node,
     matches_node,
     missing_labels,
@@ -26,9 +27,8 @@ from dra_core.allocation.places import Places
 from dra_core.allocation.reasons import Code, Finding, Unschedulable
 from dra_core.claims.binding import binding_state
 from dra_core.claims.snapshot import ClusterSnapshot
-from dra_core.errors import InvalidObject
 from dra_core.model.claims import PODS_MAX, AllocationResult, Claim
-from dra_core.wire import JSON, read, to_v1
+from dra_core.wire import JSON, claim_from_json, to_v1
 
 _REASONS: Final = 3
 
@@ -98,7 +98,7 @@ def _not_scheduled(pod: JSON, cluster: ClusterSnapshot) -> Iterator[Finding]:
             if cluster.whole and claim.code is not Code.CLAIM_DELETED:
                 yield claim
             continue
-        allocation = claim.status.allocation if claim.status else None
+        allocation = claim.allocation
         title, facts = f"claim {claim.metadata.name}", {"claim": claim.metadata.name}
         if allocation is None:
             text = f"{title} has no devices: only the scheduler allocates them; {fix}"
@@ -176,7 +176,7 @@ def _pending(pod: JSON, cluster: ClusterSnapshot) -> Iterator[Finding]:
 
 def _unknown_resources(pod: JSON, cluster: ClusterSnapshot) -> Iterator[Finding]:
     known = {found["resourceName"] for _, found in request_mappings(pod, cluster.classes)}
-    known.update(*(_complete(node)["status"]["allocatable"] for node in cluster.nodes()))
+    known.update(*map(allocatable_of, cluster.nodes()))
     known.update(item.spec.extended_resource_name or "" for item in cluster.classes.values())
     for name in sorted(name for name in requests(pod).keys() - known if "/" in name):
         near = difflib.get_close_matches(name, known, 1, cutoff=0.85)
@@ -187,8 +187,7 @@ def _unknown_resources(pod: JSON, cluster: ClusterSnapshot) -> Iterator[Finding]
 
 def _restricted(places: Places, claim: Claim) -> Places:
     """Returns the nodes on which an allocated claim can be used."""
-    allocation = claim.status.allocation if claim.status else None
-    selector = allocation.node_selector if allocation else None
+    selector = claim.allocation.node_selector if claim.allocation else None
     if selector is None:
         return places
     nodes = {name: node for name, node in places.nodes.items() if matches_node(selector, node)}
@@ -217,21 +216,12 @@ def _places(pod: JSON | None, cluster: ClusterSnapshot) -> Places:
         name = node["metadata"]["name"]
         try:
             if pod is not None and cluster.knows_nodes:
-                check_node(pod, _complete(node), used.get(name, Counter()))
+                check_node(pod, node, used.get(name, Counter()))
         except Unschedulable as error:
             refused[name] = str(error)
         else:
             nodes[name] = node
     return Places(cluster.devices, cluster.classes, nodes, refused, pod, used)
-
-
-def _complete(node: JSON) -> JSON:
-    status = node.get("status") or {}
-    return {
-        **node,
-        "spec": node.get("spec") or {},
-        "status": {**status, "allocatable": status.get("allocatable") or {}},
-    }
 
 
 def _with_backed_resources(pod: JSON, cluster: ClusterSnapshot) -> JSON:
@@ -277,10 +267,7 @@ def _claims(pod: JSON, cluster: ClusterSnapshot) -> Iterator[Claim | Finding]:
 
 
 def _made_up(name: str, spec: JSON) -> Claim:
-    body = {"metadata": {"name": name}, "spec": spec}
-    found = read({"apiVersion": "resource.k8s.io/v1", "kind": "ResourceClaim", **body})
-    assert isinstance(found, Claim)  # noqa: S101 - for the type checker
-    return found
+    return claim_from_json({"metadata": {"name": name}, "spec": spec})
 
 
 def _claim(namespace: str, name: str, cluster: ClusterSnapshot) -> Claim | Finding:
@@ -291,10 +278,7 @@ def _claim(namespace: str, name: str, cluster: ClusterSnapshot) -> Claim | Findi
     if "deletionTimestamp" in data["metadata"]:
         text = f"claim {name} is being deleted; the pod needs a new one"
         return Finding(Code.CLAIM_DELETED, text, {"claim": name})
-    found = read(data)
-    if not isinstance(found, Claim):
-        raise InvalidObject(f"{name} is not a ResourceClaim")
-    return found
+    return claim_from_json(to_v1(data))
 
 
 def _does_not_exist(kind: str, namespace: str, name: str, cluster: ClusterSnapshot) -> str:
@@ -327,8 +311,7 @@ def _not_created(pod: JSON, entry: str, template: str, cluster: ClusterSnapshot)
 def _not_usable(claim: Claim, pod: JSON, places: Places) -> Finding | None:
     """Returns why the pod cannot use an allocated claim yet, or None if it can."""
     name = claim.metadata.name
-    status = claim.status
-    users = status.reserved_for if status else ()
+    users = claim.status.reserved_for if claim.status else ()
     if users and pod["metadata"].get("uid") not in {user.uid for user in users}:
         if len(users) >= PODS_MAX:
             text = f"claim {name} is in use by {len(users)} pods, the limit; use another claim"
@@ -340,7 +323,7 @@ def _not_usable(claim: Claim, pod: JSON, places: Places) -> Finding | None:
                 "memory of one pod; use another claim"
             )
             return Finding(Code.CLAIM_OF_ONE_POD, text, {"claim": name})
-    selector = status.allocation.node_selector if status and status.allocation else None
+    selector = claim.allocation.node_selector if claim.allocation else None
     if selector and not any(matches_node(selector, node) for node in places.nodes.values()):
         reasons = "; ".join(
             f"{node}: {why}"

@@ -36,42 +36,32 @@ class ClusterSnapshot:
     def add(self, items: Iterable[JSON]) -> None:
         """Adds objects to the snapshot. Raises InvalidObject if a required field is missing."""
         for item in items:
-            self._add(str(item.get("kind")), item)
+            self.change("ADDED", item)
 
     def change(self, event: str, item: JSON) -> None:
         """Apply an event of a watch: ADDED, MODIFIED or DELETED. Raises InvalidObject."""
-        kind, metadata = str(item.get("kind")), item["metadata"]
-        if event != "DELETED":
-            self._add(kind, item)
-        elif kind == "ResourceSlice":
-            self.devices.slice_changed(event, item)
-        elif kind == "DeviceTaintRule":
-            self.devices.rule_changed(event, item)
-        elif kind == "DeviceClass":
-            self.classes.pop(metadata["name"], None)
-        else:
-            key = metadata.get("namespace") or "default", str(metadata["name"])
-            self.objects.get(kind, {}).pop(key, None)
-            if kind == "ResourceClaim":
-                self.devices.set_allocation("/".join(key), {})
-
-    def _add(self, kind: str, item: JSON) -> None:
+        kind, metadata = str(item.get("kind")), item.get("metadata") or {}
+        deleted = event == "DELETED"
         if kind == "ResourceSlice":
-            self.devices.slice_changed("ADDED", item)
-            if node := item["spec"].get("nodeName"):
+            self.devices.slice_changed(event, item)
+            if not deleted and (node := item["spec"].get("nodeName")):
                 self._slice_nodes.add(node)
         elif kind == "DeviceTaintRule":
-            self.devices.rule_changed("ADDED", item)
+            self.devices.rule_changed(event, item)
+        elif kind == "DeviceClass" and deleted:
+            self.classes.pop(metadata["name"], None)
         elif kind == "DeviceClass":
             found = wire.read(item)
             assert isinstance(found, DeviceClass)  # noqa: S101 - for the type checker
             self.classes[found.metadata.name] = found
         else:
-            metadata = item.get("metadata") or {}
             key = metadata.get("namespace") or "default", str(metadata.get("name"))
-            self.objects.setdefault(kind, {})[key] = item
+            if deleted:
+                self.objects.get(kind, {}).pop(key, None)
+            else:
+                self.objects.setdefault(kind, {})[key] = item
             if kind == "ResourceClaim":
-                status, name = item.get("status") or {}, "/".join(key)
+                name, status = "/".join(key), {} if deleted else item.get("status") or {}
                 allocation = status.get("allocation") or {}
                 self.devices.set_allocation(name, allocation, _user(name, status))
 

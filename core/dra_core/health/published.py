@@ -7,6 +7,7 @@ from collections.abc import Iterator
 from typing import Final
 
 from dra_core.allocation.devices import PublishedDevice
+from dra_core.allocation.nodes import allocatable_of
 from dra_core.cel import CelError
 from dra_core.errors import listed
 from dra_core.health.findings import Code, Finding
@@ -81,7 +82,7 @@ def device_plugins(view: View) -> Iterator[Finding]:
         if item.spec.extended_resource_name
     }
     for node in view.cluster.nodes():
-        allocatable = (node.get("status") or {}).get("allocatable") or {}
+        allocatable = allocatable_of(node)
         for resource in allocatable.keys() & backed.keys():
             if Quantity.from_json(allocatable[resource]).nanos <= 0:
                 continue

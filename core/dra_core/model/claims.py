@@ -133,10 +133,13 @@ class Claim:
         return ClaimReference(m.namespace, m.name, ClaimUID(m.uid))
 
     @property
+    def allocation(self) -> Allocation | None:
+        return self.status.allocation if self.status else None
+
+    @property
     def results(self) -> tuple[AllocationResult, ...] | None:
         """The allocated devices, or None if the claim is not allocated."""
-        allocation = self.status.allocation if self.status else None
-        return None if allocation is None else allocation.devices.results
+        return None if self.allocation is None else self.allocation.devices.results
 
     def results_of(self, driver: DriverName) -> tuple[AllocationResult, ...]:
         """Returns the allocated devices of one driver, in the order of the allocation."""
