@@ -8,7 +8,6 @@ from __future__ import annotations
 
 import json
 from collections.abc import Mapping, Sequence
-from types import MappingProxyType
 from typing import Any, Final
 
 from dra_core import names
@@ -16,6 +15,7 @@ from dra_core.claims import container_edits
 from dra_core.claims.container_edits import ContainerEdits
 from dra_core.model.claims import AllocationResult
 from dra_core.model.devices import DeviceId
+from dra_core.model.objects import EMPTY
 from dra_core.names import ClaimUID, DeviceName, DriverName, PoolName
 
 #: The oldest CDI version that runtimes accept.
@@ -67,7 +67,7 @@ def device_annotation(result: AllocationResult) -> str:
 def document(
     kind: str,
     devices: Sequence[tuple[str, ContainerEdits]],
-    annotations: Mapping[str, str] = MappingProxyType({}),
+    annotations: Mapping[str, str] = EMPTY,
 ) -> dict[str, Any]:
     """Returns a claim's CDI document, with the lowest ``cdiVersion`` that supports its fields.
 
@@ -88,8 +88,8 @@ def document(
         noted = {DEVICE_ANNOTATION: annotations[name]} if name in annotations else {}
         if numbers := [f"{n.major}:{n.minor}" for n in edits.device_nodes if n.host_path]:
             noted[_NUMBERS_ANNOTATION] = " ".join(numbers)
-        if others := container_edits.check_cdi_devices(name, edits):
-            noted[_OTHERS_ANNOTATION] = " ".join(others)
+        if edits.cdi_devices:
+            noted[_OTHERS_ANNOTATION] = " ".join(edits.cdi_devices)
         if edits.additional_gids:
             version = _GIDS
         if noted:

@@ -5,13 +5,13 @@ Source: "containerEdits" in SPEC.md of the Container Device Interface specificat
 
 from __future__ import annotations
 
-from collections.abc import Mapping, Sequence
-from dataclasses import dataclass, field
-from types import MappingProxyType
+from collections.abc import Mapping
+from dataclasses import dataclass
 from typing import Any, Final, cast
 
 from dra_core import names
 from dra_core.errors import InvalidName, InvalidValue
+from dra_core.model.objects import empty_map
 
 _MOMENTS: Final = (
     "prestart",
@@ -64,7 +64,7 @@ class Hook:
     moment: str
     path: str
     arguments: tuple[str, ...] = ()
-    env: Mapping[str, str] = field(default_factory=lambda: MappingProxyType({}))
+    env: Mapping[str, str] = empty_map()
     timeout: int | None = None
 
 
@@ -76,7 +76,7 @@ class ContainerEdits:
     ``cdi_devices`` adds devices from third-party CDI specs, e.g. ``nvidia.com/gpu=0``.
     """
 
-    env: Mapping[str, str] = field(default_factory=lambda: MappingProxyType({}))
+    env: Mapping[str, str] = empty_map()
     device_nodes: tuple[DeviceNode, ...] = ()
     mounts: tuple[Mount, ...] = ()
     hooks: tuple[Hook, ...] = ()
@@ -86,125 +86,116 @@ class ContainerEdits:
 
 def to_json(device: str, edits: ContainerEdits) -> dict[str, Any]:
     """Returns ``containerEdits`` of the CDI device; raises InvalidValue if runtimes refuse them."""
-    data: dict[str, Any] = {}
-    if edits.env:
-        data["env"] = [_variable(device, key, value) for key, value in edits.env.items()]
-    if edits.device_nodes:
-        data["deviceNodes"] = [_node(device, node) for node in edits.device_nodes]
-    if edits.mounts:
-        data["mounts"] = [_mount(device, mount) for mount in edits.mounts]
-    if edits.hooks:
-        data["hooks"] = [_hook(device, hook) for hook in edits.hooks]
-    if edits.additional_gids:
-        data["additionalGids"] = [_gid(device, gid) for gid in edits.additional_gids]
-    if not data:
-        # The specification requires at least one edit per device.
-        data["env"] = [f"DRA_DEVICE_{''.join(c if c.isalnum() else '_' for c in device)}=1"]
-    return data
+    try:
+        data = {
+            "env": [_variable(key, value) for key, value in edits.env.items()],
+            "deviceNodes": [_node(node) for node in edits.device_nodes],
+            "mounts": [_mount(mount) for mount in edits.mounts],
+            "hooks": [_hook(hook) for hook in edits.hooks],
+            "additionalGids": [_gid(gid) for gid in edits.additional_gids],
+        }
+        for name in _tuple("cdi_devices", edits.cdi_devices):
+            _check_full_name(name)
+    except InvalidValue as error:
+        raise InvalidValue(f"CDI device {device!r}: {error}") from error
+    # The specification requires at least one edit per device.
+    marker = f"DRA_DEVICE_{''.join(c if c.isalnum() else '_' for c in device)}=1"
+    return {key: items for key, items in data.items() if items} or {"env": [marker]}
 
 
-def _variable(device: str, key: str, value: str) -> str:
+def _variable(key: str, value: str) -> str:
     if not key or "=" in key or "\0" in key + value:
         raise InvalidValue(
-            f"CDI device {device!r}: environment variable {key!r} needs a name without '=', and "
+            f"environment variable {key!r} needs a name without '=', and "
             "must not contain NUL characters"
         )
     return f"{key}={value}"
 
 
-def _tuple(device: str, what: str, value: object) -> tuple[str, ...]:
+def _tuple(what: str, value: object) -> tuple[str, ...]:
     if isinstance(value, str):
-        raise InvalidValue(f"CDI device {device!r}: {what} must be a tuple, such as ({value!r},)")
+        raise InvalidValue(f"{what} must be a tuple, such as ({value!r},)")
     return cast("tuple[str, ...]", value)
 
 
-def _absolute(device: str, what: str, path: str) -> str:
+def _absolute(what: str, path: str) -> str:
     if not path.startswith("/") or ".." in path.split("/") or "\0" in path:
-        raise InvalidValue(
-            f"CDI device {device!r}: {what} {path!r} must be an absolute path without '..'"
-        )
+        raise InvalidValue(f"{what} {path!r} must be an absolute path without '..'")
     return path
 
 
-def _node(device: str, node: DeviceNode) -> dict[str, Any]:
+def _node(node: DeviceNode) -> dict[str, Any]:
     if node.kind not in ("b", "c") or node.major < 0 or node.minor < 0:
         raise InvalidValue(
-            f"CDI device {device!r}: device node {node.path!r} needs kind 'b' or 'c' and device "
+            f"device node {node.path!r} needs kind 'b' or 'c' and device "
             f"numbers of 0 or more, but has {node.kind!r} and {node.major}:{node.minor}"
         )
     if not (node.permissions and set(node.permissions) <= set("rwm")):
         raise InvalidValue(
-            f"CDI device {device!r}: permissions of device node {node.path!r} must be one or more "
+            f"permissions of device node {node.path!r} must be one or more "
             f"of the letters r, w and m, but are {node.permissions!r}"
         )
     if not 0 <= node.file_mode <= 0o777:
         raise InvalidValue(
-            f"CDI device {device!r}: file mode of device node {node.path!r} must be from 0 to "
+            f"file mode of device node {node.path!r} must be from 0 to "
             f"0o777, but is {node.file_mode:#o}"
         )
     source: dict[str, str | int]
     if node.host_path:
-        source = {"hostPath": _absolute(device, "host path", node.host_path)}
+        source = {"hostPath": _absolute("host path", node.host_path)}
     else:
         source = {"type": node.kind, "major": node.major, "minor": node.minor}
     return {
-        "path": _absolute(device, "device node", node.path),
+        "path": _absolute("device node", node.path),
         **source,
         "fileMode": node.file_mode,
         "permissions": node.permissions,
     }
 
 
-def _mount(device: str, mount: Mount) -> dict[str, Any]:
-    options = _tuple(device, f"options of mount {mount.container_path!r}", mount.options)
+def _mount(mount: Mount) -> dict[str, Any]:
+    options = _tuple(f"options of mount {mount.container_path!r}", mount.options)
     return {
-        "hostPath": _absolute(device, "host path", mount.host_path),
-        "containerPath": _absolute(device, "container path", mount.container_path),
+        "hostPath": _absolute("host path", mount.host_path),
+        "containerPath": _absolute("container path", mount.container_path),
         "options": list(options),
     }
 
 
-def _hook(device: str, hook: Hook) -> dict[str, Any]:
+def _hook(hook: Hook) -> dict[str, Any]:
     if hook.moment not in _MOMENTS:
         raise InvalidValue(
-            f"CDI device {device!r}: hook {hook.path!r} has the unknown moment {hook.moment!r}; "
+            f"hook {hook.path!r} has the unknown moment {hook.moment!r}; "
             f"use one of {', '.join(_MOMENTS)}"
         )
     if hook.timeout is not None and hook.timeout <= 0:
         raise InvalidValue(
-            f"CDI device {device!r}: timeout of hook {hook.path!r} must be 1 second or more, but "
-            f"is {hook.timeout}"
+            f"timeout of hook {hook.path!r} must be 1 second or more, but is {hook.timeout}"
         )
     optional = {
-        "args": list(_tuple(device, f"arguments of hook {hook.path!r}", hook.arguments)),
-        "env": [_variable(device, key, value) for key, value in hook.env.items()],
+        "args": list(_tuple(f"arguments of hook {hook.path!r}", hook.arguments)),
+        "env": [_variable(key, value) for key, value in hook.env.items()],
         "timeout": hook.timeout,
     }
     return {
         "hookName": hook.moment,
-        "path": _absolute(device, "hook", hook.path),
+        "path": _absolute("hook", hook.path),
         **{key: value for key, value in optional.items() if value},
     }
 
 
-def _gid(device: str, gid: int) -> int:
+def _gid(gid: int) -> int:
     if not 0 < gid <= _GID_MAX:
-        raise InvalidValue(
-            f"CDI device {device!r}: additional GID must be from 1 to {_GID_MAX}, but is {gid}"
-        )
+        raise InvalidValue(f"additional GID must be from 1 to {_GID_MAX}, but is {gid}")
     return gid
 
 
-def check_cdi_devices(device: str, edits: ContainerEdits) -> Sequence[str]:
-    """Returns ``edits.cdi_devices``. Raises InvalidValue if a name is not fully qualified."""
-    for name in _tuple(device, "cdi_devices", edits.cdi_devices):
-        kind, _, own_name = name.partition("=")
-        try:
-            names.check_cdi_kind(kind)
-            names.check_cdi_device(own_name)
-        except InvalidName as error:
-            raise InvalidValue(
-                f"CDI device {device!r}: {name!r} is not the full name of a CDI device, such as "
-                "nvidia.com/gpu=0"
-            ) from error
-    return edits.cdi_devices
+def _check_full_name(name: str) -> None:
+    kind, _, own_name = name.partition("=")
+    try:
+        names.check_cdi_kind(kind)
+        names.check_cdi_device(own_name)
+    except InvalidName as error:
+        raise InvalidValue(
+            f"{name!r} is not the full name of a CDI device, such as nvidia.com/gpu=0"
+        ) from error
