@@ -16,8 +16,6 @@ from dra_core.model.objects import EMPTY
 from dra_core.model.slices import Pool
 
 _SIMPLE: Final = (str, int, bool, type(None))
-#: Fields that hold plain JSON.
-_JSON: Final = ("unknown",)
 
 
 def copy_pool(pool: Pool, previous: Pool | None) -> Pool:
@@ -64,5 +62,5 @@ def _part(part: Any) -> Any:
         value = getattr(part, name)
         if type(value) in _SIMPLE or value is EMPTY or (type(value) is tuple and not value):
             continue
-        found[name] = deepcopy(dict(value)) if name in _JSON else _value(value)
+        found[name] = deepcopy(dict(value)) if name == "unknown" else _value(value)
     return replace(part, **found) if found else part

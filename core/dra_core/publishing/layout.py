@@ -13,7 +13,14 @@ from __future__ import annotations
 from dataclasses import dataclass
 
 from dra_core.model.devices import Device, is_advanced
-from dra_core.model.slices import MAX_ADVANCED_DEVICES, MAX_COUNTER_SETS, MAX_DEVICES, CounterSet
+from dra_core.model.slices import (
+    MAX_ADVANCED_DEVICES,
+    MAX_COUNTER_SETS,
+    MAX_DEVICES,
+    CounterSet,
+    Pool,
+    PublishedSlice,
+)
 
 Devices = tuple[Device, ...]
 Counters = tuple[CounterSet, ...]
@@ -26,16 +33,31 @@ class SliceContent:
     devices: Devices = ()
     counters: Counters = ()
 
+    def as_slice(self, name: str, pool: Pool, generation: int, count: int) -> PublishedSlice:
+        # The API accepts partitionTypeAttribute only if a device in the slice consumes counters.
+        partitions = any(device.consumes_counters for device in self.devices)
+        return PublishedSlice(
+            name=name,
+            pool=pool.name,
+            generation=generation,
+            slice_count=count,
+            devices=self.devices,
+            shared_counters=self.counters,
+            nodes=pool.nodes,
+            partition_type_attribute=pool.partition_type_attribute if partitions else None,
+            skip_node_operations=pool.skip_node_operations,
+        )
+
 
 def split_pool(devices: Devices, counters: Counters = ()) -> list[SliceContent]:
     """Splits a pool into as few slices as possible; an empty pool gets one empty slice."""
-    found = [SliceContent(counters=c) for c in split_counters(counters)]
-    found += [SliceContent(devices=d) for d in split_devices(devices)]
+    found = [*split_counters(counters), *map(SliceContent, split_devices(devices))]
     return found or [SliceContent()]
 
 
-def split_counters(counters: Counters) -> list[Counters]:
-    return [counters[i : i + MAX_COUNTER_SETS] for i in range(0, len(counters), MAX_COUNTER_SETS)]
+def split_counters(counters: Counters) -> list[SliceContent]:
+    starts = range(0, len(counters), MAX_COUNTER_SETS)
+    return [SliceContent(counters=counters[i : i + MAX_COUNTER_SETS]) for i in starts]
 
 
 def split_devices(devices: Devices) -> list[Devices]:

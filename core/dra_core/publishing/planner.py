@@ -30,7 +30,7 @@ from dra_core.publishing import layout, taint_times
 from dra_core.publishing.layout import Devices, SliceContent
 from dra_core.publishing.taint_times import Times
 
-Layout = Mapping[int, SliceContent]
+Layout = Sequence[SliceContent]
 
 
 @dataclass(frozen=True, slots=True)
@@ -80,7 +80,7 @@ def plan(
     same = _same_generation(wanted, mine, generation, name, strict=strict)
     if same is not None:
         return same
-    fresh = dict(enumerate(layout.split_pool(wanted.devices, wanted.shared_counters)))
+    fresh = layout.split_pool(wanted.devices, wanted.shared_counters)
     following = max(generation, last_generation) + 1
     if following <= MAX_GENERATION:
         return _writes(wanted, mine, following, fresh, name)
@@ -100,7 +100,7 @@ def _same_generation(
     if not mine:
         if not 0 < generation <= MAX_GENERATION:
             return None
-        again = dict(enumerate(layout.split_pool(pool.devices, pool.shared_counters)))
+        again = layout.split_pool(pool.devices, pool.shared_counters)
         return _writes(pool, mine, generation, again, name)  # all slices were deleted
     current = generations.current(mine)
     in_place = _changed_in_place(pool, current)
@@ -139,13 +139,9 @@ def _changed_in_place(pool: Pool, current: Sequence[PublishedSlice]) -> Layout |
         return None
     contents = [part.devices for part in others]
     if not contents and not pool.devices:
-        return dict(enumerate(SliceContent(counters=c) for c in counters))
+        return counters
     devices = _one_replaced(pool.devices, contents, alone=count == 1)
-    if devices is None:
-        return None
-    return dict(
-        enumerate([*(SliceContent(counters=c) for c in counters), *map(SliceContent, devices)])
-    )
+    return None if devices is None else [*counters, *map(SliceContent, devices)]
 
 
 def _one_replaced(
@@ -184,11 +180,7 @@ def _completed(pool: Pool, current: Sequence[PublishedSlice]) -> Layout | None:
     if not all(existing.values()):
         return None
     devices = _gaps_filled(pool.devices, existing, count - first)
-    if devices is None:
-        return None
-    return dict(
-        enumerate([*(SliceContent(counters=c) for c in counters), *map(SliceContent, devices)])
-    )
+    return None if devices is None else [*counters, *map(SliceContent, devices)]
 
 
 def _gaps_filled(
@@ -232,9 +224,9 @@ def _writes(
         by_index.setdefault(slice_index(published.name), published)
     kept: set[str] = set()
     writes: list[Write] = []
-    for index, part in sorted(parts.items()):
+    for index, part in enumerate(parts):
         existing = by_index.get(index)
-        wanted = _slice(pool, part, generation, len(parts))
+        wanted = part.as_slice("", pool, generation, len(parts))
         if existing is None or not _same_node_name(existing, wanted):
             wanted = replace(wanted, name=name(index))
             if existing is not None:
@@ -248,22 +240,6 @@ def _writes(
         kept.add(wanted.name)
     writes.extend(Delete(s.name) for s in mine if s.name not in kept)
     return Plan(generation, tuple(writes))
-
-
-def _slice(pool: Pool, part: SliceContent, generation: int, count: int) -> PublishedSlice:
-    # The API accepts partitionTypeAttribute only if a device in the slice consumes counters.
-    partitions = any(device.consumes_counters for device in part.devices)
-    return PublishedSlice(
-        name="",
-        pool=pool.name,
-        generation=generation,
-        slice_count=count,
-        devices=part.devices,
-        shared_counters=part.counters,
-        nodes=pool.nodes,
-        partition_type_attribute=pool.partition_type_attribute if partitions else None,
-        skip_node_operations=pool.skip_node_operations,
-    )
 
 
 def _same_node_name(a: PublishedSlice, b: PublishedSlice) -> bool:

@@ -15,8 +15,9 @@ from typing import Any, Final
 from dra_core import names, wire
 from dra_core.errors import InvalidValue
 from dra_core.model.devices import AttributeValue, Capacity, Device, RawAttribute, Version
-from dra_core.model.slices import CounterSet, Nodes, Pool, PublishedSlice
+from dra_core.model.slices import Nodes, Pool
 from dra_core.names import DriverName, NodeName
+from dra_core.publishing.layout import SliceContent
 from dra_core.schema.servers import GATES, Server
 from dra_core.validation import devices as device_rules
 from dra_core.validation import slices
@@ -75,12 +76,13 @@ class PoolValidator:
                 "node; set nodes to a NodeSelector, Nodes.ALL or Nodes.EACH_DEVICE"
             )
         bare = replace(pool, devices=(), shared_counters=(), fallbacks={}, problems={})
-        self._check_pool(pool, bare)
+        self._check_pool(pool)
         checked = self._check_devices(pool, bare)
         self._checked[pool.name] = _Checked(bare, self.server, checked)
         valid, rejected = [], {}
+        counters = {s.name: s.counters for s in pool.shared_counters}
         for name, (device, reason) in checked.items():
-            if found := reason or _unknown_counter(device, pool.shared_counters):
+            if found := reason or _unknown_counter(device, counters):
                 rejected[name] = found
             else:
                 valid.append(device)
@@ -108,7 +110,7 @@ class PoolValidator:
             found[name] = (device, reason)
         return found
 
-    def _check_pool(self, pool: Pool, bare: Pool) -> None:
+    def _check_pool(self, pool: Pool) -> None:
         for kind, listed in (
             ("devices", [str(d.name) for d in pool.devices]),
             ("counter sets", [s.name for s in pool.shared_counters]),
@@ -119,10 +121,9 @@ class PoolValidator:
                     f"pool {pool.name!r} has two {kind} named {duplicates[0]!r}; names must be "
                     "unique"
                 )
-        bare = replace(bare, partition_type_attribute=None)
-        problems = self._problems(bare)
+        problems = self._problems(pool, SliceContent())
         for counter_set in pool.shared_counters:
-            problems += self._problems(replace(bare, shared_counters=(counter_set,)))
+            problems += self._problems(pool, SliceContent(counters=(counter_set,)))
         if problems:
             raise InvalidValue(f"pool {pool.name!r}: {_sentences(problems)}")
 
@@ -130,28 +131,14 @@ class PoolValidator:
         try:
             if reason := _wrong_type(device) or _named_twice(device, self.driver):
                 return reason
-            attribute = pool.partition_type_attribute if device.consumes_counters else None
-            alone = replace(
-                pool, devices=(device,), shared_counters=(), partition_type_attribute=attribute
-            )
-            return _sentences(self._problems(alone))
+            return _sentences(self._problems(pool, SliceContent((device,))))
         except InvalidValue as error:
             return str(error).replace("spec.devices[0].", "")
         except (AttributeError, KeyError, TypeError) as error:
             return f"cannot be written as JSON: {type(error).__name__}: {error}"
 
-    def _problems(self, pool: Pool) -> list[Problem]:
-        published = PublishedSlice(
-            name="00000-check",
-            pool=pool.name,
-            generation=1,
-            slice_count=1,
-            devices=pool.devices,
-            shared_counters=pool.shared_counters,
-            nodes=pool.nodes,
-            partition_type_attribute=pool.partition_type_attribute,
-            skip_node_operations=pool.skip_node_operations,
-        )
+    def _problems(self, pool: Pool, content: SliceContent) -> list[Problem]:
+        published = content.as_slice("00000-check", pool, generation=1, count=1)
         data = wire.slice_to_json(published, self.driver, self.node, None)
         return slices.validate_create(data, self.server)
 
@@ -163,8 +150,7 @@ def _sentences(problems: Sequence[Problem]) -> str:
     )
 
 
-def _unknown_counter(device: Device, sets: Sequence[CounterSet]) -> str:
-    known = {s.name: s.counters for s in sets}
+def _unknown_counter(device: Device, known: Mapping[str, Collection[str]]) -> str:
     for consumed in device.consumes_counters:
         if consumed.counter_set not in known:
             return (
