@@ -8,7 +8,7 @@ the device.
 from __future__ import annotations
 
 import re
-from dataclasses import dataclass
+from dataclasses import dataclass, field
 from functools import total_ordering
 from typing import Final
 
@@ -32,7 +32,7 @@ def has_syntax(text: str) -> bool:
 
 
 @total_ordering
-@dataclass(frozen=True, slots=True, eq=False)
+@dataclass(frozen=True, slots=True)
 class SemVer:
     """A semantic version; comparisons ignore ``build``, as semver.org requires."""
 
@@ -41,7 +41,7 @@ class SemVer:
     patch: int
     #: The identifiers of the pre-release; numbers are of type int.
     pre: tuple[int | str, ...] = ()
-    build: tuple[str, ...] = ()
+    build: tuple[str, ...] = field(default=(), compare=False)
 
     @classmethod
     def parse(cls, text: str) -> SemVer:
@@ -84,6 +84,7 @@ class SemVer:
             return 1 if numbers > others else -1
         if self.pre == other.pre:
             return 0
+        # A release comes after its pre-releases, a longer pre-release after a shorter one.
         if not self.pre or not other.pre:
             return -1 if self.pre else 1
         pairs = enumerate(zip(self.pre, other.pre, strict=False))
@@ -92,18 +93,8 @@ class SemVer:
         left, right = _order(self.pre[place : place + 1]), _order(other.pre[place : place + 1])
         return 1 if left > right else -1
 
-    def _key(self) -> tuple[object, ...]:
-        # A release comes after its pre-releases, a longer pre-release after a shorter one.
-        return self.major, self.minor, self.patch, not self.pre, _order(self.pre)
-
-    def __eq__(self, other: object) -> bool:
-        return self._key() == other._key() if isinstance(other, SemVer) else NotImplemented
-
     def __lt__(self, other: SemVer) -> bool:
-        return self._key() < other._key()
-
-    def __hash__(self) -> int:
-        return hash(self._key())
+        return self.compare(other) < 0
 
 
 def _order(pre: tuple[int | str, ...]) -> tuple[object, ...]:

@@ -69,7 +69,7 @@ def test_build_metadata_does_not_count() -> None:
     assert one == other
     assert one.compare(other) == 0
     assert len({one, other}) == 1
-    assert one != "1.0.0+a"
+    assert one != "1.0.0+a"  # type: ignore[comparison-overlap]
 
 
 @pytest.mark.parametrize(

@@ -33,7 +33,7 @@ def validate_create(
         [
             *_admin_access(spec, admin_namespace),
             *metadata.created_metadata(gates.metadata_of(claim), server),
-            *_spec(spec, None, Path("spec"), server),
+            *_spec(spec, server),
         ]
     )
 
@@ -49,7 +49,7 @@ def validate_update(new: Object, old: Object, server: Server) -> list[Problem]:
             *metadata.created_metadata(meta, server),
             *metadata.updated_metadata(meta, gates.metadata_of(old), server),
             *immutable(Path("spec"), types.RESOURCE_CLAIM_SPEC, spec, old.get("spec"), server),
-            *(_spec(spec, None, Path("spec"), server) if version_134.applies(server) else ()),
+            *(_spec(spec, server) if version_134.applies(server) else ()),
         ]
     )
 
@@ -107,9 +107,9 @@ def _template(template: Object, spec: Mapping[str, Any], server: Server) -> Prob
     yield from requests.device_problems(spec["spec"]["devices"], Path("spec.spec.devices"), server)
 
 
-def _spec(spec: Object, old: Object | None, path: Path, server: Server) -> Problems:
-    yield from requests.device_problems(spec["devices"], path.child("devices"), server)
-    yield from _declared(spec, old, path, server)
+def _spec(spec: Object, server: Server) -> Problems:
+    yield from requests.device_problems(spec["devices"], Path("spec.devices"), server)
+    yield from _declared(spec, None, Path("spec"), server)
 
 
 def _declared(spec: Object, old: Object | None, path: Path, server: Server) -> Problems:

@@ -153,10 +153,8 @@ def _zero(shape: Shape) -> Any:
 
 
 def _fits(shape: Leaf, value: Any) -> bool:
-    if shape is Leaf.STRING:
-        return isinstance(value, str)
-    if shape is Leaf.BOOLEAN:
-        return isinstance(value, bool)
+    if shape in _PLAIN:
+        return isinstance(value, _PLAIN[shape])
     return isinstance(value, int) and not isinstance(value, bool) and -_INT64 <= value < _INT64
 
 

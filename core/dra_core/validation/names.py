@@ -57,11 +57,9 @@ def driver_name(value: str, path: Path) -> list[Problem]:
     if not value:
         return [required(path, "must be set to the driver's name, e.g. 'gpu.example.com'")]
     found = [too_long(path, DRIVER_MAX)] if size(value) > DRIVER_MAX else []
-    return (
-        found
-        if is_dns_subdomain(value.lower())
-        else [*found, invalid(path, value, _SUBDOMAIN_RULE)]
-    )
+    if not is_dns_subdomain(value.lower()):
+        found.append(invalid(path, value, _SUBDOMAIN_RULE))
+    return found
 
 
 def pool_name(value: str, path: Path) -> list[Problem]:
