@@ -8,11 +8,11 @@ from the first slice. ``PoolState.problems`` is stricter: all slices must have t
 from __future__ import annotations
 
 from collections import Counter
-from collections.abc import Iterable, Mapping, Sequence
+from collections.abc import Collection, Iterable, Iterator, Mapping, Sequence
 from dataclasses import dataclass
 from typing import Any
 
-from dra_core.model.devices import DeviceId
+from dra_core.model.devices import Device, DeviceId
 from dra_core.model.slices import ResourceSlice
 from dra_core.names import DriverName, PoolName
 from dra_core.pools import generations
@@ -90,17 +90,20 @@ def _counters(current: Sequence[ResourceSlice]) -> Iterable[str]:
     known = {s.name: s.counters for item in current for s in item.spec.shared_counters}
     for item in current:
         for device in item.spec.devices:
-            for consumed in device.consumes_counters:
-                counters = known.get(consumed.counter_set)
-                if counters is None:
-                    yield (
-                        f"invalid: device {device.name!r} consumes counter set "
-                        f"{consumed.counter_set!r}, which the pool does not have"
-                    )
-                    continue
-                for name in consumed.counters:
-                    if name not in counters:
-                        yield (
-                            f"invalid: device {device.name!r} consumes counter {name!r}, which "
-                            f"counter set {consumed.counter_set!r} does not have"
-                        )
+            for problem in unknown_counters(device, known):
+                yield f"invalid: device {device.name!r} {problem}"
+
+
+def unknown_counters(device: Device, known: Mapping[str, Collection[str]]) -> Iterator[str]:
+    """Yields a message for each counter that the device consumes but its pool does not have.
+
+    ``known`` has the names of the counters in each counter set of the pool.
+    """
+    for consumed in device.consumes_counters:
+        counter_set = f"counter set {consumed.counter_set!r}"
+        if consumed.counter_set not in known:
+            yield f"consumes {counter_set}, which the pool does not have"
+            continue
+        for name in consumed.counters:
+            if name not in known[consumed.counter_set]:
+                yield f"consumes counter {name!r}, which {counter_set} does not have"

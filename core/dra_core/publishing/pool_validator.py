@@ -17,6 +17,7 @@ from dra_core.errors import InvalidValue
 from dra_core.model.devices import AttributeValue, Capacity, Device, RawAttribute, Version
 from dra_core.model.slices import Nodes, Pool
 from dra_core.names import DriverName, NodeName
+from dra_core.pools.pool_state import unknown_counters
 from dra_core.publishing.layout import SliceContent
 from dra_core.schema.servers import GATES, Server
 from dra_core.validation import devices as device_rules
@@ -151,19 +152,8 @@ def _sentences(problems: Sequence[Problem]) -> str:
 
 
 def _unknown_counter(device: Device, known: Mapping[str, Collection[str]]) -> str:
-    for consumed in device.consumes_counters:
-        if consumed.counter_set not in known:
-            return (
-                f"consumes counter set {consumed.counter_set!r}, which the pool does not have; "
-                f"its counter sets: {', '.join(known) or 'none'}"
-            )
-        for name in consumed.counters:
-            if name not in known[consumed.counter_set]:
-                return (
-                    f"consumes counter {name!r}, which counter set {consumed.counter_set!r} does "
-                    "not have"
-                )
-    return ""
+    problem = next(unknown_counters(device, known), "")
+    return problem and f"{problem}; the pool's counter sets: {', '.join(known) or 'none'}"
 
 
 def _named_twice(device: Device, driver: DriverName) -> str:
