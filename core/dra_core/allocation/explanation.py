@@ -74,13 +74,8 @@ def _missing_class(
     hint = f"did you mean {' or '.join(near)}?" if near else f"existing classes: {known}"
     facts = {"class": missing} | ({"similar": near[0]} if near else {})
     change = Trial(claim, request, exact, places).other_class(near)
-    return Finding(
-        Code.CLASS_MISSING,
-        f"request {request.name} of claim {claim.metadata.name}: DeviceClass {missing} does not "
-        f"exist; {hint}",
-        facts,
-        (change,) if change else (),
-    )
+    text = f"request {request.name} of claim {claim.metadata.name}: DeviceClass {missing}"
+    return Finding(Code.CLASS_MISSING, f"{text} does not exist; {hint}", facts, change)
 
 
 def _explain_option(option: Option, request: DeviceRequest, places: Places) -> Finding:
@@ -153,15 +148,14 @@ def _details(
     total = len(fitting) + sum(len(group.devices) for group in ordered)
     tried: set[frozenset[Code]] = set()
     for group in ordered[:_GROUPS]:
-        change = None
+        change: tuple[Finding, ...] = ()
         if group.codes not in tried and len(tried) < _TRIED:
             tried.add(group.codes)
             change = trial.change(group, fitting)
         if not fitting and group is ordered[0] and group.codes == {Code.IN_USE}:
             change = trial.waiting(group)
         text = f"{len(group.devices)} of {total}: {group}"
-        details = (change,) if change else ()
-        yield Finding(group.reasons[0].code, text, group.facts(), details)
+        yield Finding(group.reasons[0].code, text, group.facts(), change)
     if others := sum(len(group.devices) for group in ordered[_GROUPS:]):
         yield Finding(Code.NO_DEVICE_FITS, f"{others} of {total}: other reasons")
 

@@ -50,10 +50,7 @@ def for_error(reason: Reason) -> Iterator[Change]:
     if similar := reason.facts.get("similar"):
         yield _corrected(expression, missing, similar)
     guard = f"has({missing}) && "
-    yield Change(
-        f"with {guard}before the selector",
-        lambda r: _with_expression(r, expression, f"{guard}({expression})"),
-    )
+    yield _rewritten(f"with {guard}before the selector", expression, f"{guard}({expression})")
 
 
 def _corrected(expression: str, missing: str, similar: str) -> Change:
@@ -63,8 +60,7 @@ def _corrected(expression: str, missing: str, similar: str) -> Change:
         return _replacement(expression, old, new)
     field = re.compile(rf"""(["']){re.escape(old_domain)}(\1\]\.\??{re.escape(old)})\b""")
     changed = field.sub(rf"\g<1>{domain}\g<2>", expression)
-    text = f"with {domain} instead of {old_domain}"
-    return Change(text, lambda r: _with_expression(r, expression, changed))
+    return _rewritten(f"with {domain} instead of {old_domain}", expression, changed)
 
 
 def _parts(field: str) -> list[str]:
@@ -72,14 +68,12 @@ def _parts(field: str) -> list[str]:
 
 
 def _replacement(expression: str, old: str, new: str) -> Change:
-    changed = expression.replace(old, new)
-    text = f"with {new} instead of {old}"
-    return Change(text, lambda r: _with_expression(r, expression, changed))
+    return _rewritten(f"with {new} instead of {old}", expression, expression.replace(old, new))
 
 
-def _with_expression(request: ExactRequest, old: str, new: str) -> ExactRequest:
-    selectors = (
-        DeviceSelector(new) if selector.expression == old else selector
-        for selector in request.selectors
-    )
-    return replace(request, selectors=tuple(selectors))
+def _rewritten(text: str, old: str, new: str) -> Change:
+    def apply(request: ExactRequest) -> ExactRequest:
+        selectors = (DeviceSelector(new) if s.expression == old else s for s in request.selectors)
+        return replace(request, selectors=tuple(selectors))
+
+    return Change(text, apply)

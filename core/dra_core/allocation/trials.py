@@ -69,12 +69,12 @@ class Trial:
         nodes = (node["metadata"]["name"] for item in devices for node in self._places.of(item))
         return max(Counter(nodes).values())
 
-    def waiting(self, in_use: Group) -> Finding | None:
+    def waiting(self, in_use: Group) -> tuple[Finding, ...]:
         """Advises to wait, if the devices would be enough once they are free."""
         count = self._exact.device_count
         if count > 1 and self.most_on_one_node(in_use.devices) < count:
-            return None
-        return Finding(Code.ADVICE, "wait, or delete a pod or claim that uses such a device")
+            return ()
+        return (Finding(Code.ADVICE, "wait, or delete a pod or claim that uses such a device"),)
 
     def exact_count(self, most: int, nodes: Sequence[JSON]) -> tuple[Finding, ...]:
         """Suggests requesting ``most`` devices, or else one, instead of all."""
@@ -94,13 +94,13 @@ class Trial:
     ) -> tuple[Finding, ...]:
         return (self._finding(text, changed),) if self.fits(changed, nodes) else ()
 
-    def change(self, group: Group, fitting: Iterable[PublishedDevice]) -> Finding | None:
+    def change(self, group: Group, fitting: Iterable[PublishedDevice]) -> tuple[Finding, ...]:
         """Returns the smallest request change that makes a device of the group allocatable.
 
         A corrected selector must also evaluate without errors on the ``fitting`` devices.
         """
         if self._is_resource:
-            return None
+            return ()
         free_first = sorted(group.devices, key=lambda d: self._places.devices.is_in_use(d.id))
         nodes = list(itertools.islice(self.nodes(free_first), _TRIAL_NODES))
         failed = Code.SELECTOR_ERROR in group.codes
@@ -109,18 +109,18 @@ class Trial:
         for change in changes(group.reasons):
             changed = change.apply(self._exact)
             if self.fits(changed, nodes) and not (failed and self.ends(changed, nodes)):
-                return self._finding(change.text, changed)
-        return self.other_class(self._places.classes) if failed else None
+                return (self._finding(change.text, changed),)
+        return self.other_class(self._places.classes) if failed else ()
 
-    def other_class(self, names: Iterable[str]) -> Finding | None:
+    def other_class(self, names: Iterable[str]) -> tuple[Finding, ...]:
         """Suggests the first DeviceClass in ``names`` with which the request can be allocated."""
         for name in names:
             if name == self._exact.device_class_name:
                 continue
             changed = replace(self._exact, device_class_name=name)
             if self.fits(changed, self._places.nodes.values()):
-                return self._finding(f"with deviceClassName: {name}", changed)
-        return None
+                return (self._finding(f"with deviceClassName: {name}", changed),)
+        return ()
 
     def _finding(self, text: str, changed: ExactRequest) -> Finding:
         request = replace(self._request, exactly=changed)
