@@ -829,3 +829,14 @@ def test_a_claim_is_used_by_pods_that_reserved_it_and_others_wait() -> None:
 def test_every_code_is_documented() -> None:
     documented = (Path(__file__).parents[2] / "docs" / "explain.md").read_text()
     assert [code for code in Code if f"`{code.value}`" not in documented] == []
+
+
+def test_a_class_without_devices_is_compared_with_devices_of_every_driver() -> None:
+    """In a large cluster, the first driver alone has more devices than are compared."""
+    others = resource_slice(*({"name": f"cpu-{number}"} for number in range(1001)), name="cpus")
+    others["spec"]["driver"] = "cpu.example.com"
+    misspelt = device_class("h100", f'device.driver == "{DRIVER}" && {ATTRIBUTES}.model == "H10"')
+    claim = resource_claim("c", wanted(deviceClassName="h100"))
+    gpus = resource_slice({"name": "a", "attributes": A100})
+    (request,) = explain(claim, misspelt, others, gpus).details
+    assert request.text.endswith('.model == "H10" is false (found model "A100")')

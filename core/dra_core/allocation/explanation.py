@@ -23,7 +23,7 @@ from dra_core.model.requests import DeviceClaim, DeviceRequest, ExactRequest
 
 #: How many groups of devices are shown, and for how many of them changes are tried.
 _GROUPS, _TRIED = 5, 3
-#: How many devices are compared with a class to which none belongs.
+#: How many devices of each driver are compared with a class to which none belongs.
 _COMPARED: Final = 1000
 
 
@@ -129,15 +129,17 @@ def _fit(count: int, total: int) -> str:
 
 def _no_devices(option: Option, places: Places) -> str:
     """Explains why the request's DeviceClass selects no devices."""
-    drivers = sorted({pool.id[0] for pool in places.devices.pools()})
+    drivers: dict[str, list[PublishedDevice]] = {}
+    for pool in places.devices.pools():
+        drivers.setdefault(pool.id[0], []).extend(pool.devices)
     if not drivers:
         return "there are no ResourceSlices; is a DRA driver running on the nodes?"
-    devices = [device for pool in places.devices.pools() for device in pool.devices]
-    if not devices:
+    compared = [device for devices in drivers.values() for device in devices[:_COMPARED]]
+    if not compared:
         return f"the ResourceSlices of {', '.join(drivers)} have no devices"
-    why = not_of_class(option, devices[:_COMPARED])
+    why = not_of_class(option, compared)
     if why.startswith("device.driver"):
-        verb = "publish" if drivers[1:] else "publishes"
+        verb = "publish" if len(drivers) > 1 else "publishes"
         why += f"; is that driver running? Only {', '.join(drivers)} {verb} devices"
     return f"no device belongs to the class: its selector {why}"
 
