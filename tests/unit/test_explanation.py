@@ -840,3 +840,17 @@ def test_a_class_without_devices_is_compared_with_devices_of_every_driver() -> N
     gpus = resource_slice({"name": "a", "attributes": A100})
     (request,) = explain(claim, misspelt, others, gpus).details
     assert request.text.endswith('.model == "H10" is false (found model "A100")')
+
+
+@pytest.mark.parametrize("order", ["abc", "cba"])
+def test_the_newest_class_backs_a_resource_and_the_first_name_wins_a_tie(order: str) -> None:
+    """Creation times have whole seconds, so classes of one manifest often have the same."""
+    seconds = {"a": 0, "b": 1, "c": 1}
+    cluster = ClusterSnapshot(whole=True)
+    for name in order:
+        made = device_class(name)
+        made["metadata"]["creationTimestamp"] = f"2026-01-01T00:00:0{seconds[name]}Z"
+        made["spec"]["extendedResourceName"] = "example.com/gpu"
+        cluster.add([made])
+    (request,) = explain_pod(pod(containers=[limited("example.com/gpu")]), cluster).details
+    assert request.facts["class"] == "b"

@@ -42,9 +42,11 @@ def request_mappings(pod: JSON, classes: Mapping[str, DeviceClass]) -> list[tupl
 
 
 def _backing(resource: str, classes: Iterable[DeviceClass]) -> DeviceClass | None:
+    """Returns the newest DeviceClass that provides the resource; on a tie, the first by name."""
     found = [
         item
         for item in classes
         if resource in (item.spec.extended_resource_name, _PREFIX + item.metadata.name)
     ]
+    found.sort(key=lambda item: item.metadata.name)
     return max(found, key=lambda c: c.metadata.creation_timestamp or _LONG_AGO, default=None)
