@@ -116,3 +116,26 @@ def test_admin_access_leaves_a_device_free() -> None:
         counts.change(uid, item)
     counts.report(export=True)
     assert 'state="free"} 2.0' in registry.text()
+
+
+def test_devices_that_can_be_allocated_count_as_free() -> None:
+    """Neither a taint with an unknown effect nor the counters of other devices prevent that."""
+
+    def memory(amount: str) -> dict[str, Any]:
+        return {"counters": {"memory": {"value": amount}}}
+
+    devices, counters = a_slice(4), a_slice(0)
+    used, blocked, _, tainted = devices["spec"]["devices"]
+    used["consumesCounters"] = blocked["consumesCounters"] = [{"counterSet": "card", **memory("2")}]
+    tainted["taints"] = [{"key": "k", "effect": "Later"}]
+    counters["metadata"]["name"] = "counters"
+    counters["spec"]["sharedCounters"] = [{"name": "card", **memory("1")}]  # less than is in use
+    registry = metrics.registry()
+    counts = DeviceCounts(registry)
+    for item in (devices, counters):
+        item["spec"]["pool"]["resourceSliceCount"] = 2
+        counts.change(item["metadata"]["name"], item)
+    counts.change("claim", a_claim(0))
+    counts.report(export=True)
+    found = re.findall(r'state="(\w+)"} ([1-9])', registry.text())
+    assert dict(found) == {"used": "1", "blocked": "1", "free": "2"}

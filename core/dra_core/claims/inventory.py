@@ -100,7 +100,9 @@ def _listed(
     claims = tuple(devices.claims(published.id))
     pods = tuple(dict.fromkeys(pod for claim in claims for pod in _pods(claim, cluster)))
     taints = tuple(
-        str(taint) for taint, _ in devices.taints_of(published) if taint.effect != Effect.NONE.value
+        str(taint)
+        for taint, _ in devices.taints_of(published)
+        if taint.known_effect is not Effect.NONE
     )
     if claims:
         left = _capacity_left(published, devices)
@@ -151,6 +153,8 @@ def _capacity_left(published: PublishedDevice, devices: Devices) -> list[tuple[s
 
 def _exclusions(published: PublishedDevice, devices: Devices) -> Iterator[str]:
     """Yields a note if shared counters or compatibility groups block an unused device."""
+    if not published.device.consumes_counters:
+        return
     pool = published.id[:2]
     if short := counter_shortage(published.counters, devices.counters_left(pool)):
         users = ", ".join(devices.counter_users(pool, short[0]))
