@@ -111,9 +111,6 @@ def both_values(runs: Sequence[Run], env: Env) -> Value:
 
 
 def called(call: Callable[..., Value], args: Sequence[Value], step_id: int) -> Value:
-    for arg in args:
-        if type(arg) is Failure:
-            return arg
     try:
         return call(*args)
     except EvalError as error:

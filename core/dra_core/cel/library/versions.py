@@ -7,7 +7,8 @@ from typing import Final
 from dra_core.cel.celtypes import BOOL, INT, SEMVER, STRING
 from dra_core.cel.errors import EvalError
 from dra_core.cel.library.signatures import Overload, member, ordering
-from dra_core.cel.values import INT_MAX, SemverValue, Value
+from dra_core.cel.library.strconv import wrapped
+from dra_core.cel.values import SemverValue, Value
 from dra_core.errors import InvalidVersion
 from dra_core.semver import SemVer
 
@@ -31,11 +32,6 @@ def _read(text: str, normalize: Value) -> SemVer:
     return SemVer.parse_normalized(text) if normalize else SemVer.parse(text)
 
 
-def _signed(number: int) -> int:
-    """Converts a version number to int64. Numbers above 2^63-1 become negative, as in Go."""
-    return number if number <= INT_MAX else number - 2**64
-
-
 def _compare(left: SemverValue, right: SemverValue) -> int:
     return left.version.compare(right.version)
 
@@ -46,7 +42,7 @@ OVERLOADS: Final[tuple[Overload, ...]] = (
     Overload("is_semver_string", "isSemver", (STRING,), BOOL, _is_semver),
     Overload("is_semver_string_bool", "isSemver", (STRING, BOOL), BOOL, _is_semver),
     *ordering("semver", SEMVER, _compare),
-    member("semver_major", "major", (SEMVER,), INT, lambda value: _signed(value.version.major)),
-    member("semver_minor", "minor", (SEMVER,), INT, lambda value: _signed(value.version.minor)),
-    member("semver_patch", "patch", (SEMVER,), INT, lambda value: _signed(value.version.patch)),
+    member("semver_major", "major", (SEMVER,), INT, lambda value: wrapped(value.version.major)),
+    member("semver_minor", "minor", (SEMVER,), INT, lambda value: wrapped(value.version.minor)),
+    member("semver_patch", "patch", (SEMVER,), INT, lambda value: wrapped(value.version.patch)),
 )
