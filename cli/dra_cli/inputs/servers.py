@@ -3,7 +3,7 @@
 from __future__ import annotations
 
 from collections.abc import Callable
-from typing import Any, Final
+from typing import Final
 
 import click
 
@@ -15,21 +15,20 @@ _VERSIONS: Final = tuple(f"1.{minor}" for minor in sorted(GATES))
 
 
 def server_options(command: Callable[..., int]) -> Callable[..., int]:
-    version: Any = click.option(
+    version = click.option(
         "--kubernetes-version",
         default=_VERSIONS[-1],
         show_default=True,
         metavar="VERSION",
         help=f"Version of the API server: {', '.join(_VERSIONS)}.",
     )
-    gates: Any = click.option(
+    gates = click.option(
         "--feature-gates",
         default="",
         metavar="NAME=true,…",
         help="Feature gates of the API server that differ from their defaults.",
     )
-    found: Callable[..., int] = version(gates(command))
-    return found
+    return version(gates(command))
 
 
 def gates_off(gates: str) -> frozenset[str]:
