@@ -4,6 +4,7 @@ from __future__ import annotations
 
 import contextlib
 import hashlib
+import math
 import re
 import time
 from collections.abc import Callable, Iterator, Sequence
@@ -295,12 +296,16 @@ def _current_status(client: ApiClient, name: str) -> JSON:
 
 
 def _wait_untainted(client: ApiClient, names: set[str]) -> bool:
-    end = time.monotonic() + _NO_PROGRESS
+    """Waits until the rules of the named DeviceMaintenances are gone. Returns False if stuck."""
+    fewest, end = math.inf, math.inf
     while time.monotonic() < end:
         rules = ClusterSnapshot(whole=True)
         rules.add(snapshots.taint_rules(client, _warn))
-        if not any(owner in names for _, owner in _tainted(rules)):
+        left = sum(owner in names for _, owner in _tainted(rules))
+        if not left:
             return True
+        if left < fewest:
+            fewest, end = left, time.monotonic() + _NO_PROGRESS
         time.sleep(_POLL)
     _warn("the DeviceTaintRules were not deleted; check that kube-controller-manager is running")
     return False

@@ -1,0 +1,66 @@
+"""``dra undrain`` waits for the garbage collector, which deletes only a few rules per second."""
+
+from __future__ import annotations
+
+from collections.abc import Iterator
+from typing import Any
+
+import pytest
+
+from dra_cli import app
+from dra_cli.commands import drain
+from dra_cli.inputs import cluster
+from dra_core.claims.maintenance import PATH, TAINT_KEY
+
+JSON = dict[str, Any]
+RULES = 20
+MAINTENANCE = {
+    "metadata": {
+        "name": "all",
+        "uid": "1",
+        "generation": 1,
+        "resourceVersion": "1",
+        "creationTimestamp": "2026-01-01T00:00:00Z",
+    },
+    "spec": {"devices": [{"driver": "a.io"}], "maxTerminating": 5, "dryRun": False},
+}
+
+
+def rule(number: int) -> JSON:
+    selector = {"driver": "a.io", "pool": "node-1", "device": f"gpu-{number}"}
+    taint = {"key": TAINT_KEY, "value": "all", "effect": "NoSchedule"}
+    spec = {"deviceSelector": selector, "taint": taint}
+    return {"metadata": {"name": f"rule-{number}"}, "spec": spec}
+
+
+class SlowCollector:
+    """A clock and an API client. A rule disappears every 10 seconds, until ``stuck`` are left."""
+
+    def __init__(self, stuck: int) -> None:
+        self.stuck = stuck
+        self.now = 0.0
+
+    def monotonic(self) -> float:
+        return self.now
+
+    def sleep(self, seconds: float) -> None:
+        self.now += seconds
+
+    def request(self, method: str, path: str) -> None:
+        assert (method, path) == ("DELETE", f"{PATH}/all")
+
+    def pages(self, path: str, _query: object = None) -> Iterator[JSON]:
+        items: list[JSON] = [MAINTENANCE] if path == PATH else []
+        if path.endswith("/devicetaintrules"):
+            items = [rule(n) for n in range(max(self.stuck, RULES - int(self.now // 10)))]
+        yield {"apiVersion": "/".join(path.split("/")[2:4]), "items": items}
+
+
+@pytest.mark.parametrize(("stuck", "status", "seconds"), [(0, 0, 200), (5, 1, 240), (RULES, 1, 90)])
+def test_it_gives_up_only_after_90_seconds_without_progress(
+    monkeypatch: pytest.MonkeyPatch, stuck: int, status: int, seconds: int
+) -> None:
+    collector = SlowCollector(stuck)
+    monkeypatch.setattr(cluster, "connect", lambda _: (collector, "default"))
+    monkeypatch.setattr(drain, "time", collector)
+    assert (app.main(["undrain", "--name=all"]), collector.now) == (status, seconds)
