@@ -49,7 +49,10 @@ from dra_core.schema.shapes import Field, Leaf, ListOf, MapOf, Presence, Struct,
 
 
 def merged(documents: dict[int, Table]) -> Table:
-    """Returns the fields of all versions. The newest version that has a field describes it."""
+    """Merges the types of all Kubernetes versions into one table of fields by type name.
+
+    The newest version that has a field decides its definition.
+    """
     types: Table = {}
     for minor, document in sorted(documents.items(), reverse=True):
         for name, fields in document["types"].items():
@@ -85,7 +88,10 @@ def arguments(field: Table) -> Iterator[str]:
 
 
 def struct(name: str, pending: Table) -> Iterator[str]:
-    """Yields the lines of a type after those of the types that it uses, each only once."""
+    """Yields the Python source of a type, after the source of the types that it uses.
+
+    Removes each of these types from ``pending``, so that it is written only once.
+    """
     if fields := pending.pop(name, None):
         for field in fields.values():
             yield from struct(field["type"].split()[-1], pending)

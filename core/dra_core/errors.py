@@ -111,7 +111,7 @@ class ApiError(DraError):
 
 
 class ApiUnavailable(ApiError):
-    """The API server cannot answer now; try again later.
+    """The API server did not answer, or answered 429 or 5xx. The request may succeed later.
 
     ``retry_after`` is how many seconds the API server asks clients to wait, or 0.
     """

@@ -15,7 +15,10 @@ def is_dns_label(value: str) -> bool:
 
 
 def is_dns_subdomain(value: str, limit: int = 253) -> bool:
-    """Checks DNS subdomain syntax. Like the API server, allows labels over 63 characters."""
+    """Returns whether the value is a DNS subdomain of at most ``limit`` characters.
+
+    Like the API server, allows more than 63 characters between two dots.
+    """
     return 0 < len(value) <= limit and all(_LABEL.fullmatch(p) for p in value.split("."))
 
 

@@ -112,7 +112,7 @@ class Quantity:
 
     @classmethod
     def from_json(cls, value: object) -> Quantity:
-        """Reads JSON data: text, a number, or null, which means zero.
+        """Converts a JSON value to a quantity: a string, a number, or null, which means zero.
 
         Ignores spaces around the text, as the API server does. Raises InvalidQuantity for other
         values.
@@ -189,9 +189,9 @@ class Quantity:
         return _scaled(self, -3)
 
     def as_int64(self) -> int | None:
-        """Returns what Go's ``AsInt64()`` returns, or None if that fails.
+        """Returns the value as an int64 like ``Quantity.AsInt64()`` in Go, or None if that fails.
 
-        It fails for ``1000m`` and ``1.0``, although they are whole numbers.
+        As in Go, it fails for ``1000m`` and ``1.0``, although they are whole numbers.
         """
         if not self.fast or self.exponent < 0:
             return None
@@ -321,7 +321,11 @@ def _long(match: re.Match[str], power: int, form: Format) -> Quantity:
 
 @lru_cache(maxsize=256)
 def _text(unscaled: int, exponent: int, form: Format, *, fast: bool) -> str:
-    """Formats a quantity. A Quantity cannot be the cache key: equal ones can print differently."""
+    """Returns the canonical text of a quantity, and caches it.
+
+    The cache key is the fields, not the Quantity, because equal quantities can have different
+    texts.
+    """
     return _canonical(Quantity(unscaled, exponent, form, fast))
 
 
@@ -410,9 +414,9 @@ def _without_factors(number: int, base: int) -> tuple[int, int]:
 
 
 def _up64(number: int, shift: int) -> tuple[int, bool]:
-    """Returns ``number * 10^shift`` as Go computes it with an int64, and whether it fits.
+    """Returns ``number * 10^shift``, and whether the product fits into an int64.
 
-    An overflow gives the same wrong number as in Go.
+    An overflow gives the same wrong number as in the Go implementation of quantities.
     """
     if not number or shift <= 0:
         return number, True

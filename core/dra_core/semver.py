@@ -27,7 +27,7 @@ _UINT64_DIGITS: Final = 20
 
 
 def has_syntax(text: str) -> bool:
-    """Returns whether the text is a semantic version. Does not check its length."""
+    """Returns whether the text is a semantic version, however large its numbers are."""
     return _TEXT.fullmatch(text) is not None
 
 

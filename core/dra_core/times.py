@@ -1,7 +1,8 @@
-"""Times outside of the years 1 to 9999, which ``datetime`` cannot hold.
+"""Parses and adds times, including those outside of the years 1 to 9999.
 
-The functions return the first or last possible ``datetime`` instead. The API server can return such
-times: it stores ``9999-12-31T23:59:59-01:00`` as ``10000-01-01T00:59:59Z``.
+``datetime`` cannot hold such times, so the functions return the first or last possible ``datetime``
+instead. The API server can return them: it stores ``9999-12-31T23:59:59-01:00`` as
+``10000-01-01T00:59:59Z``.
 """
 
 from __future__ import annotations
@@ -16,12 +17,12 @@ _OUTSIDE: Final = re.compile(r"(0000|[1-9]\d{4,})-\d\d-\d\dT\d\d:\d\d:\d\d", re.
 
 
 def parse(text: str) -> datetime:
-    """Returns the time in UTC. Raises ValueError if the text has no time zone."""
+    """Parses an RFC 3339 time and converts it to UTC. Raises ValueError if it has no time zone."""
     if outside := _OUTSIDE.match(text):
         return FIRST if outside[1] == "0000" else LAST
     moment = datetime.fromisoformat(text)
     if moment.tzinfo is None:
-        raise ValueError(text)
+        raise ValueError(f"time {text!r} has no time zone; add Z or an offset such as +01:00")
     try:
         return moment.astimezone(UTC)
     except OverflowError:

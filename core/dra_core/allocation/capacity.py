@@ -73,9 +73,10 @@ def _is_in_thousandths(amount: Quantity) -> bool:
 def total_refusals(
     request: ExactRequest, device: Device, consumed: Mapping[str, int], *, fractions: bool = False
 ) -> Iterator[Reason]:
-    """Yields the reasons why the requested capacity would not fit even on the unused device.
+    """Yields the reasons why the device is too small for the request, even if no claim uses it.
 
-    ``consumed`` (in units of 10^-9) is only used to suggest a smaller amount.
+    ``consumed`` is the capacity in use, in units of 10^-9. It only serves to suggest an amount that
+    is still free.
     """
     amounts = wanted(request)
     for name in amounts:
@@ -127,7 +128,7 @@ def _missing(name: str, device: Device) -> Reason:
 
 
 def largest(capacity: Capacity) -> Quantity:
-    """Returns the largest amount that can be requested."""
+    """Returns the largest amount of a device's capacity that its requestPolicy allows."""
     policy = capacity.request_policy or _NO_POLICY
     if policy.valid_values:
         return policy.valid_values[-1]
@@ -155,7 +156,7 @@ def _possible(capacity: Capacity, consumed: int) -> Quantity:
 def left_refusals(
     request: ExactRequest, device: Device, consumed: Mapping[str, int], *, fractions: bool = False
 ) -> Iterator[Reason]:
-    """Yields a reason for each capacity that is large enough in total but has too little left.
+    """Yields a reason for each capacity of which other claims leave too little for the request.
 
     ``consumed`` is the capacity already in use, in units of 10^-9.
     """

@@ -22,7 +22,7 @@ _DISTINCT = "distinctAttribute", "different values"
 
 
 def explain_together(claims: Sequence[Claim], places: Places) -> Finding:
-    """Reports a node that has devices for all claims, or the constraints that prevent this."""
+    """Names a node that has devices for all claims together, or explains why there is none."""
     for claim in claims:
         requests = claim.spec.devices.requests
         choices = (filter(None, (r.exactly, *r.first_available)) for r in requests)
@@ -76,7 +76,7 @@ def _constraints(claims: Sequence[Claim], places: Places) -> Iterator[Finding]:
 def _changes(
     constraint: DeviceConstraint, devices: Sequence[tuple[Option, PublishedDevice]]
 ) -> Iterator[tuple[str, DeviceConstraint | None]]:
-    """Yields possible fixes: correcting a misspelled attribute, then removing the constraint."""
+    """Yields fixes for a constraint: first a corrected attribute name, then None to remove it."""
     attribute = _attribute(constraint)
     if similar := _similar(attribute, devices):
         corrected = (

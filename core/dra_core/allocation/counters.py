@@ -1,4 +1,4 @@
-"""Shared counters, which partitions of the same hardware consume together."""
+"""Checks the shared counters of a pool, which partitions of the same hardware consume."""
 
 from __future__ import annotations
 
@@ -27,9 +27,11 @@ def consumed_counters(device: Device) -> Counters:
 def counter_shortage(
     needed: Counters, left: Counters, others: Iterable[Counters] = ()
 ) -> tuple[str, str] | None:
-    """Returns the first counter that is too low for ``needed`` after subtracting ``others``.
+    """Returns the first shared counter (set and name) that has too little left for a device.
 
-    As in kube-scheduler, an overcommitted counter also excludes devices that do not use it.
+    ``needed`` is what the device consumes. ``others`` is what the other chosen devices consume of
+    ``left``. As in kube-scheduler, an overcommitted counter is returned even if the device needs
+    none of it.
     """
     taken: Counters = Counter()
     for other in others:

@@ -40,7 +40,7 @@ class PublishedDevice:
         return self.candidate.device
 
     def is_selected_by(self, expression: str) -> bool:
-        """Whether a CEL expression selects the device. Raises CelError if the evaluation fails."""
+        """Returns whether the CEL expression selects the device. Raises CelError if it fails."""
         known = self._selected.get(expression)
         if known is None:
             known = compile_selector(expression).matches(self.candidate.input)
@@ -64,7 +64,7 @@ class PublishedDevice:
 
 @dataclass(frozen=True, slots=True)
 class PublishedPool:
-    """The newest generation of a pool.
+    """The slices and devices of a pool's newest generation.
 
     If the pool has ``problems``, its devices are not allocated.
     """
@@ -77,12 +77,18 @@ class PublishedPool:
 
     @property
     def order(self) -> tuple[bool, PoolId]:
-        """A sort key. The scheduler tries pools with binding conditions last."""
+        """Returns a sort key for the order in which kube-scheduler tries pools.
+
+        Pools whose devices have binding conditions come last.
+        """
         return any(found.device.binding_conditions for found in self.devices), self.id
 
 
 class Devices:
-    """Tracks published devices and allocations. ``gates_off`` lists disabled scheduler gates."""
+    """Tracks the published devices of a cluster, their taints, and the claims that use them.
+
+    ``gates_off`` names the feature gates that are off in kube-scheduler.
+    """
 
     def __init__(self, gates_off: frozenset[str] = gates.DEFAULT_OFF) -> None:
         self.gates_off = gates_off
@@ -103,7 +109,10 @@ class Devices:
         self._fields: dict[DeviceField, bool] = {}
 
     def slice_changed(self, kind: str, item: JSON) -> None:
-        """Applies a ResourceSlice watch event. Drops an invalid slice and raises InvalidObject."""
+        """Applies a watch event (``kind`` is ADDED, MODIFIED or DELETED) of a ResourceSlice.
+
+        If the slice is invalid, forgets its earlier version and raises InvalidObject.
+        """
         name = item["metadata"]["name"]
         before = self._pool_of_slice.pop(name, None)
         if before is not None:
@@ -135,7 +144,10 @@ class Devices:
         self._consumers.pop(pool, None)
 
     def rule_changed(self, kind: str, item: JSON) -> None:
-        """Applies a watch event. Drops an invalid DeviceTaintRule and raises InvalidObject."""
+        """Applies a watch event (``kind`` is ADDED, MODIFIED or DELETED) of a DeviceTaintRule.
+
+        If the rule is invalid, forgets its earlier version and raises InvalidObject.
+        """
         self.rules.pop(item["metadata"]["name"])
         if kind != "DELETED":
             rule = wire.read(item)
@@ -180,7 +192,7 @@ class Devices:
         return device in self._in_use
 
     def has_shares(self, published: PublishedDevice) -> bool:
-        """Returns whether the device allows multiple allocations and has at least one."""
+        """Returns whether the device allows multiple allocations and a claim uses it."""
         return published.device.allow_multiple_allocations is True and bool(
             self._shares.get(published.id)
         )
@@ -236,7 +248,10 @@ class Devices:
         return list(found)
 
     def taints_of(self, published: PublishedDevice) -> Iterator[tuple[DeviceTaint, str]]:
-        """Yields (taint, DeviceTaintRule name). The name is "" for a taint from the slice."""
+        """Yields each taint of the device with the name of its DeviceTaintRule.
+
+        The name is "" for a taint from the ResourceSlice.
+        """
         for taint in published.device.taints:
             yield taint, ""
         for name in self.rules.selecting(published.id):
@@ -261,7 +276,7 @@ class Devices:
         return next((item for item in self.pool(device[:2]).devices if item.id == device), None)
 
     def have(self, named: DeviceField) -> bool:
-        """Returns whether any device has the attribute or capacity."""
+        """Returns whether any published device has the attribute or capacity ``named``."""
         if named not in self._fields:
             inputs = (item.candidate.input for pool in self.pools() for item in pool.devices)
             self._fields[named] = any(
@@ -271,7 +286,10 @@ class Devices:
         return self._fields[named]
 
     def removed_devices(self, pool: PoolId) -> Iterator[tuple[PublishedDevice, int]]:
-        """Yields devices missing from the current pool generation, with their last generation."""
+        """Yields the devices that only older generations of the pool have.
+
+        Each device comes with the number of the last generation that has it.
+        """
         if len(self._slices[pool]) == len(self.pool(pool).slices):
             return
         known = {item.id.device for item in self.pool(pool).devices}

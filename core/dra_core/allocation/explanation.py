@@ -28,9 +28,10 @@ _COMPARED: Final = 1000
 
 
 def explain_claims(claims: Sequence[Claim], places: Places) -> list[Finding]:
-    """Returns one finding if all requests fit together, and otherwise one for each request.
+    """Explains whether devices can be allocated for the claims of a pod.
 
-    If the requests fit only separately, an additional finding explains why.
+    Returns one finding if all requests fit together, and otherwise one for each request. If the
+    requests fit only separately, an additional finding explains why.
     """
     found = [
         explain_request(claim, request, places)

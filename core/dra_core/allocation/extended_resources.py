@@ -16,7 +16,10 @@ _LONG_AGO: Final = datetime.min.replace(tzinfo=UTC)
 
 
 def request_mappings(pod: JSON, classes: Mapping[str, DeviceClass]) -> list[tuple[JSON, JSON]]:
-    """Returns a device request and a ``requestMappings`` entry for each extended resource."""
+    """Converts a pod's requests for extended resources to device requests, like kube-scheduler.
+
+    Each device request comes with its item of ``extendedResourceClaimStatus.requestMappings``.
+    """
     found = []
     containers = [*(pod["spec"].get("initContainers") or []), *pod["spec"]["containers"]]
     for index, container in enumerate(containers):

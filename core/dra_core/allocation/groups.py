@@ -26,7 +26,11 @@ _OF_REQUEST: Final = frozenset(
 
 @dataclass(slots=True)
 class Group:
-    """Devices rejected for the same reasons. ``values`` holds per-device details, e.g. users."""
+    """Devices that cannot be allocated for a request, all for the same reasons.
+
+    ``values`` has, for each reason, the details that differ between the devices, such as the pods
+    that use them.
+    """
 
     reasons: tuple[Reason, ...]
     devices: list[PublishedDevice] = field(default_factory=list)
@@ -44,10 +48,12 @@ class Group:
 
     @property
     def order(self) -> tuple[object, ...]:
-        """Returns a sort key: selector errors first, then near matches, then unselected devices.
+        """Returns a sort key for showing groups of devices, the most relevant group first.
 
-        On a tie, tainted devices come last, because they are often broken. On a further tie,
-        devices come first if a change to the request would make them allocatable.
+        Devices on which a selector fails come first, and devices that the request does not select
+        last. Groups with fewer reasons come before those with more. On a tie, tainted devices come
+        last, because they are often broken. On a further tie, devices come first if a change to the
+        request would make them allocatable.
         """
         changeable = next(changes(self.reasons), None) is not None
         distance = max(reason.distance for reason in self.reasons)
@@ -79,7 +85,7 @@ class Group:
 
 
 def grouped(option: Option, places: Places) -> tuple[list[PublishedDevice], list[Group]]:
-    """Splits the devices of the request's DeviceClass into allocatable ones and rejected groups."""
+    """Returns the devices that fit the request, and the others of its class grouped by reason."""
     fitting, groups = [], dict[object, Group]()
     for published, reasons in _candidates(option, places):
         if reasons:

@@ -23,8 +23,10 @@ _ONE: Final = Quantity.parse("1")
 def shortage(
     pod: JSON | None, node: JSON, used: Amounts, chosen: Sequence[tuple[Option, PublishedDevice]]
 ) -> str:
-    """Describes the resource that the node lacks for the pod and its devices. Returns "" if the pod
-    fits or the node's capacity is unknown. ``used`` is the total requested by other pods.
+    """Returns a message if the node lacks cpu, memory or hugepages for the pod and its devices.
+
+    Returns "" if the pod fits or the node's capacity is unknown. ``used`` is the total that other
+    pods on the node request.
     """
     allocatable = allocatable_of(node)
     needs: Amounts = Counter()
@@ -45,7 +47,10 @@ def shortage(
 
 
 def replaces_requests(published: PublishedDevice) -> bool:
-    """Returns whether the device counts as cpu, memory or hugepages of a single pod."""
+    """Returns whether allocating the device gives a pod cpu, memory or hugepages of the node.
+
+    Only one pod can use a claim that has such a device.
+    """
     device = published.device
     return bool(device.node_allocatable_136) or any(
         need.mapping for need in device.node_allocatable.values()

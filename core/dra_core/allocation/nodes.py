@@ -26,14 +26,17 @@ def unknown_node(name: str) -> JSON:
 
 
 def declares(node: Mapping[str, Any], feature: str) -> bool:
-    """Returns whether the node's status declares support for the feature."""
+    """Returns whether ``status.declaredFeatures`` of the node lists the feature.
+
+    A placeholder from :func:`unknown_node` has all features.
+    """
     if node["metadata"].get("labels") is _UNKNOWN:
         return True
     return feature in ((node.get("status") or {}).get("declaredFeatures") or [])
 
 
 def matches_node(selector: NodeSelector, node: Mapping[str, Any]) -> bool:
-    """Whether at least one term of the selector matches the node. An empty term matches no node."""
+    """Returns whether a term of the selector matches the node. An empty term matches no node."""
     return any(_matches(term, node) for term in selector.terms)
 
 

@@ -25,9 +25,10 @@ _STOPPED_MAX: Final = 3
 
 @dataclass(frozen=True, slots=True)
 class Places:
-    """The devices and candidate nodes for a pod.
+    """The nodes on which a pod can run, and the devices and DeviceClasses of the cluster.
 
-    ``refused`` maps excluded nodes to the reason. ``used`` sums the pod requests on each node.
+    ``refused`` says for each other node why the pod cannot run there. ``used`` has the total
+    resource requests of the pods on each node.
     """
 
     devices: Devices
@@ -78,11 +79,11 @@ class Places:
 
 @dataclass(frozen=True, slots=True)
 class Result:
-    """The result of a node search. ``node`` is empty if no node was found.
+    """The result of searching for a node that has devices for a pod's claims.
 
-    ``complete`` is False if the search hit a limit. ``error`` says why the last node was rejected.
-    ``failed`` is True if a selector error aborted the search. ``short`` describes a node that has
-    the devices but lacks cpu, memory or hugepages.
+    ``node`` is empty if no node was found. ``complete`` is False if the search stopped at a limit.
+    ``error`` says why the last node was rejected. ``failed`` is True if a selector error aborted
+    the search. ``short`` describes a node that has the devices but lacks cpu, memory or hugepages.
     """
 
     node: str = ""

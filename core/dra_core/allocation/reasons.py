@@ -81,9 +81,9 @@ class Code(enum.StrEnum):
 class Reason:
     """A reason why a device cannot be allocated for a request.
 
-    ``summary`` is the short form for scheduler messages, ``text`` the long form. ``value`` is a
-    per-device suffix of ``text``, as in "in use by" + "team/train-7". ``distance`` ranks rejected
-    devices by how close they are to matching; it is 0 if not applicable.
+    ``summary`` is the short form for scheduler messages, ``text`` the long form. ``value`` is the
+    part after ``text`` that differs between devices: "team/train-7" after "in use by". ``distance``
+    is the requested capacity divided by the available one, or 0 for other reasons.
     """
 
     code: Code
@@ -104,7 +104,10 @@ class Change:
 
 @dataclass(frozen=True, slots=True)
 class Finding:
-    """One line of an explanation, with nested details and machine-readable ``facts``."""
+    """One line of the output of ``dra explain``. ``details`` are the lines nested below it.
+
+    ``facts`` has the same information for programs, in ``-o json``.
+    """
 
     code: Code
     text: str

@@ -41,12 +41,10 @@ _OTHER_CLASS: Final = Reason(Code.CLASS_SELECTOR, "of other classes", "not selec
 
 @dataclass(slots=True, eq=False)
 class Option:
-    """A request of a claim, or a subrequest in ``firstAvailable``, with its candidate devices.
+    """A request of a claim, or a subrequest in ``firstAvailable``, with the devices that fit it.
 
-    ``name`` is ``REQUEST`` or ``REQUEST/SUBREQUEST``. ``devices`` are the candidates. ``failing``
-    are candidates with a selector error, which abort the search when it reaches them. ``reasons``
-    counts rejected devices by reason. ``unavailable`` counts matching devices that are, for
-    example, in use. ``reachable`` counts the candidates before the first unavailable device.
+    ``name`` is ``REQUEST`` or ``REQUEST/SUBREQUEST``. :meth:`find_devices` fills in the fields from
+    ``devices`` on.
     """
 
     claim: Claim
@@ -57,9 +55,13 @@ class Option:
     #: Feature gates of the scheduler that are off.
     off: frozenset[str] = gates.DEFAULT_OFF
     devices: list[PublishedDevice] = field(default_factory=list)
+    #: Those of ``devices`` on which a selector fails. The search aborts when it reaches one.
     failing: dict[DeviceId, CelError] = field(default_factory=dict)
+    #: The number of rejected devices for each reason.
     reasons: Counter[str] = field(default_factory=Counter)
+    #: The number of devices that match but cannot be allocated now, e.g. because they are in use.
     unavailable: int = 0
+    #: How many of ``devices`` come before the first unavailable device.
     reachable: int = 0
     _last_total: tuple[object, tuple[Reason, ...]] = None, ()
 
@@ -78,14 +80,17 @@ class Option:
         return self.request.device_count if self.request.device_count <= len(self.devices) else 0
 
     def is_in(self, requests: Sequence[str]) -> bool:
-        """Returns whether ``requests`` of a constraint or configuration includes this request.
+        """Returns whether a constraint or configuration for ``requests`` applies to this request.
 
-        An empty list includes all requests.
+        An empty list stands for all requests.
         """
         return not requests or self.name in requests or self.name.partition("/")[0] in requests
 
     def find_devices(self, published: Iterable[PublishedDevice], devices: Devices) -> None:
-        """Collects candidate devices. With allocationMode All, selector errors raise CelError."""
+        """Stores the devices that fit this request, and counts the reasons against the others.
+
+        With ``allocationMode: All``, raises CelError if a selector fails to evaluate.
+        """
         for device in published:
             try:
                 reason = next(refusals(self, device, devices), None)
@@ -109,7 +114,10 @@ class Option:
         return {name: amount for name, amount in amounts.items() if amount is not None}
 
     def total_refusals(self, device: Device, consumed: Counter[str]) -> tuple[Reason, ...]:
-        """Returns why the device is too small. Most devices are as large as the previous one."""
+        """Returns why the device is too small for this request, even if no claim uses it.
+
+        The last result is cached, because consecutive devices usually have the same capacity.
+        """
         key, fractions = (device.capacity, dict(consumed)), self.counts_fractions
         if key != self._last_total[0]:
             found = capacity.total_refusals(self.request, device, consumed, fractions=fractions)
@@ -211,10 +219,10 @@ def options(
     classes: Mapping[str, DeviceClass],
     off: frozenset[str] = gates.DEFAULT_OFF,
 ) -> list[Option]:
-    """Returns the request or its subrequests, in order of preference.
+    """Returns the alternatives that can satisfy a request: ``exactly``, or ``firstAvailable``.
 
-    ``off`` has the feature gates that are off. Raises Unschedulable if a DeviceClass does not
-    exist, or if the request needs such a gate.
+    The preferred alternative comes first. ``off`` names the feature gates that are off. Raises
+    Unschedulable if a DeviceClass does not exist, or if the request needs a gate that is off.
     """
     wanted = [(request.name, request.exactly)] if request.exactly else []
     wanted += [(f"{request.name}/{sub.name}", sub) for sub in request.first_available]

@@ -23,7 +23,7 @@ Choice = tuple[Option, PublishedDevice]
 
 
 class SearchStopped(Unschedulable):
-    """Raised if the search gives up after too many attempts. A solution may still exist."""
+    """Raised if the search for devices gives up at its limit. Fitting devices may still exist."""
 
 
 def search(
@@ -89,8 +89,10 @@ def _with_devices(
 
 
 def _too_few(wanted: Sequence[Sequence[Option]]) -> bool:
-    """Whether the requests need more exclusive devices than there are. False if an expression may
-    fail during the search, since that has to be found.
+    """Returns whether the requests together need more unshared devices than the node has.
+
+    This check saves a long search. It returns False if a CEL expression may fail, because only the
+    search can find and report that error.
     """
     needed, devices = 0, set[int]()
     for alternatives in wanted:
@@ -127,10 +129,10 @@ class _Search:
         return False
 
     def _check_constraints(self, option: Option) -> None:
-        """For allocationMode All, raises Unschedulable if a device violates a constraint.
+        """Raises Unschedulable if a device for ``allocationMode: All`` violates a constraint.
 
-        Like kube-scheduler, stops at the first unavailable device. After a violation, it does not
-        try the next subrequest.
+        Like kube-scheduler, checks only the devices before the first one that is unavailable, and
+        does not try the next subrequest after a violation.
         """
         before = len(self.chosen)
         known = sum(other.claim is option.claim for other, _ in self.chosen)
@@ -159,8 +161,9 @@ class _Search:
         return False
 
     def _can_add(self, option: Option, device: PublishedDevice) -> bool:
-        """Returns whether the device can be added to the allocation. With allocationMode All, a
-        violated constraint raises Unschedulable.
+        """Returns whether the device can be allocated together with the devices chosen so far.
+
+        With ``allocationMode: All``, raises Unschedulable if the device violates a constraint.
         """
         same_claim = [choice for choice in self.chosen if choice[0].claim is option.claim]
         if len(same_claim) >= DEVICES_MAX:
@@ -180,9 +183,9 @@ class _Search:
         return False
 
     def _is_taken(self, option: Option, device: PublishedDevice) -> bool:
-        """Returns whether the device is already allocated exclusively to another request.
+        """Returns whether the search has already chosen this unshared device for a request.
 
-        With admin access, only requests of the same claim are considered.
+        For a request with admin access, only requests of the same claim count.
         """
         users = [user for user, other in self.chosen if other is device]
         if option.request.admin_access:
@@ -235,7 +238,7 @@ def _holds(constraint: DeviceConstraint, choices: Sequence[Choice]) -> bool:
 
 
 def _items(value: AttributeValue | None) -> frozenset[tuple[type, object]]:
-    """Returns the attribute's values, each with its type to keep 1 and True distinct."""
+    """Returns an attribute's values as a set. Each value has its type, so 1 and True differ."""
     if value is None:
         return frozenset()
     found = value if isinstance(value, tuple) else (value,)

@@ -16,7 +16,10 @@ _VERSION: Final = re.compile(r"""(['"])[0-9]+\.[0-9]+\.[0-9]+[^'"]*\1""")
 
 
 def for_false_operand(reason: Reason) -> Iterator[Change]:
-    """Suggests fixes for a false condition: compare with the device's value, or remove it."""
+    """Suggests changes to a selector condition that is false for a device.
+
+    The first change compares with the value that the device has. The last removes the condition.
+    """
     operand = reason.facts["operand"]
     if value := reason.facts.get("value"):
         old = reason.facts["compared"]
@@ -39,7 +42,10 @@ def _with_operand(request: ExactRequest, old: str, new: str) -> ExactRequest:
 
 
 def for_error(reason: Reason) -> Iterator[Change]:
-    """Suggests fixes for a selector error: correct a name, test for the field, or use semver()."""
+    """Suggests changes to a selector that fails to evaluate.
+
+    The changes correct a misspelled name, add a ``has()`` check, or compare with ``semver()``.
+    """
     if reason.facts["selectorOf"] == "class":
         return
     expression, missing = reason.facts["expression"], reason.facts.get("missing")

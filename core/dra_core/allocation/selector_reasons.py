@@ -32,7 +32,10 @@ _TOKEN: Final = re.compile(
 
 
 def false_operands(option: Option, published: PublishedDevice) -> Iterator[Reason]:
-    """Yields one reason for each operand of ``&&`` that is false for the device."""
+    """Yields a reason for each condition of the request's selectors that the device fails.
+
+    Conditions are the operands of ``&&``.
+    """
     for selector in option.request.selectors:
         expression = selector.expression or ""
         if _result(expression, published) is not False:
@@ -47,9 +50,9 @@ def false_operands(option: Option, published: PublishedDevice) -> Iterator[Reaso
 
 
 def _compared(operand: str, published: PublishedDevice) -> dict[str, str]:
-    """Returns the literal in a comparison, and the device's actual value of the compared field.
+    """Returns the literal that a condition compares a field with, and the device's actual value.
 
-    The result is empty if the operand has several fields or literals.
+    The result is empty if the condition has several fields or literals.
     """
     found = [token["literal"] for token in _TOKEN.finditer(operand) if token["literal"]]
     literals = [literal for literal in found if literal[0] in "\"'"] or found

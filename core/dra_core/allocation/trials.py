@@ -23,9 +23,10 @@ _TRIAL_NODES: Final = 10
 
 
 class Trial:
-    """Runs the allocation search for variants of one request, ignoring the rest of the claim.
+    """Tests whether devices could be allocated for a request if the user changed the request.
 
-    ``exact`` is the part of the request that changes: ``exactly``, or one of ``firstAvailable``.
+    Ignores the other requests of the claim. ``exact`` is the part of the request that changes:
+    ``exactly``, or an item of ``firstAvailable``.
     """
 
     def __init__(
@@ -47,7 +48,7 @@ class Trial:
         return bool(self.search(changed, nodes).node)
 
     def ends(self, request: ExactRequest, nodes: Iterable[JSON]) -> bool:
-        """Returns whether a selector error on one of the nodes would abort the whole search."""
+        """Returns whether a selector fails on one of the nodes, which aborts the allocation."""
         return any(self.search(request, [node]).failed for node in nodes)
 
     def error(self, request: ExactRequest, nodes: Iterable[JSON]) -> str:
@@ -70,14 +71,14 @@ class Trial:
         return max(Counter(nodes).values())
 
     def waiting(self, in_use: Group) -> tuple[Finding, ...]:
-        """Advises to wait, if the devices would be enough once they are free."""
+        """Advises the user to wait, if the devices in use are enough for the request once free."""
         count = self._exact.device_count
         if count > 1 and self.most_on_one_node(in_use.devices) < count:
             return ()
         return (Finding(Code.ADVICE, "wait, or delete a pod or claim that uses such a device"),)
 
     def exact_count(self, most: int, nodes: Sequence[JSON]) -> tuple[Finding, ...]:
-        """Suggests requesting ``most`` devices, or else one, instead of all."""
+        """Suggests a count instead of ``allocationMode: All``: ``most`` if that fits, else 1."""
         for count in (most, 1):
             changed = replace(self._exact, allocation_mode="ExactCount", count=count)
             text = f"with allocationMode: ExactCount and count: {count}"
@@ -95,9 +96,10 @@ class Trial:
         return (self._finding(text, changed),) if self.fits(changed, nodes) else ()
 
     def change(self, group: Group, fitting: Iterable[PublishedDevice]) -> tuple[Finding, ...]:
-        """Returns the smallest request change that makes a device of the group allocatable.
+        """Returns the smallest change to the request that lets it get a device of the group.
 
-        A corrected selector must also evaluate without errors on the ``fitting`` devices.
+        The result is empty if no change helps. A corrected selector must also evaluate without
+        errors on ``fitting``, the devices that fit the request already.
         """
         if self._is_resource:
             return ()
@@ -134,7 +136,10 @@ class Trial:
 
 
 def change_finding(text: str, changed: Claim) -> Finding:
-    """Returns the finding "would fit <text>", with the changed ``spec.devices`` in its facts."""
+    """Returns the line of ``dra explain`` that suggests a change: "would fit <text> (tried)".
+
+    For ``-o json``, the finding includes ``spec.devices`` of the changed claim.
+    """
     facts = {"claim": changed.metadata.name, "devices": wire.write(changed)["spec"]["devices"]}
     return Finding(Code.CHANGE, f"would fit {text} (tried)", facts)
 

@@ -135,9 +135,10 @@ def condition_state(target: AttachTarget, devices: Sequence[DeviceStatus]) -> Co
 def next_action(
     target: AttachTarget | None, state: ConditionState, failed: bool, expired: bool
 ) -> Action:
-    """Decides what the operator does with a device. ``target`` is None after deallocation.
+    """Decides what the operator does next with a device that has binding conditions.
 
-    ``failed`` means that the device cannot be attached, ``expired`` that the deadline has passed.
+    ``target`` is None if the device is no longer allocated. ``failed`` means that the device cannot
+    be attached, ``expired`` that the time limit for attaching it has passed.
     """
     if target is None:
         return Action.DETACH
@@ -151,7 +152,11 @@ def next_action(
 
 
 def deadline(target: AttachTarget, seen: datetime, seconds: float) -> datetime:
-    """Adds ``seconds`` to ``allocationTimestamp``, or to ``seen`` if the timestamp is missing."""
+    """Returns the time by which the device must be attached: ``seconds`` after its allocation.
+
+    Without an ``allocationTimestamp``, counts from ``seen``, when the operator first saw the
+    allocation.
+    """
     return times.add_seconds(target.allocated_at or seen, seconds)
 
 
@@ -200,7 +205,7 @@ def status_entries(
 
 
 def transition_time(before: Condition | None, status: str, now: datetime) -> datetime:
-    """Returns ``lastTransitionTime``, which changes only with ``status`` (API conventions)."""
+    """Returns a condition's ``lastTransitionTime``: ``now``, unless its status is unchanged."""
     if before is None or before.status != status:
         return now
     return before.last_transition_time or now
@@ -218,7 +223,10 @@ def _conditions(
 def binding_state(
     claim: Claim, result: AllocationResult
 ) -> tuple[tuple[str, ...], Condition | None]:
-    """Returns the device's unmet binding conditions, and the failure condition that is True."""
+    """Returns the binding conditions of an allocated device that are not True yet.
+
+    The second value is the device's first failure condition that is True, or None.
+    """
     listed = claim.status.devices if claim.status else ()
     found = _conditions(result.device_id, result.share_id, listed)
     true = {name: item for name, item in found.items() if item.status == "True"}

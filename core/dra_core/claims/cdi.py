@@ -107,7 +107,8 @@ def encode(document: Mapping[str, Any]) -> bytes:
 def device_ids(document: Mapping[str, Any]) -> list[tuple[str, ...]]:
     """Returns one tuple of fully qualified CDI device IDs for each device in a CDI document.
 
-    The first ID is the device's own. The others are the third-party CDI devices that it adds.
+    The first ID names the device itself. The others name the devices from other CDI files that
+    containers get with it.
     """
     return [
         (

@@ -1,4 +1,4 @@
-"""Opaque parameters for devices, which users write in ResourceClaims and DeviceClasses.
+"""Reads the opaque device parameters that users write in ResourceClaims and DeviceClasses.
 
 The API server does not validate the parameters, and the driver that uses them runs as root. For
 safety, any unexpected field or value is an error. The error names the field.

@@ -85,7 +85,10 @@ class ContainerEdits:
 
 
 def to_json(device: str, edits: ContainerEdits) -> dict[str, Any]:
-    """Returns ``containerEdits`` of the CDI device; raises InvalidValue if runtimes refuse them."""
+    """Returns ``containerEdits`` of a CDI device as JSON data.
+
+    Raises InvalidValue for edits that a container runtime would refuse.
+    """
     try:
         data = {
             "env": [_variable(key, value) for key, value in edits.env.items()],
@@ -165,7 +168,7 @@ def _mount(mount: Mount) -> dict[str, Any]:
 def _hook(hook: Hook) -> dict[str, Any]:
     if hook.moment not in _MOMENTS:
         raise InvalidValue(
-            f"hook {hook.path!r} has the unknown moment {hook.moment!r}; "
+            f"hook {hook.path!r} has moment={hook.moment!r}, which is not the name of an OCI hook; "
             f"use one of {', '.join(_MOMENTS)}"
         )
     if hook.timeout is not None and hook.timeout <= 0:

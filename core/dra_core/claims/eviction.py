@@ -114,7 +114,7 @@ def reason_not_evicted(claim: ClaimInUse, pod: Pod) -> str:
 
 
 def uses(claim: ClaimInUse, pod: Pod) -> bool:
-    """Returns whether the pod holds the claim's devices. A terminating pod still holds them."""
+    """Returns whether the pod uses the claim's devices. A pod that is terminating still does."""
     return not reason_not_evicted(claim, replace(pod, deleting=False))
 
 
@@ -148,10 +148,10 @@ def _reserved(claim: ClaimInUse, pod: Pod) -> bool:
 
 
 def termination_seconds(pod: Pod) -> int:
-    """Returns how many seconds the deletion of a pod may take.
+    """Returns how many seconds to wait for an evicted pod to terminate.
 
-    The result has an upper limit, because a pod with a long grace period would delay other
-    evictions for hours.
+    This is the pod's grace period plus time for the kubelet to clean up. The result has an upper
+    limit, because a long grace period would delay other evictions for hours.
     """
     return min(max(pod.grace_seconds, 0) + _CLEANUP, _LONGEST_SHUTDOWN)
 

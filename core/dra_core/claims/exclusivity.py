@@ -22,7 +22,7 @@ def conflicts(wanted: AllocationResult, held: AllocationResult) -> bool:
 def exceeded_capacity(
     shares: Sequence[AllocationResult], capacity: Mapping[str, Quantity]
 ) -> str | None:
-    """Returns the name of a capacity that the allocations together exceed, or None."""
+    """Returns the name of a capacity that the allocations of a shared device exceed, or None."""
     for name, available in capacity.items():
         consumed = [s.consumed_capacity[name] for s in shares if name in s.consumed_capacity]
         if consumed and functools.reduce(Quantity.add, consumed) > available:

@@ -55,9 +55,10 @@ def list_devices(cluster: ClusterSnapshot) -> Iterator[ListedDevice]:
 
 @dataclass(frozen=True, slots=True)
 class Counts:
-    """Counts all devices by driver and state, and allocated ones by namespace and DeviceClass.
+    """Numbers of devices for the operator's metrics.
 
-    The class comes from the claim's request. A shared device counts once in each namespace.
+    ``states`` counts all devices by driver and state. ``in_use`` counts allocated devices by the
+    claim's namespace and the request's DeviceClass. A shared device counts once in each namespace.
     """
 
     states: Counter[tuple[DriverName, State]]

@@ -44,7 +44,7 @@ class Phase(enum.Enum):
 
 @dataclass(frozen=True, slots=True)
 class Selector:
-    """An item of ``spec.devices``. An empty field matches all devices."""
+    """An item of ``spec.devices`` of a DeviceMaintenance. An empty field matches all devices."""
 
     driver: str = ""
     pool: str = ""
@@ -53,7 +53,7 @@ class Selector:
     expression: str = ""
 
     def selects(self, published: PublishedDevice) -> bool:
-        """Returns whether the selector matches the device. Raises CelError."""
+        """Returns whether the selector matches the device. Raises CelError if evaluation fails."""
         return (
             self.has_names_of(published.id)
             and self.node in ("", published.node_selection[0])
@@ -100,10 +100,11 @@ class Maintenance:
     def taints(
         self, devices: Collection[DeviceId], groups: Iterable[Group], now: datetime
     ) -> frozenset[Taint]:
-        """Returns the taints to apply: NoSchedule always, and NoExecute after the deadline.
+        """Returns the taints that the devices under maintenance must have now.
 
-        A device gets NoExecute only if one of its pods was created before the deadline. This lets
-        diagnostic pods that start later keep running.
+        Each device gets NoSchedule. After the deadline, a device also gets NoExecute if one of its
+        pods was created before the deadline. Diagnostic pods that start later therefore keep
+        running.
         """
         overdue = (
             (result.device_id, Effect.NO_EXECUTE)
@@ -124,7 +125,10 @@ class Maintenance:
         return self.rule_prefix + _digest([*device, effect.value])
 
     def rule(self, device: DeviceId, effect: Effect) -> JSON:
-        """Returns a DeviceTaintRule without ``apiVersion``: all versions have these fields."""
+        """Returns the DeviceTaintRule with which this maintenance taints one device.
+
+        The rule has no ``apiVersion``, because it is the same in all API versions.
+        """
         owner = {**KIND, "name": self.name, "uid": self.uid, "controller": True}
         return {
             "kind": "DeviceTaintRule",
@@ -142,7 +146,10 @@ def _digest(parts: Iterable[str]) -> str:
 
 @dataclass(frozen=True, slots=True)
 class Group:
-    """Pods that share claims. Their devices are free only when all of the pods are gone."""
+    """Pods that share claims, and are therefore evicted together.
+
+    The devices of the claims are free only when all of the pods are gone.
+    """
 
     claims: tuple[ClaimInUse, ...]
     pods: tuple[Pod, ...]
@@ -158,7 +165,7 @@ class Group:
 
 
 def groups(uses: Iterable[Use]) -> list[Group]:
-    """Returns the groups in the order of their eviction: lowest priority first."""
+    """Groups the pods that share claims, in the order of eviction: lowest pod priority first."""
     by_member: dict[str, Group] = {}
     for claim, pods in uses:
         joined = [by_member[pod.uid] for pod in pods if pod.uid in by_member]
@@ -176,7 +183,10 @@ def obstacle(
     devices: Collection[DeviceId],
     rules: Mapping[Taint, DeviceTaintRule],
 ) -> str:
-    """Returns why the group cannot be evicted, or "". Does not check PodDisruptionBudgets."""
+    """Returns why a drain cannot evict this group of pods now, or "" if it can.
+
+    Does not check PodDisruptionBudgets.
+    """
     if not group.pods:
         return "still allocated, but no running pod uses it"
     if not group.running:
@@ -199,7 +209,10 @@ def obstacle(
 
 
 def _reason_returned(group: Group, since: datetime) -> str:
-    """Returns a message if a new pod got a tainted device. Its replacement could get it too."""
+    """Returns a message if a pod got a device after it was tainted at ``since``, otherwise "".
+
+    Evicting such a pod would not help, because its replacement could get the device again.
+    """
     late = [pod for pod in group.running if pod.created and pod.created >= since]
     if not late:
         return ""

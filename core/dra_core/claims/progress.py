@@ -34,7 +34,10 @@ _REASONS: Final = 3
 
 
 def explain_pod(pod: JSON, cluster: ClusterSnapshot) -> Finding:
-    """Returns why the pod does not run, or which devices it has. Raises InvalidObject."""
+    """Explains why the pod does not run, or else lists its devices.
+
+    Raises InvalidObject if one of the pod's claims is malformed.
+    """
     metadata, spec, status = pod["metadata"], pod["spec"], pod.get("status") or {}
     name = f"pod {metadata.get('namespace') or 'default'}/{metadata['name']}"
     phase = status.get("phase") or "Pending"
@@ -87,7 +90,7 @@ def _on_node(name: str, pod: JSON, cluster: ClusterSnapshot) -> Finding:
 
 
 def _not_scheduled(pod: JSON, cluster: ClusterSnapshot) -> Iterator[Finding]:
-    """Finds what kube-scheduler would have waited for, if the pod got its node without it."""
+    """Yields the problems with claims of a pod that bypassed kube-scheduler with ``nodeName``."""
     name = pod["spec"]["nodeName"]
     node = cluster.find("Node", "default", name) or unknown_node(name)
     fix = f"replace nodeName with nodeSelector: {{kubernetes.io/hostname: {name}}}"
@@ -111,7 +114,7 @@ def _not_scheduled(pod: JSON, cluster: ClusterSnapshot) -> Iterator[Finding]:
 def _advice(
     message: str, node: str, claims: Sequence[Claim], cluster: ClusterSnapshot
 ) -> Iterator[Finding]:
-    """Says what to do about the kubelet's message that preparing has failed."""
+    """Yields advice for the kubelet's ``message`` that it failed to prepare a pod's devices."""
     drivers = sorted({result.driver for claim in claims for result in claim.results or ()})
     # A driver that has crashed is still registered: the kubelet fails to connect to its socket.
     dialed = message.partition("dial unix ")[2]
@@ -186,7 +189,7 @@ def _unknown_resources(pod: JSON, cluster: ClusterSnapshot) -> Iterator[Finding]
 
 
 def _restricted(places: Places, claim: Claim) -> Places:
-    """Returns the nodes on which an allocated claim can be used."""
+    """Returns ``places`` with only the nodes on which the allocated claim can be used."""
     selector = claim.allocation.node_selector if claim.allocation else None
     if selector is None:
         return places
@@ -208,7 +211,7 @@ def _scheduler(pod: JSON, *, uses_claims: bool) -> Finding:
 
 
 def _places(pod: JSON | None, cluster: ClusterSnapshot) -> Places:
-    """Returns the nodes on which the pod can run, or all if the Node objects are unknown."""
+    """Returns the nodes on which the pod can run: all nodes, if there are no Node objects."""
     nodes, refused, used = {}, {}, cluster.used_by_pods()
     if pod is not None:
         pod = _with_backed_resources(pod, cluster)
@@ -368,7 +371,10 @@ def _device(result: AllocationResult) -> str:
 
 
 def explain_claim(claim: JSON, cluster: ClusterSnapshot) -> Finding:
-    """Returns why the claim is not allocated, or which devices it has. Raises InvalidObject."""
+    """Explains why the claim is not allocated, or else lists its devices and pods.
+
+    Raises InvalidObject if the claim is malformed.
+    """
     namespace, name = claim["metadata"].get("namespace") or "default", claim["metadata"]["name"]
     found = _claim(namespace, name, cluster)
     if isinstance(found, Finding):

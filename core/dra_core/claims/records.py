@@ -1,4 +1,4 @@
-"""The record of a claim on its node, from which a driver continues after a crash or a reboot.
+"""The file format in which a driver records each prepared claim, to survive crashes and reboots.
 
 A record has two lines. The first holds the format version and a checksum of the second. The second
 holds the data as JSON. The checksum covers the stored bytes, so verifying it does not depend on
@@ -38,7 +38,10 @@ class ClaimRecord:
 
 
 def new(claim: Claim, boot_id: str, old: ClaimRecord | None = None) -> ClaimRecord:
-    """Returns a record for a claim that needs preparing, for the first time or after a reboot."""
+    """Returns the record to write to disk before the driver prepares a claim.
+
+    If the claim was prepared before, the unknown fields of its ``old`` record are kept.
+    """
     metadata = claim.metadata
     others = {k: v for k, v in metadata.unknown.items() if k != "managedFields"}
     stored = replace(claim, metadata=replace(metadata, unknown=others))
@@ -64,12 +67,16 @@ def decode(content: bytes) -> ClaimRecord:
         header = json.loads(first)
         version, checksum = header["version"], header["sha256"]
     except (ValueError, KeyError, TypeError, RecursionError) as error:
-        raise InvalidObject("the record header is not valid") from error
+        raise InvalidObject(
+            "the first line of the claim record is not JSON with version and sha256"
+        ) from error
     if version != VERSION:
-        raise InvalidObject(f"the record has version {version!r}, but this release reads {VERSION}")
+        raise InvalidObject(
+            f"the claim record has version {version!r}, but this release reads only {VERSION}"
+        )
     body = rest.removesuffix(b"\n")
     if hashlib.sha256(body).hexdigest() != checksum:
-        raise InvalidObject("the checksum does not match")
+        raise InvalidObject("the checksum does not match the content of the claim record")
     data = json.loads(body)
     return ClaimRecord(
         claim=wire.claim_from_json(data.pop("claim")),

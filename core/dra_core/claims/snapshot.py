@@ -17,11 +17,11 @@ Key = tuple[str, str]
 
 
 class ClusterSnapshot:
-    """Holds the API objects that affect device allocation, and ignores other kinds.
+    """Holds the API objects that decide whether pods get devices: slices, claims, nodes and more.
 
     ``whole`` is True if the objects come from an API server rather than from files. ``gates_off``
-    lists the scheduler's disabled feature gates. Without Node objects, the snapshot uses the node
-    names in ResourceSlices and assumes that all label selectors match.
+    names the feature gates that are off in kube-scheduler. Without Node objects, the snapshot uses
+    the node names in ResourceSlices and assumes that all label selectors match.
     """
 
     def __init__(self, *, whole: bool, gates_off: frozenset[str] = DEFAULT_OFF) -> None:
@@ -39,7 +39,10 @@ class ClusterSnapshot:
             self.change("ADDED", item)
 
     def change(self, event: str, item: JSON) -> None:
-        """Apply an event of a watch: ADDED, MODIFIED or DELETED. Raises InvalidObject."""
+        """Applies a watch event: ADDED, MODIFIED or DELETED.
+
+        Raises InvalidObject if a required field of the object is missing.
+        """
         kind, metadata = str(item.get("kind")), item.get("metadata") or {}
         deleted = event == "DELETED"
         if kind == "ResourceSlice":
@@ -106,7 +109,7 @@ class ClusterSnapshot:
 
 
 def _user(claim: str, status: JSON) -> str:
-    """Returns a display name: the pod if exactly one pod uses the claim, otherwise the claim."""
+    """Returns how messages name the user of a claim: its only pod, or else the claim itself."""
     users = status.get("reservedFor") or []
     if len(users) == 1 and users[0].get("resource") == "pods":
         return f"pod {claim.partition('/')[0]}/{users[0]['name']}"

@@ -1,4 +1,4 @@
-"""DeviceTaintRules that keep new claims off a device for a while after a failed attachment.
+"""DeviceTaintRules that prevent allocating a device for a while after attaching it has failed.
 
 The taint's value is the time at which the rule expires. Any instance of the operator can read this
 time and delete the expired rule.
@@ -30,7 +30,7 @@ _TIME_FORMAT: Final = "%Y-%m-%dT%H.%M.%SZ"
 
 @dataclass(frozen=True, slots=True)
 class TemporaryTaint:
-    """Keeps the scheduler from allocating the device before the time ``until``."""
+    """A NoSchedule taint that keeps the scheduler from allocating ``device`` before ``until``."""
 
     device: DeviceId
     until: datetime

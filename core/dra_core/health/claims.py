@@ -1,4 +1,4 @@
-"""Checks of claims, and of the pods that use them."""
+"""The checks of ``dra doctor`` for claims, and for the pods that use them."""
 
 from __future__ import annotations
 
@@ -75,7 +75,7 @@ def tainted(view: View) -> Iterator[Finding]:
 
 
 def _allocated(view: View) -> Iterator[tuple[AllocationResult, str]]:
-    """Yields each device in use with its claim."""
+    """Yields each allocated device with its claim's ``namespace/name``, except admin access."""
     for key, claim in view.cluster.objects.get("ResourceClaim", {}).items():
         if allocation := (claim.get("status") or {}).get("allocation"):
             used = {"devices": {"results": [result for _, result in in_use(allocation)]}}

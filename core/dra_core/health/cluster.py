@@ -46,7 +46,7 @@ def examine(view: View) -> Iterator[Finding]:
 
 
 def left_out(view: View) -> Iterator[str]:
-    """Yields a message for each check that is skipped because its objects are unavailable."""
+    """Yields a message for each check of ``dra doctor`` that lacks the objects that it needs."""
     why = "not allowed to list" if view.cluster.whole else "the files do not contain"
     for check in CHECKS:
         if missing := [f"{kind}s" for kind in check.needs if not view.cluster.knows(kind)]:

@@ -92,7 +92,10 @@ _ADVICE: Final[Mapping[Code, tuple[Severity, str]]] = {
 
 @dataclass(frozen=True, slots=True)
 class Finding:
-    """A problem with ``subject``, which is a file or an object, e.g. ``ResourceClaim ml/train``."""
+    """A problem that ``dra doctor`` has found.
+
+    ``subject`` is the affected file or object, e.g. ``ResourceClaim ml/train``.
+    """
 
     code: Code
     subject: str

@@ -28,11 +28,12 @@ class Folder:
 
 @dataclass(frozen=True, slots=True)
 class NodeFolders:
-    """The contents of a node's kubelet and CDI folders.
+    """The contents of a node's kubelet and CDI folders, as ``dra doctor`` has read them.
 
-    ``sockets`` is True for sockets with a listener. ``cdi_files`` holds each file's decoded content
-    or decoding error. ``records`` holds the claim records of dragoman drivers. ``kubelet_state`` is
-    the kubelet's checkpoint of prepared claims, or None if it is missing.
+    ``sockets`` says for each socket whether a process listens on it. ``cdi_files`` holds each
+    file's decoded content or decoding error. ``records`` holds the files in which dragoman drivers
+    record prepared claims. ``kubelet_state`` is the kubelet's checkpoint of prepared claims, or
+    None if it is missing.
     """
 
     registry: Folder
@@ -79,7 +80,7 @@ def examine_containerd(found: Containerd) -> Iterator[Finding]:
 
 
 def _sockets(node: NodeFolders) -> Iterator[Finding]:
-    """Reports stale sockets, and running drivers that have no registration socket."""
+    """Reports sockets that no process serves, and running drivers without a registration socket."""
     served = [path for path, is_served in node.sockets.items() if is_served]
     for path in node.sockets:
         if path not in served:

@@ -1,4 +1,4 @@
-"""Checks of published devices: pools, their nodes, DeviceClasses and DeviceTaintRules."""
+"""The checks of ``dra doctor`` for pools, their nodes, DeviceClasses and DeviceTaintRules."""
 
 from __future__ import annotations
 

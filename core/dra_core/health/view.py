@@ -29,7 +29,10 @@ class ApiFacts:
 
 @dataclass(frozen=True, slots=True)
 class View:
-    """The cluster to check. Problems newer than ``before`` may be transient and are ignored."""
+    """The objects of the cluster that ``dra doctor`` checks.
+
+    Problems that began after the time ``before`` may be transient, and are not reported.
+    """
 
     cluster: ClusterSnapshot
     before: datetime
@@ -39,7 +42,10 @@ class View:
             yield from pool.devices
 
     def lasts(self, since: Iterable[str | datetime | None]) -> bool:
-        """Returns whether no timestamp is later than ``self.before``. Ignores missing ones."""
+        """Returns whether a problem is old enough to report: no time in ``since`` is too recent.
+
+        A time is too recent if it is later than ``self.before``. Missing times are ignored.
+        """
         known = (times.parse(item) if isinstance(item, str) else item for item in since if item)
         return all(time <= self.before for time in known)
 

@@ -23,7 +23,7 @@ from dra_core.wire import AnyObject
 
 @dataclass(frozen=True, slots=True)
 class LintWarning:
-    """A probable mistake in a valid object. ``subject`` is e.g. ``ResourceClaim ml/gpu``."""
+    """A probable mistake in a valid object. ``subject`` names it: ``ResourceClaim ml/gpu``."""
 
     code: str
     subject: str

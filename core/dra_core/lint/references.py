@@ -33,7 +33,10 @@ class References:
     def warnings(
         self, about: str, namespace: str, path: str, spec: Mapping[str, Any]
     ) -> Iterator[LintWarning]:
-        """Yields a warning for each unresolved reference in the pod spec at field path ``path``."""
+        """Yields a warning for each missing claim, template or request that a pod spec names.
+
+        ``about`` names the object that contains the spec, and ``path`` is the spec's field path.
+        """
         requests: dict[str, list[str]] = {}
         for number, entry in enumerate(spec.get("resourceClaims", ())):
             for field in _FIELDS.values():

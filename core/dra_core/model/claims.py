@@ -57,7 +57,7 @@ class AllocationResult:
 
     @property
     def main_request(self) -> str:
-        """The name that containers refer to: ``request`` without the subrequest."""
+        """The name of the request without its subrequest, as containers refer to it."""
         return self.request.partition("/")[0]
 
 

@@ -52,7 +52,7 @@ AttributeValue = (
 
 @dataclass(frozen=True, slots=True)
 class RequestRange:
-    """Claims can request amounts from ``minimum`` to ``maximum`` in steps of ``step``."""
+    """A ``validRange``: amounts from ``minimum`` to ``maximum``, in steps of ``step``."""
 
     minimum: Quantity | None = None
     maximum: Quantity | None = None
@@ -168,7 +168,7 @@ class Device:
     unknown: Mapping[str, Any] = empty_map()
 
     def __eq__(self, other: object) -> bool:
-        """Compares the types of attribute values too, because 1 equals True in Python."""
+        """Compares all fields, and also the types of attribute values: 1 equals True in Python."""
         if not isinstance(other, Device):
             return NotImplemented
         return self is other or (
@@ -188,7 +188,10 @@ def _kind(value: AttributeValue) -> tuple[type, ...]:
 
 
 def is_advanced(device: Device) -> bool:
-    """Returns whether the device uses features that lower the slice limit to 64 devices."""
+    """Returns whether the device has taints, consumes counters or has a list attribute.
+
+    A ResourceSlice with such a device can have only 64 devices instead of 128.
+    """
     return bool(device.taints or device.consumes_counters) or any(
         is_list(value) for value in device.attributes.values()
     )

@@ -24,7 +24,7 @@ class NodeSelectorRequirement:
 
 @dataclass(frozen=True, slots=True)
 class NodeSelectorTerm:
-    """A node matches the term if it meets all requirements.
+    """A term of a NodeSelector. A node matches the term if it meets all requirements.
 
     ``match_expressions`` check the node's labels, ``match_fields`` its name.
     """
@@ -36,7 +36,7 @@ class NodeSelectorTerm:
 
 @dataclass(frozen=True, slots=True)
 class NodeSelector:
-    """A node matches if one of the terms matches. A ResourceSlice must have exactly one term."""
+    """Selects the nodes that match at least one term. In a ResourceSlice it must have one term."""
 
     terms: tuple[NodeSelectorTerm, ...]
     unknown: Mapping[str, Any] = empty_map()

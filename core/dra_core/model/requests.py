@@ -64,7 +64,10 @@ class ExactRequest:
 
     @property
     def mode(self) -> AllocationMode:
-        """Raises InvalidValue for an unknown mode, which the API requires clients to refuse."""
+        """Returns ``allocationMode``, which defaults to ExactCount.
+
+        Raises InvalidValue for an unknown mode, because the API requires clients to refuse it.
+        """
         if not self.allocation_mode:
             return AllocationMode.EXACT_COUNT
         try:
@@ -91,7 +94,10 @@ class DeviceRequest:
 
 @dataclass(frozen=True, slots=True)
 class DeviceConstraint:
-    """A constraint on the devices of ``requests``, or of all requests if that is empty."""
+    """Requires equal or distinct values of an attribute among the devices of a claim.
+
+    Applies to the devices for ``requests``, or for all requests if the tuple is empty.
+    """
 
     requests: tuple[str, ...] = ()
     match_attribute: str | None = None
@@ -108,7 +114,7 @@ class OpaqueConfiguration:
 
 @dataclass(frozen=True, slots=True)
 class DeviceConfiguration:
-    """Driver configuration for ``requests``, or for all requests if that is empty.
+    """Driver configuration for the named ``requests``, or for all requests if none is named.
 
     ``source`` is FromClass or FromClaim in an allocation, and empty elsewhere.
     """

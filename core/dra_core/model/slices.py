@@ -123,9 +123,9 @@ class Pool:
 
 @dataclass(frozen=True, slots=True)
 class PublishedSlice:
-    """The fields of a ResourceSlice that a publisher needs.
+    """The fields of a ResourceSlice that a driver compares and writes to publish a pool.
 
-    ``nodes`` is ``Nodes.THIS`` if the slice has a ``nodeName``, which is the publisher's own node.
+    ``nodes`` is ``Nodes.THIS`` if the slice has a ``nodeName``, which is the driver's own node.
     """
 
     name: str

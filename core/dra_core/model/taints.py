@@ -62,7 +62,10 @@ class DeviceTaintSelector:
 
 @dataclass(frozen=True, slots=True)
 class RuleSpec:
-    """A DeviceTaintRule spec. A missing ``selector`` matches no device, an empty one all."""
+    """The spec of a DeviceTaintRule.
+
+    Without a ``selector``, the rule taints no device. An empty selector matches all devices.
+    """
 
     taint: DeviceTaint
     selector: DeviceTaintSelector | None = None

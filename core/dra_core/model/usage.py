@@ -20,7 +20,8 @@ from dra_core.names import ClaimUID, DeviceName, DriverName, PodUID, PoolName
 class PodClaim:
     """A claim that a pod uses.
 
-    ``generated`` means that Kubernetes created it; its owner must then be the pod or its PodGroup.
+    ``generated`` means that Kubernetes created the claim for the pod. The pod can use such a claim
+    only if the pod or its PodGroup owns it.
     """
 
     name: str

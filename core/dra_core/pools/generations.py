@@ -23,10 +23,13 @@ def current(slices: Collection[S]) -> list[S]:
 
 
 def is_complete(newest: Sequence[Slice]) -> bool:
-    """Like the scheduler, uses only the ``resourceSliceCount`` of the first slice."""
+    """Returns whether the newest generation of a pool has as many slices as it should have.
+
+    Like kube-scheduler, reads ``resourceSliceCount`` only from the first slice.
+    """
     return bool(newest) and len(newest) == newest[0].slice_count
 
 
 def lacks_slices(newest: Sequence[Slice]) -> bool:
-    """Returns whether there are fewer slices than the highest ``resourceSliceCount``."""
+    """Returns whether a pool has fewer slices than the highest ``resourceSliceCount`` in them."""
     return len(newest) < max((item.slice_count for item in newest), default=0)

@@ -20,9 +20,10 @@ from dra_core.pools import generations
 
 @dataclass(frozen=True, slots=True)
 class PoolState:
-    """The slices of a pool's highest generation.
+    """The slices of a pool's highest generation, and what is wrong with them.
 
-    ``invalid`` is true if a name is used twice or a counter does not exist.
+    ``invalid`` is true if two devices or counter sets have the same name, or if a device consumes a
+    counter that does not exist.
     """
 
     driver: DriverName
@@ -46,7 +47,10 @@ def pool_states(slices: Iterable[ResourceSlice]) -> list[PoolState]:
 
 
 def in_use(allocation: Mapping[str, Any]) -> list[tuple[DeviceId, dict[str, Any]]]:
-    """Returns the devices of a claim's allocation with their results, except admin access."""
+    """Returns the ID and the allocation result of each device that a claim's allocation uses.
+
+    Leaves out devices with admin access, because other claims can still get them.
+    """
     return [
         (DeviceId(result["driver"], result["pool"], result["device"]), result)
         for result in (allocation.get("devices") or {}).get("results") or []

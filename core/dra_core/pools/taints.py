@@ -47,10 +47,10 @@ class EffectiveTaint:
 
 @dataclass(frozen=True, slots=True)
 class TolerationSemantics:
-    """How tolerations match taints.
+    """Chooses whether a toleration without an ``effect`` tolerates NoExecute taints.
 
-    With ``empty_effect``, a toleration without an effect matches NoExecute taints, as the API
-    documentation says. In the eviction controller of Kubernetes 1.36 and 1.37 it does not.
+    If ``empty_effect`` is true, it does, as the API documentation says. In the eviction controller
+    of Kubernetes 1.36 and 1.37 it does not.
     """
 
     empty_effect: bool = True
@@ -114,7 +114,7 @@ def _effective(
 
 
 def _since(taint: DeviceTaint, before: Sequence[EffectiveTaint], seen: datetime) -> datetime:
-    """Returns the taint's ``timeAdded``, or else the time at which it was first seen."""
+    """Returns when a taint without ``timeAdded`` was first seen: as in ``before``, or ``seen``."""
     same = (p.since for p in before if _identity(p.taint) == _identity(taint))
     return next(same, seen)
 
@@ -130,10 +130,10 @@ def rule_taint(rule: DeviceTaintRule, seen: datetime) -> EffectiveTaint:
 
 
 def selection(spec: RuleSpec) -> Selection | None:
-    """Returns what the rule selects, or None if it selects no device.
+    """Returns the driver, pool and device that a DeviceTaintRule selects; None matches any.
 
-    A missing ``deviceSelector`` selects no device, an empty ``deviceSelector`` selects all devices.
-    A rule with unknown fields selects no device.
+    Returns None instead of a tuple if the rule selects no device, because it has no
+    ``deviceSelector`` or has unknown fields.
     """
     selector = spec.selector
     if selector is None or selector.unknown or spec.unknown:
@@ -150,7 +150,7 @@ def selects(spec: RuleSpec, device: DeviceId) -> bool:
 
 
 class Rules:
-    """DeviceTaintRules by name or UID. Rules for other devices do not slow down a lookup."""
+    """DeviceTaintRules by name or UID, with an index to find the rules for a device quickly."""
 
     def __init__(self) -> None:
         self.by_key: dict[str, DeviceTaintRule] = {}

@@ -1,7 +1,7 @@
-"""Copies of pools, which stay the same when a driver changes its own objects later.
+"""Copies a driver's pools, so that the driver cannot change them after handing them over.
 
 Dataclasses are frozen, but the maps in them are not. Without a copy, a driver that changes a map
-would also change the last published pool, and the publisher would find no difference.
+would also change the last published pool, and the change would never be published.
 """
 
 from __future__ import annotations
@@ -19,7 +19,7 @@ _SIMPLE: Final = (str, int, bool, type(None))
 
 
 def copy_pool(pool: Pool, previous: Pool | None) -> Pool:
-    """Returns a copy of the pool without mutable parts.
+    """Returns a deep copy of the pool, which later changes by the driver do not affect.
 
     Unchanged devices are the same objects as in ``previous``, which makes later comparisons fast.
     """

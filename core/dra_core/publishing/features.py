@@ -2,7 +2,7 @@
 
 An API server silently drops the fields of a disabled feature gate. :func:`dropped_gates` finds
 these gates: it compares the stored slice with the slice that was sent. :func:`adapt` then removes
-the fields from the pool, because the publisher would otherwise repeat the same write forever. It
+the fields from the pool, because the driver would otherwise repeat the same write forever. It
 also withholds devices that users could misuse without the fields.
 """
 
@@ -165,7 +165,10 @@ def dropped_gates(sent: PublishedSlice, stored: PublishedSlice) -> frozenset[str
 
 
 def _users(gate: str, published: PublishedSlice) -> set[str]:
-    """Returns the names of devices that use the gate, and "" if the slice itself uses it."""
+    """Returns the names of the devices in the slice that have fields of the feature gate.
+
+    The set also contains "" if the slice's own spec has such fields.
+    """
     found: set[str] = set()
     if gate in FEATURES:
         is_used = FEATURES[gate].is_used

@@ -25,7 +25,10 @@ _FIRST, _FIRST_137 = 36, 37
 
 
 def to_137(mapping: NodeAllocatableMapping136) -> NodeAllocatable:
-    """Sets a missing multiplier to 1, because Kubernetes 1.37 has no default for it."""
+    """Converts a device's use of a node resource from the API of Kubernetes 1.36 to 1.37.
+
+    A missing multiplier becomes 1, because 1.37 has no default for it.
+    """
     multiplier = mapping.allocation_multiplier or _ONE
     if mapping.capacity_key is None:
         return NodeAllocatable(AllocatableMapping(device_multiplier=multiplier))
@@ -35,7 +38,10 @@ def to_137(mapping: NodeAllocatableMapping136) -> NodeAllocatable:
 
 
 def to_136(allocatable: NodeAllocatable) -> NodeAllocatableMapping136 | None:
-    """Returns None if there is only overhead, which Kubernetes 1.36 does not support."""
+    """Converts a device's use of a node resource from the API of Kubernetes 1.37 to 1.36.
+
+    Returns None if the device has only overhead, which 1.36 does not support.
+    """
     mapping = allocatable.mapping
     if mapping is None:
         return None

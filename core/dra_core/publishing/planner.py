@@ -123,7 +123,7 @@ def _same_generation(
 
 
 def _changed_in_place(pool: Pool, current: Sequence[PublishedSlice]) -> Layout | None:
-    """Returns the new content of the existing slices, by index.
+    """Returns the contents of a pool's slices if changing the devices of one slice is enough.
 
     Returns None if slices are missing, or if the change does not fit into one slice.
     """
@@ -163,7 +163,7 @@ def _one_replaced(
 
 
 def _completed(pool: Pool, current: Sequence[PublishedSlice]) -> Layout | None:
-    """Returns the slices of a pool, by index, after adding those that are missing.
+    """Returns the contents of all slices of an incomplete pool: existing and missing ones.
 
     Returns None if the existing slices do not match the pool.
     """

@@ -57,7 +57,7 @@ class _Checked:
 class PoolValidator:
     """Validates the pools of one driver, and remembers the results for unchanged devices.
 
-    If ``node`` is None, each pool must say on which nodes its devices are.
+    ``node`` is None for a driver that runs without a node. Its pools cannot have ``Nodes.THIS``.
     """
 
     driver: DriverName
@@ -66,15 +66,16 @@ class PoolValidator:
     _checked: dict[str, _Checked] = field(default_factory=dict)
 
     def validate(self, pool: Pool) -> ValidatedPool:
-        """Rejects invalid devices; raises InvalidValue for any other mistake in the pool.
+        """Returns the pool without its invalid devices, and why each of those is invalid.
 
-        The check is faster if unchanged devices are the same objects as in the last call.
+        Raises InvalidValue for any other mistake in the pool. The check is faster if unchanged
+        devices are the same objects as in the last call.
         """
         names.check_pool_name(pool.name)
         if self.node is None and pool.nodes is Nodes.THIS:
             raise InvalidValue(
-                f"pool {pool.name!r} has nodes=Nodes.THIS (the default), but this publisher has no "
-                "node; set nodes to a NodeSelector, Nodes.ALL or Nodes.EACH_DEVICE"
+                f"pool {pool.name!r} has nodes=Nodes.THIS (the default), but the driver runs "
+                "without a node; set nodes to a NodeSelector, Nodes.ALL or Nodes.EACH_DEVICE"
             )
         bare = replace(pool, devices=(), shared_counters=(), fallbacks={}, problems={})
         self._check_pool(pool)
@@ -157,7 +158,10 @@ def _unknown_counter(device: Device, known: Mapping[str, Collection[str]]) -> st
 
 
 def _named_twice(device: Device, driver: DriverName) -> str:
-    """Reports a name set both with and without the driver's domain: selectors get either value."""
+    """Returns a message if a name is set both with and without the driver's domain, or "".
+
+    A selector could get either value of such an attribute or capacity.
+    """
     for kind, named in (("attribute", device.attributes), ("capacity", device.capacity)):
         for name in named:
             if f"{driver}/{name}" in named:
@@ -189,9 +193,10 @@ _other_fields = attrgetter(
 
 
 def has_same_verdict(device: Device, valid: Device) -> bool:
-    """Returns whether ``device`` equals ``valid`` except for a valid name and attribute values.
+    """Returns whether ``device`` must be valid because it is so similar to the device ``valid``.
 
-    If so, ``device`` is valid too. Otherwise it needs a full validation.
+    The two may differ only in their names and attribute values, which are checked here. False means
+    that ``device`` needs a full validation.
     """
     try:
         return (
@@ -205,7 +210,7 @@ def has_same_verdict(device: Device, valid: Device) -> bool:
 
 
 def _same(part: object, other: object) -> bool:
-    """Stricter than ``==``: 1 is not True, and ``1000m`` is not ``1``."""
+    """Compares two fields of devices strictly: 1 differs from True, and ``1000m`` from ``1``."""
     if isinstance(part, dict) and isinstance(other, dict):
         return tuple(part) == tuple(other) and all(map(_same, part.values(), other.values()))
     return part is other or repr(part) == repr(other)

@@ -22,7 +22,7 @@ REMOVED: Final = "removed"
 
 
 def merge_published(last: Pool | None, published: Sequence[PublishedSlice]) -> Pool:
-    """Returns a pool with all devices of ``last`` and of the published slices.
+    """Returns a pool with all devices of the earlier pool ``last`` and of the published slices.
 
     If several slices have the same device, the newest generation takes precedence.
     """
@@ -59,10 +59,10 @@ def retained_devices(
     driver: DriverName,
     node: NodeName | None,
 ) -> Pool:
-    """Returns a pool with only the removed devices ``names``, each with a taint.
+    """Returns a pool of the devices that the driver has removed, each with a taint.
 
-    ``last`` is the pool before the devices were removed, ``pool`` is the pool without them. The
-    values of ``names`` are the seconds since their removal.
+    ``last`` is the pool before the devices were removed, ``pool`` is the pool without them.
+    ``names`` has the devices to include, each with the seconds since its removal.
     """
     key = f"{driver}/{REMOVED}"
     devices = []
@@ -80,7 +80,7 @@ def retained_devices(
 
 
 def _with_room(taints: list[DeviceTaint]) -> list[DeviceTaint]:
-    """Returns the taints without the weakest one if a device cannot have one more."""
+    """Makes room for one more taint: at the limit, drops the taint with the weakest effect."""
     if len(taints) < TAINTS_MAX:
         return taints
     weakest = min(taints, key=lambda taint: list(Effect).index(taint.known_effect))
@@ -88,7 +88,10 @@ def _with_room(taints: list[DeviceTaint]) -> list[DeviceTaint]:
 
 
 def _placed(device: Device, last: Pool, pool: Pool, node: NodeName | None) -> Device:
-    """Sets the device's node selection if ``pool`` has ``Nodes.EACH_DEVICE``, else clears it."""
+    """Adapts the node fields of a removed device to the pool in which it stays published.
+
+    A device must name its nodes if, and only if, the pool has ``Nodes.EACH_DEVICE``.
+    """
     if (last.nodes is Nodes.EACH_DEVICE) == (pool.nodes is Nodes.EACH_DEVICE):
         return device
     if pool.nodes is not Nodes.EACH_DEVICE:

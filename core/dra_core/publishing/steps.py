@@ -1,7 +1,8 @@
-"""The steps that turn a valid pool of the driver into a pool that the API server can store.
+"""Adapts a driver's valid pool to what the API server can store, in a list of steps.
 
-Each step is a function that takes a :class:`Draft` of the pool and :class:`Facts` about the
-cluster. When a response of the API server changes the facts, the publisher runs all steps again.
+Each step is a function that takes the pool as adapted so far (:class:`Draft`) and what is known
+about the cluster (:class:`Facts`). When a response of the API server changes the facts, the driver
+runs all steps again.
 """
 
 from __future__ import annotations
@@ -20,7 +21,10 @@ from dra_core.publishing.pool_validator import PoolValidator
 
 @dataclass(frozen=True, slots=True)
 class Rejection:
-    """The definitions of one device that the API server has rejected."""
+    """A device that the API server has rejected: why, and when the driver tries it again.
+
+    ``versions`` are the definitions of the device that were rejected.
+    """
 
     versions: tuple[Device, ...]
     reason: str
@@ -49,7 +53,10 @@ class Facts:
 
 @dataclass(frozen=True, slots=True)
 class Draft:
-    """A pool that is being adapted to the API server. Each mapping has reasons by device name."""
+    """A pool that is being adapted to the API server, and what has been changed in it so far.
+
+    ``withheld``, ``rejected`` and ``lost`` say, by device name, why a device is not published.
+    """
 
     pool: Pool
     publishable: bool = True

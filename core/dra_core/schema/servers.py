@@ -25,9 +25,9 @@ class Server:
     gates: Mapping[str, bool] = field(default_factory=lambda: MappingProxyType({}))
 
     def has(self, gate: str) -> bool:
-        """Whether a feature gate is on. ``A + B`` stands for two gates that must both be on.
+        """Returns whether a feature gate is on. ``A + B`` means that both gates must be on.
 
-        A gate that does not exist yet is off. One that does not exist any more is on.
+        A gate that only later Kubernetes versions have is off. A gate that has been removed is on.
         """
         known = GATES[self.minor]
         return all(
@@ -43,7 +43,10 @@ class Server:
 
 
 def server(version: str, gates: Mapping[str, bool] | None = None) -> Server:
-    """Raises InvalidValue if the Kubernetes version or a feature gate is not supported."""
+    """Returns the API server of a Kubernetes version such as ``1.37``, with these feature gates.
+
+    Raises InvalidValue if the version or a feature gate is not supported.
+    """
     parts = version.removeprefix("v").split(".")
     known = ", ".join(f"1.{minor}" for minor in GATES)
     if len(parts) < 2 or parts[0] != "1" or not parts[1].isdigit() or int(parts[1]) not in GATES:

@@ -179,7 +179,7 @@ def _units(quantity: Quantity, unit: int) -> int:
 
 
 def _decimal_text(text: str) -> tuple[int, int]:
-    """Returns the value in nanos, and the number of its decimal places.
+    """Returns a quantity's value in units of 10^-9, and how many decimal places its text has.
 
     With DRAFractionalCapacityRange, the API server treats 1 and 1.0 as two different values.
     """

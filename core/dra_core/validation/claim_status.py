@@ -46,9 +46,10 @@ Object = Mapping[str, Any]
 def validate_status_update(
     new: Object, old: Object, server: Server, *, admin_namespace: bool = False
 ) -> list[Problem]:
-    """Validates a claim's status update. Like the API server, ignores new spec and metadata.
+    """Validates an update of a ResourceClaim's status.
 
-    Does not check the RBAC permissions that some parts of the status need.
+    Like the API server, ignores changes to the spec and metadata. Does not check the RBAC
+    permissions that some parts of the status need.
     """
     if wrong := gates.wrong_types(claims.CLAIM, {**new, "spec": None}, old, server=server):
         return wrong

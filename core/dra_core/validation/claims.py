@@ -1,4 +1,4 @@
-"""Validation of ResourceClaims and ResourceClaimTemplates: create and update, except of the status.
+"""Validates new and updated ResourceClaims and ResourceClaimTemplates, apart from their status.
 
 ``admin_namespace`` means that the namespace has the label ``resource.kubernetes.io/admin-access:
 "true"``. Without the label, the API server refuses ``adminAccess``.

@@ -27,7 +27,7 @@ def validate_create(device_class: Object, server: Server) -> list[Problem]:
 
 
 def validate_update(new: Object, old: Object, server: Server) -> list[Problem]:
-    """Validates a DeviceClass update. Unchanged parameters may exceed the size limit."""
+    """Validates a DeviceClass update. Unchanged opaque parameters may exceed their size limit."""
     if wrong := gates.wrong_types(KIND, new, old, server=server):
         return wrong
     spec = gates.drop_disabled(KIND, new, old, server)["spec"]

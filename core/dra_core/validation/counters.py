@@ -36,9 +36,9 @@ def _named_sets(items: list[JSON], name: str, path: Path, limit: int) -> Problem
 
 
 def new_names(sets: list[JSON], old: list[JSON], path: Path) -> Problems:
-    """Reports invalid names of new counters.
+    """Reports invalid names of the counters that a slice adds to ``sharedCounters``.
 
-    Kubernetes 1.37 reports them even if there are too many counters.
+    Kubernetes 1.37 reports these names even if the counter set has too many counters.
     """
     if len(sets) > MAX_COUNTER_SETS:
         return

@@ -26,7 +26,7 @@ Item = Mapping[str, Any]
 
 
 def taint(value: Item, path: Path, *, stored_effect: str | None = None) -> Problems:
-    """Validates a taint. An unknown effect is accepted if it equals ``stored_effect``."""
+    """Validates a taint. Accepts an unknown effect only if the stored taint already has it."""
     yield from names.label_key(value["key"], path.child("key"))
     yield from names.label_value(value.get("value", ""), path.child("value"))
     if value["effect"] != stored_effect:
@@ -34,7 +34,7 @@ def taint(value: Item, path: Path, *, stored_effect: str | None = None) -> Probl
 
 
 def identity(item: Item, path: Path) -> Problems:
-    """Validates those of the fields ``driver``, ``pool`` and ``device`` that the item has."""
+    """Validates the names in the fields ``driver``, ``pool`` and ``device``, if they are set."""
     checks = {"driver": names.driver_name, "pool": names.pool_name, "device": names.dns_label}
     for name, check in checks.items():
         if name in item:
@@ -57,7 +57,7 @@ def binding_conditions(device: Item, path: Path) -> Problems:
 
 
 def operations(words: Sequence[str], path: Path, stored: Sequence[str] = ()) -> Problems:
-    """Validates a list of node operations. Unknown ones are accepted only if already stored."""
+    """Validates ``skipNodeOperations``. Accepts an unknown operation only if it is ``stored``."""
     yield from check_unique(words, path)
     for number, word in enumerate(words):
         if word not in OPERATIONS and word not in stored:

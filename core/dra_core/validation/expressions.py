@@ -36,7 +36,7 @@ class DerivedCost:
     total: int = 0
 
     def add(self, cost: int) -> None:
-        """Adds a cost to the total, which wraps around at 64 bits, as on the API server."""
+        """Adds an expression's CEL cost to the total, which overflows like the server's uint64."""
         self.total = (self.total + cost) % 2**64
 
     def problems(self, path: Path) -> Problems:

@@ -44,7 +44,7 @@ def wrong_types(kind: str, *objects: Mapping[str, Any], server: Server) -> list[
 
 
 def equal(shape: Shape, one: Any, other: Any, server: Server) -> bool:
-    """Whether the API server treats the values as equal, e.g. ``1`` and ``1000m``."""
+    """Returns whether the API server treats two values as equal, e.g. ``1`` and ``1000m``."""
     reader = Reader(server.minor, comparing=True)
     return bool(reader.read(shape, one, Path()) == reader.read(shape, other, Path()))
 
@@ -80,9 +80,9 @@ def drop_disabled(
 
 
 def drop_gated_fields(kind: str, new: JSON, old: JSON, server: Server, part: str = "spec") -> None:
-    """Removes the fields whose feature gate is off.
+    """Removes from ``new`` the fields whose feature gate is off, as the API server does.
 
-    Keeps them if the stored object ``old`` has a field of the same gate.
+    Keeps the fields of a gate if the stored object ``old`` already has one of them.
     """
     shape = types.KINDS[kind]
     disabled = frozenset(g for g in _GATES[kind] if not server.has(g))
@@ -112,7 +112,7 @@ def _drop_deallocated(status: JSON, before: Mapping[str, Any]) -> None:
 
 
 def _reset_time(taint: JSON, before: Mapping[str, Any]) -> None:
-    """Removes the old ``timeAdded`` if the effect has changed. The API server sets a new time."""
+    """Removes a taint's old ``timeAdded`` if its effect has changed, so that it gets a new one."""
     if taint["effect"] != before["effect"] and taint.get("timeAdded") == before.get("timeAdded"):
         taint.pop("timeAdded", None)
 

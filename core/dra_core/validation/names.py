@@ -90,7 +90,7 @@ def c_identifier(value: str, path: Path) -> list[Problem]:
 
 
 def qualified_name(value: str, path: Path) -> list[Problem]:
-    """Checks ``identifier`` or ``domain/identifier``.
+    """Validates the name of an attribute or capacity: ``identifier`` or ``domain/identifier``.
 
     Accepts any text with more than one '/', as the API server does.
     """

@@ -23,7 +23,10 @@ def node_selector(selector: JSON, path: Path) -> Problems:
 
 
 def slice_node_selector(selector: JSON, path: Path) -> Problems:
-    """Requires exactly one term, because the scheduler merges the terms of allocated devices."""
+    """Validates the node selector of a ResourceSlice.
+
+    It must have exactly one term, because the scheduler merges the terms of allocated devices.
+    """
     yield from node_selector(selector, path)
     count = len(selector.get("nodeSelectorTerms", []))
     if count != 1:

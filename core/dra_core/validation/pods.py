@@ -21,7 +21,7 @@ from dra_core.validation.problems import (
 
 @dataclass(frozen=True, slots=True)
 class Part(Struct):
-    """A partial schema of an object, with only the fields that are validated."""
+    """The schema of a pod or workload, or of an object in it, with only the fields about claims."""
 
 
 def _part(**fields: Shape) -> Part:

@@ -60,7 +60,7 @@ Check = Callable[[Any, Path], Iterable[Problem]]
 
 
 def unique(problems: Iterable[Problem]) -> list[Problem]:
-    """Keeps one problem of each type for a field, because two rules may report the same mistake."""
+    """Returns the first problem for each field and error type: two rules may report one mistake."""
     found: dict[tuple[str, ErrorType], Problem] = {}
     for problem in problems:
         found.setdefault((problem.field, problem.type), problem)

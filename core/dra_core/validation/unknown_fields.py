@@ -99,7 +99,10 @@ def _is_about_claims(name: str, part: pods.Part) -> bool:
 
 
 def _v1beta1(shape: Struct) -> Struct:
-    """Converts a v1 schema to v1beta1, which adds ``basic`` and inlines ``exactly``."""
+    """Converts the schema of a v1 type to v1beta1.
+
+    In v1beta1, a device has its fields below ``basic``, and a request has those of ``exactly``.
+    """
     fields = dict(shape.fields)
     if "exactly" in fields and isinstance(exactly := fields.pop("exactly").shape, Struct):
         return Struct({**fields, **exactly.fields})

@@ -31,7 +31,11 @@ def applies(server: Server) -> bool:
 
 
 def drop_timestamp(status: Item, old: Item, disabled: frozenset[str]) -> frozenset[str]:
-    """Treats ``allocationTimestamp`` as a field of binding conditions; returns the unused gates."""
+    """Drops ``allocationTimestamp`` if DRADeviceBindingConditions is off, as 1.34 does.
+
+    Returns the gates whose fields must be dropped: ``disabled``, but without that gate if the
+    stored claim ``old`` already has the timestamp.
+    """
     gate = "DRADeviceBindingConditions"
     if "allocationTimestamp" in old.get("status", {}).get("allocation", {}):
         return disabled - {gate}
@@ -51,7 +55,10 @@ def taint(item: Item, path: Path) -> Problems:
 
 
 def slice_spec(spec: Item, path: Path) -> Problems:
-    """Validates taints and counters. Devices can consume only the counters of their own slice."""
+    """Validates the taints and counters of a ResourceSlice by the rules of Kubernetes 1.34.
+
+    In 1.34, devices can consume only the counters of their own slice.
+    """
     sets, at = spec.get("sharedCounters", []), path.child("sharedCounters")
     yield from _sets(sets, "name", at)
     known = {one["name"]: one.get("counters", {}) for one in sets}

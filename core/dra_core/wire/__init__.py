@@ -88,7 +88,7 @@ def claim_from_json(data: Mapping[str, Any]) -> Claim:
 def device_conditions_patch(
     claim: ClaimReference, resource_version: str, entries: Iterable[DeviceStatus], version: str
 ) -> JSON:
-    """Returns the body of a server-side apply that sets only ``entries``.
+    """Returns a server-side apply patch that sets ``entries`` in a claim's ``status.devices``.
 
     The API server answers 409 if the claim has changed since ``resource_version``.
     """
@@ -142,7 +142,7 @@ def slice_to_json(
     nodes = published.nodes
     if nodes is Nodes.THIS and node is None:
         raise InvalidValue(
-            f"pool {published.pool!r} has nodes=Nodes.THIS, but this publisher has no node"
+            f"pool {published.pool!r} has nodes=Nodes.THIS, but the driver runs without a node"
         )
     spec = SliceSpec(
         driver=driver,

@@ -24,7 +24,7 @@ OBJECT: Final = (dict, Mapping)
 
 
 class Codec(Protocol[T]):
-    """Reads and writes values of one type. Errors contain ``where``, the path of the field."""
+    """Converts values of one type from and to JSON. ``where`` is the field path, for errors."""
 
     def read(self, data: object, where: str) -> T: ...
 
@@ -124,7 +124,10 @@ class MapOf(Generic[T]):
 
 @dataclass(frozen=True, slots=True)
 class Field:
-    """A JSON field. If ``required``, it must be present and is written even when empty."""
+    """Maps the dataclass field ``name`` to the JSON field ``json_name``.
+
+    A ``required`` field must be present when it is read, and is written even if it is empty.
+    """
 
     name: str
     json_name: str
@@ -136,12 +139,15 @@ _SIZED: Final = (str, tuple, dict, Mapping)
 
 
 def is_empty(part: object) -> bool:
-    """Returns whether a value counts as empty. 0 and false do not: the API server stores them."""
+    """Returns whether a field is left out of JSON. 0 and false are not: the server stores them."""
     return part is None or (not part and isinstance(part, _SIZED))
 
 
 class Record(Generic[T]):
-    """A codec for a dataclass, which must have a field ``unknown`` for unknown JSON fields."""
+    """Converts a dataclass from and to a JSON object.
+
+    The dataclass must have a field ``unknown``, which keeps the JSON fields that it lacks.
+    """
 
     def __init__(self, model: Callable[..., T], fields: tuple[Field, ...]) -> None:
         self.model = model

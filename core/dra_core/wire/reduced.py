@@ -107,7 +107,7 @@ def resource_slice(data: Mapping[str, Any]) -> usage.SliceTaints:
 
 
 def listed(data: Mapping[str, Any]) -> JSON:
-    """Converts a slice, claim or rule to v1, keeping only the fields needed to list devices."""
+    """Converts a slice, claim or rule to v1, with only the fields that say if devices are free."""
     v1 = to_v1(data)
     item = v1 | {"metadata": _only(_object(v1.get("metadata"), "metadata"), _METADATA)}
     spec = _object(v1.get("spec"), "spec")
@@ -149,6 +149,7 @@ def pod(data: Mapping[str, Any]) -> usage.Pod:
     priority = spec.get("priority")
     whole = _object(data.get("metadata"), "metadata")
     deleting = whole.get("deletionTimestamp") is not None
+    grace = whole.get("deletionGracePeriodSeconds") or 0
     return usage.Pod(
         namespace=metadata.namespace,
         name=metadata.name,
@@ -159,9 +160,7 @@ def pod(data: Mapping[str, Any]) -> usage.Pod:
         created=metadata.creation_timestamp,
         deleting=deleting,
         evicted=deleting and _disrupted(status),
-        grace_seconds=INT.read(whole.get("deletionGracePeriodSeconds") or 0, "grace")
-        if deleting
-        else 0,
+        grace_seconds=INT.read(grace, "metadata.deletionGracePeriodSeconds") if deleting else 0,
         finalizers=_STRINGS.read(whole.get("finalizers") or [], "finalizers") if deleting else (),
         finished=status.get("phase") in _FINISHED,
         group=_text(group, "podGroupName"),

@@ -50,7 +50,7 @@ _KEYS: Final[Mapping[type, str]] = {bool: "bool", int: "int", str: "string", Ver
 
 
 class _Attribute:
-    """A JSON object whose only key names the type, e.g. ``{"ints": [1, 2]}``."""
+    """Converts device attributes. In JSON, the only key names the type: ``{"ints": [1, 2]}``."""
 
     def read(self, data: object, where: str) -> AttributeValue:
         if not isinstance(data, OBJECT):

@@ -44,7 +44,7 @@ def to_v1(data: Mapping[str, Any]) -> JSON:
 def from_v1(data: Mapping[str, Any], version: str) -> JSON:
     kind = str(data.get("kind"))
     if version not in VERSIONS.get(kind, ()):
-        raise InvalidObject(f"{GROUP}/{version} has no {kind}")
+        raise InvalidObject(f"API version {GROUP}/{version} has no kind {kind}")
     if version == "v1beta1":
         data = _each(data, _device_from_v1, _request_from_v1)
     return dict(data) | {"apiVersion": f"{GROUP}/{version}"}
