@@ -156,6 +156,33 @@ def test_changes_are_printed_until_it_is_interrupted(control_plane: Cluster) -> 
         assert process.wait(10) == 130
 
 
+def test_a_slice_deleted_before_the_watch_starts_is_removed(
+    control_plane: Cluster, tmp_path: Path
+) -> None:
+    harness = Harness(control_plane.api)
+    old, new = harness.node("old"), harness.node("new")
+    harness.slice(old, "old")
+
+    def replace_before_second_list(_: object) -> None:
+        if rule.used == 2:
+            harness.api("DELETE", f"{RESOURCES}/resourceslices/{old}-slice")
+            harness.slice(new, "new")
+
+    with contextlib.closing(FaultProxy(control_plane.kubeconfig, tmp_path)) as proxy:
+        rule = proxy.add(lambda call: call.about_slices, act=replace_before_second_list)
+        command = [sys.executable, "-m", "dra_cli", "devices", "--watch"]
+        command += [f"--driver={harness.driver}", f"--kubeconfig={proxy.kubeconfig}"]
+        with subprocess.Popen(command, stdout=subprocess.PIPE, text=True) as process:
+            states: dict[str, str] = {}
+            for line in process.stdout or ():
+                name, states[name] = line.split()[2:4]
+                if (name, states[name]) == ("new", "free"):
+                    harness.api("DELETE", f"{RESOURCES}/resourceslices/{new}-slice")
+                elif name == "new":
+                    process.kill()
+    assert states == {"DEVICE": "STATE", "old": "removed", "new": "removed"}
+
+
 def test_the_operator_exports_the_same_numbers(control_plane: Cluster, tmp_path: Path) -> None:
     harness = Harness(control_plane.api)
     driver, namespace = harness.driver, harness.name

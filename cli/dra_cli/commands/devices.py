@@ -106,18 +106,18 @@ def devices(
             and all(_selects(expression, found) for expression in selectors)
         )
 
-    snapshot = ClusterSnapshot(whole=not files)
-    changed: Iterator[None] = iter(())
+    snapshot = changes.WatchedSnapshot() if watch else ClusterSnapshot(whole=not files)
     try:
         if files:
             cluster.read_files(files, snapshot)
         else:
             client, default = cluster.connect(connection)
             snapshots.read_devices(client, snapshot, namespace or default, notice)
-            changed = changes.follow(client, snapshot, namespace or default)
+            if isinstance(snapshot, changes.WatchedSnapshot):
+                selectors = _selectors(class_name, snapshot)
+                changed = changes.follow(client, snapshot, namespace or default)
+                _watch(snapshot, changed, DeviceChanges(attributes, output), listed)
         selectors = _selectors(class_name, snapshot)
-        if watch:
-            _watch(snapshot, changed, DeviceChanges(attributes, output), listed)
         with cluster.valid("the cluster"):
             found = [device for device in list_devices(snapshot) if listed(device)]
     except DraError as error:

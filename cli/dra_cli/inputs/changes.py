@@ -4,12 +4,14 @@ from __future__ import annotations
 
 import threading
 import time
-from collections.abc import Iterator, Sequence
+from collections import defaultdict
+from collections.abc import Iterable, Iterator, Sequence
 from queue import SimpleQueue
 from typing import TYPE_CHECKING, Final
 
 from dra_core.claims.snapshot import ClusterSnapshot
 from dra_core.errors import ApiError, ApiForbidden, ApiNotFound
+from dra_core.wire import JSON
 from dra_core.wire.versions import GROUP, VERSIONS
 from dra_service.kube.snapshots import RESOURCES
 
@@ -21,7 +23,21 @@ if TYPE_CHECKING:
 _PAUSE: Final = 0.5
 
 
-def follow(client: ApiClient, cluster: ClusterSnapshot, namespace: str) -> Iterator[None]:
+class WatchedSnapshot(ClusterSnapshot):
+    """Remembers which objects were read, to detect those deleted before the watch starts."""
+
+    def __init__(self) -> None:
+        super().__init__(whole=True)
+        #: The metadata of the objects, by kind.
+        self.seen: defaultdict[str, list[JSON]] = defaultdict(list)
+
+    def add(self, items: Iterable[JSON]) -> None:
+        for item in items:
+            self.seen[item["kind"]].append(item["metadata"])
+            super().add([item])
+
+
+def follow(client: ApiClient, cluster: WatchedSnapshot, namespace: str) -> Iterator[None]:
     """Watches the API server and yields after each update of ``cluster``. Raises ApiError.
 
     If the user may not watch claims in all namespaces, only ``namespace`` is watched.
@@ -34,7 +50,7 @@ def follow(client: ApiClient, cluster: ClusterSnapshot, namespace: str) -> Itera
         ("DeviceTaintRule", rules),
         ("ResourceClaim", claims),
     ):
-        arguments = client, kind, paths, events
+        arguments = client, kind, paths, cluster.seen.pop(kind, []), events
         threading.Thread(target=_follow, args=arguments, name=kind, daemon=True).start()
     while True:
         found = [events.get()]
@@ -49,7 +65,11 @@ def follow(client: ApiClient, cluster: ClusterSnapshot, namespace: str) -> Itera
 
 
 def _follow(
-    client: ApiClient, kind: str, paths: Sequence[str], events: SimpleQueue[WatchEvent | ApiError]
+    client: ApiClient,
+    kind: str,
+    paths: Sequence[str],
+    seen: Sequence[JSON],
+    events: SimpleQueue[WatchEvent | ApiError],
 ) -> None:
     """Watches the first API path that exists and that the user is allowed to watch."""
     from dra_service.kube import watch  # noqa: PLC0415 (it imports the package kubernetes)
@@ -57,7 +77,7 @@ def _follow(
     for path in paths:
         listed = False
         try:
-            for event in watch.follow(client, path, kind):
+            for event in watch.follow(client, path, kind, seen=seen):
                 listed = True
                 events.put(event)
         except ApiError as error:

@@ -85,16 +85,24 @@ def list_and_watch(
 
 
 def follow(
-    api: ApiClient, path: str, kind: str, pause: Callable[[float], None] = time.sleep
+    api: ApiClient,
+    path: str,
+    kind: str,
+    pause: Callable[[float], None] = time.sleep,
+    seen: Iterable[JSON] = (),
 ) -> Iterator[WatchEvent]:
-    """Yields all objects of a kind, then their changes. Raises ApiError if a retry cannot help."""
+    """Yields all objects of a kind, then their changes. Raises ApiError if a retry cannot help.
+
+    ``seen`` has the metadata of objects that the caller has read before. Those that no longer exist
+    are reported as deleted.
+    """
 
     def failed(error: Exception, failures: int) -> None:
         if not isinstance(error, ApiError) or not error.retryable:
             raise error
         pause(Backoff(maximum=8.0).delay(failures))
 
-    known: dict[str, JSON] = {}  # metadata by UID
+    known = {metadata["uid"]: metadata for metadata in seen}
     types = {"kind": kind, "apiVersion": "/".join(path.split("/")[2:4])}
     read, changes = partial(list_all, api, path, {}), partial(watch, api, path, {})
     for found in list_and_watch(read, changes, failed):
