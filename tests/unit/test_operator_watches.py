@@ -97,6 +97,16 @@ def test_a_resource_is_synced_once_all_objects_have_arrived(cache: Cache) -> Non
     assert router.is_synced(PODS, 2), "it stays synced"
 
 
+def test_objects_of_an_interrupted_list_are_counted_once(cache: Cache) -> None:
+    """After a lost connection kopf lists again, from the first page."""
+    router = EventRouter(cache)
+    for uid in ("u1", "u2", "u1", "u2"):
+        router.handle(PODS, None, a_pod(uid))
+    assert not router.is_synced(PODS, 3)
+    router.handle(PODS, None, a_pod("u3"))
+    assert router.is_synced(PODS, 3)
+
+
 def test_a_list_that_is_read_again_is_noticed(cache: Cache) -> None:
     router = EventRouter(cache)
     router.handle(PODS, None, a_pod("u1"))

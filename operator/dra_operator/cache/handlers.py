@@ -8,7 +8,7 @@ writes any other result to the object's status.
 from __future__ import annotations
 
 import threading
-from collections import Counter
+from collections import defaultdict
 from collections.abc import Awaitable, Callable, Collection, Mapping
 from typing import Any, Final, Protocol
 
@@ -51,7 +51,8 @@ class EventRouter:
         self._caches = caches
         self._devices = devices
         self._lock = threading.Lock()
-        self._received: Counter[str] = Counter()
+        #: By resource, until it is synced: the UIDs of its objects. kopf repeats a failed list.
+        self._received: defaultdict[str, set[str]] = defaultdict(set)
         self._newest: dict[str, int] = {}
         self._synced: set[str] = set()
         #: Resources that kopf had to list again, so that deletions may have been missed.
@@ -65,9 +66,13 @@ class EventRouter:
         uid, version = str(data["metadata"]["uid"]), resource_version(data["metadata"])
         with self._lock:
             self._newest[plural] = max(version, self._newest.get(plural, 0))
-            self._received[plural] += {None: 1, "ADDED": 1, "DELETED": -1}.get(kind, 0)
-            if kind is None and plural in self._synced:
-                self.relisted.add(plural)
+            if plural in self._synced:
+                if kind is None:
+                    self.relisted.add(plural)
+            elif kind == "DELETED":
+                self._received[plural].discard(uid)
+            else:
+                self._received[plural].add(uid)
         if plural not in _READERS:
             return  # it has handlers of its own
         try:
@@ -101,8 +106,9 @@ class EventRouter:
     def is_synced(self, plural: str, count: int) -> bool:
         """Whether at least ``count`` objects have been received. Once true, it stays true."""
         with self._lock:
-            if self._received[plural] >= count:
+            if len(self._received[plural]) >= count:
                 self._synced.add(plural)
+                del self._received[plural]
             return plural in self._synced
 
 
