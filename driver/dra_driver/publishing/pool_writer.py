@@ -2,7 +2,8 @@
 
 from __future__ import annotations
 
-from collections.abc import Callable, Collection, Mapping
+import re
+from collections.abc import Callable, Collection, Mapping, Sequence
 from dataclasses import dataclass, field, replace
 from typing import Final
 
@@ -10,12 +11,11 @@ import structlog
 
 from dra_core.errors import ApiError, ApiForbidden, ApiInvalid, ApiUnavailable
 from dra_core.model.slices import Pool, PublishedSlice
-from dra_core.names import PoolName
+from dra_core.names import DeviceName, PoolName
 from dra_core.publishing import planner, steps, taint_times
 from dra_core.publishing.pool_validator import PoolValidator, ValidatedPool
 from dra_driver.publishing.events import EventRecorder
 from dra_driver.publishing.rate_limits import ConflictBackoff, PoolPacing
-from dra_driver.publishing.rejected_devices import RejectedDevices
 from dra_driver.publishing.retention import Retention
 from dra_driver.publishing.server_features import ServerFeatures
 from dra_driver.publishing.slice_store import SliceStore
@@ -27,6 +27,12 @@ _log = structlog.get_logger(__name__)
 #: Attempts to publish a pool, in addition to one for each of its devices. An attempt that finds an
 #: unavailable feature or a rejected device ends, and the next one starts with a new plan.
 _ATTEMPTS: Final = 10
+#: Seconds until a rejected device is tried again.
+RETRY_INTERVAL: Final = 600.0
+#: Rejected versions that are remembered for each device: the one that the driver reports now, and
+#: an older one, which is published for a removed device while a claim uses it.
+_VERSIONS: Final = 2
+_DEVICE: Final = re.compile(r"spec\.devices\[(\d+)\]")
 #: A log message lists at most this many changes of a pool.
 _LOGGED: Final = 20
 #: For devices with a problem: the log message, and reason and text of the Event.
@@ -36,6 +42,45 @@ _RETAINED: Final = (
     "RemovedDevicesInUse",
     "removed while in use by claims; they stay published with a taint",
 )
+
+
+class RejectedDevices:
+    """The valid devices of a pool that the API server rejects, e.g. by an admission policy."""
+
+    def __init__(self, clock: Callable[[], float]) -> None:
+        self._clock = clock
+        self.by_name: dict[DeviceName, steps.Rejection] = {}
+
+    def add(self, rejected: PublishedSlice, causes: Sequence[tuple[str, str]]) -> bool:
+        """Record the devices named in an error's ``causes``. Returns whether there were any."""
+        reasons: dict[int, list[str]] = {}
+        for path, message in causes:
+            found = _DEVICE.match(path)
+            if found and int(found[1]) < len(rejected.devices):
+                reasons.setdefault(int(found[1]), []).append(f"{path[found.end() :]}: {message}")
+        now = self._clock()
+        retry_at = now + RETRY_INTERVAL
+        # Forget devices that should have been tried again long ago: they are no longer published.
+        self.by_name = {n: r for n, r in self.by_name.items() if now < r.retry_at + RETRY_INTERVAL}
+        for index, texts in reasons.items():
+            device = rejected.devices[index]
+            reason = f"rejected by the API server: {'; '.join(texts).lstrip('.')}"
+            before = self.by_name.get(device.name)
+            versions = (*(before.versions if before else ()), taint_times.without_times(device))
+            self.by_name[device.name] = steps.Rejection(versions[-_VERSIONS:], reason, retry_at)
+        return bool(reasons)
+
+    def names_in(self, item: PublishedSlice) -> list[DeviceName]:
+        return [d.name for d in item.devices if (r := self.by_name.get(d.name)) and r.matches(d)]
+
+    def postpone_retry(self, rejected: PublishedSlice) -> None:
+        for name in self.names_in(rejected):
+            retry_at = self._clock() + RETRY_INTERVAL
+            self.by_name[name] = replace(self.by_name[name], retry_at=retry_at)
+
+    def remove(self, accepted: PublishedSlice) -> None:
+        for device in accepted.devices:
+            self.by_name.pop(device.name, None)
 
 
 @dataclass(slots=True)

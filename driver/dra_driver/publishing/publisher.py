@@ -23,8 +23,7 @@ from dra_core.model.slices import Nodes
 from dra_core.names import DriverName, NodeName, PoolName
 from dra_core.publishing.pool_validator import NEWEST, ValidatedPool
 from dra_driver.publishing.conflicts import PoolNames, PublisherConflicts
-from dra_driver.publishing.desired_pools import DesiredPools
-from dra_driver.publishing.discovery import DiscoveryResult
+from dra_driver.publishing.discovery import DesiredPools, DiscoveryResult
 from dra_driver.publishing.events import EventRecorder
 from dra_driver.publishing.pool_writer import PoolWriter
 from dra_driver.publishing.rate_limits import (
