@@ -93,14 +93,9 @@ class Sysfs:
             return []
         others = {n: int(d) for n, d in enumerate(distances) if n != node}
         socket = self._socket_of_node(node)
-        found = []
-        for other, distance in others.items():
-            theirs = self._socket_of_node(other)
-            # A NUMA node that has only memory belongs to no socket: it counts as one of any socket.
-            other_socket = None not in (socket, theirs) and socket != theirs
-            if distance == min(others.values()) and not other_socket:
-                found.append(other)
-        return found
+        nearest = [n for n, distance in others.items() if distance == min(others.values())]
+        # A NUMA node that has only memory belongs to no socket: it counts as one of any socket.
+        return [n for n in nearest if socket is None or self._socket_of_node(n) in (None, socket)]
 
     def numa_nodes(self) -> list[NumaNode]:
         """Returns the NUMA nodes that have CPUs. A machine without NUMA counts as one node."""
@@ -126,9 +121,8 @@ class Sysfs:
         return found if found is not None and found >= 0 else None
 
     def _number(self, path: str) -> int | None:
-        text = self._text(path)
         try:
-            return int(text)
+            return int(self._text(path))
         except ValueError:
             return None
 
@@ -142,7 +136,7 @@ class Sysfs:
 def parse_ranges(text: str) -> Sequence[int]:
     """Returns the numbers in a list such as ``0-3,8``, or nothing if the list is invalid."""
     found: list[int] = []
-    for part in text.split(",") if text else []:
+    for part in text.split(","):
         match = _RANGE.fullmatch(part.strip())
         if not match:
             return []

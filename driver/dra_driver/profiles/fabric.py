@@ -60,6 +60,7 @@ class FabricProfile:
 
     def __init__(self, context: api.Context) -> None:
         self._context = context
+        self._options = context.options
         if context.node is not None and self._confirms():
             agent = Agent(self._attached, self._confirm)
             threading.Thread(target=agent.run, name="fabric-agent", daemon=True).start()
@@ -152,9 +153,6 @@ class FabricProfile:
     def _client(self) -> Client:
         return Client(self._options()["url"])
 
-    def _options(self) -> dict[str, str]:
-        return dict(self._context.options())
-
 
 class Agent:
     """Runs on a node and confirms that the node has found its attached devices."""
@@ -171,10 +169,9 @@ class Agent:
         self._next: dict[int, float] = {}
 
     def run(self) -> None:
-        pause = threading.Event()
         while True:
             self.confirm_all()
-            pause.wait(_INTERVAL)
+            time.sleep(_INTERVAL)
 
     def confirm_all(self) -> None:
         try:

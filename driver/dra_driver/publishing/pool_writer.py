@@ -247,7 +247,7 @@ class PoolWriter:
             return False
         if self._features.compare(write.slice, stored):
             return False
-        if dropped := self._writer.new_dropped_fields(stored.name, write.slice):
+        if dropped := self._writer.new_dropped_fields(stored.name):
             fields = ", ".join(dropped)  # these fields belong to no known feature
             _log.warning("fields dropped by API server", fields=dropped)
             self._events.record("FieldsDropped", fields, f"the API server dropped {fields}")

@@ -90,8 +90,7 @@ class Publisher:
         self._clock = clock
         self._inbox: queue.SimpleQueue[Message | None] = queue.SimpleQueue()  # None wakes it
         self._stopping = threading.Event()
-        scopes = tuple(Scope) if node else (Scope.SHARED,)
-        self._store = SliceStore(scopes)
+        self._store = SliceStore(tuple(Scope) if node else (Scope.SHARED,))
         self._names = PoolNames(api.node_pool_names, events, clock, node)
         self._retries = RetrySchedule(clock)
         self._conflict_backoff = ConflictBackoff(clock)
@@ -103,7 +102,6 @@ class Publisher:
             node,
             api,
             self._store,
-            scopes=scopes,
             holds_lock=holds_lock,
             throttle=lambda: self._stopping.wait(limit.take()),
             metrics=metrics,
@@ -196,10 +194,7 @@ class Publisher:
             wait = self._reconcile()
         except NotPublishing:
             wait = 0.0
-        except DraError as error:
-            wait = self._report_failure({"": error})
         except Exception as error:  # noqa: BLE001 - the driver must still serve claims
-            _log.exception("unexpected error while publishing")
             wait = self._report_failure({"": error})
         if not self.standby:
             self._events.flush()
@@ -279,16 +274,18 @@ class Publisher:
                 return None
             made = self._writer.writes_made
             try:
-                error = self._error_of(task)
+                task()
+            except NotPublishing:
+                raise
             except WriteDelayed as delayed:
                 delay = min(delay, delayed.seconds)
                 if delayed.others:
                     break
                 continue
-            if error is None or self._writer.writes_made > made:
-                self._retries.reset(name)  # a half-written pool must not wait for long
-            if error is not None:
+            except Exception as error:  # noqa: BLE001 - other pools must be published
                 errors[name] = error
+            if name not in errors or self._writer.writes_made > made:
+                self._retries.reset(name)  # a half-written pool must not wait for long
         self._retention.remember(self._pools.published())
         self._retries.retain(tasks)
         self._metrics.set("features_unavailable", len(self.features.reasons()))
@@ -299,25 +296,18 @@ class Publisher:
         self._last_error = ""
         return None
 
-    def _error_of(self, task: Callable[[], None]) -> Exception | None:
-        try:
-            task()
-        except (WriteDelayed, NotPublishing):
-            raise
-        except DraError as error:
-            return error
-        except Exception as error:  # noqa: BLE001 - the driver must still serve claims
-            _log.exception("unexpected error while publishing")
-            return error
-        return None
-
     def _report_failure(self, errors: Mapping[str, Exception], delay: float = math.inf) -> float:
-        texts = [
-            str(e) if isinstance(e, DraError) else f"{type(e).__name__}, see the log"
-            for e in errors.values()
-        ]
+        texts = [_describe(error) for error in errors.values()]
         self._last_error = f"failed to publish: {'; '.join(texts)}"
         self._metrics.add("failures_total")
         wait = self._retries.record_failures(errors, delay)
         _log.warning("failed to publish", errors=texts, retry_seconds=round(wait, 2))
         return wait
+
+
+def _describe(error: Exception) -> str:
+    """Returns the text of an error for ``/readyz``. Logs an unexpected error with its traceback."""
+    if isinstance(error, DraError):
+        return str(error)
+    _log.error("unexpected error while publishing", exc_info=error)
+    return f"{type(error).__name__}, see the log"

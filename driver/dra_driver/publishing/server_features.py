@@ -108,11 +108,10 @@ class ServerFeatures:
         for gate in sorted(dropped):
             fields = features.fields_of(gate)
             self._set_unavailable(gate, f"the API server dropped {fields}", RETRY_DROPPED)
-        for gate in used & set(self._reported):
-            if gate in self._available:
-                del self._reported[gate]
-                _log.info("feature available", feature=gate)
-                self._events.record("FeatureUnavailable", gate, "")
+        for gate in (used - dropped) & set(self._reported):
+            del self._reported[gate]
+            _log.info("feature available", feature=gate)
+            self._events.record("FeatureUnavailable", gate, "")
         return bool(dropped)
 
     def _set_unavailable(self, gate: str, reason: str, seconds: float) -> None:

@@ -24,7 +24,7 @@ class SliceStore:
     """Keeps the slices in memory. Not thread-safe."""
 
     def __init__(self, scopes: Collection[Scope] = tuple(Scope)) -> None:
-        self._scopes = frozenset(scopes)
+        self.scopes = tuple(scopes)
         self._items: dict[str, Item] = {}
         self._listed: set[Scope] = set()
         # UIDs of slices that this publisher deleted and the watch has not yet reported as deleted.
@@ -32,7 +32,7 @@ class SliceStore:
 
     @property
     def synced(self) -> bool:
-        return self._listed == self._scopes
+        return self._listed == set(self.scopes)
 
     def items(self) -> list[Item]:
         return list(self._items.values())
@@ -45,7 +45,7 @@ class SliceStore:
             _check(item)
         known = {n: i for n, i in self._items.items() if _scope(i) is scope}
         fresh = {item["metadata"]["name"]: _unless_changed(item, known) for item in items}
-        changed = scope not in self._listed or _versions(fresh) != _versions(known)
+        changed = scope not in self._listed or fresh != known
         others = {n: i for n, i in self._items.items() if _scope(i) is not scope}
         self._items = others | fresh
         self._listed.add(scope)
@@ -68,11 +68,7 @@ class SliceStore:
         if uid in self._deleted or (known is not None and not _newer(event.object, known)):
             return False
         self._items[name] = event.object
-        if known is None or known["spec"] != event.object["spec"]:
-            return True
-        return owners(known) != owners(event.object) or publisher_mark(known) != publisher_mark(
-            event.object
-        )
+        return known is None or _written_part(known) != _written_part(event.object)
 
     def update(self, item: Item) -> None:
         _check(item)
@@ -86,6 +82,11 @@ class SliceStore:
 def owners(item: Mapping[str, Any]) -> list[str]:
     found = item.get("metadata", {}).get("ownerReferences") or []
     return [str(o.get("name")) for o in found if o.get("kind") == "Node"]
+
+
+def _written_part(item: Item) -> tuple[object, ...]:
+    """Returns the parts of a slice that the publisher sets."""
+    return item["spec"], owners(item), publisher_mark(item)
 
 
 def _check(item: Mapping[str, Any]) -> None:
@@ -105,10 +106,6 @@ def _unless_changed(item: Item, known: Mapping[str, Item]) -> Item:
 
 def _identity(item: Mapping[str, Any]) -> tuple[str, str]:
     return item["metadata"]["uid"], item["metadata"]["resourceVersion"]
-
-
-def _versions(items: Mapping[str, Mapping[str, Any]]) -> dict[str, str]:
-    return {name: item["metadata"]["resourceVersion"] for name, item in items.items()}
 
 
 def _newer(a: Mapping[str, Any], b: Mapping[str, Any]) -> bool:

@@ -7,7 +7,7 @@ the slice again and again.
 
 from __future__ import annotations
 
-from collections.abc import Callable, Collection, Iterator, Mapping
+from collections.abc import Callable, Iterator, Mapping
 from contextlib import contextmanager
 from dataclasses import dataclass, replace
 from typing import Any, Final
@@ -29,7 +29,7 @@ from dra_driver.publishing.conflicts import MARK, PublisherConflicts
 from dra_driver.publishing.events import EventRecorder
 from dra_driver.publishing.rate_limits import NotPublishing
 from dra_driver.publishing.slice_client import SliceClient
-from dra_driver.publishing.slice_store import Scope, SliceStore, owners
+from dra_driver.publishing.slice_store import SliceStore, owners
 from dra_service.process.metrics import Registry
 
 #: Metadata that others may set and an update must keep.
@@ -57,7 +57,6 @@ class SliceWriter:
         api: SliceClient,
         store: SliceStore,
         *,
-        scopes: Collection[Scope],
         holds_lock: Callable[[], bool],
         throttle: Callable[[], object],
         metrics: Registry,
@@ -68,7 +67,6 @@ class SliceWriter:
         self.node = node
         self._api = api
         self._store = store
-        self._scopes = scopes
         self._holds_lock = holds_lock
         self._throttle = throttle
         self._metrics = metrics
@@ -97,12 +95,6 @@ class SliceWriter:
             self._owner_known = True
         return self._owner
 
-    def _begin_write(self, verb: str) -> None:
-        self._throttle()
-        if not self._holds_lock():
-            raise NotPublishing
-        self._metrics.add("writes_total", verb=verb)
-
     def relist_if_uncertain(self) -> None:
         """If the last write got no answer, list the slices to find out whether it succeeded.
 
@@ -112,6 +104,12 @@ class SliceWriter:
         if self._uncertain:
             self._relist()
             self._uncertain = False
+
+    def _begin_write(self, verb: str) -> None:
+        self._throttle()
+        if not self._holds_lock():
+            raise NotPublishing
+        self._metrics.add("writes_total", verb=verb)
 
     @contextmanager
     def _writing(self) -> Iterator[None]:
@@ -188,12 +186,10 @@ class SliceWriter:
         if item is None:
             return
         self._begin_write("update")
-        metadata = item["metadata"]
-        annotations = {**(metadata.get("annotations") or {}), MARK: self._conflicts.mark}
+        metadata = {**item["metadata"], "annotations": {MARK: self._conflicts.mark}}
         kind = {"apiVersion": wire.API_VERSION, "kind": "ResourceSlice"}
-        body = {**item, **kind, "metadata": {**metadata, "annotations": annotations}}
         with self._writing():
-            self._store.update(self._update(name, body))
+            self._store.update(self._update(name, {**item, **kind, "metadata": metadata}))
 
     def delete(self, name: str) -> None:
         item = self._store.get(name)
@@ -233,13 +229,12 @@ class SliceWriter:
             self._writes[wanted.name] = _Write(wanted, stored["spec"])
         return self.parse(stored)
 
-    def new_dropped_fields(self, name: str, sent: PublishedSlice) -> list[str]:
+    def new_dropped_fields(self, name: str) -> list[str]:
         """Returns the fields that the API server has dropped for the first time."""
-        if name not in self._writes:
+        write = self._writes.get(name)
+        if write is None:
             return []
-        item = self._store.get(name)
-        found = set(dropped_fields(self._body(sent)["spec"], (item or {}).get("spec")))
-        new = found - self._dropped
+        new = set(dropped_fields(self._body(write.sent)["spec"], write.stored)) - self._dropped
         self._dropped |= new
         return sorted(new)
 
@@ -271,5 +266,5 @@ class SliceWriter:
             raise ApiConflict(f"ResourceSlice {name!r} was changed by another client") from None
 
     def _relist(self) -> None:
-        for scope in self._scopes:
+        for scope in self._store.scopes:
             self._store.replace(scope, self._api.list(scope).items)

@@ -7,6 +7,7 @@ from __future__ import annotations
 
 from typing import Any, Final
 
+from dra_driver import api
 from dra_driver.profiles.host.fields import device_set_fields, group_path
 
 #: What our device sets call the keys of a group and of a USB device.
@@ -24,7 +25,7 @@ def sets(devices: object) -> list[tuple[str, object]]:
     A value is a ValueError if the device cannot be converted.
     """
     if not isinstance(devices, list):
-        raise ValueError(f"devices: {devices!r} must be a list")  # noqa: TRY004
+        raise api.InvalidValue(f"devices: {devices!r} must be a list")
     found: list[tuple[str, object]] = []
     for number, device in enumerate(devices):
         given = device.get("name") if isinstance(device, dict) else None

@@ -89,10 +89,8 @@ class Sets:
 
 def read(path: Path | None) -> Sets:
     """Returns the default sets merged with the sets in the file. Raises InvalidValue."""
-    if path is None:
-        return parse("")
     try:
-        return parse(path.read_text())
+        return parse(path.read_text() if path else "")
     except FileNotFoundError:
         return parse("")
     except (OSError, UnicodeError) as error:
@@ -144,10 +142,7 @@ def _given(content: Mapping[str, Any]) -> list[tuple[str, object]]:
     found: list[tuple[str, object]] = [(str(name), value) for name, value in sets.items()]
     for key in ("devices", "device"):
         if key in content:
-            try:
-                found += generic.sets(content[key])
-            except ValueError as error:
-                raise api.InvalidValue(str(error)) from error
+            found += generic.sets(content[key])
     return found
 
 
