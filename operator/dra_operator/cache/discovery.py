@@ -2,7 +2,7 @@
 
 from __future__ import annotations
 
-from collections.abc import Iterator, Mapping
+from collections.abc import Mapping
 from dataclasses import dataclass, field
 from typing import Any, Final
 
@@ -10,7 +10,7 @@ from dra_core.claims import maintenance
 from dra_core.errors import ApiNotFound
 from dra_core.wire.versions import GROUP, VERSIONS
 from dra_operator.process.resources import CLAIMS, MAINTENANCES, PODS, RULES, SLICES
-from dra_service.kube.client import JSON, METADATA_ONLY, ApiClient
+from dra_service.kube.client import METADATA_ONLY, ApiClient
 
 _KINDS: Final[Mapping[str, str]] = {
     CLAIMS: "ResourceClaim",
@@ -133,15 +133,12 @@ class ResourceDiscovery:
 
     def list_uids(self, resource: Resource) -> tuple[set[str], int]:
         uids, newest = set(), 0
-        for item in self._list_metadata(resource):
-            uids.add(str(item["metadata"]["uid"]))
-            newest = max(newest, resource_version(item["metadata"]))
-        return uids, newest
-
-    def _list_metadata(self, resource: Resource) -> Iterator[JSON]:
         for namespace in self._scopes(resource):
             for page in self._api.pages(resource.path(namespace), accept=METADATA_ONLY):
-                yield from page.get("items") or []
+                for item in page.get("items") or []:
+                    uids.add(str(item["metadata"]["uid"]))
+                    newest = max(newest, resource_version(item["metadata"]))
+        return uids, newest
 
 
 def resource_version(metadata: Mapping[str, Any]) -> int:

@@ -7,13 +7,13 @@ from collections.abc import Mapping
 from typing import Any, ClassVar, Final
 from urllib.parse import quote
 
-from dra_core.errors import ApiNotFound
 from dra_core.model.objects import Condition
 from dra_core.wire import tables
 from dra_operator.eviction.rule_conditions import TYPE
 from dra_operator.process.interfaces import RuleCondition
-from dra_operator.process.resources import RULES, PathResolver, api_version
+from dra_operator.process.resources import RULES, PathResolver, api_version, collection
 from dra_service.kube.client import APPLY, JSON, ApiClient
+from dra_service.kube.snapshots import list_objects
 
 #: Name prefix of test rules.
 PROBE_PREFIX: Final = "dragoman-probe-"
@@ -28,13 +28,7 @@ class _RuleClient:
         self._resolve = path
 
     def _collection(self) -> str:
-        path = self._resolve(RULES)
-        if path is None:
-            raise ApiNotFound(
-                "the API server does not serve DeviceTaintRules, or the operator is not allowed to "
-                "watch them"
-            )
-        return path
+        return collection(self._resolve, RULES)
 
     def _path(self, name: str) -> str:
         return f"{self._collection()}/{quote(name, safe='')}"
@@ -61,11 +55,8 @@ class ProbeRuleClient(_RuleClient):
         self._api.request("DELETE", self._path(name))
 
     def list_names(self) -> list[str]:
-        names = (
-            str(item["metadata"]["name"])
-            for page in self._api.pages(self._collection())
-            for item in page.get("items") or []
-        )
+        rules = list_objects(self._api, self._collection(), "DeviceTaintRule")
+        names = (str(rule["metadata"]["name"]) for rule in rules)
         return [name for name in names if name.startswith(PROBE_PREFIX)]
 
 

@@ -20,8 +20,9 @@ from dra_core.model.taints import DeviceTaintRule
 from dra_core.model.usage import SliceTaints
 from dra_core.pools import generations, taints
 from dra_core.wire import reduced
-from dra_operator.process.resources import RULES, SLICES, PathResolver, api_version
+from dra_operator.process.resources import RULES, SLICES, PathResolver
 from dra_service.kube.client import JSON, ApiClient
+from dra_service.kube.snapshots import list_objects
 
 V = TypeVar("V")
 
@@ -46,11 +47,8 @@ class ResponseCache(Generic[V]):
         with self._lock:
             now = self._monotonic()
             self._entries = {k: v for k, v in self._entries.items() if now < v[0] + self._seconds}
-            entry = self._entries.get(key)
-            first = entry is None
-            if entry is None:
-                entry = self._entries[key] = now, Future()
-        response = entry[1]
+            first = key not in self._entries
+            _, response = self._entries.setdefault(key, (now, Future()))
         if first:
             self._request(key, response, request)
         return response.result()
@@ -116,10 +114,5 @@ class TaintClient:
         if path is None:
             return []
         query = {"fieldSelector": f"spec.driver={device.driver}"}
-        kind = {"apiVersion": api_version(path), "kind": "ResourceSlice"}
-        slices = [
-            reduced.resource_slice({**item, **kind})
-            for page in self._api.pages(path, query)
-            for item in page.get("items") or []
-        ]
+        slices = map(reduced.resource_slice, list_objects(self._api, path, "ResourceSlice", query))
         return [item for item in slices if item.pool == device.pool]

@@ -80,11 +80,11 @@ class PendingPods:
         created_before = self._clock.now() - self._limit
         for namespace in self._namespaces:
             scope = f"/namespaces/{namespace}" if namespace else ""
-            for page in self._api.pages(f"{snapshots.CORE}{scope}/pods", _PENDING):
-                for pod in page.get("items") or []:
-                    created = times.parse(pod["metadata"]["creationTimestamp"])
-                    if created <= created_before and reduced.has_claims(pod):
-                        yield pod
+            path = f"{snapshots.CORE}{scope}/pods"
+            for pod in snapshots.list_objects(self._api, path, "Pod", _PENDING):
+                created = times.parse(pod["metadata"]["creationTimestamp"])
+                if created <= created_before and reduced.has_claims(pod):
+                    yield pod
 
     def _explain(self, pod: JSON, cluster: ClusterSnapshot) -> None:
         subject = reduced.pod(pod)

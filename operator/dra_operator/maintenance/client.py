@@ -8,8 +8,9 @@ from collections.abc import Iterator, Sequence
 from dra_core.claims.maintenance import PATH, Maintenance, Selector
 from dra_core.errors import ApiConflict, ApiNotFound
 from dra_core.model.usage import Pod
-from dra_operator.process.resources import RULES, SLICES, PathResolver, api_version
+from dra_operator.process.resources import RULES, SLICES, PathResolver, api_version, collection
 from dra_service.kube.client import JSON, MERGE, ApiClient
+from dra_service.kube.snapshots import list_objects
 
 
 class MaintenanceClient:
@@ -36,18 +37,16 @@ class MaintenanceClient:
         drivers = {selector.driver for selector in selectors}
         driver = drivers.pop() if len(drivers) == 1 else ""
         query = {"fieldSelector": f"spec.driver={driver}"} if driver else {}
-        for page in self._api.pages(self._collection(SLICES), query):
-            for item in page.get("items") or []:
-                yield {**item, "apiVersion": page["apiVersion"], "kind": "ResourceSlice"}
+        return list_objects(self._api, collection(self._path, SLICES), "ResourceSlice", query)
 
     def create_rule(self, rule: JSON) -> None:
-        path = self._collection(RULES)
+        path = collection(self._path, RULES)
         with contextlib.suppress(ApiConflict):
             self._api.request("POST", path, None, {"apiVersion": api_version(path), **rule})
 
     def delete_rule(self, name: str) -> None:
         with contextlib.suppress(ApiNotFound):
-            self._api.request("DELETE", f"{self._collection(RULES)}/{name}")
+            self._api.request("DELETE", f"{collection(self._path, RULES)}/{name}")
 
     def exceeded_budget(self, pods: Sequence[Pod]) -> str:
         """Returns a message if evicting all ``pods`` would violate a PodDisruptionBudget, or "".
@@ -55,13 +54,14 @@ class MaintenanceClient:
         The Eviction API checks only one pod at a time. The pods must be in one namespace.
         """
         namespace, uids = pods[0].namespace, {pod.uid for pod in pods}
-        for budget in self._list(f"/apis/policy/v1/namespaces/{namespace}/poddisruptionbudgets"):
+        budgets = f"/apis/policy/v1/namespaces/{namespace}/poddisruptionbudgets"
+        for budget in list_objects(self._api, budgets, "PodDisruptionBudget"):
             allowed = (budget.get("status") or {}).get("disruptionsAllowed", 0)
             selector = budget["spec"].get("selector")
             if selector is None or allowed >= len(pods):
                 continue
-            path, labels = f"/api/v1/namespaces/{namespace}/pods", _label_selector(selector)
-            covered = self._list(path, labelSelector=labels)
+            query = {"labelSelector": _label_selector(selector)}
+            covered = list_objects(self._api, f"/api/v1/namespaces/{namespace}/pods", "Pod", query)
             needed = sum(pod["metadata"]["uid"] in uids and _is_ready(pod) for pod in covered)
             if needed > allowed:
                 return (
@@ -69,15 +69,6 @@ class MaintenanceClient:
                     f"{budget['metadata']['name']} allows {allowed} of {needed} evictions"
                 )
         return ""
-
-    def _list(self, path: str, **query: str) -> list[JSON]:
-        return [item for page in self._api.pages(path, query) for item in page.get("items") or []]
-
-    def _collection(self, plural: str) -> str:
-        path = self._path(plural)
-        if path is None:
-            raise ApiNotFound(f"the operator cannot watch {plural}")
-        return path
 
 
 def _label_selector(selector: JSON) -> str:

@@ -6,6 +6,7 @@ from collections.abc import Callable
 from typing import Final
 
 from dra_core.claims import maintenance
+from dra_core.errors import ApiNotFound
 
 PODS: Final = "pods"
 CLAIMS: Final = "resourceclaims"
@@ -15,6 +16,16 @@ MAINTENANCES: Final = maintenance.PLURAL
 
 #: Returns the URL path of a resource, given its plural name, or None if it is not watched.
 PathResolver = Callable[[str], str | None]
+
+
+def collection(resolve: PathResolver, plural: str) -> str:
+    """Returns the URL path of a resource. Raises ApiNotFound if the resource is not watched."""
+    path = resolve(plural)
+    if path is None:
+        raise ApiNotFound(
+            f"the API server does not serve {plural}, or the operator is not allowed to watch them"
+        )
+    return path
 
 
 def api_version(path: str) -> str:

@@ -25,6 +25,7 @@ _log = structlog.get_logger(__name__)
 _DURATION, _TRUST, _RETRY = 15, 10.0, 2.0
 #: ``leaseTransitions`` is an int32.
 _TRANSITIONS_MAX: Final = 2**31 - 1
+_TYPE: Final = {"apiVersion": "coordination.k8s.io/v1", "kind": "Lease"}
 
 
 @dataclass(frozen=True, slots=True)
@@ -70,12 +71,10 @@ class LeaseClient:
             ),
         }
         metadata = {"name": self._name, "namespace": self._namespace}
-        body = {"apiVersion": "coordination.k8s.io/v1", "kind": "Lease", "spec": spec}
+        body = {**_TYPE, "metadata": metadata, "spec": spec}
         if last is None:
-            return _record(
-                self._api.request("POST", self._path, None, {**body, "metadata": metadata})
-            )
-        body["metadata"] = {**metadata, "resourceVersion": last.version}
+            return _record(self._api.request("POST", self._path, None, body))
+        metadata["resourceVersion"] = last.version
         return _record(self._api.request("PUT", f"{self._path}/{self._name}", None, body))
 
 

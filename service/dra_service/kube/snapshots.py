@@ -67,8 +67,8 @@ def read_devices(
 
     Only claims in ``namespace`` are read if the user may not list all of them.
     """
-    cluster.add(_items(client, f"{RESOURCES}/resourceslices", "ResourceSlice"))
-    cluster.add(_items(client, f"{RESOURCES}/deviceclasses", "DeviceClass"))
+    cluster.add(list_objects(client, f"{RESOURCES}/resourceslices", "ResourceSlice"))
+    cluster.add(list_objects(client, f"{RESOURCES}/deviceclasses", "DeviceClass"))
     cluster.add(taint_rules(client, notice))
     cluster.add(_claims(client, namespace, notice))
 
@@ -86,15 +86,16 @@ def read_if_allowed(
 ) -> None:
     """Load objects into ``cluster``. ``missing`` tells the user the effect of denied access."""
     try:
-        cluster.add(filter(wanted, _items(client, path, kind, query)))
+        cluster.add(filter(wanted, list_objects(client, path, kind, query)))
     except ApiForbidden:
         cluster.unlisted.add(kind)
         notice(f"not allowed to list {kind}s: {missing}")
 
 
-def _items(
+def list_objects(
     client: ApiClient, path: str, kind: str, query: Mapping[str, str] | None = None
 ) -> Iterator[JSON]:
+    """Yields the objects at ``path``, with the ``apiVersion`` and ``kind`` that lists omit."""
     for page in client.pages(path, query):
         for item in page.get("items") or []:
             yield {"apiVersion": page.get("apiVersion"), **item, "kind": kind}
@@ -104,7 +105,7 @@ def taint_rules(client: ApiClient, notice: Notice) -> Iterator[JSON]:
     """Yields DeviceTaintRules in the newest API version that the server has."""
     for version in VERSIONS["DeviceTaintRule"]:
         try:
-            yield from _items(
+            yield from list_objects(
                 client, f"/apis/{GROUP}/{version}/devicetaintrules", "DeviceTaintRule"
             )
         except ApiNotFound:
@@ -116,7 +117,7 @@ def taint_rules(client: ApiClient, notice: Notice) -> Iterator[JSON]:
 
 def _claims(client: ApiClient, namespace: str, notice: Notice) -> list[JSON]:
     try:
-        return list(_items(client, f"{RESOURCES}/resourceclaims", "ResourceClaim"))
+        return list(list_objects(client, f"{RESOURCES}/resourceclaims", "ResourceClaim"))
     except ApiForbidden:
         if not namespace:
             raise
@@ -125,4 +126,4 @@ def _claims(client: ApiClient, namespace: str, notice: Notice) -> list[JSON]:
             "considered: devices used in other namespaces may appear available"
         )
         path = f"{RESOURCES}/namespaces/{namespace}/resourceclaims"
-        return list(_items(client, path, "ResourceClaim"))
+        return list(list_objects(client, path, "ResourceClaim"))
