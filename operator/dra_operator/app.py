@@ -282,6 +282,8 @@ class _Operator:
     # -- loops of other threads
 
     def _start_loop(self, name: str, loop: Callable[[], None]) -> threading.Thread:
+        """Start a thread that calls ``loop`` again a second after it has returned or failed."""
+
         def run() -> None:
             while not self._stop.is_set():
                 self._run_safely(name, loop)
@@ -294,16 +296,14 @@ class _Operator:
             self._stop.wait(self._leader_election.renew())
 
     def _update_mode(self) -> None:
-        while not self._stop.wait(_SECOND):
-            served = self._watches.status.served
-            if served is not None:
-                obstacle = find_obstacle(served.minor, served.unwatched.get(RULES, ""))
-                self._mode.update(obstacle, lambda seconds: not self._stop.wait(seconds))
+        served = self._watches.status.served
+        if served is not None:
+            obstacle = find_obstacle(served.minor, served.unwatched.get(RULES, ""))
+            self._mode.update(obstacle, lambda seconds: not self._stop.wait(seconds))
 
     def _write_rule_conditions(self) -> None:
-        while not self._stop.wait(_SECOND):
-            evicting = self._watches.status.synced and self._mode.mode is Mode.EVICT
-            self._rule_status.write_due(evicting and self._may_write())
+        evicting = self._watches.status.synced and self._mode.mode is Mode.EVICT
+        self._rule_status.write_due(evicting and self._may_write())
 
     def _explain_pending_pods(self) -> None:
         s = self._settings

@@ -89,5 +89,4 @@ class ConditionWriter:
         return current if any(r.device_id == device for r in current.results) else None
 
     def _count(self, report: StatusReport, result: str) -> None:
-        state: str = report.state.value
-        self._metrics.add("claim_condition_writes_total", state=state, result=result)
+        self._metrics.add("claim_condition_writes_total", state=report.state.value, result=result)

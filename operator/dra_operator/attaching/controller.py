@@ -171,7 +171,7 @@ class AttachmentController:
         with self._lock:
             now = self._dependencies.clock.monotonic()
             record.busy, record.reconciled_at = False, now
-            if record.target is target or (record.target is not None and target is not None):
+            if (record.target is None) == (target is None):
                 # If the claim has changed in the meantime, ``due`` may already be earlier.
                 record.due = min(record.due, now + pause)
             else:

@@ -84,8 +84,7 @@ class ClusterCache:
         if plural == CLAIMS:
             return self._remove_claim(uid)
         if plural == SLICES:
-            old_slice = self._slices.pop(uid, None)
-            return NO_PODS if old_slice is None else self._slice_changed(old_slice, None)
+            return self._remove_slice(uid)
         self._rule_taints.pop(uid, None)
         return self._selected_by(self._rules.pop(uid))
 
@@ -121,7 +120,7 @@ class ClusterCache:
 
     def _unindex_pod(self, pod: Pod) -> None:
         for claim in pod.claims:
-            _discard(self._pods_by_claim, (pod.namespace, claim.name), pod.uid)
+            discard(self._pods_by_claim, (pod.namespace, claim.name), pod.uid)
 
     def _update_claim(self, claim: ClaimInUse) -> PodUIDs:
         before = self._claims.get(claim.uid)
@@ -148,7 +147,7 @@ class ClusterCache:
     def _unindex_claim(self, claim: ClaimInUse) -> None:
         for result in claim.results:
             pool = result.driver, result.pool
-            _discard(self._claims_by_device.get(pool, {}), str(result.device), str(claim.uid))
+            discard(self._claims_by_device.get(pool, {}), str(result.device), str(claim.uid))
             if not self._claims_by_device.get(pool):
                 self._claims_by_device.pop(pool, None)
 
@@ -156,20 +155,20 @@ class ClusterCache:
         return frozenset(self._pods_by_claim.get((claim.namespace, claim.name), ()))
 
     def _update_slice(self, item: SliceTaints) -> PodUIDs:
-        before = self._slices.get(item.uid)
-        if before == item:
+        if self._slices.get(item.uid) == item:
             return NO_PODS
         self._slices[item.uid] = item
-        return self._slice_changed(before, item)
+        self._slices_by_pool.setdefault((item.driver, item.pool), set()).add(item.uid)
+        return self._pool_changed((item.driver, item.pool))
 
-    def _slice_changed(self, before: SliceTaints | None, after: SliceTaints | None) -> PodUIDs:
-        item = after or before
-        assert item is not None  # noqa: S101 - for mypy: callers pass at least one
-        pool = item.driver, item.pool
-        if after is None:
-            _discard(self._slices_by_pool, pool, item.uid)
-        else:
-            self._slices_by_pool.setdefault(pool, set()).add(item.uid)
+    def _remove_slice(self, uid: str) -> PodUIDs:
+        item = self._slices.pop(uid, None)
+        if item is None:
+            return NO_PODS
+        discard(self._slices_by_pool, (item.driver, item.pool), uid)
+        return self._pool_changed((item.driver, item.pool))
+
+    def _pool_changed(self, pool: Pool) -> PodUIDs:
         slices = [self._slices[uid] for uid in self._slices_by_pool.get(pool, ())]
         old = self._taints_by_pool.get(pool)
         new = taints.pool_taints(slices, old, self._now())
@@ -323,7 +322,8 @@ def _pools(known: Collection[Pool], selection: Selection) -> list[Pool]:
     return [pool] if pool in known else []
 
 
-def _discard(index: dict[K, set[T]], key: K, item: T) -> None:
+def discard(index: dict[K, set[T]], key: K, item: T) -> None:
+    """Remove ``item`` from the set ``index[key]``, and remove the key if the set becomes empty."""
     items = index.get(key)
     if items is not None:
         items.discard(item)

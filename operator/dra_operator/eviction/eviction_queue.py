@@ -14,7 +14,7 @@ from dra_core.claims.eviction import Cause
 from dra_core.errors import DraError
 from dra_core.model.usage import Pod
 from dra_core.pools.taints import TaintSource
-from dra_operator.cache.cluster import EvictionGroup
+from dra_operator.cache.cluster import EvictionGroup, discard
 
 Order = tuple[int, float, str]
 
@@ -111,10 +111,7 @@ class EvictionQueue:
     def remove(self, plan: PlannedEviction) -> None:
         before = self.plans.pop(plan.uid, None)
         for uid in before.rules if before else ():
-            pods = self._pods_by_rule[uid]
-            pods.discard(plan.uid)
-            if not pods:
-                del self._pods_by_rule[uid]
+            discard(self._pods_by_rule, uid, plan.uid)
 
     def promote_due(self, now: datetime, monotonic: float) -> None:
         while self._scheduled and self._scheduled[0][0] <= now:

@@ -178,7 +178,6 @@ class ModeSelector:
         self._decided: tuple[int, str, Decision] | None = None
         self._valid_until = float("-inf")
         self._invalidated = False
-        self._logged: Decision | None = None
         self._reported: Mode | None = None
 
     @property
@@ -233,12 +232,12 @@ class ModeSelector:
         if decision is None:
             pause_while_leading(_AFTER_ERROR)
             return
+        changed = self._decided is None or self._decided[2] != decision
         self._decided, self._invalidated = (term, obstacle, decision), False
         self._valid_until = self._probe.monotonic() + (
             self.PROBED_FOR if decision.probed else self.UNPROBED_FOR
         )
-        if decision != self._logged:
-            self._logged = decision
+        if changed:
             log = _log.info if decision.probed else _log.warning
             hint = {} if decision.probed else {"hint": _HINT}
             log("mode selected", mode=decision.mode.value, reason=decision.reason, **hint)

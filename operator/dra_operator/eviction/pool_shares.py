@@ -8,7 +8,7 @@ from dataclasses import dataclass
 from typing import Final
 
 from dra_core.names import PodUID
-from dra_operator.cache.cluster import NO_PODS, ClusterCache, EvictionGroup, Pool
+from dra_operator.cache.cluster import NO_PODS, ClusterCache, EvictionGroup, Pool, discard
 
 #: Seconds for which the count of a pool is cached: counting takes long with thousands of pods.
 _COUNT_AGE: Final = 1.0
@@ -63,10 +63,7 @@ class PoolShares:
 
     def remove(self, group: EvictionGroup, uid: str) -> None:
         """Stop counting a pod as being evicted. Call this after each failed eviction attempt."""
-        attempted = self._attempted.get(group, set())
-        attempted.discard(uid)
-        if not attempted:
-            self._attempted.pop(group, None)
+        discard(self._attempted, group, uid)
 
     def remove_pod(self, group: EvictionGroup, uid: str) -> None:
         """Remove a pod from the pool's counts. Call this when the pod no longer uses the pool."""

@@ -59,7 +59,16 @@ class Settings:
 
 def parse(arguments: Sequence[str]) -> Settings | int:
     """Returns the settings, or an exit status for ``--help``/``--version``. Raises InvalidValue."""
-    result = settings.parsed(_command(), arguments, PROGRAM)
+    command = click.Command(
+        name=PROGRAM,
+        params=_parameters(),
+        callback=_settings,
+        help="Evicts pods from tainted devices and attaches devices for pods that wait for them.",
+        epilog="Every flag can also be an environment variable (DRA_OPERATOR_POOL_SHARE) or a key "
+        "in the YAML file of --config (pool-share: 0.1). Flags take precedence over the "
+        "environment, which takes precedence over the file.",
+    )
+    result = settings.parsed(command, arguments, PROGRAM)
     return result if isinstance(result, Settings) else int(result or 0)
 
 
@@ -164,18 +173,6 @@ def _parameters() -> list[click.Parameter]:
             help="Name of this instance in the Lease.  [default: host name and a random part]",
         ),
     ]
-
-
-def _command() -> click.Command:
-    return click.Command(
-        name=PROGRAM,
-        params=_parameters(),
-        callback=_settings,
-        help="Evicts pods from tainted devices and attaches devices for pods that wait for them.",
-        epilog="Every flag can also be an environment variable (DRA_OPERATOR_POOL_SHARE) or a key "
-        "in the YAML file of --config (pool-share: 0.1). Flags take precedence over the "
-        "environment, which takes precedence over the file.",
-    )
 
 
 def _settings(**values: Any) -> Settings:
