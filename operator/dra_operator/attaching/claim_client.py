@@ -14,7 +14,7 @@ from dra_core.model.claims import ClaimReference, DeviceStatus
 from dra_core.model.devices import DeviceId
 from dra_core.wire import reduced
 from dra_operator.attaching.interfaces import ConditionConflict, CurrentClaim
-from dra_operator.process.resources import CLAIMS, RULES, PathResolver, api_version
+from dra_operator.process.resources import CLAIMS, RULES, PathResolver, api_version, collection
 from dra_service.kube import conditions
 from dra_service.kube.client import JSON, ApiClient
 
@@ -51,13 +51,13 @@ class ClaimStatusClient:
         return _parse(answer, version)
 
     def _locate(self, claim: ClaimReference) -> tuple[str, str]:
-        collection = self._path(CLAIMS)
-        if collection is None:
+        path = self._path(CLAIMS)
+        if path is None:  # not ApiNotFound, which would mean that the claim was deleted
             raise ApiError(
                 "the API server does not serve ResourceClaims, or the operator is not allowed to "
                 "watch them"
             )
-        root, _, plural = collection.rpartition("/")
+        root, _, plural = path.rpartition("/")
         namespace, name = quote(claim.namespace, safe=""), quote(claim.name, safe="")
         return f"{root}/namespaces/{namespace}/{plural}/{name}", root.rpartition("/")[2]
 
@@ -73,12 +73,10 @@ class TaintRuleClient:
         self._path = path
 
     def create(self, taint: TemporaryTaint) -> bool:
-        path = self._path(RULES)
-        if path is None:
-            return False
-        version = api_version(path).rpartition("/")[2]
-        body = wire.from_v1(wire.write(taint_rule(taint)), version)
         try:
+            path = collection(self._path, RULES)
+            version = api_version(path).rpartition("/")[2]
+            body = wire.from_v1(wire.write(taint_rule(taint)), version)
             self._api.request("POST", path, None, body)
         except ApiConflict:
             _log.debug("DeviceTaintRule already exists", rule=taint.name)
@@ -87,12 +85,10 @@ class TaintRuleClient:
         return True
 
     def delete(self, name: str, uid: str) -> None:
-        path = self._path(RULES)
-        if path is None:
-            return
         options = {"apiVersion": "v1", "kind": "DeleteOptions", "preconditions": {"uid": uid}}
         try:
-            self._api.request("DELETE", f"{path}/{quote(name, safe='')}", None, options)
+            path = f"{collection(self._path, RULES)}/{quote(name, safe='')}"
+            self._api.request("DELETE", path, None, options)
         except (ApiNotFound, ApiConflict):
             _log.debug("taint already deleted", rule=name)
 

@@ -20,7 +20,7 @@ from dra_core.model.taints import DeviceTaintRule
 from dra_core.model.usage import SliceTaints
 from dra_core.pools import generations, taints
 from dra_core.wire import reduced
-from dra_operator.process.resources import RULES, SLICES, PathResolver
+from dra_operator.process.resources import RULES, SLICES, PathResolver, collection
 from dra_service.kube.client import JSON, ApiClient
 from dra_service.kube.snapshots import list_objects
 
@@ -74,10 +74,8 @@ class TaintClient:
         return self._in_rule(cause) if by_rule else self._in_slice(cause)
 
     def _read(self, plural: str, name: str, parse: Callable[[JSON], V]) -> V | None:
-        path = self._path(plural)
-        if path is None:
-            return None
         try:
+            path = collection(self._path, plural)
             return parse(self._api.request("GET", f"{path}/{quote(name, safe='')}"))
         except ApiNotFound:
             return None
