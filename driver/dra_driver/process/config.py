@@ -9,7 +9,7 @@ from __future__ import annotations
 import importlib.metadata
 import os
 from collections.abc import Mapping, Sequence
-from dataclasses import dataclass, fields
+from dataclasses import dataclass
 from functools import partial
 from pathlib import Path
 from typing import Any, Final, cast
@@ -93,10 +93,6 @@ class Settings:
     log_format: str
     config: Path | None
 
-    def fixed_part(self) -> dict[str, object]:
-        """Returns the settings that only a restart can change."""
-        return {f.name: getattr(self, f.name) for f in fields(self) if f.name != "options"}
-
 
 class _Help(click.Command):
     def __init__(self, profiles: Profiles, **kwargs: Any) -> None:
@@ -168,12 +164,7 @@ class Profiles:
 
 def parse(arguments: Sequence[str], profiles: Profiles) -> Settings | int:
     """Returns the settings, or an exit status for ``--help``/``--version``. Raises InvalidValue."""
-    result = settings.parsed(_command(profiles), arguments, PROGRAM)
-    return result if isinstance(result, Settings) else int(result or 0)
-
-
-def _command(profiles: Profiles) -> click.Command:
-    return _Help(
+    command = _Help(
         profiles,
         name=PROGRAM,
         params=flags.parameters(profiles.default),
@@ -182,6 +173,8 @@ def _command(profiles: Profiles) -> click.Command:
         "ResourceSlices and prepares ResourceClaims. With --no-node it only publishes devices, for "
         "the whole cluster.",
     )
+    result = settings.parsed(command, arguments, PROGRAM)
+    return result if isinstance(result, Settings) else int(result or 0)
 
 
 def _settings(
@@ -243,13 +236,10 @@ def _node(
             "--node-name is missing (in a DaemonSet, set DRA_DRIVER_NODE_NAME from spec.nodeName); "
             "to publish devices that belong to no node, use --no-node"
         )
-    root, cdi = (
-        _absolute(flag, path)
-        for flag, path in (("kubelet-root", kubelet_root), ("cdi-dir", cdi_dir))
-    )
+    root = _absolute("kubelet-root", kubelet_root)
     return NodeSettings(
         names.check_node_name(node_name),
-        cdi,
+        _absolute("cdi-dir", cdi_dir),
         root / "plugins" / driver,
         root / "plugins_registry",
         **others,

@@ -5,6 +5,7 @@ from __future__ import annotations
 import threading
 from collections.abc import Callable, Mapping, Sequence
 from contextlib import ExitStack
+from dataclasses import replace
 from typing import Final
 
 import structlog
@@ -101,7 +102,7 @@ class Lifetime:
             return
         if not isinstance(settings, Settings):
             return
-        if settings.fixed_part() != self._settings.fixed_part():
+        if replace(settings, options=self._settings.options) != self._settings:
             _log.warning("SIGHUP reloads only profile options; restart to apply other settings")
         if settings.profile != self._settings.profile:
             return
