@@ -216,7 +216,7 @@ class Driver(PoolSource, Protocol):
     def prepare(
         self, claim: Claim, results: Sequence[AllocationResult]
     ) -> Sequence[ContainerEdits]:
-        """Prepare the devices in ``results``; return one item for each device, in the same order.
+        """Prepare the devices in ``results``; return the container edits of each, in order.
 
         The framework may call this method again for a claim that is already prepared, for example
         after a reboot. If the driver cannot prepare a device, it must raise an exception. The owner
@@ -229,21 +229,21 @@ class Driver(PoolSource, Protocol):
 
 
 class Profile(Protocol):
-    """Creates the driver. Usually a vendor passes the driver's class as the profile."""
+    """Describes and creates a driver that ``--profile`` selects. Usually the driver's class."""
 
     @property
     def OPTIONS(self) -> Sequence[Option]: ...  # noqa: N802 - a constant of the class
 
     @property
     def SUMMARY(self) -> str:  # noqa: N802
-        """A few words about the devices. ``--help`` shows them."""
+        """A short description of the driver's devices, for ``--help``."""
 
     @property
     def DRIVER_NAME(self) -> str:  # noqa: N802
-        """The default of ``--driver-name``."""
+        """The name of the driver, unless the user sets ``--driver-name``."""
 
     def __call__(self, context: Context) -> PoolSource:
-        """Return a new driver. Without ``--no-node`` it must be a :class:`Driver`."""
+        """Create the driver. On a node it must be a :class:`Driver`, which can prepare claims."""
 
 
 def main(

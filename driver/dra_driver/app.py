@@ -81,7 +81,7 @@ def main(
 
 
 def run(settings: Settings, lifetime: Lifetime) -> int:
-    """Run the driver without handling signals, so that any thread can call it. Raises DraError."""
+    """Run the driver until it stops. Handles no signals, so any thread can call this function."""
     if isinstance(settings.instance, ClusterSettings):
         return ClusterPublisher(settings, settings.instance, lifetime).run()
     return _KubeletPlugin(settings, settings.instance, lifetime).run()

@@ -99,7 +99,7 @@ def _lease_check(lock: PublisherLock) -> list[CheckResult]:
     if holder := lock.election.holder:
         return [CheckResult("Lease", True, f"held by {holder}")]
     error = (
-        "not held by any instance, see the log; RBAC must allow the service account to get, create "
-        "and update Leases"
+        "no instance holds the Lease, see the log; RBAC must allow the service account to get, "
+        "create and update Leases"
     )
     return [CheckResult("Lease", False, error)]

@@ -155,7 +155,7 @@ class Attacher(Protocol):
         """
 
     def verify(self, request: AttachRequest, timeout: float) -> None:
-        """Raise RetryLater or AttachFailed if the attached device does not work.
+        """Check that the attached device works. If not, raise RetryLater or AttachFailed.
 
         The operator calls this after ``attach`` has returned ``done=True``.
         """
@@ -175,7 +175,7 @@ class Attacher(Protocol):
 
 
 class AttacherFactory(Protocol):
-    """The object that the entry point names. Usually this is the class of the attacher."""
+    """Creates an attacher. Usually a vendor registers the attacher's class as this entry point."""
 
     def __call__(self, context: Context) -> Attacher:
         """Create the attacher, but do not connect yet. Raise InvalidValue for invalid options."""

@@ -1,4 +1,4 @@
-"""Connects the parts of the operator and runs them in threads.
+"""Runs ``dra-operator``: creates its controllers and watches, and starts their threads.
 
 The main thread starts the evictions and attachments that are due. They run in thread pools: one for
 evictions, and one for each driver with an attacher. Everything else has a thread of its own.
@@ -83,7 +83,7 @@ def main(arguments: Sequence[str] | None = None) -> int:
 
 
 def run(settings: Settings, control: program.Control) -> int:
-    """Run the operator in any thread, without handling signals. Raises DraError."""
+    """Run the operator until it stops. Handles no signals, so any thread can call this function."""
     with control.interruptible():
         operator = _Operator(settings, control)
     return operator.run()
@@ -182,7 +182,7 @@ class _Operator:
         )
 
     def _create_attachment_controller(self) -> AttachmentController:
-        """Create the controller with a thread pool per driver, to isolate slow attachers."""
+        """Create the controller. Each driver has a thread pool: a slow attacher delays no other."""
         s, api = self._settings, self._api
         attachers = attacher_loader.load(s.attachers, s.attacher_options)
         self._attacher_pools = {d: threads.pool(_THREADS, f"attach {d}") for d in attachers}
@@ -212,7 +212,9 @@ class _Operator:
                 server = ProbeServer(s.http_address, checks, {"/metrics": self._metrics.text})
                 server.start()
                 stack.callback(server.stop)
-            _log.info("starting", mode=s.mode.value, identity=s.identity, namespaces=s.namespaces)
+            _log.info(
+                "operator starting", mode=s.mode.value, identity=s.identity, namespaces=s.namespaces
+            )
             watching = self._start_loop("watches", self._watches.run)
             if s.leader_election:
                 self._start_loop("leader election", self._lead)
@@ -230,7 +232,7 @@ class _Operator:
                 pool.shutdown(wait=True, cancel_futures=True)
             self._leader_election.release()
             watching.join(20.0)
-        _log.info("stopped")
+        _log.info("operator stopped")
         return 0
 
     def _run_main_loop(self) -> None:

@@ -65,7 +65,7 @@ def run(argv: Sequence[str], *, timeout: float, stdin: bytes = b"") -> bytes:
 def _communicate(
     process: subprocess.Popen[bytes], program: str, stdin: bytes, timeout: float
 ) -> tuple[bytes, bytes]:
-    """Like ``Popen.communicate``, with a limit on the output."""
+    """Send ``stdin`` to the process, and return its standard output and error, up to 16 MiB."""
     assert process.stdin and process.stdout and process.stderr  # noqa: S101, PT018 - for mypy
     end, unsent = time.monotonic() + timeout, memoryview(stdin)
     output, errors = bytearray(), bytearray()

@@ -43,8 +43,8 @@ class Sysfs:
     def pci_attributes(self, bus_id: str, *, lists: bool = False) -> dict[str, AttributeValue]:
         """Returns the standard attributes of a PCI device. Bus IDs look like ``0000:04:1f.0``.
 
-        The attribute ``numaNode`` is missing if the device has no NUMA affinity. For ``lists`` see
-        :meth:`numa_attribute`.
+        The attribute ``numaNode`` is missing if the device has no NUMA affinity. If ``lists`` is
+        true, its value is a list, see :meth:`numa_attribute`.
         """
         if not _BUS_ID.fullmatch(bus_id):
             raise InvalidValue(
@@ -134,7 +134,7 @@ class Sysfs:
 
 
 def parse_ranges(text: str) -> Sequence[int]:
-    """Returns the numbers in a list such as ``0-3,8``, or nothing if the list is invalid."""
+    """Returns the numbers in a sysfs list such as ``0-3,8``; none if the list is invalid."""
     found: list[int] = []
     for part in text.split(","):
         match = _RANGE.fullmatch(part.strip())

@@ -139,7 +139,7 @@ class Profiles:
         return sorted(installed | set(self._given))
 
     def get(self, name: str) -> Profile:
-        """Raises InvalidValue if the profile is unknown, incomplete or cannot be loaded."""
+        """Load a profile. Raises InvalidValue if it is unknown, incomplete or fails to import."""
         profile = self._load(name)
         for constant, example in _CONSTANTS.items():
             if not hasattr(profile, constant):
@@ -163,7 +163,10 @@ class Profiles:
 
 
 def parse(arguments: Sequence[str], profiles: Profiles) -> Settings | int:
-    """Returns the settings, or an exit status for ``--help``/``--version``. Raises InvalidValue."""
+    """Parse the command line. Returns an exit status after ``--help`` or ``--version``.
+
+    Raises InvalidValue if a setting is not valid.
+    """
     command = _Help(
         profiles,
         name=PROGRAM,

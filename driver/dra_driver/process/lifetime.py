@@ -21,7 +21,7 @@ from dra_service.process.program import Control
 
 _log = structlog.get_logger(__name__)
 
-#: Seconds between repairs.
+#: Seconds between checks that the driver's sockets still exist.
 _REPAIR_INTERVAL: Final = 2.0
 
 
@@ -67,7 +67,7 @@ class Lifetime:
                 self.refresh()
 
     def end(self) -> int:
-        _log.info("stopped", driver=self._settings.driver_name)
+        _log.info("driver stopped", driver=self._settings.driver_name)
         return 1 if self.failed else 0
 
     def thread(self, name: str, work: Callable[[], None]) -> threading.Thread:

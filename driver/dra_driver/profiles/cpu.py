@@ -91,7 +91,7 @@ class CpuProfile:
     def prepare(
         self, claim: api.Claim, results: Sequence[api.AllocationResult]
     ) -> Sequence[api.ContainerEdits]:
-        """Only sets environment variables: the kubelet assigns the CPUs to the containers."""
+        """Put the number of CPUs in an environment variable. The kubelet assigns the CPUs."""
         known = {f"numa-{node.number}": node for node in self._nodes()}
         edits = []
         for result in results:
@@ -106,4 +106,4 @@ class CpuProfile:
         return edits
 
     def unprepare(self, claim: api.ClaimReference) -> None:
-        """Nothing to undo."""
+        """Does nothing, because ``prepare`` changes no device."""

@@ -155,7 +155,7 @@ class FabricProfile:
 
 
 class Agent:
-    """Runs on a node and confirms that the node has found its attached devices."""
+    """Sets the binding condition NodeReady for each device that is attached to this node."""
 
     def __init__(
         self,

@@ -99,7 +99,7 @@ class GpuProfile:
         return [self._edits(self._index(result)) for result in results]
 
     def unprepare(self, claim: api.ClaimReference) -> None:
-        """Nothing to undo."""
+        """Does nothing, because ``prepare`` changes no device."""
 
     def _index(self, result: api.AllocationResult) -> int:
         prefix, _, digits = result.device.partition("-")

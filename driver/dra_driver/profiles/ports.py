@@ -71,7 +71,7 @@ class PortsProfile:
         return [self._edits(result) for result in results]
 
     def unprepare(self, claim: api.ClaimReference) -> None:
-        """Nothing to undo."""
+        """Does nothing, because ``prepare`` changes no device."""
 
     def _edits(self, result: api.AllocationResult) -> api.ContainerEdits:
         prefix, _, digits = result.device.partition("-")

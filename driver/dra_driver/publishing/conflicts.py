@@ -1,4 +1,4 @@
-"""Conflicts with other publishers of the same driver: over pool names, and over slices.
+"""Detects other instances of this driver that use the same pool names or write the same slices.
 
 For the scheduler, all slices of a driver with the same pool name are one pool. If two publishers
 use the same pool name, the scheduler sees an incomplete pool, or the devices of only one publisher.
@@ -118,7 +118,7 @@ class PoolNames:
         return self._conflicts == self._names & self._in_use.keys()
 
     def _refresh(self) -> None:
-        """Read the pool names of other nodes. Raises ApiError only with ``--no-node``."""
+        """Read the pool names of other nodes. An ApiError is logged on a node, otherwise raised."""
         try:
             self._in_use, error = self._read_in_use(), ""
         except ApiError as failure:
@@ -186,9 +186,9 @@ class PublisherConflicts:
         *,
         idle: bool = False,
     ) -> float:
-        """Returns 0 if this publisher may write now, otherwise the seconds to wait.
+        """Check the slices for another publisher. Returns the seconds to wait, or 0 to write now.
 
-        ``write_mark(name)`` must mark the slice ``name`` as written by this publisher. ``idle``
+        ``write_mark(name)`` must put this publisher's annotation on the slice ``name``. ``idle``
         means that this publisher has no pools.
         """
         marks = {s["metadata"]["name"]: mark for s in slices if (mark := publisher_mark(s))}
@@ -203,7 +203,7 @@ class PublisherConflicts:
         elif older and now >= self._next_challenge:
             write_mark(min(older))
             self._challenged, self._deadline = min(older), now + ANSWER_TIMEOUT
-            self.last_error = self.last_error or "checking whether an older publisher still runs"
+            self.last_error = self.last_error or "checking if another instance writes these slices"
         if self._challenged:
             return max(self._deadline - now, 0.01)
         if older:

@@ -1,4 +1,4 @@
-"""Creates the parts of publishing, and runs each of them in its own thread.
+"""Starts the threads that publish the driver's devices as ResourceSlices.
 
 :class:`.Discovery` calls ``pools()`` of the driver. :class:`.SliceWatch` reports the slices in the
 cluster. :class:`.Publisher` compares the two and writes the difference.
@@ -149,7 +149,7 @@ class SliceController:
         """Delete all slices of this driver. Returns False if another instance publishes them."""
         if self._publisher.standby:
             return False
-        _log.info("withdrawing slices")
+        _log.info("deleting slices before stopping")
         self._publisher.withdraw()
         if not self._publisher.withdrawn.wait(_WITHDRAW):
             _log.error("failed to withdraw slices", timeout_seconds=_WITHDRAW)

@@ -79,7 +79,7 @@ class Discovery:
 
     @property
     def last_error(self) -> str:
-        """An error message if the driver takes unusually long to report pools, otherwise empty."""
+        """An error message if a call of ``pools()`` takes over 30 seconds, otherwise empty."""
         began = self._began
         if began is not None and self._clock() - began > SLOW:
             return f"discovery has been running for {self._clock() - began:.0f} s"
@@ -100,7 +100,7 @@ class Discovery:
                 self._stopping.wait(max(DELAY, ended + MIN_INTERVAL - self._clock()))
 
     def discover(self) -> DiscoveryResult:
-        """Returns copies of the driver's pools, because the driver may change its objects later."""
+        """Call ``pools()`` and copy the result, because the driver may change its objects later."""
         pools: list[Pool] = []
         errors: dict[str, str] = {}
         try:
@@ -128,6 +128,8 @@ class Discovery:
 
 
 class DesiredPools:
+    """Validates the pools that the driver reports, and keeps the last valid version of each."""
+
     def __init__(self, driver: DriverName, node: NodeName | None, events: EventRecorder) -> None:
         self._events = events
         self._validator = PoolValidator(driver, node)

@@ -33,7 +33,7 @@ Object = Mapping[str, Any]
 
 
 class EventRecorder:
-    """Reports each problem once, and again when its text has changed. Not thread-safe.
+    """Logs problems and records them as Events, once for each distinct text. Not thread-safe.
 
     ``owner`` returns the object that the Events are about, and may raise ApiError.
     """
@@ -64,7 +64,10 @@ class EventRecorder:
             self._logged[event, group] = errors
 
     def record_all(self, reason: str, notes: Mapping[str, str]) -> None:
-        """Record an Event per subject in ``notes``. Mark the reason's other subjects as solved."""
+        """Record a Warning Event for each item of ``notes``, which maps subjects to messages.
+
+        Earlier problems with the same ``reason`` count as solved if ``notes`` lacks their subject.
+        """
         solved = {subject: "" for known, subject in self._recorded if known == reason}
         for subject, note in {**solved, **notes}.items():
             self.record(reason, subject, note)
@@ -127,7 +130,7 @@ class EventSender:
                 self._source.new_event(reference, "Warning", reason, note, name=name)
             )
         except queue.Full:
-            _log.debug("event dropped, queue is full", reason=reason)
+            _log.debug("event dropped, too many events wait to be sent", reason=reason)
 
     def _run(self) -> None:
         while True:

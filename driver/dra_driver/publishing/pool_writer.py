@@ -1,4 +1,4 @@
-"""Publishes a pool: adapts the pool to the API server, plans the writes, and makes them."""
+"""Writes the slices of one pool, leaving out features and devices that the API server refuses."""
 
 from __future__ import annotations
 
@@ -52,7 +52,7 @@ class RejectedDevices:
         self.by_name: dict[DeviceName, steps.Rejection] = {}
 
     def add(self, rejected: PublishedSlice, causes: Sequence[tuple[str, str]]) -> bool:
-        """Record the devices named in an error's ``causes``. Returns whether there were any."""
+        """Remember the devices that an API error names in ``causes``; False if it names none."""
         reasons: dict[int, list[str]] = {}
         for path, message in causes:
             found = _DEVICE.match(path)
@@ -94,7 +94,7 @@ class _PoolMemory:
 
 @dataclass(slots=True)
 class PoolWriter:
-    """Changes the slices of a pool in the cluster, one after the other.
+    """Creates, updates and deletes the ResourceSlices of pools, one request at a time.
 
     Not thread-safe. Writes raise ApiError, or NotPublishing if another instance publishes.
     """
@@ -175,7 +175,7 @@ class PoolWriter:
             raise failed
 
     def _write_pool(self, pool: Pool) -> bool:
-        """Returns False if the API server lacks a feature of the pool or rejects devices."""
+        """Write the pool's slices. Returns False if the server refuses features or devices."""
         published = [self._writer.as_sent(item) for item in self._store.items()]
         plan = planner.plan(
             pool,
@@ -235,7 +235,7 @@ class PoolWriter:
         return self._features.probe(wanted, self._writer.dry_run)
 
     def _write(self, write: planner.Write) -> bool:
-        """Returns False if the API server has rejected devices or dropped fields."""
+        """Write or delete a slice. Returns False if the server rejects devices or drops fields."""
         if isinstance(write, planner.Delete):
             self._writer.delete(write.name)
             return True

@@ -121,7 +121,7 @@ class Publisher:
             strict=strict,
         )
         self._withdrawing = self._version_known = False
-        self._last_error = "not published yet"
+        self._last_error = "the pools are not published yet"
         #: Set after :meth:`withdraw`, once this publisher has no slices in the cluster.
         self.withdrawn = threading.Event()
         #: Whether another instance is the publisher.
@@ -166,11 +166,16 @@ class Publisher:
                 until = min(until, self._clock() + delay)
 
     def handle(self, message: Message) -> float | None:
-        """Process a message. Returns the seconds until :meth:`step` is due; None if it is not."""
+        """Store new pools of the driver, or a change of the slices in the cluster.
+
+        Returns the seconds until :meth:`step` must run, or None if nothing needs to be written.
+        """
         try:
             return self._handle(message)
         except Exception:  # noqa: BLE001 - an invalid object must not end publishing
-            _log.exception("failed to handle message", kind=type(message).__name__)
+            _log.exception(
+                "failed to process discovered pools or watched slices", kind=type(message).__name__
+            )
             return CORRECTION_DELAY
 
     def _handle(self, message: Message) -> float | None:

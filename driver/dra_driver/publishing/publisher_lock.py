@@ -21,14 +21,14 @@ class PublisherLock:
         """Blocks until the first attempt to get the lock has ended, or until :meth:`stop`."""
 
     def is_held(self) -> bool:
-        """Whether this instance has the lock. Must not block: it is called before each write."""
+        """Returns whether this instance holds the lock. Runs before each write; must not block."""
         return True
 
     def stop(self) -> None:
         """Stop renewing the lock, but hold it until :meth:`release`."""
 
     def release(self) -> None:
-        """Let another instance publish. Must be called after the last write."""
+        """Release the lock, so that another instance can publish. Call this after all writes."""
 
 
 class NodeLock(PublisherLock):
@@ -61,7 +61,7 @@ class LeaseLock(PublisherLock):
         self._thread: threading.Thread | None = None
 
     def start(self, thread: Callable[[str, Callable[[], None]], threading.Thread]) -> None:
-        """Start to acquire the lock in the background, by calling ``thread(name, function)``."""
+        """Start the thread that acquires and renews the Lease. ``thread`` creates that thread."""
         self._thread = thread("leader-election", self._run)
 
     def _run(self) -> None:

@@ -31,7 +31,7 @@ def backoff(failures: int) -> float:
 
 
 class RetrySchedule:
-    """Decides when failed tasks run again. Respects ``Retry-After`` of the API server."""
+    """Decides when failed writes are retried. Respects ``Retry-After`` of the API server."""
 
     def __init__(self, clock: Callable[[], float]) -> None:
         self._clock = clock
@@ -50,7 +50,7 @@ class RetrySchedule:
         self._failures = {task: n for task, n in self._failures.items() if task in tasks}
 
     def record_failures(self, errors: Mapping[str, Exception], other_delay: float) -> float:
-        """Count a failure for each task in ``errors``. Returns the seconds until the next retry."""
+        """Count a failure for each pool in ``errors``. Returns the seconds until the next retry."""
         for task in errors:
             self._failures[task] = self._failures.get(task, 0) + 1
         retry_after = max(
@@ -63,7 +63,7 @@ class RetrySchedule:
 
 
 class WriteDelayed(Exception):
-    """The caller must wait ``seconds`` to write this pool, or any pool if ``others`` is true."""
+    """Raised if a rate limit delays a pool by ``seconds``; with ``others``, it delays all pools."""
 
     def __init__(self, seconds: float, *, others: bool) -> None:
         super().__init__(f"write delayed by {seconds:g} s")

@@ -99,7 +99,10 @@ class DeviceUsage:
         return self._clock() - self._removed[device]
 
     def forget_unused(self, device: DeviceId) -> bool:
-        """Forget a removed device. Returns False if the scheduler may still be allocating it."""
+        """Stop tracking a removed device, unless the scheduler may still be allocating it.
+
+        Returns whether the device is no longer tracked.
+        """
         unused = self._listed - self._removed[device] >= CHECK_INTERVAL
         if unused:
             del self._removed[device]
@@ -128,7 +131,7 @@ class DeviceUsage:
 
 
 class PublishedRecord:
-    """The last published pools, in a file on the node. Errors are logged, not raised."""
+    """Stores the last published pools in a file on the node. Errors are logged, not raised."""
 
     def __init__(self, path: Path, driver: DriverName, node: NodeName) -> None:
         self._path = path
@@ -144,12 +147,16 @@ class PublishedRecord:
         try:
             content = json.loads(self._path.read_bytes())
             if content["version"] != _RECORD_VERSION:
-                raise ValueError(f"unknown version {content['version']!r}")  # noqa: TRY301
+                raise ValueError(f"unknown file version {content['version']!r}")  # noqa: TRY301
             slices = [wire.published_slice(item) for item in content["slices"]]
         except FileNotFoundError:
             return []
         except (OSError, DraError, ValueError, LookupError, TypeError) as error:
-            _log.error("failed to read local pool file", path=str(self._path), error=str(error))
+            _log.error(
+                "failed to read the file of published devices",
+                path=str(self._path),
+                error=str(error),
+            )
             return []
         return [retention.merge_published(None, [item]) for item in slices]
 
@@ -176,7 +183,7 @@ class PublishedRecord:
         try:
             files.write_atomically(self._path, content, 0o600)
         except StorageError as error:
-            _log.error("failed to write local pool file", error=str(error))
+            _log.error("failed to write the file of published devices", error=str(error))
 
 
 class Retention:
@@ -193,7 +200,7 @@ class Retention:
         self.usage = usage
 
     def remember(self, published: Sequence[PublishedSlice]) -> None:
-        """Record the published devices. Call this after writes: slices can go at any time."""
+        """Remember the published devices, so that they can be restored if a slice is deleted."""
         if self._recorded is None:  # not earlier: another instance may have published until now
             self._last = {pool.name: pool for pool in self._record.read()} if self._record else {}
             self._recorded = _consumption(self._last)
@@ -260,7 +267,7 @@ class Retention:
             self._save()
 
     def _save(self) -> None:
-        """Save the pools to the file on the node. Frequent attribute-only changes are skipped."""
+        """Write the pools to the file on the node if their devices, counters or nodes changed."""
         consumption = _consumption(self._last)
         if self._record and consumption != self._recorded:
             self._record.write(list(self._last.values()))

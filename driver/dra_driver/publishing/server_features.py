@@ -1,4 +1,4 @@
-"""Detects features that the API server lacks, from its answers.
+"""Detects which DRA features the API server lacks, by comparing sent and stored slices.
 
 If a feature gate is off, the API server silently drops the fields of the feature. To detect this,
 the first slice that uses a feature is sent as a dry run. If the answer lacks fields of the feature,

@@ -32,7 +32,7 @@ _TABLE: Final = "application/json;as=Table;g=meta.k8s.io;v=v1"
 
 
 class SliceClient:
-    """All methods may raise :class:`~dra_core.errors.ApiError`."""
+    """Sends the API requests for one driver's ResourceSlices. All methods may raise ApiError."""
 
     def __init__(self, api: ApiClient, driver: DriverName, node: NodeName | None) -> None:
         self._api = api
@@ -66,7 +66,7 @@ class SliceClient:
         }
 
     def minor_version(self) -> int:
-        """Returns 34 for Kubernetes 1.34."""
+        """Returns the minor version of the API server, such as 34 for Kubernetes 1.34."""
         return self._api.minor_version()
 
     def list(self, scope: Scope) -> ListResult:
@@ -83,7 +83,7 @@ class SliceClient:
                 yield WatchEvent("DELETED", event.object)
 
     def node_pool_names(self) -> Mapping[str, str]:
-        """Returns the pool names that are already taken, each with the slice that uses it."""
+        """Returns the pool names that other nodes use, each with a slice of that pool."""
         found: list[NodePool] = []
         query = {"fieldSelector": f"spec.driver={self._driver}"}
         for page in self._api.pages(_PATH, query, accept=_TABLE):
@@ -115,11 +115,11 @@ class SliceClient:
         return self._api.request("POST", _PATH, {"dryRun": "All"}, named)
 
     def update(self, body: JSON) -> JSON:
-        """Raises ApiConflict if another client has changed the slice."""
+        """Replace a slice. Raises ApiConflict if another client has changed it."""
         return self._api.request("PUT", f"{_PATH}/{body['metadata']['name']}", None, body)
 
     def delete(self, name: str, uid: str) -> None:
-        """Raises ApiConflict if the name now belongs to a slice with another UID."""
+        """Delete a slice. Raises ApiConflict if the slice with this name has another UID."""
         try:
             options = {"kind": "DeleteOptions", "apiVersion": "v1", "preconditions": {"uid": uid}}
             self._api.request("DELETE", f"{_PATH}/{name}", None, options)

@@ -21,7 +21,7 @@ class Scope(enum.Enum):
 
 
 class SliceStore:
-    """Keeps the slices in memory. Not thread-safe."""
+    """Keeps the driver's ResourceSlices in memory, by name. Not thread-safe."""
 
     def __init__(self, scopes: Collection[Scope] = tuple(Scope)) -> None:
         self.scopes = tuple(scopes)

@@ -83,10 +83,7 @@ class SliceWriter:
         self.writes_made = 0
 
     def forget_owner(self) -> None:
-        """Read the Node again before the next write.
-
-        Must be called when the Node may have been deleted and created again.
-        """
+        """Make the next write read the Node again: a recreated Node has a new UID."""
         self._owner_known = False
 
     def _read_owner(self) -> Mapping[str, Any] | None:
@@ -125,12 +122,12 @@ class SliceWriter:
             raise
 
     def name(self, pool: PoolName, index: int) -> str:
-        """Returns the name of the pool's slice ``index``, skipping names that caused a conflict."""
+        """Returns the name for slice number ``index`` of a pool, avoiding names that others use."""
         attempt = self._name_conflicts.get((pool, index), 0)
         return names.slice_name(index, self.node or "", self.driver, pool, attempt)
 
     def has_valid_metadata(self, name: str) -> bool:
-        """Whether the slice has the mark of this publisher and, on a node, an owner.
+        """Returns False if the slice has another publisher's annotation or lacks its owner Node.
 
         If the API server has dropped the owner, the slice still counts as valid: writing it again
         would change nothing.
@@ -181,7 +178,7 @@ class SliceWriter:
         return wire.published_slice(self._api.dry_run(self._body(wanted)))
 
     def write_mark(self, name: str) -> None:
-        """Mark a slice as written by this publisher, and change nothing else."""
+        """Set the annotation that names this instance as the slice's publisher; keep the spec."""
         item = self._store.get(name)
         if item is None:
             return
@@ -208,7 +205,7 @@ class SliceWriter:
         self._owner_dropped.discard(name)
 
     def write(self, write: planner.Create | planner.Update) -> PublishedSlice:
-        """Returns the slice as the API server has stored it."""
+        """Create or update a slice, and return it as the API server has stored it."""
         self._begin_write(type(write).__name__.lower())
         wanted = write.slice
         body = self._body(wanted)
@@ -230,7 +227,7 @@ class SliceWriter:
         return self.parse(stored)
 
     def new_dropped_fields(self, name: str) -> list[str]:
-        """Returns the fields that the API server has dropped for the first time."""
+        """Returns the fields that the API server dropped from a slice, unless already reported."""
         write = self._writes.get(name)
         if write is None:
             return []

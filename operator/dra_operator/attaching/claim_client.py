@@ -90,7 +90,7 @@ class TaintRuleClient:
             path = f"{collection(self._path, RULES)}/{quote(name, safe='')}"
             self._api.request("DELETE", path, None, options)
         except (ApiNotFound, ApiConflict):
-            _log.debug("taint already deleted", rule=name)
+            _log.debug("DeviceTaintRule already deleted", rule=name)
 
 
 def cluster_id(api: ApiClient) -> str:

@@ -24,10 +24,10 @@ _ATTEMPTS: Final = 4
 
 
 class ClaimChanged(Exception):
-    """The cached claim is outdated. ``claim`` is the current claim, None if it was deleted."""
+    """Raised if the cached claim is outdated. ``claim`` is the current one, None if deleted."""
 
     def __init__(self, claim: ClaimInUse | None) -> None:
-        super().__init__("the claim has changed")
+        super().__init__("the ResourceClaim in the API server differs from the cached one")
         self.claim = claim
 
 

@@ -117,7 +117,7 @@ class AttachmentController:
     # -- work
 
     def run_due(self) -> float:
-        """Start the work that is due; returns the seconds until the next call."""
+        """Start the attach and detach calls that are due. Returns the seconds to sleep."""
         with self._lock:
             now = self._dependencies.clock.monotonic()
             self._report(now)

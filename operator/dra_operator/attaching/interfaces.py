@@ -20,7 +20,7 @@ from dra_service.process.backoff import Backoff
 
 
 class ConditionConflict(ApiError):
-    """Another field manager owns a condition that the operator has to change."""
+    """Raised if another field manager owns a condition that the operator has to change."""
 
 
 @dataclass(frozen=True, slots=True)
@@ -33,7 +33,7 @@ class CurrentClaim:
 
 class ClaimApi(Protocol):
     def read(self, claim: ClaimReference) -> CurrentClaim:
-        """Raises ApiNotFound if no claim has this name and this UID."""
+        """Read a claim from the API server. Raises ApiNotFound if it was deleted or replaced."""
 
     def apply_conditions(
         self, device: DeviceId, current: CurrentClaim, entries: Sequence[DeviceStatus]

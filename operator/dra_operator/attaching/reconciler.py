@@ -58,7 +58,10 @@ class Reconciler:
         self._forbidden: set[str] = set()
 
     def reconcile(self, record: AttachmentRecord, target: AttachTarget | None) -> float:
-        """Continue to attach or detach. Returns the seconds until the next call, or NEVER."""
+        """Make one attempt to attach the device, or to detach it if ``target`` is None.
+
+        Returns the seconds until the next attempt; infinity if none is needed.
+        """
         try:
             return self._run_step(record, target)
         except ClaimChanged as changed:
@@ -181,7 +184,10 @@ class Reconciler:
         return NEVER
 
     def _fail(self, record: AttachmentRecord, target: AttachTarget) -> float:
-        """Taint the device before reporting the failure, so that it is not allocated again."""
+        """Give up attaching: taint the device, set the failure condition, and detach the device.
+
+        The taint comes first, so that the scheduler does not allocate the same device again.
+        """
         if record.failure is None:
             message = f"not attached within {self._limits.deadline:g} s of the allocation"
             report = StatusReport(ReportedState.FAILED, "AttachTimedOut", message)
@@ -296,7 +302,7 @@ class Reconciler:
 def _check_node(target: AttachTarget) -> None:
     if not target.node:
         advice = "the driver must publish the device with bindsToNode: true"
-        raise AttachFailed("NoNode", f"the claim is not allocated for one node; {advice}")
+        raise AttachFailed("NoNode", f"the claim's allocation selects no single node; {advice}")
 
 
 def _fields(record: AttachmentRecord) -> dict[str, str]:
@@ -304,7 +310,7 @@ def _fields(record: AttachmentRecord) -> dict[str, str]:
 
 
 def describe(error: Exception) -> str:
-    """Returns the text for the claim's condition. Logs unexpected errors with a traceback."""
+    """Returns an attacher's error as a message for users. Logs a traceback if it is unexpected."""
     if isinstance(error, DraError):
         return str(error)
     _log.error("unexpected attacher error", exc_info=error)

@@ -90,7 +90,7 @@ class AttachmentRecord:
 
 
 class AttachmentRecords:
-    """All devices to attach or detach.
+    """Keeps a record of each device that the operator must attach or detach.
 
     ``external`` maps each driver to the conditions that the operator must not set.
     """
@@ -151,7 +151,7 @@ class AttachmentRecords:
     def compare(
         self, driver: str, attachments: Iterable[Attachment], listed_at: float, now: datetime
     ) -> None:
-        """Find attachments that are missing from the fabric, and those that no claim needs."""
+        """Compare the fabric's attachments with the claims, and schedule repairs of differences."""
         listed: dict[Key, list[Attachment]] = {}
         for item in attachments:
             if item.device.driver == driver and self._is_ours(item.owner):

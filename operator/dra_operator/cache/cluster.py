@@ -245,7 +245,7 @@ class ClusterCache:
         return [pod for pod in pods if pod.node and not pod.finished]
 
     def allocated_devices(self, driver: str, pool: str) -> set[DeviceId]:
-        """Returns the allocated devices of the pool. "" matches any driver or pool."""
+        """Returns the allocated devices of a pool. An empty ``driver`` or ``pool`` matches all."""
         return set(self._allocated((driver or None, pool or None, None)))
 
     def uses(self, devices: Collection[DeviceId]) -> list[Use]:

@@ -39,7 +39,7 @@ class Resource:
 
 @dataclass(frozen=True, slots=True)
 class ServedResources:
-    """The resources that the API server has.
+    """The API resources that the operator watches, and the minor version of the API server.
 
     ``unwatched`` contains the reason for each resource that the operator does not watch.
     """

@@ -104,7 +104,7 @@ class EventRouter:
             return self._newest.get(plural, 0)
 
     def is_synced(self, plural: str, count: int) -> bool:
-        """Whether at least ``count`` objects have been received. Once true, it stays true."""
+        """Returns whether the watch of a resource has ever had at least ``count`` objects."""
         with self._lock:
             if len(self._received[plural]) >= count:
                 self._synced.add(plural)
@@ -141,7 +141,7 @@ def _handler(router: EventRouter, plural: str) -> Callable[..., Awaitable[None]]
 
 
 def settings() -> kopf.OperatorSettings:
-    """Make kopf write nothing to the cluster, and read only the watched resources."""
+    """Returns settings with which kopf writes nothing, and reads only the watched resources."""
     kopf_settings = kopf.OperatorSettings()
     kopf_settings.posting.enabled = False
     kopf_settings.scanning.disabled = True

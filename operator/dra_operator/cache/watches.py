@@ -150,7 +150,7 @@ class Watches:
             return f"the API server has rejected the credentials for more than {LIMIT:g} s"
         lost = [plural for plural in served.watched if now - self.status.last_seen[plural] > LIMIT]
         if lost:
-            return f"not watched for more than {LIMIT:g} s: {', '.join(lost)}"
+            return f"resources not watched for more than {LIMIT:g} s: {', '.join(lost)}"
         stalled = [plural for plural in served.watched if self._is_stalled(plural, now)]
         return f"no events for more than {LIMIT:g} s: {', '.join(stalled)}" if stalled else ""
 
@@ -226,7 +226,7 @@ class Watches:
                     changes.result()
                     return
                 if self.must_restart(unwatched, started_at):
-                    _log.warning("watches lost, will restart them", resources=unwatched)
+                    _log.warning("watches not running, restarting them", resources=unwatched)
                     return
         finally:
             changes.cancel()
@@ -253,7 +253,10 @@ class Watches:
                 self._handle_error(error)
 
     def _handle_error(self, error: ApiError) -> None:
-        """Record when credentials are first rejected. Open watches keep working and hide this."""
+        """Log a failed discovery, and remember since when the API server rejects the credentials.
+
+        Open watches keep working with expired credentials, so they do not show this problem.
+        """
         if not isinstance(error, ApiUnauthorized):
             _log.debug("failed to discover API resources", error=str(error))
         elif self._unauthorized_since is None:

@@ -99,7 +99,7 @@ class EvictionAttempts:
             if not self._must_delete(plan):
                 raise
             _log.warning(
-                "eviction timed out, deleting pod",
+                "evictions failed for longer than --delete-after, deleting pod",
                 pod=str(plan.pod),
                 uid=plan.uid,
                 error=str(error),

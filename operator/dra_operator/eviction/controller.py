@@ -155,7 +155,10 @@ class EvictionController:
             )
 
     def _plan(self, decision: EvictionDecision, plan: PlannedEviction | None) -> None:
-        """Schedule the pod's eviction for its earliest taint. Taints of held rules come last."""
+        """Schedule the pod's eviction for the time at which it stops tolerating a taint.
+
+        A rule that waits for a user's confirmation is used only if no other taint evicts the pod.
+        """
         causes = [
             (cause.evict_at, cause) for cause in decision.causes if cause.evict_at is not None
         ]

@@ -51,9 +51,9 @@ class HeldRules:
         self._total = float("-inf"), 0
 
     def is_held(self, uid: str) -> bool:
-        """Returns whether a rule must not evict pods yet.
+        """Returns whether a DeviceTaintRule waits for a user's confirmation before it evicts pods.
 
-        ``uid`` may also be the UID of a ResourceSlice, which is never held.
+        For the UID of a ResourceSlice the result is always False.
         """
         rule = self._cluster.find_rule(uid)
         if rule is None or self._share >= 1.0 or _is_confirmed(rule):
@@ -67,7 +67,7 @@ class HeldRules:
         self._allowed = {v: pods for v, pods in self._allowed.items() if v[0] != uid}
 
     def hold_wide_rules(self, plans: Iterable[PlannedEviction], now: float) -> list[str]:
-        """Put rules that would evict too many pods on hold, and return their UIDs."""
+        """Make rules that would evict too many pods wait for confirmation; returns their UIDs."""
         sources = {plan.source.uid: plan.source for plan in plans}
         return [source.uid for source in sources.values() if self._hold_if_wide(source, now)]
 

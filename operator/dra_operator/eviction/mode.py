@@ -37,7 +37,7 @@ _HINT: Final = (
 
 @dataclass(frozen=True, slots=True)
 class Decision:
-    """Whether the operator evicts pods in mode auto, and why.
+    """The mode that ``--mode=auto`` has selected, evict or observe, and the reason.
 
     ``probed`` is false if the operator could not check whether kube-controller-manager evicts pods.
     """
@@ -182,7 +182,7 @@ class ModeSelector:
 
     @property
     def mode(self) -> Mode | None:
-        """EVICT or OBSERVE; None while undecided."""
+        """The mode in effect, EVICT or OBSERVE; None until ``--mode=auto`` has selected one."""
         if self._configured is not Mode.AUTO:
             return self._configured
         decided = self._decided
@@ -204,11 +204,11 @@ class ModeSelector:
         return f"auto: {mode.value}, because {decided[2].reason}"
 
     def invalidate(self) -> None:
-        """Stop all evictions. Call this if kube-controller-manager seems to evict pods, too."""
+        """Pause evictions until a new check shows that kube-controller-manager evicts no pods."""
         self._invalidated = True
 
     def update(self, obstacle: str, pause: Pause) -> None:
-        """Select the mode if a decision is due. Call this about once per second."""
+        """Select evict or observe if the last selection is outdated. Call this once per second."""
         term = self._term()
         if self._configured is Mode.AUTO and term is not None and self._is_due(term, obstacle):
             self._detect(term, obstacle, pause)

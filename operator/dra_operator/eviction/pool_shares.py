@@ -28,8 +28,9 @@ class _PoolCount:
 
 
 class PoolShares:
-    """Allows a rule to evict ``share`` of a pool's pods at a time, but at least one pod.
+    """Limits how many of the pods that use a device pool one rule or slice evicts at a time.
 
+    The limit is the fraction ``share`` of these pods, but at least one pod.
     An evicted pod counts toward this limit until it terminates or is overdue. Not thread-safe.
     """
 

@@ -1,4 +1,4 @@
-"""Creates test rules (see :mod:`.mode`), and writes the conditions of DeviceTaintRules."""
+"""Writes conditions of DeviceTaintRules, and creates the temporary rules of ``--mode=auto``."""
 
 from __future__ import annotations
 

@@ -83,7 +83,7 @@ def explain_unsupported(fields: Sequence[str]) -> str:
 
 
 def other_effect(generation: int) -> Condition:
-    """Returns the condition for effect NoSchedule and for unknown effects."""
+    """Returns the condition of a rule that evicts no pods: its effect is NoSchedule or unknown."""
     text = f"Only effect {Effect.NO_EXECUTE.value} evicts pods"
     return _condition("False", "OtherEffect", text, generation)
 

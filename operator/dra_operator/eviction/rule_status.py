@@ -66,7 +66,7 @@ class InTreeEvictor(Protocol):
 
 @dataclass(slots=True)
 class _LastWrite:
-    """The condition that the operator has last written to a rule.
+    """The rule and its pod counts at the time when the operator last updated its condition.
 
     ``next_at`` is the monotonic time of the next check.
     """

@@ -34,9 +34,10 @@ _NAMED: Final = 3
 
 
 class StuckObjects:
-    """Writes one Event about each stuck pod or claim. Not thread-safe.
+    """Writes one Event for each pod that does not start or end, and each claim that stays in use.
 
     ``pending_seconds`` is how long a pod may take to start. The value 0 disables this check.
+    Not thread-safe.
     """
 
     def __init__(
@@ -82,7 +83,9 @@ class StuckObjects:
                 self._warn(pod, reason, describe(pod))
 
     def _warn(self, subject: Pod | ClaimInUse, reason: str, note: str) -> None:
-        _log.warning("object stuck", object=str(subject), uid=subject.uid, reason=reason, note=note)
+        _log.warning(
+            "pod or claim is stuck", object=str(subject), uid=subject.uid, reason=reason, note=note
+        )
         events = self._dependencies.events
         self._dependencies.submit(lambda: events.record(subject, "Warning", reason, note))
 

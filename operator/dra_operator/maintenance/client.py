@@ -28,7 +28,7 @@ class MaintenanceClient:
         return None if gone else Maintenance.read(data)
 
     def write_status(self, maintenance: Maintenance, status: JSON) -> Maintenance:
-        """Raises ApiConflict if the maintenance has changed since it was read."""
+        """Patch the status. Raises ApiConflict if the DeviceMaintenance changed after the read."""
         body = {"metadata": {"resourceVersion": maintenance.resource_version}, "status": status}
         path = f"{PATH}/{maintenance.name}/status"
         return Maintenance.read(self._api.request("PATCH", path, None, body, content=MERGE))

@@ -1,6 +1,6 @@
-"""Runs a :class:`~.drain.Drain` for each DeviceMaintenance.
+"""Drains the devices of all DeviceMaintenances, with one :class:`~.drain.Drain` for each.
 
-Handlers only queue what has changed. One thread calls :meth:`MaintenanceController.run_due`.
+The kopf handlers only queue changes. One thread calls :meth:`MaintenanceController.run_due`.
 """
 
 from __future__ import annotations
@@ -33,7 +33,7 @@ class MaintenanceController:
         self._changes.append((uid, name))
 
     def stop(self, uid: str) -> None:
-        """Stop the drain. The Kubernetes garbage collector deletes its DeviceTaintRules."""
+        """Forget a deleted DeviceMaintenance. The garbage collector deletes its rules."""
         self._changes.append((uid, None))
 
     def slice_changed(self, event: str | None, data: Mapping[str, Any]) -> None:

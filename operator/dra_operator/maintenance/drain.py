@@ -136,7 +136,10 @@ class Drain:
         return ""
 
     def _observe(self) -> _Observed:
-        """Read the cache. A device that this drain has tainted stays selected without its slice."""
+        """Read the selected devices, their pods and their DeviceTaintRules from the cache.
+
+        A device that is already tainted stays selected, even if its ResourceSlice is deleted.
+        """
         maintenance, prefix = self._maintenance, self._maintenance.rule_prefix
         selection = self.selection or Selection(())
         with self._dependencies.cache() as cache:
@@ -211,7 +214,10 @@ class Drain:
         return self._progress(seen, evicting)
 
     def _evictable(self, seen: _Observed, evicting: set[str]) -> Iterator[Group]:
-        """Yields the pod groups that can be evicted now, trying recently refused groups last."""
+        """Yields the groups of pods that share claims and can be evicted together now.
+
+        Groups whose eviction was refused recently are tried last.
+        """
         now, checks = self._dependencies.clock.monotonic(), 0
         deleting = {pod.uid for pod in seen.pods if pod.deleting}
         for group in sorted(seen.groups, key=self._refused_at):
@@ -228,7 +234,7 @@ class Drain:
                     yield group
 
     def _is_due(self, group: Group) -> bool:
-        """Whether to retry a refused eviction now. The delay grows while no eviction succeeds."""
+        """Returns whether to retry a refused eviction now. The delay grows until one succeeds."""
         now = self._dependencies.clock.monotonic()
         pause = min(_RETRY + (now - self._evicted_at) // 10, _RETRY_MAX)
         return now >= self._refused_at(group) + pause

@@ -16,7 +16,7 @@ MAX_DETAILS: Final = 20
 
 @dataclass(frozen=True, slots=True)
 class Report:
-    """A status update. ``evicting`` contains pod UIDs; None leaves that status field unchanged."""
+    """The new status of a DeviceMaintenance. ``evicting`` has pod UIDs; None keeps the old ones."""
 
     phase: Phase
     message: str

@@ -58,7 +58,10 @@ class Settings:
 
 
 def parse(arguments: Sequence[str]) -> Settings | int:
-    """Returns the settings, or an exit status for ``--help``/``--version``. Raises InvalidValue."""
+    """Parse the command line. Returns an exit status after ``--help`` or ``--version``.
+
+    Raises InvalidValue if a setting is not valid.
+    """
     command = click.Command(
         name=PROGRAM,
         params=_parameters(),

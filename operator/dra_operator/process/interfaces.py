@@ -20,7 +20,7 @@ from dra_core.pools.taints import TaintSource
 
 
 class Mode(enum.Enum):
-    """In mode AUTO the operator selects EVICT or OBSERVE at run time."""
+    """Whether the operator evicts pods or only logs them. With AUTO it decides at run time."""
 
     EVICT = "evict"
     OBSERVE = "observe"
@@ -46,7 +46,7 @@ class PodApi(Protocol):
     """Evicts and deletes pods. Raises ApiNotFound or ApiConflict for a deleted or replaced pod."""
 
     def evict(self, pod: Pod, *, dry_run: bool = False) -> None:
-        """Raises EvictionRefused if a PodDisruptionBudget does not allow the eviction now."""
+        """Evict the pod. Raises EvictionRefused if a PodDisruptionBudget does not allow it now."""
 
     def set_disruption_target(self, pod: Pod, message: str) -> None:
         """Set the pod's DisruptionTarget condition, as an eviction would, before deleting it."""
@@ -105,7 +105,7 @@ class RuleStatusApi(Protocol):
     def read(self, name: str) -> RuleCondition: ...
 
     def apply(self, name: str, uid: str, condition: Condition, *, force: bool) -> None:
-        """Raises ApiConflict if another field manager owns the condition and ``force`` is false."""
+        """Set a rule's condition. Raises ApiConflict if another client owns it, unless forced."""
 
 
 class Metrics(Protocol):

@@ -117,7 +117,7 @@ def _paths(kubeconfig: Path | None) -> list[Path]:
 
 
 def _check_readable(kubeconfig: Path | None) -> None:
-    """Raises InvalidValue with the reason why a kubeconfig is unreadable; the library omits it."""
+    """Raises InvalidValue if a kubeconfig is unreadable. ``kubernetes`` would not say why."""
     asked = kubeconfig is not None or "KUBECONFIG" in os.environ
     for path in _paths(kubeconfig) if asked else []:
         try:

@@ -30,7 +30,7 @@ _TYPE: Final = {"apiVersion": "coordination.k8s.io/v1", "kind": "Lease"}
 
 @dataclass(frozen=True, slots=True)
 class LeaseRecord:
-    """A Lease. Do not compare ``renewed`` with a clock, because the clocks of machines differ."""
+    """The fields of a Lease. ``renewed`` is the holder's time: do not compare it with ours."""
 
     holder: str
     renewed: str

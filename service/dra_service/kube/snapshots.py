@@ -84,7 +84,7 @@ def read_if_allowed(
     query: Mapping[str, str] | None = None,
     wanted: Callable[[JSON], bool] | None = None,
 ) -> None:
-    """Load objects into ``cluster``. ``missing`` tells the user the effect of denied access."""
+    """List objects into ``cluster``. If RBAC forbids it, pass ``missing`` to ``notice``."""
     try:
         cluster.add(filter(wanted, list_objects(client, path, kind, query)))
     except ApiForbidden:

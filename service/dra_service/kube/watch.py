@@ -49,7 +49,7 @@ def list_all(api: ApiClient, path: str, query: Mapping[str, str]) -> ListResult:
         pages = [api.request("GET", path, query)]
     versions = [str((p.get("metadata") or {}).get("resourceVersion", "")) for p in pages]
     if not all(versions):  # an empty list would mean that all objects were deleted
-        raise ApiUnavailable(f"GET {path}: the answer is not a list")
+        raise ApiUnavailable(f"GET {path}: the answer is not a list: it has no resourceVersion")
     items = tuple(item for page in pages for item in page.get("items") or [])
     return ListResult(items, versions[-1])
 
@@ -60,7 +60,7 @@ def list_and_watch(
     failed: Callable[[Exception, int], None],
     clock: Callable[[], float] = time.monotonic,
 ) -> Iterator[ListResult | WatchEvent]:
-    """Yields a list and then its changes. After an error it starts again with a new list.
+    """Yields a list of objects, then the watch events for them. After an error it lists again.
 
     ``failed`` gets the error and the number of consecutive failures. It must wait or raise.
     """

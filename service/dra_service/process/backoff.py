@@ -1,4 +1,4 @@
-"""Rate limit and backoff."""
+"""Limits the rate of operations, and computes the delays between retries."""
 
 from __future__ import annotations
 

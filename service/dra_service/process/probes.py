@@ -94,11 +94,11 @@ class _Server(ThreadingHTTPServer):
             raise
 
     def handle_error(self, request: object, client_address: object) -> None:
-        """Prints no traceback when a client closes the connection."""
+        """Ignore errors of a request, so that a closed connection prints no traceback."""
 
 
 class _Cached:
-    """Runs a check at most once a second."""
+    """Caches the result of a health check for one second."""
 
     def __init__(self, check: Check) -> None:
         self._check = check
@@ -146,4 +146,4 @@ class _Handler(BaseHTTPRequestHandler):
         self.wfile.write(content)
 
     def log_message(self, format: str, *args: object) -> None:  # noqa: A002 - its names
-        """Does not log requests."""
+        """Log nothing. The base class would write each request to standard error."""

@@ -84,7 +84,7 @@ def main(name: str, run: Callable[[Control], int], *, reloads: bool = False) -> 
         sys.stderr.write(f"{name}: {' '.join(str(error).split())}\n")
         return 2
     except DraError as error:
-        _log.error("program failed", error=str(error))
+        _log.error("exiting after an error", error=str(error))
         return 1
     if control.threads_left:
         os._exit(status)  # a normal exit would wait for them

@@ -98,7 +98,7 @@ def _address(_: click.Context, __: click.Parameter, value: str | None) -> tuple[
 
 
 def _read_file(path: Path) -> Any:
-    """Raises InvalidValue if the file cannot be read, is too large, or is not valid YAML."""
+    """Parse the settings file. Raises InvalidValue if it is unreadable, too large or not YAML."""
     try:
         with path.open("rb") as file:
             content = file.read(_MAX_FILE + 1)

@@ -24,7 +24,10 @@ def start(name: str, work: Callable[[], object]) -> threading.Thread:
 
 
 def pool(count: int, name: str) -> ThreadPoolExecutor:
-    """Starts all threads now, because starting them later could fail; raises ThreadLimitReached."""
+    """Create a thread pool and start all its threads now, while the process limit allows it.
+
+    Raises ThreadLimitReached.
+    """
     executor = ThreadPoolExecutor(count, name)
     started = threading.Event()
     try:

@@ -38,7 +38,10 @@ class CdiDevice:
 
 @dataclass(frozen=True, slots=True)
 class _Spec:
-    """A parsed CDI spec. ``devices`` maps names to device nodes; ``state`` detects file changes."""
+    """A parsed CDI spec file.
+
+    ``state`` is the file's inode, size and mtime. ``devices`` maps device names to device nodes.
+    """
 
     state: tuple[int, int, int]
     kind: str = ""
@@ -47,7 +50,7 @@ class _Spec:
 
 
 class CdiSpecs:
-    """Reads the CDI specs in ``folders``. Later folders take precedence."""
+    """Reads the CDI specs in ``folders``. If two folders define a device, the later one wins."""
 
     def __init__(self, folders: Sequence[Path] = ()) -> None:
         self._folders = folders

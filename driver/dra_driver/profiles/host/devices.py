@@ -80,7 +80,7 @@ def offered(found: Sequence[HostDevice]) -> list[HostDevice]:
 
 
 def overlaps(found: Iterable[HostDevice]) -> dict[str, str]:
-    """Returns a problem for each set that offers an exclusive device of another set again."""
+    """Returns an error message for each set that has an exclusive device of another set."""
     problems, first = {}, dict[str, DeviceSet]()
     for device in found:
         name = device.cdi or device.nodes[0].path  # partitions of a GPU have the same first node
@@ -116,7 +116,10 @@ def _by_path(
 def _by_group(
     machine: Machine, group: Iterable[GroupPath], repeated: frozenset[str]
 ) -> Iterator[_Found]:
-    """Like generic-device-plugin: the n-th device consists of the n-th match of each path."""
+    """Yields the devices of a group of paths, as generic-device-plugin does.
+
+    The n-th device consists of the n-th match of each path.
+    """
     matches = {path: list(_by_path(machine, [path.path], repeated)) for path in group}
     matches = {path: found for path, found in matches.items() if found or not path.optional}
     count = min((len(found) * path.limit for path, found in matches.items()), default=0)
@@ -166,7 +169,7 @@ def _by_cdi(machine: Machine, devices: Iterable[CdiDevice]) -> Iterator[_Found]:
 
 
 def _identity(hardware: Hardware, repeated: frozenset[str]) -> str:
-    """Returns an identifier that is unique in the device's set and stable across reboots.
+    """Returns an identifier that is unique within a device set and stable across reboots.
 
     ``repeated`` are serial numbers that several USB devices have.
     """

@@ -1,4 +1,4 @@
-"""The driver: publishes the devices of the sets, and gives their device nodes to containers."""
+"""Publishes the host devices that the device sets select, and gives them to containers."""
 
 from __future__ import annotations
 
@@ -36,7 +36,7 @@ def _folder(text: str) -> Path:
 
 
 class HostProfile:
-    """Publishes one pool, named after the Node. Sets without a matching device publish nothing."""
+    """Publishes the host devices that the configuration selects, in a pool named after the Node."""
 
     SUMMARY: ClassVar[str] = "device nodes of the host: /dev/fuse, render nodes, USB sticks"
     DRIVER_NAME: ClassVar[str] = "host.dragoman.internal"
@@ -126,7 +126,7 @@ class HostProfile:
     def _report_changed_edits(self, found: Sequence[HostDevice]) -> None:
         """Ask the framework to prepare claims again if their device nodes have changed.
 
-        This includes changes while no driver was running.
+        The first call always asks, because devices may have changed while no driver was running.
         """
         edits = self._edits | {device.name: _edits(device) for device in found}
         if edits != self._edits:
@@ -134,7 +134,7 @@ class HostProfile:
             self._context.edits_changed()
 
     def _advertised(self, found: Sequence[HostDevice]) -> dict[str, str]:
-        """Returns, for each set, the extended resource that a device plugin still advertises.
+        """Maps device sets to the extended resource under which a device plugin still offers them.
 
         Device plugins usually use the CDI kind, such as ``nvidia.com/gpu``, as the resource name.
         """
@@ -195,7 +195,7 @@ class HostProfile:
         return edits
 
     def unprepare(self, claim: api.ClaimReference) -> None:
-        """Nothing to undo."""
+        """Does nothing, because ``prepare`` changes no device."""
 
 
 def _capacity(shares: int | None) -> Mapping[str, api.Capacity]:

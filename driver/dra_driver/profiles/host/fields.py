@@ -61,7 +61,7 @@ def device_set_fields(value: object) -> dict[str, Any]:
 
 
 def _mapping(value: object, keys: Mapping[str, tuple[str, Callable[[Any], Any]]]) -> dict[str, Any]:
-    """Parse a YAML mapping. ``keys`` specifies the allowed keys and the parser for each."""
+    """Parse a YAML mapping. ``keys`` maps each allowed key to a field name and a parser."""
     if not isinstance(value, dict):
         raise ValueError(f"{value!r} must be a mapping with the keys {', '.join(keys)}")  # noqa: TRY004
     found = {}

@@ -10,13 +10,13 @@ from typing import Any, Final
 from dra_driver import api
 from dra_driver.profiles.host.fields import device_set_fields, group_path
 
-#: What our device sets call the keys of a group and of a USB device.
+#: Keys of a USB device that device sets have, too; keys of a path that apply only to files.
 _USB_KEYS: Final = ("vendor", "product", "serial")
 _FOR_FILES: Final = ("type", "readOnly")
 
 
 class Group(dict[str, Any]):
-    """Keyword arguments for ``DeviceSet``, which are already parsed."""
+    """A group of generic-device-plugin, converted to keyword arguments for ``DeviceSet``."""
 
 
 def sets(devices: object) -> list[tuple[str, object]]:

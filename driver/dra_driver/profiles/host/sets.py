@@ -35,7 +35,7 @@ _OF_THE_PLUGIN: Final = ("devices", "device", "listen", "log-level", "plugin-dir
 
 
 class _Loader(yaml.SafeLoader):
-    """Reads only plain decimal numbers as numbers: the USB vendor 0403 is not 259."""
+    """A YAML loader that keeps USB IDs such as 0403 as text, instead of reading them as octal."""
 
     def number_or_text(self, node: yaml.ScalarNode) -> int | str:
         return int(node.value) if re.fullmatch("0|[1-9][0-9]{0,17}", node.value) else node.value
@@ -88,7 +88,7 @@ class Sets:
 
 
 def read(path: Path | None) -> Sets:
-    """Returns the default sets merged with the sets in the file. Raises InvalidValue."""
+    """Returns the default device sets merged with those in the file. Raises InvalidValue."""
     try:
         return parse(path.read_text() if path else "")
     except FileNotFoundError:
@@ -135,7 +135,7 @@ def _content(text: str) -> dict[str, Any]:
 
 
 def _given(content: Mapping[str, Any]) -> list[tuple[str, object]]:
-    """Returns the device sets. Not a dict, because generic-device-plugin allows a name twice."""
+    """Returns the name and unparsed value of each device set. Names may repeat in ``devices``."""
     sets = content.get("sets") or {}
     if not isinstance(sets, dict):
         raise api.InvalidValue(f"sets: {sets!r} must be a mapping from names to sets")

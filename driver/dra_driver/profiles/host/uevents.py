@@ -1,4 +1,4 @@
-"""Notices at once that a device was plugged in or unplugged, or that a file has changed."""
+"""Watches for devices that are plugged in or unplugged, and for changed configuration files."""
 
 from __future__ import annotations
 
@@ -23,7 +23,7 @@ def watch(changed: Callable[[], None], files: Callable[[], list[Path]]) -> None:
 
 
 def _run(changed: Callable[[], None], files: Callable[[], list[Path]]) -> None:
-    """Watch uevents and ``files``.
+    """Call ``changed`` when the kernel reports a device node, or one of ``files`` changes.
 
     A user namespace may receive no uevents. New devices are then found by the periodic rescan.
     """
