@@ -333,6 +333,20 @@ def test_too_many_combinations_are_left_to_the_scheduler() -> None:
     assert together.code is Code.NOT_SEARCHED
 
 
+def test_one_request_with_too_many_combinations_is_left_to_the_scheduler() -> None:
+    """The counter is enough for the nine last devices, which the search does not reach."""
+
+    def using(amount: int) -> Any:
+        return [{"counterSet": "s", "counters": {"n": {"value": str(amount)}}}]
+
+    devices = [{"name": f"d{i}", "consumesCounters": using(2 if i < 50 else 1)} for i in range(59)]
+    counters = resource_slice(name="counters", resourceSliceCount=2)
+    counters["spec"]["sharedCounters"] = [{"name": "s", "counters": {"n": {"value": "9"}}}]
+    claim = resource_claim("c", wanted(count=9))
+    (request,) = explain(claim, counters, resource_slice(*devices, resourceSliceCount=2)).details
+    assert request.code is Code.NOT_SEARCHED, request.text
+
+
 def test_a_change_that_does_not_help_is_not_suggested() -> None:
     """Of the two devices that the request needs, one is too small and the other is in use."""
     devices = resource_slice({"name": "a", "capacity": SMALL}, {"name": "b", "capacity": SMALL})

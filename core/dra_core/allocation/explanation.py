@@ -109,7 +109,7 @@ def _explain_option(option: Option, request: DeviceRequest, places: Places) -> F
         return Finding(Code.SELECTOR_ERROR, text, facts, details)
     if option.needs_all:
         total -= sum(len(g.devices) for g in groups if Code.SELECTOR in g.codes)
-    found = _too_few(option, fitting, total, trial)
+    found = _too_few(option, fitting, total, trial, complete=result.complete)
     return Finding(found.code, f"{what}: {found.text}", facts, (*found.details, *details))
 
 
@@ -164,7 +164,7 @@ def _details(
 
 
 def _too_few(
-    option: Option, fitting: Sequence[PublishedDevice], total: int, trial: Trial
+    option: Option, fitting: Sequence[PublishedDevice], total: int, trial: Trial, *, complete: bool
 ) -> Finding:
     """Explains why the matching devices are not enough for the request, and suggests a change."""
     nodes = list(trial.nodes(fitting))
@@ -175,9 +175,13 @@ def _too_few(
             text = trial.error(option.request, nodes)
         return Finding(Code.NOT_ALL, text, details=trial.exact_count(best, nodes))
     text = f"{_fit(len(fitting), total)}, at most {best} on one node"
-    if 1 < wanted <= best:
-        text = f"{_fit(len(fitting), total)} alone, but not {wanted} together"
+    code = Code.TOO_FEW
     if wanted > DEVICES_MAX:
         text = f"a claim can have at most {DEVICES_MAX} devices"
+    elif 1 < wanted <= best:
+        text = f"{_fit(len(fitting), total)} alone, but not {wanted} together"
+        if not complete:
+            code = Code.NOT_SEARCHED
+            text += " in the combinations tried; kube-scheduler may still find one"
     count = max(min(best, wanted - 1, DEVICES_MAX), 1)
-    return Finding(Code.TOO_FEW, text, details=trial.fewer_devices(count, nodes))
+    return Finding(code, text, details=trial.fewer_devices(count, nodes))
