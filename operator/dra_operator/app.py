@@ -216,8 +216,7 @@ class _Operator:
                 "operator starting", mode=s.mode.value, identity=s.identity, namespaces=s.namespaces
             )
             watching = self._start_loop("watches", self._watches.run)
-            if s.leader_election:
-                self._start_loop("leader election", self._lead)
+            leading = self._start_loop("leader election", self._lead) if s.leader_election else None
             self._start_loop("mode", self._update_mode)
             self._start_loop("rule conditions", self._write_rule_conditions)
             self._start_loop("resync", self._resync)
@@ -230,7 +229,9 @@ class _Operator:
             self._watches.stop()
             for pool in (self._pool, *self._attacher_pools.values()):
                 pool.shutdown(wait=True, cancel_futures=True)
-            self._leader_election.release()
+            if leading:
+                leading.join(3.0)  # a running renewal would acquire the Lease again
+                self._leader_election.release()
             watching.join(20.0)
         _log.info("operator stopped")
         return 0

@@ -387,6 +387,17 @@ def test_the_operator_stops_without_waiting_for_connections(harness: EvictionHar
         assert not [r for r in operator.records() if r.get("raw")]
 
 
+def test_the_lease_is_released_after_a_renewal_without_an_answer(harness: EvictionHarness) -> None:
+    """Otherwise the next instance waits for 15 seconds."""
+    with proxied(harness, "--leader-election") as (proxy, operator):
+        operator.wait_for("became leader", timeout=30)
+        proxy.add(lambda call: call.method == "PUT" and "/leases/" in call.path, times=1, cut=True)
+        operator.wait_for("failed to renew lease")
+        assert operator.stop() == 0
+        (path,) = {call.path for call in proxy.calls if "/leases/" in call.path}
+    assert not harness.cluster.api("GET", path)["spec"].get("holderIdentity")
+
+
 @pytest.mark.case("OPER-02")
 def test_a_stalled_watch_makes_the_operator_unhealthy(harness: EvictionHarness) -> None:
     with proxied(harness, "--resync-interval=1") as (proxy, operator):

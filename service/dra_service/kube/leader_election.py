@@ -146,12 +146,13 @@ class LeaderElection:
 
     def release(self) -> None:
         """Give up the Lease, so that another instance can become the leader immediately."""
-        last = self._seen
-        if not self.is_leader or last is None:
+        if not self.is_leader:
             return
         self._leader_until = float("-inf")
         try:
-            self._lease.write("", last, _DURATION)
+            found = self._lease.read()  # a renewal may have succeeded without an answer
+            if found is not None and found.holder == self._identity:
+                self._lease.write("", found, _DURATION)
         except ApiError as error:
             _log.warning("failed to release lease", error=str(error))
         self._report_change()
