@@ -33,11 +33,7 @@ DEFAULT_NAME = "main"
 
 
 class Interrupted(BaseException):
-    """Signal handlers raise this. It is no Exception, so that only cleanup code catches it."""
-
-    def __init__(self, number: int) -> None:
-        super().__init__(f"interrupted by {signal.Signals(number).name}")
-        self.number = number
+    """Has the number of a signal. It is no Exception, so that only cleanup code catches it."""
 
 
 def _interrupt(number: int, _frame: FrameType | None) -> None:
@@ -55,8 +51,9 @@ def main(arguments: Sequence[str] | None = None) -> int:
         print(f"error: {error}", file=sys.stderr)
         return 1
     except Interrupted as interrupted:
-        print(interrupted, file=sys.stderr)
-        return 128 + interrupted.number
+        received = signal.Signals(interrupted.args[0])
+        print(f"interrupted by {received.name}", file=sys.stderr)
+        return 128 + received
 
 
 def _parser() -> argparse.ArgumentParser:
@@ -107,7 +104,7 @@ def _add_name(parser: argparse.ArgumentParser) -> None:
 def _build(given: argparse.Namespace) -> int:
     names = list(build.names(given.target))
     if given.background:
-        log = build.background_log(given.target)
+        log = paths.cache() / "log" / f"build-{given.target}.log"
         log.parent.mkdir(parents=True, exist_ok=True)
         with log.open("w") as stream:
             # Not in a new session: Linux gives each session the same share, whatever nice says.

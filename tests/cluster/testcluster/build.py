@@ -15,16 +15,13 @@ import shutil
 import subprocess
 import tempfile
 import threading
-from collections.abc import Callable, Iterator
+from collections.abc import Iterable, Iterator
 from dataclasses import dataclass
 from pathlib import Path
 
 from . import locks, paths, versions
 from .errors import BuildFailed, ClusterError, Unavailable
-from .progress import Progress, Ticker
-
-TICK = 10.0
-"""Seconds between two lines of progress."""
+from .progress import TICK, Progress
 
 
 @dataclass(frozen=True)
@@ -92,7 +89,6 @@ TARGETS["kind"] = Target(
 
 def key(target: Target, go_version: str) -> str:
     """A hash of everything that the programs of the target are built from."""
-    digest = hashlib.sha256()
     parts = [
         target.name,
         go_version,
@@ -101,9 +97,16 @@ def key(target: Target, go_version: str) -> str:
         repr(_FLAGS + target.flags),
     ]
     files = sorted(p for p in target.source.rglob("*") if p.suffix in {".mod", ".sum", ".go"})
-    for part in [part.encode() for part in parts] + [file.read_bytes() for file in files]:
-        digest.update(len(part).to_bytes(8, "big") + part)
-    return digest.hexdigest()[:16]
+    return digest([*parts, *(file.read_bytes() for file in files)])
+
+
+def digest(parts: Iterable[bytes | str]) -> str:
+    """A short hash of the inputs of a result, for its name in the cache."""
+    hashed = hashlib.sha256()
+    for part in parts:
+        content = part.encode() if isinstance(part, str) else part
+        hashed.update(len(content).to_bytes(8, "big") + content)
+    return hashed.hexdigest()[:16]
 
 
 _FLAGS = ("-mod=readonly", "-buildvcs=false", "-trimpath")
@@ -127,14 +130,7 @@ def go_version(target: Target) -> str:
     wanted = needed[1] if needed else "1.26"
     if not shutil.which("go"):
         raise Unavailable(f"needs Go {wanted} or newer: no go in PATH ({os.environ.get('PATH')})")
-    done = subprocess.run(
-        ["go", "env", "GOVERSION"],
-        cwd=target.source,
-        env={**os.environ, "GOTOOLCHAIN": "local", "GOFLAGS": ""},
-        capture_output=True,
-        text=True,
-        check=False,
-    )
+    done = _go(target, "env", "GOVERSION")
     found = done.stdout.strip()
     if done.returncode != 0 or _numbers(found) < _numbers(wanted):
         answer = found or done.stderr.strip()
@@ -148,14 +144,7 @@ def _numbers(version: str) -> tuple[int, ...]:
 
 def module_folder(name: str, module: str) -> Path:
     """The folder with the source of ``module``, which the target ``name`` requires."""
-    done = subprocess.run(
-        ["go", "mod", "download", "-json", module],
-        cwd=find(name).source,
-        env=_environment(),
-        capture_output=True,
-        text=True,
-        check=False,
-    )
+    done = _go(find(name), "mod", "download", "-json", module)
     if done.returncode != 0:
         raise BuildFailed(f"{name}: go mod download {module}{_reason(done.stderr.splitlines())}")
     return Path(json.loads(done.stdout)["Dir"])
@@ -189,8 +178,8 @@ def provide(target: Target, progress: Progress) -> Path:
     if folder.exists():
         return folder
     note = paths.cache() / "log" / f"build-{name}.progress"
-    waiting = Ticker(TICK, lambda: progress.say(f"{name}: another run builds it: {_last(note)}"))
-    with locks.held(f"build-{name}", waiting=waiting.touch):
+    text = f"{name}: another run builds it"
+    with locks.held(f"build-{name}", waiting=lambda: progress.say(f"{text}: {_last(note)}")):
         if not folder.exists():
             _build(target, folder, note, progress)
     return folder
@@ -233,29 +222,37 @@ def _forget(old: Path, progress: Progress) -> None:
     shutil.rmtree(old, ignore_errors=True)
 
 
-def _environment() -> dict[str, str]:
-    return {**os.environ, **_ENVIRONMENT}
+def _go(target: Target, *arguments: str) -> subprocess.CompletedProcess[str]:
+    return subprocess.run(
+        ["go", *arguments],
+        cwd=target.source,
+        env=os.environ | _ENVIRONMENT,
+        capture_output=True,
+        text=True,
+        check=False,
+    )
 
 
 def _run(target: Target, output: Path, note: Path, progress: Progress) -> None:
     """Run ``go build`` and report its progress; raises :class:`BuildFailed`."""
     compiled: list[str] = []
     messages: list[str] = []
-    total = 0
+    total, packages = 0, "tool" if target.tools else "."
+    finished = threading.Event()
 
     def report() -> None:
-        now = "downloading modules"
-        if total:
-            at = f", at {compiled[-1]}" if compiled else ""
-            now = f"{len(compiled)} of at most {total} packages compiled{at}"
-        note.write_text(now + "\n")
-        progress.say(f"{target.name}: {now}")
+        while not finished.wait(TICK):
+            now = "downloading modules"
+            if total:
+                at = f", at {compiled[-1]}" if compiled else ""
+                now = f"{len(compiled)} of at most {total} packages compiled{at}"
+            note.write_text(now + "\n")
+            progress.say(f"{target.name}: {now}")
 
-    finished = threading.Event()
-    clock = threading.Thread(target=_every, args=(TICK, report, finished), daemon=True)
+    clock = threading.Thread(target=report, daemon=True)
     clock.start()
     try:
-        total = _package_count(target)
+        total = len(_go(target, "list", "-mod=readonly", "-deps", packages).stdout.split())
         status = _go_build(target, output, compiled, messages)
     finally:
         finished.set()
@@ -269,7 +266,7 @@ def _go_build(target: Target, output: Path, compiled: list[str], messages: list[
     with subprocess.Popen(
         command(target, output),
         cwd=target.source,
-        env=_environment(),
+        env=os.environ | _ENVIRONMENT,
         stdin=subprocess.DEVNULL,
         stdout=subprocess.DEVNULL,
         stderr=subprocess.PIPE,
@@ -286,11 +283,6 @@ def _go_build(target: Target, output: Path, compiled: list[str], messages: list[
     return process.returncode
 
 
-def _every(seconds: float, report: Callable[[], None], finished: threading.Event) -> None:
-    while not finished.wait(seconds):
-        report()
-
-
 def _reason(messages: list[str]) -> str:
     shown = [line for line in messages if not line.startswith("go: downloading")][-12:]
     text = "\n".join(shown)
@@ -299,25 +291,6 @@ def _reason(messages: list[str]) -> str:
     if "no space left" in text:
         return f": the disk is full; the Go build cache takes about 4 GB\n{text}"
     return f":\n{text}"
-
-
-def _package_count(target: Target) -> int:
-    """How many packages there are, compiled or cached; 0 if unknown."""
-    packages = "tool" if target.tools else "."
-    listed = subprocess.run(
-        ["go", "list", "-mod=readonly", "-deps", packages],
-        cwd=target.source,
-        env=_environment(),
-        capture_output=True,
-        text=True,
-        check=False,
-    )
-    return len(listed.stdout.splitlines())
-
-
-def background_log(name: str) -> Path:
-    """The log of a build in the background."""
-    return paths.cache() / "log" / f"build-{name}.log"
 
 
 def names(word: str) -> Iterator[str]:

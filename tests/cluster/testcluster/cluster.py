@@ -79,9 +79,9 @@ class Cluster:
             *arguments,
         ]
 
-    def kubectl_json(self, *arguments: str, input: str | None = None) -> Any:  # noqa: A002
+    def kubectl_json(self, *arguments: str) -> Any:
         """What ``kubectl ARGUMENTS -o json`` prints, decoded."""
-        return json.loads(self.kubectl(*arguments, "-o", "json", input=input))
+        return json.loads(self.kubectl(*arguments, "-o", "json"))
 
     def kubeconfig_for(self, user: str, groups: Iterable[str] = ()) -> Path:
         """A kubeconfig for any user, who has only the rights that RBAC gives it."""

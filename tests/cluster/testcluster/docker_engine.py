@@ -41,9 +41,9 @@ class Engine:
             "PATH": f"{programs}/usr/bin:{programs}/usr/sbin:{packages.search_path()}",
         }
 
-    def __call__(self, *command: str, text: str = "") -> str:
+    def __call__(self, *command: str) -> str:
         """Run a program with this engine, like :func:`.processes.output`."""
-        return processes.output([*command], text=text, env={**os.environ, **self.environment})
+        return processes.output([*command], env={**os.environ, **self.environment})
 
     def answers(self) -> bool:
         return bool(self("docker", "version", "--format={{.Server.Version}}"))

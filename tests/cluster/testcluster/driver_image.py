@@ -11,7 +11,6 @@ the wheels for ``docker build`` in ``dist/wheels``.
 from __future__ import annotations
 
 import argparse
-import hashlib
 import os
 import platform
 import re
@@ -22,19 +21,19 @@ import sys
 import tempfile
 import time
 import tomllib
-from collections.abc import Callable, Iterable, Sequence
+from collections.abc import Iterable, Sequence
 from pathlib import Path
 
 from . import locks, packages, paths
+from .build import digest
 from .errors import BuildFailed, ClusterError, Unavailable
-from .progress import Progress, Ticker
+from .progress import TICK, Progress
 
 IMAGE = "localhost/dragoman:dev"
-TICK = 10.0
-"""Seconds between two lines of progress."""
 
 ROOT = Path(__file__).resolve().parents[3]
 SUITE, SUITE_PYTHON = "bookworm", "3.11"
+_CONTEXT = ("Dockerfile", ".dockerignore", "requirements/pip.txt", "requirements/image.txt")
 _INCLUDED = ("python3",)
 _GLIBC = range(17, 37)  # minor versions that Debian bookworm's 2.36 can run
 _TRIMMED = (
@@ -71,8 +70,7 @@ def ensure_driver_image() -> Path:
         wanted = {name: packages.FOR_EVERYTHING[name] for name in ("debootstrap", "buildah")}
         packages.ensure(wanted, progress)
         folder.mkdir(parents=True, exist_ok=True)
-        waiting = Ticker(TICK, lambda: progress.say("image: another run builds it"))
-        with locks.held("driver-image", waiting=waiting.touch):
+        with locks.held("driver-image", waiting=lambda: progress.say("image: waiting for a build")):
             if not archive.exists():
                 _remove(folder.glob(".build-*"))  # of runs that were killed
                 _build(archive, progress)
@@ -89,7 +87,8 @@ def collect_wheels(folder: Path, python: str, arch: str, progress: Progress) -> 
     folder.mkdir(parents=True)
     for wheel in collected.iterdir():
         shutil.copy(wheel, folder)
-    _own_wheel(folder, progress)
+    build = [sys.executable, "-m", "hatchling", "build", "--target=wheel", f"--directory={folder}"]
+    _run(build, "wheels: our own", progress)
 
 
 def default_base() -> tuple[str, str]:
@@ -104,35 +103,26 @@ def default_base() -> tuple[str, str]:
 # -- names of results
 
 
-def _digest(parts: Iterable[bytes | str]) -> str:
-    digest = hashlib.sha256()
-    for part in parts:
-        content = part.encode() if isinstance(part, str) else part
-        digest.update(len(content).to_bytes(8, "big") + content)
-    return digest.hexdigest()[:16]
-
-
 def _key() -> str:
     """A hash of the inputs of the image."""
     parts: list[bytes | str] = [_REVISION, _base_key()]
     for file in _inputs():
         executable = bool(file.stat().st_mode & 0o100)
         parts += [str(file.relative_to(ROOT)), str(executable), file.read_bytes()]
-    return _digest(parts)
+    return digest(parts)
 
 
 def _inputs() -> list[Path]:
     project = tomllib.loads((ROOT / "pyproject.toml").read_text())
     sources = project["tool"]["hatch"]["build"]["targets"]["wheel"]["packages"]
-    names = ("Dockerfile", ".dockerignore", "pyproject.toml", "README.md", "LICENSE")
-    found = [ROOT / name for name in (*names, "requirements/pip.txt", "requirements/image.txt")]
+    found = [ROOT / name for name in (*_CONTEXT, "pyproject.toml", "README.md", "LICENSE")]
     for source in sources:
         found += [p for p in (ROOT / source).rglob("*") if p.is_file() and p.suffix != ".pyc"]
     return sorted(found)
 
 
 def _base_key() -> str:
-    return _digest([_REVISION, SUITE, *_INCLUDED, *_TRIMMED, _KEPT, _PATH, _arch()])
+    return digest([_REVISION, SUITE, *_INCLUDED, *_TRIMMED, _KEPT, _PATH, _arch()])
 
 
 def _arch() -> str:
@@ -160,10 +150,7 @@ def _build(archive: Path, progress: Progress) -> None:
         work = Path(temporary)
         base = _base(work, progress)
         context = work / "context"
-        for name in (
-            *("Dockerfile", ".dockerignore"),
-            *("requirements/pip.txt", "requirements/image.txt"),
-        ):
+        for name in _CONTEXT:
             (context / name).parent.mkdir(parents=True, exist_ok=True)
             shutil.copy(ROOT / name, context / name)
         collect_wheels(context / "dist" / "wheels", SUITE_PYTHON, _arch(), progress)
@@ -260,7 +247,7 @@ _READ_POLICY = {"build", "commit", "from", "push"}
 def _dependencies(python: str, arch: str, progress: Progress) -> Path:
     """The folder with the wheels of requirements/image.txt and pip, downloaded if need be."""
     lists = [ROOT / "requirements" / "image.txt", ROOT / "requirements" / "pip.txt"]
-    key = _digest([python, arch, *(file.read_bytes() for file in lists)])
+    key = digest([python, arch, *(file.read_bytes() for file in lists)])
     folder = paths.cache() / "wheels" / f"{python}-{arch}-{key}"
     if folder.exists():
         return folder
@@ -284,14 +271,6 @@ def _dependencies(python: str, arch: str, progress: Progress) -> Path:
             if not folder.exists():  # another run was first
                 raise
     return folder
-
-
-def _own_wheel(folder: Path, progress: Progress) -> None:
-    _run(
-        [sys.executable, "-m", "hatchling", "build", "--target=wheel", f"--directory={folder}"],
-        "wheels: our own",
-        progress,
-    )
 
 
 def _run(
@@ -370,16 +349,14 @@ def main(arguments: Sequence[str] | None = None) -> int:
     one = commands.add_parser("build", help="build the image; print its OCI archive")
     one.set_defaults(run=lambda _: print(ensure_driver_image()))
     one = commands.add_parser("wheels", help="collect wheels for docker build")
-    one.add_argument("--into", type=Path, default=ROOT / "dist" / "wheels", metavar="FOLDER")
     one.add_argument("--python", default=default_base()[1], metavar="X.Y")
     one.add_argument("--arch", default=_arch(), choices=["x86_64", "aarch64"])
     one.set_defaults(run=_wheels)
     given = parser.parse_args(arguments)
-    run: Callable[[argparse.Namespace], None] = given.run
     # An exception, so that the builder is stopped and its folder removed.
     signal.signal(signal.SIGTERM, lambda number, _: sys.exit(128 + number))
     try:
-        run(given)
+        given.run(given)
     except ClusterError as error:
         print(f"error: {error}", file=sys.stderr)
         return 1
@@ -387,8 +364,9 @@ def main(arguments: Sequence[str] | None = None) -> int:
 
 
 def _wheels(given: argparse.Namespace) -> None:
-    collect_wheels(given.into.absolute(), given.python, given.arch, Progress())
-    print(f"{given.into}: {len(list(given.into.glob('*.whl')))} wheels")
+    folder = ROOT / "dist" / "wheels"
+    collect_wheels(folder, given.python, given.arch, Progress())
+    print(f"{folder}: {len(list(folder.glob('*.whl')))} wheels")
 
 
 if __name__ == "__main__":

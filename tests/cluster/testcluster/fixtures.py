@@ -17,7 +17,7 @@ from typing import Any
 import pytest
 
 from . import control_plane as control_plane_parts
-from . import node_setup, sandbox, start, versions
+from . import sandbox, start, versions
 from .build import result
 from .cluster import Cluster
 from .errors import Unavailable
@@ -56,8 +56,6 @@ def _on_terminal(config: pytest.Config) -> Iterator[None]:
 def _started(config: pytest.Config, options: Options) -> Cluster:
     if sys.platform != "linux":
         pytest.skip("needs Linux: components are started and found through /proc")
-    if options.node and (reason := node_setup.unavailable()):
-        pytest.skip(reason)
     try:
         modules = control_plane_parts.modules(versions.find(options.version))
         if not all(result(module).exists() for module in modules):

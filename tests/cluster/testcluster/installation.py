@@ -11,13 +11,13 @@ import os
 from pathlib import Path
 
 from .cluster import Cluster
+from .driver_image import IMAGE
 from .images import BUSYBOX
 
 REPOSITORY = Path(__file__).resolve().parents[3]
 MANIFESTS = REPOSITORY / "manifests"
 NAMESPACE = "dragoman-system"
 DAEMONSET = "dragoman-driver"
-DRIVER_IMAGE = "localhost/dragoman:dev"
 OPERATOR = "dragoman-operator"
 """The operator's Deployment, and its namespace."""
 ROLLOUT = ("-n", NAMESPACE, "rollout", "status", f"daemonset/{DAEMONSET}", "--timeout=90s")
@@ -51,7 +51,7 @@ def overlay(cluster: Cluster, device_sets: str | None = None) -> Path:
         folder,
         resources=[_relative(MANIFESTS / "base", folder), "paths.yaml"],
         components=[_relative(MANIFESTS / "components" / name, folder) for name in components],
-        images=[_image("dragoman", DRIVER_IMAGE)],
+        images=[_image("dragoman", IMAGE)],
         patches=[] if device_sets is None else [patch],
     )
     return folder
@@ -70,7 +70,7 @@ def operator_overlay(cluster: Cluster, mode: str | None = None) -> Path:
     _kustomization(
         folder,
         resources=[_relative(MANIFESTS / "overlays" / "operator", folder)],
-        images=[_image("localhost/dragoman", DRIVER_IMAGE)],
+        images=[_image("localhost/dragoman", IMAGE)],
         patches=[patch] if mode else [],
     )
     return folder

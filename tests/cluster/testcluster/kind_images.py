@@ -29,7 +29,7 @@ from . import (
     versions,
 )
 from .errors import Unavailable
-from .progress import Progress, Ticker
+from .progress import Progress
 
 DATA = paths.SOURCES.parent / "kind"
 """The Dockerfile of the node, and scripts."""
@@ -58,8 +58,7 @@ def ensure(progress: Progress) -> Path:
     packages.ensure(packages.FOR_EVERYTHING, progress)
     programs = {name: build.ensure(name, progress) for name in _MODULES}
     archive = paths.cache() / "images" / f"kind-{_key(programs)}.tar"
-    waiting = Ticker(build.TICK, lambda: progress.say("kind: another run builds its images"))
-    with locks.held("kind-images", waiting=waiting.touch):
+    with locks.held("kind-images", waiting=lambda: progress.say("kind: another run builds it")):
         if not archive.exists():
             archive.parent.mkdir(parents=True, exist_ok=True)
             with tempfile.TemporaryDirectory(dir=archive.parent, prefix=".kind-") as temporary:

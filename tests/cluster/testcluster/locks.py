@@ -7,18 +7,20 @@ from __future__ import annotations
 
 import fcntl
 import os
+import time
 from collections.abc import Callable, Iterator
 from contextlib import contextmanager
 
 from . import paths
 from .polling import wait_for
+from .progress import TICK
 
 
 @contextmanager
 def held(
     name: str, *, seconds: float = 3600, waiting: Callable[[], None] = lambda: None
 ) -> Iterator[None]:
-    """Hold the lock ``name``; ``waiting`` is called repeatedly while another process holds it.
+    """Hold the lock ``name``; ``waiting`` is called every 10 s while another process holds it.
 
     Raises :class:`~.polling.DeadlineExceeded` after ``seconds``.
     """
@@ -26,12 +28,16 @@ def held(
     folder.mkdir(parents=True, exist_ok=True)
     path = folder / name
     descriptor = os.open(path, os.O_RDWR | os.O_CREAT | os.O_CLOEXEC, 0o600)
+    due = time.monotonic()
 
     def take() -> bool:
+        nonlocal due
         try:
             fcntl.flock(descriptor, fcntl.LOCK_EX | fcntl.LOCK_NB)
         except BlockingIOError:
-            waiting()
+            if time.monotonic() >= due:
+                waiting()
+                due = time.monotonic() + TICK
             return False
         return True
 

@@ -26,18 +26,11 @@ class Authority:
         """Make the authority and the key pair that signs service account tokens."""
         self.folder.mkdir(mode=0o700, exist_ok=True)
         self._key(self.key)
-        _openssl(
-            ["req", "-x509", "-new", "-key", str(self.key), "-out", str(self.certificate)],
-            ["-subj", "/CN=testcluster-ca", "-days", str(DAYS)],
-        )
-        self._key(self.path("sa.key"))
-        _openssl(
-            ["pkey", "-in", str(self.path("sa.key")), "-pubout", "-out"], [self.path("sa.pub")]
-        )
-
-    def path(self, name: str) -> Path:
-        """A file of the authority's folder."""
-        return self.folder / name
+        name = ("-subj", "/CN=testcluster-ca", "-days", str(DAYS))
+        _openssl("req", "-x509", "-new", "-key", self.key, "-out", self.certificate, *name)
+        tokens = self.folder / "sa.key"
+        self._key(tokens)
+        _openssl("pkey", "-in", tokens, "-pubout", "-out", self.folder / "sa.pub")
 
     def issue(
         self,
@@ -52,7 +45,7 @@ class Authority:
 
         With ``addresses`` or ``hosts`` it serves as a server's certificate as well.
         """
-        certificate, key = self.path(f"{name}.crt"), self.path(f"{name}.key")
+        certificate, key = self.folder / f"{name}.crt", self.folder / f"{name}.key"
         names = [f"IP:{address}" for address in addresses] + [f"DNS:{host}" for host in hosts]
         usage = "clientAuth,serverAuth" if names else "clientAuth"
         lines = ["basicConstraints=CA:FALSE", f"extendedKeyUsage={usage}"]
@@ -62,15 +55,13 @@ class Authority:
         with tempfile.TemporaryDirectory(dir=self.folder) as temporary:
             extensions, request = Path(temporary) / "ext", Path(temporary) / "csr"
             extensions.write_text("\n".join(lines) + "\n")
+            owner = subject(user, groups)
+            _openssl("req", "-new", "-utf8", "-key", key, "-out", request, "-subj", owner)
             _openssl(
-                ["req", "-new", "-utf8", "-key", str(key), "-out", str(request)],
-                ["-subj", subject(user, groups)],
-            )
-            _openssl(
-                ["x509", "-req", "-in", str(request), "-days", str(DAYS), "-out", certificate],
-                ["-CA", self.certificate, "-CAkey", self.key, "-extfile", extensions],
+                *("x509", "-req", "-in", request, "-days", str(DAYS), "-out", certificate),
+                *("-CA", self.certificate, "-CAkey", self.key, "-extfile", extensions),
                 # Random numbers do not need a file with a counter.
-                ["-set_serial", f"0x{os.urandom(16).hex()}"],
+                *("-set_serial", f"0x{os.urandom(16).hex()}"),
             )
         return certificate, key
 
@@ -78,9 +69,7 @@ class Authority:
         # Create the file with restricted permissions before openssl writes the key.
         path.unlink(missing_ok=True)
         os.close(os.open(path, os.O_CREAT | os.O_EXCL | os.O_WRONLY, 0o600))
-        _openssl(
-            ["genpkey", "-algorithm", "EC", "-pkeyopt", "ec_paramgen_curve:P-256"], ["-out", path]
-        )
+        _openssl("genpkey", "-algorithm", "EC", "-pkeyopt", "ec_paramgen_curve:P-256", "-out", path)
 
 
 def subject(user: str, groups: Iterable[str] = ()) -> str:
@@ -95,8 +84,8 @@ def _escaped(text: str) -> str:
     return "".join(f"\\{c}" if c in "/\\+=" else c for c in text)
 
 
-def _openssl(*arguments: Iterable[str | Path]) -> None:
+def _openssl(*arguments: str | Path) -> None:
     program = packages.program("openssl")
     if not program:
         raise Unavailable("needs openssl for certificates: as root: apt-get install openssl")
-    processes.output([program, *(str(argument) for part in arguments for argument in part)])
+    processes.output([program, *map(str, arguments)])

@@ -4,8 +4,11 @@ from __future__ import annotations
 
 import sys
 import time
-from collections.abc import Callable, Iterator
+from collections.abc import Iterator
 from contextlib import contextmanager, suppress
+
+TICK = 10.0
+"""Seconds between two lines of progress."""
 
 
 class Progress:
@@ -29,18 +32,3 @@ class Progress:
         took = time.monotonic() - begun
         if took > 2:
             self.say(f"{text}: {took:.1f} s")
-
-
-class Ticker:
-    """Calls ``report`` at most once every ``every`` seconds."""
-
-    def __init__(self, every: float, report: Callable[[], None]) -> None:
-        self._every = every
-        self._report = report
-        self._next = time.monotonic() + every
-
-    def touch(self) -> None:
-        """Report if it is time."""
-        if time.monotonic() >= self._next:
-            self._report()
-            self._next = time.monotonic() + self._every

@@ -86,14 +86,8 @@ def provide(options: Options, progress: Progress) -> dict[str, str]:
 
 def _locked(name: str, progress: Progress) -> AbstractContextManager[None]:
     paths.check_name(name)
-    reported: list[bool] = []
-
-    def waiting() -> None:
-        if not reported:
-            reported.append(True)
-            progress.say(f"cluster {name}: waiting for another run that starts or stops it")
-
-    return locks.held(f"cluster-{name}", seconds=300, waiting=waiting)
+    text = f"cluster {name}: waiting for another run that starts or stops it"
+    return locks.held(f"cluster-{name}", seconds=300, waiting=lambda: progress.say(text))
 
 
 def _clear(name: str, progress: Progress) -> None:
