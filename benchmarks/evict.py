@@ -135,7 +135,7 @@ class EvictorHarness:
     @contextlib.contextmanager
     def _ours(self, *arguments: str) -> Iterator[int]:
         log = self._folder / f"ours-{self._numbers}"
-        with operator_harness.running(self._cluster, log, "--mode=evict", *arguments) as operator:
+        with operator_harness.Operator(self._cluster, log, "--mode=evict", *arguments) as operator:
             operator.wait_ready()
             yield operator.pid
             if failed := [r for r in operator.records() if r.get("level") == "error"]:

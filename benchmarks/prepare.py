@@ -25,7 +25,7 @@ sys.path[:0] = [str(ROOT / "tests" / "cluster"), str(ROOT / "tests" / "support")
 
 from dra_testing import process_figures  # noqa: E402
 from dra_testing.driver_harness import GO_DRIVER, Claims, DriverHarness, Result  # noqa: E402
-from dra_testing.driver_process import PROGRAM, running  # noqa: E402
+from dra_testing.driver_process import PROGRAM, DriverProcess  # noqa: E402
 from dra_testing.prepared_claims import Claim  # noqa: E402
 from dra_testing.printed_table import table  # noqa: E402
 from dra_testing.slices import make_node  # noqa: E402
@@ -50,7 +50,9 @@ class Subject:
         self._client = client
         make_node(cluster, harness.node)
         begun = time.monotonic()
-        driver = stack.enter_context(running(harness.arguments(), folder / "log", program=program))
+        driver = stack.enter_context(
+            DriverProcess(harness.arguments(), folder / "log", program=program)
+        )
         wait_for("the driver serves", harness.registration().exists, interval=0.005)
         harness.kubelet().info(10)
         self.start, self._pid = time.monotonic() - begun, driver.pid

@@ -69,7 +69,7 @@ def populate(harness: Harness, progress: Progress) -> None:
 def run(cluster: Cluster, harness: Harness, folder: Path, number: int) -> Figures:
     """Start the operator, and let things change."""
     begun = time.monotonic()
-    with operator_harness.running(cluster, folder / f"log-{number}", "--mode=evict") as operator:
+    with Operator(cluster, folder / f"log-{number}", "--mode=evict") as operator:
         pid = operator.pid
         wait_for("the operator is ready", lambda: _ready(operator), 300, interval=0.1)
         ready = time.monotonic() - begun

@@ -23,7 +23,7 @@ from dra_testing.driver_harness import (
     SilentServer,
     open_gate,
 )
-from dra_testing.driver_process import DriverProcess, running
+from dra_testing.driver_process import DriverProcess
 from dra_testing.vendor_driver import SECRET
 from testcluster import kubeconfig
 from testcluster.polling import wait_for
@@ -41,7 +41,7 @@ def harness(control_plane: Cluster) -> Iterator[DriverHarness]:
     """A driver of simulated GPUs that several tests share."""
     with tempfile.TemporaryDirectory(prefix="drv") as folder:
         made = DriverHarness(Path(folder), control_plane.kubeconfig)
-        with running(made.arguments(), made.folder / "log") as driver:
+        with DriverProcess(made.arguments(), made.folder / "log") as driver:
             driver.wait_for("serving")
             yield made
 

@@ -195,7 +195,7 @@ def test_the_operator_exports_the_same_numbers(control_plane: Cluster, tmp_path:
 
     flags = ("--mode=observe", "--no-leader-election")
     account = control_plane.kubeconfig
-    with operator_harness.running(None, tmp_path / "log", *flags, account=account) as operator:
+    with operator_harness.Operator(None, tmp_path / "log", *flags, account=account) as operator:
 
         def exported(metric: str, labels: str) -> dict[str, int]:
             """The values of a metric by the one label that is not in ``labels``."""

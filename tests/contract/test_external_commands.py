@@ -17,7 +17,7 @@ from typing import TYPE_CHECKING
 import pytest
 
 from dra_testing.driver_harness import VENDOR, VENDOR_PROGRAM, Claims, DriverHarness, Result
-from dra_testing.driver_process import DriverProcess, running
+from dra_testing.driver_process import DriverProcess
 from dra_testing.vendor_driver import SECRET
 from testcluster.polling import wait_for
 
@@ -49,7 +49,7 @@ def claims(harness: DriverHarness, control_plane: Cluster) -> Iterator[Claims]:
 @pytest.fixture(scope="module")
 def driver(harness: DriverHarness) -> Iterator[DriverProcess]:
     arguments = harness.vendor_arguments("--log-level=warning")
-    with running(arguments, harness.folder / "log", **VENDOR_PROGRAM) as process:
+    with DriverProcess(arguments, harness.folder / "log", **VENDOR_PROGRAM) as process:
         wait_for("the driver serves", harness.registration().exists)
         yield process
 

@@ -26,7 +26,7 @@ from dra_operator.api import (
 from dra_operator.attachers.fabric import FabricAttacher
 from dra_operator.attaching import attacher_loader
 from dra_sandbox.fabric.client import Attachment, Client, RequestError, Unreachable
-from dra_testing.attaching_harness import FabricProcess, fabric
+from dra_testing.attaching_harness import FabricProcess
 from testcluster.polling import wait_for
 
 DRIVER = DriverName("fabric.example.com")
@@ -45,7 +45,7 @@ def wanted(name: str = "fab-0", node: str = "n1", owner: AttachmentOwner = OWNER
 
 @pytest.fixture
 def manager(tmp_path: Path) -> Iterator[FabricProcess]:
-    with fabric(tmp_path / "log", "--latency=0.2", "--slots=2", "--devices=4") as made:
+    with FabricProcess(tmp_path / "log", "--latency=0.2", "--slots=2", "--devices=4") as made:
         yield made
 
 

@@ -44,7 +44,7 @@ def installed(config: pytest.Config, folder: Path, **options: Any) -> Iterator[C
             for node in nodes.nodes:
                 nodes.run_driver(node, "gpu", {"count": str(GPUS)})
             flags = "--mode=observe", "--no-leader-election"
-            with operator_harness.running(cluster, folder / "operator.log", *flags) as operator:
+            with operator_harness.Operator(cluster, folder / "operator.log", *flags) as operator:
                 operator.wait_for("caches synced", timeout=LONG)
                 slices = f"{RESOURCES}/resourceslices"
                 wait_for("slices", lambda: len(cluster.api("GET", slices)["items"]) == 2, LONG)

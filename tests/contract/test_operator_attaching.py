@@ -54,7 +54,7 @@ def harness(cluster: Cluster) -> Iterator[AttachingHarness]:
 
 @pytest.fixture
 def fabric(tmp_path: Path) -> Iterator[FabricProcess]:
-    with attaching_harness.fabric(tmp_path / "fabric.log", "--latency=1", "--slots=200") as made:
+    with FabricProcess(tmp_path / "fabric.log", "--latency=1", "--slots=200") as made:
         yield made
 
 
@@ -204,7 +204,7 @@ def test_a_claim_can_have_devices_of_two_drivers(
     account = "--serviceaccount=dragoman-operator:dragoman-operator"
     cluster.kubectl("create", "clusterrolebinding", "other", "--clusterrole=other-driver", account)
     log = tmp_path / "operator.log"
-    with attaching_harness.fabric(tmp_path / "other.log", "--latency=3") as other:
+    with FabricProcess(tmp_path / "other.log", "--latency=3") as other:
         both = {DRIVER: fabric, OTHER: other}
         with attaching_harness.operator(cluster, log, both) as operator:
             operator.wait_ready()

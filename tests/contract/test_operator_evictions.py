@@ -44,7 +44,7 @@ def cluster(request: pytest.FixtureRequest, pytestconfig: pytest.Config) -> Iter
 def operator(cluster: Cluster, tmp_path_factory: pytest.TempPathFactory) -> Iterator[Operator]:
     """Shared by all tests of the module."""
     log = tmp_path_factory.mktemp("operator") / "log"
-    with operator_harness.running(cluster, log, "--mode=evict", "--pool-share=1") as made:
+    with Operator(cluster, log, "--mode=evict", "--pool-share=1") as made:
         made.wait_ready()
         yield made
         assert made.stop() == 0

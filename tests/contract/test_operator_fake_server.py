@@ -10,7 +10,6 @@ from typing import Any
 
 import pytest
 
-from dra_testing import operator_harness
 from dra_testing.api_server_134 import JSON, ApiServer134
 from dra_testing.operator_harness import Operator
 from testcluster.polling import wait_for
@@ -31,9 +30,7 @@ def evicting(folder: Path, **objects: list[JSON]) -> Iterator[tuple[ApiServer134
     server = ApiServer134(folder, **objects)
     flags = ("--mode=evict", "--no-leader-election", "--pool-share=1")
     try:
-        with operator_harness.running(
-            None, folder / "log", *flags, account=server.kubeconfig
-        ) as operator:
+        with Operator(None, folder / "log", *flags, account=server.kubeconfig) as operator:
             yield server, operator
             assert operator.stop() == 0
     finally:

@@ -85,7 +85,7 @@ def test_objects_are_listed_in_pages_within_limits_of_time_and_memory(
     harness.make_slices(SLICES)
     since, begun = audit.position(), time.monotonic()
     arguments = ("--mode=evict", "--pool-share=1", "--hold-share=1")
-    with operator_harness.running(cluster, tmp_path / "log", *arguments) as operator:
+    with operator_harness.Operator(cluster, tmp_path / "log", *arguments) as operator:
         operator.wait_ready()
         assert time.monotonic() - begun < MOST_TIME
         assert process_figures.peak(operator.pid) < MOST_MEMORY
@@ -109,7 +109,7 @@ def test_a_rule_that_evicts_many_pods_is_read_once_a_second(
     harness.make_namespaces()
     harness.make(100)
     arguments = ("--mode=evict", "--pool-share=1", "--hold-share=1", "--pods-per-second=1000")
-    with operator_harness.running(cluster, tmp_path / "log", *arguments) as operator:
+    with operator_harness.Operator(cluster, tmp_path / "log", *arguments) as operator:
         operator.wait_ready()
         since, begun = audit.position(), time.monotonic()
         rule(cluster, "evicted", "evicted-pool-0")

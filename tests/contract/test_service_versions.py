@@ -18,7 +18,7 @@ from dra_protos import (
     dra_health_v1alpha1_pb2_grpc,
 )
 from dra_testing.driver_harness import DriverHarness, SilentServer
-from dra_testing.driver_process import DriverProcess, running
+from dra_testing.driver_process import DriverProcess
 from dra_testing.kubelet import channel
 from testcluster import kubeconfig
 from testcluster.polling import wait_for
@@ -47,7 +47,7 @@ def harness(short_path: Path, server: SilentServer) -> DriverHarness:
 
 @pytest.fixture
 def driver(harness: DriverHarness, server: SilentServer, tmp_path: Path) -> Iterator[DriverProcess]:
-    with running(harness.arguments("--log-level=debug"), tmp_path / "driver.log") as process:
+    with DriverProcess(harness.arguments("--log-level=debug"), tmp_path / "driver.log") as process:
         process.wait_for("serving")
         yield process
         server.close()  # who waits for an answer ends now, and the driver with them

@@ -12,7 +12,7 @@ import pytest
 
 from dra_sandbox.sandbox import Sandbox
 from dra_testing.driver_harness import GO_DRIVER
-from dra_testing.driver_process import running
+from dra_testing.driver_process import DriverProcess
 from dra_testing.mistakes import DATA, Mistake
 from dra_testing.scheduling_harness import RESOURCES, Harness, from_template
 from testcluster import build, fixtures
@@ -61,7 +61,7 @@ def test_beside_a_driver_in_go(make_control_plane: fixtures.Factory) -> None:
         paths = [f"--kubelet-root={folders.kubelet_root}", f"--cdi-dir={folders.cdi}"]
         flags = ["--node-name=n", "--driver-name=go.example.com", "--count=2", *paths]
         flags.append(f"--kubeconfig={cluster.kubeconfig}")
-        with running(flags, nodes.folder / "go.log", program=program):
+        with DriverProcess(flags, nodes.folder / "go.log", program=program):
             wait_for("both publish", lambda: len(dra(cluster, "devices")["devices"]) == 6, 60)
             harness = Harness(cluster.api)
             free = check_free_devices(cluster, harness)

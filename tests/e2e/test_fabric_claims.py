@@ -30,7 +30,7 @@ _COMPONENTS = operator_harness.MANIFESTS.parent
 
 @pytest.fixture
 def fabric(tmp_path: Path) -> Iterator[FabricProcess]:
-    with attaching_harness.fabric(tmp_path / "fabric.log", "--latency=1", "--devices=3") as made:
+    with FabricProcess(tmp_path / "fabric.log", "--latency=1", "--devices=3") as made:
         yield made
 
 

@@ -8,7 +8,6 @@ from __future__ import annotations
 import contextlib
 import json
 import sys
-from collections.abc import Iterator
 from pathlib import Path
 from typing import Any
 
@@ -80,26 +79,15 @@ class FabricProcess(DriverProcess):
         return {i.device: i.tag["name"] for i in self.attachments() if i.state == "attached"}
 
 
-@contextlib.contextmanager
-def fabric(log: Path, *arguments: str) -> Iterator[FabricProcess]:
-    made = FabricProcess(log, *arguments)
-    try:
-        yield made
-    finally:
-        made.finish()
-
-
-@contextlib.contextmanager
 def operator(
     cluster: Cluster, log: Path, fabrics: dict[str, FabricProcess], *arguments: str
-) -> Iterator[Operator]:
+) -> Operator:
     """The operator with an attacher for each driver."""
     flags = ["--mode=observe", f"--attach-deadline={DEADLINE}"]
     for driver, made in fabrics.items():
         flags.append(f"--attacher={driver}=fabric")
         flags.append(f"--attacher-option={driver}:url={made.url}")
-    with operator_harness.running(cluster, log, *flags, *arguments) as running:
-        yield running
+    return Operator(cluster, log, *flags, *arguments)
 
 
 class AttachingHarness(NamespaceHarness):

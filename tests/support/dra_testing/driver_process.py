@@ -11,9 +11,9 @@ import subprocess
 import sys
 import urllib.error
 import urllib.request
-from collections.abc import Iterator, Mapping, Sequence
+from collections.abc import Mapping, Sequence
 from pathlib import Path
-from typing import Any
+from typing import Any, Self
 
 from testcluster.polling import wait_for
 
@@ -49,6 +49,12 @@ class DriverProcess:
                 stderr=file,
                 env=plain_environment(own),
             )
+
+    def __enter__(self) -> Self:
+        return self
+
+    def __exit__(self, *_: object) -> None:
+        self.finish()
 
     @property
     def pid(self) -> int:
@@ -127,13 +133,3 @@ class DriverProcess:
             self.stop(10)
         if self.process.poll() is None:
             self.kill()
-
-
-@contextlib.contextmanager
-def running(arguments: Sequence[str], log: Path, **options: Any) -> Iterator[DriverProcess]:
-    """A driver for the length of a ``with`` block."""
-    process = DriverProcess(arguments, log, **options)
-    try:
-        yield process
-    finally:
-        process.finish()

@@ -5,12 +5,10 @@ No kubelet and no scheduler is running: tests bind pods and allocate claims them
 
 from __future__ import annotations
 
-import contextlib
 import itertools
 import socket
 import sys
-from collections.abc import Iterator, Sequence
-from contextlib import AbstractContextManager
+from collections.abc import Sequence
 from pathlib import Path
 from typing import Any
 
@@ -77,17 +75,6 @@ class Operator(DriverProcess):
         wait_for("the operator is ready", lambda: self.get("/readyz")[0] == 200)
 
 
-@contextlib.contextmanager
-def running(
-    cluster: Cluster | None, log: Path, *arguments: str, **options: Any
-) -> Iterator[Operator]:
-    operator = Operator(cluster, log, *arguments, **options)
-    try:
-        yield operator
-    finally:
-        operator.finish()
-
-
 class NamespaceHarness:
     """A new namespace for pods and claims."""
 
@@ -121,10 +108,9 @@ class EvictionHarness(NamespaceHarness):
         version = "v1" if minor >= 37 else "v1beta2"
         self.rules = f"/apis/resource.k8s.io/{version}/devicetaintrules"
 
-    def operator(self, *arguments: str, **options: Any) -> AbstractContextManager[Operator]:
-        """See :func:`running`."""
+    def operator(self, *arguments: str, **options: Any) -> Operator:
         log = self.folder / f"operator-{next(_numbers)}.log"
-        return running(self.cluster, log, *arguments, **options)
+        return Operator(self.cluster, log, *arguments, **options)
 
     def kubeconfig(self) -> Path:
         """Of the operator's service account."""
