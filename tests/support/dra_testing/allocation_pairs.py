@@ -209,11 +209,6 @@ def _share(pair: Pair, amounts: JSON) -> None:
         pair.use("device", shareID=f"share-{len(pair.in_use)}", consumedCapacity=amounts)
 
 
-def _shared(pair: Pair) -> None:
-    """A shared device without a capacity of its own can be used without limit."""
-    _share(pair, {})
-
-
 def _counters(pair: Pair, groups: Callable[[], JSON] = dict) -> None:
     rng = pair.rng
     if not pair.counters:
@@ -374,7 +369,7 @@ FEATURES: Final[dict[str, tuple[float, Callable[[Pair], None]]]] = {
     "admin access": (0.1, _admin_access),
     "capacity": (0.12, _capacity),
     "policy": (0.15, _policy),
-    "shared": (0.08, _shared),
+    "shared": (0.08, lambda pair: _share(pair, {})),  # without a capacity: no limit
     "counters": (0.12, _counters),
     "compatibility groups": (0.1, _compatibility),
     "taints": (0.12, _taints),

@@ -163,9 +163,9 @@ def _text(request: Request, body: Any) -> bytes:
     return json.dumps(body, ensure_ascii=False, separators=separators, sort_keys=True).encode()
 
 
-def differences(real: Any, ours: Any, path: str = "") -> Differences:
+def differences(real: Any, ours: Any) -> Differences:
     """The smallest parts in which two values differ, by path."""
-    return dict(_differences(real, ours, path))
+    return dict(_differences(real, ours, ""))
 
 
 def _differences(real: Any, ours: Any, path: str) -> Iterator[tuple[str, tuple[Any, Any]]]:

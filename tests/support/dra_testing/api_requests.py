@@ -237,8 +237,8 @@ class Requests:
         path, obj = f"{self._resource.path}/{name}", live.get(name)
         if obj is None and self._maker.maybe(0.6):
             return self._create(name)
-        kinds = [self._read, self._create_again, self._delete, self._json, *[self._put] * 2,
-                 *[self._merge] * 2, *[self._strategic] * 2, *[self._apply] * 4]  # fmt: skip
+        kinds: list[Callable[..., Request]] = [self._read, self._create, self._delete, self._json]
+        kinds += [*[self._put] * 2, *[self._merge] * 2, *[self._strategic] * 2, *[self._apply] * 4]
         request = self._rng.choice(kinds)(name, path, obj)
         # Only for requests for which both servers report errors in the same order.
         plain = request.method in {"POST", "PUT"} or request.patch == "merge"
@@ -289,11 +289,8 @@ class Requests:
         query = {"fieldManager": self._rng.choice(MANAGERS), **more}
         return query | ({"dryRun": "All"} if self._maker.maybe(0.05) else {})
 
-    def _create(self, name: str) -> Request:
+    def _create(self, name: str, *_: object) -> Request:
         return Request("POST", self._resource.path, self._query(), self._new(name))
-
-    def _create_again(self, name: str, _path: str, _live: JSON | None) -> Request:
-        return self._create(name)
 
     def _read(self, _name: str, path: str, _live: JSON | None) -> Request:
         if self._maker.maybe(0.3):

@@ -57,10 +57,7 @@ class DeviceWords:
             domain, name = self._some_domain(), self._rng.choice(_ALL_NAMES)
         if word == "opt":
             return self._optional(domain, name)
-        text = f"device.attributes[{self._quoted_domain(domain)}]"
-        if self._rng.random() < 0.1:
-            return f"{text}[{quoted(self._rng, name)}]"
-        return f"{text}.{name}"
+        return self._path("attributes", domain, name)
 
     def capacity(self) -> str:
         """A path to a capacity, sometimes to a missing one."""
@@ -70,7 +67,10 @@ class DeviceWords:
             domain, name, _ = self._rng.choice(self._capacities)
         else:
             domain, name = self._some_domain(), self._rng.choice(CAPACITIES)
-        text = f"device.capacity[{self._quoted_domain(domain)}]"
+        return self._path("capacity", domain, name)
+
+    def _path(self, part: str, domain: str, name: str) -> str:
+        text = f"device.{part}[{self._quoted_domain(domain)}]"
         if self._rng.random() < 0.1:
             return f"{text}[{quoted(self._rng, name)}]"
         return f"{text}.{name}"

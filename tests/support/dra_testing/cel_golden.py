@@ -226,9 +226,8 @@ def differences(texts: dict[str, str]) -> list[str]:
         new_lines = {line["id"]: line for line in lines(text)}
         old_lines = {line["id"]: line for line in lines(old)}
         for key in [*old_lines, *(key for key in new_lines if key not in old_lines)]:
-            if _fixed(old_lines.get(key), old_lines.get(key)) != _fixed(
-                new_lines.get(key), old_lines.get(key)
-            ):
+            before = old_lines.get(key)
+            if _fixed(before, before) != _fixed(new_lines.get(key), before):
                 found.append(f"{name}: {key}")
     return found
 
@@ -246,12 +245,9 @@ def main(arguments: Sequence[str]) -> int:
     check = "--check" in arguments
     texts = make(oracle, deadline=10 if check else 3)
     changed = differences(texts)
-    for what in shared_cases(oracle):
-        print(f"answered differently: {what}")  # noqa: T201
     print("\n".join(f"changed: {what}" for what in changed[:50]) or "nothing changed")  # noqa: T201
     if check:
         return 1 if changed else 0
-    FOLDER.mkdir(parents=True, exist_ok=True)
     for name in {what.split(":")[0] for what in changed}:
         (FOLDER / name).write_text(texts[name], encoding="utf-8")
     return 0

@@ -94,7 +94,6 @@ def _costly() -> Iterator[str]:
         names = "abcdefg"[:n]
         body = "+".join(names) + " > 0"
         yield "".join(f"{_TEN}.all({x}, " for x in names) + body + ")" * n
-    grow = ["cel.bind(a1, a0 + a0, "]
     for n in (5, 15, 18, 20, 22, 24):
         grow = [f"cel.bind(a{i + 1}, a{i} + a{i}, " for i in range(n)]
         for first in ('"aaaaaaaa"', "[1, 2, 3]", 'b"xyzw"'):

@@ -91,14 +91,6 @@ def _macro_of_two(rng: random.Random, part: _Part) -> str:
     return f"{part()}.{rng.choice(_TWO + _TRANSFORM)}({first}, {second}, {part()}{more})"
 
 
-def _group(_: random.Random, part: _Part) -> str:
-    return f"({part()})"
-
-
-def _choice(_: random.Random, part: _Part) -> str:
-    return f"{part()} ? {part()} : {part()}"
-
-
 _FORMS: Final[tuple[Callable[[random.Random, _Part], str], ...]] = (
     lambda rng, part: f"{part()} {rng.choice(_OPERATORS + _LOGICAL)} {part()}",
     lambda rng, part: f"{part()}{rng.choice(_OPERATORS + _LOGICAL)}{part()}",
@@ -110,8 +102,8 @@ _FORMS: Final[tuple[Callable[[random.Random, _Part], str], ...]] = (
     lambda rng, part: f"has({part()}{rng.choice(['', '.b', '.c'])})",
     lambda rng, part: f"{rng.choice(['cel', '.cel', 'a'])}.bind(x, {part()}, {part()})",
     lambda rng, part: _several(part, rng.randint(2, 9), rng.choice([" && ", " || "])),
-    _group,
-    _choice,
+    lambda _, part: f"({part()})",
+    lambda _, part: f"{part()} ? {part()} : {part()}",
     _list,
     _map,
     _object,

@@ -1,12 +1,11 @@
 """Templates for every function, operator and macro of device selectors.
 
-:mod:`dra_testing.cel_types` describes the notation. :func:`dra_testing.cel_report.unused_overloads`
-finds functions and operators for which there is no template.
+:mod:`dra_testing.cel_types` describes the notation.
 """
 
 from __future__ import annotations
 
-from dra_testing.cel_types import Template, parse_template
+from dra_testing.cel_types import parse_templates
 
 LIBRARY_LINES = """
 lists: int = {list(A)}.indexOf({A})
@@ -262,15 +261,12 @@ device: bool = {#attr:A} == {#attr:A}
 device: bool = {#attrs} == {#attrs}
 """
 
-#: Types of which the generators make values.
-SCALARS = ("bool", "int", "uint", "double", "string", "bytes", "duration", "timestamp")
 #: Types with an order: <, min(), sort().
-ORDERED = SCALARS
+ORDERED = ("bool", "int", "uint", "double", "string", "bytes", "duration", "timestamp")
 #: Types that + adds, and those that sum() adds.
 ADDED = ("int", "uint", "double", "string", "bytes", "list(A)", "duration")
 SUMMED = ("int", "uint", "double", "duration")
 NUMBERS = ("int", "uint", "double")
-OBJECTS = ("quantity", "semver", "url", "ip", "cidr", "format")
 #: Types that may be the key of a map.
 KEYS = ("bool", "int", "uint", "string")
 
@@ -432,11 +428,7 @@ bytes: bytes = {list(bytes)}.max()
 bytes: bool = {bytes} in [{=bytes}, {=bytes}]
 """
 
-TEMPLATES: tuple[Template, ...] = tuple(
-    parse_template(line)
-    for line in [*_operators(), *CORE_LINES.splitlines(), *LIBRARY_LINES.splitlines()]
-    if line.strip()
-)
+TEMPLATES = parse_templates("\n".join([*_operators(), CORE_LINES, LIBRARY_LINES]))
 LIBRARIES: tuple[str, ...] = tuple(sorted({template.library for template in TEMPLATES}))
 BY_LIBRARY = {
     name: tuple(template for template in TEMPLATES if template.library == name)

@@ -141,7 +141,11 @@ class Template:
 _SLOT = re.compile(r"(?<![A-Za-z])\{([A-Za-z#@=][^{}]*)\}")
 
 
-def parse_template(line: str) -> Template:
+def parse_templates(table: str) -> tuple[Template, ...]:
+    return tuple(_template(line) for line in table.splitlines() if line.strip())
+
+
+def _template(line: str) -> Template:
     library, rest = line.split(":", 1)
     result, text = rest.split("=", 1)
     pieces = _SLOT.split(text.strip())  # text, slot, text, slot, ..., text

@@ -8,7 +8,7 @@ from collections.abc import Callable
 
 from dra_testing.cel_devices import Device
 from dra_testing.cel_selectors import a_selector, about
-from dra_testing.cel_types import TERNARY, Template, parse_template
+from dra_testing.cel_types import TERNARY, parse_templates
 from dra_testing.cel_writer import BOOL, Place, Writer
 
 #: Well formed, and refused by the checker or a validator; a few of them only nearly so.
@@ -231,15 +231,8 @@ value: bool = format.named("nosuch").value().validate("a").hasValue()
 value: bool = quantity("1.5").asInteger() == {int}
 value: bool = {A} == {B}.includes({B}) ? {#attrs}.nosuch : false
 """
-
-
-def _parsed(table: str) -> tuple[Template, ...]:
-    return tuple(parse_template(line) for line in table.splitlines() if line.strip())
-
-
-REFUSED = _parsed(_REFUSED)
-FAILING = _parsed(_FAILING)
-
+REFUSED = parse_templates(_REFUSED)
+FAILING = parse_templates(_FAILING)
 
 _INSTEAD = ["'", '"', "(", ")", "]", "..", "=", "@", "`x`", "?", "$", "\\", "#"]
 _BETWEEN = [" in ", "null", "?", "!", "-", ",", ".", "1", "&&", "\u00e9", "{"]
@@ -297,11 +290,6 @@ def nested(rng: random.Random) -> str:
             return "dyn(" * depth + inner + ")" * depth
 
 
-def refused(rng: random.Random, writer: Writer) -> str:
-    template = rng.choice(REFUSED)
-    return writer.fill(template, {}, Place(1)).within(TERNARY)
-
-
 def failing(rng: random.Random, writer: Writer) -> str:
     template = rng.choice(FAILING)
     text = writer.fill(template, {}, Place(1))
@@ -319,7 +307,7 @@ def a_wrong_selector(rng: random.Random, device: Device, library: str) -> tuple[
     )[0]
     writer = Writer(rng, device, misfit=0.3 if kind == "misfit" else 0.0)
     makers: dict[str, Callable[[], str]] = {
-        "refused": lambda: refused(rng, writer),
+        "refused": lambda: writer.fill(rng.choice(REFUSED), {}, Place(1)).within(TERNARY),
         "failing": lambda: failing(rng, writer),
         "damaged": lambda: damaged(rng, a_selector(writer, library)),
         "misfit": lambda: a_selector(writer, library),

@@ -271,7 +271,7 @@ def _some_device(rng: random.Random, obj: JSON) -> JSON | None:
     return rng.choice(devices) if devices else None
 
 
-def _of_device(change: Callable[[random.Random, JSON], str]) -> Change:
+def _of_device(change: Change) -> Change:
     """A change of a random device."""
 
     def change_obj(rng: random.Random, obj: JSON) -> str | None:
@@ -605,9 +605,8 @@ def _consumptions(rng: random.Random, device: JSON) -> str:
     return f"{count} consumptions"
 
 
-def _groups(rng: random.Random, obj: JSON) -> str | None:
-    device = _some_device(rng, obj)
-    if device is None or not device.get("consumesCounters"):
+def _groups(rng: random.Random, device: JSON) -> str | None:
+    if not device.get("consumesCounters"):
         return None
     source = ["g", "h", *LABELS] if rng.random() < 0.4 else ["g", "h", "i"]
     groups = [_pick(rng, source) for _ in range(rng.choice([0, 1, 1, 2, 3]))]
@@ -725,7 +724,7 @@ SPEC_CHANGES: dict[str, tuple[int, Change]] = {
     "counter names": (3, _counter_names),
     "counter sets": (3, _counter_sets),
     "consumptions": (3, _of_device(_consumptions)),
-    "groups": (3, _groups),
+    "groups": (3, _of_device(_groups)),
     "node resource": (5, _of_device(_node_resource)),
     "partition type": (3, _partition_type),
     "skipped": (2, _setting(_spec_of, "skipNodeOperations", SKIPPED)),
