@@ -13,6 +13,7 @@ from pathlib import Path
 from typing import Any, Final
 from urllib.parse import parse_qs, urlsplit
 
+from dra_testing.fault_proxy import JsonHandler
 from testcluster import kubeconfig
 
 JSON = dict[str, Any]
@@ -36,7 +37,6 @@ class ApiServer134:
         self._objects = objects
         handler = type("_Own", (_Handler,), {"server_134": self})
         self._server = http.server.ThreadingHTTPServer(("127.0.0.1", 0), handler)
-        self._server.daemon_threads = True
         threading.Thread(target=self._server.serve_forever, daemon=True).start()
         url = f"http://127.0.0.1:{self._server.server_address[1]}"
         self.kubeconfig = kubeconfig.write(folder / "kubeconfig-1.34", url)
@@ -111,29 +111,28 @@ def _resources(version: str) -> JSON:
     return {"kind": "APIResourceList", "groupVersion": version, "resources": resources}
 
 
-class _Handler(http.server.BaseHTTPRequestHandler):
+class _Handler(JsonHandler):
     server_134: ApiServer134
-    protocol_version = "HTTP/1.1"
 
-    def do_GET(self) -> None:
+    def do_GET(self) -> None:  # noqa: N802
         url = urlsplit(self.path)
         if parse_qs(url.query).get("watch", [""])[0] in ("1", "true"):
             self._watch()
             return
         found = self.server_134.answer(url.path)
-        self._answer(404 if found is None else 200, found or {"kind": "Status", "code": 404})
+        self.answer(404 if found is None else 200, found or {"kind": "Status", "code": 404})
 
-    def do_POST(self) -> None:
-        body = json.loads(self.rfile.read(int(self.headers.get("Content-Length") or 0)))
+    def do_POST(self) -> None:  # noqa: N802
+        body = json.loads(self.read_body())
         if body["kind"] == "SelfSubjectAccessReview":
-            self._answer(201, {**body, "status": {"allowed": True}})
+            self.answer(201, {**body, "status": {"allowed": True}})
             return
         self.server_134.posted.append((urlsplit(self.path).path, body))
-        self._answer(201, {"kind": "Status", "status": "Success", "code": 201})
+        self.answer(201, {"kind": "Status", "status": "Success", "code": 201})
 
-    def do_PATCH(self) -> None:
-        self.rfile.read(int(self.headers.get("Content-Length") or 0))
-        self._answer(404, {"kind": "Status", "code": 404})
+    def do_PATCH(self) -> None:  # noqa: N802
+        self.read_body()
+        self.answer(404, {"kind": "Status", "code": 404})
 
     def _watch(self) -> None:
         """A watch without events."""
@@ -143,13 +142,3 @@ class _Handler(http.server.BaseHTTPRequestHandler):
         self.end_headers()
         self.server_134.closing.wait(600)
         self.close_connection = True
-
-    def _answer(self, status: int, body: JSON) -> None:
-        content = json.dumps(body).encode()
-        self.send_response(status)
-        self.send_header("Content-Type", "application/json")
-        self.send_header("Content-Length", str(len(content)))
-        self.end_headers()
-        self.wfile.write(content)
-
-    def log_message(self, *_: Any) -> None: ...

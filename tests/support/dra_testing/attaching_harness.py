@@ -121,12 +121,7 @@ class AttachingHarness(NamespaceHarness):
         """A pod, and a claim of the same name with a device of each driver."""
         requests = [pods.request(f"r{i}", driver) for i, driver in enumerate(drivers or [DRIVER])]
         self.cluster.api("POST", self._claims, pods.claim(name, *requests))
-        container = {"name": "c", "image": "none", "resources": {"claims": [{"name": "x"}]}}
-        spec: dict[str, Any] = {
-            "automountServiceAccountToken": False,
-            "containers": [container],
-            "resourceClaims": [{"name": "x", "resourceClaimName": name}],
-        }
+        spec = operator_harness.pod_spec(name)
         if node:
             spec["nodeSelector"] = {"kubernetes.io/hostname": node}
         self.cluster.api("POST", self._pods, {"metadata": {"name": name}, "spec": spec})
@@ -137,8 +132,7 @@ class AttachingHarness(NamespaceHarness):
         return str(found["spec"].get("nodeName") or "")
 
     def delete_pod(self, pod: str) -> None:
-        options = {"gracePeriodSeconds": 0}
-        self.cluster.api("DELETE", f"{self._pods}/{pod}", options)
+        self.cluster.api("DELETE", f"{self._pods}/{pod}", {"gracePeriodSeconds": 0})
 
     def delete_claim(self, name: str) -> None:
         self.cluster.api("DELETE", f"{self._claims}/{name}")

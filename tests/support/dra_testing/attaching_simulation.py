@@ -124,15 +124,12 @@ class Server:
         del self.claims[uid]
         self.events.append((CLAIMS, uid))
 
-    def set(
-        self, uid: str, where: DeviceId, kind: str, status: str, manager: str = "agent"
-    ) -> None:
+    def set(self, uid: str, where: DeviceId, kind: str, status: str) -> None:
         """Another field manager sets a condition of a device that is not shared."""
         stored = self.claims[uid]
         condition = Condition(kind, status, "Agent", "", self.clock.now())
-        stored.conditions[where, None, kind] = condition, manager
-        stored.version = next(self._versions)
-        self._changed(uid)
+        stored.conditions[where, None, kind] = condition, "agent"
+        self.touch(uid)
 
     def touch(self, uid: str) -> None:
         """Change another field, such as a label."""
@@ -157,11 +154,6 @@ class Server:
         if self.down:
             raise ApiUnavailable("no response")
 
-    def _lose_response(self) -> None:
-        if self.lost_responses:
-            self.lost_responses -= 1
-            raise ApiUnavailable("the response was lost")
-
     def read(self, claim: ClaimReference) -> CurrentClaim:
         self._check_available()
         stored = self.claims.get(claim.uid)
@@ -180,7 +172,9 @@ class Server:
         if stored is None or str(stored.version) != current.version:
             raise ApiConflict("the claim has changed")
         self._apply(stored, where, entries)
-        self._lose_response()
+        if self.lost_responses:
+            self.lost_responses -= 1
+            raise ApiUnavailable("the response was lost")
         return CurrentClaim(stored.read(), str(stored.version))
 
     def _apply(self, stored: Stored, where: DeviceId, entries: Sequence[DeviceStatus]) -> None:

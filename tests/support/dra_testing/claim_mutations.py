@@ -281,7 +281,7 @@ def mutated(
             continue
         value = rng.choice(table[path])
         if _apply(rng.choice(places), value):
-            return changed, f"{path} = {_shown(value)}"
+            return changed, f"{path} = {shown(value)}"
 
 
 def _places(value: Any, steps: list[str]) -> Iterator[Place]:
@@ -325,6 +325,6 @@ def _repeated(item: Any, count: int) -> list[Any]:
     return copies
 
 
-def _shown(value: Any) -> str:
+def shown(value: Any) -> str:
     text = "deleted" if value is DELETE else "last item twice" if value is TWICE else repr(value)
     return text if len(text) < 60 else f"{text[:50]}... ({len(text)})"

@@ -13,7 +13,7 @@ from typing import Any
 from dra_testing.driver_process import DriverProcess
 from dra_testing.fault_proxy import FaultProxy
 from dra_testing.publishing_harness import PROGRAM, SLICES, write
-from dra_testing.slices import Watcher, driver_kubeconfig, make_node
+from dra_testing.slices import Watcher, driver_kubeconfig, make_node, slices_of
 from testcluster.cluster import Cluster
 from testcluster.errors import ApiError
 from testcluster.polling import wait_for
@@ -32,8 +32,7 @@ _numbers = itertools.count(1)
 
 def install(cluster: Cluster) -> None:
     """Namespace, service account, rights and policy."""
-    for file in ("namespace.yaml", "rbac.yaml", "admission.yaml"):
-        cluster.kubectl("apply", "-f", str(MANIFESTS / file))
+    cluster.apply(*(MANIFESTS / f for f in ("namespace.yaml", "rbac.yaml", "admission.yaml")))
 
 
 def slice_of(driver: str = DRIVER, *, pool: str = "p", **spec: Any) -> JSON:
@@ -155,9 +154,7 @@ class ClusterPublisherHarness:
 
     def slices(self) -> list[JSON]:
         """All slices of the driver, by name."""
-        items = self.cluster.api("GET", SLICES)["items"]
-        ours = [item for item in items if item["spec"]["driver"] == DRIVER]
-        return sorted(ours, key=lambda item: str(item["metadata"]["name"]))
+        return slices_of(self.cluster, DRIVER)
 
     def slices_without_node(self) -> list[JSON]:
         """Slices without ``nodeName`` and without an owner."""
@@ -176,15 +173,12 @@ class ClusterPublisherHarness:
             if item["metadata"]["name"] not in free
         }
 
-    def create_slice(self, name: str, owner: JSON | None = None, **spec: Any) -> JSON:
+    def create_slice(self, name: str, owner: JSON | None = None, **spec: Any) -> Any:
         """Create a slice as another client."""
         metadata: JSON = {"name": name}
         if owner:
             metadata["ownerReferences"] = [owner]
-        made: JSON = self.cluster.api(
-            "POST", SLICES, {"metadata": metadata, "spec": slice_of(**spec)}
-        )
-        return made
+        return self.cluster.api("POST", SLICES, {"metadata": metadata, "spec": slice_of(**spec)})
 
     def delete(self, *items: JSON) -> None:
         for item in items:

@@ -182,27 +182,42 @@ class _Server(http.server.ThreadingHTTPServer):
     def finish_request(self, request: Any, client_address: Any) -> None:
         """TLS in the connection's own thread: a silent client delays no other."""
         request.settimeout(180)
+        if self.context is not None:
+            request = self.context.wrap_socket(request, server_side=True)
         try:
-            wrapped = request
-            if self.context is not None:
-                wrapped = self.context.wrap_socket(request, server_side=True)
-        except (OSError, ssl.SSLError):
-            return
-        try:
-            super().finish_request(wrapped, client_address)
+            super().finish_request(request, client_address)
         finally:
-            _hang_up(wrapped)
+            _hang_up(request)
 
     def handle_error(self, request: Any, client_address: Any) -> None:
         """Ignore closed connections: clients are killed on purpose."""
 
 
-class _Handler(http.server.BaseHTTPRequestHandler):
-    proxy: FaultProxy
+class JsonHandler(http.server.BaseHTTPRequestHandler):
+    """Handles requests with JSON bodies, and does not log them."""
+
     protocol_version = "HTTP/1.1"
 
+    def read_body(self) -> bytes:
+        return self.rfile.read(int(self.headers.get("Content-Length") or 0))
+
+    def answer(self, status: int, body: Any, **headers: str) -> None:
+        content = json.dumps(body).encode()
+        self.send_response(status)
+        for name, value in {**headers, "Content-Type": "application/json"}.items():
+            self.send_header(name, value)
+        self.send_header("Content-Length", str(len(content)))
+        self.end_headers()
+        self.wfile.write(content)
+
+    def log_message(self, *_: Any) -> None: ...
+
+
+class _Handler(JsonHandler):
+    proxy: FaultProxy
+
     def _handle(self) -> None:
-        body = self.rfile.read(int(self.headers.get("Content-Length") or 0))
+        body = self.read_body()
         path, _, query = self.path.partition("?")
         call = Call(self.command, path, query, json.loads(body) if body else None)
         rule = self.proxy.rule_for(call)
@@ -214,26 +229,15 @@ class _Handler(http.server.BaseHTTPRequestHandler):
                 self.close_connection = True
                 return
             if rule.status is not None:
-                self._refuse(call, rule)
+                call.answered(rule.status)
+                status = {"kind": "Status", "code": rule.status, "message": "by the fault proxy"}
+                self.answer(rule.status, status, **rule.headers)
                 return
             if rule.strip and call.sent is not None:
                 body = json.dumps(_stripped(call.sent, rule.strip)).encode()
         self._forward(call, body, cut=rule is not None and rule.cut)
 
     do_GET = do_POST = do_PUT = do_PATCH = do_DELETE = _handle  # noqa: N815 - http.server's names
-
-    def _refuse(self, call: Call, rule: Rule) -> None:
-        assert rule.status is not None
-        call.answered(rule.status)
-        status = {"kind": "Status", "code": rule.status, "message": "by the fault proxy"}
-        content = json.dumps(status).encode()
-        self.send_response(rule.status)
-        for name, value in rule.headers.items():
-            self.send_header(name, value)
-        self.send_header("Content-Type", "application/json")
-        self.send_header("Content-Length", str(len(content)))
-        self.end_headers()
-        self.wfile.write(content)
 
     def _forward(self, call: Call, body: bytes, *, cut: bool) -> None:
         connection = self.proxy.connect()
@@ -272,9 +276,6 @@ class _Handler(http.server.BaseHTTPRequestHandler):
         finally:
             self.proxy.streaming(self.connection, on=False)
             self.close_connection = True
-
-    def log_message(self, format: str, *args: Any) -> None:  # noqa: A002 - its names
-        """Do not log; see ``calls``."""
 
 
 def _stripped(data: Any, names: tuple[str, ...]) -> Any:

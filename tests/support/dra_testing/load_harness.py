@@ -11,7 +11,8 @@ from concurrent.futures import ThreadPoolExecutor
 from dataclasses import dataclass
 from typing import Any
 
-from dra_testing.operator_harness import GROUP, NODE
+from dra_testing.operator_harness import GROUP, NODE, pod_spec
+from dra_testing.pods import claim, request
 from testcluster.api import METADATA, Session
 from testcluster.cluster import Cluster
 from testcluster.errors import ApiError
@@ -113,9 +114,7 @@ class Harness:
         namespace, name = self.where(number), f"pod-{number}"
         claims = f"{GROUP}/namespaces/{namespace}/resourceclaims"
         pods = f"/api/v1/namespaces/{namespace}/pods"
-        request = {"name": "r", "exactly": {"deviceClassName": "any"}}
-        body = {"metadata": {"name": name}, "spec": {"devices": {"requests": [request]}}}
-        self.requests.send("POST", claims, body)
+        self.requests.send("POST", claims, claim(name, request("r", "any")))
         pod = self.requests.send("POST", pods, pod_body(name, whole=self.whole, grace=self.grace))
         device = f"dev-{number // self.pools}"
         status = claim_status(self.pool(number), device, name, pod["metadata"]["uid"])
@@ -137,21 +136,13 @@ class Harness:
 
 def pod_body(name: str, *, whole: bool = False, grace: int = 0) -> dict[str, Any]:
     """A pod that uses the claim with its name."""
-    claims = {"claims": [{"name": "x"}]}
-    container: dict[str, Any] = {"name": "c", "image": "none", "resources": claims}
+    spec = pod_spec(name) | {"nodeName": NODE, "terminationGracePeriodSeconds": grace}
     if whole:
+        spec["automountServiceAccountToken"] = True
+        (container,) = spec["containers"]
         container["env"] = [{"name": f"SETTING_{n}", "value": f"value-{n}"} for n in range(12)]
-        container["resources"] = claims | {"requests": {"cpu": "1", "memory": "4Gi"}}
-    return {
-        "metadata": {"name": name, "labels": {"app": "load"}},
-        "spec": {
-            "nodeName": NODE,
-            "terminationGracePeriodSeconds": grace,
-            "automountServiceAccountToken": whole,
-            "containers": [container],
-            "resourceClaims": [{"name": "x", "resourceClaimName": name}],
-        },
-    }
+        container["resources"]["requests"] = {"cpu": "1", "memory": "4Gi"}
+    return {"metadata": {"name": name, "labels": {"app": "load"}}, "spec": spec}
 
 
 def pod_status(*, whole: bool = False) -> dict[str, Any]:

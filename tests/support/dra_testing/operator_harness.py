@@ -12,6 +12,7 @@ from collections.abc import Sequence
 from pathlib import Path
 from typing import Any
 
+from dra_testing import pods
 from dra_testing.driver_process import DriverProcess
 from testcluster.cluster import Cluster
 from testcluster.errors import ApiError
@@ -75,6 +76,15 @@ class Operator(DriverProcess):
         wait_for("the operator is ready", lambda: self.get("/readyz")[0] == 200)
 
 
+def pod_spec(claim: str) -> dict[str, Any]:
+    """The smallest spec of a pod that uses the claim."""
+    return {
+        "automountServiceAccountToken": False,
+        "containers": [{"name": "c", "image": "none", "resources": {"claims": [{"name": "x"}]}}],
+        "resourceClaims": [{"name": "x", "resourceClaimName": claim}],
+    }
+
+
 class NamespaceHarness:
     """A new namespace for pods and claims."""
 
@@ -87,9 +97,8 @@ class NamespaceHarness:
         self._pods = f"/api/v1/namespaces/{self.name}/pods"
         self._claims = f"{GROUP}/namespaces/{self.name}/resourceclaims"
 
-    def read_claim(self, name: str) -> dict[str, Any]:
-        found: dict[str, Any] = self.cluster.api("GET", f"{self._claims}/{name}")
-        return found
+    def read_claim(self, name: str) -> Any:
+        return self.cluster.api("GET", f"{self._claims}/{name}")
 
     def _events(self, about: str, namespace: str = "") -> list[dict[str, Any]]:
         path = f"/apis/events.k8s.io/v1/namespaces/{namespace or self.name}/events"
@@ -116,18 +125,15 @@ class EvictionHarness(NamespaceHarness):
         """Of the operator's service account."""
         return self.cluster.service_account_kubeconfig(NAMESPACE, "dragoman-operator")
 
-    def claim(self, name: str, device: str, **result: Any) -> dict[str, Any]:
+    def claim(self, name: str, device: str, **result: Any) -> Any:
         """A claim with a device of the pool, as the scheduler allocates it."""
-        request = {"name": "r", "exactly": {"deviceClassName": "any"}}
-        spec = {"devices": {"requests": [request]}}
-        made = self.cluster.api("POST", self._claims, {"metadata": {"name": name}, "spec": spec})
+        made = self.cluster.api("POST", self._claims, pods.claim(name, pods.request("r", "any")))
         one = {"request": "r", "driver": DRIVER, "pool": self.name, "device": device, **result}
         made["status"] = {"allocation": {"devices": {"results": [one]}}}
         made["metadata"]["finalizers"] = ["resource.kubernetes.io/delete-protection"]
         self.cluster.api("PUT", f"{self._claims}/{name}", made)
         current = self.read_claim(name) | {"status": made["status"]}
-        found: dict[str, Any] = self.cluster.api("PUT", f"{self._claims}/{name}/status", current)
-        return found
+        return self.cluster.api("PUT", f"{self._claims}/{name}/status", current)
 
     def pod_with(self, device: str, name: str, **result: Any) -> None:
         """A running pod, and a claim with the same name."""
@@ -142,18 +148,10 @@ class EvictionHarness(NamespaceHarness):
         The claim controller reserves the claim for the pod. With ``extended`` the pod requests an
         extended resource: its claim is only in the status, and the harness reserves it.
         """
-        container: dict[str, Any] = {"name": "c", "image": "none"}
-        spec: dict[str, Any] = {
-            "nodeName": NODE,
-            "terminationGracePeriodSeconds": grace,
-            "automountServiceAccountToken": False,
-            "containers": [container],
-        }
+        spec = pod_spec(claim) | {"nodeName": NODE, "terminationGracePeriodSeconds": grace}
         if extended:
-            container["resources"] = {"limits": {"example.com/x": "1"}}
-        else:
-            container["resources"] = {"claims": [{"name": "x"}]}
-            spec["resourceClaims"] = [{"name": "x", "resourceClaimName": claim}]
+            spec["containers"][0]["resources"] = {"limits": {"example.com/x": "1"}}
+            del spec["resourceClaims"]
         body = {"metadata": {"name": name, "labels": labels}, "spec": spec}
         uid = str(self.cluster.api("POST", self._pods, body)["metadata"]["uid"])
         ready = {"type": "Ready", "status": "True"}
@@ -200,9 +198,8 @@ class EvictionHarness(NamespaceHarness):
         self.rule("last", pool=pool)
         wait_for("the last pod is evicted", lambda: "clock" not in self.remaining())
 
-    def read_rule(self, name: str) -> dict[str, Any]:
-        found: dict[str, Any] = self.cluster.api("GET", f"{self.rules}/{self.name}-{name}")
-        return found
+    def read_rule(self, name: str) -> Any:
+        return self.cluster.api("GET", f"{self.rules}/{self.name}-{name}")
 
     def condition(self, name: str) -> dict[str, Any]:
         """The condition EvictionInProgress of a rule; empty if it is not set."""

@@ -14,7 +14,7 @@ from typing import Any
 from dra_testing.driver_harness import VENDOR_PROGRAM
 from dra_testing.driver_process import DriverProcess
 from dra_testing.fault_proxy import FaultProxy
-from dra_testing.slices import Watcher, driver_kubeconfig, make_node
+from dra_testing.slices import Watcher, driver_kubeconfig, make_node, slices_of
 from testcluster.cluster import Cluster
 from testcluster.polling import wait_for
 
@@ -118,16 +118,8 @@ class PublishingHarness:
 
     def slices(self) -> list[JSON]:
         """The slices of this node, by name."""
-        listed = self.cluster.api("GET", SLICES)["items"]
-        return sorted(
-            (
-                item
-                for item in listed
-                if item["spec"]["driver"] == DRIVER
-                and item["metadata"]["ownerReferences"][0]["name"] == self.node
-            ),
-            key=lambda item: str(item["metadata"]["name"]),
-        )
+        found = slices_of(self.cluster, DRIVER)
+        return [s for s in found if s["metadata"]["ownerReferences"][0]["name"] == self.node]
 
     def delete_slices(self, *items: JSON) -> None:
         """Delete these slices, by default all of this node."""

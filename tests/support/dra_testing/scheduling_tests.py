@@ -6,11 +6,13 @@ from typing import Any
 
 import pytest
 
+from dra_testing import pods
 from dra_testing.scheduling_harness import RESOURCES, Harness, from_template, pod_spec
 from testcluster.errors import ApiError
 from testcluster.polling import wait_for
 
 FINALIZER = "resource.kubernetes.io/delete-protection"
+LABELS = {"app": "user"}
 BAD = {"key": "example.com/bad", "effect": "NoSchedule"}
 
 
@@ -85,10 +87,7 @@ class SchedulingTests:
         node = harness.node("cordoned", unschedulable=True)
         harness.node("empty")
         harness.wait_unschedulable("user", f"DeviceClass '{harness.name}-late' does not exist")
-        selector = {"cel": {"expression": f"device.driver == '{harness.driver}'"}}
-        name = {"name": f"{harness.name}-late"}
-        body = {"metadata": name, "spec": {"selectors": [selector]}}
-        harness.api("POST", f"{RESOURCES}/deviceclasses", body)
+        harness.create(pods.device_class(f"{harness.name}-late", harness.driver))
         harness.wait_unschedulable("user", "request gpu needs 1 device(s)", "found: none")
         harness.slice(node, "gpu-0")
         harness.wait_unschedulable(
@@ -103,9 +102,7 @@ class SchedulingTests:
 
     def test_a_tainted_device_goes_to_pods_that_tolerate_it(self, harness: Harness) -> None:
         harness.slice(harness.node(), {"name": "tainted", "taints": [BAD]}, "ruled")
-        rule = _rule_path(harness)
-        spec = {"deviceSelector": {"driver": harness.driver, "device": "ruled"}, "taint": BAD}
-        harness.api("POST", rule, {"metadata": {"name": harness.name}, "spec": spec})
+        rule = _taint(harness, "ruled")
         harness.template("plain", harness.request())
         harness.template(
             "tolerating", harness.request(tolerations=[{"key": BAD["key"], "operator": "Exists"}])
@@ -114,7 +111,7 @@ class SchedulingTests:
         harness.wait_unschedulable("plain", "2 untolerated taint example.com/bad:NoSchedule")
         harness.pod("tolerating", from_template("tolerating"))
         assert harness.devices("tolerating") == {"gpu": "tainted"}
-        harness.api("DELETE", f"{rule}/{harness.name}")
+        harness.api("DELETE", rule)
         assert harness.devices("plain") == {"gpu": "ruled"}
 
     def test_requests_and_claims_of_a_pod_are_satisfied_together(self, harness: Harness) -> None:
@@ -220,14 +217,9 @@ class SchedulingTests:
 
     def test_a_deployment_replaces_pods_as_far_as_its_budget_allows(self, harness: Harness) -> None:
         harness.slice(harness.node(), "gpu-0", "gpu-1", "gpu-2")
-        harness.template("one", harness.request())
-        deployments = f"/apis/apps/v1/namespaces/{harness.name}/deployments"
-        labels = {"app": "user"}
-        template = {"metadata": {"labels": labels}, "spec": pod_spec(from_template("one"))}
-        spec = {"replicas": 2, "selector": {"matchLabels": labels}, "template": template}
-        harness.api("POST", deployments, {"metadata": {"name": "user"}, "spec": spec})
+        deployment = _deploy(harness, 2)
         budgets = f"/apis/policy/v1/namespaces/{harness.name}/poddisruptionbudgets"
-        budget = {"selector": {"matchLabels": labels}, "maxUnavailable": 1}
+        budget = {"selector": {"matchLabels": LABELS}, "maxUnavailable": 1}
         harness.api("POST", budgets, {"metadata": {"name": "user"}, "spec": budget})
 
         def running() -> list[str]:
@@ -236,7 +228,7 @@ class SchedulingTests:
             for name in names:
                 harness.wait_scheduled(name)
                 harness.set_phase(name)
-            status = harness.api("GET", f"{deployments}/user")["status"]
+            status = harness.api("GET", deployment)["status"]
             assert status["readyReplicas"] == status["updatedReplicas"] == 2
             allowed = harness.api("GET", f"{budgets}/user")["status"]
             assert allowed["disruptionsAllowed"] == 1
@@ -252,22 +244,17 @@ class SchedulingTests:
         left = wait_for("both run again", running)
         assert first not in left
 
-        harness.api("DELETE", f"{deployments}/user", {"propagationPolicy": "Foreground"})
+        harness.api("DELETE", deployment, {"propagationPolicy": "Foreground"})
         wait_for("its pods are being deleted", lambda: not harness.pods())
-        assert harness.found(f"{deployments}/user")
+        assert harness.found(deployment)
         for name in left:
             harness.delete_pod(name)
-        wait_for("the deployment is deleted", lambda: harness.found(f"{deployments}/user") is None)
+        wait_for("the deployment is deleted", lambda: harness.found(deployment) is None)
 
     def test_a_new_version_of_a_deployment_replaces_the_old_one(self, harness: Harness) -> None:
         """There are as many devices as pods: an old pod must end before a new one can run."""
         harness.slice(harness.node(), *(f"gpu-{i}" for i in range(4)))
-        harness.template("one", harness.request())
-        deployment = f"/apis/apps/v1/namespaces/{harness.name}/deployments/user"
-        labels = {"app": "user"}
-        template = {"metadata": {"labels": labels}, "spec": pod_spec(from_template("one"))}
-        spec = {"replicas": 4, "selector": {"matchLabels": labels}, "template": template}
-        harness.api("POST", deployment[:-5], {"metadata": {"name": "user"}, "spec": spec})
+        deployment = _deploy(harness, 4)
 
         def running(version: str | None) -> bool:
             for pod in harness.pods():
@@ -376,11 +363,22 @@ def _rule_path(harness: Harness) -> str:
     raise LookupError("no DeviceTaintRules")
 
 
-def _taint(harness: Harness, device: str) -> None:
-    """As the operator does before it reports the failure."""
+def _taint(harness: Harness, device: str) -> str:
+    """Taint a device as the operator does before it reports a failure; returns the rule's path."""
     spec = {"deviceSelector": {"driver": harness.driver, "device": device}, "taint": BAD}
-    name = f"{harness.name}-{device}"
-    harness.api("POST", _rule_path(harness), {"metadata": {"name": name}, "spec": spec})
+    rules, name = _rule_path(harness), f"{harness.name}-{device}"
+    harness.api("POST", rules, {"metadata": {"name": name}, "spec": spec})
+    return f"{rules}/{name}"
+
+
+def _deploy(harness: Harness, replicas: int) -> str:
+    """Create a Deployment whose pods need a device each; returns its path."""
+    harness.template("one", harness.request())
+    path = f"/apis/apps/v1/namespaces/{harness.name}/deployments"
+    template = {"metadata": {"labels": LABELS}, "spec": pod_spec(from_template("one"))}
+    spec = {"replicas": replicas, "selector": {"matchLabels": LABELS}, "template": template}
+    harness.api("POST", path, {"metadata": {"name": "user"}, "spec": spec})
+    return f"{path}/user"
 
 
 def _set_condition(harness: Harness, claim: Any, device: str, condition: str) -> None:

@@ -13,6 +13,7 @@ from dataclasses import dataclass
 from typing import Any
 
 from dra_core.quantity import Quantity
+from dra_testing.claim_mutations import shown
 
 JSON = dict[str, Any]
 Change = Callable[[random.Random, JSON], str | None]
@@ -297,14 +298,9 @@ def _setting(get: Callable[[random.Random, JSON], JSON | None], field: str, valu
             return None
         value = _pick(rng, values if rng.random() < 0.4 else values[:3])
         holder[field] = value
-        return f"{field}={_shown(value)}"
+        return f"{field}={shown(value)}"
 
     return change
-
-
-def _shown(value: Any) -> str:
-    text = repr(value)
-    return text if len(text) < 60 else f"{text[:40]}...({len(text)})"
 
 
 def _part(*path: str) -> Callable[[random.Random, JSON], JSON | None]:
@@ -498,14 +494,14 @@ def _attribute(rng: random.Random, device: JSON) -> str:
     ]
     value = _pick(rng, kinds) if key == "m" or rng.random() < 0.3 else {"int": 1}
     _map(device, "attributes")[key] = value
-    return f"attribute {_shown(key)}: {_shown(value)}"
+    return f"attribute {shown(key)}: {shown(value)}"
 
 
 def _capacity(rng: random.Random, device: JSON) -> str:
     key = _pick(rng, QUALIFIED if rng.random() < 0.6 else QUALIFIED[:6])
     value: JSON = {"value": _pick(rng, QUANTITIES)}
     _map(device, "capacity")[key] = value
-    return f"capacity {_shown(key)}: {value}"
+    return f"capacity {shown(key)}: {value}"
 
 
 def _policy(rng: random.Random, device: JSON) -> str:
@@ -580,7 +576,7 @@ def _counter_names(rng: random.Random, obj: JSON) -> str | None:
     holder["counters"][rng.choice(LABELS if rng.random() < 0.6 else LABELS[:4])] = {
         "value": _pick(rng, QUANTITIES)
     }
-    return f"{count} counters, the last {_shown(list(holder['counters'])[-1])}"
+    return f"{count} counters, the last {shown(list(holder['counters'])[-1])}"
 
 
 def _counter_sets(rng: random.Random, obj: JSON) -> str:
@@ -611,7 +607,7 @@ def _groups(rng: random.Random, device: JSON) -> str | None:
     source = ["g", "h", *LABELS] if rng.random() < 0.4 else ["g", "h", "i"]
     groups = [_pick(rng, source) for _ in range(rng.choice([0, 1, 1, 2, 3]))]
     device["consumesCounters"][0]["compatibilityGroups"] = groups
-    return f"groups {_shown(groups)}"
+    return f"groups {shown(groups)}"
 
 
 def _terms(rng: random.Random, obj: JSON) -> str | None:
@@ -637,7 +633,7 @@ def _place(rng: random.Random, obj: JSON) -> str:
         for other in ways:
             holder.pop(other, None)
     holder[way] = ways[way]
-    return f"{way}={_shown(ways[way])}"
+    return f"{way}={shown(ways[way])}"
 
 
 def _node_resource(rng: random.Random, device: JSON) -> str:
@@ -683,7 +679,7 @@ def _partition_type(rng: random.Random, obj: JSON) -> str:
         if rng.random() < 0.7:
             key = rng.choice([name, name.removeprefix(f"{DRIVER}/")])
             _map(device, "attributes")[key] = rng.choice([{"string": "x"}, {"int": 1}])
-    return f"partitionTypeAttribute={_shown(name)}"
+    return f"partitionTypeAttribute={shown(name)}"
 
 
 #: Changes of the spec by name, with their relative frequency.

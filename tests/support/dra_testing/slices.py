@@ -31,6 +31,12 @@ def make_node(cluster: Cluster, name: str) -> None:
     cluster.api("POST", "/api/v1/nodes", {"metadata": {"name": name}})
 
 
+def slices_of(cluster: Cluster, driver: str) -> list[dict[str, Any]]:
+    """All slices of a driver, sorted by name."""
+    ours = [item for item in cluster.api("GET", _PATH)["items"] if item["spec"]["driver"] == driver]
+    return sorted(ours, key=lambda item: str(item["metadata"]["name"]))
+
+
 @dataclass(frozen=True)
 class Moment:
     """The slices after a watch event. ``devices`` is None while the pool is incomplete."""
@@ -81,12 +87,11 @@ class Watcher:
             self._slices.pop(name, None)
         else:
             self._slices[name] = item
-        newest = max((_pool(s)["generation"] for s in self._slices.values()), default=0)
-        current = [s for _, s in sorted(self._slices.items()) if _pool(s)["generation"] == newest]
-        complete = bool(current) and all(
-            _pool(s)["resourceSliceCount"] == len(current) for s in current
-        )
-        devices = tuple(d["name"] for s in current for d in s["spec"].get("devices", ()))
+        specs = [s["spec"] for _, s in sorted(self._slices.items())]
+        newest = max((s["pool"]["generation"] for s in specs), default=0)
+        current = [s for s in specs if s["pool"]["generation"] == newest]
+        complete = {s["pool"]["resourceSliceCount"] for s in current} == {len(current)}
+        devices = tuple(d["name"] for s in current for d in s.get("devices", ()))
         self.moments.append(
             Moment(
                 at=time.monotonic(),
@@ -135,8 +140,3 @@ class Watcher:
 
     def stop(self) -> None:
         self._stop.set()
-
-
-def _pool(item: dict[str, Any]) -> dict[str, Any]:
-    pool: dict[str, Any] = item["spec"]["pool"]
-    return pool
