@@ -2,6 +2,18 @@
 
 from __future__ import annotations
 
+import asyncio
+import json
+import time
+
+from dra_core.schema.servers import Server
+from dra_sandbox.apiserver import lists
+from dra_sandbox.apiserver.discovery import Catalog
+from dra_sandbox.apiserver.openapi import Types
+from dra_sandbox.apiserver.registry import Registry, Target
+from dra_sandbox.apiserver.selection import selectable
+from dra_sandbox.apiserver.store import Store
+from dra_sandbox.apiserver.views import MetadataView
 from testcluster.api import Api
 
 CONFIG_MAPS = "/api/v1/namespaces/default/configmaps"
@@ -90,3 +102,26 @@ def test_label_and_field_selectors(embedded_api: Api) -> None:
     for watch in ("0", "1"):
         reply = embedded_api.call("GET", CONFIG_MAPS, fieldSelector="data.k=v", watch=watch)
         assert reply.code == 400
+
+
+def test_a_bookmark_does_not_skip_a_change_at_the_moment_of_the_timeout() -> None:
+    """Without HTTP, so that timeout and change fall into the same turn of the event loop."""
+    store, resource = Store(selectable), Catalog(37).find("", "v1", "configmaps")
+    registry = Registry(store, Server(37), Types(37))
+    query = {"resourceVersion": str(store.version), "allowWatchBookmarks": "true"}
+
+    async def watch() -> list[str]:
+        loop, target = asyncio.get_running_loop(), Target(resource)
+        late = {"metadata": {"name": "late", "namespace": "default"}}
+        # These run once the watch waits. The busy loop then finds both timers due.
+        loop.call_soon(loop.call_later, 1.0, store.write, resource.group_resource, late)
+        loop.call_soon(time.sleep, 1.1)
+        lines = lists.watch(registry, target, query | {"timeoutSeconds": "1"}, MetadataView())
+        return [line.decode() async for line in lines]
+
+    events = [json.loads(line) for line in asyncio.run(watch())]
+    assert store.get(resource.group_resource, ("default", "late"))
+    # The client continues after the last event: it must have the change, or be before it.
+    latest = str(store.version)
+    reached = [e for e in events if e["object"]["metadata"]["resourceVersion"] == latest]
+    assert not reached or reached[0]["type"] == "ADDED"

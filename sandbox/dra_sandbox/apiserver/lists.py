@@ -98,6 +98,8 @@ async def _watch(
                 async with asyncio.timeout(min(left, _BOOKMARK)):
                     await changed.wait()
             except TimeoutError:
+                if changed.is_set():  # a change came between the timeout and this line
+                    continue
                 version = max(version, registry.store.version)
                 if bookmarks:
                     yield _bookmark(target, version)
