@@ -157,3 +157,13 @@ def test_requests_with_another_host_name_are_rejected(embedded_api: Api) -> None
     hosts = {f"localhost:{port}": 200, "evil.example": 403, f"evil.example:{port}": 403}
     for host, code in hosts.items():
         assert embedded_api.call("GET", "/api/v1/pods", headers={"Host": host}).code == code
+
+
+def test_a_conflict_of_server_side_apply_names_the_other_manager(embedded_api: Api) -> None:
+    path = f"{CONFIG_MAPS}/a"
+    first = {"apiVersion": "v1", "kind": "ConfigMap", "metadata": {"name": "a"}, "data": {"k": "1"}}
+    embedded_api.ok("PATCH", path, first, patch="apply", fieldManager="one")
+    second = first | {"data": {"k": "2"}}
+    refused = embedded_api.call("PATCH", path, second, patch="apply", fieldManager="two")
+    (cause,) = refused.body["details"]["causes"]
+    assert (cause["message"], cause["field"]) == ('conflict with "one"', ".data.k")

@@ -68,7 +68,7 @@ def applied(
         causes = [
             {
                 "reason": "FieldManagerConflict",
-                "message": f'conflict with "{cause.manager}"',
+                "message": f"conflict with {cause.manager}",
                 "field": cause.field,
             }
             for cause in error.causes
