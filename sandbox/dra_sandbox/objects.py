@@ -102,6 +102,7 @@ class ControlledObjects:
     def __init__(self, informer: Informer) -> None:
         self._informer = informer
         self._keys: dict[str, set[Key]] = {}
+        self._owners: dict[Key, str] = {}
         informer.subscribe(self._changed)
 
     def of(self, owner: JSON) -> Iterator[JSON]:
@@ -109,12 +110,11 @@ class ControlledObjects:
             yield self._informer.objects[name]
 
     def _changed(self, kind: str, item: JSON) -> None:
-        uid = controller_of(item).get("uid")
-        if uid is None:
-            return
-        if kind != "DELETED":
-            self._keys.setdefault(uid, set()).add(key(item))
-        elif uid in self._keys:
-            self._keys[uid].discard(key(item))
-            if not self._keys[uid]:
-                del self._keys[uid]
+        name, uid = key(item), controller_of(item).get("uid")
+        if before := self._owners.pop(name, None):
+            self._keys[before].remove(name)
+            if not self._keys[before]:
+                del self._keys[before]
+        if uid and kind != "DELETED":
+            self._owners[name] = uid
+            self._keys.setdefault(uid, set()).add(name)

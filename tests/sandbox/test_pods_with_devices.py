@@ -46,3 +46,17 @@ def test_a_hundred_pods_with_claims_take_seconds(harness: Harness) -> None:
         interval=0.5,
     )
     assert time.process_time() - before < 10
+
+
+def test_a_replica_set_forgets_a_pod_that_it_no_longer_owns(harness: Harness) -> None:
+    sets, labels = f"/apis/apps/v1/namespaces/{harness.name}/replicasets", {"app": "a"}
+    template = {"metadata": {"labels": labels}, "spec": scheduling_harness.pod_spec()}
+    spec = {"replicas": 1, "selector": {"matchLabels": labels}, "template": template}
+    harness.api("POST", sets, {"metadata": {"name": "a"}, "spec": spec})
+    (first,) = wait_for("a pod", harness.pods)
+    name = first["metadata"]["name"]
+    path = f"/api/v1/namespaces/{harness.name}/pods/{name}"
+    harness.api("PATCH", path, {"metadata": {"ownerReferences": None}})
+    harness.delete_pod(name)
+    harness.api("PATCH", f"{sets}/a", {"spec": {"replicas": 2}})
+    wait_for("two new pods", lambda: len(harness.pods()) == 2)
