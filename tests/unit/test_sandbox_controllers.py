@@ -1,10 +1,11 @@
-"""The work queue and functions of the sandbox's controllers."""
+"""The work queue and functions of the sandbox's controllers and kubelets."""
 
 from __future__ import annotations
 
 import asyncio
 from datetime import UTC, datetime
 from typing import Any
+from unittest.mock import AsyncMock
 
 import pytest
 
@@ -12,6 +13,7 @@ from dra_core.errors import ApiConflict
 from dra_sandbox.apiserver.selection import matches
 from dra_sandbox.controllers.claim_templates import claim_of
 from dra_sandbox.controllers.disruption import budget_status
+from dra_sandbox.kubelet.claims import Claims
 from dra_sandbox.reconciling import Reconciler
 
 NOW = datetime(2026, 1, 1, 12, tzinfo=UTC)
@@ -89,3 +91,32 @@ def test_a_failed_key_is_retried_and_does_not_delay_others() -> None:
 
     asyncio.run(run())
     assert done == ["good", "good", "good", "bad"]
+
+
+def test_a_claim_is_unprepared_after_a_pod_that_started_while_the_last_one_ended() -> None:
+    entry = {"name": "c", "resourceClaimName": "c"}
+    pods = [
+        {"metadata": {"uid": uid, "namespace": "n"}, "spec": {"resourceClaims": [entry]}}
+        for uid in "ab"
+    ]
+    status = {
+        "allocation": {"devices": {"results": [{"driver": "d"}]}},
+        "reservedFor": [{"uid": "a"}, {"uid": "b"}],
+    }
+    api, plugins = AsyncMock(), AsyncMock()
+    api.request.return_value = {"metadata": {"uid": "c"}, "status": status}
+    plugins.prepare.return_value = ()
+
+    async def slow(*_: object) -> None:
+        await asyncio.sleep(0)
+
+    plugins.unprepare.side_effect = slow
+    claims = Claims(api, plugins)
+
+    async def run() -> None:
+        await claims.prepare(pods[0])
+        await asyncio.gather(claims.unprepare("a"), claims.prepare(pods[1]))
+        await claims.unprepare("b")
+
+    asyncio.run(run())
+    assert [call[0] for call in plugins.method_calls] == ["prepare", "unprepare"] * 2

@@ -46,8 +46,8 @@ class Claims:
             if not is_reserved_for(claim, pod):
                 raise PreparationFailed(f"ResourceClaim {claim_name} is not reserved for the pod")
             known = self._prepared.setdefault(claim["metadata"]["uid"], _Prepared(claim))
+            known.pods.add(uid)  # before the lock, so that a running unprepare() keeps the entry
             async with known.lock:
-                known.pods.add(uid)
                 for driver in _drivers(claim):
                     if driver not in known.devices:
                         known.devices[driver] = await self._plugins.prepare(driver, claim)
@@ -67,8 +67,9 @@ class Claims:
                     for driver in _drivers(known.claim):
                         await self._plugins.unprepare(driver, known.claim)
                         known.devices.pop(driver, None)
-                    self._prepared.pop(claim_uid, None)
                 known.pods.discard(pod_uid)
+                if not known.pods:
+                    self._prepared.pop(claim_uid, None)
 
 
 def claim_names(pod: JSON) -> Iterator[tuple[str, str]]:
