@@ -9,15 +9,12 @@ discovery documents of ``/api`` and ``/apis``, and the table columns of each res
 
 from __future__ import annotations
 
-import http.client
 import json
 import lzma
-import ssl
 import sys
 from collections.abc import Iterator
 from pathlib import Path
 from typing import Any
-from urllib.parse import urlsplit
 
 from testcluster import start, versions
 from testcluster.cluster import Cluster
@@ -31,20 +28,8 @@ TABLE = "application/json;as=Table;v=v1;g=meta.k8s.io"
 JSON = dict[str, Any]
 
 
-def get(cluster: Cluster, path: str, accept: str = "application/json") -> JSON:
-    pki = cluster.layout.pki
-    tls = ssl.create_default_context(cafile=pki / "ca.crt")
-    tls.load_cert_chain(pki / "admin.crt", pki / "admin.key")
-    connection = http.client.HTTPSConnection(urlsplit(cluster.url).netloc, context=tls)
-    try:
-        connection.request("GET", path, headers={"Accept": accept})
-        answer = connection.getresponse()
-        body: JSON = json.loads(answer.read())
-        if answer.status != 200:
-            raise SystemExit(f"GET {path}: {answer.status}: {body.get('message')}")
-        return body
-    finally:
-        connection.close()
+def get(cluster: Cluster, path: str, accept: str = "application/json") -> Any:
+    return cluster.client.ok("GET", path, headers={"Accept": accept})
 
 
 def lists(document: JSON, root: str) -> Iterator[tuple[str, str]]:
@@ -71,9 +56,8 @@ def record(cluster: Cluster) -> JSON:
 
 
 def main() -> None:
-    for number in sys.argv[1:] or versions.VERSIONS:
+    for number in sys.argv[1:] or [v for v in versions.VERSIONS if v not in versions.OLDER]:
         options = Options(name="discovery", version=number, gates="none")
-        start.provide(options, Progress())
         cluster = start.up(options, Progress())
         try:
             text = json.dumps(record(cluster), separators=(",", ":"), sort_keys=True)

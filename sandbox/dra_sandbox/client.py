@@ -25,7 +25,7 @@ from typing import Any, Final, Self
 import aiohttp
 import structlog
 
-from dra_core.errors import ApiError, ApiExpired, ApiNotFound, ApiUnavailable
+from dra_core.errors import ApiError, ApiNotFound, ApiUnavailable
 from dra_service.kube.api_errors import api_error, error_kind
 
 _log = structlog.get_logger(__name__)
@@ -249,7 +249,7 @@ class Informer:
                     if kind != "BOOKMARK" and not self._is_outdated(kind, item):
                         self._apply(kind, item)
             except Exception as error:  # noqa: BLE001 - no error may end the watch
-                if isinstance(error, ApiExpired) or not isinstance(error, ApiUnavailable):
+                if not isinstance(error, ApiUnavailable):
                     version = ""
                 pause = random.uniform(*_RETRY)  # noqa: S311
                 if isinstance(error, ApiNotFound):

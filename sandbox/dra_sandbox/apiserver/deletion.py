@@ -154,10 +154,9 @@ def _delete_namespace(
 
 
 def _set_finalizers(metadata: JSON, options: DeleteOptions) -> None:
-    before = metadata.get("finalizers") or []
     if options.policy is None:
         return
-    kept = [name for name in before if name not in _FINALIZERS.values()]
+    kept = [name for name in metadata.get("finalizers") or () if name not in _FINALIZERS.values()]
     wanted = _FINALIZERS.get(options.policy)
     metadata["finalizers"] = [*kept, wanted] if wanted else kept
     if not metadata["finalizers"]:

@@ -126,10 +126,10 @@ class Endpoints:
         record, removed = deletion.delete(self._registry, target, options)
         if not removed or kinds.returns_deleted(target.resource):
             return Response(200, view.encode_one(record))
-        details = {"name": target.name, "group": target.resource.group}
+        group, plural = target.resource.group, target.resource.plural
         uid = record.decode()["metadata"]["uid"]
-        status = statuses.success(200, **details, kind=target.resource.plural, uid=uid)
-        return Response.of(status)
+        details = {"name": target.name, "group": group, "kind": plural, "uid": uid}
+        return Response.of(statuses.success(details={k: v for k, v in details.items() if v}))
 
     def _decode(self, target: Target, request: Request) -> JSON:
         obj, resource = request.decode(self._types), target.resource

@@ -14,17 +14,20 @@ from dra_sandbox.apiserver.discovery import GroupResource, Resource
 from dra_sandbox.apiserver.schema import JSON
 
 _CORE: Final = ""
-_RBAC: Final = "rbac.authorization.k8s.io"
-_ADMISSION: Final = "admissionregistration.k8s.io"
 _DEVICES: Final = "resource.k8s.io"
+_ADMISSION: Final = (
+    "mutatingadmissionpolicies mutatingadmissionpolicybindings mutatingwebhookconfigurations "
+    "validatingadmissionpolicies validatingadmissionpolicybindings validatingwebhookconfigurations"
+)
 
 
 def _resources(**plurals: str) -> frozenset[GroupResource]:
     groups = {
-        "core": _CORE, "rbac": _RBAC, "admission": _ADMISSION, "devices": _DEVICES,
+        "core": _CORE, "devices": _DEVICES, "rbac": "rbac.authorization.k8s.io",
+        "admission": "admissionregistration.k8s.io", "flowcontrol": "flowcontrol.apiserver.k8s.io",
         "storage": "storage.k8s.io", "node": "node.k8s.io", "coordination": "coordination.k8s.io",
-        "networking": "networking.k8s.io", "flowcontrol": "flowcontrol.apiserver.k8s.io",
-        "scheduling": "scheduling.k8s.io", "discovery": "discovery.k8s.io",
+        "networking": "networking.k8s.io", "scheduling": "scheduling.k8s.io",
+        "discovery": "discovery.k8s.io",
     }  # fmt: skip
     return frozenset(
         (groups.get(group, group), plural)
@@ -46,11 +49,7 @@ _GENERATION: Final = _resources(
     scheduling="priorityclasses",
     discovery="endpointslices",
     storage="csidrivers",
-    admission=(
-        "mutatingadmissionpolicies mutatingadmissionpolicybindings mutatingwebhookconfigurations "
-        "validatingadmissionpolicies validatingadmissionpolicybindings "
-        "validatingwebhookconfigurations"
-    ),
+    admission=_ADMISSION,
 )
 #: Kinds for which PUT creates a missing object.
 _CREATED_BY_UPDATE: Final = _resources(
@@ -67,11 +66,7 @@ _VERSION_NEEDED: Final = _resources(
     storage="csidrivers csinodes csistoragecapacities volumeattachments",
     scheduling="compositepodgroups podgroups workloads",
     devices="resourcepoolstatusrequests",
-    admission=(
-        "mutatingadmissionpolicies mutatingadmissionpolicybindings mutatingwebhookconfigurations "
-        "validatingadmissionpolicies validatingadmissionpolicybindings "
-        "validatingwebhookconfigurations"
-    ),
+    admission=_ADMISSION,
 )
 #: Kinds for which DELETE returns the object; for others it returns a Status.
 _RETURNS_DELETED: Final = _resources(

@@ -165,7 +165,7 @@ class ApiServer:
             case "binding" | "eviction":
                 act = subresources.bind if target.subresource == "binding" else subresources.evict
                 act(self._registry, target, request.decode(self._types), dry_run=dry_run)
-                return Response.of(statuses.success(201), 201)
+                return Response.of(statuses.success(code=201), 201)
             case "token":
                 self._registry.get(target)
                 token = subresources.issue_token(target, request.decode(self._types))

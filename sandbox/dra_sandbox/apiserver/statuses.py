@@ -32,11 +32,8 @@ class StatusError(DraError):
         }
 
 
-def success(code: int, **details: Any) -> JSON:
-    status: JSON = {"kind": "Status", "apiVersion": "v1", "metadata": {}, "status": "Success"}
-    if details:
-        return {**status, "details": {name: value for name, value in details.items() if value}}
-    return {**status, "code": code} if code != 200 else status
+def success(**fields: Any) -> JSON:
+    return {"kind": "Status", "apiVersion": "v1", "metadata": {}, "status": "Success", **fields}
 
 
 def _qualified(plural: str, group: str) -> str:
@@ -100,10 +97,6 @@ def invalid(group: str, kind: str, name: str, problems: Sequence[Problem]) -> St
 
 def invalid_options(kind: str, detail: str) -> StatusError:
     return StatusError(422, "Invalid", f'{kind}.meta.k8s.io "" is invalid: {detail}')
-
-
-def expired(message: str) -> StatusError:
-    return StatusError(410, "Expired", message)
 
 
 def unsupported_media_type(accepted: Sequence[str]) -> StatusError:

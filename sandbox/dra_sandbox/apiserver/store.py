@@ -71,7 +71,8 @@ class Collection:
     def changes_after(self, version: int) -> list[Change]:
         """Raises StatusError (410) if the changes after ``version`` are no longer in memory."""
         if version < self._complete_after:
-            raise statuses.expired(f"too old resource version: {version} ({self._complete_after})")
+            message = f"too old resource version: {version} ({self._complete_after})"
+            raise statuses.StatusError(410, "Expired", message)
         first = bisect.bisect_right(self._changes, version, key=lambda c: c.record.version)
         return self._changes[first:]
 

@@ -80,9 +80,8 @@ def budget_status(budget: JSON, pods: list[JSON], replicas: int, now: datetime) 
         for name, since in (before.get("disruptedPods") or {}).items()
         if name in present and datetime.fromisoformat(since) + _DELETION_TIMEOUT > now
     }
-    healthy = sum(
-        is_ready(pod) and pod["metadata"]["name"] in present - disrupted.keys() for pod in pods
-    )
+    counted = present - disrupted.keys()
+    healthy = sum(is_ready(pod) and pod["metadata"]["name"] in counted for pod in pods)
     allowed = max(0, healthy - desired) if expected > 0 else 0
     generation = budget["metadata"]["generation"]
     return {

@@ -61,13 +61,14 @@ class Reservations:
     async def _release(self, claim: JSON, remaining: list[JSON]) -> JSON:
         finalizers = claim["metadata"].get("finalizers") or []
         status = {**(claim.get("status") or {}), "reservedFor": remaining}
-        if not remaining and FINALIZER in finalizers:
+        deallocate = not remaining and FINALIZER in finalizers
+        if deallocate:
             status.pop("allocation", None)
             status.pop("devices", None)
         path = object_path(CLAIMS, claim)
         if status != claim.get("status") and claim.get("status"):
             claim = await self._api.request("PUT", f"{path}/status", claim | {"status": status})
-        if not remaining and FINALIZER in finalizers:
+        if deallocate:
             kept = [item for item in finalizers if item != FINALIZER]
             metadata = claim["metadata"] | {"finalizers": kept}
             claim = await self._api.request("PUT", path, claim | {"metadata": metadata})

@@ -25,8 +25,6 @@ __all__ = ["COMPONENTS", "StepFailed", "run"]
 COMPONENTS: Final = (*SANDBOX_COMPONENTS, "driver", "operator", "fabric")
 _SLICES: Final = "/apis/resource.k8s.io/v1/resourceslices"
 _FABRIC: Final = "fabric.example.com"
-#: Maximum seconds to wait in a step. Starting the first programs takes longest.
-_TIMEOUT: Final = 20.0
 
 
 def run(
@@ -78,14 +76,12 @@ class _Demo:
         self._start_programs()
         with output.step("Start a DRA driver on each node; it publishes two simulated GPUs"):
             output.wait(
-                "the ResourceSlices of both nodes",
-                lambda: self._gpu_slices() == len(nodes),
-                _TIMEOUT,
+                "the ResourceSlices of both nodes", lambda: self._gpu_slices() == len(nodes)
             )
             cluster.print_table(_SLICES)
         with output.step("Create two pods that request one GPU each"):
             cluster.apply("gpu.yaml")
-            pods = output.wait("two running pods", lambda: self._pods("train", 2), _TIMEOUT)
+            pods = output.wait("two running pods", lambda: self._pods("train", 2))
             cluster.print_table("/api/v1/namespaces/default/pods")
             self._print_devices(pods)
             victim, device = min(pods.items())
@@ -93,30 +89,26 @@ class _Demo:
                 raise StepFailed(f"pod {victim!r}: its container did not get device {device}")
         with output.step(f"GPU {device} fails; the driver adds a taint to it"):
             self._fail_gpu(device)
-            taints = output.wait("a taint in a ResourceSlice", self._taints, _TIMEOUT)
+            taints = output.wait("a taint in a ResourceSlice", self._taints)
             output.write(f"Taint in the ResourceSlice: {taints}")
         with output.step("The operator evicts the pod; the new pod gets another GPU"):
-            events = output.wait(
-                "the eviction", lambda: cluster.events("DeviceTaintEviction"), _TIMEOUT
-            )
+            events = output.wait("the eviction", lambda: cluster.events("DeviceTaintEviction"))
             output.write(f"Event for pod {events}")
-            pods = output.wait("two running pods", lambda: self._pods("train", 2, victim), _TIMEOUT)
+            pods = output.wait("two running pods", lambda: self._pods("train", 2, victim))
             self._print_devices(pods)
             if device in pods.values():
                 raise StepFailed(f"a pod still uses {device}")
         victim, device = min(pods.items())
         with output.step(f"Drain GPU {device} for maintenance; its pod moves, too"):
             self._drain(device)
-            pods = output.wait("two running pods", lambda: self._pods("train", 2, victim), _TIMEOUT)
+            pods = output.wait("two running pods", lambda: self._pods("train", 2, victim))
             self._print_devices(pods)
         with output.step("Create a pod with a device that must first be attached to the node"):
             cluster.apply("fabric.yaml")
-            conditions = output.wait(
-                "a condition of the device", cluster.device_conditions, _TIMEOUT
-            )
+            conditions = output.wait("a condition of the device", cluster.device_conditions)
             output.write(f"Condition in the ResourceClaim: {conditions}")
         with output.step("The device is attached; the pod starts"):
-            pods = output.wait("the running pod", lambda: self._pods("remote", 1), _TIMEOUT)
+            pods = output.wait("the running pod", lambda: self._pods("remote", 1))
             self._print_devices(pods)
             if "FABRIC_DEVICE" not in cluster.print_log("remote"):
                 raise StepFailed("pod 'remote': its container did not get the allocated device")
@@ -142,7 +134,6 @@ class _Demo:
         found = self._output.wait(
             "the fabric manager",
             lambda: re.search(r"listening on (\S+)", self._sandbox.log("fabric")),
-            _TIMEOUT,
         )
         url = f"http://{found[1]}"
         for node in self._sandbox.nodes:

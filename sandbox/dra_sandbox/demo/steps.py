@@ -58,7 +58,7 @@ class StepPrinter:
             cells = [cell.ljust(width) for cell, width in zip(line, widths, strict=True)]
             self.write("   ".join(cells).rstrip())
 
-    def wait(self, what: str, probe: Callable[[], T | None], seconds: float) -> T:
+    def wait(self, what: str, probe: Callable[[], T | None], seconds: float = 20.0) -> T:
         """Call ``probe`` until its result is true, and return this result.
 
         Raises StepFailed after ``seconds``.

@@ -11,8 +11,8 @@ from typing import Final
 
 import structlog
 
-from dra_core.errors import ApiConflict, ApiError, ApiNotFound
-from dra_sandbox.client import JSON, MERGE_PATCH, STRATEGIC_PATCH, AsyncApiClient, now
+from dra_core.errors import ApiError, ApiNotFound
+from dra_sandbox.client import JSON, STRATEGIC_PATCH, AsyncApiClient, now
 from dra_sandbox.kubelet.claims import Claims
 from dra_sandbox.kubelet.plugins import Plugins
 from dra_sandbox.kubelet.pods import Pods
@@ -27,6 +27,7 @@ _SLICE_DELETION_DELAY: Final = 30.0
 _CDI_FOLDERS: Final = (Path("/etc/cdi"), Path("/var/run/cdi"))
 _SLICES: Final = "/apis/resource.k8s.io/v1/resourceslices"
 _LEASES: Final = "/apis/coordination.k8s.io/v1/namespaces/kube-node-lease/leases"
+_APPLY: Final = "application/apply-patch+yaml"
 _ARCHITECTURES: Final = {"x86_64": "amd64", "aarch64": "arm64"}
 
 
@@ -103,20 +104,10 @@ class Kubelet:
             "leaseDurationSeconds": 40,
             "renewTime": datetime.now(UTC).strftime("%Y-%m-%dT%H:%M:%S.%fZ"),
         }
-        path = f"{_LEASES}/{self._name}"
-        try:
-            await self._api.request("PATCH", path, {"spec": spec}, content=MERGE_PATCH)
-        except ApiNotFound:
-            lease = {
-                "apiVersion": "coordination.k8s.io/v1",
-                "kind": "Lease",
-                "metadata": {"name": self._name, "namespace": "kube-node-lease"},
-                "spec": spec,
-            }
-            try:
-                await self._api.request("POST", _LEASES, lease)
-            except ApiConflict:
-                _log.debug("lease already exists", node=self._name)
+        kind = {"apiVersion": "coordination.k8s.io/v1", "kind": "Lease"}
+        lease = {**kind, "metadata": {"name": self._name}, "spec": spec}
+        path, query = f"{_LEASES}/{self._name}", {"fieldManager": "kubelet", "force": "true"}
+        await self._api.request("PATCH", path, lease, query=query, content=_APPLY)
 
 
 def _architecture() -> str:

@@ -2,12 +2,11 @@
 
 from __future__ import annotations
 
-from dra_core.errors import ApiError
 from dra_sandbox import discovery
 from dra_sandbox.client import AsyncApiClient
 from dra_sandbox.scheduler.scheduler import Scheduler
 
-__all__ = ["ApiError", "run"]
+__all__ = ["run"]
 
 
 async def run(api: AsyncApiClient, *, binding_timeout: float = 600.0) -> None:

@@ -116,10 +116,8 @@ class _Request:
     def apply(
         self, before: JSON, config: JSON, managers: Managers, writer: Manager, *, force: bool
     ) -> tuple[JSON, Managers]:
-        last, others = (
-            managers.get(writer),
-            {o: owned for o, owned in managers.items() if o != writer},
-        )
+        others = dict(managers)
+        last = others.pop(writer, None)
         fields = self._relevant(named(self.schema, config, strict=True))
         after = merged(self.schema, before, config)
         owned = fields.union(*(other.fields for other in others.values()))

@@ -85,8 +85,6 @@ def merge_oldest(managers: Managers) -> Managers:
         key=lambda owner: (managers[owner].time or "", owner),
     )
     excess = len(updaters) - _MAX_UPDATERS
-    if excess <= 0:
-        return managers
     merged, first = dict(managers), dict[str, Manager]()
     for owner in updaters:
         if excess <= 0:

@@ -83,8 +83,7 @@ def _merge_ordered(
     current = merged.get(key)
     if patch:
         wanted = [identity(item) for item in order]
-        kept = [identity(item) for item in patch
-                if not (isinstance(item, dict) and _DIRECTIVE in item)]  # fmt: skip
+        kept = [identity(item) for item in patch if not _is_directive(item)]
         if order and [name for name in wanted if name in kept] != kept:
             raise InvalidPatch(f"{_ORDER}{key} is {wanted}, but the patch has the order {kept}")
     items = current if patch is None else _merge_value(schema, current, patch)
