@@ -176,7 +176,7 @@ def types(found: dict[str, bytes], version: str) -> Table:
 
 
 def dra_api(table: Table, version: str) -> Table:
-    """Returns the API versions of each kind, the types of the newest one, and the feature gates."""
+    """Describes resource.k8s.io: the API versions of each kind, its types and feature gates."""
     kinds, found = {}, {}
     source = module("api", f"0.{version}") / "resource"
 

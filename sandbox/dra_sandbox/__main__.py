@@ -125,7 +125,7 @@ def _kubeconfig(url: str) -> str:
 
 
 def _write(path: Path, text: str) -> None:
-    """Write atomically: other processes read the file as soon as it exists."""
+    """Write a file atomically, because other processes read it as soon as it exists."""
     temporary = path.with_suffix(".tmp")
     temporary.write_text(text)
     temporary.chmod(0o600)

@@ -1,6 +1,6 @@
-"""The client of the scheduler, the controllers and the kubelets.
+"""The API client that the scheduler, the controllers and the kubelets of the sandbox use.
 
-They use nothing but HTTP, so each of them also works with a real API server. :class:`Informer`
+They communicate only through HTTP, so they also work with a real API server. :class:`Informer`
 caches the objects of one resource::
 
     async with AsyncApiClient(url) as api:
@@ -101,7 +101,7 @@ class AsyncApiClient:
         content: str = "application/json",
         accept: str = "application/json",
     ) -> JSON:
-        """Returns the body of the response.
+        """Send a request and return the body of the response.
 
         Raises the subclass of ApiError for the HTTP status, for example ApiNotFound for 404.
         """
@@ -162,7 +162,7 @@ async def _decode(what: str, response: aiohttp.ClientResponse) -> JSON:
 
 
 async def _lines(response: aiohttp.ClientResponse) -> AsyncIterator[bytes]:
-    """Yields lines of any length. The methods of aiohttp reject long lines."""
+    """Yields the lines of a response. Unlike the methods of aiohttp, it accepts long lines."""
     rest = b""
     async for part in response.content.iter_any():
         *lines, rest = (rest + part).split(b"\n")
@@ -199,13 +199,13 @@ class Informer:
         self.synced = asyncio.Event()
 
     def subscribe(self, changed: EventHandler) -> None:
-        """Call ``changed`` after each later change. The function must not block."""
+        """Call the function ``changed`` whenever a cached object changes. It must not block."""
         self._changed.append(changed)
 
     def store(self, item: JSON) -> None:
-        """Cache the response to a write immediately.
+        """Put an object that the API server returned after a write into the cache.
 
-        Otherwise a controller could repeat the write before the watch reports it.
+        Otherwise a controller could repeat the write before the watch reports the change.
         """
         known = self.objects.get(key(item))
         newest = self._version if known is None else int(version_of(known))
@@ -213,17 +213,17 @@ class Informer:
             self._apply("MODIFIED" if known else "ADDED", item)
 
     async def create(self, namespace: str, item: JSON) -> JSON:
-        """Create an object. All three kinds of writes store the response and return it."""
+        """Create an object, put the result into the cache, and return it."""
         root, _, plural = self._path.rpartition("/")
         return await self._write("POST", f"{root}/namespaces/{namespace}/{plural}", item)
 
     async def update_status(self, item: JSON, status: JSON) -> JSON:
-        """Replace the status. Raises ApiConflict if ``item`` is outdated."""
+        """Replace an object's status. Raises ApiConflict if ``item`` has an old resourceVersion."""
         path = f"{object_path(self._path, item)}/status"
         return await self._write("PUT", path, item | {"status": status})
 
     async def patch(self, item: JSON, patch: JSON, content: str = MERGE_PATCH) -> JSON:
-        """Patch the object, or its subresource ``status`` if the patch has a status."""
+        """Patch an object, or its subresource ``status`` if the patch contains a status."""
         path = object_path(self._path, item) + ("/status" if "status" in patch else "")
         return await self._write("PATCH", path, patch, content)
 
@@ -300,7 +300,7 @@ class Informer:
                 changed(kind, item)
             except Exception:  # noqa: BLE001 - one object must not end the watch of all others
                 _log.exception(
-                    "failed to handle event", path=self._path, object="/".join(key(item))
+                    "failed to handle watch event", path=self._path, object="/".join(key(item))
                 )
 
 
@@ -310,7 +310,10 @@ class Informers:
         self._informers: dict[str, Informer] = {}
 
     def get(self, path: str, changed: EventHandler | None = None) -> Informer:
-        """Returns the shared informer for ``path``. Call this before :meth:`run`."""
+        """Returns the informer for the resource at the URL ``path``, which all callers share.
+
+        All informers must be requested before :meth:`run` is called.
+        """
         if path not in self._informers:
             self._informers[path] = Informer(self._api, path)
         informer = self._informers[path]

@@ -43,7 +43,7 @@ class Resource:
 
 
 async def wait_for_resources(api: AsyncApiClient) -> list[Resource]:
-    """Like :func:`resources`, but retries until the API server answers."""
+    """Returns the resources of the API server, and retries until the server answers."""
     while True:
         try:
             return await resources(api)

@@ -1,4 +1,4 @@
-"""Events of the scheduler, the controllers and the kubelets."""
+"""Creates Kubernetes Events for the scheduler, the controllers and the kubelets."""
 
 from __future__ import annotations
 
@@ -15,9 +15,9 @@ _log = structlog.get_logger(__name__)
 async def record_event(
     api: AsyncApiClient, about: JSON, kind: str, reason: str, message: str, *, component: str
 ) -> None:
-    """Create an Event of the type ``kind``: Normal or Warning.
+    """Create an Event about an object. ``kind`` is the type of the Event: Normal or Warning.
 
-    Errors of the API server are only logged.
+    If the request fails, the error is logged and not raised.
     """
     metadata = about["metadata"]
     namespace = metadata.get("namespace", "default")

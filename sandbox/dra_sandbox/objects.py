@@ -34,9 +34,9 @@ def is_ready(item: JSON) -> bool:
 
 
 def generated_claims(pod: JSON) -> dict[str, str]:
-    """Returns the names of the ResourceClaims created from templates.
+    """Returns the names of the ResourceClaims that were created from templates for a pod.
 
-    The keys are the names in ``spec.resourceClaims``.
+    The keys are the names in the pod's ``spec.resourceClaims``.
     """
     statuses = (pod.get("status") or {}).get("resourceClaimStatuses") or []
     return {item["name"]: item["resourceClaimName"] for item in statuses if len(item) > 1}

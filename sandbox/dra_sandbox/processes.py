@@ -1,7 +1,7 @@
-"""Background processes, each with a PID file that is locked while the process runs.
+"""Starts and stops background processes. Each has a PID file that is locked while it runs.
 
-The process inherits the open file, so that the lock ends with the process, even if it is killed. A
-later process with the same PID is never mistaken for it.
+The process inherits the open file, so the lock is released when the process ends, even if it is
+killed. A later process with the same PID is never mistaken for it.
 """
 
 from __future__ import annotations
@@ -78,7 +78,7 @@ def running(folder: Path) -> dict[str, int]:
 
 
 def stop(folder: Path, names: Sequence[str]) -> None:
-    """Send SIGTERM, then SIGKILL to processes that do not end in time."""
+    """Stop the named processes with SIGTERM, or with SIGKILL if they do not end in time."""
     for number in (signal.SIGTERM, signal.SIGKILL):
         for name, pid in running(folder).items():
             if name in names:
@@ -99,7 +99,7 @@ def _lock(file: IO[str], name: str) -> None:
         except BlockingIOError as error:
             if time.monotonic() > until:
                 where = Path(file.name).parent
-                raise InvalidValue(f"{name} is already running in {where}") from error
+                raise InvalidValue(f"the program {name!r} is already running in {where}") from error
         time.sleep(_POLL)
 
 

@@ -22,10 +22,10 @@ _WORKERS: Final = 8
 
 
 class Reconciler(Generic[K]):
-    """Calls ``reconcile`` for each requested key, and again after an error.
+    """A controller's work queue: calls ``reconcile`` for the key of each object that needs work.
 
-    Calls for the same key never overlap. A request during a call leads to another call. An error
-    delays only its own key.
+    A failed call is retried, and delays no other key. Calls for the same key never overlap. If a
+    key is requested while its call runs, another call follows.
     """
 
     def __init__(
@@ -71,7 +71,12 @@ class Reconciler(Generic[K]):
     def _retry(self, key: K, error: Exception) -> None:
         failures = self._failures[key] = self._failures.get(key, 0) + 1
         if not isinstance(error, DraError):
-            _log.error("reconciler crashed, will retry", name=self._name, key=key, exc_info=error)
+            _log.error(
+                "unexpected error in controller, will retry",
+                name=self._name,
+                key=key,
+                exc_info=error,
+            )
         elif not error.retryable and not isinstance(error, ApiNotFound):  # 404: outdated cache
             _log.warning(
                 "failed to reconcile, will retry", name=self._name, key=key, error=str(error)

@@ -196,7 +196,10 @@ class Sandbox:
         os.kill(self.programs()[name], number)
 
     def log(self, name: str) -> str:
-        """Returns the output of a program. The name ``sandbox`` stands for the sandbox itself."""
+        """Returns the output of a program that the sandbox has started.
+
+        With the name ``sandbox``, it returns the output of the sandbox itself.
+        """
         return processes.log(self.folder, name).read_text(errors="replace")
 
     def stop(self) -> None:
@@ -237,9 +240,12 @@ def folder_of(name: str) -> Path:
 
 
 def _create_private(folder: Path) -> None:
-    """Create a folder to which only this user may write: its files control running programs."""
+    """Create a folder that only this user can access, since it has PID files and sockets."""
     folder.parent.mkdir(mode=0o700, exist_ok=True)
     owner = folder.parent.lstat().st_uid
     if owner != os.getuid():
-        raise InvalidValue(f"{folder.parent} belongs to user {owner}: remove it, or set TMPDIR")
+        raise InvalidValue(
+            f"the folder {folder.parent} belongs to another user (UID {owner}); "
+            "remove it, or set TMPDIR to another folder"
+        )
     folder.mkdir(mode=0o700, parents=True, exist_ok=True)  # remove() may have deleted the parent

@@ -1,4 +1,4 @@
-"""``python -m dra_sandbox.apiserver --port 8001``: the API server without the other components."""
+"""Runs only the API server of the sandbox: ``python -m dra_sandbox.apiserver --port 8001``."""
 
 from __future__ import annotations
 
@@ -13,7 +13,7 @@ from dra_sandbox.apiserver import ApiServer
 @click.option("--port", default=0, show_default="any free port", help="Port on 127.0.0.1.")
 @click.option("--minor", type=click.Choice(["37", "36"]), default="37", help="Kubernetes 1.MINOR.")
 def main(port: int, minor: str) -> None:
-    """An embedded Kubernetes API server."""
+    """Run an embedded Kubernetes API server."""
     asyncio.run(_serve(port, int(minor)))
 
 

@@ -1,9 +1,9 @@
-"""Objects in the form in which kube-apiserver stores and returns them.
+"""Converts objects to the form in which kube-apiserver stores and returns them.
 
-Go decodes an object into structs and encodes them again. This drops unknown fields and the zero
-values of optional fields, adds the zero values of all other fields, sets defaults, and normalizes
-times and quantities. Empty lists and maps are dropped only when the object is stored, since some
-validation rules distinguish an empty list from a missing one.
+kube-apiserver decodes an object into Go structs and encodes them again. This drops unknown fields
+and the zero values of optional fields, adds the zero values of all other fields, sets defaults, and
+normalizes times and quantities. Empty lists and maps are dropped only when the object is stored,
+since some validation rules distinguish an empty list from a missing one.
 """
 
 from __future__ import annotations
@@ -44,9 +44,9 @@ class WrongFormat(WrongType):
 
 
 def canonical(schema: Schema, value: Any) -> Any:
-    """Returns ``value`` with defaults and without unknown fields, like the API server.
+    """Returns ``value`` with defaults and without unknown fields, as kube-apiserver does.
 
-    Raises WrongType.
+    Raises WrongType if a value does not have the type that the schema requires.
     """
     if schema.type == "object":
         return _object(schema, _expect(dict, value))
@@ -97,7 +97,7 @@ def without_empty_lists(schema: Schema, value: Any) -> Any:
 
 
 def unknown_fields(schema: Schema, value: Any, path: str = "") -> Iterator[str]:
-    """Yields the paths of fields that the type lacks, such as ``spec.containers[0].imagee``."""
+    """Yields the paths of fields that are not in the schema, such as ``spec.nodeNmae``."""
     if isinstance(value, dict):
         for key, item in value.items():
             child = schema.child(key) if schema.type in {"object", "map"} else None
@@ -205,7 +205,7 @@ def _quantity_text(text: str) -> str:
 def _quantity(value: Any) -> str:
     if type(value) not in {str, int, float}:
         raise (WrongFormat if isinstance(value, bool) else WrongType)(
-            f"{value!r:.80} is not a quantity"
+            f"{value!r:.80} is not a quantity, such as 500m or 1Gi"
         )
     try:
         return _quantity_text(value if isinstance(value, str) else repr(value))

@@ -68,7 +68,10 @@ def discovery_entry(definition: JSON, version: JSON) -> JSON:
 
 
 def types(name: str, schema: JSON) -> dict[str, dict[str, JSON]]:
-    """Converts an OpenAPI schema to types of :mod:`.schema`. The root type is called ``name``."""
+    """Converts the OpenAPI schema of a CRD to the table of types that :mod:`.schema` describes.
+
+    ``name`` is the name of the type of the whole custom resource.
+    """
     found: dict[str, dict[str, JSON]] = {}
     _entry(name, {"type": "object", "properties": schema.get("properties", {})}, found)
     if schema.get(_UNTYPED[0]):
@@ -129,7 +132,7 @@ def _value_problems(schema: JSON, value: Any, path: Path) -> Iterator[Problem]:
 
 
 def openapi_parts(definition: JSON, version: JSON) -> tuple[JSON, JSON]:
-    """Returns the paths and schemas that ``kubectl apply`` and ``kubectl explain`` look for."""
+    """Returns a CRD's OpenAPI paths and schemas, for ``kubectl apply`` and ``kubectl explain``."""
     entry = discovery_entry(definition, version)
     kind, key = entry["responseKind"], "x-kubernetes-group-version-kind"
     scope = "namespaces/{namespace}/" * (entry["scope"] == "Namespaced")

@@ -1,7 +1,7 @@
-"""Sets the default values that Kubernetes sets in Go code.
+"""Sets the default values that kube-apiserver has in its Go code and not in its OpenAPI schema.
 
-The other defaults come from the type definitions (:mod:`.schema`). Defaults are missing here for
-kinds that neither the sandbox nor DRA drivers use.
+The other defaults come from the type definitions (:mod:`.schema`). This module omits kinds that
+neither the sandbox nor DRA drivers use.
 """
 
 from __future__ import annotations
@@ -75,7 +75,7 @@ def now(offset: float = 0) -> str:
 
 
 def set_defaults(type_name: str, obj: JSON) -> None:
-    """Set the defaults of the object's own fields. Call this for nested objects first."""
+    """Set the defaults of an object's fields. Nested objects must already have their defaults."""
     name = type_name.removeprefix("io.k8s.api.")
     for key, value in _VALUES.get(name, {}).items():
         if obj.get(key) in (None, ""):

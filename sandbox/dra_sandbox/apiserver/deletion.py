@@ -1,4 +1,4 @@
-"""Deletes objects: preconditions, grace periods of pods, finalizers, namespaces."""
+"""Deletes objects, with the rules for preconditions, grace periods, finalizers and namespaces."""
 
 from __future__ import annotations
 
@@ -51,7 +51,7 @@ class DeleteOptions:
 
 
 def delete(registry: Registry, target: Target, options: DeleteOptions) -> tuple[Record, bool]:
-    """Returns the object and whether this call removed it immediately.
+    """Delete an object. Returns the object and whether it was removed immediately.
 
     Finalizers or a grace period delay the removal.
     """
@@ -100,7 +100,7 @@ def _delete_now(
 def _delete_pod(
     registry: Registry, target: Target, pod: JSON, options: DeleteOptions
 ) -> tuple[Record, bool]:
-    """Start the grace period. The kubelet then deletes the pod with ``gracePeriodSeconds: 0``."""
+    """Start a pod's grace period. Its kubelet later deletes it with ``gracePeriodSeconds: 0``."""
     metadata = pod["metadata"]
     left = metadata.get("deletionGracePeriodSeconds")
     if "deletionTimestamp" in metadata:

@@ -66,10 +66,7 @@ class Resource:
 
     @property
     def group_resource(self) -> GroupResource:
-        """The key under which the store keeps the objects.
-
-        All versions of a resource have the same key.
-        """
+        """Group and plural name, which identify the stored objects of all API versions."""
         return _STORED_AS.get((self.group, self.plural), (self.group, self.plural))
 
     @property
@@ -108,14 +105,17 @@ class Catalog:
         }
 
     def find(self, group: str, version: str, plural: str) -> Resource:
-        """Raises StatusError (404) for an unknown resource."""
+        """Returns a resource of the API. Raises StatusError (404) if it is not served."""
         try:
             return self._resources[group, version, plural]
         except KeyError:
             raise statuses.unknown_path() from None
 
     def stored(self, resource: Resource) -> Resource:
-        """Returns the storage version. For example, all Events are stored as ``v1``."""
+        """Returns the API version of a resource in which its objects are stored.
+
+        For example, Events of ``events.k8s.io`` are stored as Events of ``v1``.
+        """
         if resource.group_resource == (resource.group, resource.plural):
             return resource
         return self.find(resource.group_resource[0], "v1", resource.group_resource[1])
@@ -124,7 +124,7 @@ class Catalog:
         return (group, version, plural) in self._resources
 
     def document(self, path: str) -> JSON:
-        """Raises StatusError (404) if there is no discovery document at ``path``."""
+        """Returns the discovery document at the URL ``path``, or raises StatusError (404)."""
         match path.strip("/").split("/"):
             case ["api"]:
                 return {"kind": "APIVersions", "versions": ["v1"], "serverAddressByClientCIDRs": []}

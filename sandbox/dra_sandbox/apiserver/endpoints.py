@@ -1,4 +1,7 @@
-"""Requests for stored objects and collections; :mod:`.server` handles watches and logs."""
+"""Handles requests that create, read, update and delete objects.
+
+:mod:`.server` handles watches and container logs.
+"""
 
 from __future__ import annotations
 
@@ -137,7 +140,7 @@ class Endpoints:
         if version != resource.api_version or obj.get("kind", resource.kind) != resource.kind:
             given = f"{obj.get('kind', resource.kind)} of {version}"
             wanted = f"{resource.kind} of {resource.api_version}"
-            raise statuses.bad_request(f"the body contains {given}, but the path is for {wanted}")
+            raise statuses.bad_request(f"the body contains {given}, but the URL is for {wanted}")
         obj = {**obj, "kind": resource.kind, "apiVersion": resource.api_version}
         return views.to_stored(resource, self._without_unknown_fields(target, obj, request))
 

@@ -153,7 +153,7 @@ def prepare_create(resource: Resource, obj: JSON) -> None:
 
 
 def prepare_update(resource: Resource, subresource: str, new: JSON, old: JSON) -> None:
-    """Restore fields that the request cannot change.
+    """Copy the fields that an update cannot change from the old object to the new one.
 
     For example, an update of the status cannot change the spec.
     """

@@ -1,4 +1,4 @@
-"""Lists and watches. All pages of a list show the objects at the same resourceVersion."""
+"""Handles list and watch requests. All pages of a list have the same resourceVersion."""
 
 from __future__ import annotations
 
@@ -150,7 +150,7 @@ def _selector(target: Target, query: Mapping[str, str]) -> Selector:
 def _number(query: Mapping[str, str], name: str) -> int:
     text = query.get(name) or "0"
     if not text.isdecimal():
-        raise statuses.bad_request(f"{name}: Invalid value: {text!r}: not a number")
+        raise statuses.bad_request(f"{name}: Invalid value: {text!r}: must be an integer >= 0")
     return int(text)
 
 

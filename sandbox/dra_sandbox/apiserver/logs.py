@@ -1,4 +1,4 @@
-"""``pods/log``: forwards container logs from the kubelet."""
+"""Handles requests for container logs (``pods/log``) by forwarding them to the kubelet."""
 
 from __future__ import annotations
 
@@ -14,7 +14,7 @@ _UNLIMITED = aiohttp.ClientTimeout(total=None)
 
 
 def _location(registry: Registry, target: Target, container: str) -> str:
-    """Returns the URL of a log. All kubelets of the sandbox listen on 127.0.0.1."""
+    """Returns the URL of a container's log at its kubelet, which listens on 127.0.0.1."""
     pod = registry.get(target).decode()
     names = [found["name"] for found in pod["spec"]["containers"]]
     others = [found["name"] for found in pod["spec"].get("initContainers") or ()]
@@ -52,4 +52,5 @@ async def forward(
             await response.write_eof()
             return response
     except aiohttp.ClientConnectorError as error:
-        raise statuses.StatusError(500, "InternalError", f"kubelet unreachable: {error}") from error
+        message = f"failed to connect to the kubelet of pod {target.name}: {error}"
+        raise statuses.StatusError(500, "InternalError", message) from error

@@ -1,4 +1,4 @@
-"""The types of the Kubernetes API, recorded by ``sandbox/record.py``."""
+"""Loads the types of the Kubernetes API from the files that ``sandbox/record.py`` writes."""
 
 from __future__ import annotations
 
@@ -28,7 +28,7 @@ class Types:
         self._custom_documents: dict[str, JSON] = {}
 
     def define(self, definitions: Iterable[JSON]) -> None:
-        """Add or replace the types of these CustomResourceDefinitions."""
+        """Add or replace the types that CustomResourceDefinitions define."""
         self._fields.clear()
         self._custom_documents.clear()
         for definition in definitions:
@@ -53,7 +53,7 @@ class Types:
         return found
 
     def stored(self, gvk: Kind, obj: JSON) -> JSON:
-        """Returns the object without empty lists. Only custom resources keep them, as JSON."""
+        """Returns the object without empty lists and maps. Custom resources keep them."""
         if "/".join(gvk) == self._kinds["/".join(gvk)]:
             return obj
         found: JSON = canonical.without_empty_lists(self.schema(gvk), obj)

@@ -1,4 +1,4 @@
-"""Applies the four kinds of patch, by media type."""
+"""Applies the patch of a PATCH request. The media type of the request selects the algorithm."""
 
 from __future__ import annotations
 

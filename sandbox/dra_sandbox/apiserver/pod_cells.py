@@ -22,7 +22,7 @@ def _status(pod: JSON) -> JSON:
 
 
 def _ready(pod: JSON) -> str:
-    """Returns the READY column, which counts sidecars but no other init containers."""
+    """Returns the READY column of a pod. It counts sidecars, but no other init containers."""
     sidecars = _sidecars(pod)
     total = len(pod["spec"].get("containers") or ()) + len(sidecars)
     ready = sum(

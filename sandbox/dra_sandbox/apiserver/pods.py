@@ -111,7 +111,7 @@ def set_condition(status: JSON, condition: JSON) -> None:
 
 
 def keep_status(status: JSON, before: JSON) -> None:
-    """Keep fields such as ``qosClass`` if the client omits them."""
+    """Copy fields such as ``qosClass`` from the old status of a pod if the new one omits them."""
     for name in _KEPT:
         if name in before:
             status.setdefault(name, before[name])
@@ -126,7 +126,7 @@ def keep_status(status: JSON, before: JSON) -> None:
 
 
 def problems(new: JSON, old: JSON | None) -> Iterator[Problem]:
-    """Yields validation errors.
+    """Yields the validation errors of a new or updated pod.
 
     An update may change only a few fields of the spec, such as container images.
     """

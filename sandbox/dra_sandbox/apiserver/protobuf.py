@@ -57,9 +57,9 @@ def _wire(data: bytes) -> Iterator[tuple[int, Any]]:
         elif wire_type in {1, 5}:
             length = 8 if wire_type == 1 else 4
         else:
-            raise ValueError(f"unsupported wire type {wire_type} at byte {at}")
+            raise ValueError(f"unsupported protobuf wire type {wire_type} at byte {at}")
         if at + length > len(data):
-            raise ValueError(f"field {number} is truncated")
+            raise ValueError(f"the protobuf message ends in the middle of field {number}")
         yield number, data[at : at + length]
         at += length
 

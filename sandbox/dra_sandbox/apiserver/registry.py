@@ -1,6 +1,6 @@
 """Creates, updates and reads objects, with the checks of kube-apiserver in the same order.
 
-No function here is asynchronous, so that no other request can change the store meanwhile.
+All functions here are synchronous, so no other request can change the store while one of them runs.
 """
 
 from __future__ import annotations
@@ -84,14 +84,14 @@ class Registry:
         return self.store.collection(resource.group_resource)
 
     def get(self, target: Target) -> Record:
-        """Raises StatusError (404) if the object does not exist."""
+        """Returns a stored object. Raises StatusError (404) if it does not exist."""
         record = self.store.get(target.resource.group_resource, target.key)
         if record is None:
             raise statuses.not_found(target.resource.group, target.resource.plural, target.name)
         return record
 
     def create(self, target: Target, obj: JSON, options: WriteOptions) -> Record:
-        """Raises StatusError if the object exists already or is invalid."""
+        """Store a new object. Raises StatusError if it is invalid or already exists."""
         resource = target.resource
         obj = self.normalize(target, obj, options)
         metadata = obj["metadata"]
@@ -123,7 +123,11 @@ class Registry:
         return next(free, prefix + _random_suffix())
 
     def update(self, target: Target, change: UpdateFunction, options: WriteOptions) -> Record:
-        """Raises StatusError for a missing or invalid object, or an old resourceVersion."""
+        """Replace a stored object with the result of the function ``change``.
+
+        Raises StatusError if the object does not exist, or if the result is invalid or has an old
+        resourceVersion.
+        """
         resource, record = target.resource, self.get(target)
         kind = {"kind": resource.kind, "apiVersion": resource.api_version}
         old = {**kind, **record.decode()}

@@ -1,4 +1,4 @@
-"""HTTP requests: path, query parameters, and bodies in JSON, YAML or protobuf."""
+"""Parses HTTP requests: their path, query parameters, and body in JSON, YAML or protobuf."""
 
 from __future__ import annotations
 
@@ -25,7 +25,7 @@ _Loader: Any = getattr(yaml, "CSafeLoader", yaml.SafeLoader)
 
 
 class _WithoutTimes(_Loader):  # type: ignore[misc]
-    """Keeps timestamps in YAML as strings, like Kubernetes."""
+    """A YAML loader that keeps timestamps as strings, as Kubernetes does."""
 
 
 _WithoutTimes.yaml_implicit_resolvers = {
@@ -55,7 +55,7 @@ class Request:
             raise statuses.unsupported_media_type([_JSON, _YAML, protobuf.MEDIA_TYPE])
         value = parse_body(self.body)
         if not isinstance(value, dict):
-            raise statuses.bad_request("the body of the request is not an object")
+            raise statuses.bad_request("the body of the request must be a JSON or YAML object")
         return value
 
     @property
@@ -72,7 +72,7 @@ class Request:
 
     @property
     def is_dry_run(self) -> bool:
-        """Raises StatusError (422) for any value of ``dryRun`` other than ``All``."""
+        """Whether the request has ``dryRun=All``. Raises StatusError (422) for other values."""
         value = self.query.get("dryRun", "")
         if value not in {"", "All"}:
             detail = f'dryRun: Unsupported value: "{value}": supported values: "All"'
@@ -97,7 +97,7 @@ class Request:
 
 
 def parse_body(body: bytes) -> Any:
-    """Parse JSON or YAML. Raises StatusError (400)."""
+    """Parse a request body in JSON or YAML. Raises StatusError (400) if it is malformed."""
     try:
         if body.lstrip()[:1] in {b"{", b"["}:
             return json.loads(body)
@@ -108,7 +108,7 @@ def parse_body(body: bytes) -> Any:
 
 
 def parse_path(catalog: Catalog, path: str) -> Target:
-    """Raises StatusError (404) for an unknown path."""
+    """Returns the resource, namespace and name in a URL path, or raises StatusError (404)."""
     match path.strip("/").split("/"):
         case ["api", version, *rest] if rest:
             group = ""

@@ -75,7 +75,7 @@ class Schema:
 
     @cached_property
     def defaulted(self) -> list[tuple[str, Schema]]:
-        """The fields whose default differs from their zero value."""
+        """The fields whose default is not the zero value of their type, such as 0 or ""."""
         return [(name, field) for name, field in self.fields.items()
                 if field.default or (field.pointer and field.default is not None)]  # fmt: skip
 
@@ -114,7 +114,10 @@ class Schema:
 
     @cached_property
     def optional(self) -> bool:
-        """Whether the API server omits the field if empty. Go ignores ``omitempty`` for structs."""
+        """Whether the API server omits the field if it is empty.
+
+        This follows the tags of the Go type. Go ignores the tag ``omitempty`` for structs.
+        """
         return self.omit == "zero" or (
             self.omit == "empty" and (self.pointer or self.type not in _STRUCTS)
         )

@@ -1,4 +1,4 @@
-"""Label and field selectors."""
+"""Parses and evaluates label selectors and field selectors."""
 
 from __future__ import annotations
 
@@ -104,9 +104,9 @@ def requirement(key: str, operator: str, values: set[str]) -> Callable[[Labels],
 
 
 def matches(selector: JSON | None, labels: Labels) -> bool:
-    """Returns whether a LabelSelector matches.
+    """Returns whether the labels match a LabelSelector.
 
-    An empty selector always matches. If ``selector`` is None, the result is False.
+    An empty selector matches all labels, and None matches no labels.
     """
     if selector is None:
         return False

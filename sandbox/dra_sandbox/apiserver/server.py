@@ -1,4 +1,4 @@
-"""The API server over HTTP on loopback."""
+"""The HTTP server of the API server, which listens on 127.0.0.1 and routes requests."""
 
 from __future__ import annotations
 
@@ -99,7 +99,7 @@ class ApiServer:
             raise
         except Exception:  # noqa: BLE001 (one bad request must not end the connection)
             _log.exception("request failed", method=http.method, path=http.path)
-            text = f"Internal error occurred: {http.method} {http.path}, see the log"
+            text = f"Internal error occurred: {http.method} {http.path}; see the log of the sandbox"
             status = statuses.StatusError(500, "InternalError", text).status()
             return _http_response(Response.of(status, 500))
 
@@ -107,7 +107,7 @@ class ApiServer:
         if http.headers.get("Host", "").lower() not in self._hosts:
             # Protects against DNS rebinding: web pages must not reach the server.
             known = ", ".join(sorted(self._hosts))
-            detail = f"unknown Host header, use one of: {known}"
+            detail = f"the Host header of the request must be one of: {known}"
             raise statuses.StatusError(403, "Forbidden", detail)
         path = http.path.rstrip("/") or "/"
         if path in _PROBES:
@@ -130,7 +130,10 @@ class ApiServer:
         return _http_response(response, _warnings(request))
 
     def _serve_definitions(self) -> None:
-        """Serve the current CRDs, and remove the objects of deleted CRDs, ignoring finalizers."""
+        """Update the served custom resources after a CustomResourceDefinition has changed.
+
+        The objects of a deleted definition are removed, even if they have finalizers.
+        """
         store = self._registry.store
         found = [record.decode() for record in store.collection(DEFINITIONS).records.values()]
         defined = {(item["spec"]["group"], item["spec"]["names"]["plural"]) for item in found}

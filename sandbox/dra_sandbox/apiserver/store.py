@@ -1,7 +1,7 @@
-"""Objects in memory, and their latest changes for watches.
+"""Keeps objects in memory, together with their latest changes for watches.
 
-Objects are stored as JSON text: this needs a tenth of the memory of Python values, protects them
-against accidental changes, and lists and watches can send it without encoding.
+Objects are stored as JSON text. Text needs a tenth of the memory of Python values, cannot be
+changed by accident, and can be sent to clients without encoding.
 """
 
 from __future__ import annotations
@@ -69,7 +69,10 @@ class Collection:
         self.watchers: set[asyncio.Event] = set()
 
     def changes_after(self, version: int) -> list[Change]:
-        """Raises StatusError (410) if the changes after ``version`` are no longer in memory."""
+        """Returns the changes after resourceVersion ``version``.
+
+        Raises StatusError (410) if they are no longer in memory.
+        """
         if version < self._complete_after:
             message = f"too old resource version: {version} ({self._complete_after})"
             raise statuses.StatusError(410, "Expired", message)
@@ -132,11 +135,11 @@ class Store:
         return self._change(resource, ADDED if before is None else MODIFIED, obj, before)
 
     def delete(self, resource: GroupResource, obj: JSON) -> Record:
-        """Remove an object. Watches get ``obj`` as its last state."""
+        """Remove an object. The DELETED event of watches contains ``obj``."""
         return self._change(resource, DELETED, obj, self.get(resource, _key(obj)))
 
     def preview(self, resource: GroupResource, obj: JSON) -> Record:
-        """For a dry run: returns the record of an object, but stores nothing."""
+        """Returns the Record that a write of the object would store, without storing it."""
         return Record(
             key=_key(obj),
             version=self.version,

@@ -1,4 +1,7 @@
-"""Handles pod bindings, evictions, token requests and access reviews. None of them is stored."""
+"""Handles pod bindings, evictions, token requests and access reviews.
+
+The API server acts on these objects, but does not store them.
+"""
 
 from __future__ import annotations
 
@@ -46,7 +49,7 @@ _REVIEWS: Final[Mapping[str, JSON]] = {
 
 
 def bind(registry: Registry, target: Target, binding: JSON, *, dry_run: bool) -> None:
-    """Set the pod's node.
+    """Assign a pod to the node in a Binding.
 
     Raises StatusError (409) if the pod already has a node or is being deleted.
     """

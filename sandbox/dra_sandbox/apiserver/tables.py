@@ -1,7 +1,7 @@
-"""The tables that ``kubectl get`` prints.
+"""Builds the tables that ``kubectl get`` prints.
 
-The column definitions are recorded from real servers; this module computes the cells. Tables of
-kinds that it does not know have only the columns NAME and AGE.
+The column definitions are recorded from real API servers; this module computes the cells. Kinds for
+which it has no code get only the columns NAME and AGE.
 """
 
 from __future__ import annotations
@@ -41,7 +41,10 @@ def row(resource: GroupResource, definitions: list[JSON], obj: JSON) -> list[Any
 
 
 def custom_row(resource: Resource, obj: JSON) -> list[Any]:
-    """Returns the table row of a custom resource. Only paths like ``.spec.size`` are supported."""
+    """Returns the table row of a custom resource.
+
+    The ``jsonPath`` of a column must be a simple path, such as ``.spec.size``.
+    """
     cells = []
     for column in _printer_columns(resource):
         found = value_at(obj, column["jsonPath"].removeprefix("."))

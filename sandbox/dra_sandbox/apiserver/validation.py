@@ -1,4 +1,4 @@
-"""Validates objects and drops disabled fields.
+"""Validates objects, and drops fields whose feature gate is disabled.
 
 ``dra_core`` validates objects of resource.k8s.io. For most other objects, only the metadata is
 checked.

@@ -1,4 +1,4 @@
-"""The forms of objects in responses: whole objects, metadata alone, or rows of a table."""
+"""Encodes objects for responses: as whole objects, as metadata only, or as rows of a table."""
 
 from __future__ import annotations
 
@@ -27,14 +27,14 @@ _OLD_NAMES: Final[Mapping[str, str]] = {new: old for old, new in _NEW_NAMES.item
 
 
 def from_stored(resource: Resource, obj: JSON) -> JSON:
-    """Rename the fields of an Event for clients of events.k8s.io. Events are stored as ``v1``."""
+    """Convert a stored ``v1`` Event to ``events.k8s.io/v1`` if the client uses that API."""
     if resource.group != _NEW_EVENTS:
         return obj
     return {_NEW_NAMES.get(name, name): value for name, value in obj.items()}
 
 
 def to_stored(resource: Resource, obj: JSON) -> JSON:
-    """Rename the fields of an Event from events.k8s.io. Events are stored as ``v1``."""
+    """Convert an Event of ``events.k8s.io/v1`` to ``v1`` for storage. Ignores other kinds."""
     if resource.group != _NEW_EVENTS:
         return obj
     return {_OLD_NAMES.get(name, name): value for name, value in obj.items()}
@@ -78,7 +78,7 @@ class MetadataView:
 
 
 class TableView:
-    """Shows tables for ``kubectl get``.
+    """Encodes objects as a Table for ``kubectl get``.
 
     In a watch, only the first event contains the column definitions.
     """

@@ -110,7 +110,7 @@ class ClaimTemplates:
             await record_event(self._api, pod, "Warning", reason, message, component=component)
 
     async def _reserve(self, pod: JSON) -> None:
-        """Reserve claims for a pod that bypassed the scheduler by setting ``spec.nodeName``."""
+        """Reserve the claims of a pod that has ``spec.nodeName`` and so bypassed the scheduler."""
         for claim_name in claim_names(pod):
             claim = self._claims.objects.get((pod["metadata"]["namespace"], claim_name))
             status = (claim or {}).get("status") or {}

@@ -42,7 +42,10 @@ class _Item(NamedTuple):
 
 
 class GarbageCollector:
-    """Deletes objects whose owners are gone. Caches the metadata of all objects except Events."""
+    """Deletes objects whose owners no longer exist.
+
+    To find them, it caches the metadata of all objects except Events.
+    """
 
     def __init__(self, api: AsyncApiClient) -> None:
         self._api = api
@@ -126,7 +129,10 @@ class GarbageCollector:
             await self._remove_owners(item, missing)
 
     async def _is_missing(self, item: _Item, owner: JSON) -> bool:
-        """Returns whether the owner is deleted. An owner of an unknown kind counts as existing."""
+        """Returns whether the owner of an object was deleted.
+
+        If the kind of the owner is unknown, the result is False.
+        """
         if owner["uid"] in self._items:
             return False
         group = owner["apiVersion"].rpartition("/")[0]
@@ -142,7 +148,10 @@ class GarbageCollector:
         return bool(found["metadata"]["uid"] != owner["uid"])
 
     async def _delete_dependents_of(self, uid: str, owner: _Item) -> None:
-        """Delete the dependents. The owner keeps its finalizer until they are gone."""
+        """Delete the dependents of an owner that is being deleted in the foreground.
+
+        The owner keeps its finalizer until all dependents that block its deletion are gone.
+        """
         blocked = False
         for dependent in sorted(self._dependents.get(uid, ())):
             item = self._items[dependent]
@@ -166,7 +175,7 @@ class GarbageCollector:
     async def _delete(self, item: _Item, policy: str) -> None:
         uid = item.object["metadata"]["uid"]
         options = {"propagationPolicy": policy, "preconditions": {"uid": uid}}
-        _log.debug("deleting dependent of deleted owner", path=item.path)
+        _log.debug("deleting object because its owner was deleted", path=item.path)
         with contextlib.suppress(ApiNotFound, ApiConflict):  # deleted or replaced
             await self._api.request("DELETE", item.path, options)
 

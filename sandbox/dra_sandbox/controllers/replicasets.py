@@ -22,7 +22,7 @@ REPLICA_SETS: Final = "/apis/apps/v1/replicasets"
 
 
 class ReplicaSets:
-    """Creates and deletes pods. Unlike in Kubernetes, a ReplicaSet never adopts existing pods."""
+    """Creates and deletes the pods of ReplicaSets. Unlike Kubernetes, it never adopts pods."""
 
     def __init__(self, api: AsyncApiClient, informers: Informers) -> None:
         self._api = api

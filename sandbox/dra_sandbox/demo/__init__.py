@@ -34,7 +34,7 @@ def run(
     kubeconfig: Path | None = None,
     kubelet_certificate: Path | None = None,
 ) -> None:
-    """Run the demo in its own sandbox. Raises StepFailed.
+    """Run the demo in a new sandbox. Raises StepFailed if a step of the demo fails.
 
     :meth:`Sandbox.start` explains ``kubeconfig`` and ``kubelet_certificate``.
     """
@@ -97,7 +97,7 @@ class _Demo:
             pods = output.wait("two running pods", lambda: self._pods("train", 2, victim))
             self._print_devices(pods)
             if device in pods.values():
-                raise StepFailed(f"a pod still uses {device}")
+                raise StepFailed(f"a pod still uses the failed GPU {device}")
         victim, device = min(pods.items())
         with output.step(f"Drain GPU {device} for maintenance; its pod moves, too"):
             self._drain(device)
@@ -165,7 +165,7 @@ class _Demo:
         failed = command.wait()
         self._output.write(self._sandbox.log("drain").rstrip())
         if failed:
-            raise StepFailed(f"{device} was not drained")
+            raise StepFailed(f"dra drain failed for GPU {device}")
         self._cluster.print_table(maintenance.PATH)
 
     def _gpu_slices(self) -> int:

@@ -1,4 +1,4 @@
-"""The demo's requests to the API server, printed as kubectl commands."""
+"""Sends the demo's requests to the API server, and prints the equivalent kubectl commands."""
 
 from __future__ import annotations
 

@@ -22,9 +22,9 @@ class StepFailed(DraError):
 
 
 class StepPrinter:
-    """Prints numbered steps and the time since the start.
+    """Prints the numbered steps of a demo, and the time since its start.
 
-    Errors whose type is in ``expected`` become StepFailed.
+    If a step raises an error whose type is in ``expected``, it is converted to StepFailed.
     """
 
     def __init__(self, total: int, expected: tuple[type[Exception], ...] = (DraError,)) -> None:
@@ -35,7 +35,7 @@ class StepPrinter:
 
     @contextmanager
     def step(self, title: str) -> Iterator[None]:
-        """Print a heading. Errors in the ``with`` block get the number and title of the step."""
+        """Print the heading of a step. Errors in the ``with`` block get its number and title."""
         self._number += 1
         self.write(f"\n== {self._number}/{self._total} {title}  [{self.elapsed:.0f} s]")
         try:

@@ -1,4 +1,4 @@
-"""``python -m dra_sandbox.fabric``: the fabric manager."""
+"""Runs the simulated fabric manager: ``python -m dra_sandbox.fabric``."""
 
 from __future__ import annotations
 

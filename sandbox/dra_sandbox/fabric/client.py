@@ -1,4 +1,4 @@
-"""The client of the fabric manager."""
+"""The HTTP client of the simulated fabric manager, which attaches devices to nodes."""
 
 from __future__ import annotations
 
@@ -43,15 +43,15 @@ class Attachment:
 
 
 class Client:
-    """Calls the fabric manager.
+    """A thread-safe client of the fabric manager at ``url``.
 
-    Thread-safe. Timeouts are in seconds. Raises ValueError for an invalid URL.
+    Timeouts are in seconds. Raises ValueError if the URL is invalid.
     """
 
     def __init__(self, url: str) -> None:
         parts = urlsplit(url)
         if parts.scheme != "http" or not parts.hostname or parts.path not in ("", "/"):
-            raise ValueError(f"{url!r} is not valid; use http://HOST:PORT")
+            raise ValueError(f"the URL {url!r} is not valid; use http://HOST:PORT")
         self._host, self._port = parts.hostname, parts.port or 80
 
     def devices(self, timeout: float) -> list[str]:
@@ -63,7 +63,7 @@ class Client:
         return [Attachment(**item) for item in found]
 
     def attach(self, device: str, node: str, tag: Mapping[str, str], timeout: float) -> Attachment:
-        """Start to attach a device. A repeated request returns the same attachment."""
+        """Start to attach a device to a node. A repeated request returns the same attachment."""
         body = {"device": device, "node": node, "tag": dict(tag)}
         return Attachment(**self._call("POST", "/v1/attachments", timeout, body))
 
@@ -71,14 +71,17 @@ class Client:
         self._call("DELETE", f"/v1/attachments/{number}", timeout)
 
     def add_fault(self, **fault: Any) -> None:
-        """Simulate a fault in a later request.
+        """Make the fabric manager fail a later request, for tests.
 
-        For the arguments see :mod:`dra_sandbox.fabric.server`.
+        The arguments are the fields of ``POST /v1/faults`` in :mod:`dra_sandbox.fabric.server`.
         """
         self._call("POST", "/v1/faults", 10.0, fault)
 
     def update_settings(self, **settings: Any) -> None:
-        """Change the simulated fabric. For the arguments see :mod:`dra_sandbox.fabric.server`."""
+        """Change settings of the simulated fabric, such as ``latency``.
+
+        The arguments are the fields of ``PUT /v1/settings`` in :mod:`dra_sandbox.fabric.server`.
+        """
         self._call("PUT", "/v1/settings", 10.0, settings)
 
     def _call(self, method: str, path: str, timeout: float, body: JSON | None = None) -> JSON:

@@ -29,7 +29,10 @@ class Fault:
 
 @dataclass(slots=True)
 class Attachment:
-    """An attachment of a device to a node. It is ready at ``ready_at``, removed at ``gone_at``."""
+    """The attachment of a device to a node.
+
+    ``ready_at`` is the time when the device is attached, ``gone_at`` the time when it is detached.
+    """
 
     number: int
     device: str
@@ -46,10 +49,10 @@ class Attachment:
 
 @dataclass(slots=True)
 class Fabric:
-    """A simulated fabric.
+    """A simulated fabric, which attaches devices to nodes.
 
-    Attaching and detaching take ``latency`` seconds. Each node has room for ``slots`` devices.
-    Devices in ``stuck`` are never attached.
+    Attaching and detaching take ``latency`` seconds. A node can have at most ``slots`` devices.
+    Devices in ``stuck`` never finish attaching.
     """
 
     devices: int = 8
@@ -90,7 +93,7 @@ class Fabric:
                     409, "Busy", f"{device} is already attached to {item.node}, with tag {item.tag}"
                 )
             if item.device == device and item.gone_at is not None:
-                raise RequestError(409, "Busy", f"{device} is being detached")
+                raise RequestError(409, "Busy", f"device {device} is being detached; retry later")
             if item.device == device:
                 return item
         if sum(item.node == node for item in items) >= self.slots:

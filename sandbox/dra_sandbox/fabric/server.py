@@ -28,7 +28,7 @@ _BODY_MAX: Final = 2**16
 
 
 class _NoResponse(Exception):
-    """The server closes the connection without a response."""
+    """Makes the server close the connection without a response, to simulate a lost message."""
 
 
 class Service:
@@ -39,9 +39,9 @@ class Service:
         self._lock = threading.Lock()
 
     def handle(self, method: str, path: str, query: dict[str, list[str]], body: JSON) -> JSON:
-        """Returns the body of the response.
+        """Handle one HTTP request and return the body of the response.
 
-        Raises RequestError, and _NoResponse to simulate a lost response.
+        Raises RequestError if the request is rejected, and _NoResponse to simulate a lost response.
         """
         if (method, path) == ("GET", "/v1/devices"):
             return {"devices": self._fabric.device_names()}
@@ -163,10 +163,10 @@ class _Handler(BaseHTTPRequestHandler):
     def _body(self) -> JSON:
         length = int(self.headers.get("Content-Length") or 0)
         if length > _BODY_MAX:
-            raise RequestError(413, "TooLarge", f"the body has more than {_BODY_MAX} bytes")
+            raise RequestError(413, "TooLarge", f"the request body has more than {_BODY_MAX} bytes")
         body = json.loads(self.rfile.read(length) or b"{}")
         if not isinstance(body, dict):
-            raise RequestError(400, "Invalid", "the body must be an object")
+            raise RequestError(400, "Invalid", "the request body must be a JSON object")
         return body
 
     do_GET = do_POST = do_PUT = do_DELETE = _serve  # noqa: N815 - names of the base class
@@ -180,4 +180,4 @@ class _Handler(BaseHTTPRequestHandler):
         self.wfile.write(content)
 
     def log_message(self, format: str, *args: Any) -> None:  # noqa: A002 - the base class's
-        """Print nothing. The base class would print each request."""
+        """Do not log requests. The base class would print each of them."""

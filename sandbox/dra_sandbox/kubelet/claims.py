@@ -73,9 +73,9 @@ class Claims:
 
 
 def claim_names(pod: JSON) -> Iterator[tuple[str, str]]:
-    """Yields each name in ``spec.resourceClaims`` with the name of the ResourceClaim.
+    """Yields a pair for each claim of a pod: its name in the pod spec, and its object name.
 
-    The claim for extended resources has no entry there and is paired with "". Raises
+    The claim for extended resources is not in the pod spec, so its first name is empty. Raises
     PreparationFailed if a claim has not been created from its template yet.
     """
     status = pod.get("status") or {}
@@ -87,7 +87,9 @@ def claim_names(pod: JSON) -> Iterator[tuple[str, str]]:
         name = claim.get("resourceClaimName")
         if name is None:
             if claim["name"] not in made:
-                raise PreparationFailed(f"no ResourceClaim for {claim['name']!r} yet")
+                raise PreparationFailed(
+                    f"the ResourceClaim for the pod's claim {claim['name']!r} is not created yet"
+                )
             name = made[claim["name"]]
         if name is not None:  # null: no claim is needed
             yield claim["name"], name

@@ -1,4 +1,4 @@
-"""One kubelet: it sends heartbeats for its Node, registers drivers and runs pods."""
+"""A simulated kubelet, which sends heartbeats for its Node, registers drivers and runs pods."""
 
 from __future__ import annotations
 
@@ -46,7 +46,7 @@ class Kubelet:
         self.logs = self._pods.logs
 
     async def run(self, port: int) -> None:
-        """Run until cancelled. The API server reads container logs from ``port``."""
+        """Run the kubelet until cancelled. ``port`` is the port that serves container logs."""
         async with asyncio.TaskGroup() as group:
             group.create_task(self._send_heartbeats(port))
             group.create_task(self._plugins.run())
@@ -66,7 +66,10 @@ class Kubelet:
             await self._api.request("DELETE", _SLICES, query={"fieldSelector": selector})
         except ApiError as error:
             _log.warning(
-                "failed to delete slices", node=self._name, driver=driver, error=str(error)
+                "failed to delete slices of unregistered driver",
+                node=self._name,
+                driver=driver,
+                error=str(error),
             )
         else:
             _log.info("slices of unregistered driver deleted", node=self._name, driver=driver)

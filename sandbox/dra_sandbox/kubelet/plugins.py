@@ -100,12 +100,16 @@ class Plugins:
                 await stub.NotifyRegistrationStatus(status, timeout=_REGISTRATION_TIMEOUT)
             except grpc.aio.AioRpcError as error:
                 _log.debug(
-                    "failed to call driver, will retry", socket=str(path), error=error.details()
+                    "failed to register driver, will retry", socket=str(path), error=error.details()
                 )
                 return
         if version is None or problem:
             self._unsupported[path] = identity
-            _log.warning("driver not supported", socket=str(path), error=problem)
+            _log.warning(
+                "plugin not registered: unsupported type or version",
+                socket=str(path),
+                error=problem,
+            )
             return
         generated, stub_type = _SERVICES[version]
         service = grpc.aio.insecure_channel(f"unix:{info.endpoint}")
@@ -152,9 +156,9 @@ class Plugins:
 
 
 def _sockets(folder: Path) -> dict[Path, tuple[int, int]]:
-    """Returns inode and ctime of each socket.
+    """Returns the inode and ctime of each socket in the folder.
 
-    They change when a driver creates its socket again.
+    These values change when a restarted driver creates its socket again.
     """
     found = {}
     for path in folder.glob("*"):  # empty if the folder is missing

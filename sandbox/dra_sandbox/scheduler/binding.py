@@ -33,7 +33,8 @@ class NotBound(DraError):
 class Binder:
     """Reserves claims and binds pods.
 
-    Each changed claim is immediately stored in the cache ``claims``, since the next pod may use it.
+    Each updated claim is put into the informer ``claims`` immediately, because the next pod may
+    need the same claim.
     """
 
     def __init__(
@@ -68,7 +69,7 @@ class Binder:
         if "deletionTimestamp" in metadata:
             raise NotBound(f"claim {metadata['name']} is being deleted")
         if (allocation is None) != ("allocation" in status):
-            raise NotBound(f"claim {metadata['name']} was allocated or deallocated meanwhile")
+            raise NotBound(f"the allocation of claim {metadata['name']} changed during scheduling")
         finalizers = metadata.get("finalizers") or []
         if allocation is not None and FINALIZER not in finalizers:
             protected = metadata | {"finalizers": [*finalizers, FINALIZER]}
@@ -95,7 +96,7 @@ class Binder:
         while True:
             current = self._claims.objects.get(key(claim))
             if current is None or key(pod) not in self._pods.objects:
-                raise NotBound("claim or pod deleted while devices were being attached")
+                raise NotBound("the pod or its claim was deleted before the devices were attached")
             if version != version_of(current):
                 version, read = version_of(current), claim_from_json(current)
             if is_ready(read, self._timeout, datetime.now(UTC)):
@@ -110,7 +111,10 @@ class Binder:
             await asyncio.sleep(_POLL)
 
     async def bind(self, pod: JSON, node: str) -> None:
-        """Raises NotBound if the pod is bound to another node, and ApiNotFound if it is gone."""
+        """Bind the pod to the node.
+
+        Raises NotBound if the pod is bound to another node, and ApiNotFound if it was deleted.
+        """
         metadata = {name: pod["metadata"][name] for name in ("name", "namespace", "uid")}
         body = {
             "apiVersion": "v1",
@@ -127,7 +131,7 @@ class Binder:
             except ApiConflict as error:
                 found = await self._api.request("GET", path)
                 if found["spec"].get("nodeName") != node:
-                    raise NotBound(f"pod not bound to node {node}: {error}") from error
+                    raise NotBound(f"failed to bind the pod to node {node}: {error}") from error
                 return
             else:
                 return
@@ -155,7 +159,8 @@ def is_ready(claim: Claim, timeout: timedelta, now: datetime) -> bool:
     if waiting and since and since + timeout < now:
         raise NotBound(
             f"device {waiting[0].device} of claim {claim.metadata.name} not ready within "
-            f"{timeout.total_seconds():g} s; it needs {', '.join(waiting[0].binding_conditions)}"
+            f"{timeout.total_seconds():g} s; its binding conditions must be true: "
+            f"{', '.join(waiting[0].binding_conditions)}"
         )
     return not waiting
 

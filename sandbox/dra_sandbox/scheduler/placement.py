@@ -34,10 +34,11 @@ class Placement:
 
 
 def place(pod: JSON, claims: Sequence[Claim], cluster: Cluster) -> Placement:
-    """Choose the suitable node with the fewest pods.
+    """Choose a node for the pod, and devices for its claims.
 
-    Raises Unschedulable if no node is suitable. Like kube-scheduler, it compares up to 100 suitable
-    nodes. Raises SelectorFailed if a CEL selector fails on a node that it checks.
+    Of the suitable nodes, the one with the fewest pods is chosen. Raises Unschedulable if there is
+    none. If the claims have CEL selectors, up to 100 suitable nodes are checked, as in
+    kube-scheduler; raises SelectorFailed if a selector fails on one of them.
     """
     selects = any(
         exact.selectors

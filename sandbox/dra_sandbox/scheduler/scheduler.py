@@ -31,7 +31,11 @@ _BIND_RETRY_DELAY: Final = 0.5
 
 
 class Scheduler:
-    """Schedules one pod after another. Like kube-scheduler, assumes that its own writes succeed."""
+    """Schedules one pod after another.
+
+    Like kube-scheduler, it counts the chosen devices as allocated before the API server has stored
+    the allocation.
+    """
 
     def __init__(self, api: AsyncApiClient, rules: str, binding_timeout: float) -> None:
         self._api = api
@@ -138,7 +142,10 @@ class Scheduler:
             yield claim
 
     async def _handle_unschedulable(self, pod: JSON, reason: str, claims: list[JSON]) -> None:
-        """Mark the pod unschedulable. Deallocate its unshared claims to let it try other nodes."""
+        """Mark the pod as unschedulable, and deallocate the claims that no other pod uses.
+
+        The next attempt can then choose devices on other nodes.
+        """
         self._waiting.add(key(pod))
         if not reason:
             return
@@ -159,7 +166,8 @@ class Scheduler:
             await self._binder.bind(pod, placement.node)
         except Exception as error:  # noqa: BLE001 - one pod must not stop the scheduler
             if not isinstance(error, DraError):
-                _log.error("binding crashed, will retry", pod="/".join(key(pod)), exc_info=error)
+                name = "/".join(key(pod))
+                _log.error("failed to bind pod, will retry", pod=name, exc_info=error)
             await self._undo(pod, claims, placement)
             await self._set_unschedulable(pod, str(error))
             self._reconciler.request(key(pod), after=_BIND_RETRY_DELAY)

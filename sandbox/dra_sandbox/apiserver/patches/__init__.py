@@ -1,1 +1,1 @@
-"""The four kinds of patch, and field ownership. Pure functions on JSON objects."""
+"""Implements JSON patch, merge patch, strategic merge patch and server-side apply."""

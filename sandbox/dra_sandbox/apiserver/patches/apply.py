@@ -1,4 +1,4 @@
-"""Server-side apply, and the ``managedFields`` after any other write."""
+"""Implements server-side apply, and updates ``managedFields`` after all other writes."""
 
 from __future__ import annotations
 
@@ -38,10 +38,10 @@ def update(
     subresource: str = "",
     now: str,
 ) -> JSON:
-    """Returns ``new`` with the ``managedFields`` after a write by the field manager ``name``.
+    """Returns the object ``new`` with updated ``managedFields``, after a create, update or patch.
 
-    This is for all writes except server-side apply. ``old`` is None for a new object. Both objects
-    must have all defaults.
+    ``name`` is the field manager. For server-side apply use :func:`apply` instead. ``old`` is None
+    for a new object. Both objects must already have their defaults.
     """
     managers, after = _known_managers(old, new, subresource), _bare(new)
     if old is not None and not managers:
@@ -162,7 +162,7 @@ def _check(types: Types, gvk: Kind, config: Any) -> None:
     expected = (f"{group}/{version}" if group else version, kind)
     found = (config.get("apiVersion"), config.get("kind")) if isinstance(config, dict) else None
     if found != expected:
-        raise InvalidPatch(f"apiVersion and kind of the patch are {found}, not {expected}")
+        raise InvalidPatch(f"apiVersion and kind of the patch must be {expected}, not {found}")
     metadata = config.get("metadata")
     if isinstance(metadata, dict) and metadata.get("managedFields") is not None:
         raise InvalidPatch("metadata.managedFields must be nil")

@@ -1,4 +1,4 @@
-"""Errors of patches."""
+"""The errors that can occur when a patch is applied to an object."""
 
 from __future__ import annotations
 
@@ -18,7 +18,7 @@ class InvalidPatch(InvalidValue):
 
 
 class PatchFailed(InvalidPatch):
-    """The patch is well-formed, but does not fit the object."""
+    """The patch is well-formed, but cannot be applied, for example because a path is missing."""
 
     status = 422
 
@@ -30,7 +30,7 @@ class Unmergeable(InvalidPatch):
 
 
 class Cause(NamedTuple):
-    """Server-side apply would change the field at ``path``, which ``manager`` owns."""
+    """One conflict of server-side apply: the field at ``path`` belongs to ``manager``."""
 
     manager: str
     path: tuple[str, ...]

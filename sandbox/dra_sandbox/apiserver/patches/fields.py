@@ -1,8 +1,8 @@
-"""Sets of fields as in ``metadata.managedFields``; compares and merges objects field by field.
+"""Compares and merges objects field by field, for server-side apply.
 
-A field is a tuple of path elements: ``f:NAME`` for a field of an object, ``k:KEYS`` for a list item
-with these keys, ``v:VALUE`` for an item of a set. A set of fields may contain an object without
-containing the fields of that object.
+A field is a tuple of path elements as in ``metadata.managedFields``: ``f:NAME`` for a field of an
+object, ``k:KEYS`` for a list item with these keys, ``v:VALUE`` for an item of a set. A set of
+fields may contain an object without containing the fields of that object.
 """
 
 from __future__ import annotations
@@ -78,7 +78,7 @@ class Comparison:
 def named(schema: Schema, value: Any, *, strict: bool = False) -> Fields:
     """Returns the paths of all fields in an object.
 
-    Raises Unmergeable for an unknown field. With ``strict``, duplicate list items are errors, too.
+    Raises Unmergeable for an unknown field and, if ``strict`` is true, for duplicate list items.
     """
     found: Fields = set()
     _named(schema, value, (), found, strict=strict)
@@ -92,7 +92,7 @@ def _named(schema: Schema, value: Any, path: Path, found: Fields, *, strict: boo
     for name, items in elements(schema, value).items():
         inner = (*path, name)
         if len(items) > 1 and strict:
-            raise Unmergeable(f"{dotted(inner)}: duplicate entries")
+            raise Unmergeable(f"{dotted(inner)}: the list has this item more than once")
         if len(items) == 1:
             _named(element_schema(schema, name), items[0], inner, found, strict=strict)
         if schema.type != "object" or items[0] is None or items[0] == {}:
@@ -127,12 +127,12 @@ def element(schema: Schema, item: Any) -> str:
     if schema.structure == "set":
         return f"v:{_text(item)}"
     if not isinstance(item, dict):
-        raise Unmergeable(f"{item!r:.80}: items of this list must be objects")
+        raise Unmergeable(f"list item {item!r:.80} must be an object")
     fields = schema.items.fields
     keys = {key: item.get(key, fields[key].default) for key in sorted(schema.keys)}
     found = {key: value for key, value in keys.items() if key in item or value is not None}
     if not found:
-        raise Unmergeable(f"{item!r:.80} has none of the keys {', '.join(schema.keys)}")
+        raise Unmergeable(f"list item {item!r:.80} needs one of the keys {', '.join(schema.keys)}")
     return f"k:{_text(found)}"
 
 
@@ -191,7 +191,10 @@ def _text(value: Any) -> str:
 
 
 def merged(schema: Schema, live: Any, config: Any) -> Any:
-    """Returns ``live`` with all values of ``config``, as server-side apply merges them."""
+    """Merge the applied configuration ``config`` into the stored value ``live``.
+
+    Returns the result, as server-side apply computes it.
+    """
     if is_leaf(schema, live, config):
         return live if config is ABSENT else config
     if schema.structure != "fields":

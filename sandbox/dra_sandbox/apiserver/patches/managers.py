@@ -1,4 +1,4 @@
-"""The entries of ``metadata.managedFields``."""
+"""Reads and writes the entries of ``metadata.managedFields``."""
 
 from __future__ import annotations
 
@@ -79,7 +79,10 @@ def write(managers: Managers) -> list[JSON]:
 
 
 def merge_oldest(managers: Managers) -> Managers:
-    """Merge the oldest Update entries so that at most ten remain, as kube-apiserver does."""
+    """Limit ``managedFields`` to ten entries with the operation Update, as kube-apiserver does.
+
+    The oldest entries are merged.
+    """
     updaters = sorted(
         (owner for owner in managers if owner.operation == "Update"),
         key=lambda owner: (managers[owner].time or "", owner),

@@ -67,7 +67,7 @@ def _applied(document: JSON, operation: JSON) -> JSON:
         holder, key = _find(document, source)
         value = _get(holder, key, source)
         if value is _MISSING:
-            raise PatchFailed(f"{kind} from {source}: the value does not exist")
+            raise PatchFailed(f"cannot {kind} the value at {source}: it does not exist")
         if kind == "move":
             _remove(holder, key, source)
     holder, key = _find(document, path)
@@ -89,7 +89,7 @@ def _applied(document: JSON, operation: JSON) -> JSON:
 def _pointer(operation: JSON, name: str) -> str:
     pointer = operation.get(name)
     if not isinstance(pointer, str):
-        raise PatchFailed(f"operation {operation!r:.200}: {name} is missing")
+        raise PatchFailed(f"JSON patch operation {operation!r:.200} needs the field {name!r}")
     return pointer
 
 
@@ -105,7 +105,7 @@ def _find(document: JSON, path: str) -> tuple[Any, str]:
     for part in parts[:-1]:
         found = _get(holder, part, path)
         if not isinstance(found, dict | list):
-            raise PatchFailed(f"{path}: the object has no {part!r}")
+            raise PatchFailed(f"{path}: the object has no field {part!r}")
         holder[part if isinstance(holder, dict) else int(part)] = found = copy.copy(found)
         holder = found
     return holder, parts[-1]
@@ -117,7 +117,7 @@ def _index(part: str, length: int, path: str) -> int:
     except ValueError:
         raise PatchFailed(f"{path}: {part!r} is not a list index") from None
     if not -length <= index < length:
-        raise PatchFailed(f"{path}: index {index} is outside the list")
+        raise PatchFailed(f"{path}: list index {index} is out of range")
     return index % length
 
 
@@ -140,10 +140,10 @@ def _remove(holder: Any, key: str, path: str) -> None:
     if isinstance(holder, list):
         del holder[_index(key, len(holder), path)]
     elif holder.pop(key, _MISSING) is _MISSING:
-        raise PatchFailed(f"{path}: the object has no {key!r}")
+        raise PatchFailed(f"{path}: the object has no field {key!r}")
 
 
 def _test(found: Any, expected: Any, path: str) -> None:
     actual = None if found is _MISSING else found
     if json.dumps(actual, sort_keys=True) != json.dumps(expected, sort_keys=True):
-        raise PatchFailed(f"test of {path} failed: the value is {actual!r:.80}")
+        raise PatchFailed(f"JSON patch operation test failed: {path} has the value {actual!r:.80}")

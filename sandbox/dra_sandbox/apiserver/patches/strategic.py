@@ -1,4 +1,4 @@
-"""Strategic merge patches."""
+"""Applies strategic merge patches."""
 
 from __future__ import annotations
 
@@ -31,7 +31,7 @@ def _merge_object(schema: Schema, current: JSON, patch: JSON) -> JSON:
     if directive == "delete":
         return {}
     if directive is not None:
-        raise Unmergeable(f"{_DIRECTIVE}: {directive!r} is neither replace nor delete")
+        raise Unmergeable(f"{_DIRECTIVE} must be replace or delete, not {directive!r}")
     merged = _retained(current, patch)
     values = {key: value for key, value in patch.items() if not key.startswith("$")}
     for key, order in _directives(patch, _ORDER):
@@ -64,7 +64,9 @@ def _retained(current: JSON, patch: JSON) -> JSON:
     retained = patch[_RETAIN]
     named = {key for key, value in patch.items() if value is not None and not key.startswith("$")}
     if not isinstance(retained, list) or not named.issubset(retained):
-        raise InvalidPatch(f"{_RETAIN}: {retained!r:.200} does not list every field of the patch")
+        raise InvalidPatch(
+            f"{_RETAIN} must list every field of the patch, but is {retained!r:.200}"
+        )
     return {key: value for key, value in current.items() if key in retained}
 
 
@@ -85,7 +87,7 @@ def _merge_ordered(
         wanted = [identity(item) for item in order]
         kept = [identity(item) for item in patch if not _is_directive(item)]
         if order and [name for name in wanted if name in kept] != kept:
-            raise InvalidPatch(f"{_ORDER}{key} is {wanted}, but the patch has the order {kept}")
+            raise InvalidPatch(f"the patch lists items as {kept}, but {_ORDER}{key} is {wanted}")
     items = current if patch is None else _merge_value(schema, current, patch)
     if items is None:
         return
@@ -114,7 +116,7 @@ def _without_deleted(
     left, merged, replace = list(current), [], False
     for item in patch:
         if not isinstance(item, dict):
-            raise Unmergeable(f"{item!r:.80}: items of this list must be objects")
+            raise Unmergeable(f"list item {item!r:.80} must be an object")
         directive = item.get(_DIRECTIVE)
         if directive == "delete":
             left = [old for old in left if identity(old) != identity(item)]
@@ -124,7 +126,7 @@ def _without_deleted(
             identity(item)
             merged.append(item)
         else:
-            raise Unmergeable(f"{_DIRECTIVE}: {directive!r} is neither replace nor delete")
+            raise Unmergeable(f"{_DIRECTIVE} must be replace or delete, not {directive!r}")
     return ([], merged) if replace else (left, merged)
 
 
@@ -135,7 +137,7 @@ def _identity(schema: Schema) -> Callable[[Any], Any]:
         if key is None or not isinstance(item, dict):
             return item
         if key not in item:
-            raise Unmergeable(f"{item!r:.80} has no {key!r}, the key by which items are merged")
+            raise Unmergeable(f"list item {item!r:.80} needs the merge key {key!r}")
         return item[key]
 
     return identity
@@ -144,7 +146,10 @@ def _identity(schema: Schema) -> Callable[[Any], Any]:
 def _ordered(
     items: list[Any], order: list[Any], current: list[Any], identity: Callable[[Any], Any]
 ) -> list[Any]:
-    """Sort ``items`` as in ``order``. Unlisted items keep the position they have in ``current``."""
+    """Sort the items of a merged list as in ``order``.
+
+    Items that are not in ``order`` keep the position that they have in the stored list ``current``.
+    """
     wanted = [identity(item) for item in order]
     before = [identity(item) for item in current]
     named = sorted(
@@ -163,7 +168,7 @@ def _ordered(
 
 
 def _without_directives(value: Any) -> Any:
-    """Drop nulls and ``$patch`` directives, which have no effect on a new value."""
+    """Remove nulls and ``$patch`` directives from a value that a patch adds to an object."""
     if isinstance(value, dict):
         return {
             key: _without_directives(item)
