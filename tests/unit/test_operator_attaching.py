@@ -549,3 +549,4 @@ def test_a_claim_fails_even_if_the_device_cannot_be_tainted() -> None:
     harness.server.rules_down = True
     harness.run(30)
     assert harness.server.status(uid, GPU, FAILED) == "True"
+    assert not harness.server.rules
