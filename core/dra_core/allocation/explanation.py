@@ -95,12 +95,11 @@ def _explain_option(option: Option, request: DeviceRequest, places: Places) -> F
     text = f"{what}: {_fit(len(fitting), total)}"
     failing = [d for group in groups if Code.SELECTOR_ERROR in group.codes for d in group.devices]
     ended = bool(fitting) and trial.ends(option.request, trial.nodes(failing))
-    if fitting and not ended:
-        result = trial.search(option.request, trial.nodes(fitting))
-        if result.node:
-            return Finding(Code.FITS, text, facts)
-        if result.short:
-            return Finding(Code.NODE_RESOURCES, f"{text}, but {result.short}", facts)
+    result = trial.search(option.request, () if ended else trial.nodes(fitting))
+    if result.node:
+        return Finding(Code.FITS, text, facts)
+    if result.short:
+        return Finding(Code.NODE_RESOURCES, f"{text}, but {result.short}", facts)
     details = tuple(_details(groups, fitting, trial))
     if not fitting:
         return Finding(Code.NO_DEVICE_FITS, text, facts, details)
