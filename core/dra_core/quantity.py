@@ -321,11 +321,7 @@ def _long(match: re.Match[str], power: int, form: Format) -> Quantity:
 
 @lru_cache(maxsize=256)
 def _text(unscaled: int, exponent: int, form: Format, *, fast: bool) -> str:
-    """Returns the canonical text of a quantity, and caches it.
-
-    The cache key is the fields, not the Quantity, because equal quantities can have different
-    texts.
-    """
+    """Returns the canonical text. The cache key is the fields: equal quantities differ in text."""
     return _canonical(Quantity(unscaled, exponent, form, fast))
 
 
@@ -414,10 +410,7 @@ def _without_factors(number: int, base: int) -> tuple[int, int]:
 
 
 def _up64(number: int, shift: int) -> tuple[int, bool]:
-    """Returns ``number * 10^shift``, and whether the product fits into an int64.
-
-    An overflow gives the same wrong number as in the Go implementation of quantities.
-    """
+    """Returns ``number * 10^shift`` with the overflow of Go, and whether it fits into an int64."""
     if not number or shift <= 0:
         return number, True
     product = number * _ten(shift) if shift <= _FAST_DIGITS else 0

@@ -116,7 +116,6 @@ def _constraint(
     devices: Sequence[tuple[Option, PublishedDevice]],
     change: Finding,
 ) -> Finding:
-    """Describes an unsatisfied constraint, listing the attribute values for each request."""
     attribute = _attribute(constraint)
     values: dict[str, dict[str, None]] = {}
     for option, device in devices:

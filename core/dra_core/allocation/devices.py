@@ -64,10 +64,7 @@ class PublishedDevice:
 
 @dataclass(frozen=True, slots=True)
 class PublishedPool:
-    """The slices and devices of a pool's newest generation.
-
-    If the pool has ``problems``, its devices are not allocated.
-    """
+    """A pool's newest generation. If the pool has ``problems``, its devices are not allocated."""
 
     id: PoolId
     devices: tuple[PublishedDevice, ...]
@@ -77,10 +74,7 @@ class PublishedPool:
 
     @property
     def order(self) -> tuple[bool, PoolId]:
-        """Returns a sort key for the order in which kube-scheduler tries pools.
-
-        Pools whose devices have binding conditions come last.
-        """
+        """Returns kube-scheduler's sort key: pools that have binding conditions come last."""
         return any(found.device.binding_conditions for found in self.devices), self.id
 
 
@@ -248,10 +242,7 @@ class Devices:
         return list(found)
 
     def taints_of(self, published: PublishedDevice) -> Iterator[tuple[DeviceTaint, str]]:
-        """Yields each taint of the device with the name of its DeviceTaintRule.
-
-        The name is "" for a taint from the ResourceSlice.
-        """
+        """Yields each taint with the name of its DeviceTaintRule, or "" if it is from a slice."""
         for taint in published.device.taints:
             yield taint, ""
         for name in self.rules.selecting(published.id):
@@ -286,10 +277,7 @@ class Devices:
         return self._fields[named]
 
     def removed_devices(self, pool: PoolId) -> Iterator[tuple[PublishedDevice, int]]:
-        """Yields the devices that only older generations of the pool have.
-
-        Each device comes with the number of the last generation that has it.
-        """
+        """Yields each device that the pool no longer has, with the last generation that has it."""
         if len(self._slices[pool]) == len(self.pool(pool).slices):
             return
         known = {item.id.device for item in self.pool(pool).devices}

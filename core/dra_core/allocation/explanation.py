@@ -128,7 +128,6 @@ def _fit(count: int, total: int) -> str:
 
 
 def _no_devices(option: Option, places: Places) -> str:
-    """Explains why the request's DeviceClass selects no devices."""
     drivers: dict[str, list[PublishedDevice]] = {}
     for pool in places.devices.pools():
         drivers.setdefault(pool.id[0], []).extend(pool.devices)

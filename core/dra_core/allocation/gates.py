@@ -30,7 +30,6 @@ NO_COMPATIBILITY_GROUPS: Final = (
 
 
 def refusals(device: Device, spec: SliceSpec, off: Collection[str]) -> Iterator[Reason]:
-    """Yields a reason for each disabled feature gate that the device needs."""
     needed = {
         BINDING: bool(device.binding_conditions),
         NODE_OPERATIONS: bool(spec.skip_node_operations),

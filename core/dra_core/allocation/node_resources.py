@@ -82,7 +82,6 @@ def _needs(
 
 
 def _containers(pod: JSON | None, claim: str) -> int:
-    """Counts the containers of the pod that use the claim."""
     if pod is None:
         return 1
     spec, status = pod["spec"], pod.get("status") or {}

@@ -26,10 +26,7 @@ def unknown_node(name: str) -> JSON:
 
 
 def declares(node: Mapping[str, Any], feature: str) -> bool:
-    """Returns whether ``status.declaredFeatures`` of the node lists the feature.
-
-    A placeholder from :func:`unknown_node` has all features.
-    """
+    """Returns whether the node declares the feature. An :func:`unknown_node` has all features."""
     if node["metadata"].get("labels") is _UNKNOWN:
         return True
     return feature in ((node.get("status") or {}).get("declaredFeatures") or [])

@@ -202,10 +202,7 @@ class _Search:
         return all(consumed[n] <= total.value.nanos for n, total in device.device.capacity.items())
 
     def _has_counters(self, device: PublishedDevice) -> bool:
-        """Returns whether the pool has enough ``sharedCounters`` left for this device.
-
-        A device that is allocated several times consumes its counters only once.
-        """
+        """Returns whether enough shared counters are left. A shared device consumes them once."""
         if not device.counters or self._devices.has_shares(device):
             return True
         pool = device.id[:2]

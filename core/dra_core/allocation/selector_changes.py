@@ -16,10 +16,7 @@ _VERSION: Final = re.compile(r"""(['"])[0-9]+\.[0-9]+\.[0-9]+[^'"]*\1""")
 
 
 def for_false_operand(reason: Reason) -> Iterator[Change]:
-    """Suggests changes to a selector condition that is false for a device.
-
-    The first change compares with the value that the device has. The last removes the condition.
-    """
+    """Suggests comparing with the device's value in a false condition, or else removing it."""
     operand = reason.facts["operand"]
     if value := reason.facts.get("value"):
         old = reason.facts["compared"]
@@ -42,10 +39,7 @@ def _with_operand(request: ExactRequest, old: str, new: str) -> ExactRequest:
 
 
 def for_error(reason: Reason) -> Iterator[Change]:
-    """Suggests changes to a selector that fails to evaluate.
-
-    The changes correct a misspelled name, add a ``has()`` check, or compare with ``semver()``.
-    """
+    """Suggests a corrected name, a ``has()`` check or ``semver()`` for a selector that fails."""
     if reason.facts["selectorOf"] == "class":
         return
     expression, missing = reason.facts["expression"], reason.facts.get("missing")
@@ -60,7 +54,6 @@ def for_error(reason: Reason) -> Iterator[Change]:
 
 
 def _corrected(expression: str, missing: str, similar: str) -> Change:
-    """Returns a change that replaces a misspelled attribute or capacity name with ``similar``."""
     (old_domain, old), (domain, new) = map(_parts, (missing, similar))
     if domain == old_domain:
         return _replacement(expression, old, new)

@@ -32,10 +32,7 @@ _TOKEN: Final = re.compile(
 
 
 def false_operands(option: Option, published: PublishedDevice) -> Iterator[Reason]:
-    """Yields a reason for each condition of the request's selectors that the device fails.
-
-    Conditions are the operands of ``&&``.
-    """
+    """Yields a reason for each operand of ``&&`` in the selectors that is false for the device."""
     for selector in option.request.selectors:
         expression = selector.expression or ""
         if _result(expression, published) is not False:
@@ -137,7 +134,6 @@ def _versions(expression: str, published: PublishedDevice) -> Iterator[str]:
 
 
 def _values(expression: str, published: PublishedDevice) -> Iterator[str]:
-    """Yields the device's value of each field that the expression refers to, as text."""
     for named, value in _fields(expression, published):
         found = f"no {named.identifier}"
         yield found if value is None else f"{named.identifier} {value_text(value)}"
@@ -146,7 +142,6 @@ def _values(expression: str, published: PublishedDevice) -> Iterator[str]:
 def _fields(
     expression: str, published: PublishedDevice
 ) -> Iterator[tuple[DeviceField, AttributeValue | Quantity | None]]:
-    """Yields the attributes and capacities in the expression, with their values."""
     device = published.device
     for named in compile_selector(expression).referenced_fields:
         names = [f"{named.domain}/{named.identifier}"]

@@ -57,7 +57,6 @@ class Trial:
         return self.search(request, nodes).error.removeprefix(prefix)
 
     def nodes(self, devices: Iterable[PublishedDevice]) -> Iterator[JSON]:
-        """Yields the nodes on which the pod can use any of the devices."""
         known = set()
         for published in devices:
             for node in self._places.of(published):
@@ -136,10 +135,7 @@ class Trial:
 
 
 def change_finding(text: str, changed: Claim) -> Finding:
-    """Returns the line of ``dra explain`` that suggests a change: "would fit <text> (tried)".
-
-    For ``-o json``, the finding includes ``spec.devices`` of the changed claim.
-    """
+    """Returns the line of ``dra explain`` that suggests a change, with the new ``spec.devices``."""
     facts = {"claim": changed.metadata.name, "devices": wire.write(changed)["spec"]["devices"]}
     return Finding(Code.CHANGE, f"would fit {text} (tried)", facts)
 

@@ -36,10 +36,7 @@ def cdi_kind(driver: DriverName) -> str:
 
 
 def device_name(claim: ClaimUID, index: int, result: AllocationResult) -> str:
-    """Returns the CDI name for the ``index``-th allocation result of a claim.
-
-    The index keeps the name unique if a claim has the same device twice.
-    """
+    """Returns a CDI device name. ``index`` keeps it unique if a claim has the same device twice."""
     parts = [claim, str(index), result.request.replace("/", "."), result.device]
     return names.check_cdi_device("_".join(parts))
 
@@ -120,10 +117,7 @@ def device_ids(document: Mapping[str, Any]) -> list[tuple[str, ...]]:
 
 
 def allocated_devices(content: bytes, driver: DriverName) -> frozenset[DeviceId] | None:
-    """Returns the devices in a claim's CDI file, except those with admin access.
-
-    Returns None if the file is damaged.
-    """
+    """Returns a CDI file's devices, except those with admin access, or None if it is damaged."""
     try:
         found = [item["annotations"][DEVICE_ANNOTATION] for item in json.loads(content)["devices"]]
         return frozenset(

@@ -85,10 +85,7 @@ class ContainerEdits:
 
 
 def to_json(device: str, edits: ContainerEdits) -> dict[str, Any]:
-    """Returns ``containerEdits`` of a CDI device as JSON data.
-
-    Raises InvalidValue for edits that a container runtime would refuse.
-    """
+    """Converts the edits to JSON. Raises InvalidValue if a container runtime would refuse them."""
     try:
         data = {
             "env": [_variable(key, value) for key, value in edits.env.items()],

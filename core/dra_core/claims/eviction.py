@@ -73,10 +73,7 @@ TaintsOf = Callable[[DeviceId], Sequence[EffectiveTaint]]
 def causes(
     claim: ClaimInUse, taints: TaintsOf, semantics: TolerationSemantics = API_SEMANTICS
 ) -> tuple[Cause, ...]:
-    """Returns the NoExecute taints on the devices of a claim, sorted by time of eviction.
-
-    Taints that never evict the pod come last.
-    """
+    """Returns the NoExecute taints on a claim's devices; the one that evicts first comes first."""
     found = [
         Cause(
             claim.name,

@@ -18,8 +18,6 @@ from dra_core.wire import JSON
 
 
 class State(enum.Enum):
-    """The availability of a device for allocation."""
-
     FREE = "free"
     #: Claims use a part of the device, and others can use the rest.
     SHARED = "shared"
@@ -47,7 +45,6 @@ class ListedDevice:
 
 
 def list_devices(cluster: ClusterSnapshot) -> Iterator[ListedDevice]:
-    """Yields all published devices, pool by pool."""
     for pool in cluster.devices.pools():
         for published in pool.devices:
             yield _listed(published, pool, cluster)

@@ -125,10 +125,7 @@ class Maintenance:
         return self.rule_prefix + _digest([*device, effect.value])
 
     def rule(self, device: DeviceId, effect: Effect) -> JSON:
-        """Returns the DeviceTaintRule with which this maintenance taints one device.
-
-        The rule has no ``apiVersion``, because it is the same in all API versions.
-        """
+        """Returns a DeviceTaintRule without ``apiVersion``: it is the same in all API versions."""
         owner = {**KIND, "name": self.name, "uid": self.uid, "controller": True}
         return {
             "kind": "DeviceTaintRule",
@@ -146,10 +143,7 @@ def _digest(parts: Iterable[str]) -> str:
 
 @dataclass(frozen=True, slots=True)
 class Group:
-    """Pods that share claims, and are therefore evicted together.
-
-    The devices of the claims are free only when all of the pods are gone.
-    """
+    """Pods that share claims. They are evicted together, or the devices would not become free."""
 
     claims: tuple[ClaimInUse, ...]
     pods: tuple[Pod, ...]

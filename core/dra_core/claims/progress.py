@@ -114,7 +114,6 @@ def _not_scheduled(pod: JSON, cluster: ClusterSnapshot) -> Iterator[Finding]:
 def _advice(
     message: str, node: str, claims: Sequence[Claim], cluster: ClusterSnapshot
 ) -> Iterator[Finding]:
-    """Yields advice for the kubelet's ``message`` that it failed to prepare a pod's devices."""
     drivers = sorted({result.driver for claim in claims for result in claim.results or ()})
     # A driver that has crashed is still registered: the kubelet fails to connect to its socket.
     dialed = message.partition("dial unix ")[2]
@@ -341,7 +340,6 @@ def _not_usable(claim: Claim, pod: JSON, places: Places) -> Finding | None:
 
 
 def _binding(claim: Claim) -> Finding | None:
-    """Returns a Finding if a binding condition of the claim is pending or has failed."""
     for result in claim.results or ():
         missing, failed = binding_state(claim, result)
         device = f"claim {claim.metadata.name}: device {result.device_id}"

@@ -39,10 +39,7 @@ class ClusterSnapshot:
             self.change("ADDED", item)
 
     def change(self, event: str, item: JSON) -> None:
-        """Applies a watch event: ADDED, MODIFIED or DELETED.
-
-        Raises InvalidObject if a required field of the object is missing.
-        """
+        """Applies an ADDED, MODIFIED or DELETED event. Raises InvalidObject for a missing field."""
         kind, metadata = str(item.get("kind")), item.get("metadata") or {}
         deleted = event == "DELETED"
         if kind == "ResourceSlice":
@@ -99,7 +96,6 @@ class ClusterSnapshot:
         return sorted(set(filter(None, needing)))
 
     def used_by_pods(self) -> dict[str, Amounts]:
-        """Returns the total resource requests of the known pods on each node."""
         used: dict[str, Amounts] = {}
         for pod in self.objects.get("Pod", {}).values():
             node = pod["spec"].get("nodeName")

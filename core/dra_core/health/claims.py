@@ -60,7 +60,6 @@ def gone(view: View) -> Iterator[Finding]:
 
 
 def tainted(view: View) -> Iterator[Finding]:
-    """Reports allocated devices with taints that their claims do not tolerate."""
     taints = {device.id: list(view.cluster.devices.taints_of(device)) for device in view.devices()}
     found: dict[tuple[str, str, str], list[str]] = defaultdict(list)
     for result, claim in _allocated(view):
@@ -111,7 +110,6 @@ def _conditions(pod: JSON) -> dict[str, JSON]:
 
 
 def _waits(pod: JSON) -> bool:
-    """Returns whether the pod is Pending and not yet ready to start containers."""
     started = _conditions(pod).get("PodReadyToStartContainers", {}).get("status") == "True"
     return (pod.get("status") or {}).get("phase") == "Pending" and not started
 

@@ -92,10 +92,7 @@ _ADVICE: Final[Mapping[Code, tuple[Severity, str]]] = {
 
 @dataclass(frozen=True, slots=True)
 class Finding:
-    """A problem that ``dra doctor`` has found.
-
-    ``subject`` is the affected file or object, e.g. ``ResourceClaim ml/train``.
-    """
+    """A problem that ``dra doctor`` found in ``subject``, e.g. in ``ResourceClaim ml/train``."""
 
     code: Code
     subject: str

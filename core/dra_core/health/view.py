@@ -42,10 +42,7 @@ class View:
             yield from pool.devices
 
     def lasts(self, since: Iterable[str | datetime | None]) -> bool:
-        """Returns whether a problem is old enough to report: no time in ``since`` is too recent.
-
-        A time is too recent if it is later than ``self.before``. Missing times are ignored.
-        """
+        """Returns whether a problem is old enough to report: nothing in ``since`` is recent."""
         known = (times.parse(item) if isinstance(item, str) else item for item in since if item)
         return all(time <= self.before for time in known)
 

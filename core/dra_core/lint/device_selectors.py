@@ -83,7 +83,6 @@ def _class_selectors(device_class: DeviceClass) -> list[_Selector]:
 
 
 def _compiled(subject: str, where: str, selectors: Sequence[DeviceSelector]) -> list[_Selector]:
-    """Compiles the selectors, stopping at the first one that is not a CEL expression."""
     found = []
     for index, selector in enumerate(itertools.takewhile(_is_cel, selectors)):
         try:

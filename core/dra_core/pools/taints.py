@@ -178,7 +178,6 @@ class Rules:
 
 
 def single_device(spec: RuleSpec) -> DeviceId | None:
-    """Returns the device ID if the rule's selector sets driver, pool and device, else None."""
     named = spec.selector
     if named is None or named.driver is None or named.pool is None or named.device is None:
         return None

@@ -94,10 +94,7 @@ def _has_lists(device: Device) -> bool:
 
 
 def _strip_lists(device: Device) -> Device:
-    """Removes list attributes, for API servers that do not support them.
-
-    A list of one value becomes that value, since constraints treat the two as equal.
-    """
+    """Removes list attributes, but turns a list of one value into that (equivalent) value."""
     kept = {}
     for name, value in device.attributes.items():
         if not is_list(value):
@@ -165,10 +162,7 @@ def dropped_gates(sent: PublishedSlice, stored: PublishedSlice) -> frozenset[str
 
 
 def _users(gate: str, published: PublishedSlice) -> set[str]:
-    """Returns the names of the devices in the slice that have fields of the feature gate.
-
-    The set also contains "" if the slice's own spec has such fields.
-    """
+    """Returns the names of the devices that use the gate's fields, and "" if the slice does."""
     found: set[str] = set()
     if gate in FEATURES:
         is_used = FEATURES[gate].is_used

@@ -71,10 +71,7 @@ def split_devices(devices: Devices) -> list[Devices]:
 
 
 def distribute(devices: Devices, count: int) -> list[Devices] | None:
-    """Splits the devices into exactly ``count`` slices, none of them empty.
-
-    Returns None if that is impossible.
-    """
+    """Splits the devices into exactly ``count`` non-empty slices, or returns None if impossible."""
     if len(devices) < count:
         return None
     found: list[Devices] = []

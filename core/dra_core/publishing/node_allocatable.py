@@ -25,10 +25,7 @@ _FIRST, _FIRST_137 = 36, 37
 
 
 def to_137(mapping: NodeAllocatableMapping136) -> NodeAllocatable:
-    """Converts a device's use of a node resource from the API of Kubernetes 1.36 to 1.37.
-
-    A missing multiplier becomes 1, because 1.37 has no default for it.
-    """
+    """Converts from the API of Kubernetes 1.36 to 1.37, which has no default for the multiplier."""
     multiplier = mapping.allocation_multiplier or _ONE
     if mapping.capacity_key is None:
         return NodeAllocatable(AllocatableMapping(device_multiplier=multiplier))
@@ -38,10 +35,7 @@ def to_137(mapping: NodeAllocatableMapping136) -> NodeAllocatable:
 
 
 def to_136(allocatable: NodeAllocatable) -> NodeAllocatableMapping136 | None:
-    """Converts a device's use of a node resource from the API of Kubernetes 1.37 to 1.36.
-
-    Returns None if the device has only overhead, which 1.36 does not support.
-    """
+    """Converts from the API of Kubernetes 1.37 to 1.36. Returns None if there is only overhead."""
     mapping = allocatable.mapping
     if mapping is None:
         return None

@@ -35,10 +35,7 @@ _NO_PATH: Final = Path("")
 
 @dataclass(frozen=True, slots=True)
 class ValidatedPool:
-    """The result of validating a pool.
-
-    ``pool`` has only valid devices. ``rejected`` says why the other devices are invalid.
-    """
+    """A pool with only its valid devices. ``rejected`` says why the other devices are invalid."""
 
     pool: Pool
     rejected: Mapping[str, str]

@@ -88,10 +88,7 @@ def _with_room(taints: list[DeviceTaint]) -> list[DeviceTaint]:
 
 
 def _placed(device: Device, last: Pool, pool: Pool, node: NodeName | None) -> Device:
-    """Adapts the node fields of a removed device to the pool in which it stays published.
-
-    A device must name its nodes if, and only if, the pool has ``Nodes.EACH_DEVICE``.
-    """
+    """Makes a removed device name its nodes if, and only if, the pool has ``Nodes.EACH_DEVICE``."""
     if (last.nodes is Nodes.EACH_DEVICE) == (pool.nodes is Nodes.EACH_DEVICE):
         return device
     if pool.nodes is not Nodes.EACH_DEVICE:

@@ -96,10 +96,7 @@ class _Range:
         self.named |= {k: Quantity.parse(limits[k]) for k in ("min", "max", "step") if k in limits}
 
     def problems(self) -> Problems:
-        """Validates a ``validRange``.
-
-        Like the API server, uses whole units, or thousandths with DRAFractionalCapacityRange.
-        """
+        """Checks ``validRange`` in whole units, or thousandths with DRAFractionalCapacityRange."""
         if "min" not in self.named:
             yield required(self.path.child("min"), "must be set in a validRange")
             return

@@ -48,10 +48,7 @@ def selectors(
 
 
 def opaque(config: Mapping[str, Any], path: Path, *, trusted: bool = False) -> Problems:
-    """Validates the opaque parameters for a driver.
-
-    ``trusted`` means that the parameters are unchanged, so their size is not checked.
-    """
+    """Validates opaque parameters. ``trusted`` (unchanged) ones may exceed the size limit."""
     at = path.child("opaque")
     if "opaque" not in config:
         yield required(at, "must hold the parameters for a driver")
@@ -62,10 +59,7 @@ def opaque(config: Mapping[str, Any], path: Path, *, trusted: bool = False) -> P
 
 
 def document(value: Any, path: Path, limit: int | None) -> Problems:
-    """Checks that the value is a JSON object of at most ``limit`` bytes.
-
-    The size is that of compact JSON, which Kubernetes clients send.
-    """
+    """Checks that the value is an object of at most ``limit`` bytes when sent as compact JSON."""
     if value is None:
         yield required(path, "must be a JSON object, e.g. {}")
     elif limit is not None and _compact_size(value) > limit:

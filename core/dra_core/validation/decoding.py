@@ -48,7 +48,6 @@ class Reader:
         self.problems: list[Problem] = []
 
     def read(self, shape: Shape, value: Any, path: Path) -> Any:
-        """Decodes a JSON value of the type ``shape``. Adds type errors to ``self.problems``."""
         if isinstance(shape, Leaf):
             return self._leaf(shape, value, path)
         if value is None:

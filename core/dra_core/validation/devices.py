@@ -160,10 +160,7 @@ def _node_allocatable(value: JSON, path: Path) -> Problems:
 
 
 def _mapping_36(key: str, mapping: JSON, capacity: JSON, path: Path) -> Problems:
-    """Validates an item of ``nodeAllocatableResourceMappings``, a field of Kubernetes 1.36.
-
-    The key can be any resource that is not an extended resource.
-    """
+    """Validates an item of ``nodeAllocatableResourceMappings``, a field of Kubernetes 1.36."""
     if "/" in key and "kubernetes.io/" not in key:
         yield invalid(path, key, "is not a node resource: use e.g. cpu or memory")
     yield from _positive(mapping["allocationMultiplier"], path.child("allocationMultiplier"))

@@ -129,7 +129,6 @@ def _gates(shape: Shape) -> Iterator[tuple[str, str]]:
 
 
 def gated_fields() -> dict[str, tuple[str, ...]]:
-    """Returns the names of the fields that need each feature gate."""
     found: dict[str, dict[str, None]] = {}
     for shape in types.KINDS.values():
         for gates, name in _gates(shape):

@@ -23,10 +23,7 @@ def node_selector(selector: JSON, path: Path) -> Problems:
 
 
 def slice_node_selector(selector: JSON, path: Path) -> Problems:
-    """Validates the node selector of a ResourceSlice.
-
-    It must have exactly one term, because the scheduler merges the terms of allocated devices.
-    """
+    """Checks that a slice's selector has one term: the scheduler merges the terms of devices."""
     yield from node_selector(selector, path)
     count = len(selector.get("nodeSelectorTerms", []))
     if count != 1:

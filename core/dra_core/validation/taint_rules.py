@@ -57,10 +57,7 @@ def validate_status_update(new: Object, old: Object, server: Server) -> list[Pro
 
 
 def _without_version(new: Object) -> list[Problem]:
-    """Reports a missing ``resourceVersion``, which updates in ``resource.k8s.io/v1`` require.
-
-    The API server then reports nothing else.
-    """
+    """Reports a missing ``resourceVersion`` in a v1 update. The API server checks nothing else."""
     meta = gates.metadata_of(new)
     if new.get("apiVersion") != "resource.k8s.io/v1" or meta.get("resourceVersion"):
         return []

@@ -180,10 +180,7 @@ class Record(Generic[T]):
 
 
 def dropped_fields(sent: object, stored: object, path: str = "") -> list[str]:
-    """Returns the paths of fields that the API server did not store.
-
-    Ignores empty fields, which the API server never stores.
-    """
+    """Returns the paths of fields that the API server did not store, apart from empty fields."""
     if isinstance(sent, Mapping):
         kept = stored if isinstance(stored, Mapping) else {}
         found: list[str] = []
