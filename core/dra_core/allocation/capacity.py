@@ -113,11 +113,8 @@ def total_refusals(
 
 
 def _missing(name: str, device: Device) -> Reason:
-    near = [
-        known
-        for known in device.capacity
-        if known.split("/")[-1] == name.rsplit("/", maxsplit=1)[-1]
-    ]
+    identifier = name.rpartition("/")[2]
+    near = [known for known in device.capacity if known.rpartition("/")[2] == identifier]
     near = near or difflib.get_close_matches(name, device.capacity, 1)
     hint = f"the device has {', '.join(sorted(device.capacity)) or 'none'}"
     if near:
@@ -139,9 +136,7 @@ def largest(capacity: Capacity) -> Quantity:
 def _possible(capacity: Capacity, consumed: int) -> Quantity:
     """Returns the largest amount that the requestPolicy allows and that is still free, or 0."""
     left = of_nanos(max(capacity.value.nanos - consumed, 0), capacity.value)
-    policy = capacity.request_policy
-    if policy is None:
-        return left
+    policy = capacity.request_policy or _NO_POLICY
     if policy.valid_values:
         return max((v for v in policy.valid_values if not left < v), default=_NONE)
     if policy.valid_range is None:

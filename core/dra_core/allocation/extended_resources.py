@@ -3,16 +3,15 @@
 from __future__ import annotations
 
 from collections.abc import Iterable, Mapping
-from datetime import UTC, datetime
 from typing import Final
 
+from dra_core import times
 from dra_core.allocation.nodes import container_requests
 from dra_core.model.requests import DeviceClass
 from dra_core.wire import JSON
 
 #: Each DeviceClass also backs the extended resource with this prefix and the class's name.
 _PREFIX: Final = "deviceclass.resource.kubernetes.io/"
-_LONG_AGO: Final = datetime.min.replace(tzinfo=UTC)
 
 
 def request_mappings(pod: JSON, classes: Mapping[str, DeviceClass]) -> list[tuple[JSON, JSON]]:
@@ -52,4 +51,4 @@ def _backing(resource: str, classes: Iterable[DeviceClass]) -> DeviceClass | Non
         if resource in (item.spec.extended_resource_name, _PREFIX + item.metadata.name)
     ]
     found.sort(key=lambda item: item.metadata.name)
-    return max(found, key=lambda c: c.metadata.creation_timestamp or _LONG_AGO, default=None)
+    return max(found, key=lambda c: c.metadata.creation_timestamp or times.FIRST, default=None)

@@ -85,11 +85,12 @@ def failure(
     facts = {"expression": failed, "selectorOf": where}
     hint = ""
     if isinstance(error, EvaluationFailed):
-        if named := next(missing_fields(failed, published), None):
+        versions = (f.identifier for f, v in _fields(failed, published) if isinstance(v, Version))
+        if named := next(_missing_fields(failed, published), None):
             facts["missing"] = str(named)
             similar, hint = _about_missing(named, published, devices)
             facts |= {"similar": str(similar)} if similar else {}
-        elif version := next(_versions(failed, published), None):
+        elif version := next(versions, None):
             facts["version"] = version
             hint = f"; {version} is a version, compare it with semver(…)"
     problem = error.summary if isinstance(error, CompileError) else str(error)
@@ -118,19 +119,11 @@ def _result(expression: str, published: PublishedDevice) -> bool | None:
         return None
 
 
-def missing_fields(expression: str, published: PublishedDevice) -> Iterator[DeviceField]:
-    """Yields the attributes and capacities in the expression that the device does not have."""
+def _missing_fields(expression: str, published: PublishedDevice) -> Iterator[DeviceField]:
     for named in compile_selector(expression).referenced_fields:
         known = published.candidate.input.identifiers(named.map)
         if named.identifier not in known.get(named.domain, ()):
             yield named
-
-
-def _versions(expression: str, published: PublishedDevice) -> Iterator[str]:
-    """Yields the names of the version attributes that the expression refers to."""
-    for named, value in _fields(expression, published):
-        if isinstance(value, Version):
-            yield named.identifier
 
 
 def _values(expression: str, published: PublishedDevice) -> Iterator[str]:

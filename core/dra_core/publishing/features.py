@@ -152,9 +152,7 @@ def fields_of(gate: str) -> str:
 
 
 def used_gates(published: PublishedSlice) -> frozenset[str]:
-    found = {gate for gate, (_, is_used) in _OF_SLICES.items() if is_used(published)}
-    found |= {gate for gate, f in FEATURES.items() if any(map(f.is_used, published.devices))}
-    return frozenset(found)
+    return frozenset(gate for gate in (*FEATURES, *_OF_SLICES) if _users(gate, published))
 
 
 def dropped_gates(sent: PublishedSlice, stored: PublishedSlice) -> frozenset[str]:

@@ -3,10 +3,11 @@
 from __future__ import annotations
 
 import re
-from typing import Any, Final
+from typing import Final
 
 from dra_core.quantity import Quantity
 from dra_core.schema.servers import Server
+from dra_core.schema.shapes import JSON
 from dra_core.validation.problems import (
     ErrorType,
     Path,
@@ -19,9 +20,8 @@ from dra_core.validation.problems import (
     too_many,
 )
 
-JSON = dict[str, Any]
-
 VALUES_MAX: Final = 10
+_FRACTIONS: Final = "DRAFractionalCapacityRange"
 _NANO: Final = 10**9
 _MILLI_NANOS: Final = 10**6
 _INT64_MAX: Final = 2**63 - 1
@@ -29,10 +29,6 @@ _NUMBER: Final = re.compile(
     r"(?P<sign>[+-]?)(?P<whole>[0-9]*)\.?(?P<fraction>[0-9]*)(?P<suffix>.*)"
 )
 _EXPONENTS: Final = {"n": -9, "u": -6, "m": -3, "k": 3, "M": 6, "G": 9, "T": 12, "P": 15, "E": 18}
-
-
-def _compares_fractions(server: Server) -> bool:
-    return server.has("DRAFractionalCapacityRange")
 
 
 def capacity(value: JSON, path: Path, *, shared: bool, server: Server) -> Problems:
@@ -73,7 +69,7 @@ def _values(
     if len(values) > VALUES_MAX:
         yield too_many(path, len(values), VALUES_MAX)
         values = []  # the API server then reports the default as missing, too
-    exact = _compares_fractions(server)
+    exact = server.has(_FRACTIONS)
     seen: set[object] = set()
     for i, value in enumerate(values):
         key: object = _decimal_text(texts[i]) if exact else _units(value, _NANO)
@@ -102,7 +98,7 @@ class _Range:
             return
         yield from self._bounds()
         quantities = self.named.values()
-        milli = _compares_fractions(self.server) and any(q.nanos % _NANO for q in quantities)
+        milli = self.server.has(_FRACTIONS) and any(q.nanos % _NANO for q in quantities)
         if milli:
             unsafe = [
                 self._invalid(name, q, "has more than three decimal places: round it")

@@ -3,7 +3,7 @@
 from __future__ import annotations
 
 import ipaddress
-from collections.abc import Mapping, Sequence
+from collections.abc import Mapping
 from typing import Any, Final
 
 from dra_core.model.claims import DEVICES_MAX, PODS_MAX
@@ -70,19 +70,14 @@ def validate_status_update(
 
 
 def _admin_access(status: Object, before: Object, allowed: bool) -> Problems:
-    if allowed or any(result.get("adminAccess") for result in _results(before)):
+    if allowed or any(result.get("adminAccess") for result in gates.results(before)):
         return
-    for number, result in enumerate(_results(status)):
+    for number, result in enumerate(gates.results(status)):
         if result.get("adminAccess"):
             path = _STATUS.child("allocation", "devices", "results").index(number)
             rule = f"needs the label {claims.ADMIN_LABEL}: 'true' on the namespace"
             yield forbidden(path.child("adminAccess"), rule)
             return
-
-
-def _results(status: Object) -> Sequence[Object]:
-    results: Sequence[Object] = status.get("allocation", {}).get("devices", {}).get("results", ())
-    return results
 
 
 def _reserved(status: Object, before: Object, *, deleted: bool) -> Problems:

@@ -2,9 +2,10 @@
 
 from __future__ import annotations
 
-from typing import Any, Final
+from typing import Final
 
 from dra_core.model.slices import MAX_COUNTER_SETS
+from dra_core.schema.shapes import JSON
 from dra_core.validation import names
 from dra_core.validation.problems import (
     Path,
@@ -14,8 +15,6 @@ from dra_core.validation.problems import (
     required,
     too_many,
 )
-
-JSON = dict[str, Any]
 
 COUNTERS_MAX: Final = 32
 CONSUMPTIONS_MAX: Final = 2

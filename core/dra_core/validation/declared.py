@@ -18,7 +18,6 @@ from typing import Any, Final
 
 from dra_core.validation import configurations, names, requests
 from dra_core.validation.problems import (
-    Check,
     Path,
     Problems,
     check_items,
@@ -83,19 +82,15 @@ def _exact(exact: Item, path: Path, old: Item | None) -> Problems:
     mode = exact["allocationMode"]
     if _changed("allocationMode", exact, old) and mode not in requests.MODES:
         yield not_supported(path.child("allocationMode"), mode, requests.MODES)
-    yield from _list("tolerations", path, exact, old, _toleration)
-    yield from _list("derivedAttributes", path, exact, old, _derived, limit=DERIVED_MAX)
+    if _changed("tolerations", exact, old):
+        yield from check_items(exact.get("tolerations", ()), path.child("tolerations"), _toleration)
+    if _changed("derivedAttributes", exact, old):
+        at = path.child("derivedAttributes")
+        yield from check_items(exact.get("derivedAttributes", ()), at, _derived, DERIVED_MAX)
 
 
 def _changed(name: str, new: Item, old: Item | None) -> bool:
     return not old or new.get(name) != old.get(name)
-
-
-def _list(
-    name: str, path: Path, new: Item, old: Item | None, check: Check, *, limit: int | None = None
-) -> Problems:
-    if _changed(name, new, old):
-        yield from check_items(new.get(name, ()), path.child(name), check, limit)
 
 
 def _toleration(item: Item, path: Path) -> Problems:

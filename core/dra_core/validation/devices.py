@@ -10,12 +10,13 @@ Kubernetes 1.37 has two sets of rules, and reports the problems of both:
 
 from __future__ import annotations
 
-from typing import Any, Final
+from typing import Final
 
 from dra_core import semver
 from dra_core.quantity import Quantity
 from dra_core.schema import types
 from dra_core.schema.servers import Server
+from dra_core.schema.shapes import JSON
 from dra_core.validation import capacity as capacities
 from dra_core.validation import counters, device_parts, gates, names, node_selectors, version_134
 from dra_core.validation.problems import (
@@ -30,8 +31,6 @@ from dra_core.validation.problems import (
     required,
     too_long,
 )
-
-JSON = dict[str, Any]
 
 ATTRIBUTES_AND_CAPACITIES_MAX: Final = 32
 ATTRIBUTE_VALUES_MAX: Final = 48
@@ -51,7 +50,7 @@ def device(
     where = path.child("attributes")
     for key, attribute in value.get("attributes", {}).items():
         yield from names.qualified_name(key, where)
-        yield from _attribute(attribute, where.key(names.shown_key(key, names.KEY_MAX)))
+        yield from _attribute(attribute, where.key(names.shown_key(key)))
     if old is None or server.minor < 37 or not _same("capacity", value, old, server):
         yield from _capacity(value, path.child("capacity"), server)
     if old is None or not _same("taints", value, old, server):
@@ -145,7 +144,7 @@ def _capacity(value: JSON, path: Path, server: Server) -> Problems:
     shared = value.get("allowMultipleAllocations") is True
     for key, one in value.get("capacity", {}).items():
         yield from names.qualified_name(key, path)
-        where = path.key(names.shown_key(key, names.KEY_MAX))
+        where = path.key(names.shown_key(key))
         yield from capacities.capacity(one, where, shared=shared, server=server)
 
 

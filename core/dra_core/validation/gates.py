@@ -99,9 +99,12 @@ def device_key(device: Mapping[str, Any]) -> DeviceKey:
     return device["driver"], device["pool"], device["device"], device.get("shareID") or ""
 
 
+def results(status: Mapping[str, Any]) -> list[JSON]:
+    return ((status.get("allocation") or {}).get("devices") or {}).get("results") or []
+
+
 def allocated(status: Mapping[str, Any]) -> set[DeviceKey]:
-    results = ((status.get("allocation") or {}).get("devices") or {}).get("results") or []
-    return {device_key(result) for result in results}
+    return {device_key(result) for result in results(status)}
 
 
 def _drop_deallocated(status: JSON, before: Mapping[str, Any]) -> None:

@@ -2,10 +2,11 @@
 
 from __future__ import annotations
 
-from typing import Any, Final
+from typing import Final
 
 from dra_core.formats import is_dns_subdomain, is_label_key
 from dra_core.schema.servers import Server
+from dra_core.schema.shapes import JSON
 from dra_core.validation import names
 from dra_core.validation.problems import (
     ErrorType,
@@ -17,8 +18,6 @@ from dra_core.validation.problems import (
     required,
     too_long,
 )
-
-JSON = dict[str, Any]
 
 #: Limit for the keys and values of all annotations together, in bytes.
 ANNOTATIONS_MAX: Final = 256 * 1024

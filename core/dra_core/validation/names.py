@@ -119,11 +119,11 @@ def lower_case_qualified_name(value: str, path: Path) -> list[Problem]:
     return found
 
 
-def shown_key(key: str, limit: int) -> str:
+def shown_key(key: str) -> str:
     """Returns a map key as field paths show it: long keys are cut in the middle."""
     raw = key.encode(errors="surrogatepass")
-    if len(raw) <= limit:
+    if len(raw) <= KEY_MAX:
         return key
-    room = limit - 3
+    room = KEY_MAX - 3
     cut = raw[: (room + 1) // 2] + b"..." + raw[len(raw) - room // 2 :]
     return cut.decode(errors="replace")

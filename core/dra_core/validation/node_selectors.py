@@ -3,12 +3,11 @@
 from __future__ import annotations
 
 from collections.abc import Callable, Sequence
-from typing import Any, Final
+from typing import Final
 
+from dra_core.schema.shapes import JSON
 from dra_core.validation import names
 from dra_core.validation.problems import Path, Problems, check_items, forbidden, invalid, required
-
-JSON = dict[str, Any]
 
 _NEEDS_VALUES: Final = ("In", "NotIn")
 _NO_VALUES: Final = ("Exists", "DoesNotExist")

@@ -3,13 +3,12 @@
 from __future__ import annotations
 
 from collections.abc import Callable, Mapping
-from typing import Any, Final
+from typing import Final
 
 from dra_core.schema.servers import Server
+from dra_core.schema.shapes import JSON
 from dra_core.validation import claims, classes, slices, taint_rules
 from dra_core.validation.problems import Path, Problem, invalid
-
-JSON = dict[str, Any]
 
 _CREATE: Final[Mapping[str, Callable[[JSON, Server], list[Problem]]]] = {
     "DeviceClass": classes.validate_create,

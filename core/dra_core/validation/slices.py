@@ -5,11 +5,12 @@ Fields whose feature gate is off may have invalid values: the server drops them 
 
 from __future__ import annotations
 
-from typing import Any, Final
+from typing import Final
 
 from dra_core.model.slices import MAX_ADVANCED_DEVICES, MAX_DEVICES
 from dra_core.schema import types
 from dra_core.schema.servers import Server
+from dra_core.schema.shapes import JSON
 from dra_core.validation import (
     counters,
     device_parts,
@@ -31,8 +32,6 @@ from dra_core.validation.problems import (
     too_many,
     unique,
 )
-
-JSON = dict[str, Any]
 
 KIND: Final = "ResourceSlice"
 
