@@ -55,7 +55,6 @@ from dra_service.process.probes import Check, CheckResult, ProbeServer
 
 _log = structlog.get_logger(__name__)
 
-#: Number of threads in each thread pool.
 _THREADS: Final = 16
 #: Seconds: the longest pause of the main loop, how long ago its last iteration may be before
 #: ``/healthz`` fails, and the shortest time between two resyncs.

@@ -50,7 +50,6 @@ _TIMEOUT: Final = 20.0
 _RETRY: Final = (0.2, 1.0)
 #: Seconds between attempts to list a resource that the server does not have.
 _RETRY_MISSING: Final = 10.0
-#: ``timeoutSeconds`` of a watch.
 _WATCH_TIMEOUT: Final = 300
 
 
@@ -101,10 +100,7 @@ class AsyncApiClient:
         content: str = "application/json",
         accept: str = "application/json",
     ) -> JSON:
-        """Send a request and return the body of the response.
-
-        Raises the subclass of ApiError for the HTTP status, for example ApiNotFound for 404.
-        """
+        """Raises the subclass of ApiError for the HTTP status, such as ApiNotFound for 404."""
         what = f"{method} {path}"
         data = None if body is None else json.dumps(body)
         headers = {"Accept": accept} | ({} if data is None else {"Content-Type": content})
@@ -119,10 +115,7 @@ class AsyncApiClient:
     async def watch(
         self, path: str, query: Mapping[str, str], *, accept: str = "application/json"
     ) -> AsyncIterator[tuple[str, JSON]]:
-        """Yields the type and object of each event until the server ends the watch.
-
-        Raises ApiError.
-        """
+        """Yields the type and object of each event until the watch ends. Raises ApiError."""
         what = f"watch of {path}"
         parameters = {**query, "watch": "true", "timeoutSeconds": str(_WATCH_TIMEOUT)}
         timeout = aiohttp.ClientTimeout(total=None, sock_read=_WATCH_TIMEOUT + _TIMEOUT)
@@ -340,10 +333,7 @@ def key(item: Mapping[str, Any]) -> Key:
 
 
 def object_path(resource: str, item: Mapping[str, Any]) -> str:
-    """Returns the URL path of an object.
-
-    ``resource`` is a path such as ``/apis/apps/v1/deployments``.
-    """
+    """Returns an object's URL path. ``resource`` is a path such as ``/api/v1/pods``."""
     root, _, plural = resource.rpartition("/")
     namespace, name = key(item)
     return f"{root}/namespaces/{namespace}/{plural}/{name}" if namespace else f"{resource}/{name}"

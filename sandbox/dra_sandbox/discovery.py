@@ -18,10 +18,7 @@ _AGGREGATED: Final = "application/json;g=apidiscovery.k8s.io;v=v2;as=APIGroupDis
 
 @dataclass(frozen=True, slots=True)
 class Resource:
-    """A resource of the API.
-
-    ``root`` is the URL path of the API version: ``/api/v1`` or ``/apis/GROUP/VERSION``.
-    """
+    """A resource of the API. ``root`` is ``/api/v1`` or ``/apis/GROUP/VERSION``."""
 
     root: str
     name: str
@@ -38,7 +35,6 @@ class Resource:
 
     @property
     def group(self) -> str:
-        """The API group. It is empty for core resources such as pods."""
         return self.root.split("/")[2] if self.root.startswith("/apis/") else ""
 
 

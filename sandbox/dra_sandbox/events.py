@@ -15,10 +15,7 @@ _log = structlog.get_logger(__name__)
 async def record_event(
     api: AsyncApiClient, about: JSON, kind: str, reason: str, message: str, *, component: str
 ) -> None:
-    """Create an Event about an object. ``kind`` is the type of the Event: Normal or Warning.
-
-    If the request fails, the error is logged and not raised.
-    """
+    """Create an Event of type ``kind``, Normal or Warning. API errors are logged, not raised."""
     metadata = about["metadata"]
     namespace = metadata.get("namespace", "default")
     time = now()

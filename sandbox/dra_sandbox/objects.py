@@ -34,10 +34,7 @@ def is_ready(item: JSON) -> bool:
 
 
 def generated_claims(pod: JSON) -> dict[str, str]:
-    """Returns the names of the ResourceClaims that were created from templates for a pod.
-
-    The keys are the names in the pod's ``spec.resourceClaims``.
-    """
+    """Maps names in ``spec.resourceClaims`` to the ResourceClaims created from templates."""
     statuses = (pod.get("status") or {}).get("resourceClaimStatuses") or []
     return {item["name"]: item["resourceClaimName"] for item in statuses if len(item) > 1}
 
@@ -61,10 +58,7 @@ def with_reservation(claim: JSON, pod: JSON) -> JSON:
 
 
 def scaled_value(value: int | str, total: int, rounded: Callable[[float], int] = math.ceil) -> int:
-    """Returns an amount such as ``maxUnavailable`` as a number.
-
-    ``value`` is a number, or a percentage of ``total`` such as ``25%``.
-    """
+    """Convert a number, or a percentage of ``total`` such as ``25%``, to a number."""
     if isinstance(value, int):
         return value
     return rounded(int(value.removesuffix("%")) * total / 100)

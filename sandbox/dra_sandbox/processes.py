@@ -35,10 +35,7 @@ def launch(
     environment: Mapping[str, str] | None = None,
     stdin: int | IO[bytes] = subprocess.DEVNULL,
 ) -> subprocess.Popen[bytes]:
-    """Start ``command`` and write its output to ``NAME.log``.
-
-    Raises InvalidValue if a process with this name is running.
-    """
+    """Start ``command`` with output to ``NAME.log``. Raises InvalidValue if it already runs."""
     with (folder / f"{name}.pid").open("a") as pid_file:
         _lock(pid_file, name)
         with log(folder, name).open("wb") as output:

@@ -17,7 +17,6 @@ K = TypeVar("K", bound=Hashable)
 
 #: Seconds before the first retry after an error, and the longest delay.
 _RETRIES = Backoff(0.05, 5.0)
-#: Maximum number of keys that are reconciled at the same time.
 _WORKERS: Final = 8
 
 

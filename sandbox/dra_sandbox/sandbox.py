@@ -160,10 +160,7 @@ class Sandbox:
         return NodeFolders.create(self.folder / name)
 
     def run(self, name: str, module: str, *arguments: str) -> subprocess.Popen[bytes]:
-        """Start ``python -m MODULE`` with the sandbox's kubeconfig.
-
-        The program stops with the sandbox.
-        """
+        """Run ``python -m MODULE`` with the sandbox's kubeconfig, until the sandbox stops."""
         command = [sys.executable, "-m", module, *arguments]
         environment = {"KUBECONFIG": str(self.kubeconfig)}
         self._children.append(processes.launch(self.folder, name, command, environment=environment))
@@ -176,7 +173,6 @@ class Sandbox:
         options: Mapping[str, str] | None = None,
         config: Path | None = None,
     ) -> subprocess.Popen[bytes]:
-        """Start ``dra-driver`` on a node. ``config`` is the driver's configuration file."""
         folders = self.node(node)
         return self.run(
             f"{profile}-driver-{node}",
@@ -196,10 +192,7 @@ class Sandbox:
         os.kill(self.programs()[name], number)
 
     def log(self, name: str) -> str:
-        """Returns the output of a program that the sandbox has started.
-
-        With the name ``sandbox``, it returns the output of the sandbox itself.
-        """
+        """Returns the output of a program; the name ``sandbox`` stands for the sandbox itself."""
         return processes.log(self.folder, name).read_text(errors="replace")
 
     def stop(self) -> None:

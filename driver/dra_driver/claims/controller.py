@@ -87,12 +87,10 @@ class ClaimController:
         self.prepared.load()
 
     def start(self, thread: Callable[[str, Callable[[], None]], threading.Thread]) -> None:
-        """Start the background tasks, each by calling ``thread(name, function)``."""
         thread("claim-recovery", self._recovery.run)
         thread("claim-orphans", self.orphans.run)
 
     def last_error(self) -> str:
-        """Returns an error message if the CDI folder is unusable, otherwise an empty string."""
         return self._cdi_folder.last_error()
 
     def stop(self, grace: float) -> bool:

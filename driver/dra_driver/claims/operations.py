@@ -34,7 +34,7 @@ T = TypeVar("T")
 #: Claims that can be prepared or unprepared at the same time; further claims wait in a queue.
 _WORKERS = 256
 
-#: Seconds after which a waiting call looks whether its operation has started.
+#: Seconds after which a waiting call checks whether its operation has started.
 _LOOK: Final = 0.5
 
 #: Tells whether the kubelet still waits for the result of a call.
@@ -45,8 +45,6 @@ Work = Callable[[ClaimReference, Check], T]
 
 
 class CallEnded(DraError):
-    """The kubelet's gRPC call was cancelled or timed out."""
-
     retryable = True
 
 
@@ -202,7 +200,7 @@ class _Operation(Generic[T]):
     def __init__(self, name: str, is_active: IsActive) -> None:
         self.name = name
         self.future: Future[T] = Future()
-        #: When it started, or None while it waits for an earlier operation or for a thread.
+        #: When the operation started; None while it waits for an earlier one or for a thread.
         self.began: float | None = None
         self.calls = [is_active]
         self.abandoned = False

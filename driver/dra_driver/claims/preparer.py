@@ -103,7 +103,6 @@ class Preparer:
         self._outdated |= self._prepared.with_devices()
 
     def outdated(self) -> frozenset[ClaimUID]:
-        """Returns the claims that must be prepared again, because their edits are outdated."""
         self._outdated &= self._prepared.with_devices()
         return frozenset(self._outdated.copy())
 

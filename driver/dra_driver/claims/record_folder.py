@@ -85,7 +85,6 @@ class RecordFolder:
         write_atomically(path, records.encode(record), 0o600, durable=bool(record.cdi))
 
     def mark_unprepared(self, claim: ClaimUID) -> None:
-        """Rename the record to ``UID.undo``, which marks the claim as being unprepared."""
         self._rename(claim, _RECORD, _UNDO)
 
     def set_aside(self, claim: ClaimUID) -> None:

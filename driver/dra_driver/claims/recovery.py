@@ -22,14 +22,12 @@ from dra_driver.claims.preparer import Preparer
 
 _log = structlog.get_logger(__name__)
 
-#: Seconds between looks for claims that lack a file, and the longest pause between attempts to
+#: Seconds between checks for claims that lack a file, and the longest pause between attempts to
 #: recover the same claim.
 _INTERVAL, _LONGEST_PAUSE = 5.0, 300.0
 
 
 class Recovery:
-    """Prepares claims again after a reboot, after file damage, or if ``edits_changed`` is set."""
-
     def __init__(
         self,
         preparer: Preparer,

@@ -38,8 +38,6 @@ THREADS, _WAITING, _SHORT = 128, 112, 5.0
 
 
 class Registration(pluginregistration_v1_pb2_grpc.RegistrationServicer):
-    """The gRPC service through which the kubelet discovers and registers the driver."""
-
     def __init__(self, driver: DriverName, endpoint: Path) -> None:
         self._info = pluginregistration_v1_pb2.PluginInfo(
             type="DRAPlugin",

@@ -15,7 +15,6 @@ from typing import ClassVar, Final
 
 from dra_driver import api
 
-#: Name of the capacity that claims request.
 CPUS: Final = "cpus"
 _TOPOLOGY: Final = re.compile(r"([1-9]\d{0,2})x([1-9]\d{0,3})")
 _ONE: Final = api.Quantity.parse("1")

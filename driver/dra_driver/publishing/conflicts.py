@@ -140,7 +140,6 @@ class PoolNames:
 
 
 def publisher_mark(item: Mapping[str, Any]) -> str:
-    """Returns the annotation that identifies the publisher of a slice, or an empty string."""
     return str((item["metadata"].get("annotations") or {}).get(MARK, ""))
 
 

@@ -37,10 +37,7 @@ _OLDEST_RULES: Final = 36
 
 @dataclass(frozen=True, slots=True)
 class DiscoveryResult:
-    """The pools that the driver returned.
-
-    ``error`` is set if the driver failed, ``pool_errors`` if individual pools are invalid.
-    """
+    """The driver's pools. ``error`` is set if it failed, ``pool_errors`` for invalid pools."""
 
     pools: tuple[Pool, ...] = ()
     error: str = ""

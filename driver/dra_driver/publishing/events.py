@@ -26,7 +26,6 @@ _log = structlog.get_logger(__name__)
 BURST, INTERVAL = 20.0, 60.0
 #: Events that can wait to be sent; attempts to send an Event, which take about a minute.
 _QUEUE, _ATTEMPTS = 32, 8
-#: Fields of an ObjectReference.
 _REFERENCE: Final = ("apiVersion", "kind", "namespace", "name", "uid")
 
 Object = Mapping[str, Any]

@@ -52,8 +52,6 @@ class NodeLock(PublisherLock):
 
 
 class LeaseLock(PublisherLock):
-    """A Lease that a background thread acquires and renews."""
-
     def __init__(self, election: LeaderElection) -> None:
         self.election = election
         self._stopping = threading.Event()
@@ -61,7 +59,6 @@ class LeaseLock(PublisherLock):
         self._thread: threading.Thread | None = None
 
     def start(self, thread: Callable[[str, Callable[[], None]], threading.Thread]) -> None:
-        """Start the thread that acquires and renews the Lease. ``thread`` creates that thread."""
         self._thread = thread("leader-election", self._run)
 
     def _run(self) -> None:

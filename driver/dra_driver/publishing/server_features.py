@@ -68,7 +68,6 @@ class ServerFeatures:
             _log.info("connected to API server", version=f"1.{self.minor}")
 
     def expire(self) -> None:
-        """Allow unavailable features to be tried again once their retry time has passed."""
         now = self._clock()
         self.unavailable = {gate: until for gate, until in self.unavailable.items() if until > now}
 

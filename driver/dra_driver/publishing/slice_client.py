@@ -66,7 +66,6 @@ class SliceClient:
         }
 
     def minor_version(self) -> int:
-        """Returns the minor version of the API server, such as 34 for Kubernetes 1.34."""
         return self._api.minor_version()
 
     def list(self, scope: Scope) -> ListResult:
@@ -75,7 +74,6 @@ class SliceClient:
         return ListResult(items, found.resource_version)
 
     def watch(self, scope: Scope, resource_version: str) -> Iterator[WatchEvent]:
-        """Returns the events after ``resource_version``, until the API server ends the watch."""
         for event in watch(self._api, _PATH, self._queries[scope], resource_version):
             if event.kind == "BOOKMARK" or self._is_own(scope, event.object):
                 yield event

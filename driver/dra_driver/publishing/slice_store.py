@@ -85,7 +85,6 @@ def owners(item: Mapping[str, Any]) -> list[str]:
 
 
 def _written_part(item: Item) -> tuple[object, ...]:
-    """Returns the parts of a slice that the publisher sets."""
     return item["spec"], owners(item), publisher_mark(item)
 
 

@@ -17,10 +17,7 @@ GROUP: Final = "dragoman.attachers"
 def load(
     selected: Mapping[str, str], options: Mapping[str, Mapping[str, str]]
 ) -> dict[DriverName, Attacher]:
-    """Creates the attachers of all drivers.
-
-    ``selected`` maps each driver to the name of an entry point. Raises InvalidValue.
-    """
+    """Create the attacher that ``selected`` names for each driver. Raises InvalidValue."""
     for driver in options:
         if driver not in selected:
             raise InvalidValue(

@@ -25,7 +25,6 @@ from dra_operator.attaching.records import NEVER, NOW, AttachmentRecord, Attachm
 
 _log = structlog.get_logger(__name__)
 
-#: Reason of an Event.
 LOST: Final = "DeviceAttachmentLost"
 #: Shortest time in seconds between two writes of progress to a claim.
 _PROGRESS_PERIOD: Final = 10.0

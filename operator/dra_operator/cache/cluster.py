@@ -60,7 +60,6 @@ class ClusterCache:
         self._slices: dict[str, SliceTaints] = {}
         self._rules = taints.Rules()
         self._rule_taints: dict[str, EffectiveTaint] = {}
-        # Indexes.
         self._claim_by_name: dict[NamespacedName, str] = {}
         self._pods_by_claim: dict[NamespacedName, set[PodUID]] = {}
         self._claims_by_device: dict[Pool, dict[str, set[str]]] = {}

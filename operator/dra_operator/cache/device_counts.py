@@ -20,8 +20,8 @@ from dra_service.process.metrics import Registry
 
 _log = structlog.get_logger(__name__)
 
-#: Time series by namespace and class that a metric has at most. The smallest are added up in one,
-#: whose labels no namespace and no class can have as names.
+#: A metric has at most this many time series by namespace and class. The smallest are summed up
+#: in one series, whose label values are not valid as names of namespaces or classes.
 SERIES_MAX: Final = 500
 OTHERS: Final = ("(others)", "(others)")
 _USE: Final = ("namespace", "class")

@@ -25,8 +25,6 @@ _DIGITS: Final = 20
 
 @dataclass(frozen=True, slots=True)
 class Resource:
-    """A resource of the Kubernetes API. ``group`` is empty for the core group."""
-
     group: str
     version: str
     plural: str
@@ -39,10 +37,7 @@ class Resource:
 
 @dataclass(frozen=True, slots=True)
 class ServedResources:
-    """The API resources that the operator watches, and the minor version of the API server.
-
-    ``unwatched`` contains the reason for each resource that the operator does not watch.
-    """
+    """The resources to watch. ``unwatched`` has the reason for each one that is not watched."""
 
     minor: int = 0
     watched: Mapping[str, Resource] = field(default_factory=dict)
@@ -61,7 +56,7 @@ class ResourceDiscovery:
         watched: dict[str, Resource] = {}
         unwatched: dict[str, str] = {}
         served = {PODS: Resource("", "v1", PODS), **self._served()}
-        # Optional. In some namespaces alone, devices that others use would look drained.
+        # This resource is optional. It needs all namespaces, or devices in use could look drained.
         own = Resource(maintenance.GROUP, maintenance.VERSION, MAINTENANCES)
         if not self._namespaces and MAINTENANCES in self._plurals(own.group, own.version):
             served[MAINTENANCES] = own

@@ -59,10 +59,7 @@ class EventRouter:
         self.relisted: set[str] = set()
 
     def handle(self, plural: str, kind: str | None, data: Mapping[str, Any]) -> None:
-        """Update the cache with an object from a list or watch.
-
-        ``kind`` is the type of the watch event, or None for an object from a list.
-        """
+        """Update the caches. ``kind`` is the type of a watch event, or None for a listed object."""
         uid, version = str(data["metadata"]["uid"]), resource_version(data["metadata"])
         with self._lock:
             self._newest[plural] = max(version, self._newest.get(plural, 0))
@@ -119,7 +116,6 @@ Login = Callable[[], Awaitable[kopf.AiohttpSession]]
 def registry(
     router: EventRouter, resources: Collection[tuple[str, str, str]], login: Login
 ) -> kopf.OperatorRegistry:
-    """Register a kopf event handler for each (group, version, plural) tuple in ``resources``."""
     handlers = kopf.OperatorRegistry()
     for group, version, plural in resources:
         kopf.on.event(group, version, plural, id=plural, registry=handlers)(

@@ -38,7 +38,7 @@ _CHECK, _DISCOVERY, _RESTART, _STOP = 1.0, 20.0, 2.0, 15.0
 #: Seconds without a working watch after which ``/healthz`` fails, and seconds after which kopf is
 #: restarted if a watch has not started. Then kopf has had time for requests of 12 seconds each.
 LIMIT, START_LIMIT = 60.0, 45.0
-#: What follows if a resource is not watched.
+#: What users are told about the effect of each resource that is not watched.
 _EFFECTS: Final = {
     RULES: "only taints in ResourceSlices evict pods",
     MAINTENANCES: "devices are not drained",

@@ -32,7 +32,6 @@ _NO_TAINT, _NO_POD = 5.0, 30.0
 _REPORT, _REPEAT = 4, 60
 #: The values of ``AttemptResult.result`` that the controller treats differently.
 EVICTED, BLOCKED = "evicted", "blocked"
-#: Reasons of Events.
 EVICTION: Final = "DeviceTaintEviction"
 EVICTION_BLOCKED: Final = "DeviceTaintEvictionBlocked"
 

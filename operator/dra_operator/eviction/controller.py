@@ -41,16 +41,12 @@ _log = structlog.get_logger(__name__)
 _NO_ROOM, _REPORT_PERIOD = 1.0, 1.0
 #: Longest pause in seconds after a failed attempt, unless a PodDisruptionBudget was the reason.
 _MAX_PAUSE: Final = 10.0
-#: Reason of an Event.
 CANCELLED: Final = "DeviceTaintEvictionCancelled"
 
 
 @dataclass(frozen=True, slots=True)
 class Limits:
-    """Limits for evictions.
-
-    If ``delete_after`` is None, pods are only evicted and never deleted.
-    """
+    """Limits for evictions. If ``delete_after`` is None, pods are never deleted, only evicted."""
 
     pods_per_second: float = 20.0
     pool_share: float = 0.25

@@ -72,10 +72,7 @@ class PlannedEviction:
 
 
 class EvictionQueue:
-    """The pods to evict, sorted by time.
-
-    ``plans`` maps the UID of each pod to its planned eviction.
-    """
+    """The pods to evict, sorted by time. The keys of ``plans`` are the UIDs of the pods."""
 
     def __init__(self) -> None:
         self.plans: dict[str, PlannedEviction] = {}

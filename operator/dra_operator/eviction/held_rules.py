@@ -21,7 +21,6 @@ from dra_operator.process.interfaces import Dependencies
 
 _log = structlog.get_logger(__name__)
 
-#: Reason of the Event.
 HELD: Final = "DeviceTaintEvictionHeld"
 #: A rule that would evict up to this many pods is never held.
 _FEW: Final = 10

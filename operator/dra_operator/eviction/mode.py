@@ -52,8 +52,6 @@ Pause = Callable[[float], bool]
 
 
 class InTreeEvictorProbe:
-    """Detects whether kube-controller-manager evicts pods from tainted devices."""
-
     def __init__(self, probes: ProbeApi, monotonic: Callable[[], float], metrics: Metrics) -> None:
         self._probes = probes
         self.monotonic = monotonic

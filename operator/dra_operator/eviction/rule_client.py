@@ -15,7 +15,6 @@ from dra_operator.process.resources import RULES, PathResolver, api_version, col
 from dra_service.kube.client import APPLY, JSON, ApiClient
 from dra_service.kube.snapshots import list_objects
 
-#: Name prefix of test rules.
 PROBE_PREFIX: Final = "dragoman-probe-"
 #: Test rules select the devices of this driver, which cannot exist (RFC 2606). Without a selector
 #: the scheduler of Kubernetes 1.36 would apply them to all devices.

@@ -45,7 +45,6 @@ PREVIEW: Final = 60.0
 IN_TREE: Final = "device-taint-eviction-controller"
 #: Name prefixes of the rules that the operator creates; they get no condition.
 _OWN: Final = ("dragoman-probe-", "dragoman-maintenance-", "dragoman-attach-failed-")
-#: Reason of the Event.
 UNSUPPORTED: Final = "DeviceTaintRuleNotSupported"
 
 
@@ -77,10 +76,7 @@ class _LastWrite:
 
 
 class RuleStatusWriter:
-    """Keeps the condition EvictionInProgress of all rules up to date.
-
-    Not thread-safe. :meth:`write_due` must be called about every second.
-    """
+    """Writes the conditions of rules. Not thread-safe. Call :meth:`write_due` every second."""
 
     def __init__(
         self,

@@ -23,7 +23,6 @@ from dra_operator.process.interfaces import Dependencies
 
 _log = structlog.get_logger(__name__)
 
-#: Reasons of Events.
 STUCK: Final = "DeviceTaintEvictionStuck"
 STILL_ALLOCATED: Final = "DeviceTaintClaimStillAllocated"
 DRIVER_MISSING: Final = "DeviceDriverMissing"
@@ -53,10 +52,7 @@ class StuckObjects:
         self._deallocating: dict[str, tuple[ClaimInUse, float, bool]] = {}
 
     def check(self, *, evicting: bool) -> None:
-        """Report pods that do not terminate, and claims that stay allocated.
-
-        If ``evicting`` is false, pods that do not terminate are not reported.
-        """
+        """Report claims that stay allocated and, if ``evicting``, pods that do not terminate."""
         metrics = self._dependencies.metrics
         self._check_claims()
         terminating = [

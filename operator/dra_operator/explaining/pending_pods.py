@@ -23,12 +23,11 @@ from dra_service.kube.client import ApiClient
 
 _log = structlog.get_logger(__name__)
 
-#: Reason of the Event.
 DEVICES_UNAVAILABLE: Final = "DevicesUnavailable"
 #: How many pods one call explains at most, and after how many seconds a pod is explained again.
 _PODS_MAX, _REPEAT = 20, 3600.0
 _PENDING: Final = {"fieldSelector": "status.phase=Pending,spec.nodeName="}
-#: Not a matter of devices, or with an Event of kube-controller-manager.
+#: These reasons do not concern devices, or kube-controller-manager reports them in an Event.
 _OTHER_REASONS: Final = frozenset(
     {Code.FITS, Code.SCHEDULER, Code.NO_CLAIMS, Code.NO_NODE, Code.CLAIM_NOT_CREATED}
 )

@@ -26,7 +26,7 @@ class MaintenanceController:
         self._changes: deque[tuple[str, str | None]] = deque()
         self._slices: deque[tuple[str | None, Mapping[str, Any]]] = deque()
         self._names: dict[str, str] = {}
-        #: Empty unless this instance leads.
+        #: Empty unless this instance is the leader.
         self._drains: dict[str, Drain] = {}
 
     def start(self, name: str, uid: str) -> None:

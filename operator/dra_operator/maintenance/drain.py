@@ -39,7 +39,6 @@ from dra_operator.process.resources import RULES
 
 _log = structlog.get_logger(__name__)
 
-#: Reason of the Event.
 EVICTION: Final = "DeviceMaintenanceEviction"
 #: How many rules one step writes, and for how many groups it asks whether they may be evicted.
 _RULES_MAX, _CHECKS_MAX = 100, 20
@@ -58,7 +57,7 @@ _ENABLE_RULES: Final = (
 class Dependencies:
     client: MaintenanceClient
     pods: PodApi
-    #: Locks the cache.
+    #: Locks the cache of the cluster for the duration of a ``with`` block.
     cache: Callable[[], AbstractContextManager[ClusterCache]]
     #: Returns the reason for each resource that the operator cannot watch.
     unwatched: Callable[[], Mapping[str, str]]
@@ -99,7 +98,7 @@ class Drain:
         #: By group: when its eviction was refused, and why.
         self._refused: dict[str, tuple[float, str]] = {}
         self._evicted_at = dependencies.clock.monotonic()
-        #: Until when no request is needed, as long as this is observed.
+        #: While the observed state equals this one, no request is needed until this time.
         self._idle: tuple[float, _Observed] | None = None
 
     def step(self) -> bool:

@@ -44,7 +44,7 @@ class Selection:
             for item in selectors
             if not item.expression and (not item.node or item.pool in ("", item.node))
         }
-        #: All by UID of a slice.
+        #: The keys of the following mappings are UIDs of slices.
         self._devices: dict[str, set[DeviceId]] = {}
         self._errors: dict[str, str] = {}
         self._warnings: dict[str, str] = {}

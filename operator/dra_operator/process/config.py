@@ -28,10 +28,7 @@ _DAY: Final = 86400.0
 
 @dataclass(frozen=True, slots=True)
 class Settings:
-    """Settings of the operator.
-
-    Empty ``namespaces`` mean all namespaces. If ``delete_after`` is None, no pod is deleted.
-    """
+    """Empty ``namespaces`` mean all namespaces. Without ``delete_after``, no pod is deleted."""
 
     mode: Mode
     namespaces: tuple[str, ...]

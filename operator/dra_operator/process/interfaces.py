@@ -28,10 +28,7 @@ class Mode(enum.Enum):
 
 
 class Clock(Protocol):
-    """The current time, which tests can replace.
-
-    ``now`` is for comparison with times in API objects. ``monotonic`` measures durations.
-    """
+    """The time: ``now`` is compared with times in API objects, ``monotonic`` is for durations."""
 
     def now(self) -> datetime: ...
 
@@ -88,10 +85,7 @@ class ProbeApi(Protocol):
 
 @dataclass(frozen=True, slots=True)
 class RuleCondition:
-    """A condition in the status of a DeviceTaintRule.
-
-    ``manager`` is the field manager that owns the condition EvictionInProgress.
-    """
+    """A rule's condition EvictionInProgress. ``manager`` is the field manager that owns it."""
 
     uid: str
     generation: int

@@ -77,10 +77,7 @@ def empty(schema: Schema) -> JSON:
 
 
 def without_empty_lists(schema: Schema, value: Any) -> Any:
-    """Remove empty lists and maps, as the API server does when it stores an object.
-
-    ``value`` must come from :func:`canonical`.
-    """
+    """Remove empty lists and maps from a result of :func:`canonical`, before it is stored."""
     if isinstance(value, dict) and schema.type == "object":
         fields, found = schema.fields, {}
         for key, item in value.items():

@@ -68,10 +68,7 @@ def discovery_entry(definition: JSON, version: JSON) -> JSON:
 
 
 def types(name: str, schema: JSON) -> dict[str, dict[str, JSON]]:
-    """Converts the OpenAPI schema of a CRD to the table of types that :mod:`.schema` describes.
-
-    ``name`` is the name of the type of the whole custom resource.
-    """
+    """Convert the OpenAPI schema of the kind ``name`` to a table of types (:mod:`.schema`)."""
     found: dict[str, dict[str, JSON]] = {}
     _entry(name, {"type": "object", "properties": schema.get("properties", {})}, found)
     if schema.get(_UNTYPED[0]):

@@ -20,10 +20,7 @@ _POLICIES: Final = ("Background", *_FINALIZERS)
 
 @dataclass(frozen=True, slots=True)
 class DeleteOptions:
-    """Options of a DELETE request.
-
-    ``grace`` is in seconds. None stands for the default of the object's kind.
-    """
+    """Options of a DELETE request. ``grace`` is in seconds; None means the kind's default."""
 
     grace: int | None = None
     policy: str | None = None
@@ -32,10 +29,7 @@ class DeleteOptions:
 
     @classmethod
     def of(cls, options: Mapping[str, Any]) -> DeleteOptions:
-        """Read a DeleteOptions object.
-
-        Raises StatusError (422) for an unknown ``propagationPolicy``.
-        """
+        """Read a DeleteOptions object. Raises StatusError (422) for an unknown policy."""
         policy, grace = options.get("propagationPolicy"), options.get("gracePeriodSeconds")
         if policy is None and options.get("orphanDependents") is not None:
             policy = "Orphan" if options["orphanDependents"] else "Background"
@@ -51,10 +45,7 @@ class DeleteOptions:
 
 
 def delete(registry: Registry, target: Target, options: DeleteOptions) -> tuple[Record, bool]:
-    """Delete an object. Returns the object and whether it was removed immediately.
-
-    Finalizers or a grace period delay the removal.
-    """
+    """Returns the deleted object, and False if finalizers or a grace period delay its removal."""
     record = registry.get(target)
     obj = record.decode()
     _check(target, obj, options)

@@ -19,7 +19,6 @@ from dra_sandbox.apiserver.schema import JSON
 #: Group and plural name: the key under which objects are stored, whatever their version.
 GroupResource = tuple[str, str]
 
-#: The media type of aggregated discovery.
 AGGREGATED: Final = "application/json;g=apidiscovery.k8s.io;v=v2;as=APIGroupDiscoveryList"
 #: Headers of OpenAPI documents: kubectl may cache them, since their URLs contain a hash.
 CACHEABLE: Final = {"Cache-Control": "public, immutable, max-age=31536000"}
@@ -39,10 +38,7 @@ _STORED_AS: Final[Mapping[GroupResource, GroupResource]] = {
 
 @dataclass(frozen=True, slots=True)
 class Subresource:
-    """A subresource such as ``pods/status``.
-
-    ``kind`` may differ from the kind of the resource: ``pods/eviction`` takes an Eviction.
-    """
+    """A subresource, whose ``kind`` can be its own: ``pods/eviction`` takes an Eviction."""
 
     kind: str
     verbs: frozenset[str]
@@ -112,10 +108,7 @@ class Catalog:
             raise statuses.unknown_path() from None
 
     def stored(self, resource: Resource) -> Resource:
-        """Returns the API version of a resource in which its objects are stored.
-
-        For example, Events of ``events.k8s.io`` are stored as Events of ``v1``.
-        """
+        """Returns the resource as which objects are stored. It differs only for Events."""
         if resource.group_resource == (resource.group, resource.plural):
             return resource
         return self.find(resource.group_resource[0], "v1", resource.group_resource[1])

@@ -120,7 +120,6 @@ def needs_version(resource: Resource) -> bool:
 
 
 def returns_deleted(resource: Resource) -> bool:
-    """Returns whether a DELETE request returns the deleted object instead of a Status."""
     old_rule = resource.kind == _RULE[2] and resource.gvk != _RULE
     return resource.group_resource in _RETURNS_DELETED or old_rule
 
@@ -153,10 +152,7 @@ def prepare_create(resource: Resource, obj: JSON) -> None:
 
 
 def prepare_update(resource: Resource, subresource: str, new: JSON, old: JSON) -> None:
-    """Copy the fields that an update cannot change from the old object to the new one.
-
-    For example, an update of the status cannot change the spec.
-    """
+    """Restore what an update cannot change, such as the spec in an update of the status."""
     metadata, before = new["metadata"], old["metadata"]
     for name in _SYSTEM_METADATA:
         if name in before:

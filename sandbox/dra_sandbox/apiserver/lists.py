@@ -53,10 +53,7 @@ def page(registry: Registry, target: Target, query: Mapping[str, str]) -> tuple[
 def watch(
     registry: Registry, target: Target, query: Mapping[str, str], view: View
 ) -> AsyncIterator[bytes]:
-    """Yields watch events as lines of JSON.
-
-    Raises StatusError (400) before the first event if the query is invalid.
-    """
+    """Yields watch events as JSON lines. An invalid query raises StatusError (400) at once."""
     version, seconds = _number(query, "resourceVersion"), _number(query, "timeoutSeconds")
     timeout = seconds or random.uniform(*_TIMEOUT)  # noqa: S311
     selected = _selector(target, query)

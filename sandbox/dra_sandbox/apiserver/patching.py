@@ -49,10 +49,7 @@ def _status_error(error: InvalidPatch) -> statuses.StatusError:
 def applied(
     types: Types, target: Target, live: JSON | None, config: JSON, options: WriteOptions
 ) -> JSON:
-    """Returns the object after server-side apply.
-
-    Raises StatusError (409) for a conflict with other field managers.
-    """
+    """Returns the object after server-side apply. Raises StatusError (409) for a conflict."""
     try:
         return apply.apply(
             types,

@@ -95,10 +95,7 @@ def find_condition(status: JSON, kind: str) -> JSON | None:
 
 
 def set_condition(status: JSON, condition: JSON) -> None:
-    """Add or replace a condition.
-
-    ``lastTransitionTime`` changes only if the condition's status changes.
-    """
+    """Add or replace a condition. ``lastTransitionTime`` changes only with its status."""
     conditions = status.setdefault("conditions", [])
     before = find_condition(status, condition["type"])
     same = before is not None and before.get("status") == condition["status"]
@@ -126,10 +123,7 @@ def keep_status(status: JSON, before: JSON) -> None:
 
 
 def problems(new: JSON, old: JSON | None) -> Iterator[Problem]:
-    """Yields the validation errors of a new or updated pod.
-
-    An update may change only a few fields of the spec, such as container images.
-    """
+    """Yields the validation errors of a new pod, or of an update of the pod ``old``."""
     spec, path = new["spec"], Path("spec")
     if not spec["containers"]:
         yield required(path.child("containers"))

@@ -45,10 +45,7 @@ UpdateFunction = Callable[[JSON], JSON]
 
 @dataclass(frozen=True, slots=True)
 class Target:
-    """The object that a request is for.
-
-    An empty ``name`` stands for all objects of the resource.
-    """
+    """The object that a request is for. An empty ``name`` stands for all objects."""
 
     resource: Resource
     namespace: str = ""

@@ -101,7 +101,6 @@ class Schema:
 
     @cached_property
     def structure(self) -> Structure:
-        """How server-side apply merges values of this type."""
         if self.type in {"object", "map"}:
             return "atomic" if self._entry.get("map") == "atomic" else "fields"
         if self.type != "list":
@@ -114,10 +113,7 @@ class Schema:
 
     @cached_property
     def optional(self) -> bool:
-        """Whether the API server omits the field if it is empty.
-
-        This follows the tags of the Go type. Go ignores the tag ``omitempty`` for structs.
-        """
+        """Whether the field is omitted if it is empty. Go ignores ``omitempty`` for structs."""
         return self.omit == "zero" or (
             self.omit == "empty" and (self.pointer or self.type not in _STRUCTS)
         )

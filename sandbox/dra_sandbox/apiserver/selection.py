@@ -104,10 +104,7 @@ def requirement(key: str, operator: str, values: set[str]) -> Callable[[Labels],
 
 
 def matches(selector: JSON | None, labels: Labels) -> bool:
-    """Returns whether the labels match a LabelSelector.
-
-    An empty selector matches all labels, and None matches no labels.
-    """
+    """Evaluate a LabelSelector. An empty selector matches all labels, and None matches none."""
     if selector is None:
         return False
     wanted = selector.get("matchLabels") or {}

@@ -37,13 +37,6 @@ _PRIORITIES: Final = {
 class ApiServer:
     """An embedded Kubernetes API server. Clients need no credentials.
 
-    ::
-
-        server = ApiServer()
-        url = await server.start()
-        …
-        await server.close()
-
     ``minor`` is 37 for Kubernetes 1.37. ``gates`` are feature gates of resource.k8s.io that differ
     from their defaults.
     """

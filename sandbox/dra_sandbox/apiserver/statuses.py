@@ -73,10 +73,7 @@ def bad_request(message: str) -> StatusError:
 
 
 def undecodable(kind: str, version: str, detail: str, *, patched: bool) -> StatusError:
-    """Returns the error for an object that does not match the schema of its kind.
-
-    The HTTP status is 400, or 422 after a patch.
-    """
+    """Returns the error for an object that does not match the schema of its kind."""
     message = f'{kind} in version "{version}" cannot be handled as a {kind}: {detail}'
     if not patched:
         return bad_request(message)

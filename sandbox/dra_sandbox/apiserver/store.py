@@ -69,10 +69,7 @@ class Collection:
         self.watchers: set[asyncio.Event] = set()
 
     def changes_after(self, version: int) -> list[Change]:
-        """Returns the changes after resourceVersion ``version``.
-
-        Raises StatusError (410) if they are no longer in memory.
-        """
+        """Raises StatusError (410) if the changes after ``version`` are no longer in memory."""
         if version < self._complete_after:
             message = f"too old resource version: {version} ({self._complete_after})"
             raise statuses.StatusError(410, "Expired", message)
@@ -80,10 +77,7 @@ class Collection:
         return self._changes[first:]
 
     def at(self, version: int) -> Mapping[Key, Record]:
-        """Returns the objects as they were at resourceVersion ``version``.
-
-        Raises StatusError (410) if the version is too old.
-        """
+        """Returns the objects at a resourceVersion. Raises StatusError (410) if it is too old."""
         later = self.changes_after(version)
         if not later:
             return self.records
@@ -109,10 +103,7 @@ class Collection:
 
 
 class Store:
-    """Keeps all objects in memory.
-
-    ``selectable`` returns the values of an object for field selectors.
-    """
+    """Keeps all objects. ``selectable`` returns the values of an object for field selectors."""
 
     def __init__(self, selectable: Callable[[GroupResource, JSON], Mapping[str, str]]) -> None:
         self._selectable = selectable

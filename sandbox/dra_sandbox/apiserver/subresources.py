@@ -37,7 +37,6 @@ _ALL_RULES: Final[JSON] = {
     "nonResourceRules": [{"verbs": ["*"], "nonResourceURLs": ["*"]}],
     "incomplete": False,
 }
-#: The status of each kind of review.
 _REVIEWS: Final[Mapping[str, JSON]] = {
     "LocalSubjectAccessReview": {"allowed": True},
     "SelfSubjectAccessReview": {"allowed": True},
@@ -49,10 +48,7 @@ _REVIEWS: Final[Mapping[str, JSON]] = {
 
 
 def bind(registry: Registry, target: Target, binding: JSON, *, dry_run: bool) -> None:
-    """Assign a pod to the node in a Binding.
-
-    Raises StatusError (409) if the pod already has a node or is being deleted.
-    """
+    """Assign a pod to a node. Raises StatusError (409) if it has one or is being deleted."""
     pod = registry.get(target).decode()
     metadata, sent = pod["metadata"], binding.get("metadata") or {}
     node = (binding.get("target") or {}).get("name")

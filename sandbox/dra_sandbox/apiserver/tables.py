@@ -41,10 +41,7 @@ def row(resource: GroupResource, definitions: list[JSON], obj: JSON) -> list[Any
 
 
 def custom_row(resource: Resource, obj: JSON) -> list[Any]:
-    """Returns the table row of a custom resource.
-
-    The ``jsonPath`` of a column must be a simple path, such as ``.spec.size``.
-    """
+    """Returns a custom resource's row. A ``jsonPath`` must be simple, like ``.spec.size``."""
     cells = []
     for column in _printer_columns(resource):
         found = value_at(obj, column["jsonPath"].removeprefix("."))

@@ -29,10 +29,7 @@ def validated(
     admin_namespace: bool = False,
     now: str,
 ) -> JSON:
-    """Returns the object without fields whose feature gate is disabled.
-
-    Raises StatusError if the object is invalid.
-    """
+    """Returns the object without fields of disabled features. Raises StatusError if invalid."""
     if resource.group != _DEVICES or resource.kind not in types.KINDS:
         problems = [] if kinds.has_path_name(resource) else _metadata_problems(new, old, server)
         if kinds.takes_any_finalizer(resource):

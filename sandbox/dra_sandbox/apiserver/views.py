@@ -78,10 +78,7 @@ class MetadataView:
 
 
 class TableView:
-    """Encodes objects as a Table for ``kubectl get``.
-
-    In a watch, only the first event contains the column definitions.
-    """
+    """Encodes objects as a Table. In a watch, only the first event defines the columns."""
 
     def __init__(self, catalog: Catalog, resource: Resource, include: str, *, watch: bool) -> None:
         self._resource = resource

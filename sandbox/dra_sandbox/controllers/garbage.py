@@ -42,10 +42,7 @@ class _Item(NamedTuple):
 
 
 class GarbageCollector:
-    """Deletes objects whose owners no longer exist.
-
-    To find them, it caches the metadata of all objects except Events.
-    """
+    """Caches the metadata of all objects except Events, to find those whose owners are gone."""
 
     def __init__(self, api: AsyncApiClient) -> None:
         self._api = api
@@ -129,10 +126,7 @@ class GarbageCollector:
             await self._remove_owners(item, missing)
 
     async def _is_missing(self, item: _Item, owner: JSON) -> bool:
-        """Returns whether the owner of an object was deleted.
-
-        If the kind of the owner is unknown, the result is False.
-        """
+        """Returns whether the object's owner was deleted; False if the owner's kind is unknown."""
         if owner["uid"] in self._items:
             return False
         group = owner["apiVersion"].rpartition("/")[0]

@@ -55,10 +55,7 @@ class Cluster:
             self._output.write(f"{resource}/{metadata['name']} serverside-applied")
 
     def running_pods(self, prefix: str) -> dict[str, str]:
-        """Returns the device of each running pod by pod name.
-
-        Pods whose names do not begin with ``prefix`` are ignored.
-        """
+        """Maps the names of running pods that begin with ``prefix`` to their devices."""
         claims = {claim["metadata"]["name"]: claim for claim in self.list(_CLAIMS)}
         found = {}
         for pod in self.list(_PODS):

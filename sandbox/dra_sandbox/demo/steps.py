@@ -22,10 +22,7 @@ class StepFailed(DraError):
 
 
 class StepPrinter:
-    """Prints the numbered steps of a demo, and the time since its start.
-
-    If a step raises an error whose type is in ``expected``, it is converted to StepFailed.
-    """
+    """Prints the steps of a demo. In a step, an error in ``expected`` becomes StepFailed."""
 
     def __init__(self, total: int, expected: tuple[type[Exception], ...] = (DraError,)) -> None:
         self._total = total
@@ -59,10 +56,7 @@ class StepPrinter:
             self.write("   ".join(cells).rstrip())
 
     def wait(self, what: str, probe: Callable[[], T | None], seconds: float = 20.0) -> T:
-        """Call ``probe`` until its result is true, and return this result.
-
-        Raises StepFailed after ``seconds``.
-        """
+        """Returns the first true result of ``probe``. Raises StepFailed after ``seconds``."""
         start = reported = time.monotonic()
         while not (found := probe()):
             now = time.monotonic()

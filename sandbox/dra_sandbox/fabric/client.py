@@ -43,10 +43,7 @@ class Attachment:
 
 
 class Client:
-    """A thread-safe client of the fabric manager at ``url``.
-
-    Timeouts are in seconds. Raises ValueError if the URL is invalid.
-    """
+    """A thread-safe client with timeouts in seconds. Raises ValueError for an invalid URL."""
 
     def __init__(self, url: str) -> None:
         parts = urlsplit(url)
@@ -71,17 +68,11 @@ class Client:
         self._call("DELETE", f"/v1/attachments/{number}", timeout)
 
     def add_fault(self, **fault: Any) -> None:
-        """Make the fabric manager fail a later request, for tests.
-
-        The arguments are the fields of ``POST /v1/faults`` in :mod:`dra_sandbox.fabric.server`.
-        """
+        """Make a later request fail. The arguments are the fields of ``POST /v1/faults``."""
         self._call("POST", "/v1/faults", 10.0, fault)
 
     def update_settings(self, **settings: Any) -> None:
-        """Change settings of the simulated fabric, such as ``latency``.
-
-        The arguments are the fields of ``PUT /v1/settings`` in :mod:`dra_sandbox.fabric.server`.
-        """
+        """Change the simulation. The arguments are the fields of ``PUT /v1/settings``."""
         self._call("PUT", "/v1/settings", 10.0, settings)
 
     def _call(self, method: str, path: str, timeout: float, body: JSON | None = None) -> JSON:

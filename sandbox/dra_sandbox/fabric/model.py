@@ -29,10 +29,7 @@ class Fault:
 
 @dataclass(slots=True)
 class Attachment:
-    """The attachment of a device to a node.
-
-    ``ready_at`` is the time when the device is attached, ``gone_at`` the time when it is detached.
-    """
+    """A device is attached to the node at the time ``ready_at``, and detached at ``gone_at``."""
 
     number: int
     device: str

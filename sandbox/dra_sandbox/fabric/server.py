@@ -39,10 +39,7 @@ class Service:
         self._lock = threading.Lock()
 
     def handle(self, method: str, path: str, query: dict[str, list[str]], body: JSON) -> JSON:
-        """Handle one HTTP request and return the body of the response.
-
-        Raises RequestError if the request is rejected, and _NoResponse to simulate a lost response.
-        """
+        """Returns the body of the response. Raises RequestError or _NoResponse."""
         if (method, path) == ("GET", "/v1/devices"):
             return {"devices": self._fabric.device_names()}
         if (method, path) == ("GET", "/v1/attachments"):

@@ -23,10 +23,7 @@ class _Prepared:
 
 
 class Claims:
-    """Prepares each claim once for all pods of a node.
-
-    A driver never gets two calls for one claim at the same time.
-    """
+    """Prepares the claims of a node. A driver never gets two calls for one claim at a time."""
 
     def __init__(self, api: AsyncApiClient, plugins: Plugins) -> None:
         self._api = api
@@ -55,10 +52,7 @@ class Claims:
         return devices
 
     async def unprepare(self, pod_uid: str) -> None:
-        """Unprepare the claims that only this pod uses.
-
-        Raises PreparationFailed if a driver fails. The caller must then try again.
-        """
+        """Unprepare the claims that only this pod uses. After PreparationFailed, call it again."""
         for claim_uid, known in list(self._prepared.items()):
             if pod_uid not in known.pods:
                 continue

@@ -32,10 +32,7 @@ _ARCHITECTURES: Final = {"x86_64": "amd64", "aarch64": "arm64"}
 
 
 class Kubelet:
-    """Runs the pods of one node.
-
-    Drivers register in the folder ``registry`` and write CDI files to ``cdi``.
-    """
+    """Runs the pods of a node. Drivers register in ``registry`` and write specs to ``cdi``."""
 
     def __init__(self, api: AsyncApiClient, name: str, registry: Path, cdi: Path) -> None:
         self._api = api

@@ -156,10 +156,7 @@ class Plugins:
 
 
 def _sockets(folder: Path) -> dict[Path, tuple[int, int]]:
-    """Returns the inode and ctime of each socket in the folder.
-
-    These values change when a restarted driver creates its socket again.
-    """
+    """Returns the inode and ctime of each socket, which change when a driver restarts."""
     found = {}
     for path in folder.glob("*"):  # empty if the folder is missing
         with contextlib.suppress(FileNotFoundError):

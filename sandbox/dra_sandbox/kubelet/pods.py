@@ -91,10 +91,7 @@ class Pods:
             await asyncio.sleep(_RETRY)
 
     async def _end(self, pod: JSON, starting: asyncio.Task[None] | None) -> None:
-        """Unprepare the pod's claims and delete the pod.
-
-        ``starting`` is the cancelled task that was starting the pod; it must end first.
-        """
+        """Wait for the cancelled task ``starting``, unprepare the claims, and delete the pod."""
         if starting is not None:
             await asyncio.wait({starting})
         metadata = pod["metadata"]

@@ -88,10 +88,7 @@ class Binder:
                 await asyncio.sleep(_RETRY)
 
     async def wait_until_ready(self, claim: JSON, pod: JSON) -> None:
-        """Wait until all devices of the claim are attached.
-
-        Raises NotBound after a failure or timeout.
-        """
+        """Wait until the claim's devices are attached. Raises NotBound on failure or timeout."""
         version, read, reported = version_of(claim), claim_from_json(claim), False
         while True:
             current = self._claims.objects.get(key(claim))
@@ -111,10 +108,7 @@ class Binder:
             await asyncio.sleep(_POLL)
 
     async def bind(self, pod: JSON, node: str) -> None:
-        """Bind the pod to the node.
-
-        Raises NotBound if the pod is bound to another node, and ApiNotFound if it was deleted.
-        """
+        """Raises NotBound if the pod is bound to another node, ApiNotFound if it was deleted."""
         metadata = {name: pod["metadata"][name] for name in ("name", "namespace", "uid")}
         body = {
             "apiVersion": "v1",

@@ -21,7 +21,6 @@ from dra_sandbox.client import JSON
 from dra_sandbox.scheduler.cluster import Cluster
 from dra_sandbox.scheduler.nodes import check_node
 
-#: Maximum number of reasons in a message.
 _REASONS_MAX = 3
 #: How many suitable nodes are tried for a pod with selectors.
 _COMPARED = 100

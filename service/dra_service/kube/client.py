@@ -74,10 +74,7 @@ class ApiClient:
     def connect(
         cls, kubeconfig: Path | None, user_agent: str = "dragoman", context: str | None = None
     ) -> Self:
-        """Load credentials with :func:`dra_service.kube.credentials.configuration`.
-
-        Raises InvalidValue if this fails. The first request opens a connection.
-        """
+        """Load credentials, without opening a connection yet. Raises InvalidValue."""
         configuration = credentials.configuration(kubeconfig, context)
         try:
             return cls(configuration, user_agent)
@@ -142,7 +139,6 @@ class ApiClient:
             return _content(f"GET {path}", response)
 
     def minor_version(self) -> int:
-        """Returns the minor version of the API server, for example 34 for Kubernetes 1.34."""
         found = self.request("GET", "/version")
         digits = "".join(c for c in str(found.get("minor")) if c.isascii() and c.isdigit())
         if not digits:
@@ -174,10 +170,7 @@ class ApiClient:
         accept: str = _JSON,
         silence: float,
     ) -> urllib3.BaseHTTPResponse:
-        """Send a request and return the response, which the caller must read.
-
-        Reading fails after ``silence`` seconds without data.
-        """
+        """Returns the unread response. Reading fails after ``silence`` seconds without data."""
         headers = urllib3.HTTPHeaderDict(self._impersonation)
         headers.update({"Accept": accept, "User-Agent": self.user_agent})
         if body is not None:

@@ -16,7 +16,6 @@ import yaml
 
 from dra_core.errors import InvalidValue
 
-#: In a pod, this file contains the pod's namespace.
 _POD_NAMESPACE: Final = Path("/var/run/secrets/kubernetes.io/serviceaccount/namespace")
 
 

@@ -19,7 +19,7 @@ Notice = Callable[[str], None]
 
 CORE: Final = "/api/v1"
 RESOURCES: Final = f"/apis/{GROUP}/v1"
-#: Of how many nodes the pods are read, if devices need cpu or memory of their node.
+#: If devices need CPU or memory of their node, the pods of at most this many nodes are read.
 _NODES: Final = 20
 
 

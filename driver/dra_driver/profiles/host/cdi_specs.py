@@ -19,7 +19,7 @@ import yaml
 #: Kubelet plugins, among them this driver, write specs of such kinds for the devices that they
 #: allocate themselves.
 OF_PLUGINS: Final = "k8s."
-#: The name of all devices together, which specs have by convention.
+#: By convention, this name in a spec stands for all its devices together.
 _ALL: Final = "all"
 _PARSERS: Final[Mapping[str, Callable[[bytes], Any]]] = {
     ".json": json.loads,
@@ -38,10 +38,7 @@ class CdiDevice:
 
 @dataclass(frozen=True, slots=True)
 class _Spec:
-    """A parsed CDI spec file.
-
-    ``state`` is the file's inode, size and mtime. ``devices`` maps device names to device nodes.
-    """
+    """A parsed CDI spec file. ``state`` is the file's inode, size and mtime."""
 
     state: tuple[int, int, int]
     kind: str = ""

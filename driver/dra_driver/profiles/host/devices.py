@@ -159,7 +159,7 @@ def _by_cdi(machine: Machine, devices: Iterable[CdiDevice]) -> Iterator[_Found]:
     for device in devices:
         paths = [escape(path) for path in device.paths if path.startswith("/dev/")]
         nodes = tuple(n for path in paths for _, found in machine.matches(path) for n in found)
-        # Not every node tells its hardware: /dev/nvidia0 does not, /dev/dri/card0 does.
+        # Sysfs has the hardware of only some device nodes: of /dev/dri/card0, not of /dev/nvidia0.
         hardware = next((h for n in nodes if (h := machine.hardware(n)).pci), Hardware())
         name, full_name = device.names[0], f"{device.kind}={device.names[0]}"
         if uuid := _UUID.search(name):

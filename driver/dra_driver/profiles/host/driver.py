@@ -108,7 +108,6 @@ class HostProfile:
         return Path(name) if name else None
 
     def _files(self) -> list[Path]:
-        """Returns the files whose changes can affect the published devices."""
         file = self._file()
         return [*([file] if file else []), *(self._specs.files() if self._sets.use_cdi else [])]
 
@@ -169,7 +168,7 @@ class HostProfile:
         }
         attributes: dict[str, api.AttributeValue] = {k: v[:_TEXT_MAX] for k, v in texts.items()}
         if hardware.pci:
-            # Unknown where PCI is behind another bus, as on many boards with ARM.
+            # The attributes are unknown if PCI is behind another bus, as on many ARM boards.
             with contextlib.suppress(api.DraError):
                 attributes |= api.Sysfs(self._sysfs).pci_attributes(hardware.pci)
         device = api.Device(api.DeviceName(found.name), attributes)

@@ -45,10 +45,7 @@ class Hardware:
 
 
 class Machine:
-    """Finds device nodes and the hardware behind them.
-
-    ``dev`` and ``sys`` are the folders where /dev and /sys of the host are mounted.
-    """
+    """Finds device nodes. The host's /dev and /sys are mounted at ``dev`` and ``sys``."""
 
     def __init__(
         self, dev: Path, sys: Path, status: Callable[[Path], os.stat_result] = os.lstat

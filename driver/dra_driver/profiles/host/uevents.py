@@ -23,10 +23,7 @@ def watch(changed: Callable[[], None], files: Callable[[], list[Path]]) -> None:
 
 
 def _run(changed: Callable[[], None], files: Callable[[], list[Path]]) -> None:
-    """Call ``changed`` when the kernel reports a device node, or one of ``files`` changes.
-
-    A user namespace may receive no uevents. New devices are then found by the periodic rescan.
-    """
+    """Watch for changes. Without uevents, as in a user namespace, only rescans find devices."""
     with socket.socket(socket.AF_NETLINK, socket.SOCK_DGRAM, _NETLINK_KOBJECT_UEVENT) as events:
         events.bind((0, _KERNEL_GROUP))
         events.settimeout(_QUIET)

@@ -9,10 +9,7 @@ from dra_core.errors import InvalidValue
 
 
 class InvalidPatch(InvalidValue):
-    """A patch that the API server rejects.
-
-    ``status`` is the HTTP status with which the API server rejects the patch.
-    """
+    """A patch that the API server rejects with the HTTP status ``status``."""
 
     status: ClassVar[int] = 400
 

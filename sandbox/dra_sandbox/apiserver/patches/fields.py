@@ -191,10 +191,7 @@ def _text(value: Any) -> str:
 
 
 def merged(schema: Schema, live: Any, config: Any) -> Any:
-    """Merge the applied configuration ``config`` into the stored value ``live``.
-
-    Returns the result, as server-side apply computes it.
-    """
+    """Returns the result of server-side apply of ``config`` to the stored value ``live``."""
     if is_leaf(schema, live, config):
         return live if config is ABSENT else config
     if schema.structure != "fields":

@@ -79,10 +79,7 @@ def write(managers: Managers) -> list[JSON]:
 
 
 def merge_oldest(managers: Managers) -> Managers:
-    """Limit ``managedFields`` to ten entries with the operation Update, as kube-apiserver does.
-
-    The oldest entries are merged.
-    """
+    """Merge the oldest Update entries of ``managedFields`` beyond ten, as kube-apiserver does."""
     updaters = sorted(
         (owner for owner in managers if owner.operation == "Update"),
         key=lambda owner: (managers[owner].time or "", owner),

@@ -41,10 +41,7 @@ def _without_nulls(value: Any) -> Any:
 
 
 def json_patch(current: JSON, operations: Any) -> JSON:
-    """Apply a JSON patch.
-
-    Raises InvalidPatch if the patch is malformed, and PatchFailed if an operation fails.
-    """
+    """Raises InvalidPatch if the patch is malformed, and PatchFailed if an operation fails."""
     if not isinstance(operations, list) or not all(isinstance(o, dict) for o in operations):
         raise InvalidPatch("a JSON patch must be a list of operations such as "
                            '{"op": "add", "path": "/metadata/labels/a", "value": "b"}')  # fmt: skip
