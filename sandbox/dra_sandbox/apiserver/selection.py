@@ -65,17 +65,13 @@ def _text(path: str, value: Any) -> str:
 
 def parse(resource: Resource, query: Mapping[str, str]) -> Selector:
     """Combine the label selector and the field selector of a request."""
-    labels = list(label_tests(query.get("labelSelector", "")))
+    text = query.get("labelSelector", "")
+    parts = (part.strip() for part in re.split(r",(?![^()]*\))", text))
+    labels = [_label_test(part, text) for part in parts if part]
     fields = list(_field_tests(resource, query.get("fieldSelector", "")))
     if not labels and not fields:
         return lambda _: True
     return lambda record: all(t(record.labels) for t in labels) and all(t(record) for t in fields)
-
-
-def label_tests(text: str) -> Iterator[Callable[[Labels], bool]]:
-    for part in re.split(r",(?![^()]*\))", text):
-        if part.strip():
-            yield _label_test(part.strip(), text)
 
 
 def _label_test(part: str, text: str) -> Callable[[Labels], bool]:

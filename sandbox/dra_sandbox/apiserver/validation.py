@@ -45,8 +45,7 @@ def validated(
         return new
     problems = _problems(new, old, server, subresource, admin_namespace=admin_namespace)
     if any(problem.type is ErrorType.TYPE_INVALID for problem in problems):
-        what = f'{resource.kind} in version "{resource.version}"'
-        raise statuses.bad_request(f"{what} cannot be handled as a {resource.kind}: {problems[0]}")
+        raise statuses.undecodable(resource.kind, resource.version, str(problems[0]), patched=False)
     _check(resource, new, problems)
     sent, new = new, gates.drop_disabled(resource.kind, new, old, server, subresource=subresource)
     # Kubernetes compares the spec of a slice with the old one before it drops fields.

@@ -9,10 +9,9 @@ from typing import Final
 import yaml
 
 from dra_sandbox.demo.steps import StepPrinter
-from dra_service.kube.client import JSON, ApiClient
+from dra_service.kube.client import APPLY, JSON, ApiClient
 
 _TABLE: Final = "application/json;as=Table;v=v1;g=meta.k8s.io,application/json"
-_APPLY: Final = "application/apply-patch+yaml"
 _PODS: Final = "/api/v1/namespaces/default/pods"
 _DRA: Final = "/apis/resource.k8s.io/v1"
 _CLAIMS: Final = f"{_DRA}/namespaces/default/resourceclaims"
@@ -49,7 +48,7 @@ class Cluster:
         for document in yaml.safe_load_all(text):
             kind, metadata = document["kind"], document["metadata"]
             path = f"{_PATHS[kind]}/{metadata['name']}"
-            self._api.request("PATCH", path, {"fieldManager": "demo"}, document, content=_APPLY)
+            self._api.request("PATCH", path, {"fieldManager": "demo"}, document, content=APPLY)
             group = document["apiVersion"].rpartition("/")[0]
             resource = f"{kind.lower()}.{group}".rstrip(".")
             self._output.write(f"{resource}/{metadata['name']} serverside-applied")

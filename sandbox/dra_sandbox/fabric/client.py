@@ -81,7 +81,7 @@ class Client:
             content = None if body is None else json.dumps(body)
             connection.request(method, path, content, {"Content-Type": "application/json"})
             response = connection.getresponse()
-            data = json.loads(response.read(_ANSWER_MAX))
+            data: JSON = json.loads(response.read(_ANSWER_MAX))
         except (OSError, http.client.HTTPException, ValueError) as error:
             where = f"{self._host}:{self._port}"
             detail = str(error) or type(error).__name__
@@ -90,5 +90,4 @@ class Client:
             connection.close()
         if response.status >= 300:
             raise RequestError(response.status, str(data.get("reason")), str(data.get("message")))
-        found: JSON = data
-        return found
+        return data

@@ -149,15 +149,14 @@ class ApiClient:
         self, path: str, query: Mapping[str, str] | None = None, accept: str = _JSON
     ) -> Iterator[JSON]:
         """Returns the pages of a list. Raises ApiExpired if reading all of them takes too long."""
-        position = {"continue": ""}
+        asked = {**(query or {}), "limit": str(_PAGE)}
         while True:
-            asked = {**(query or {}), "limit": str(_PAGE)}
-            asked |= position if position["continue"] else {}
             page = self.request("GET", path, asked, accept=accept)
             yield page
-            position = {"continue": (page.get("metadata") or {}).get("continue") or ""}
-            if not position["continue"]:
+            token = (page.get("metadata") or {}).get("continue")
+            if not token:
                 return
+            asked = {**asked, "continue": token}
 
     def open(
         self,

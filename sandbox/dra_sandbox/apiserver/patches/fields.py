@@ -75,28 +75,23 @@ class Comparison:
             self._compare(schema, old[0] if old else ABSENT, new[0] if new else ABSENT, path)
 
 
-def named(schema: Schema, value: Any, *, strict: bool = False) -> Fields:
+def named(schema: Schema, value: Any, path: Path = (), *, strict: bool = False) -> Fields:
     """Returns the paths of all fields in an object.
 
     Raises Unmergeable for an unknown field and, if ``strict`` is true, for duplicate list items.
     """
-    found: Fields = set()
-    _named(schema, value, (), found, strict=strict)
-    return found
-
-
-def _named(schema: Schema, value: Any, path: Path, found: Fields, *, strict: bool) -> None:
     if schema.structure == "atomic":
-        found.add(path)
-        return
+        return {path}
+    found: Fields = set()
     for name, items in elements(schema, value).items():
         inner = (*path, name)
         if len(items) > 1 and strict:
             raise Unmergeable(f"{dotted(inner)}: the list has this item more than once")
         if len(items) == 1:
-            _named(element_schema(schema, name), items[0], inner, found, strict=strict)
+            found |= named(element_schema(schema, name), items[0], inner, strict=strict)
         if schema.type != "object" or items[0] is None or items[0] == {}:
             found.add(inner)
+    return found
 
 
 def is_leaf(schema: Schema, old: Any, new: Any) -> bool:
