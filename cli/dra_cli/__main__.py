@@ -7,8 +7,7 @@ import sys
 
 
 def main() -> int:
-    """Run ``dra``; if a Python package is missing, print the command that installs it."""
-    # In a large cluster, collections take a third of the time, and find nothing to free.
+    # In a large cluster, garbage collection takes a third of the time and frees nothing.
     if sys.argv[1:2] in (["doctor"], ["explain"]):
         gc.disable()
     elif sys.argv[1:2] == ["devices"]:

@@ -15,7 +15,6 @@ _PLAIN: Final = "plain"
 
 
 def main() -> int:
-    """Prints the shell completions for the last argument, one per line."""
     *words, incomplete = sys.argv[1:] or [""]
     found = ShellComplete(cli, {}, "dra", "").get_completions(words, incomplete)
     for item in found:

@@ -21,7 +21,6 @@ from dra_cli.outputs.cel_results import (
 from dra_core.cel import MAX_COST, CompileError, Environment, ExpressionKind
 from dra_core.errors import InvalidValue
 
-#: Width of the column COST: an evaluation stops when its cost exceeds the limit.
 _COST_WIDTH: Final = len(str(MAX_COST))
 
 

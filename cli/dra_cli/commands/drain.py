@@ -27,7 +27,7 @@ from dra_service.kube import snapshots
 if TYPE_CHECKING:
     from dra_service.kube.client import ApiClient
 
-#: Seconds between requests, and for which the operator or the garbage collector may do nothing.
+#: Seconds between requests, and seconds without progress after which the command gives up.
 _POLL, _NO_PROGRESS = 0.5, 90.0
 _UNITS: Final = {"h": 3600, "m": 60, "s": 1}
 
@@ -210,10 +210,7 @@ def _within(known: dict[DeviceId, str], node: str, driver: str) -> list[DeviceId
 def _selectors(
     names: Sequence[str], node: str, driver: str, known: dict[DeviceId, str]
 ) -> list[Selector]:
-    """Converts the device names on the command line to selectors for a DeviceMaintenance.
-
-    Raises InvalidValue for an unknown or ambiguous name.
-    """
+    """Converts device names to selectors. Raises InvalidValue for an unknown or ambiguous name."""
     found: set[DeviceId] = set()
     for name in names:
         matches = [d for d in _within(known, node, driver) if f"/{d}".endswith(f"/{name}")]
@@ -238,7 +235,6 @@ def _default_name(selectors: Sequence[Selector]) -> str:
 
 
 def _apply(client: ApiClient, name: str, spec: JSON) -> str:
-    """Creates the DeviceMaintenance, or merges ``spec`` into the existing one."""
     try:
         client.request("POST", PATH, None, {**KIND, "metadata": {"name": name}, "spec": spec})
     except ApiConflict:

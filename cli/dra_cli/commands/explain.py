@@ -30,7 +30,6 @@ def _kinds(_context: click.Context, _: click.Parameter, incomplete: str) -> list
 
 
 def _names(context: click.Context, _: click.Parameter, incomplete: str) -> list[str]:
-    """Returns the names of pods or claims for shell completion."""
     given = context.params
     try:
         client, default = cluster.connect(given)

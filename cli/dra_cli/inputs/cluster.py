@@ -88,10 +88,7 @@ def connect(options: Mapping[str, Any]) -> tuple[ApiClient, str]:
 def from_server(
     client: ApiClient, subject: Subject, cluster: ClusterSnapshot, notice: Notice
 ) -> JSON:
-    """Returns the pod or claim, and adds the objects that its allocation needs to ``cluster``.
-
-    Raises ApiError.
-    """
+    """Returns the pod or claim, and adds related objects to ``cluster``. Raises ApiError."""
     try:
         found = client.request("GET", f"{_path(subject.kind, subject.namespace)}/{subject.name}")
     except ApiNotFound as error:
@@ -141,10 +138,7 @@ def read_files(files: Sequence[str], cluster: ClusterSnapshot) -> None:
 def from_files(
     files: Sequence[str], subject: Subject, cluster: ClusterSnapshot, notice: Notice
 ) -> JSON:
-    """Loads the files into ``cluster``, and returns the pod or claim that ``subject`` names.
-
-    Raises InvalidValue if the files do not contain it.
-    """
+    """Loads the files into ``cluster`` and returns the pod or claim. Raises InvalidValue."""
     read_files(files, cluster)
     found = cluster.find(subject.kind, subject.namespace, subject.name)
     if found is None:

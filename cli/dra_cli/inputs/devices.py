@@ -30,10 +30,7 @@ class InputDevice:
 
 
 def from_slices(files: Sequence[str], report: ErrorHandler) -> Iterator[InputDevice]:
-    """Yields the devices of all ResourceSlices in the files.
-
-    Invalid files and slices are skipped. ``report`` is called with the error for each.
-    """
+    """Yields the devices of all ResourceSlices. Invalid input is reported and skipped."""
     for name in files:
         for document in load(name, report):
             if document.data.get("kind") != "ResourceSlice":
@@ -50,7 +47,7 @@ def from_slices(files: Sequence[str], report: ErrorHandler) -> Iterator[InputDev
 
 
 def from_file(name: str) -> InputDevice:
-    """Read a file with one device. Raises InvalidValue, for example for an unknown field."""
+    """Reads a file with one device. Raises InvalidValue, for example for an unknown field."""
     documents = list(load(name))
     where = "standard input" if name == "-" else name
     if len(documents) != 1:

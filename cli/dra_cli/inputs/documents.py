@@ -20,7 +20,6 @@ from dra_cli.inputs.lines import Place
 from dra_core.errors import InvalidValue
 from dra_core.wire.versions import GROUP
 
-#: Levels of nesting.
 MAX_DEPTH: Final = 100
 _NESTED: Final = (dict, list)
 _SUFFIXES: Final = (".yaml", ".yml", ".json")
@@ -50,10 +49,7 @@ ErrorHandler = Callable[[InvalidValue], None]
 
 @dataclass(frozen=True, slots=True)
 class Document:
-    """A Kubernetes object in a file.
-
-    ``source`` names the file and, if the file contains several, the document.
-    """
+    """A Kubernetes object in a file. ``source`` names the file and document for error messages."""
 
     source: str
     data: Mapping[str, Any]
@@ -161,7 +157,6 @@ def _text(content: bytes, limits: Limits) -> str:
 
 
 def _is_within(data: object, limits: Limits) -> bool:
-    """Returns whether a parsed YAML or JSON document is within the limits of size and nesting."""
     level: list[Any] = [data]
     count = 1
     for _ in range(MAX_DEPTH + 1):

@@ -32,19 +32,13 @@ def server_options(command: Callable[..., int]) -> Callable[..., int]:
 
 
 def gates_off(gates: str) -> frozenset[str]:
-    """Returns the scheduler's feature gates that are off, given the value of ``--feature-gates``.
-
-    Raises InvalidValue for an unknown gate.
-    """
+    """Returns the scheduler's gates that are off. Raises InvalidValue for an unknown gate."""
     known = target_server(_VERSIONS[-1], gates).gates
     return DEFAULT_OFF - known.keys() | {gate for gate, on in known.items() if not on}
 
 
 def target_server(version: str, gates: str) -> Server:
-    """Describes the API server that ``--kubernetes-version`` and ``--feature-gates`` select.
-
-    Raises InvalidValue for an unknown version or feature gate.
-    """
+    """Describes the selected API server. Raises InvalidValue for an unknown version or gate."""
     known = {}
     for part in filter(None, (p.strip() for p in gates.split(","))):
         name, _, value = part.partition("=")

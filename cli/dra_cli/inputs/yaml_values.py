@@ -171,7 +171,7 @@ def reject_constant(name: str) -> object:
 
 
 def replace_surrogates(value: Any) -> Any:
-    """Replace unpaired UTF-16 surrogates by U+FFFD, as Go's JSON parser does."""
+    """Replaces unpaired UTF-16 surrogates by U+FFFD, as Go's JSON parser does."""
     if isinstance(value, str):
         return _SURROGATE.sub("\ufffd", value)
     if isinstance(value, dict):

@@ -30,10 +30,6 @@ def compile_expression(kind: ExpressionKind, expression: str, environment: Envir
 
 
 def expression_info(program: Program) -> JSON:
-    """Returns type and cost of an expression, for the output of ``dra cel``.
-
-    ``aboveLimit`` is true if API servers reject the expression as too expensive.
-    """
     cost = program.max_cost
     return {
         "outputType": program.output_type.display_name,
@@ -49,7 +45,6 @@ def compile_error(error: CompileError) -> JSON:
 
 
 def evaluate(program: Program, device: InputDevice, timeout: float) -> JSON:
-    """Evaluate an expression for one device, for at most ``timeout`` seconds."""
     deadline = Deadline(time.monotonic, time.monotonic() + timeout)
     outcome = program.evaluate(device.input, deadline=deadline)
     if outcome.error is not None:

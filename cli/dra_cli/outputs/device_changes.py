@@ -14,8 +14,6 @@ _REMOVED = "removed"
 
 
 class DeviceChanges:
-    """Formats changed devices for ``dra devices --watch``, one device per line."""
-
     def __init__(self, attributes: Sequence[str], output: str) -> None:
         self._attributes = attributes
         self._output = output

@@ -16,7 +16,6 @@ JSON = dict[str, Any]
 
 
 def lines(found: Sequence[ListedDevice], attributes: Sequence[str], output: str) -> Iterator[str]:
-    """Formats devices as text, wide, csv or json, with an extra column for each attribute."""
     if output == "json":
         yield json.dumps(to_json(found), indent=2)
         return

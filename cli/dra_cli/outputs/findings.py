@@ -48,10 +48,7 @@ class Finding:
 
 
 def is_dra_object(data: Mapping[str, Any]) -> bool:
-    """Returns whether the object belongs to resource.k8s.io.
-
-    Also True if the API group is misspelt, so that ``dra lint`` reports it.
-    """
+    """Returns whether the object belongs to resource.k8s.io, even if the group is misspelt."""
     api = data.get("apiVersion")
     group, _, version = str(api).partition("/")
     if group == GROUP:

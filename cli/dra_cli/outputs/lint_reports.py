@@ -15,15 +15,11 @@ from dra_core.schema.servers import Server
 
 @dataclass(frozen=True, slots=True)
 class Report:
-    """The result of ``dra lint``.
-
-    ``unreadable`` has an error for each file or document that could not be read.
-    """
-
     server: Server
     findings: Sequence[Finding]
     checked: int
     skipped: int
+    #: The error message for each file or document that could not be read.
     unreadable: Sequence[str]
 
     @property
@@ -104,7 +100,6 @@ def _sarif_result(finding: Finding) -> dict[str, Any]:
     }
 
 
-#: For each output format, the function that yields the lines of a report.
 FORMATS: Final[Mapping[str, Callable[[Report], Iterator[str]]]] = {
     "text": _text, "json": _json, "github": _github, "sarif": _sarif,
 }  # fmt: skip
