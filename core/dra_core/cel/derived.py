@@ -40,10 +40,7 @@ class Candidate:
 
 
 class DerivedAttributeFailed(CelError):
-    """Raised if the expression of a derived attribute fails.
-
-    The allocation of the whole claim then fails.
-    """
+    """Raised if a derived attribute fails, which fails the allocation of the whole claim."""
 
     def __init__(self, attribute: str, device: str, expression: str, reason: str) -> None:
         self.attribute = attribute

@@ -94,10 +94,7 @@ def device_input(driver: str, device: Device) -> DeviceInput:
 
 
 def attribute_value(value: Value) -> AttributeValue:
-    """Converts the result of an expression to a device attribute.
-
-    Raises ``EvaluationFailed`` if device attributes do not support the type of the result.
-    """
+    """Converts a CEL result to an attribute. Raises ``EvaluationFailed`` for unsupported types."""
     if type(value) is list:
         return _list_value([_native(item) for item in value])
     native = _native(value)

@@ -156,10 +156,7 @@ class Map:
         return iter(self.entries.values())
 
     def find(self, key: Value) -> tuple[Value, Value] | None:
-        """Returns the key and its value, or None if the key is missing.
-
-        Raises ``Aborted`` for types that cannot be keys.
-        """
+        """Returns the key and its value, or None. Raises ``Aborted`` for an invalid key type."""
         entries, kind = self.entries, type(key)
         if kind is str:
             return entries.get(key)
@@ -258,10 +255,7 @@ def _equal_containers(left: Value, right: Value, seen: _Seen) -> bool:
 
 
 def _alike(left: Value, right: Value, seen: _Seen) -> bool:
-    """Returns whether two items of lists or maps are equal.
-
-    As in Kubernetes, items count as equal if comparing them fails with an error.
-    """
+    """Compares items of lists or maps. As in Kubernetes, a failed comparison counts as equal."""
     if type(left) in _SIMPLE and type(left) is type(right):
         return left == right  # type: ignore[no-any-return]
     try:

@@ -79,11 +79,7 @@ class Environment:
 
     @property
     def includes_overload(self) -> str:
-        """Returns the ID of the implementation of the CEL function ``includes``.
-
-        Kubernetes 1.36 and 1.37 have different ones: 1.36 searches only the first 48 items of a
-        list. Returns "" if the function is not available.
-        """
+        """Returns the overload ID of the CEL function ``includes``, or "" if it is unavailable."""
         if self.version < (1, 36) or not (self.stored or self.list_attributes):
             return ""
         return "list_includes_dyn_dyn" if self.version >= (1, 37) else "dra_includes_dyn_dyn"

@@ -145,10 +145,7 @@ def _traversal(args: Sequence[Value], _result: Value) -> int:
 
 
 def traversal_cost(value: Value) -> int:
-    """Returns the CEL cost of reading a value, including all items of lists and maps.
-
-    A string costs 0.1 per byte. Numbers and other simple values cost 1.
-    """
+    """Returns the CEL cost of reading a value, including all items of lists and maps."""
     kind = type(value)
     if kind is str:
         return int((len(value) if value.isascii() else len(value.encode())) * CHARACTER)
@@ -160,10 +157,7 @@ def traversal_cost(value: Value) -> int:
 
 
 def _walk(value: Value, seen: dict[int, int]) -> int:
-    """Returns the CEL cost of reading all items of a list or map.
-
-    ``seen`` caches the costs of nested lists and maps by their ``id``.
-    """
+    """Returns the cost of reading a list or map. ``seen`` caches nested ones by their ``id``."""
     cost = 0
     for item in value if type(value) is list else chain.from_iterable(value.items()):
         if type(item) is list or type(item) is Map:

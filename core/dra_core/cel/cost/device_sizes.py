@@ -57,10 +57,7 @@ _DEVICE: Final = _Part(
 
 
 def estimate_size(path: Sequence[str]) -> SizeEstimate | None:
-    """Returns the minimum and maximum size of a device field, such as ``("device", "driver")``.
-
-    Returns None if Kubernetes declares no limit for the field.
-    """
+    """Returns the size range of a field such as ``("device", "driver")``, or None if unlimited."""
     if not path or path[0] != "device":
         return None
     part: _Part | None = _DEVICE

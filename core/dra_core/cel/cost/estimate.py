@@ -37,10 +37,7 @@ _Rule = Generator[Node, CostEstimate, CostEstimate]
 
 
 def estimate_cost(checked: Checked, environment: Environment = SCHEDULER_1_37) -> CostEstimate:
-    """Returns the minimum and maximum cost of evaluating an expression for any device.
-
-    The maximum is ``MAX`` if the cost has no limit.
-    """
+    """Returns the cost range of an expression for any device. ``MAX`` means unlimited."""
     return _Estimate(checked, environment).run()
 
 

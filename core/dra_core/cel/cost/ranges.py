@@ -13,7 +13,6 @@ from typing import Final, Self
 from dra_core.cel.celtypes import Type
 from dra_core.cel.syntax.tree import Node
 
-#: The largest number; it also means "unbounded".
 MAX: Final = 2**64 - 1
 _TWO_TO_64: Final = 2.0**64
 
@@ -68,8 +67,6 @@ def fixed_cost(cost: int) -> CostEstimate:
 
 @dataclass(frozen=True, slots=True)
 class CallEstimate:
-    """The estimated cost of a function call, and the estimated size of its result."""
-
     cost: CostEstimate
     result_size: SizeEstimate | None = None
 

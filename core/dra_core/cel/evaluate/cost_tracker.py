@@ -20,7 +20,7 @@ MAP: Final = 30
 OBJECT: Final = 40
 
 
-#: With at least so many arguments, it is faster to check first whether all are on top of the stack.
+#: For a call with more arguments, it is faster to check first whether all are on top of the stack.
 _MANY: Final = 8
 
 
@@ -34,11 +34,7 @@ class Failure:
 
 
 class CostTracker:
-    """Counts the cost of one evaluation of a CEL expression.
-
-    The cost of a call depends on its arguments, so the tracker keeps the result of each operation
-    on a stack. Removing a result also removes all later ones, as in Kubernetes.
-    """
+    """Counts the cost of one evaluation. Removing a result also removes all later results."""
 
     __slots__ = ("_before", "_ids", "_latest", "_values", "cost", "limit")
 
@@ -56,10 +52,7 @@ class CostTracker:
         self._latest: dict[int, int] = {}
 
     def push(self, step: int, value: Value) -> None:
-        """Pushes the result of the operation with the ID ``step`` on the stack of results.
-
-        Raises ``CostExceeded`` if the cost so far is above the limit.
-        """
+        """Pushes the result of an operation. Raises ``CostExceeded`` if the cost is too high."""
         latest, ids = self._latest, self._ids
         self._before.append(latest.get(step, -1))
         latest[step] = len(ids)
@@ -69,10 +62,7 @@ class CostTracker:
             raise CostExceeded("operation cancelled: actual cost limit exceeded")
 
     def push_all(self, steps: Sequence[int], values: Sequence[Value]) -> None:
-        """Pushes the results of several operations on the stack, without checking the cost.
-
-        ``steps`` has the IDs of the operations, which must all differ.
-        """
+        """Pushes the results of operations with distinct IDs, without checking the cost limit."""
         latest, ids = self._latest, self._ids
         self._before.extend([latest.get(step, -1) for step in steps])
         latest.update(zip(steps, range(len(ids), len(ids) + len(steps)), strict=True))
@@ -85,10 +75,7 @@ class CostTracker:
             self._cut(place)
 
     def pop(self, steps: tuple[int, ...]) -> list[Value] | None:
-        """Removes the arguments of a function call from the stack of results, and returns them.
-
-        ``steps`` has the IDs of the arguments. Returns None if one of them is not on the stack.
-        """
+        """Removes and returns the results of a call's arguments, or None if one is missing."""
         if len(steps) > _MANY and self._ids[-len(steps) :] == list(steps):
             return self._pop_top(steps)
         found: list[Value] = []

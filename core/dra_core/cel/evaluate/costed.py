@@ -1,8 +1,5 @@
 """The exact evaluator: evaluates a CEL expression and counts the same cost as Kubernetes.
 
-Kubernetes pushes the result of every operation on a stack, and counts the cost of a call only if
-all its arguments are still there. This evaluator therefore keeps the same stack.
-
 Errors are returned as values (``Failure``) instead of being raised, because Kubernetes continues to
 evaluate and to count costs after an error.
 """

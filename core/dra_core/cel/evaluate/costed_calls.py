@@ -51,10 +51,7 @@ def unary(step: CallStep, run: Run, charge: Charge) -> Run:
 
 
 def binary(step: CallStep, left: Run, right: Run, charge: Charge) -> Run:
-    """Returns a Python function that evaluates a CEL call with two arguments.
-
-    The second argument is evaluated even if the first one fails, as in Kubernetes.
-    """
+    """Compiles a call that evaluates its second argument even if the first fails, like cel-go."""
     call, step_id, copies = step.call, step.id, step.copies
 
     def function(env: Env) -> Value:
@@ -77,10 +74,7 @@ def binary(step: CallStep, left: Run, right: Run, charge: Charge) -> Run:
 
 
 def any_arity(step: CallStep, runs: Sequence[Run], charge: Charge) -> Run:
-    """Returns a Python function that evaluates a CEL call with any number of arguments.
-
-    After an argument fails, the remaining arguments are not evaluated, as in Kubernetes.
-    """
+    """Compiles a call that skips its remaining arguments after one fails, like cel-go."""
     call, step_id, copies = step.call, step.id, step.copies
 
     def function(env: Env) -> Value:

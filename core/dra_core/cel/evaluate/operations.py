@@ -41,10 +41,7 @@ def has_value(value: Value) -> bool:
 def put_entry(
     entries: dict[Any, tuple[Value, Value]], key: Value, value: Value, *, optional: bool
 ) -> None:
-    """Adds an entry to the ``entries`` of a map literal that is being evaluated.
-
-    An optional entry without a value, ``?key: optional.none()``, removes the key instead.
-    """
+    """Adds an entry to a map literal. The entry ``?key: optional.none()`` removes the key."""
     if type(key) is Optional and key.has_value:
         key = copy.copy(key)  # each use of an optional is a different key
     held = key_of(key)
@@ -72,18 +69,11 @@ def construct(step: ObjectStep, values: list[Value], deadline: Deadline) -> Valu
 
 
 def is_member(value: Value, keys: frozenset[object]) -> bool:
-    """Evaluates ``value in [...]`` for a constant list, whose items are given as ``keys``.
-
-    Raises ``Aborted`` if the value has a type that cannot be a map key, such as bytes.
-    """
+    """Evaluates ``value in [...]`` for a constant list. Raises ``Aborted`` for an invalid key."""
     return key_of(value) in keys
 
 
 def loop_items(value: Value, *, pairs: bool) -> list[Value]:
-    """Returns what a CEL loop iterates over: the items of a list or the keys of a map.
-
-    With ``pairs``, returns pairs of index and item, or of key and value.
-    """
     if type(value) is list:
         return list(enumerate(value)) if pairs else value
     if type(value) is Map:
@@ -92,10 +82,7 @@ def loop_items(value: Value, *, pairs: bool) -> list[Value]:
 
 
 def extend_list(call: Callable[..., Value], accu: Value, more: Value) -> Value:
-    """Appends ``more`` to ``accu``, the list that a CEL loop is building, without a copy.
-
-    If either value is not a list, returns the result of ``call``, the ordinary ``+``.
-    """
+    """Appends to the list that a loop is building. Other types go to ``call``, the usual ``+``."""
     if type(accu) is not list or type(more) is not list:
         return call(accu, more)
     check_items(len(accu) + len(more))

@@ -39,8 +39,6 @@ class IpValue:
 
 @dataclass(frozen=True, slots=True)
 class CidrValue:
-    """An IP network in CEL. ``address`` can be any address in it, as in ``10.0.0.1/8``."""
-
     cel_type: ClassVar[Type] = celtypes.CIDR
     address: IpValue
     length: int

@@ -37,10 +37,7 @@ def checked_uint(number: int) -> Uint:
 
 
 def checked_timestamp(nanos: int, offset: int = 0) -> Timestamp:
-    """Creates a timestamp from nanoseconds since 1970.
-
-    Raises ``EvalError`` if the time is not in the years 1 to 9999.
-    """
+    """Creates a timestamp from nanoseconds since 1970. Raises ``EvalError`` if out of range."""
     if FIRST_SECOND <= nanos // SECOND <= LAST_SECOND:
         return Timestamp(nanos, offset)
     raise EvalError("timestamp overflow")
@@ -141,11 +138,7 @@ def _earlier(start: Timestamp, span: Duration) -> Timestamp:
 
 
 def _between(end: Timestamp, start: Timestamp) -> Duration:
-    """Returns the duration from ``start`` to ``end``.
-
-    Raises ``EvalError`` if the nanoseconds overflow 64 bits. As in Kubernetes, an overflow of the
-    whole seconds alone is enough.
-    """
+    """Returns ``end - start``. As in Kubernetes, an overflow of the whole seconds is an error."""
     seconds = end.nanos // SECOND - start.nanos // SECOND
     fraction = end.nanos % SECOND - start.nanos % SECOND
     return Duration(checked_int(checked_int(seconds * SECOND) + fraction))

@@ -130,10 +130,7 @@ ORDERED: Final = frozenset((*_NUMBERS, *_SPANS, bool, str, bytes))
 
 
 def compare(left: Value, right: Value) -> int:
-    """Returns -1 if ``left`` is less than ``right``, 1 if it is greater, and 0 otherwise.
-
-    The result is also 0 for values without an order, such as NaN.
-    """
+    """Returns -1, 0 or 1 for less, equal or greater. Values without an order, like NaN, give 0."""
     kind = type(left)
     if kind in _NUMBERS:
         if type(right) not in _NUMBERS:

@@ -133,10 +133,7 @@ def _includes(target: Value, value: Value) -> bool:
 
 
 def _includes_at_most(target: Value, value: Value) -> bool:
-    """Implements the CEL function ``includes`` of Kubernetes 1.36, which reads at most 48 items.
-
-    Raises ``EvalError`` if the list is longer and the value is not among its first 48 items.
-    """
+    """Implements the CEL function ``includes`` of Kubernetes 1.36, which reads at most 48 items."""
     if type(target) is list and len(target) > _MAX_INCLUDES:
         if _includes(target[:_MAX_INCLUDES], value):
             return True
@@ -259,7 +256,6 @@ def _of_language() -> Iterator[Overload]:
 #: Version 0 of the list library of Kubernetes. Version 1 adds ``INCLUDES``.
 KUBERNETES: Final[tuple[Overload, ...]] = tuple(_of_kubernetes())
 INCLUDES: Final = (member("list_includes_dyn_dyn", "includes", (DYN, DYN), BOOL, _includes),)
-#: ``includes`` as in Kubernetes 1.36.
 INCLUDES_1_36: Final = (
     member("dra_includes_dyn_dyn", "includes", (DYN, DYN), BOOL, _includes_at_most),
 )

@@ -47,10 +47,7 @@ class ObjectValue:
     defaults: Mapping[str, Value]
 
     def find(self, name: Value) -> tuple[Value] | None:
-        """Returns ``(value,)`` for the field ``name``, or None if the field is not set.
-
-        Raises ``EvalError`` if the object does not declare the field.
-        """
+        """Returns ``(value,)``, or None if unset. Raises ``EvalError`` for an unknown field."""
         if type(name) is not str:
             raise no_such_overload()
         if name not in self.defaults:
@@ -110,7 +107,6 @@ _as_byte: Final = _ranged(as_uint64, 0, 2**8 - 1, "unsigned integer overflow")
 
 
 def as_string(value: Value) -> Value:
-    """Converts a string, quantity, version, IP address or URL for a protobuf string field."""
     content = _content(value)
     text = _TEXTS.get(type(content))
     if text is None:
@@ -128,7 +124,6 @@ def as_float(value: Value) -> Value:
 
 
 def as_bytes(value: Value) -> Value:
-    """Converts bytes, or a list of unsigned integers, for a protobuf bytes field."""
     content = _content(value)
     if type(content) is list:
         return bytes([_as_byte(item) for item in content])

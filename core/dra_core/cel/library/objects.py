@@ -76,10 +76,7 @@ def _timestamp(fields: dict[str, Value]) -> Value:
 
 
 def _duration(fields: dict[str, Value]) -> Value:
-    """Converts the fields of a ``google.protobuf.Duration`` to a CEL duration.
-
-    A duration that overflows 64-bit nanoseconds becomes the longest one with the same sign.
-    """
+    """Converts a ``google.protobuf.Duration``. On overflow it becomes the longest duration."""
     seconds = fields.get("seconds", 0)
     whole = seconds * SECOND
     total = whole + fields.get("nanos", 0)
@@ -177,7 +174,6 @@ def unknown(name: str) -> Make:
     return make
 
 
-#: All messages by name, for the checker.
 MESSAGES: Final[Mapping[str, Message]] = {
     **{
         name: Message(kind.type, {field: of for field, (of, _) in kind.fields.items()})

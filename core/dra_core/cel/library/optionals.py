@@ -28,10 +28,7 @@ def _of_non_zero(value: Value) -> Optional:
 
 
 def _is_zero(value: Value) -> bool:
-    """Returns whether a value is the zero value of its type, such as 0, "" or an empty list.
-
-    Quantities, IP addresses and the other types that Kubernetes adds to CEL never count as zero.
-    """
+    """Returns whether a value is 0, "" or the like. Types that Kubernetes adds are never zero."""
     kind = type(value)
     if kind in _PLAIN:
         return not value

@@ -28,10 +28,7 @@ _Field = tuple[str, int, Callable[[Value, Value, int], Value]]
 
 
 def unpacked(url: str, data: bytes) -> tuple[str, dict[str, Value]] | None:
-    """Decodes a serialized protobuf message, whose type is named by ``url``.
-
-    Returns the type name and the fields, or None if the type is unknown or the data is invalid.
-    """
+    """Returns the type name and fields of a serialized message, or None if unknown or invalid."""
     name = url.rpartition("/")[2]
     fields = _MESSAGES.get(name)
     if fields is None:

@@ -35,10 +35,7 @@ _CLASS_START: Final = re.compile(r"\[\^?\]?")
 
 
 def translated(pattern: str, ranges: Ranges) -> str:
-    """Rewrites a regular expression from Go's syntax, which Kubernetes uses, for the library RE2.
-
-    Raises ``BadPattern`` if Go rejects the expression.
-    """
+    """Rewrites a pattern from Go's syntax for RE2. Raises ``BadPattern`` if Go rejects it."""
     if pattern.count("(") >= _DEPTH and _depth(pattern) >= _DEPTH:
         raise BadPattern("expression nests too deeply")
     return _Rewriting(pattern, ranges).result() if _SPECIAL.search(pattern) else pattern

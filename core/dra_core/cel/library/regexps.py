@@ -45,10 +45,7 @@ def find(text: str, pattern: str) -> str:
 
 
 def find_all(text: str, pattern: str, limit: int = -1) -> list[str]:
-    """Returns the first ``limit`` matches, or all matches if ``limit`` is negative.
-
-    Raises ``EvalError`` for an invalid pattern.
-    """
+    """Returns ``limit`` matches (all if negative). Raises ``EvalError`` for an invalid pattern."""
     match = compiled(pattern)
     encoded = text.encode()
     found: list[str] = []
@@ -64,7 +61,7 @@ def find_all(text: str, pattern: str, limit: int = -1) -> list[str]:
     return found
 
 
-# ``constants`` has the values of the target and the arguments in tuples, None if not constant.
+# ``constants`` has ``(value,)`` for each constant operand of the call, and None for the others.
 def precompiled(
     function: str, overload: str, constants: Sequence[tuple[Value] | None]
 ) -> Callable[..., Value] | None:
@@ -130,10 +127,7 @@ def _compile(translated: str, pattern: str) -> _Matcher:
 
 @functools.cache
 def _re2() -> Any:
-    """Returns the C extension of google-re2.
-
-    The Python wrapper of google-re2 is not used, because it has its own cache of patterns.
-    """
+    """Returns the C extension of google-re2, to bypass the pattern cache of its Python wrapper."""
     try:
         return importlib.import_module("re2")._re2  # noqa: SLF001
     except (ImportError, AttributeError) as error:

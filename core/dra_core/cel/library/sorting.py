@@ -16,16 +16,13 @@ _INSERTION: Final = 12
 _NINTHER: Final = 50
 _SHIFTING: Final = 50
 _STEPS: Final = 5
-#: The most swaps while a pivot is chosen. So many mean that the items are in reverse order.
+#: If choosing a pivot takes this many swaps, the items are assumed to be in reverse order.
 _ALL_SWAPPED: Final = 12
 _UINT64: Final = 2**64 - 1
 
 
 def sorted_places(keys: Sequence[Any]) -> list[int]:
-    """Returns the indexes of ``keys`` in sorted order. All keys must have the same type.
-
-    Equal keys get the same order as from Go's ``sort.Slice``, which Kubernetes uses.
-    """
+    """Returns the indexes of ``keys`` in sorted order. All keys must have the same type."""
     if not any(type(key) is float and math.isnan(key) for key in keys):
         places = sorted(range(len(keys)), key=keys.__getitem__)
         if len(keys) <= _INSERTION or _all_differ([keys[place] for place in places]):

@@ -225,7 +225,6 @@ def _upper_hex(value: Value, precision: int) -> str | None:
 
 
 def _double(value: Value) -> float | None:
-    """Converts a double, or the string "NaN", "Infinity" or "-Infinity", to a float."""
     if type(value) is str and value in _NOT_FINITE:
         return parse_double(value)
     return value if type(value) is float else None

@@ -127,10 +127,7 @@ def civil(seconds: int) -> Civil:
 
 
 def parse_duration(text: str) -> Duration | None:
-    """Parses a duration such as ``-1h2.5s``.
-
-    Returns None if the text is invalid or the nanoseconds do not fit into 64 bits.
-    """
+    """Parses a duration such as ``-1h2.5s``. Returns None if it is invalid or overflows 64 bits."""
     negative = text.startswith("-")
     rest = text[1:] if text.startswith(("-", "+")) else text
     if rest == "0":

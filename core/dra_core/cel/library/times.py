@@ -52,10 +52,7 @@ _UNITS: Final = {
 
 
 def local_seconds(time: Timestamp, zone: str) -> int:
-    """Returns the local time in a time zone, in seconds since 1970.
-
-    Raises ``EvalError`` for an unknown time zone.
-    """
+    """Returns the local time in seconds since 1970. Raises ``EvalError`` for an unknown zone."""
     seconds = time.nanos // SECOND
     if ":" in zone:
         return seconds + _fixed_offset(zone)
@@ -63,10 +60,7 @@ def local_seconds(time: Timestamp, zone: str) -> int:
 
 
 def _fixed_offset(zone: str) -> int:
-    """Returns the seconds east of UTC for a time zone such as ``+02:00``.
-
-    As in Kubernetes, any number of hours and minutes is accepted.
-    """
+    """Returns the seconds east of UTC for a zone such as ``+02:00``, without a range check."""
     hours, minutes = (_number(part) for part in zone.split(":", 1))
     offset = wrapped(hours * 60 - minutes if zone.startswith("-") else hours * 60 + minutes)
     return int(amount(wrapped(offset * 60 * SECOND), SECOND))

@@ -19,10 +19,7 @@ _MAP: Final = map_of(_K, _V)
 
 
 def insert_in_place(target: Map, key: Value, value: Value) -> Map:
-    """Adds an entry to ``target``, the map that a CEL loop is building, without a copy.
-
-    Raises ``EvalError`` if the map already has the key.
-    """
+    """Adds an entry to the map that a loop is building. Raises ``EvalError`` if the key exists."""
     if target.find(key) is not None:
         raise EvalError(f"insert failed: key {key} already exists")
     target.entries[key_of(key)] = (key, value)

@@ -68,7 +68,6 @@ class Url:
 
     @cached_property
     def escaped_path(self) -> str:
-        """Returns the URL's path with escapes such as ``%20``, for ``getEscapedPath`` in CEL."""
         if self.path == "*" and not self.raw_path:
             return "*"
         return _escaped(self.path, self.raw_path, _PATH)
@@ -109,10 +108,7 @@ class Url:
 
 
 def shown(text: str) -> str:
-    """Converts a part of a parsed URL, which holds one UTF-8 byte per character, to normal text.
-
-    Invalid bytes become U+FFFD.
-    """
+    """Decodes a string that holds one UTF-8 byte per character. Invalid bytes become U+FFFD."""
     if text.isascii():
         return text
     decoded = text.encode("latin-1").decode("utf-8", "surrogateescape")

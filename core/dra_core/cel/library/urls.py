@@ -34,10 +34,7 @@ class UrlValue:
 
 
 def parse_request(text: str) -> Url:
-    """Parses a URL that has a scheme or starts with ``/``. Raises ``BadUrl``.
-
-    As in an HTTP request, ``#`` is an ordinary character and does not start a fragment.
-    """
+    """Parses a URL as in an HTTP request, where ``#`` starts no fragment. Raises ``BadUrl``."""
     return url_syntax.parse(_bytes(text), absolute=True)
 
 

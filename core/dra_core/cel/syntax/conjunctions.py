@@ -6,10 +6,7 @@ from dra_core.cel.syntax.lexer import tokenize
 
 
 def conjuncts(source: str) -> list[str]:
-    """Splits an expression at each ``&&`` outside of brackets, and returns the conditions.
-
-    An expression with ``||`` or ``?:`` outside of brackets is not split.
-    """
+    """Splits an expression at each top-level ``&&``, unless it has a top-level ``||`` or ``?:``."""
     found, start, end, depth, before = [], 0, 0, 0, "&&"
     for kind, text, at in tokenize(source):
         if depth == 0 and before == "&&":

@@ -77,10 +77,7 @@ _VALID_START: Final = {
 
 
 def tokenize(source: str) -> list[Token]:
-    """Splits a CEL expression into tokens.
-
-    The last token has the kind ``END``, or ``INVALID`` if a character cannot start any token.
-    """
+    """Returns tokens up to ``END``, or up to ``INVALID`` if a character cannot start a token."""
     found: list[Token] = []
     for match in _TOKEN.finditer(source):
         kind = match.lastgroup

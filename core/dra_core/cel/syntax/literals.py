@@ -23,10 +23,7 @@ def _whole(text: str) -> int | None:
 
 
 def integer(text: str, *, negative: bool = False) -> int:
-    """Parses an integer. A ``u`` at the end makes it unsigned.
-
-    Raises ``ValueError`` if the integer does not fit into 64 bits.
-    """
+    """Parses an integer such as ``1`` or ``1u``. Raises ``ValueError`` if it exceeds 64 bits."""
     if text[-1] in "uU":
         value = _whole(text[:-1])
         if value is None or value > UINT_MAX:
@@ -41,10 +38,7 @@ def integer(text: str, *, negative: bool = False) -> int:
 
 
 def double(text: str, *, negative: bool = False) -> float:
-    """Parses a double. Raises ``ValueError`` if the number is too large.
-
-    A number too close to zero becomes 0.
-    """
+    """Parses a double. Raises ``ValueError`` if it is too large; a tiny number becomes 0."""
     value = float(text)
     if math.isinf(value):
         raise ValueError("number is too large for a double")
@@ -52,10 +46,7 @@ def double(text: str, *, negative: bool = False) -> float:
 
 
 def string(text: str) -> str | bytes:
-    """Removes the quotes from a string or bytes literal and replaces its escapes.
-
-    Raises ``ValueError`` for an invalid escape.
-    """
+    """Unquotes a string or bytes literal. Raises ``ValueError`` for an invalid escape."""
     is_bytes = text[0] in "bB"
     content = text[1:] if is_bytes else text
     raw = content[0] in "rR"

@@ -102,10 +102,9 @@ class Fold(Node):
 
 @dataclass(slots=True)
 class Parsed:
-    """A parsed expression: its text, its syntax tree, and the position of each node in the text."""
-
     source: str
     root: Node
+    #: The offset of each node in ``source``, by node ID.
     positions: dict[int, int] = field(default_factory=dict)
 
 
@@ -134,7 +133,6 @@ class Checked:
 
 
 def children(node: Node) -> Iterator[Node]:
-    """Yields the direct subexpressions of a node of the syntax tree."""
     match node:
         case Select():
             yield node.operand
