@@ -27,22 +27,17 @@ def state() -> None:
 
 def _folder_options(command: _Command) -> _Command:
     folder = click.Path(exists=True, file_okay=False, path_type=Path)
-    options = (
-        click.argument("folder", type=folder),
-        click.option(
-            "--cdi-dir",
-            type=click.Path(path_type=Path),
-            default="/var/run/cdi",
-            show_default=True,
-            envvar="DRA_DRIVER_CDI_DIR",
-            show_envvar=True,
-            help="CDI folder of the container runtime.",
-        ),
-        click.option("--driver-name", help="Name of the driver.  [default: name of FOLDER]"),
+    cdi = click.option(
+        "--cdi-dir",
+        type=click.Path(path_type=Path),
+        default="/var/run/cdi",
+        show_default=True,
+        envvar="DRA_DRIVER_CDI_DIR",
+        show_envvar=True,
+        help="CDI folder of the container runtime.",
     )
-    for option in reversed(options):
-        command = option(command)
-    return command
+    name = click.option("--driver-name", help="Name of the driver.  [default: name of FOLDER]")
+    return click.argument("folder", type=folder)(cdi(name(command)))
 
 
 @state.command()
