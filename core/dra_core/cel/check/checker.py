@@ -92,13 +92,8 @@ class _Checker:
         return node
 
     def _check_optional_select(self, node: tree.Call) -> None:
-        if len(node.args) != 2 or node.target is not None:
-            self._report(node.id, "unsupported optional field selection")
-            return
         operand, name = node.args
-        if not isinstance(name, tree.Const) or type(name.value) is not str:
-            self._report(name.id, "unsupported optional field selection")
-            return
+        assert isinstance(name, tree.Const)  # noqa: S101 - the parser creates it from ``a.?name``
         node.args[0] = self._check(operand)
         result = self._field_type(node, node.args[0], name.value, optional=True)
         self._set(node, self._settled(result))

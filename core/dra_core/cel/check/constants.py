@@ -118,12 +118,8 @@ _ACCEPTED: Final = {
 
 def format_issues(checked: Checked) -> list[Issue]:
     """Checks calls such as ``"%d".format([1])``, and returns the first error of each call."""
-    issues = []
-    for call, pattern, items in _literal_formats(checked.root):
-        issue = _first_issue(checked, call, pattern, items)
-        if issue is not None:
-            issues.append(issue)
-    return issues
+    issues = (_first_issue(checked, *call) for call in _literal_formats(checked.root))
+    return [issue for issue in issues if issue is not None]
 
 
 def _literal_formats(root: Node) -> Iterator[tuple[Call, str, list[Node]]]:

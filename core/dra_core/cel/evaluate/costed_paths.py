@@ -6,6 +6,7 @@ Such a chain of accesses is called a path. It costs 1, plus 1 for each ``.name``
 from __future__ import annotations
 
 from collections.abc import Callable, Sequence
+from operator import itemgetter
 
 from dra_core.cel.errors import EvalError, no_such_overload
 from dra_core.cel.evaluate import steps
@@ -55,7 +56,7 @@ class Paths:
             return self._conditional(attribute)
         if isinstance(attribute, steps.Variable):
             start = (
-                _variable(attribute.slot) if attribute.accu is None else self._accu(attribute.accu)
+                itemgetter(attribute.slot) if attribute.accu is None else self._accu(attribute.accu)
             )
         else:
             assert isinstance(attribute, steps.Relative)  # noqa: S101
@@ -103,10 +104,6 @@ def _observed(attribute: steps.Attribute, *, presence: bool) -> tuple[tuple[int,
         parts = (attribute.falsy.id, attribute.truthy.id, identifier(attribute.condition))
         return parts, -ATTRIBUTE if presence else 0
     return (attribute.id,), 0 if presence else ATTRIBUTE
-
-
-def _variable(slot: int) -> Run:
-    return lambda env: env[slot]
 
 
 def _uncounted(path: Run) -> Run:

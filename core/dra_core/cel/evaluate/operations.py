@@ -143,12 +143,8 @@ def index_of(key: Value) -> int:
     kind = type(key)
     if kind is int:
         return key  # type: ignore[no-any-return]
-    if kind is Uint:
-        if key > INT_MAX:
-            raise EvalError(f"unsupported index value {key} in list")
-        return int(key)
-    if kind is float:
-        if key.is_integer() and INT_MIN < key < 2.0**63:
+    if kind is Uint or kind is float:
+        if INT_MIN < key <= INT_MAX and key == int(key):
             return int(key)
         raise EvalError(f"unsupported index value {key} in list")
     raise EvalError(f"unsupported index type '{type_of(key).name}' in list")

@@ -8,15 +8,14 @@ from __future__ import annotations
 
 import ipaddress
 import re
-from collections.abc import Callable
 from dataclasses import dataclass
 from typing import ClassVar, Final
 
 from dra_core.cel import celtypes
 from dra_core.cel.celtypes import BOOL, CIDR, INT, IP, STRING, Type
 from dra_core.cel.errors import EvalError
-from dra_core.cel.library.signatures import Overload, member
-from dra_core.cel.values import Value, register_equality
+from dra_core.cel.library.signatures import Overload, accepts, member
+from dra_core.cel.values import register_equality
 
 _BITS: Final = {4: 32, 6: 128}
 _MAPPED: Final = 0xFFFF
@@ -83,17 +82,6 @@ def parse_cidr(text: str) -> CidrValue:
     if int(length) > _BITS[address.family]:
         raise EvalError(f"network address {text!r} parse error: prefix length out of range")
     return CidrValue(address, int(length))
-
-
-def _reads(parse: Callable[[str], Value]) -> Callable[[str], bool]:
-    def reads(text: str) -> bool:
-        try:
-            parse(text)
-        except EvalError:
-            return False
-        return True
-
-    return reads
 
 
 def _is_canonical(text: str) -> bool:
@@ -183,7 +171,7 @@ OVERLOADS: Final[tuple[Overload, ...]] = (
     ),
     member("ip_is_link_local_unicast", "isLinkLocalUnicast", (IP,), BOOL, _is_link_local_unicast),
     member("ip_is_global_unicast", "isGlobalUnicast", (IP,), BOOL, _is_global_unicast),
-    Overload("is_ip", "isIP", (STRING,), BOOL, _reads(parse_ip)),
+    Overload("is_ip", "isIP", (STRING,), BOOL, accepts(parse_ip, EvalError)),
     Overload("ip_to_string", "string", (IP,), STRING, str),
     Overload("string_to_cidr", "cidr", (STRING,), CIDR, parse_cidr),
     member("cidr_contains_ip_string", "containsIP", (CIDR, STRING), BOOL, _contains_ip_text),
@@ -193,6 +181,6 @@ OVERLOADS: Final[tuple[Overload, ...]] = (
     member("cidr_ip", "ip", (CIDR,), IP, lambda network: network.address),
     member("cidr_prefix_length", "prefixLength", (CIDR,), INT, lambda network: network.length),
     member("cidr_masked", "masked", (CIDR,), CIDR, _masked),
-    Overload("is_cidr", "isCIDR", (STRING,), BOOL, _reads(parse_cidr)),
+    Overload("is_cidr", "isCIDR", (STRING,), BOOL, accepts(parse_cidr, EvalError)),
     Overload("cidr_to_string", "string", (CIDR,), STRING, str),
 )

@@ -13,7 +13,7 @@ from typing import Final
 
 from dra_core.cel.celtypes import BOOL, DOUBLE, INT, QUANTITY, STRING
 from dra_core.cel.errors import EvalError
-from dra_core.cel.library.signatures import Overload, member, ordering
+from dra_core.cel.library.signatures import Overload, accepts, member, ordering
 from dra_core.cel.values import QuantityValue
 from dra_core.errors import InvalidQuantity
 from dra_core.quantity import Format, Quantity
@@ -24,14 +24,6 @@ def _parse(text: str) -> QuantityValue:
         return QuantityValue(Quantity.parse(text))
     except InvalidQuantity as error:
         raise EvalError(str(error)) from error
-
-
-def _is_quantity(text: str) -> bool:
-    try:
-        Quantity.parse(text)
-    except InvalidQuantity:
-        return False
-    return True
 
 
 def _as_integer(value: QuantityValue) -> int:
@@ -69,6 +61,7 @@ def _as_float(value: QuantityValue) -> float:
     return value.quantity.approximate_float()
 
 
+_is_quantity: Final = accepts(Quantity.parse, InvalidQuantity)
 _ONE: Final = (QUANTITY,)
 _TWO: Final = (QUANTITY, QUANTITY)
 _AND_INT: Final = (QUANTITY, INT)

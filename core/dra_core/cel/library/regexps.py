@@ -77,14 +77,13 @@ def precompiled(
     if type(pattern) is not str:
         return None
     compiled(pattern)
-    search: Callable[..., Value] = call
 
     def searched(text: Value, _: Value, *limit: Value) -> Value:
         if type(text) is TypeValue:
             text = text.name
         if type(text) is not str or not all(type(number) is int for number in limit):
             raise no_such_overload(overload or function)
-        return search(text, pattern, *limit)
+        return call(text, pattern, *limit)
 
     return searched
 
@@ -118,10 +117,13 @@ def compiled(pattern: str) -> _Matcher:
 
 def _compile(translated: str, pattern: str) -> _Matcher:
     re2 = _re2()
-    compiled = re2.RE2(translated.encode(), _options(re2))
+    options = re2.RE2.Options()
+    options.max_mem = _MEMORY
+    options.log_errors = False
+    options.never_capture = True  # faster, and the result has only the span of the whole match
+    compiled = re2.RE2(translated.encode(), options)
     if not compiled.ok():
         raise _invalid(pattern, compiled.error().decode(errors="replace"))
-    # Groups do not capture (see ``_options``), so the result has only the span of the whole match.
     return functools.partial(compiled.Match, re2.RE2.Anchor.UNANCHORED)
 
 
@@ -135,14 +137,6 @@ def _re2() -> Any:
             "regular expressions in CEL need a supported version of google-re2. "
             "Run: pip install 'dragoman[cel]'"
         ) from error
-
-
-def _options(re2: Any) -> Any:
-    options = re2.RE2.Options()
-    options.max_mem = _MEMORY
-    options.log_errors = False
-    options.never_capture = True  # faster
-    return options
 
 
 def _invalid(pattern: str, why: str) -> EvalError:

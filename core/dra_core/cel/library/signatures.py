@@ -59,6 +59,19 @@ def ordering(name: str, of: Type, compare: Callable[[Any, Any], int]) -> tuple[O
     )
 
 
+def accepts(parse: Callable[..., object], error: type[Exception]) -> Callable[..., bool]:
+    """Returns a function such as ``isIP``, which is true unless ``parse`` raises ``error``."""
+
+    def is_valid(*args: object) -> bool:
+        try:
+            parse(*args)
+        except error:
+            return False
+        return True
+
+    return is_valid
+
+
 def _parameters(of: Type) -> Iterator[Type]:
     if of.kind is Kind.PARAM:
         yield of

@@ -14,7 +14,7 @@ from typing import Final
 
 from dra_core.cel.celtypes import DURATION, INT, STRING, TIMESTAMP
 from dra_core.cel.errors import EvalError
-from dra_core.cel.library.arithmetic import SECOND
+from dra_core.cel.library.arithmetic import FIRST_SECOND, LAST_SECOND, SECOND
 from dra_core.cel.library.signatures import Overload, member
 from dra_core.cel.library.strconv import parse_int, wrapped
 from dra_core.cel.library.time_formats import CYCLE_DAYS, DAY, Civil, amount, civil
@@ -23,8 +23,8 @@ from dra_core.cel.values import Duration, Timestamp
 _EPOCH: Final = datetime(1970, 1, 1)  # noqa: DTZ001  # local time; the zone is given separately
 _CYCLE: Final = CYCLE_DAYS * DAY
 #: Between these seconds ``datetime`` can compute the local time of all zones.
-_EARLY: Final = -62_135_596_800 + 2 * DAY
-_LATE: Final = 253_402_300_799 - 2 * DAY
+_EARLY: Final = FIRST_SECOND + 2 * DAY
+_LATE: Final = LAST_SECOND - 2 * DAY
 _WITHOUT_FILE: Final = frozenset(("", "UTC", "Local"))
 
 Part = Callable[[Civil], int]

@@ -15,7 +15,7 @@ from dra_core.cel import celtypes
 from dra_core.cel.celtypes import BOOL, STRING, URL, Type, list_of, map_of
 from dra_core.cel.errors import EvalError
 from dra_core.cel.library import url_syntax
-from dra_core.cel.library.signatures import Overload, member
+from dra_core.cel.library.signatures import Overload, accepts, member
 from dra_core.cel.library.url_syntax import BadUrl, Url, shown
 from dra_core.cel.values import Map, register_equality
 
@@ -46,20 +46,8 @@ def _url(text: str) -> UrlValue:
         raise EvalError(f"URL parse error during conversion from string: {error}") from error
 
 
-def _is_url(text: str) -> bool:
-    try:
-        parse_request(text)
-    except BadUrl:
-        return False
-    return True
-
-
 def _bytes(text: str) -> str:
     return text.encode().decode("latin-1")
-
-
-def _query(value: UrlValue) -> Map:
-    return value.query
 
 
 register_equality(UrlValue, lambda left, right: str(left.url) == str(right.url))
@@ -79,6 +67,6 @@ OVERLOADS: Final[tuple[Overload, ...]] = (
     _part("url_get_hostname", "getHostname", lambda url: url.host_and_port[0]),
     _part("url_get_port", "getPort", lambda url: url.host_and_port[1]),
     _part("url_get_escaped_path", "getEscapedPath", lambda url: url.escaped_path),
-    member("url_get_query", "getQuery", (URL,), map_of(STRING, list_of(STRING)), _query),
-    Overload("is_url_string", "isURL", (STRING,), BOOL, _is_url),
+    member("url_get_query", "getQuery", (URL,), map_of(STRING, list_of(STRING)), lambda v: v.query),
+    Overload("is_url_string", "isURL", (STRING,), BOOL, accepts(parse_request, BadUrl)),
 )

@@ -6,7 +6,7 @@ from typing import Final
 
 from dra_core.cel.celtypes import BOOL, INT, SEMVER, STRING
 from dra_core.cel.errors import EvalError
-from dra_core.cel.library.signatures import Overload, member, ordering
+from dra_core.cel.library.signatures import Overload, accepts, member, ordering
 from dra_core.cel.library.strconv import wrapped
 from dra_core.cel.values import SemverValue, Value
 from dra_core.errors import InvalidVersion
@@ -20,21 +20,15 @@ def _parse(text: str, normalize: Value = False) -> SemverValue:
         raise EvalError(str(error)) from error
 
 
-def _is_semver(text: str, normalize: Value = False) -> bool:
-    try:
-        _read(text, normalize)
-    except InvalidVersion:
-        return False
-    return True
-
-
-def _read(text: str, normalize: Value) -> SemVer:
+def _read(text: str, normalize: Value = False) -> SemVer:
     return SemVer.parse_normalized(text) if normalize else SemVer.parse(text)
 
 
 def _compare(left: SemverValue, right: SemverValue) -> int:
     return left.version.compare(right.version)
 
+
+_is_semver: Final = accepts(_read, InvalidVersion)
 
 OVERLOADS: Final[tuple[Overload, ...]] = (
     Overload("string_to_semver", "semver", (STRING,), SEMVER, _parse),

@@ -25,7 +25,6 @@ class _InvalidArgument(Exception):
     def __init__(self, node: Node, text: str) -> None:
         super().__init__(text)
         self.node = node
-        self.text = text
 
 
 class _Range(NamedTuple):
@@ -103,7 +102,7 @@ def expand(
         expander = _MACROS.get((function, len(args)))
         return None if expander is None else expander(_NodeFactory(builder, at), target, args)
     except _InvalidArgument as error:
-        return builder.add_issue(builder.offset_of(error.node), error.text)
+        return builder.add_issue(builder.offset_of(error.node), str(error))
 
 
 def _has(make: _NodeFactory, tested: Node) -> Node:
