@@ -75,8 +75,8 @@ def total_refusals(
 ) -> Iterator[Reason]:
     """Yields the reasons why the device is too small for the request, even if no claim uses it.
 
-    ``consumed`` is the capacity in use, in units of 10^-9. It only serves to suggest an amount that
-    is still free.
+    ``consumed`` is the capacity in use, in units of 10^-9. It is needed to suggest a smaller
+    request.
     """
     amounts = wanted(request)
     for name in amounts:
@@ -151,7 +151,7 @@ def _possible(capacity: Capacity, consumed: int) -> Quantity:
 def left_refusals(
     request: ExactRequest, device: Device, consumed: Mapping[str, int], *, fractions: bool = False
 ) -> Iterator[Reason]:
-    """Yields a reason for each capacity of which other claims leave too little for the request.
+    """Yields a reason for each capacity that is too low for the request because others use it.
 
     ``consumed`` is the capacity already in use, in units of 10^-9.
     """

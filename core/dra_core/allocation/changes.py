@@ -15,7 +15,7 @@ from dra_core.quantity import Quantity
 
 
 def changes(reasons: Sequence[Reason]) -> Iterator[Change]:
-    """Yields changes to a request that remove all reasons against a device, the smallest first.
+    """Yields changes to a request that would make a rejected device fit, the smallest first.
 
     Yields nothing if no change can help (e.g. the device is in use), or if several selector
     conditions are false, which suggests that the user wants a different device.

@@ -76,7 +76,10 @@ def _constraints(claims: Sequence[Claim], places: Places) -> Iterator[Finding]:
 def _changes(
     constraint: DeviceConstraint, devices: Sequence[tuple[Option, PublishedDevice]]
 ) -> Iterator[tuple[str, DeviceConstraint | None]]:
-    """Yields fixes for a constraint: first a corrected attribute name, then None to remove it."""
+    """Yields possible fixes for a constraint, each as a description and the new constraint.
+
+    The first fix corrects a misspelt attribute name, if any. The last removes the constraint: None.
+    """
     attribute = _attribute(constraint)
     if similar := _similar(attribute, devices):
         corrected = (

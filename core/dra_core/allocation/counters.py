@@ -27,11 +27,11 @@ def consumed_counters(device: Device) -> Counters:
 def counter_shortage(
     needed: Counters, left: Counters, others: Iterable[Counters] = ()
 ) -> tuple[str, str] | None:
-    """Returns the first shared counter (set and name) that has too little left for a device.
+    """Returns the first shared counter that is too low for a device, as (counter set, name).
 
-    ``needed`` is what the device consumes. ``others`` is what the other chosen devices consume of
-    ``left``. As in kube-scheduler, an overcommitted counter is returned even if the device needs
-    none of it.
+    ``left`` is what is available, ``needed`` what the device consumes, and ``others`` what the
+    other chosen devices consume. As in kube-scheduler, a counter that is already overcommitted is
+    returned even if the device does not use it.
     """
     taken: Counters = Counter()
     for other in others:

@@ -74,7 +74,7 @@ class PublishedPool:
 
     @property
     def order(self) -> tuple[bool, PoolId]:
-        """Returns kube-scheduler's sort key: pools that have binding conditions come last."""
+        """Returns a sort key. Like kube-scheduler, it puts pools with binding conditions last."""
         return any(found.device.binding_conditions for found in self.devices), self.id
 
 
@@ -277,7 +277,7 @@ class Devices:
         return self._fields[named]
 
     def removed_devices(self, pool: PoolId) -> Iterator[tuple[PublishedDevice, int]]:
-        """Yields each device that the pool no longer has, with the last generation that has it."""
+        """Yields each device that was removed from the pool, with the last generation it was in."""
         if len(self._slices[pool]) == len(self.pool(pool).slices):
             return
         known = {item.id.device for item in self.pool(pool).devices}

@@ -50,10 +50,10 @@ class Group:
     def order(self) -> tuple[object, ...]:
         """Returns a sort key for showing groups of devices, the most relevant group first.
 
-        Devices on which a selector fails come first, and devices that the request does not select
-        last. Groups with fewer reasons come before those with more. On a tie, tainted devices come
-        last, because they are often broken. On a further tie, devices come first if a change to the
-        request would make them allocatable.
+        Groups with a selector error come first, and groups that the request does not select come
+        last. The others are sorted by their number of reasons. Further criteria prefer devices
+        without taints (tainted ones are often broken), then devices that would fit a changed
+        request.
         """
         changeable = next(changes(self.reasons), None) is not None
         distance = max(reason.distance for reason in self.reasons)
@@ -85,7 +85,7 @@ class Group:
 
 
 def grouped(option: Option, places: Places) -> tuple[list[PublishedDevice], list[Group]]:
-    """Returns the devices that fit the request, and the others of its class grouped by reason."""
+    """Returns the devices that fit the request, and the rejected devices grouped by reason."""
     fitting, groups = [], dict[object, Group]()
     for published, reasons in _candidates(option, places):
         if reasons:
@@ -142,7 +142,7 @@ def _reasons(
 
 
 def _with_users(reason: Reason, published: PublishedDevice, places: Places) -> Reason:
-    """Adds the names of the consuming pods or claims to a reason about shared counters."""
+    """If a shared counter is the reason, adds the names of the pods or claims that use it."""
     if "counterSet" not in reason.facts:
         return reason
     users = places.devices.counter_users(published.id[:2], reason.facts["counterSet"])

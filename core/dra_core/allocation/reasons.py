@@ -81,9 +81,9 @@ class Code(enum.StrEnum):
 class Reason:
     """A reason why a device cannot be allocated for a request.
 
-    ``summary`` is the short form for scheduler messages, ``text`` the long form. ``value`` is the
-    part after ``text`` that differs between devices: "team/train-7" after "in use by". ``distance``
-    is the requested capacity divided by the available one, or 0 for other reasons.
+    ``summary`` is the short form for scheduler messages. The long form is ``text``, such as "in use
+    by", followed by the device-specific ``value``, such as "team/train-7". If capacity is too low,
+    ``distance`` is the requested amount divided by the available amount; otherwise it is 0.
     """
 
     code: Code

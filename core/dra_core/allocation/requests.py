@@ -43,8 +43,8 @@ _OTHER_CLASS: Final = Reason(Code.CLASS_SELECTOR, "of other classes", "not selec
 class Option:
     """A request of a claim, or a subrequest in ``firstAvailable``, with the devices that fit it.
 
-    ``name`` is ``REQUEST`` or ``REQUEST/SUBREQUEST``. :meth:`find_devices` fills in the fields from
-    ``devices`` on.
+    ``name`` is ``REQUEST`` or ``REQUEST/SUBREQUEST``. :meth:`find_devices` sets ``devices`` and the
+    fields below it.
     """
 
     claim: Claim
@@ -87,7 +87,7 @@ class Option:
         return not requests or self.name in requests or self.name.partition("/")[0] in requests
 
     def find_devices(self, published: Iterable[PublishedDevice], devices: Devices) -> None:
-        """Stores the devices that fit this request, and counts the reasons against the others.
+        """Stores the devices that fit this request, and counts the rejected devices by reason.
 
         With ``allocationMode: All``, raises CelError if a selector fails to evaluate.
         """
@@ -132,8 +132,8 @@ class Option:
 def refusals(option: Option, published: PublishedDevice, devices: Devices) -> Iterator[Reason]:
     """Yields the reasons why the device cannot be allocated for the request.
 
-    Ignores constraints and other requests. Raises CelError if a selector fails to evaluate. As in
-    the scheduler, selectors run on devices in use only with ``allocationMode: All``.
+    Ignores constraints and other requests. Raises CelError if a selector fails to evaluate. Like
+    the scheduler, ignores that error if the device is in use, except with ``allocationMode: All``.
     """
     is_taken = devices.is_in_use(published.id) and not option.request.admin_access
     try:

@@ -131,8 +131,8 @@ class _Search:
     def _check_constraints(self, option: Option) -> None:
         """Raises Unschedulable if a device for ``allocationMode: All`` violates a constraint.
 
-        Like kube-scheduler, checks only the devices before the first one that is unavailable, and
-        does not try the next subrequest after a violation.
+        Like kube-scheduler, stops checking at the first unavailable device. After a violation, the
+        remaining alternatives in ``firstAvailable`` are not tried.
         """
         before = len(self.chosen)
         known = sum(other.claim is option.claim for other, _ in self.chosen)
@@ -183,9 +183,9 @@ class _Search:
         return False
 
     def _is_taken(self, option: Option, device: PublishedDevice) -> bool:
-        """Returns whether the search has already chosen this unshared device for a request.
+        """Returns whether the device cannot be shared and was already chosen in this search.
 
-        For a request with admin access, only requests of the same claim count.
+        A request with admin access can still get a device that was chosen for another claim.
         """
         users = [user for user, other in self.chosen if other is device]
         if option.request.admin_access:

@@ -16,7 +16,7 @@ _VERSION: Final = re.compile(r"""(['"])[0-9]+\.[0-9]+\.[0-9]+[^'"]*\1""")
 
 
 def for_false_operand(reason: Reason) -> Iterator[Change]:
-    """Suggests comparing with the device's value in a false condition, or else removing it."""
+    """Suggests changing a false selector condition to match the device, or removing it."""
     operand = reason.facts["operand"]
     if value := reason.facts.get("value"):
         old = reason.facts["compared"]

@@ -47,7 +47,7 @@ def false_operands(option: Option, published: PublishedDevice) -> Iterator[Reaso
 
 
 def _compared(operand: str, published: PublishedDevice) -> dict[str, str]:
-    """Returns the literal that a condition compares a field with, and the device's actual value.
+    """Returns the expected and the actual value for a condition such as ``model == "a100"``.
 
     The result is empty if the condition has several fields or literals.
     """
@@ -64,7 +64,7 @@ def _compared(operand: str, published: PublishedDevice) -> dict[str, str]:
 
 
 def not_of_class(option: Option, devices: Sequence[PublishedDevice]) -> str:
-    """Finds the device closest to matching the DeviceClass, and names a condition that it fails."""
+    """Returns a condition of the DeviceClass that is false for the best-matching device."""
     selectors = option.device_class.spec.selectors
     operands = [o for selector in selectors for o in conjuncts(selector.expression or "")]
     unmet = [[o for o in operands if not _result(o, published)] for published in devices]
@@ -101,7 +101,7 @@ def failure(
 def _about_missing(
     named: DeviceField, published: PublishedDevice, devices: Devices
 ) -> tuple[DeviceField | None, str]:
-    """Returns a field with a name similar to the missing one (or None), and a hint for users."""
+    """Returns a similar field (or None) and a hint, for a field that the device does not have."""
     if devices.have(named):
         return None, "; other devices have this field"
     if near := similar_field(named, [published.candidate.input]):

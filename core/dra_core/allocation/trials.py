@@ -52,7 +52,7 @@ class Trial:
         return any(self.search(request, [node]).failed for node in nodes)
 
     def error(self, request: ExactRequest, nodes: Iterable[JSON]) -> str:
-        """Returns why the request cannot be allocated on the last node searched."""
+        """Searches the nodes for devices, and returns why the last node was rejected."""
         prefix = f"claim {self._claim.metadata.name}: "
         return self.search(request, nodes).error.removeprefix(prefix)
 
@@ -70,14 +70,17 @@ class Trial:
         return max(Counter(nodes).values())
 
     def waiting(self, in_use: Group) -> tuple[Finding, ...]:
-        """Advises the user to wait, if the devices in use are enough for the request once free."""
+        """Returns the advice to wait, if enough matching devices exist but are in use."""
         count = self._exact.device_count
         if count > 1 and self.most_on_one_node(in_use.devices) < count:
             return ()
         return (Finding(Code.ADVICE, "wait, or delete a pod or claim that uses such a device"),)
 
     def exact_count(self, most: int, nodes: Sequence[JSON]) -> tuple[Finding, ...]:
-        """Suggests a count instead of ``allocationMode: All``: ``most`` if that fits, else 1."""
+        """Suggests replacing ``allocationMode: All`` by a fixed number of devices.
+
+        ``most`` is the largest number of matching devices on one node. If that fails, tries 1.
+        """
         for count in (most, 1):
             changed = replace(self._exact, allocation_mode="ExactCount", count=count)
             text = f"with allocationMode: ExactCount and count: {count}"
@@ -95,7 +98,7 @@ class Trial:
         return (self._finding(text, changed),) if self.fits(changed, nodes) else ()
 
     def change(self, group: Group, fitting: Iterable[PublishedDevice]) -> tuple[Finding, ...]:
-        """Returns the smallest change to the request that lets it get a device of the group.
+        """Returns the smallest change to the request that makes a device in ``group`` allocatable.
 
         The result is empty if no change helps. A corrected selector must also evaluate without
         errors on ``fitting``, the devices that fit the request already.

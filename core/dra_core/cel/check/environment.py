@@ -50,9 +50,9 @@ class Environment:
     ) -> Environment | None:
         """Returns the environment in which an API server validates an expression.
 
-        ``unchanged`` means that an update of a DeviceClass keeps the expression. Kubernetes 1.37
-        does not validate it again, so the result is None. Kubernetes 1.34 validates it like a new
-        one.
+        ``unchanged`` is true if a DeviceClass is updated but the expression stays the same.
+        Kubernetes 1.37 then skips validation, so the result is None. 1.34 validates it like a new
+        expression.
         """
         if unchanged and minor >= 37:
             return None

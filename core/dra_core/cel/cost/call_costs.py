@@ -1,7 +1,7 @@
 """Computes the run-time cost of CEL function calls, which counts towards the cost limit.
 
-Three tables are searched in this order: list, set and network functions by overload ID; functions
-that Kubernetes adds, by name; standard CEL functions by overload ID. Any other call costs 1.
+The cost of a call is looked up first among the list, set and network functions, then among those
+that Kubernetes adds, then among the standard CEL functions. Any other call costs 1.
 
 A failed call costs as much as one whose result has size 1. For some failed calls, Kubernetes panics
 while it computes the cost. This module then raises ``Aborted``.

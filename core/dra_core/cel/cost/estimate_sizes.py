@@ -22,10 +22,10 @@ _RESULTS: Final = ("__result__", "@result")
 
 
 class Path:
-    """The names that lead to a value, such as ``device.driver``, for looking up its size limit.
+    """A chain of field names, such as ``device.driver``, used to look up the field's size limit.
 
-    Like ``append`` in Go, :meth:`to` can overwrite the end of another path with the same prefix.
-    Kubernetes has this side effect too, and its cost estimates depend on it.
+    Paths with the same prefix share storage, so extending one with :meth:`to` can change another.
+    This copies a side effect of Go's ``append`` that changes the cost estimates of Kubernetes.
     """
 
     __slots__ = ("_cells", "_length")

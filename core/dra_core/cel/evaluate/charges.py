@@ -42,8 +42,8 @@ def charged(
 ) -> Run:
     """Wraps a CEL function call so that its cost counts towards the cost limit.
 
-    ``runs`` evaluate the arguments. If one fails, the cost is unknown, so the wrapper raises
-    ``CostLimitNear`` to have the expression evaluated again with exact costs.
+    ``runs`` has one function per argument, which evaluates it. If an argument fails, the wrapper
+    raises ``CostLimitNear``, so that the expression is evaluated again with exact costs.
     """
 
     def run_charged(env: Env) -> Value:

@@ -1,7 +1,7 @@
 """Counts the exact cost of evaluating a CEL expression, in the same way as Kubernetes.
 
-The result of each operation ("step") is kept on a stack. A function call adds to the cost only if
-the results of all its arguments are still on that stack.
+The result of each operation ("step") is kept on a stack. Removing a result also removes those above
+it. A function call adds to the cost only if the results of all its arguments are on the stack.
 """
 
 from __future__ import annotations
@@ -34,7 +34,7 @@ class Failure:
 
 
 class CostTracker:
-    """Counts the cost of one evaluation. Removing a result also removes all later results."""
+    """Counts the cost of one CEL evaluation, and keeps a stack of its intermediate results."""
 
     __slots__ = ("_before", "_ids", "_latest", "_values", "cost", "limit")
 

@@ -18,9 +18,9 @@ _Part = Callable[[Env], "list[Value] | Failure"]
 
 
 def in_parts(items: Sequence[Step], runs: Sequence[Run]) -> list[_Part]:
-    """Splits a list literal into parts, so that consecutive constants are evaluated at once.
+    """Groups consecutive constants in a list literal, so that each group is evaluated at once.
 
-    Returns an empty list if there are too few such constants to save time.
+    Every other item is a part of its own. Returns an empty list if grouping would not save time.
     """
     parts: list[_Part] = []
     for constant, group in groupby(zip(items, runs, strict=True), key=_is_constant):

@@ -49,8 +49,7 @@ class Paths:
     def attribute(self, attribute: steps.Attribute) -> Run:
         """Returns a function that evaluates a field access such as ``device.attributes["d"].x``.
 
-        The function counts a cost of 1 for each ``.name`` or ``[key]``. :meth:`step` adds the cost
-        of the access as a whole.
+        The function counts a cost of 1 for each ``.name`` or ``[key]``. :meth:`step` adds 1 more.
         """
         if isinstance(attribute, steps.Conditional):
             return self._conditional(attribute)

@@ -42,7 +42,7 @@ class Deadline:
         self._copied = 0
 
     def start(self) -> None:
-        """Resets the count of copied data, which has a limit. Call this before each evaluation."""
+        """Resets the counter that limits how much data is copied. Call before each evaluation."""
         self._copied = 0
 
     def count_copy(self, value: object) -> None:

@@ -41,7 +41,7 @@ def has_value(value: Value) -> bool:
 def put_entry(
     entries: dict[Any, tuple[Value, Value]], key: Value, value: Value, *, optional: bool
 ) -> None:
-    """Adds an entry to a map literal. The entry ``?key: optional.none()`` removes the key."""
+    """Adds an entry to a CEL map literal. An ``optional`` entry without a value removes the key."""
     if type(key) is Optional and key.has_value:
         key = copy.copy(key)  # each use of an optional is a different key
     held = key_of(key)
@@ -82,7 +82,7 @@ def loop_items(value: Value, *, pairs: bool) -> list[Value]:
 
 
 def extend_list(call: Callable[..., Value], accu: Value, more: Value) -> Value:
-    """Appends to the list that a loop is building. Other types go to ``call``, the usual ``+``."""
+    """Computes ``accu + more`` in place for a CEL loop. Uses ``call`` unless both are lists."""
     if type(accu) is not list or type(more) is not list:
         return call(accu, more)
     check_items(len(accu) + len(more))
@@ -91,9 +91,9 @@ def extend_list(call: Callable[..., Value], accu: Value, more: Value) -> Value:
 
 
 def insert_entries(call: Callable[..., Value], accu: Value, *more: Value) -> Value:
-    """Adds entries to ``accu``, the map that a CEL loop is building, without a copy.
+    """Adds entries in place to ``accu``, the map that a CEL loop is building.
 
-    ``more`` is a key and a value, or a map. Other arguments go to ``call``, the ordinary function.
+    ``more`` is a key and a value, or a map. If the types are wrong, returns ``call(accu, *more)``.
     """
     if type(accu) is not Map:
         return call(accu, *more)
@@ -109,7 +109,7 @@ KEYS: Final = frozenset((str, int, Uint, bool, float))
 def check_key(value: Value) -> Value:
     """Returns ``value`` if it can be a map key or list index, and raises ``EvalError`` if not."""
     if type(value) not in KEYS:
-        raise EvalError(f"invalid qualifier type: {type_of(value).name}")
+        raise EvalError(f"a map key or list index cannot have the type {type_of(value).name}")
     return value
 
 

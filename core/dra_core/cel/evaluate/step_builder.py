@@ -100,7 +100,7 @@ class _StepBuilder:
             key = self._outside(node.args[1])
         if isinstance(key, steps.ConstStep):
             if type(key.value) not in KEYS:
-                raise self._invalid(key.id, "invalid qualifier type")
+                raise self._invalid(key.id, "a key or index must be a string, number or bool")
             qualifier = steps.Qualifier(node.id, optional, key.value)
         elif isinstance(key, steps.AttributeStep):
             qualifier = steps.Qualifier(node.id, optional, attribute=key.attribute)
@@ -292,7 +292,7 @@ def _member(step: steps.CallStep, items: list[Value]) -> Step:
 
 
 def _other_kinds(item: Value) -> list[object]:
-    """Returns map keys for the same number in other types: ``1u`` and ``1.0`` for ``1``."""
+    """Converts a number to map keys of the other CEL number types: ``1`` to ``1u`` and ``1.0``."""
     kind = type(item)
     if kind in (str, bool) or (kind is float and not item.is_integer()):
         return []

@@ -71,8 +71,8 @@ class Attribute:
 class Variable(Attribute):
     """A variable, followed by any number of field or index accesses: ``device.driver``.
 
-    ``rooted`` is set for ``.device``, which means the device even inside a loop whose variable is
-    also named ``device``. Kubernetes counts no cost for its field accesses.
+    ``rooted`` means that the name has a leading dot: ``.device`` is the global variable, even if a
+    loop variable has the same name. Kubernetes counts no cost for field accesses on such a name.
     """
 
     __slots__ = ("accu", "rooted", "slot")
