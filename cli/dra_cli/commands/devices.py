@@ -79,8 +79,8 @@ def devices(
     maintenance  drained, see dra drain
     blocked      its pool is not valid, or other devices of the same hardware are in use
 
-    Works with all DRA drivers and Kubernetes 1.34 or newer, and changes nothing. The files of -f
-    can be the output of:
+    Works with all DRA drivers and Kubernetes 1.34 or newer, and changes nothing. With -f, it
+    reads files instead of a cluster, such as the output of:
 
     \b
     kubectl get -A -o json deviceclasses,resourceslices,resourceclaims,devicetaintrules

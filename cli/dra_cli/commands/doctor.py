@@ -74,9 +74,9 @@ def doctor(
 ) -> int:
     """Find out what is wrong with the devices of a cluster, and how to repair it.
 
-    Works with all DRA drivers and Kubernetes 1.34 or newer, and changes nothing. --node checks the
-    folders of kubelet, drivers and container runtime on the node where it runs, as root. The files
-    of -f can be the output of:
+    Works with all DRA drivers and Kubernetes 1.34 or newer, and changes nothing. To check the
+    folders of the kubelet, drivers and container runtime, run it with --node as root on a node.
+    With -f, it reads files instead of a cluster, such as the output of:
 
     \b
     kubectl get -A -o json deviceclasses,resourceslices,resourceclaims,devicetaintrules,\\

@@ -195,7 +195,7 @@ def _known(snapshot: ClusterSnapshot) -> dict[DeviceId, str]:
 
 
 def _tainted(snapshot: ClusterSnapshot) -> list[tuple[DeviceId, str]]:
-    """Returns the devices that a DeviceMaintenance has tainted, each with that object's name."""
+    """Returns a pair (device, DeviceMaintenance name) for each device tainted for maintenance."""
     return [
         (device, rule.spec.taint.value)
         for rule in snapshot.devices.rules.by_key.values()
@@ -292,7 +292,7 @@ def _current_status(client: ApiClient, name: str) -> JSON:
 
 
 def _wait_untainted(client: ApiClient, names: set[str]) -> bool:
-    """Waits until the rules of the named DeviceMaintenances are gone. Returns False if stuck."""
+    """Waits until the taints of the named DeviceMaintenances are gone. Returns False on timeout."""
     fewest, end = math.inf, math.inf
     while time.monotonic() < end:
         rules = ClusterSnapshot(whole=True)

@@ -74,8 +74,8 @@ def explain(
     Shows what the object waits for, why each device cannot be allocated (those that nearly fit come
     first), and which changes of the request would help with the devices of the cluster.
 
-    Works with all DRA drivers and Kubernetes 1.34 or newer, and changes nothing. The files of -f
-    can be manifests, or the output of this command:
+    Works with all DRA drivers and Kubernetes 1.34 or newer, and changes nothing. With -f, it
+    reads files instead of a cluster: manifests, or the output of this command:
 
     \b
     kubectl get -A -o json pods,nodes,deviceclasses,resourceslices,resourceclaims

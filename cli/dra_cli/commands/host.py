@@ -45,7 +45,7 @@ def host() -> None:
 def list_devices(*, file: Path | None, dev: Path, sysfs: Path, folders: Sequence[Path]) -> int:
     """List the devices of this machine that the driver would publish.
 
-    Exit status: 1 if a set in the file, or a CDI spec, has a problem; the others are listed.
+    Exit status: 1 if a device set or a CDI spec has a problem. All other devices are still listed.
     """
     found, specs = sets.read(file), CdiSpecs(folders)
     rows = [("DEVICE", "SHARES", "NODES", "MODEL")]

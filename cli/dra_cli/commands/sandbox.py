@@ -116,10 +116,10 @@ def _print_settings(found: Sandbox) -> None:
 def demo(
     keep: bool, without: tuple[str, ...], kubeconfig: Path | None, kubelet_certificate: Path | None
 ) -> int:
-    """Show DRA with simulated devices.
+    """Run a half-minute demo of DRA with simulated devices.
 
-    In half a minute pods get devices, a device fails and its pod is replaced, a device is
-    drained, and a device is attached over a fabric.
+    The demo allocates devices to pods, replaces a pod whose device has failed, drains a device, and
+    attaches a remote device to a node.
     """
     from dra_sandbox import demo as shown  # noqa: PLC0415
 

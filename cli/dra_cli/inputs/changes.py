@@ -24,7 +24,10 @@ _PAUSE: Final = 0.5
 
 
 class WatchedSnapshot(ClusterSnapshot):
-    """Remembers which objects were read, to detect those deleted before the watch starts."""
+    """A snapshot of the cluster that is kept up to date by watching the API server.
+
+    It remembers the objects of the initial list, to detect those deleted before the watch starts.
+    """
 
     def __init__(self) -> None:
         super().__init__(whole=True)
@@ -71,7 +74,7 @@ def _follow(
     seen: Sequence[JSON],
     events: SimpleQueue[WatchEvent | ApiError],
 ) -> None:
-    """Watches the first API path that exists and that the user is allowed to watch."""
+    """Puts watch events into ``events``, from the first of ``paths`` that the user can watch."""
     from dra_service.kube import watch  # noqa: PLC0415 (it imports the package kubernetes)
 
     for path in paths:

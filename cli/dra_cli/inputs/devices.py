@@ -112,5 +112,5 @@ def _subject(driver: str, pool: str, device: Device) -> InputDevice:
 
 
 def attribute_to_json(value: AttributeValue) -> dict[str, Any]:
-    """Converts an attribute value to JSON as in a ResourceSlice. An empty list is ``strings``."""
+    """Converts an attribute value to its JSON form in a ResourceSlice, e.g. ``{"int": 1}``."""
     return {"strings": []} if value == () else tables.ATTRIBUTE.write(value)

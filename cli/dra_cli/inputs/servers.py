@@ -38,7 +38,7 @@ def gates_off(gates: str) -> frozenset[str]:
 
 
 def target_server(version: str, gates: str) -> Server:
-    """Describes the selected API server. Raises InvalidValue for an unknown version or gate."""
+    """Parses ``--kubernetes-version`` and ``--feature-gates``. Raises InvalidValue if invalid."""
     known = {}
     for part in filter(None, (p.strip() for p in gates.split(","))):
         name, _, value = part.partition("=")
