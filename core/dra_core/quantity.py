@@ -321,7 +321,7 @@ def _long(match: re.Match[str], power: int, form: Format) -> Quantity:
 
 @lru_cache(maxsize=256)
 def _text(unscaled: int, exponent: int, form: Format, *, fast: bool) -> str:
-    """Returns the canonical text. The cache key is the fields: equal quantities differ in text."""
+    """Formats a quantity. Takes its fields, because the cache must not mix up 1Ki and 1024."""
     return _canonical(Quantity(unscaled, exponent, form, fast))
 
 
@@ -410,7 +410,7 @@ def _without_factors(number: int, base: int) -> tuple[int, int]:
 
 
 def _up64(number: int, shift: int) -> tuple[int, bool]:
-    """Returns ``number * 10^shift`` with the overflow of Go, and whether it fits into an int64."""
+    """Multiplies by ``10^shift``, overflowing as Go does. Also returns whether it fit an int64."""
     if not number or shift <= 0:
         return number, True
     product = number * _ten(shift) if shift <= _FAST_DIGITS else 0

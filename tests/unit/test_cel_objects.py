@@ -38,7 +38,7 @@ def test_outcome_cost_and_estimate_are_those_of_kubernetes(expected: list[Any]) 
         ),
         ("kubernetes.DRADevice{driver: 'a'}.driver == 'a'", "unknown type 'kubernetes.DRADevice'"),
         ("dyn(google.protobuf.Empty{}).a == 1", "no such field 'a'"),
-        ("google.protobuf.Any{} == 1", "unsupported conversion of a google.protobuf.Any"),
+        ("google.protobuf.Any{} == 1", "google.protobuf.Any has an unsupported type_url"),
         ("dyn(1).group('').resource('a').check('b').allowed()", "no such overload: group"),
     ],
 )

@@ -89,7 +89,7 @@ NONE: Final = Optional(has_value=False)
 class QuantityValue:
     """A Kubernetes quantity in CEL. ``computed`` is set for results of ``add`` and ``sub``.
 
-    As in Kubernetes, ``a == b`` fails with an error if ``b`` is such a result.
+    As in Kubernetes, ``a == b`` fails with an error if ``b`` is the result of ``add`` or ``sub``.
     """
 
     cel_type: ClassVar[Type] = celtypes.QUANTITY
@@ -117,7 +117,7 @@ def key_of(key: Value) -> Any:
     if kind in _BY_IDENTITY:
         return (kind, id(key))
     if kind in _NO_KEYS:
-        raise Aborted(f"internal error: a {type_of(key).name} cannot be a key")
+        raise Aborted(f"internal error: a {type_of(key).name} cannot be a map key")
     return (kind, key)
 
 
@@ -255,7 +255,7 @@ def _equal_containers(left: Value, right: Value, seen: _Seen) -> bool:
 
 
 def _alike(left: Value, right: Value, seen: _Seen) -> bool:
-    """Compares items of lists or maps. As in Kubernetes, a failed comparison counts as equal."""
+    """Returns whether two list or map items are equal. Errors mean equal, as in Kubernetes."""
     if type(left) in _SIMPLE and type(left) is type(right):
         return left == right  # type: ignore[no-any-return]
     try:

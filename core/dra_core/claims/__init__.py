@@ -1,1 +1,1 @@
-"""Binding conditions, evictions, CDI documents, and what a pending pod waits for."""
+"""The logic for claims: binding conditions, evictions, CDI files, and why a pod is pending."""

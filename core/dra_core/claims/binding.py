@@ -237,7 +237,7 @@ def binding_state(
 def condition_update(
     claim: Claim, device: DeviceId, condition: Condition, now: datetime
 ) -> tuple[DeviceStatus, ...]:
-    """Returns the ``status.devices`` entries that set a binding condition of an allocated device.
+    """Returns the ``status.devices`` entries to write to set a device's binding condition.
 
     Returns no entries if the condition already has the wanted status. Raises InvalidValue if its
     type is in neither ``bindingConditions`` nor ``bindingFailureConditions`` of the device.

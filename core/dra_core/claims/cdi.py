@@ -102,10 +102,10 @@ def encode(document: Mapping[str, Any]) -> bytes:
 
 
 def device_ids(document: Mapping[str, Any]) -> list[tuple[str, ...]]:
-    """Returns one tuple of fully qualified CDI device IDs for each device in a CDI document.
+    """Returns the CDI device IDs to pass to the kubelet, one tuple per device in a CDI document.
 
-    The first ID names the device itself. The others name the devices from other CDI files that
-    containers get with it.
+    Each tuple starts with the ID of the device itself, followed by the IDs in its
+    ``ContainerEdits.cdi_devices``.
     """
     return [
         (
@@ -117,7 +117,10 @@ def device_ids(document: Mapping[str, Any]) -> list[tuple[str, ...]]:
 
 
 def allocated_devices(content: bytes, driver: DriverName) -> frozenset[DeviceId] | None:
-    """Returns a CDI file's devices, except those with admin access, or None if it is damaged."""
+    """Returns the allocated devices that a claim's CDI file lists, or None if the file is damaged.
+
+    Leaves out devices with admin access.
+    """
     try:
         found = [item["annotations"][DEVICE_ANNOTATION] for item in json.loads(content)["devices"]]
         return frozenset(

@@ -65,7 +65,7 @@ def _read(kind: Any, value: object) -> Any:
     if type(value) is not kind and not (kind is float and type(value) is int):
         raise _unexpected(value, f"a value of type {kind.__name__}")
     if isinstance(value, str) and not (value.isprintable() and ".." not in value.split("/")):
-        raise _unexpected(value, "printable text and must not have '..' as a path element")
+        raise _unexpected(value, "printable text without '..' as a path element")
     return value
 
 

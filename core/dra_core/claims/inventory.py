@@ -139,7 +139,7 @@ def _attachment(published: PublishedDevice, claim: str, cluster: ClusterSnapshot
 
 
 def _capacity_left(published: PublishedDevice, devices: Devices) -> list[tuple[str, int]]:
-    """Returns what is left of each capacity of a shared device: as text, and in units of 10^-9."""
+    """Returns each remaining capacity of a shared device, as display text and in nano-units."""
     if not devices.has_shares(published):
         return []
     consumed, found = devices.consumed(published.id), []

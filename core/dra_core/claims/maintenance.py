@@ -125,7 +125,7 @@ class Maintenance:
         return self.rule_prefix + _digest([*device, effect.value])
 
     def rule(self, device: DeviceId, effect: Effect) -> JSON:
-        """Returns a DeviceTaintRule without ``apiVersion``: it is the same in all API versions."""
+        """Returns a DeviceTaintRule for the device. The caller must add ``apiVersion``."""
         owner = {**KIND, "name": self.name, "uid": self.uid, "controller": True}
         return {
             "kind": "DeviceTaintRule",
@@ -203,9 +203,10 @@ def obstacle(
 
 
 def _reason_returned(group: Group, since: datetime) -> str:
-    """Returns a message if a pod got a device after it was tainted at ``since``, otherwise "".
+    """Returns advice for the user if pods started to use a device after it was tainted, else "".
 
-    Evicting such a pod would not help, because its replacement could get the device again.
+    ``since`` is the time of the taint. Evicting such a pod would not help, because its replacement
+    could get the device again.
     """
     late = [pod for pod in group.running if pod.created and pod.created >= since]
     if not late:

@@ -210,7 +210,7 @@ def _scheduler(pod: JSON, *, uses_claims: bool) -> Finding:
 
 
 def _places(pod: JSON | None, cluster: ClusterSnapshot) -> Places:
-    """Returns the nodes on which the pod can run: all nodes, if there are no Node objects."""
+    """Finds the nodes on which the pod can run. Without Node objects, every node is accepted."""
     nodes, refused, used = {}, {}, cluster.used_by_pods()
     if pod is not None:
         pod = _with_backed_resources(pod, cluster)
@@ -227,7 +227,7 @@ def _places(pod: JSON | None, cluster: ClusterSnapshot) -> Places:
 
 
 def _with_backed_resources(pod: JSON, cluster: ClusterSnapshot) -> JSON:
-    """Returns the pod with ``extendedResourceClaimStatus`` set as the scheduler would set it."""
+    """Returns the pod with a status that lists which of its extended resources DRA provides."""
     status = pod.get("status") or {}
     if "extendedResourceClaimStatus" in status:
         return pod

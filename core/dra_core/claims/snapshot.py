@@ -72,7 +72,7 @@ class ClusterSnapshot:
         return [name for space, name in self.objects.get(kind, {}) if space == namespace]
 
     def knows(self, kind: str) -> bool:
-        """Returns whether the snapshot is assumed to contain all objects of this kind."""
+        """Returns whether this kind was loaded, so that a missing object really does not exist."""
         return kind in self.objects or (self.whole and kind not in self.unlisted)
 
     @property
@@ -105,7 +105,7 @@ class ClusterSnapshot:
 
 
 def _user(claim: str, status: JSON) -> str:
-    """Returns how messages name the user of a claim: its only pod, or else the claim itself."""
+    """Returns ``pod <name>`` if exactly one pod uses the claim, otherwise ``claim <name>``."""
     users = status.get("reservedFor") or []
     if len(users) == 1 and users[0].get("resource") == "pods":
         return f"pod {claim.partition('/')[0]}/{users[0]['name']}"

@@ -4,7 +4,8 @@ A device may need cpu, memory or hugepages of its node (``nodeAllocatableResourc
 adds this need to the requests of the containers. A workload that moves to such devices but keeps
 its old requests reserves the same CPUs twice.
 
-The check needs ResourceSlices of the driver, and a DeviceClass that selects by driver alone.
+The check works only if the input has the driver's ResourceSlices, and a DeviceClass whose selector
+tests nothing but the driver name.
 """
 
 from __future__ import annotations
@@ -49,7 +50,7 @@ def warnings(
 def _resources_by_claim(objects: Sequence[AnyObject]) -> dict[tuple[Any, Any], frozenset[str]]:
     """Returns the node resources, e.g. cpu, that each claim requests.
 
-    The keys are (claim name, None) or (None, template name).
+    The key is ``(name, None)`` for a claim, and ``(None, name)`` for a claim template.
     """
     by_driver: dict[str, set[str]] = {}
     for item in objects:

@@ -135,8 +135,8 @@ class NodeAllocatable:
 class NodeAllocatableMapping136:
     """The amount of a node resource that a device consumes (Kubernetes 1.36).
 
-    The device needs ``allocation_multiplier`` times its consumed capacity ``capacity_key``. Without
-    a key, ``allocation_multiplier`` is the amount that the device needs.
+    The amount is ``allocation_multiplier``. If ``capacity_key`` names a capacity of the device, the
+    amount is multiplied by how much of that capacity the claim consumes.
     """
 
     capacity_key: str | None = None
@@ -168,7 +168,7 @@ class Device:
     unknown: Mapping[str, Any] = empty_map()
 
     def __eq__(self, other: object) -> bool:
-        """Compares all fields, and also the types of attribute values: 1 equals True in Python."""
+        """Compares all fields. Unlike in Python, the attribute values 1 and True are different."""
         if not isinstance(other, Device):
             return NotImplemented
         return self is other or (

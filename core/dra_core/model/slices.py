@@ -123,7 +123,7 @@ class Pool:
 
 @dataclass(frozen=True, slots=True)
 class PublishedSlice:
-    """The fields of a ResourceSlice that a driver compares and writes to publish a pool.
+    """A ResourceSlice, reduced to the fields that a driver manages.
 
     ``nodes`` is ``Nodes.THIS`` if the slice has a ``nodeName``, which is the driver's own node.
     """

@@ -3,7 +3,7 @@
 An API server silently drops the fields of a disabled feature gate. :func:`dropped_gates` finds
 these gates: it compares the stored slice with the slice that was sent. :func:`adapt` then removes
 the fields from the pool, because the driver would otherwise repeat the same write forever. It
-also withholds devices that users could misuse without the fields.
+also leaves out devices that would be unsafe to allocate without these fields.
 """
 
 from __future__ import annotations
@@ -160,7 +160,10 @@ def dropped_gates(sent: PublishedSlice, stored: PublishedSlice) -> frozenset[str
 
 
 def _users(gate: str, published: PublishedSlice) -> set[str]:
-    """Returns the names of the devices that use the gate's fields, and "" if the slice does."""
+    """Returns the names of the devices in a slice that need the feature gate.
+
+    The result includes "" if a field of the slice itself needs the gate.
+    """
     found: set[str] = set()
     if gate in FEATURES:
         is_used = FEATURES[gate].is_used

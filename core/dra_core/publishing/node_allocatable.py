@@ -25,7 +25,7 @@ _FIRST, _FIRST_137 = 36, 37
 
 
 def to_137(mapping: NodeAllocatableMapping136) -> NodeAllocatable:
-    """Converts from the API of Kubernetes 1.36 to 1.37, which has no default for the multiplier."""
+    """Converts a device's need for cpu or memory from the API of Kubernetes 1.36 to 1.37."""
     multiplier = mapping.allocation_multiplier or _ONE
     if mapping.capacity_key is None:
         return NodeAllocatable(AllocatableMapping(device_multiplier=multiplier))
@@ -35,7 +35,10 @@ def to_137(mapping: NodeAllocatableMapping136) -> NodeAllocatable:
 
 
 def to_136(allocatable: NodeAllocatable) -> NodeAllocatableMapping136 | None:
-    """Converts from the API of Kubernetes 1.37 to 1.36. Returns None if there is only overhead."""
+    """Converts a device's need for cpu or memory from the API of Kubernetes 1.37 to 1.36.
+
+    Returns None if only ``overhead`` is set, which 1.36 does not have.
+    """
     mapping = allocatable.mapping
     if mapping is None:
         return None

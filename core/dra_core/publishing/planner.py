@@ -1,8 +1,8 @@
 """Plans the writes that make the ResourceSlices in the cluster match a pool.
 
 Consumers use only the slices of a pool's highest generation. They treat the pool as complete if the
-number of these slices equals their ``resourceSliceCount``. The plan guarantees, after each write
-and wherever the writes stop: **a pool that looks complete is one that a driver returned**. How:
+number of these slices equals their ``resourceSliceCount``. Even if the writes stop halfway,
+**consumers never see a complete pool that mixes old and new slices**. These rules ensure that:
 
 * A change within one slice is a single update, which is atomic and keeps the generation. With
   ``strict`` it starts a new generation, as the API documentation requires (docs/adr/0003, 0008).
@@ -123,9 +123,9 @@ def _same_generation(
 
 
 def _changed_in_place(pool: Pool, current: Sequence[PublishedSlice]) -> Layout | None:
-    """Returns the contents of a pool's slices if changing the devices of one slice is enough.
+    """Tries to apply a change of the pool by updating only one of its slices.
 
-    Returns None if slices are missing, or if the change does not fit into one slice.
+    Returns the new contents of all slices, or None if one update is not enough.
     """
     present = _indexed(current)
     count = len(current)
@@ -163,9 +163,9 @@ def _one_replaced(
 
 
 def _completed(pool: Pool, current: Sequence[PublishedSlice]) -> Layout | None:
-    """Returns the contents of all slices of an incomplete pool: existing and missing ones.
+    """Works out what the missing slices of a partly written pool must contain.
 
-    Returns None if the existing slices do not match the pool.
+    Returns the contents of all slices, or None if the existing slices do not match the pool.
     """
     present = _indexed(current)
     counts = {s.slice_count for s in current}

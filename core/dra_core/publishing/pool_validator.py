@@ -143,7 +143,7 @@ class PoolValidator:
 
 
 def _sentences(problems: Sequence[Problem]) -> str:
-    """Joins problems into one message, with field paths relative to the device or the pool."""
+    """Joins validation errors into one message, without ``spec.devices[0].`` in field paths."""
     return "; ".join(
         f"{p.field.removeprefix('spec.').removeprefix('devices[0].')}: {p.detail}" for p in problems
     )
@@ -155,9 +155,9 @@ def _unknown_counter(device: Device, known: Mapping[str, Collection[str]]) -> st
 
 
 def _named_twice(device: Device, driver: DriverName) -> str:
-    """Returns a message if a name is set both with and without the driver's domain, or "".
+    """Returns an error message if a device has both ``model`` and ``<driver>/model``, else "".
 
-    A selector could get either value of such an attribute or capacity.
+    Both keys name the same attribute or capacity, so a selector could get either value.
     """
     for kind, named in (("attribute", device.attributes), ("capacity", device.capacity)):
         for name in named:
@@ -190,10 +190,10 @@ _other_fields = attrgetter(
 
 
 def has_same_verdict(device: Device, valid: Device) -> bool:
-    """Returns whether ``device`` must be valid because it is so similar to the device ``valid``.
+    """Validates ``device`` quickly by comparing it with a device that is known to be valid.
 
-    The two may differ only in their names and attribute values, which are checked here. False means
-    that ``device`` needs a full validation.
+    Returns True if the two differ only in name and attribute values, and those are valid. False
+    means that ``device`` needs a full validation.
     """
     try:
         return (

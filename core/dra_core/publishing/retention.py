@@ -59,10 +59,10 @@ def retained_devices(
     driver: DriverName,
     node: NodeName | None,
 ) -> Pool:
-    """Returns a pool of the devices that the driver has removed, each with a taint.
+    """Returns the removed devices that must stay published, each with a taint, as a pool.
 
-    ``last`` is the pool before the devices were removed, ``pool`` is the pool without them.
-    ``names`` has the devices to include, each with the seconds since its removal.
+    ``last`` is the pool before the driver removed the devices, ``pool`` is the pool without them.
+    ``names`` maps the name of each such device to the seconds since its removal.
     """
     key = f"{driver}/{REMOVED}"
     devices = []
@@ -88,7 +88,10 @@ def _with_room(taints: list[DeviceTaint]) -> list[DeviceTaint]:
 
 
 def _placed(device: Device, last: Pool, pool: Pool, node: NodeName | None) -> Device:
-    """Makes a removed device name its nodes if, and only if, the pool has ``Nodes.EACH_DEVICE``."""
+    """Adapts the node selection of a removed device after the pool has changed its ``nodes``.
+
+    A device must select nodes itself if the pool has ``Nodes.EACH_DEVICE``, and must not otherwise.
+    """
     if (last.nodes is Nodes.EACH_DEVICE) == (pool.nodes is Nodes.EACH_DEVICE):
         return device
     if pool.nodes is not Nodes.EACH_DEVICE:

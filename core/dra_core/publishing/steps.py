@@ -23,7 +23,7 @@ from dra_core.publishing.pool_validator import PoolValidator
 class Rejection:
     """A device that the API server has rejected: why, and when the driver tries it again.
 
-    ``versions`` are the definitions of the device that were rejected.
+    The driver may change the device; ``versions`` holds each variant that was rejected.
     """
 
     versions: tuple[Device, ...]
@@ -53,9 +53,10 @@ class Facts:
 
 @dataclass(frozen=True, slots=True)
 class Draft:
-    """A pool that is being adapted to the API server, and what has been changed in it so far.
+    """A driver's pool while it is being changed into one that the API server can store.
 
-    ``withheld``, ``rejected`` and ``lost`` say, by device name, why a device is not published.
+    Three maps give the reason for each unpublished device: ``withheld`` (a feature gate is off),
+    ``rejected`` (by the API server) and ``lost`` (removed while in use, and cannot be kept).
     """
 
     pool: Pool

@@ -1,4 +1,4 @@
-"""Converts CEL values for the fields of protobuf literals: ``google.protobuf.Value{...}``.
+"""Converts CEL values to protobuf field types, for literals like ``google.protobuf.Value{...}``.
 
 A value whose type was unknown at compile time is converted or rejected here, at run time. A number
 is never converted to another numeric type.
@@ -47,7 +47,10 @@ class ObjectValue:
     defaults: Mapping[str, Value]
 
     def find(self, name: Value) -> tuple[Value] | None:
-        """Returns ``(value,)``, or None if unset. Raises ``EvalError`` for an unknown field."""
+        """Looks up a field. Returns its value in a tuple, or None if the field is not set.
+
+        Raises ``EvalError`` if the protobuf message has no such field.
+        """
         if type(name) is not str:
             raise no_such_overload()
         if name not in self.defaults:
@@ -145,7 +148,7 @@ def members_of(value: Value) -> Value:
 
 
 def as_json_list(value: Value) -> Value:
-    """Converts a list, or a map such as ``{"values": [1, 2]}``, to a JSON list."""
+    """Converts a list for a field of type ``ListValue``. Also accepts ``{"values": [1, 2]}``."""
     content = _content(value)
     if type(content) is not Map:
         return items_of(content)

@@ -88,7 +88,7 @@ def _duration(fields: dict[str, Value]) -> Value:
 def _json_value(fields: dict[str, Value]) -> Value:
     """Returns the value inside a ``google.protobuf.Value``.
 
-    If several fields are set, the last one is used. Kubernetes uses an arbitrary one.
+    If several fields are set, the last one is used. Kubernetes picks one at random.
     """
     name = next(reversed(fields), "null_value")
     return None if name == "null_value" else fields[name]
@@ -105,7 +105,7 @@ def _any(fields: dict[str, Value]) -> Value:
     while name == _ANY:
         found = unpacked(fields.get("type_url", ""), fields.get("value", b""))
         if found is None:
-            raise EvalError(f"unsupported conversion of a {_ANY}")
+            raise EvalError(f"{_ANY} has an unsupported type_url or an invalid value")
         name, fields = found
     return _KINDS[name].value(fields)
 

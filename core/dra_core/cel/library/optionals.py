@@ -28,7 +28,7 @@ def _of_non_zero(value: Value) -> Optional:
 
 
 def _is_zero(value: Value) -> bool:
-    """Returns whether a value is 0, "" or the like. Types that Kubernetes adds are never zero."""
+    """Returns whether a value is 0, "" or the like. False for Kubernetes types, e.g. a quantity."""
     kind = type(value)
     if kind in _PLAIN:
         return not value
@@ -58,7 +58,7 @@ def _last(items: list[Value]) -> Optional:
 def _unwrapped(items: list[Value]) -> list[Value]:
     for item in items:
         if type(item) is not Optional:
-            raise EvalError("value is not optional")
+            raise EvalError("cannot unwrap the list: all its items must be optional values")
     return [item.value for item in items if item.has_value]
 
 

@@ -1,7 +1,7 @@
 """Decodes the serialized protobuf message inside a ``google.protobuf.Any``.
 
-Only the well-known protobuf types are supported. Unknown fields and fields with the wrong wire type
-are ignored, except in ``google.protobuf.Empty``, where they affect ``==``.
+Only the well-known protobuf types are supported. Unknown fields and fields with the wrong encoding
+are ignored. Only ``google.protobuf.Empty`` keeps them, because ``==`` compares them in Kubernetes.
 """
 
 from __future__ import annotations

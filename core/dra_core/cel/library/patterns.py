@@ -4,9 +4,9 @@ Go and RE2 agree except in the following cases, which this module rewrites or re
 
 * Only RE2 accepts ``\C`` (any byte) and group names with characters beyond ASCII letters, digits
   and ``_``.
-* In Go 1.26, ``\p{...}`` ignores case, blanks, ``-`` and ``_``. It also knows the long names of
-  categories, ``Any``, ``Assigned``, ``ASCII``, ``LC`` and ``Cn``, and ``C`` includes unassigned
-  characters. (Since ``_`` is ignored, Go finds no script with ``_`` in its name.)
+* In Go 1.26, ``\p{...}`` ignores case, blanks, ``-`` and ``_``. Go accepts long category names
+  (``Letter``) and the names ``Any``, ``Assigned``, ``ASCII``, ``LC`` and ``Cn``. It rejects script
+  names with ``_``, such as ``Old_Italic``. Its category ``C`` includes unassigned characters.
 * Go refuses groups that are nested 1,000 deep.
 """
 
@@ -82,7 +82,7 @@ class _Rewriting:
             return quoted[0]
         if named := self._take(_GROUP_NAME):
             if not named[1].isascii():
-                raise BadPattern(f"invalid named capture: {named[0]}")
+                raise BadPattern(f"the name of the capture group {named[0]} must be ASCII")
             return named[0]
         if start := self._take(_CLASS_START):
             self.in_class = True

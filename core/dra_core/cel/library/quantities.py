@@ -1,8 +1,8 @@
 """The CEL functions for Kubernetes quantities, such as ``quantity("1.5Gi").asInteger()``.
 
 As in Kubernetes, ``isInteger`` and ``asInteger`` depend on how a quantity is written: ``1000m`` is
-not an integer. One difference remains: in Kubernetes, comparing a quantity can change the result of
-a later ``isInteger``.
+not an integer. In Kubernetes, comparing a quantity can change the result of a later ``isInteger``;
+this module does not reproduce that side effect.
 """
 
 from __future__ import annotations

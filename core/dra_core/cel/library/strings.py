@@ -110,7 +110,7 @@ def _join(items: list[Value], separator: str = "") -> str:
     length = len(separator) * max(len(items) - 1, 0)
     for item in items:
         if type(item) is not str:
-            raise EvalError(f"join: invalid input: {item}")
+            raise EvalError(f"join() needs a list of strings, but the list contains {item}")
         length += len(item)
     check_text(length)
     return separator.join(items)

@@ -4,7 +4,7 @@
 with superscript digits. This module also reproduces these quirks of Kubernetes:
 
 * the number in ``%.9e`` is the minimum width, not the precision;
-* the precision of ``%f`` is truncated to 8 bits for trailing zeros and to 16 bits for rounding;
+* the precision of ``%f`` overflows: at 256 for padding with zeros, at 32,768 for rounding;
 * with a width or precision above 10,000,009 the result is ``%!(NOVERB)``.
 
 Values inside lists and maps are written as in an expression, doubles with six decimals.
@@ -85,10 +85,10 @@ def _clause(pattern: str, place: int, argument: int) -> tuple[Clause, int]:
         while place < len(pattern) and pattern[place] in "0123456789":
             place += 1
         if place == len(pattern):
-            raise _unreadable("error while parsing precision: could not find its end")
+            raise _unreadable("the precision must be followed by a letter, as in %.2f")
         precision = parse_int(pattern[start:place])
         if precision is None:
-            raise _unreadable(f"error while parsing precision: {pattern[start:place]!r}")
+            raise _unreadable(f"the precision {pattern[start:place]!r} is not a 64-bit integer")
     verb = pattern[place]
     if verb not in WRONG_KIND:
         raise _unreadable(f'unrecognized formatting clause "{verb}"')

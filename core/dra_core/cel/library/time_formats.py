@@ -100,8 +100,8 @@ def _zone(offset: int) -> str:
 class Civil:
     """A calendar date and a time of day, also for years that Python's ``date`` does not support.
 
-    ``year`` is the real year. ``day`` has the right month, day and weekday, but its year can differ
-    by a multiple of 400.
+    Read the year from ``year``, not from ``day``: ``day`` is moved into a supported year by a
+    multiple of 400 years, after which the calendar repeats.
     """
 
     year: int
@@ -188,7 +188,7 @@ def duration_text(span: Duration) -> str:
 
 
 def amount(nanos: int, unit: int) -> float:
-    """Converts nanoseconds to a larger unit, such as seconds. Rounds like Go's ``Duration``."""
+    """Converts nanoseconds to a larger unit, with the same rounding errors as in Go."""
     whole, rest = divmod(abs(nanos), unit)
     size = float(whole) + rest / unit
     return -size if nanos < 0 else size

@@ -221,7 +221,7 @@ def _check_ipv6(address: str) -> None:
         text = f"ParseAddr({quoted(shown(address))}): unable to parse IP"
         raise BadUrl(f"invalid host: {text}") from error
     if percent and not zone:
-        raise BadUrl("invalid host: zone must be a non-empty string")
+        raise BadUrl("invalid host: the IPv6 address has no zone name after '%'")
 
 
 def _check_port(text: str) -> None:

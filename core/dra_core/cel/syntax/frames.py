@@ -127,7 +127,7 @@ class Else(Frame):
         self._at = at
 
     def end(self, state: ParserState, sign: str) -> bool:  # noqa: ARG002 - signature of Frame
-        """Reports a syntax error. Unused: the parser ends this branch with :meth:`finish`."""
+        """Never called: the parser calls :meth:`finish` at the end of ``a ? b : c`` instead."""
         state.unexpected(self.expected)
 
     def finish(self, state: ParserState) -> None:
@@ -140,7 +140,7 @@ class Else(Frame):
 
 
 class _Container(Frame):
-    """Base class for parsing list, map and object literals. ``[,]`` is a valid empty list."""
+    """Base class for parsing list, map and protobuf message literals."""
 
     __slots__ = ("_at", "_height", "_is_optional")
 

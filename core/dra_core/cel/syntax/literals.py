@@ -67,7 +67,7 @@ def _character(match: re.Match[str]) -> str:
         return _CHARACTERS.get(one, one)
     code = int(octal, 8) if octal else int(two or four or eight, 16)
     if code > 0x10FFFF or 0xD800 <= code <= 0xDFFF:
-        raise ValueError(f"{match[0]} is not a valid character")
+        raise ValueError(f"escape sequence {match[0]} is not a valid Unicode character")
     return chr(code)
 
 

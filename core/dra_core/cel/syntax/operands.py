@@ -3,12 +3,13 @@
 Kubernetes rejects expressions that are nested more than 250 levels deep. It counts levels in two
 ways, and this module reproduces both.
 
-While parsing, brackets and the last part of ``?:`` count in ``_depth``, comparisons in
-``_relations``, sums and products in ``_calcs``. Brackets count in all three, so ``((((…`` can have
-249 levels, but ``1+(1+(1+…`` only 124.
+First, the parser has three counters: ``_depth`` for the last part of ``?:``, ``_relations`` for
+comparisons, and ``_calcs`` for sums and products. A bracket increases all three, so ``((((…`` can
+have 249 levels, but ``1+(1+(1+…`` only 124.
 
-In the syntax tree, field accesses, method calls, indexes, comparisons, sums, products and ``?:``
-count. Function calls, lists, maps, ``!``, ``&&`` and the nodes that macros add do not.
+Second, the height of the syntax tree is limited. Each field access, method call, index, comparison,
+sum, product and ``?:`` adds a level. Function calls, lists, maps, ``!``, ``&&`` and the code that
+macros generate do not.
 """
 
 from __future__ import annotations

@@ -23,8 +23,8 @@ class Frame(ABC):
     def end(self, state: ParserState, sign: str) -> bool | None:
         """Handles the token after an operand, such as a comma or a closing bracket.
 
-        Returns True if an operand is complete, False if another operand must follow, and None at
-        the end of the expression.
+        Returns True if the token ends this nested part, False if another operand must follow, and
+        None at the end of the whole expression.
         """
 
 

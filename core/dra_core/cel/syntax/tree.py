@@ -24,7 +24,7 @@ class Const(Node):
 
 @dataclass(slots=True, eq=False)
 class Ident(Node):
-    """A name in an expression, such as ``device``. A leading dot bypasses loop variables."""
+    """A name in an expression, such as ``device``. ``.x`` means the global ``x``, not a local."""
 
     name: str
 
@@ -110,7 +110,7 @@ class Parsed:
 
 @dataclass(frozen=True, slots=True)
 class Reference:
-    """What the type checker resolved a name or call to: a variable, a constant, or overloads."""
+    """The variable, constant or function overloads that a name in an expression refers to."""
 
     name: str = ""
     value: Any = None
