@@ -20,7 +20,7 @@ class Leaf(enum.Enum):
 
 
 class Presence(enum.Enum):
-    """The condition under which the API server stores a field."""
+    """Says when the API server includes a field in the stored object."""
 
     #: Only if the field is not empty.
     OMITTED = enum.auto()

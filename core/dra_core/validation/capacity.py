@@ -92,7 +92,11 @@ class _Range:
         self.named |= {k: Quantity.parse(limits[k]) for k in ("min", "max", "step") if k in limits}
 
     def problems(self) -> Problems:
-        """Checks ``validRange`` in whole units, or thousandths with DRAFractionalCapacityRange."""
+        """Validates ``validRange``.
+
+        Quantities are compared as whole numbers, or in thousandths if the feature gate
+        DRAFractionalCapacityRange is on.
+        """
         if "min" not in self.named:
             yield required(self.path.child("min"), "must be set in a validRange")
             return

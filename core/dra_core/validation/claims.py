@@ -121,7 +121,7 @@ def _declared(spec: Object, old: Object | None, path: Path, server: Server) -> P
 def _admin_access(spec: Object, allowed: bool) -> Problems:
     """Reports the first request that uses ``adminAccess`` in a namespace that forbids it.
 
-    The field path is that of a claim even if the object is a template.
+    The reported path starts with ``spec.devices``, even for a ResourceClaimTemplate.
     """
     for number, request in enumerate(spec["devices"]["requests"]):
         if not allowed and request.get("exactly", {}).get("adminAccess"):

@@ -54,7 +54,7 @@ def validate_update(new: Object, old: Object, server: Server) -> list[Problem]:
 
 
 def _metadata(meta: Object, server: Server) -> list[Problem]:
-    """Validates metadata. Like the API server, reports a bad ``generateName`` under ``name``."""
+    """Validates metadata. After 1.34, a bad ``generateName`` is reported as a bad ``name``."""
     found = metadata.created_metadata(dict(meta), server)
     return [p for p in found if p.field != "metadata.generateName" or version_134.applies(server)]
 

@@ -48,7 +48,7 @@ def selectors(
 
 
 def opaque(config: Mapping[str, Any], path: Path, *, trusted: bool = False) -> Problems:
-    """Validates opaque parameters. ``trusted`` (unchanged) ones may exceed the size limit."""
+    """Validates opaque parameters. If ``trusted`` is true, their size is not limited."""
     at = path.child("opaque")
     if "opaque" not in config:
         yield required(at, "must hold the parameters for a driver")

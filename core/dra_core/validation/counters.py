@@ -35,9 +35,9 @@ def _named_sets(items: list[JSON], name: str, path: Path, limit: int) -> Problem
 
 
 def new_names(sets: list[JSON], old: list[JSON], path: Path) -> Problems:
-    """Reports invalid names of the counters that a slice adds to ``sharedCounters``.
+    """Validates the names of counters that are in ``sets`` but not in the stored ``old``.
 
-    Kubernetes 1.37 reports these names even if the counter set has too many counters.
+    Kubernetes 1.37 checks these names even if a counter set has too many counters.
     """
     if len(sets) > MAX_COUNTER_SETS:
         return

@@ -1,6 +1,6 @@
-"""Declarative rules for claims: 1.37 generates them from ``+k8s:`` markers in the API types.
+"""Declarative validation of claims, which Kubernetes 1.37 generates from ``+k8s:`` markers.
 
-Most repeat the hand-written rules. These differ:
+The API server runs it in addition to its hand-written validation. The two differ in these rules:
 
 * If both ``exactly`` and ``firstAvailable`` are set, both are checked. The same holds for
   ``matchAttribute`` and ``distinctAttribute``.

@@ -37,8 +37,8 @@ _RFC3339: Final = re.compile(
 class Reader:
     """Decodes JSON like the API server, and collects values of the wrong type in ``problems``.
 
-    With ``comparing``, two results are equal if the API server treats the values as equal. With
-    ``as_written``, quantities keep their text, and empty values are not removed.
+    If ``comparing`` is true, values are normalized so that ``==`` compares them as the server does.
+    If ``as_written`` is true, quantities keep their original text, and empty values are kept.
     """
 
     def __init__(self, minor: int, *, comparing: bool = False, as_written: bool = False) -> None:

@@ -2,8 +2,9 @@
 
 Kubernetes 1.37 has two sets of rules, and reports the problems of both:
 
-* The hand-written rules (:func:`device`) are complete, and the only ones of 1.36. On update they
-  skip unchanged taints (1.37: capacity, too). They do not run if there are too many devices.
+* The hand-written rules (:func:`device`) cover every field; 1.36 has only these. On update they
+  skip unchanged taints, and in 1.37 also unchanged capacity. They do not run if the slice has too
+  many devices.
 * The declarative rules (:func:`declared_device`) repeat some of them with small differences. They
   run for every device unless the whole list is unchanged.
 """

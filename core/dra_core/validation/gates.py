@@ -115,7 +115,7 @@ def _drop_deallocated(status: JSON, before: Mapping[str, Any]) -> None:
 
 
 def _reset_time(taint: JSON, before: Mapping[str, Any]) -> None:
-    """Removes a taint's old ``timeAdded`` if its effect has changed, so that it gets a new one."""
+    """Clears ``timeAdded`` if an update changes the taint's effect but not its ``timeAdded``."""
     if taint["effect"] != before["effect"] and taint.get("timeAdded") == before.get("timeAdded"):
         taint.pop("timeAdded", None)
 

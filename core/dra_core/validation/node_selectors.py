@@ -22,7 +22,7 @@ def node_selector(selector: JSON, path: Path) -> Problems:
 
 
 def slice_node_selector(selector: JSON, path: Path) -> Problems:
-    """Checks that a slice's selector has one term: the scheduler merges the terms of devices."""
+    """Validates a slice's node selector, which must have exactly one term."""
     yield from node_selector(selector, path)
     count = len(selector.get("nodeSelectorTerms", []))
     if count != 1:

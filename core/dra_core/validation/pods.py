@@ -21,7 +21,7 @@ from dra_core.validation.problems import (
 
 @dataclass(frozen=True, slots=True)
 class Part(Struct):
-    """The schema of a pod or workload, or of an object in it, with only the fields about claims."""
+    """A partial schema of a pod or workload: it describes only the fields that refer to claims."""
 
 
 def _part(**fields: Shape) -> Part:

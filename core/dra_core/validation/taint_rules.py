@@ -57,7 +57,7 @@ def validate_status_update(new: Object, old: Object, server: Server) -> list[Pro
 
 
 def _without_version(new: Object) -> list[Problem]:
-    """Reports a missing ``resourceVersion`` in a v1 update. The API server checks nothing else."""
+    """Reports a v1 update that lacks ``resourceVersion``. The server then skips other checks."""
     meta = gates.metadata_of(new)
     if new.get("apiVersion") != "resource.k8s.io/v1" or meta.get("resourceVersion"):
         return []

@@ -1,4 +1,4 @@
-"""Rules that only Kubernetes 1.34 has; 1.35 changed taints and counters, which were alpha."""
+"""Validation rules that apply only to Kubernetes 1.34, mostly for taints and counters."""
 
 from __future__ import annotations
 
@@ -31,10 +31,10 @@ def applies(server: Server) -> bool:
 
 
 def drop_timestamp(status: Item, old: Item, disabled: frozenset[str]) -> frozenset[str]:
-    """Drops ``allocationTimestamp`` if DRADeviceBindingConditions is off, as 1.34 does.
+    """Applies the gate DRADeviceBindingConditions to ``allocationTimestamp``, as 1.34 does.
 
-    Returns the gates whose fields must be dropped: ``disabled``, but without that gate if the
-    stored claim ``old`` already has the timestamp.
+    If the gate is off, removes that field from ``status``. Returns ``disabled``, the gates that are
+    off. The gate counts as on if the stored claim ``old`` already has the field.
     """
     gate = "DRADeviceBindingConditions"
     if "allocationTimestamp" in old.get("status", {}).get("allocation", {}):

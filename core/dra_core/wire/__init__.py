@@ -135,9 +135,9 @@ def slice_to_json(
     node: NodeName | None,
     owner: Mapping[str, Any] | None,
 ) -> JSON:
-    """Converts a slice to JSON, with ``node`` as the ``nodeName`` for ``Nodes.THIS``.
+    """Converts a slice to JSON. If its devices are local (``Nodes.THIS``), sets ``nodeName``.
 
-    Raises InvalidValue for ``Nodes.THIS`` if ``node`` is None.
+    Raises InvalidValue if the devices are local but ``node`` is None.
     """
     nodes = published.nodes
     if nodes is Nodes.THIS and node is None:

@@ -139,7 +139,7 @@ _SIZED: Final = (str, tuple, dict, Mapping)
 
 
 def is_empty(part: object) -> bool:
-    """Returns whether a field is left out of JSON. 0 and false are not: the server stores them."""
+    """Returns whether a value is empty, and so omitted from JSON. 0 and false are not empty."""
     return part is None or (not part and isinstance(part, _SIZED))
 
 

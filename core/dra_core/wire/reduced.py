@@ -1,4 +1,4 @@
-"""Reads from API objects only what evictions and attachments need, to save memory.
+"""Reads API objects partially, to save memory: keeps only the fields that controllers use.
 
 Objects may be of any version that :mod:`dra_core.wire.versions` knows. All functions raise
 :class:`~dra_core.errors.InvalidObject` for data of the wrong type.
@@ -107,7 +107,7 @@ def resource_slice(data: Mapping[str, Any]) -> usage.SliceTaints:
 
 
 def listed(data: Mapping[str, Any]) -> JSON:
-    """Converts a slice, claim or rule to v1, with only the fields that say if devices are free."""
+    """Converts an object to v1, and keeps only the fields needed to count free devices."""
     v1 = to_v1(data)
     item = v1 | {"metadata": _only(_object(v1.get("metadata"), "metadata"), _METADATA)}
     spec = _object(v1.get("spec"), "spec")
@@ -126,7 +126,7 @@ def listed(data: Mapping[str, Any]) -> JSON:
 
 
 def rule(data: Mapping[str, Any]) -> DeviceTaintRule:
-    """Reads a DeviceTaintRule. Keeps only the annotations and conditions that evictions need."""
+    """Reads a DeviceTaintRule, dropping annotations and conditions that do not affect eviction."""
     v1 = to_v1(data)
     whole = _object(v1.get("metadata"), "metadata")
     annotations = _object(whole.get("annotations"), "metadata.annotations")
@@ -141,7 +141,7 @@ def rule(data: Mapping[str, Any]) -> DeviceTaintRule:
 
 
 def pod(data: Mapping[str, Any]) -> usage.Pod:
-    """Reads the pod fields that evictions need. Skips claims that have not been created yet."""
+    """Reads the fields of a pod that are needed to decide whether to evict it."""
     metadata = _metadata(data)
     spec = _object(data.get("spec"), "spec")
     status = _object(data.get("status"), "status")

@@ -1,8 +1,8 @@
-"""Connects the types of :mod:`dra_core.schema` with the dataclasses of :mod:`dra_core.model`.
+"""Builds the codecs that convert between JSON and the dataclasses of :mod:`dra_core.model`.
 
-The schema gives the names and types in JSON. A dataclass has the same names in snake case, apart
-from :data:`_JSON_NAMES`, and keeps the fields that it lacks in ``unknown``. A field without a
-default is required.
+JSON names and types come from :mod:`dra_core.schema`. A dataclass field has the JSON name in snake
+case; :data:`_JSON_NAMES` lists the exceptions. Other JSON fields are kept in the field ``unknown``.
+A dataclass field without a default is required.
 """
 
 from __future__ import annotations
