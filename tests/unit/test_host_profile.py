@@ -139,7 +139,7 @@ def test_a_new_configuration_applies_without_a_restart(host: Host) -> None:
         ("{nodes: [dev/x]}", "nodes: 'dev/x' must be a path below /dev/"),
         ("{nodes: [/dev/../etc]}", "nodes: '/dev/../etc' must be a path below /dev/"),
         ("{node: [/dev/x]}", "key 'node' is not known; use one of nodes, optional, usb"),
-        ("{shares: 2}", "a set needs the key 'nodes', 'usb' or 'cdi'"),
+        ("{shares: 2}", "a device set needs 'nodes', 'usb' or 'cdi'"),
         ("{nodes: [/dev/x], shares: 0}", "shares: 0 must be a number from 1 to 10000"),
         ("{usb: [{vendor: 1209}]}", "usb: vendor: 1209 must be four hexadecimal digits in quotes"),
         ("{usb: [{vendor: '1209'}], give: [disk]}", "give: 'disk' is not known; use tty, usb"),

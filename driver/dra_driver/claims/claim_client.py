@@ -65,7 +65,7 @@ class ClaimClient:
         return found
 
     def apply(self, claim: Claim, owner: Sequence[str], entries: Sequence[DeviceStatus]) -> None:
-        """Apply device conditions to the claim's status. ``owner`` determines the field manager."""
+        """Write device conditions to the claim's status, with ``owner`` in the field manager."""
         reference, version = claim.reference, claim.metadata.resource_version
         body = wire.device_conditions_patch(reference, version, entries, "v1")
         conditions.apply(self._api, _path(reference), body, "driver", owner)

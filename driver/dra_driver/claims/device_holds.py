@@ -46,8 +46,8 @@ class DeviceHolds:
     def reserve(self, uid: ClaimUID, claim: str, results: Sequence[AllocationResult]) -> bool:
         """Reserve devices atomically. Raises DeviceInUse if another claim uses one of them.
 
-        Returns False if the claim already had a reservation. Devices that it already had are not
-        checked again, because other claims' shares may be unknown or the capacity may have shrunk.
+        Returns False if the claim already had a reservation. The claim keeps the devices of that
+        reservation without a new check, even if their capacity has shrunk since.
         """
         with self._lock:
             before = self._holds.get(uid)
@@ -74,7 +74,7 @@ class DeviceHolds:
             self._remove(uid)
 
     def release_unknown(self, uid: ClaimUID) -> None:
-        """Allow new reservations again, which a claim with unknown devices has blocked."""
+        """Stop refusing new reservations merely because this claim's devices are unknown."""
         with self._lock:
             self._unknown.discard(uid)
 
@@ -97,8 +97,9 @@ class DeviceHolds:
     ) -> None:
         for unknown in self._unknown - {uid} if is_new else ():
             raise DeviceInUse(
-                f"the record of claim {self._holds[unknown].claim} is damaged, and its devices "
-                f"have not been read from the API server yet; {_RETRY}"
+                f"the record of claim {self._holds[unknown].claim} is damaged; no new claim can be "
+                "prepared until the driver learns that claim's devices from the API server; "
+                f"{_RETRY}"
             )
         for result in results:
             others = self._holders.get(result.device_id, set()) - {uid}

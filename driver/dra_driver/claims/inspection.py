@@ -99,7 +99,10 @@ class Inspection:
         return State.NO_CDI_FILE, _NO_CDI_FILE
 
     def repair(self, uid: ClaimUID) -> None:
-        """Restore the claim's CDI file or rename its damaged record. Safe while the driver runs."""
+        """Restore the claim's missing CDI file, or rename a damaged record to ``UID.damaged``.
+
+        Safe to call while the driver runs.
+        """
         self._locks.open()
         with self._locks.hold(uid, lambda: _busy(uid)):
             state = self._inspect(uid).state

@@ -206,7 +206,7 @@ class _Operation(Generic[T]):
         self.abandoned = False
 
     def result(self, deadline: float, limit: float) -> T:
-        """Wait for the result until ``deadline``, and at most ``limit`` seconds from its start."""
+        """Wait for the result, until ``deadline`` or the operation's time ``limit`` is reached."""
         while True:
             began, now = self.began, time.monotonic()
             end = deadline if began is None else min(deadline, began + limit)
@@ -217,7 +217,7 @@ class _Operation(Generic[T]):
 
 
 class _Queue:
-    """Starts an operation for a claim when the previous one has ended."""
+    """Queues the operations of each claim, so that they run one after another."""
 
     def __init__(self) -> None:
         self._lock = threading.Lock()

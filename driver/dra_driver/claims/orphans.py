@@ -29,9 +29,9 @@ class OrphanPolicy:
 
 
 class Orphans:
-    """Reports orphaned claims, and optionally unprepares them.
+    """Reports prepared claims that were deleted or deallocated, and optionally unprepares them.
 
-    Two consecutive checks must find a claim, because the kubelet may be about to unprepare it.
+    A claim is reported only if two checks in a row find it: the kubelet may still unprepare it.
     """
 
     def __init__(

@@ -114,8 +114,8 @@ class PreparedClaims:
     def reserve(self, record: ClaimRecord) -> bool:
         """Reserve the devices of a claim that is going to be prepared.
 
-        Returns False if the claim had devices before: it was prepared before a reboot, or its
-        record was lost. Raises DeviceInUse if another claim has one of the devices.
+        Returns False if the claim already had a reservation, for example from before a reboot.
+        Raises DeviceInUse if another claim uses one of the devices.
         """
         reference, results = record.claim.reference, record.claim.results_of(self._driver)
         uid = reference.uid
@@ -151,12 +151,11 @@ class PreparedClaims:
         self._holds.add(reference.uid, Hold(str(reference), record.claim.results_of(self._driver)))
 
     def release_unknown(self, claim: ClaimUID) -> None:
-        """Stop blocking other claims for a deleted claim whose record is damaged or lost.
+        """Stop waiting to learn the devices of a claim that was deleted from the API server.
 
-        While it is unknown which devices a claim uses, the driver prepares no other claim.
-
-        A lost record means that the kubelet's folders were deleted. The kubelet will then never
-        unprepare the claim, so this method also removes the claim's files.
+        If a claim's record is damaged or lost, its devices are unknown, and the driver refuses to
+        prepare new claims. This method ends that. If the record is lost, it also removes the
+        claim's files: the kubelet's folders were deleted, so it will never unprepare the claim.
         """
         if self._records.has(claim):
             self._holds.release_unknown(claim)

@@ -238,4 +238,4 @@ class Preparer:
         try:
             self._undo(reference)
         except Exception:  # noqa: BLE001 - a vendor's error
-            _log.exception("failed to clean up after a claim that is not prepared")
+            _log.exception("failed to roll back an unsuccessful claim preparation")

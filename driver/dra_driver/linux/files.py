@@ -101,8 +101,8 @@ def machine_identity(folder: Path) -> str:
 class FileLock:
     """A lock that only one process can hold, until it calls :meth:`release` or ends.
 
-    If somebody deletes the lock file, another process can get the lock. :meth:`acquire` notices
-    this, so call it before each use.
+    If somebody deletes the lock file, another process can take the lock. Call :meth:`acquire` again
+    before each protected action, to check that this process still holds the lock.
     """
 
     def __init__(self, path: Path) -> None:

@@ -90,7 +90,7 @@ class CpuProfile:
     def prepare(
         self, claim: api.Claim, results: Sequence[api.AllocationResult]
     ) -> Sequence[api.ContainerEdits]:
-        """Put the number of CPUs in an environment variable. The kubelet assigns the CPUs."""
+        """Set an environment variable to the number of allocated CPUs. Does not pin any CPUs."""
         known = {f"numa-{node.number}": node for node in self._nodes()}
         edits = []
         for result in results:

@@ -31,8 +31,8 @@ _CHARACTERS_MIN: Final = 3
 class HostDevice:
     """A device of the host that the driver offers.
 
-    ``names`` are additional paths in the container for its device nodes. ``cdi`` is the fully
-    qualified CDI name, if the device comes from a CDI spec.
+    ``names`` maps additional paths in the container to the device nodes that appear there. ``cdi``
+    is the fully qualified CDI name, if the device comes from a CDI spec.
     """
 
     name: str
@@ -74,13 +74,13 @@ def find(machine: Machine, sets: Iterable[DeviceSet], specs: CdiSpecs) -> list[H
 
 
 def offered(found: Sequence[HostDevice]) -> list[HostDevice]:
-    """Drop devices, such as render nodes, whose hardware is also offered as a CDI device."""
+    """Returns the devices to publish, omitting duplicates of hardware that a CDI device covers."""
     taken = {device.hardware.pci for device in found if device.cdi} - {""}
     return [device for device in found if device.cdi or device.hardware.pci not in taken]
 
 
 def overlaps(found: Iterable[HostDevice]) -> dict[str, str]:
-    """Returns an error message for each set that has an exclusive device of another set."""
+    """Finds exclusive devices that two device sets select. Returns error messages by set."""
     problems, first = {}, dict[str, DeviceSet]()
     for device in found:
         name = device.cdi or device.nodes[0].path  # partitions of a GPU have the same first node
@@ -116,9 +116,9 @@ def _by_path(
 def _by_group(
     machine: Machine, group: Iterable[GroupPath], repeated: frozenset[str]
 ) -> Iterator[_Found]:
-    """Yields the devices of a group of paths, as generic-device-plugin does.
+    """Yields devices that each combine several paths, like a group in generic-device-plugin.
 
-    The n-th device consists of the n-th match of each path.
+    Paths can have wildcards. The n-th device consists of the n-th match of each path.
     """
     matches = {path: list(_by_path(machine, [path.path], repeated)) for path in group}
     matches = {path: found for path, found in matches.items() if found or not path.optional}

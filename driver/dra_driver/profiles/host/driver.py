@@ -133,9 +133,9 @@ class HostProfile:
             self._context.edits_changed()
 
     def _advertised(self, found: Sequence[HostDevice]) -> dict[str, str]:
-        """Maps device sets to the extended resource under which a device plugin still offers them.
+        """Finds the device sets that a device plugin on this node also offers.
 
-        Device plugins usually use the CDI kind, such as ``nvidia.com/gpu``, as the resource name.
+        Maps each set's name to the plugin's extended resource, such as ``nvidia.com/gpu``.
         """
         kinds = {d.origin.name: d.origin.cdi.partition("=")[0] for d in found if d.origin.exclusive}
         if not kinds:

@@ -39,9 +39,10 @@ class UsbPattern:
 
 @dataclass(frozen=True, slots=True)
 class GroupPath:
-    """A path in a group of generic-device-plugin.
+    """A path pattern from ``groups`` in a generic-device-plugin configuration.
 
-    Each match can be part of ``limit`` devices. A ``mount_path`` that ends in "/" is a folder.
+    Each file that matches can be part of up to ``limit`` devices. ``mount_path`` is its path in the
+    container, or its folder there if ``mount_path`` ends in a slash.
     """
 
     path: str
@@ -56,7 +57,7 @@ def group_path(value: object) -> GroupPath:
 
 
 def device_set_fields(value: object) -> dict[str, Any]:
-    """Convert a set from the YAML file to keyword arguments for ``DeviceSet``."""
+    """Convert a device set from the YAML file to keyword arguments for ``DeviceSet``."""
     return _mapping(value, _KEYS)
 
 

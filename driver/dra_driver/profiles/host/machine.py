@@ -183,7 +183,7 @@ def _text(path: Path) -> str:
 
 
 def _serial_ports_first(node: Node) -> tuple[bool, list[str | int]]:
-    """Sort key that puts raw USB nodes last. A set's ``alias`` names the first device node."""
+    """Sorts raw USB device nodes last, so that an ``alias`` refers to the serial port, if any."""
     return subsystem(node) == "usb", _natural_order(Path(node.path))
 
 

@@ -47,10 +47,10 @@ for _tag in ("int", "float", "timestamp"):
 
 @dataclass(frozen=True, slots=True)
 class DeviceSet:
-    """Devices of one kind that the driver offers.
+    """A named entry of the configuration that selects host devices to publish.
 
-    ``shares`` is None if any number of claims can use a device at the same time. ``group`` comes
-    only from a configuration of generic-device-plugin.
+    ``shares`` is how many claims can use a device at the same time; None means no limit. ``group``
+    is used only for entries that were converted from a generic-device-plugin configuration.
     """
 
     name: str
@@ -98,7 +98,7 @@ def read(path: Path | None) -> Sets:
 
 
 def parse(text: str) -> Sets:
-    """Parse device sets from YAML. An empty value disables the default set of that name."""
+    """Parse device sets from YAML. Setting a name to null disables the default set of that name."""
     content = _content(text)
     given = _given(content)
     replaced = {name for name, _ in given}
@@ -135,10 +135,10 @@ def _content(text: str) -> dict[str, Any]:
 
 
 def _given(content: Mapping[str, Any]) -> list[tuple[str, object]]:
-    """Returns the name and unparsed value of each device set. Names may repeat in ``devices``."""
+    """Returns the name and unparsed value of each device set in the file. Names may repeat."""
     sets = content.get("sets") or {}
     if not isinstance(sets, dict):
-        raise api.InvalidValue(f"sets: {sets!r} must be a mapping from names to sets")
+        raise api.InvalidValue(f"'sets' must map names to device sets, but is {sets!r}")
     found: list[tuple[str, object]] = [(str(name), value) for name, value in sets.items()]
     for key in ("devices", "device"):
         if key in content:
@@ -157,7 +157,7 @@ def _device_set(name: str, value: object) -> DeviceSet:
         return DeviceSet(name, **value)
     values = device_set_fields(value)
     if not any(values.get(key) for key in ("nodes", "usb", "cdi")):
-        raise ValueError("a set needs the key 'nodes', 'usb' or 'cdi', e.g. nodes: [/dev/fuse]")
+        raise ValueError("a device set needs 'nodes', 'usb' or 'cdi', e.g. nodes: [/dev/fuse]")
     if "cdi" in values and (others := _NOT_WITH_CDI & values.keys()):
         raise ValueError(
             f"cdi cannot be used with {min(others)}, because the CDI spec says what a container "

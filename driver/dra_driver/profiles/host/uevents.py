@@ -23,7 +23,7 @@ def watch(changed: Callable[[], None], files: Callable[[], list[Path]]) -> None:
 
 
 def _run(changed: Callable[[], None], files: Callable[[], list[Path]]) -> None:
-    """Watch for changes. Without uevents, as in a user namespace, only rescans find devices."""
+    """Call ``changed`` when the kernel reports a device change, or one of ``files`` changes."""
     with socket.socket(socket.AF_NETLINK, socket.SOCK_DGRAM, _NETLINK_KOBJECT_UEVENT) as events:
         events.bind((0, _KERNEL_GROUP))
         events.settimeout(_QUIET)
