@@ -10,12 +10,12 @@ pool:
   the pool is named after (``NODE`` or ``NODE/…``), otherwise the node that published it first.
 
 Two machines with the same ``--node-name``, or two publishers without a node that do not share a
-Lease, would overwrite each other's slices. To prevent this, :class:`PublisherConflicts` marks each
-slice with an annotation: the publisher's start time, identity and host. When a publisher finds the
-marks of an older publisher, it replaces the mark of one slice and writes nothing else. If the older
-publisher is still running, it restores its mark, and the younger publisher does not publish.
-Otherwise the younger publisher takes over: the machine may have been replaced. A publisher without
-pools has no slice to mark, so it acts as the younger one.
+Lease, would overwrite each other's slices. To prevent this, :class:`PublisherConflicts` annotates
+each slice with the publisher's start time, identity and host (its "mark"). A publisher that finds
+the marks of an older one tests whether that one still runs: it puts its own mark on one slice and
+waits. If the older publisher restores its mark, the younger one does not publish. Otherwise the
+younger one takes over: the machine may have been replaced. A publisher without pools always counts
+as the younger one.
 """
 
 from __future__ import annotations
@@ -69,7 +69,7 @@ def _named_after(node: str, pool: str) -> bool:
 class PoolNames:
     """Finds pools whose names other nodes already use. Not thread-safe.
 
-    ``in_use`` maps these names to the slices that use them, and may raise ApiError.
+    ``in_use`` returns the pool names of other nodes, each with a slice. It may raise ApiError.
     """
 
     def __init__(
@@ -118,7 +118,7 @@ class PoolNames:
         return self._conflicts == self._names & self._in_use.keys()
 
     def _refresh(self) -> None:
-        """Read the pool names of other nodes. An ApiError is logged on a node, otherwise raised."""
+        """Read the pool names of other nodes. Raises ApiError only with ``--no-node``."""
         try:
             self._in_use, error = self._read_in_use(), ""
         except ApiError as failure:
@@ -151,8 +151,8 @@ def _key(mark: str) -> tuple[str, ...]:
 class PublisherConflicts:
     """Prevents two publishers from overwriting each other's slices. Not thread-safe.
 
-    ``identity`` is the same for all instances that share a lock. Error messages contain the host
-    name and ``fix``, an instruction for the administrator.
+    Instances with the same ``identity`` share a lock and count as one publisher. The error message
+    for a conflict contains the host name and ``fix``, which tells the administrator what to do.
     """
 
     def __init__(
@@ -185,10 +185,10 @@ class PublisherConflicts:
         *,
         idle: bool = False,
     ) -> float:
-        """Check the slices for another publisher. Returns the seconds to wait, or 0 to write now.
+        """Check whether another instance writes the slices. Returns the seconds to wait, or 0.
 
-        ``write_mark(name)`` must put this publisher's annotation on the slice ``name``. ``idle``
-        means that this publisher has no pools.
+        ``write_mark(name)`` must annotate the slice ``name`` as written by this instance. ``idle``
+        means that this instance has no pools.
         """
         marks = {s["metadata"]["name"]: mark for s in slices if (mark := publisher_mark(s))}
         self.mark = self.mark or self._first_mark(marks.values())

@@ -48,8 +48,8 @@ _FIX_WITHOUT_NODE: Final = (
 class SliceController:
     """Publishes the driver's pools while ``lock`` is held.
 
-    ``identity`` is the same for all instances that share the lock. ``prepared`` returns the devices
-    of all claims that are prepared on the node.
+    ``identity`` names this publisher in an annotation of its slices; instances that share the lock
+    have the same one. ``prepared`` returns the devices of the claims prepared on the node.
     """
 
     def __init__(
@@ -152,7 +152,7 @@ class SliceController:
         _log.info("deleting slices before stopping")
         self._publisher.withdraw()
         if not self._publisher.withdrawn.wait(_WITHDRAW):
-            _log.error("failed to withdraw slices", timeout_seconds=_WITHDRAW)
+            _log.error("failed to delete slices before stopping", timeout_seconds=_WITHDRAW)
         return True
 
     def stop(self) -> None:

@@ -37,7 +37,7 @@ _OLDEST_RULES: Final = 36
 
 @dataclass(frozen=True, slots=True)
 class DiscoveryResult:
-    """The driver's pools. ``error`` is set if it failed, ``pool_errors`` for invalid pools."""
+    """The result of ``pools()``: ``error`` if it failed, ``pool_errors`` for invalid pools."""
 
     pools: tuple[Pool, ...] = ()
     error: str = ""

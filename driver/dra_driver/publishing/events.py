@@ -51,9 +51,9 @@ class EventRecorder:
         self._logged: dict[tuple[str, str], Mapping[str, str]] = {}
 
     def log_new(self, event: str, errors: Mapping[str, str], group: str = "") -> None:
-        """Log errors that are new since the last call with the same ``event`` and ``group``.
+        """Log the ``errors`` that the last call with the same ``event`` and ``group`` did not have.
 
-        ``errors`` maps a subject, such as a pool, to its error message.
+        ``event`` is the log message. ``errors`` maps a subject, such as a pool, to its error.
         """
         before = self._logged.pop((event, group), {})
         for subject, error in errors.items():

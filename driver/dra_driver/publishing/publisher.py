@@ -60,8 +60,8 @@ Message = Relisted | WatchEvent | DiscoveryResult
 class Publisher:
     """Writes the ResourceSlices of one driver.
 
-    ``holds_lock`` returns whether this instance may write now. ``watch_shared`` is called when the
-    driver has a pool that other nodes can use, too.
+    ``holds_lock`` returns whether this instance may write now. ``watch_shared`` starts the watch of
+    slices without ``nodeName``; it is called when the driver has a pool that needs such slices.
     """
 
     def __init__(
@@ -268,7 +268,7 @@ class Publisher:
     def _delete_all(self) -> None:
         self._pools.delete_others()
         if not self.withdrawn.is_set():
-            _log.info("slices withdrawn")
+            _log.info("all slices deleted")
         self.withdrawn.set()
 
     def _run(self, tasks: Mapping[str, Callable[[], None]]) -> float | None:

@@ -63,7 +63,7 @@ class RetrySchedule:
 
 
 class WriteDelayed(Exception):
-    """Raised if a rate limit delays a pool by ``seconds``; with ``others``, it delays all pools."""
+    """Raised if writing a pool must wait ``seconds``. If ``others`` is true, all pools wait."""
 
     def __init__(self, seconds: float, *, others: bool) -> None:
         super().__init__(f"write delayed by {seconds:g} s")

@@ -187,7 +187,7 @@ class PublishedRecord:
 
 
 class Retention:
-    """Finds devices that claims use although the driver no longer reports them. Not thread-safe."""
+    """Finds devices that are still in use but no longer reported by the driver. Not thread-safe."""
 
     def __init__(
         self, driver: DriverName, usage: DeviceUsage, record: PublishedRecord | None
@@ -223,9 +223,9 @@ class Retention:
         pools: Mapping[PoolName, Pool],
         invalid: Collection[PoolName],
     ) -> list[Pool]:
-        """Returns an empty pool for each pool that claims use but the driver no longer reports.
+        """Returns the pools that the driver no longer reports but whose devices are still in use.
 
-        Pools in ``invalid`` are ignored, because they stay published unchanged.
+        The returned pools are empty. Pools in ``invalid`` are ignored: they stay published as is.
         """
         self.usage.start_round()
         self.remember(published)
@@ -243,7 +243,7 @@ class Retention:
         return self._last.get(name) or Pool(name, ())
 
     def in_use(self, pool: Pool) -> dict[DeviceName, float]:
-        """Maps devices that left ``pool`` but are still in use to the seconds since they left."""
+        """Returns each removed device of ``pool`` still in use, with the seconds since removal."""
         used = self.usage.in_use(self._removed(pool.name, pool))
         return {device.device: self.usage.seconds_removed(device) for device in used}
 
@@ -267,7 +267,7 @@ class Retention:
             self._save()
 
     def _save(self) -> None:
-        """Write the pools to the file on the node if their devices, counters or nodes changed."""
+        """Save the pools in a file if their nodes, devices or consumed counters have changed."""
         consumption = _consumption(self._last)
         if self._record and consumption != self._recorded:
             self._record.write(list(self._last.values()))

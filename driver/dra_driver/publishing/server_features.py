@@ -7,10 +7,10 @@ the feature is unavailable. The pool is then published without it, in the way th
 what a device means. Answers to real writes are checked in the same way. An unavailable feature is
 reported once, and tried again from time to time.
 
-With two features the server rejects the slice instead of dropping fields. An attribute whose list
-was dropped has no value, which is invalid. And node-allocatable resources are forbidden for Nodes
-that do not declare the feature (1.37, admission plugin NodeDeclaredFeatureValidator). If the server
-rejects a slice that uses these features, further dry runs without them show which one is the cause.
+Two features make the server reject the slice instead. For attributes with lists, dropping the list
+leaves an attribute without a value, which is invalid. Node-allocatable resources are forbidden for
+Nodes that do not declare the feature (1.37, admission plugin NodeDeclaredFeatureValidator). If the
+server rejects a slice that uses these features, dry runs without them show which one is the cause.
 """
 
 from __future__ import annotations

@@ -132,10 +132,10 @@ class Relisted:
 
 
 class SliceWatch:
-    """Lists and watches either the slices with this node's ``nodeName``, or those without one.
+    """Lists and watches the driver's slices: those of this node, or those without ``nodeName``.
 
-    On a node, slices without ``nodeName`` are watched only if the driver publishes such slices,
-    because that watch also receives such slices from all other nodes.
+    The second kind of watch receives slices from all nodes. A driver on a node therefore starts it
+    only if it publishes slices without ``nodeName`` itself.
     """
 
     def __init__(self, api: SliceClient, scope: Scope) -> None:

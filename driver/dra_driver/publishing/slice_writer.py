@@ -127,10 +127,10 @@ class SliceWriter:
         return names.slice_name(index, self.node or "", self.driver, pool, attempt)
 
     def has_valid_metadata(self, name: str) -> bool:
-        """Returns False if the slice has another publisher's annotation or lacks its owner Node.
+        """Returns False if the slice is annotated by another publisher or has no owner reference.
 
-        If the API server has dropped the owner, the slice still counts as valid: writing it again
-        would change nothing.
+        If the API server has dropped the owner reference, the slice still counts as valid: writing
+        it again would change nothing.
         """
         item = self._store.get(name)
         if item is not None and self._conflicts.is_foreign(item):
