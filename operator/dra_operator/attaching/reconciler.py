@@ -1,7 +1,8 @@
 """Attaches or detaches one device of one claim.
 
-A step is one call of :meth:`Reconciler.reconcile`. Steps for the same record never overlap.
-The lock is held only while records change, never during a call to an attacher or the API server.
+Each call of :meth:`Reconciler.reconcile` (a "step") makes one attempt. Calls for the same device
+and claim never overlap. The controller's lock is held only while an :class:`.AttachmentRecord`
+changes, never during a call to an attacher or the API server.
 """
 
 from __future__ import annotations
@@ -301,7 +302,7 @@ class Reconciler:
 def _check_node(target: AttachTarget) -> None:
     if not target.node:
         advice = "the driver must publish the device with bindsToNode: true"
-        raise AttachFailed("NoNode", f"the claim's allocation selects no single node; {advice}")
+        raise AttachFailed("NoNode", f"the allocation does not select a single node; {advice}")
 
 
 def _fields(record: AttachmentRecord) -> dict[str, str]:

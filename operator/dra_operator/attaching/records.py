@@ -28,7 +28,7 @@ NOW: Final = float("-inf")
 
 @dataclass(slots=True)
 class AttachmentRecord:
-    """A device of a claim to attach or detach. Times of type float are monotonic seconds."""
+    """The progress of attaching or detaching one device of a claim. Float times are monotonic."""
 
     device: DeviceId
     owner: AttachmentOwner
@@ -92,7 +92,7 @@ class AttachmentRecord:
 class AttachmentRecords:
     """Keeps a record of each device that the operator must attach or detach.
 
-    ``external`` maps each driver to the conditions that the operator must not set.
+    ``external`` has, by driver, the binding conditions that another program sets.
     """
 
     def __init__(
@@ -108,7 +108,7 @@ class AttachmentRecords:
         return frozenset(self._devices_by_claim)
 
     def update(self, claim: ClaimInUse, now: datetime) -> bool:
-        """Update the claim's records. Returns whether the claim has or had devices to attach."""
+        """Track the claim's devices that need attaching. Returns whether it has or had any."""
         targets = binding.attach_targets(claim, self._external)
         before = self._devices_by_claim.pop(claim.uid, frozenset())
         for device in before - targets.keys():
@@ -144,7 +144,7 @@ class AttachmentRecords:
         record.target, record.due = None, NOW
 
     def remove_released(self) -> None:
-        """Forget the devices to detach. Call this while another instance is the leader."""
+        """Drop the records of devices that need detaching. Call this while not the leader."""
         for record in [r for r in self.records.values() if r.target is None and not r.busy]:
             del self.records[record.key]
 

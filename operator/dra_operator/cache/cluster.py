@@ -39,7 +39,7 @@ NO_PODS: Final[PodUIDs] = frozenset()
 
 @dataclass(frozen=True, slots=True)
 class RulePreview:
-    """Counts the devices that a rule selects, and the pods that effect NoExecute would evict."""
+    """How many devices and pods a DeviceTaintRule would affect if its effect were NoExecute."""
 
     published: int
     allocated: int
@@ -215,7 +215,7 @@ class ClusterCache:
         return [*in_slice, *(self._rule_taints[uid] for uid in self._rules.selecting(device))]
 
     def eviction_groups(self, pod: Pod) -> frozenset[EvictionGroup]:
-        """Returns a (rule or slice UID, pool) pair for each taint that evicted the pod.
+        """Returns which taints caused the pod's eviction, each as (UID of its rule or slice, pool).
 
         The result is empty if the pod was deleted for another reason.
         """

@@ -101,7 +101,7 @@ class EventRouter:
             return self._newest.get(plural, 0)
 
     def is_synced(self, plural: str, count: int) -> bool:
-        """Returns whether the watch of a resource has ever had at least ``count`` objects."""
+        """Returns whether the initial list of a resource, with ``count`` objects, has arrived."""
         with self._lock:
             if len(self._received[plural]) >= count:
                 self._synced.add(plural)

@@ -153,7 +153,7 @@ class EvictionController:
     def _plan(self, decision: EvictionDecision, plan: PlannedEviction | None) -> None:
         """Schedule the pod's eviction for the time at which it stops tolerating a taint.
 
-        A rule that waits for a user's confirmation is used only if no other taint evicts the pod.
+        Rules that still need a user's confirmation are ignored if another taint evicts the pod.
         """
         causes = [
             (cause.evict_at, cause) for cause in decision.causes if cause.evict_at is not None
@@ -196,7 +196,7 @@ class EvictionController:
             return self._cluster.preview(rule)
 
     def progress(self, rule: str) -> EvictionProgress:
-        """Counts the pods that the DeviceTaintRule with the UID ``rule`` evicts."""
+        """Returns how far the evictions for a DeviceTaintRule have come. ``rule`` is its UID."""
         with self._lock:
             plans = self._queue.for_rule(rule)
             terminating = sum(1 for plan in plans if plan.state is EvictionState.TERMINATING)

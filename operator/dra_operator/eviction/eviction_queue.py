@@ -119,7 +119,7 @@ class EvictionQueue:
             self._promote(uid, entry)
 
     def next_due(self) -> Iterator[PlannedEviction]:
-        """Yields the next due eviction for each pair of taint source (rule or slice) and pool."""
+        """Yields evictions that are due: for each pool, the first of each rule or slice."""
         for group, queue in list(self._due.items()):
             while queue and not self._is_current(queue[0][2], queue[0][1], EvictionState.DUE):
                 heapq.heappop(queue)

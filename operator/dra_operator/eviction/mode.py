@@ -61,7 +61,7 @@ class InTreeEvictorProbe:
         """Detect whether kube-controller-manager evicts pods. Blocks for up to a minute.
 
         ``obstacle`` is the reason why detection is impossible, if any. Returns None after an error,
-        or if ``pause`` returns False.
+        or if the operator stops or loses the leadership while it waits in ``pause``.
         """
         if obstacle:
             reason = (
@@ -152,8 +152,8 @@ def find_obstacle(minor: int, unwatched: str) -> str:
 class ModeSelector:
     """With ``--mode=auto``, decides whether the operator evicts pods or only observes.
 
-    Thread-safe, except :meth:`update`. ``term`` returns how often this instance has become the
-    leader, or None while another instance is the leader.
+    Thread-safe, except :meth:`update`. ``term`` returns a number that grows each time this instance
+    becomes the leader, or None while it is not the leader.
     """
 
     #: Seconds until the next detection, if a test rule was created and if not. Until then somebody
@@ -206,7 +206,7 @@ class ModeSelector:
         self._invalidated = True
 
     def update(self, obstacle: str, pause: Pause) -> None:
-        """Select evict or observe if the last selection is outdated. Call this once per second."""
+        """With ``--mode=auto``, choose the mode again if it is time. Call this once per second."""
         term = self._term()
         if self._configured is Mode.AUTO and term is not None and self._is_due(term, obstacle):
             self._detect(term, obstacle, pause)

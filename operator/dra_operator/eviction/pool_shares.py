@@ -28,10 +28,10 @@ class _PoolCount:
 
 
 class PoolShares:
-    """Limits how many of the pods that use a device pool one rule or slice evicts at a time.
+    """Limits concurrent evictions, separately for each device pool and each rule or slice.
 
-    The limit is the fraction ``share`` of these pods, but at least one pod.
-    An evicted pod counts toward this limit until it terminates or is overdue. Not thread-safe.
+    The limit is the fraction ``share`` of the pods that use the pool, but at least one pod. An
+    evicted pod counts until it terminates or exceeds its grace period. Not thread-safe.
     """
 
     def __init__(self, cluster: ClusterCache, share: float) -> None:

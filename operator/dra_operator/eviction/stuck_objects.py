@@ -33,10 +33,10 @@ _NAMED: Final = 3
 
 
 class StuckObjects:
-    """Writes one Event for each pod that does not start or end, and each claim that stays in use.
+    """Writes one Event for each pod stuck in starting or terminating, and each stuck claim.
 
-    ``pending_seconds`` is how long a pod may take to start. The value 0 disables this check.
-    Not thread-safe.
+    A claim is stuck if it stays allocated after its evicted pod has terminated. ``pending_seconds``
+    is how long a pod may take to start; 0 disables this check. Not thread-safe.
     """
 
     def __init__(

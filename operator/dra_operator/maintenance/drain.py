@@ -70,7 +70,7 @@ class Dependencies:
 
 @dataclass(frozen=True, slots=True)
 class _Observed:
-    """A snapshot of the selected devices, their pods, existing rules and desired taints."""
+    """The state of a drain: selected devices, their pods, and the existing and needed taints."""
 
     devices: frozenset[DeviceId]
     groups: list[Group]
@@ -233,7 +233,7 @@ class Drain:
                     yield group
 
     def _is_due(self, group: Group) -> bool:
-        """Returns whether to retry a refused eviction now. The delay grows until one succeeds."""
+        """Returns whether to retry a refused eviction now. Retries slow down while all fail."""
         now = self._dependencies.clock.monotonic()
         pause = min(_RETRY + (now - self._evicted_at) // 10, _RETRY_MAX)
         return now >= self._refused_at(group) + pause
@@ -259,8 +259,8 @@ class Drain:
     def _evict(self, group: Group, evicting: set[str]) -> None:
         """Evict the pods of the group that are in ``evicting``. Safe to repeat.
 
-        The pods are removed from ``evicting`` only if the API server refuses all evictions. After
-        any other error, an eviction might have succeeded.
+        If the API server refuses to evict every one of the group's pods, they are removed from
+        ``evicting``. After other errors they stay in it: an eviction might have succeeded.
         """
         dependencies, refused = self._dependencies, 0
         for pod in group.running:

@@ -55,7 +55,7 @@ class Selection:
 
     @property
     def error(self) -> str:
-        """An error message about one device for which a CEL expression fails, or ""."""
+        """Returns an error message if a CEL selector failed for any device, otherwise ""."""
         return min(self._errors.values(), default="")
 
     @property

@@ -16,7 +16,7 @@ MAX_DETAILS: Final = 20
 
 @dataclass(frozen=True, slots=True)
 class Report:
-    """The new status of a DeviceMaintenance. ``evicting`` has pod UIDs; None keeps the old ones."""
+    """The new status of a DeviceMaintenance. If ``evicting`` is None, that field is not changed."""
 
     phase: Phase
     message: str

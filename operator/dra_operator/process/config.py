@@ -28,7 +28,7 @@ _DAY: Final = 86400.0
 
 @dataclass(frozen=True, slots=True)
 class Settings:
-    """Empty ``namespaces`` mean all namespaces. Without ``delete_after``, no pod is deleted."""
+    """The operator's settings, as described in docs/operator.md. No ``namespaces`` means all."""
 
     mode: Mode
     namespaces: tuple[str, ...]
