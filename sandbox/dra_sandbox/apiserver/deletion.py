@@ -45,7 +45,7 @@ class DeleteOptions:
 
 
 def delete(registry: Registry, target: Target, options: DeleteOptions) -> tuple[Record, bool]:
-    """Returns the deleted object, and False if finalizers or a grace period delay its removal."""
+    """Delete an object. Returns it, and False if finalizers or a grace period delay its removal."""
     record = registry.get(target)
     obj = record.decode()
     _check(target, obj, options)

@@ -108,7 +108,7 @@ class Catalog:
             raise statuses.unknown_path() from None
 
     def stored(self, resource: Resource) -> Resource:
-        """Returns the resource as which objects are stored. It differs only for Events."""
+        """Returns the resource that stores the objects: itself, except for the two Event APIs."""
         if resource.group_resource == (resource.group, resource.plural):
             return resource
         return self.find(resource.group_resource[0], "v1", resource.group_resource[1])
