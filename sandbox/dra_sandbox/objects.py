@@ -34,7 +34,10 @@ def is_ready(item: JSON) -> bool:
 
 
 def generated_claims(pod: JSON) -> dict[str, str]:
-    """Maps names in ``spec.resourceClaims`` to the ResourceClaims created from templates."""
+    """Returns the names of the ResourceClaims that were created for a pod from templates.
+
+    The keys are the names in the pod's ``spec.resourceClaims``.
+    """
     statuses = (pod.get("status") or {}).get("resourceClaimStatuses") or []
     return {item["name"]: item["resourceClaimName"] for item in statuses if len(item) > 1}
 

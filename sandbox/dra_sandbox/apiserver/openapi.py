@@ -53,7 +53,7 @@ class Types:
         return found
 
     def stored(self, gvk: Kind, obj: JSON) -> JSON:
-        """Returns the object without empty lists and maps. Custom resources keep them."""
+        """Returns the object as it is stored: built-in kinds lose their empty lists and maps."""
         if "/".join(gvk) == self._kinds["/".join(gvk)]:
             return obj
         found: JSON = canonical.without_empty_lists(self.schema(gvk), obj)

@@ -95,7 +95,7 @@ def find_condition(status: JSON, kind: str) -> JSON | None:
 
 
 def set_condition(status: JSON, condition: JSON) -> None:
-    """Add or replace a condition. ``lastTransitionTime`` changes only with its status."""
+    """Add or replace a condition. Keeps ``lastTransitionTime`` if its status is unchanged."""
     conditions = status.setdefault("conditions", [])
     before = find_condition(status, condition["type"])
     same = before is not None and before.get("status") == condition["status"]

@@ -45,7 +45,7 @@ UpdateFunction = Callable[[JSON], JSON]
 
 @dataclass(frozen=True, slots=True)
 class Target:
-    """The object that a request is for. An empty ``name`` stands for all objects."""
+    """Identifies the object in the URL of a request. ``name`` is empty for a collection."""
 
     resource: Resource
     namespace: str = ""

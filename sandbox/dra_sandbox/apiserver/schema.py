@@ -75,7 +75,7 @@ class Schema:
 
     @cached_property
     def defaulted(self) -> list[tuple[str, Schema]]:
-        """The fields whose default is not the zero value of their type, such as 0 or ""."""
+        """The fields with a default value, except where it equals the zero value in Go."""
         return [(name, field) for name, field in self.fields.items()
                 if field.default or (field.pointer and field.default is not None)]  # fmt: skip
 
@@ -113,7 +113,7 @@ class Schema:
 
     @cached_property
     def optional(self) -> bool:
-        """Whether the field is omitted if it is empty. Go ignores ``omitempty`` for structs."""
+        """Whether the API server leaves this field out of its JSON if the value is empty."""
         return self.omit == "zero" or (
             self.omit == "empty" and (self.pointer or self.type not in _STRUCTS)
         )

@@ -103,7 +103,10 @@ class Collection:
 
 
 class Store:
-    """Keeps all objects. ``selectable`` returns the values of an object for field selectors."""
+    """Stores all API objects.
+
+    The function ``selectable`` returns the fields of an object that field selectors can test.
+    """
 
     def __init__(self, selectable: Callable[[GroupResource, JSON], Mapping[str, str]]) -> None:
         self._selectable = selectable

@@ -1,4 +1,4 @@
-"""The controllers of the sandbox, which replace kube-controller-manager for pods with devices."""
+"""The controllers of the sandbox: the parts of kube-controller-manager that DRA workloads need."""
 
 from __future__ import annotations
 

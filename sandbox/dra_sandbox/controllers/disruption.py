@@ -18,7 +18,7 @@ _DELETION_TIMEOUT: Final = timedelta(minutes=2)
 
 
 class Disruption:
-    """Sets the status of each PodDisruptionBudget; without one, it blocks all evictions."""
+    """Updates the status of PodDisruptionBudgets. A budget without a status blocks evictions."""
 
     def __init__(self, _api: AsyncApiClient, informers: Informers) -> None:
         self._reconciler = Reconciler("disruption", self._reconcile)

@@ -1,4 +1,4 @@
-"""``dra demo``: shows device allocation, a device failure, a drain and a fabric attachment.
+"""``dra demo``: shows how devices are allocated, fail, are drained, and are attached to a node.
 
 Driver and operator are the real programs. Everything that is printed comes from the API server. The
 demo fails at the first step in which a component does not work.
@@ -111,7 +111,7 @@ class _Demo:
             pods = output.wait("the running pod", lambda: self._pods("remote", 1))
             self._print_devices(pods)
             if "FABRIC_DEVICE" not in cluster.print_log("remote"):
-                raise StepFailed("pod 'remote': its container did not get the allocated device")
+                raise StepFailed("the container of pod 'remote' did not get the allocated device")
 
     def _start_programs(self) -> None:
         fabric = self._start_fabric() if "fabric" not in self._without else ""

@@ -54,7 +54,7 @@ class Cluster:
             self._output.write(f"{resource}/{metadata['name']} serverside-applied")
 
     def running_pods(self, prefix: str) -> dict[str, str]:
-        """Maps the names of running pods that begin with ``prefix`` to their devices."""
+        """Returns the device of each running pod whose name begins with ``prefix``, by pod name."""
         claims = {claim["metadata"]["name"]: claim for claim in self.list(_CLAIMS)}
         found = {}
         for pod in self.list(_PODS):

@@ -22,7 +22,7 @@ class StepFailed(DraError):
 
 
 class StepPrinter:
-    """Prints the steps of a demo. In a step, an error in ``expected`` becomes StepFailed."""
+    """Prints the steps of a demo. Converts exceptions of the ``expected`` types to StepFailed."""
 
     def __init__(self, total: int, expected: tuple[type[Exception], ...] = (DraError,)) -> None:
         self._total = total
@@ -32,7 +32,7 @@ class StepPrinter:
 
     @contextmanager
     def step(self, title: str) -> Iterator[None]:
-        """Print the heading of a step. Errors in the ``with`` block get its number and title."""
+        """Print the heading of a step, and name the step in errors from the ``with`` block."""
         self._number += 1
         self.write(f"\n== {self._number}/{self._total} {title}  [{self.elapsed:.0f} s]")
         try:

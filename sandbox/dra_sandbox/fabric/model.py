@@ -29,7 +29,7 @@ class Fault:
 
 @dataclass(slots=True)
 class Attachment:
-    """A device is attached to the node at the time ``ready_at``, and detached at ``gone_at``."""
+    """The attachment of a device to a node. It is ready at the time ``ready_at``."""
 
     number: int
     device: str
@@ -104,7 +104,7 @@ class Fabric:
         return made[0]
 
     def detach(self, number: int, now: float) -> None:
-        """Start to detach a device. An unknown attachment is not an error."""
+        """Start to detach a device from its node. Does nothing if the attachment is unknown."""
         item = self._attachments.get(number)
         if item is not None and item.gone_at is None:
             item.gone_at = now + self.latency

@@ -1,4 +1,4 @@
-"""Prepares each claim once for all pods of a node, and unprepares it after its last pod."""
+"""Prepares a claim when its first pod on the node starts, and unprepares it when the last ends."""
 
 from __future__ import annotations
 
@@ -67,9 +67,9 @@ class Claims:
 
 
 def claim_names(pod: JSON) -> Iterator[tuple[str, str]]:
-    """Yields a pair for each claim of a pod: its name in the pod spec, and its object name.
+    """Yields the name in the pod spec and the ResourceClaim's name for each claim of a pod.
 
-    The claim for extended resources is not in the pod spec, so its first name is empty. Raises
+    The name in the pod spec is empty for the claim that provides extended resources. Raises
     PreparationFailed if a claim has not been created from its template yet.
     """
     status = pod.get("status") or {}

@@ -32,7 +32,10 @@ _ARCHITECTURES: Final = {"x86_64": "amd64", "aarch64": "arm64"}
 
 
 class Kubelet:
-    """Runs the pods of a node. Drivers register in ``registry`` and write specs to ``cdi``."""
+    """Runs the pods of a node.
+
+    ``registry`` is the folder for the registration sockets of drivers, ``cdi`` for their CDI files.
+    """
 
     def __init__(self, api: AsyncApiClient, name: str, registry: Path, cdi: Path) -> None:
         self._api = api

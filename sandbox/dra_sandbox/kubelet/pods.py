@@ -91,7 +91,7 @@ class Pods:
             await asyncio.sleep(_RETRY)
 
     async def _end(self, pod: JSON, starting: asyncio.Task[None] | None) -> None:
-        """Wait for the cancelled task ``starting``, unprepare the claims, and delete the pod."""
+        """Unprepare the pod's claims and delete the pod, once the task that starts it has ended."""
         if starting is not None:
             await asyncio.wait({starting})
         metadata = pod["metadata"]

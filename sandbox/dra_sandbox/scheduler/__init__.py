@@ -12,8 +12,8 @@ __all__ = ["run"]
 async def run(api: AsyncApiClient, *, binding_timeout: float = 600.0) -> None:
     """Schedule pods until cancelled.
 
-    If the devices of a pod are not attached within ``binding_timeout`` seconds, the pod is
-    scheduled again.
+    If the binding conditions of a pod's devices are not met within ``binding_timeout`` seconds, the
+    pod is scheduled again.
     """
     # The API version of DeviceTaintRules differs between clusters.
     found = await discovery.wait_for_resources(api)

@@ -1,7 +1,7 @@
 """Binds a pod to its node, with the same steps as kube-scheduler.
 
-First each claim gets a finalizer, its allocation, and a reservation for the pod. When all devices
-are attached, the Binding is created.
+First each claim gets a finalizer, its allocation, and a reservation for the pod. When the binding
+conditions of all devices are met, the Binding is created.
 """
 
 from __future__ import annotations
@@ -88,12 +88,12 @@ class Binder:
                 await asyncio.sleep(_RETRY)
 
     async def wait_until_ready(self, claim: JSON, pod: JSON) -> None:
-        """Wait until the claim's devices are attached. Raises NotBound on failure or timeout."""
+        """Wait until the binding conditions of the claim's devices are met. Raises NotBound."""
         version, read, reported = version_of(claim), claim_from_json(claim), False
         while True:
             current = self._claims.objects.get(key(claim))
             if current is None or key(pod) not in self._pods.objects:
-                raise NotBound("the pod or its claim was deleted before the devices were attached")
+                raise NotBound("the pod or its claim was deleted before the devices were ready")
             if version != version_of(current):
                 version, read = version_of(current), claim_from_json(current)
             if is_ready(read, self._timeout, datetime.now(UTC)):
@@ -142,7 +142,10 @@ class Binder:
 
 
 def is_ready(claim: Claim, timeout: timedelta, now: datetime) -> bool:
-    """Whether all devices of the claim are attached. Raises NotBound after a failure or timeout."""
+    """Whether the binding conditions of the claim's devices are met.
+
+    Raises NotBound if a binding failure condition is true, or after ``timeout``.
+    """
     waiting = [
         result
         for result in claim.results or ()
@@ -152,8 +155,8 @@ def is_ready(claim: Claim, timeout: timedelta, now: datetime) -> bool:
     since = allocation.allocation_timestamp if allocation else None
     if waiting and since and since + timeout < now:
         raise NotBound(
-            f"device {waiting[0].device} of claim {claim.metadata.name} not ready within "
-            f"{timeout.total_seconds():g} s; its binding conditions must be true: "
+            f"device {waiting[0].device} of claim {claim.metadata.name} was not ready after "
+            f"{timeout.total_seconds():g} s of waiting for its binding conditions: "
             f"{', '.join(waiting[0].binding_conditions)}"
         )
     return not waiting

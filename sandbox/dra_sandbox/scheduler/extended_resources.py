@@ -19,8 +19,8 @@ async def with_claim(
 ) -> JSON:
     """Create a ResourceClaim for the pod's extended resources, and return the updated pod.
 
-    kube-scheduler lets containers reuse the devices of init containers. Here each container gets
-    its own devices. Raises Unschedulable and ApiError.
+    Unlike in kube-scheduler, containers do not reuse the devices of init containers. Raises
+    Unschedulable and ApiError.
     """
     mappings = request_mappings(pod, classes)
     if not mappings or (pod.get("status") or {}).get("extendedResourceClaimStatus"):

@@ -1,8 +1,8 @@
 """Compares and merges objects field by field, for server-side apply.
 
-A field is a tuple of path elements as in ``metadata.managedFields``: ``f:NAME`` for a field of an
-object, ``k:KEYS`` for a list item with these keys, ``v:VALUE`` for an item of a set. A set of
-fields may contain an object without containing the fields of that object.
+A field is identified by its path, a tuple of names as in ``metadata.managedFields``: ``f:NAME`` for
+a field of an object, ``k:KEYS`` for a list item with these keys, ``v:VALUE`` for an item of a list
+with ``listType=set``. A field manager can own an object without owning the fields in it.
 """
 
 from __future__ import annotations
@@ -117,7 +117,7 @@ def elements(schema: Schema, value: Any) -> dict[str, list[Any]]:
 def element(schema: Schema, item: Any) -> str:
     """Returns the name of a list item in ``managedFields``, such as ``k:{"name":"a"}``.
 
-    Raises Unmergeable for an item without keys.
+    Raises Unmergeable if the item has none of the fields that identify it, such as ``name``.
     """
     if schema.structure == "set":
         return f"v:{_text(item)}"

@@ -79,7 +79,7 @@ def write(managers: Managers) -> list[JSON]:
 
 
 def merge_oldest(managers: Managers) -> Managers:
-    """Merge the oldest Update entries of ``managedFields`` beyond ten, as kube-apiserver does."""
+    """Limit ``managedFields`` to ten Update entries by merging the oldest ones."""
     updaters = sorted(
         (owner for owner in managers if owner.operation == "Update"),
         key=lambda owner: (managers[owner].time or "", owner),

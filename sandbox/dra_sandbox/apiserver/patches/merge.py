@@ -143,4 +143,6 @@ def _remove(holder: Any, key: str, path: str) -> None:
 def _test(found: Any, expected: Any, path: str) -> None:
     actual = None if found is _MISSING else found
     if json.dumps(actual, sort_keys=True) != json.dumps(expected, sort_keys=True):
-        raise PatchFailed(f"JSON patch operation test failed: {path} has the value {actual!r:.80}")
+        raise PatchFailed(
+            f"the patch's 'test' operation failed: {path} has the value {actual!r:.80}"
+        )

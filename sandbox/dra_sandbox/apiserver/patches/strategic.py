@@ -87,7 +87,7 @@ def _merge_ordered(
         wanted = [identity(item) for item in order]
         kept = [identity(item) for item in patch if not _is_directive(item)]
         if order and [name for name in wanted if name in kept] != kept:
-            raise InvalidPatch(f"the patch lists items as {kept}, but {_ORDER}{key} is {wanted}")
+            raise InvalidPatch(f"the patch's item order {kept} contradicts {_ORDER}{key} {wanted}")
     items = current if patch is None else _merge_value(schema, current, patch)
     if items is None:
         return
