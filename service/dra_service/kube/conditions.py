@@ -12,8 +12,9 @@ from dra_service.kube.client import APPLY, JSON, ApiClient
 def apply(api: ApiClient, path: str, patch: JSON, program: str, owner: Sequence[str]) -> JSON:
     """Patch the status of a claim with server-side apply.
 
-    Each ``owner`` gets its own field manager, so that it does not remove the conditions of others.
-    Raises ApiConflict if the claim has changed, or if another field manager owns the condition.
+    ``owner`` identifies the writer, such as a device. Each writer gets its own field manager, so
+    that it does not remove the conditions of others. Raises ApiConflict if the claim has changed,
+    or if another field manager owns the condition.
     """
     digest = hashlib.sha256("/".join(owner).encode()).hexdigest()[:16]
     query = {"fieldManager": f"dragoman-{program}-{digest}", "force": "false"}

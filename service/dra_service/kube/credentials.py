@@ -82,7 +82,7 @@ def _refusal(where: object, why: str | None) -> InvalidValue:
 def _follow_token_file(
     made: kubernetes.client.Configuration, kubeconfig: Path | None, context: str | None
 ) -> None:
-    """Read ``tokenFile`` for each request: the ``kubernetes`` package reads it only once."""
+    """Reread the kubeconfig's ``tokenFile`` for each request, because tokens are renewed."""
     path = _token_file(_paths(kubeconfig), _context(kubeconfig, context).get("user"))
     if path is None:
         return
@@ -116,7 +116,7 @@ def _paths(kubeconfig: Path | None) -> list[Path]:
 
 
 def _check_readable(kubeconfig: Path | None) -> None:
-    """Raises InvalidValue if a kubeconfig is unreadable. ``kubernetes`` would not say why."""
+    """Raises InvalidValue with the reason if a kubeconfig file cannot be read."""
     asked = kubeconfig is not None or "KUBECONFIG" in os.environ
     for path in _paths(kubeconfig) if asked else []:
         try:

@@ -30,7 +30,7 @@ _TYPE: Final = {"apiVersion": "coordination.k8s.io/v1", "kind": "Lease"}
 
 @dataclass(frozen=True, slots=True)
 class LeaseRecord:
-    """The fields of a Lease. ``renewed`` is the holder's time: do not compare it with ours."""
+    """The fields of a Lease. ``renewed`` comes from the leader's clock, which may be wrong."""
 
     holder: str
     renewed: str
@@ -94,7 +94,7 @@ class Metrics(Protocol):
 
 
 class LeaderElection:
-    """Acquires and renews a Lease. Only the properties are thread-safe.
+    """Acquires and renews a Lease. Other threads may only read properties such as ``is_leader``.
 
     ``changed`` is called when this instance becomes the leader, and when it stops being the leader.
     """

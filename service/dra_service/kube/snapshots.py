@@ -24,9 +24,9 @@ _NODES: Final = 20
 
 
 def read(client: ApiClient, cluster: ClusterSnapshot, namespace: str, notice: Notice) -> None:
-    """Load the objects that affect device allocation in ``namespace`` (all if empty).
+    """Load the objects that affect device allocation in a namespace, or in all if it is empty.
 
-    Raises ApiError. Missing permissions for optional objects are only reported to ``notice``.
+    Raises ApiError. If the user may not list nodes or pods, ``notice`` gets a warning instead.
     """
     read_devices(client, cluster, namespace, notice)
     missing = "taints, labels and resources of nodes are not checked"
@@ -42,10 +42,10 @@ def read(client: ApiClient, cluster: ClusterSnapshot, namespace: str, notice: No
 
 
 def read_all(client: ApiClient, cluster: ClusterSnapshot, namespace: str, notice: Notice) -> None:
-    """Load devices, claims, nodes, pods with claims, and preparation errors. Raises ApiError.
+    """Load devices, claims, nodes, pods that have claims, and Events about failed preparations.
 
     Kinds that the user may not list are added to ``cluster.unlisted``. Pods are read before claims,
-    so that all users of a claim are known.
+    so that all users of a claim are known. Raises ApiError.
     """
     running = {"fieldSelector": "status.phase!=Succeeded,status.phase!=Failed"}
     failed = {"fieldSelector": "reason=FailedPrepareDynamicResources"}
@@ -84,7 +84,11 @@ def read_if_allowed(
     query: Mapping[str, str] | None = None,
     wanted: Callable[[JSON], bool] | None = None,
 ) -> None:
-    """List objects into ``cluster``. If RBAC forbids it, pass ``missing`` to ``notice``."""
+    """Add the objects at ``path`` to ``cluster``.
+
+    If RBAC forbids listing them, call ``notice`` with a warning. ``missing`` is the part of the
+    warning that describes the consequence.
+    """
     try:
         cluster.add(filter(wanted, list_objects(client, path, kind, query)))
     except ApiForbidden:

@@ -39,7 +39,7 @@ class TokenBucket:
         return self._tokens
 
     def delay(self, count: int) -> float:
-        """Returns the seconds until ``count`` tokens are available or the bucket is full."""
+        """Returns the seconds to wait until ``count`` tokens, at most ``burst``, are available."""
         return max(0.0, (min(count, self._burst) - self.available()) / self._rate)
 
     def take(self, count: int = 1) -> float:

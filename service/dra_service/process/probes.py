@@ -37,10 +37,11 @@ Check = Callable[[], Sequence[CheckResult]]
 
 
 class ProbeServer:
-    """Answers probes with JSON, and with status 503 if a check fails.
+    """An HTTP server for probes and metrics. It answers with status 503 if a check fails.
 
-    The keys of ``checks`` and ``texts`` are URL paths such as ``/healthz``. An empty host in
-    ``address`` means all addresses of the machine, IPv4 and IPv6.
+    ``checks`` maps URL paths such as ``/healthz`` to health checks, and ``texts`` maps paths such
+    as ``/metrics`` to functions that return the response. If the host in ``address`` is empty, the
+    server listens on all IPv4 and IPv6 addresses.
     """
 
     def __init__(

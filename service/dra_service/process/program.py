@@ -1,7 +1,7 @@
 """Starts and stops a long-running program.
 
-Only :func:`main` changes the state of the process. A test can run a program in a thread with a
-:class:`Control` of its own.
+Only :func:`main` installs signal handlers and exits the process, so a test can run a program in a
+thread and stop it with a :class:`Control`.
 """
 
 from __future__ import annotations

@@ -1,6 +1,6 @@
-"""Starts threads, or reports that the pod or the node has too many processes.
+"""Starts threads, and raises a clear error if the process limit (``pids.max``) prevents it.
 
-At the limit (``pids.max``) no thread can be started. A program should therefore start all threads
+The pod or the node can reach this limit at any time. A program should therefore start all threads
 that it depends on during startup.
 """
 
