@@ -184,9 +184,10 @@ def _read_devices(client: ApiClient) -> ClusterSnapshot:
 
 
 def _known(snapshot: ClusterSnapshot) -> dict[DeviceId, str]:
-    """Maps each published, allocated or drained device to its node name, or to "" without one.
+    """Returns the node name of each published, allocated or drained device.
 
-    For devices that are no longer published, the pool name is assumed to be the node name.
+    The name is "" if a device is not tied to one node. For a device that is no longer published,
+    the pool name is assumed to be the node name.
     """
     others = [*snapshot.devices.allocated(), *(device for device, _ in _tainted(snapshot))]
     published = (item for pool in snapshot.devices.pools() for item in pool.devices)

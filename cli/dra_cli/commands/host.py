@@ -45,7 +45,8 @@ def host() -> None:
 def list_devices(*, file: Path | None, dev: Path, sysfs: Path, folders: Sequence[Path]) -> int:
     """List the devices of this machine that the driver would publish.
 
-    Exit status: 1 if a device set or a CDI spec has a problem. All other devices are still listed.
+    Exit status: 1 if part of the configuration or a CDI spec has an error. The devices that the
+    error does not affect are still listed.
     """
     found, specs = sets.read(file), CdiSpecs(folders)
     rows = [("DEVICE", "SHARES", "NODES", "MODEL")]
@@ -73,10 +74,10 @@ def list_devices(*, file: Path | None, dev: Path, sysfs: Path, folders: Sequence
     "squat.ai for pods that used generic-device-plugin before 0.2.0. Can be repeated.",
 )
 def classes(*, file: Path | None, domains: Sequence[str]) -> int:
-    """Print a DeviceClass for each device set, for kubectl apply -f -.
+    """Print a DeviceClass for each configured set of host devices.
 
-    A pod can use the class in a ResourceClaim, or request the extended resource DOMAIN/SET in the
-    limits of a container (Kubernetes 1.36 and newer).
+    Pipe the output to kubectl apply -f -. A pod can use a class in a ResourceClaim, or request the
+    extended resource DOMAIN/SET in the limits of a container (Kubernetes 1.36 and newer).
     """
     found = sets.read(file)
     names = dict.fromkeys(item.name for item in found.sets)

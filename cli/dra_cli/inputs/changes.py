@@ -26,7 +26,7 @@ _PAUSE: Final = 0.5
 class WatchedSnapshot(ClusterSnapshot):
     """A snapshot of the cluster that is kept up to date by watching the API server.
 
-    It remembers the objects of the initial list, to detect those deleted before the watch starts.
+    It remembers which objects it loaded, to notice if one is deleted before the watch starts.
     """
 
     def __init__(self) -> None:
@@ -74,7 +74,7 @@ def _follow(
     seen: Sequence[JSON],
     events: SimpleQueue[WatchEvent | ApiError],
 ) -> None:
-    """Puts watch events into ``events``, from the first of ``paths`` that the user can watch."""
+    """Watches the first API path in ``paths`` that the user may watch, and queues the events."""
     from dra_service.kube import watch  # noqa: PLC0415 (it imports the package kubernetes)
 
     for path in paths:

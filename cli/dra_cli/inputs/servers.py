@@ -32,7 +32,10 @@ def server_options(command: Callable[..., int]) -> Callable[..., int]:
 
 
 def gates_off(gates: str) -> frozenset[str]:
-    """Returns the scheduler's gates that are off. Raises InvalidValue for an unknown gate."""
+    """Parses ``--feature-gates`` and returns the scheduler's feature gates that are disabled.
+
+    Raises InvalidValue for an unknown feature gate.
+    """
     known = target_server(_VERSIONS[-1], gates).gates
     return DEFAULT_OFF - known.keys() | {gate for gate, on in known.items() if not on}
 

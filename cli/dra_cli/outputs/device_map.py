@@ -15,7 +15,7 @@ from dra_core.claims.inventory import ListedDevice
 
 
 def page(found: Sequence[ListedDevice], now: datetime) -> str:
-    """Returns an HTML page that shows the devices. Its security policy blocks injected scripts."""
+    """Returns an HTML page that shows the devices."""
     template = resources.files(__package__).joinpath("device_map.html").read_text("utf-8")
     script = template.rpartition("<script>")[2].partition("</script>")[0]
     digest = base64.b64encode(hashlib.sha256(script.encode()).digest()).decode()

@@ -48,7 +48,7 @@ class Finding:
 
 
 def is_dra_object(data: Mapping[str, Any]) -> bool:
-    """Returns whether the object belongs to resource.k8s.io, even if the group is misspelt."""
+    """Returns whether the object's API group is resource.k8s.io, or a misspelling of it."""
     api = data.get("apiVersion")
     group, _, version = str(api).partition("/")
     if group == GROUP:
