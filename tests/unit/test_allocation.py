@@ -163,7 +163,7 @@ def test_a_constraint_that_excludes_one_of_all_devices_ends_the_search() -> None
     request = {"name": "r", "firstAvailable": [every, {"name": "one", "deviceClassName": "gpu"}]}
     same = [{"matchAttribute": f"{DRIVER}/numa", "requests": ["r/every"]}]
     cluster.use("other", "b")
-    with pytest.raises(Unschedulable, match="a device violates a constraint"):
+    with pytest.raises(Unschedulable, match="but one violates a constraint"):
         cluster.choose(request, constraints=same)
     cluster.use("other", "a")
     assert cluster.choose(request, constraints=same) == ["b"]

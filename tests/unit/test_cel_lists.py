@@ -133,7 +133,7 @@ def test_parts_of_lists() -> None:
     ("start", "end", "text"),
     [
         (-1, 1, "cannot slice(-1, 1), negative indexes not supported"),
-        (0, 4, "cannot slice(0, 4), list is length 3"),
+        (0, 4, "cannot slice(0, 4): the list has only 3 items"),
         (2, 1, "cannot slice(2, 1), start index must be less than or equal to end index"),
     ],
 )

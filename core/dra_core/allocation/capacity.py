@@ -73,10 +73,10 @@ def _is_in_thousandths(amount: Quantity) -> bool:
 def total_refusals(
     request: ExactRequest, device: Device, consumed: Mapping[str, int], *, fractions: bool = False
 ) -> Iterator[Reason]:
-    """Yields the reasons why the device is too small for the request, even if no claim uses it.
+    """Yields the reasons why the device would be too small for the request even if it were unused.
 
-    ``consumed`` is the capacity in use, in units of 10^-9. It is needed to suggest a smaller
-    request.
+    ``consumed`` is the capacity that other claims use, in units of 10^-9. It is only needed to
+    suggest a smaller request.
     """
     amounts = wanted(request)
     for name in amounts:

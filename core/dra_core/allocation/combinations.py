@@ -78,7 +78,8 @@ def _changes(
 ) -> Iterator[tuple[str, DeviceConstraint | None]]:
     """Yields possible fixes for a constraint, each as a description and the new constraint.
 
-    The first fix corrects a misspelt attribute name, if any. The last removes the constraint: None.
+    If the attribute name looks misspelt, the first fix corrects it. The last fix removes the
+    constraint, so its new constraint is None.
     """
     attribute = _attribute(constraint)
     if similar := _similar(attribute, devices):

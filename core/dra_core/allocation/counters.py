@@ -1,4 +1,4 @@
-"""Checks the shared counters of a pool, which partitions of the same hardware consume."""
+"""Checks that a pool has enough shared counters left for a partitionable device."""
 
 from __future__ import annotations
 
@@ -29,9 +29,9 @@ def counter_shortage(
 ) -> tuple[str, str] | None:
     """Returns the first shared counter that is too low for a device, as (counter set, name).
 
-    ``left`` is what is available, ``needed`` what the device consumes, and ``others`` what the
-    other chosen devices consume. As in kube-scheduler, a counter that is already overcommitted is
-    returned even if the device does not use it.
+    ``left`` has the available amounts, ``needed`` the amounts that the device consumes, and
+    ``others`` the amounts that the other chosen devices consume. As in kube-scheduler, an
+    overcommitted counter is returned even if the device does not use it.
     """
     taken: Counters = Counter()
     for other in others:

@@ -1,4 +1,4 @@
-"""Published devices with their taints, and which claims use them."""
+"""Tracks the devices in ResourceSlices, their taints, and the claims that use them."""
 
 from __future__ import annotations
 

@@ -28,8 +28,8 @@ _OF_REQUEST: Final = frozenset(
 class Group:
     """Devices that cannot be allocated for a request, all for the same reasons.
 
-    ``values`` has, for each reason, the details that differ between the devices, such as the pods
-    that use them.
+    ``values`` has one entry per reason, with details that differ from device to device. For the
+    reason "in use", these are the names of the pods.
     """
 
     reasons: tuple[Reason, ...]
@@ -48,12 +48,11 @@ class Group:
 
     @property
     def order(self) -> tuple[object, ...]:
-        """Returns a sort key for showing groups of devices, the most relevant group first.
+        """Returns a sort key that puts the most relevant group of rejected devices first.
 
-        Groups with a selector error come first, and groups that the request does not select come
-        last. The others are sorted by their number of reasons. Further criteria prefer devices
-        without taints (tainted ones are often broken), then devices that would fit a changed
-        request.
+        The criteria are, in this order: a selector fails with an error; the selectors match; there
+        are few reasons for the rejection; the devices have no taints (tainted devices are often
+        broken); a change to the request could help.
         """
         changeable = next(changes(self.reasons), None) is not None
         distance = max(reason.distance for reason in self.reasons)

@@ -47,9 +47,9 @@ def shortage(
 
 
 def replaces_requests(published: PublishedDevice) -> bool:
-    """Returns whether allocating the device gives a pod cpu, memory or hugepages of the node.
+    """Returns whether allocating the device gives the pod some of the node's cpu or memory.
 
-    Only one pod can use a claim that has such a device.
+    Hugepages count as memory. Only one pod can use a claim that has such a device.
     """
     device = published.device
     return bool(device.node_allocatable_136) or any(

@@ -26,7 +26,10 @@ def unknown_node(name: str) -> JSON:
 
 
 def declares(node: Mapping[str, Any], feature: str) -> bool:
-    """Returns whether the node declares the feature. An :func:`unknown_node` has all features."""
+    """Returns whether ``feature`` is in the node's ``status.declaredFeatures``.
+
+    Always returns True for a placeholder Node created by :func:`unknown_node`.
+    """
     if node["metadata"].get("labels") is _UNKNOWN:
         return True
     return feature in ((node.get("status") or {}).get("declaredFeatures") or [])

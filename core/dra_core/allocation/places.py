@@ -27,8 +27,8 @@ _STOPPED_MAX: Final = 3
 class Places:
     """The nodes on which a pod can run, and the devices and DeviceClasses of the cluster.
 
-    ``refused`` says for each other node why the pod cannot run there. ``used`` has the total
-    resource requests of the pods on each node.
+    ``refused`` maps the name of each remaining node to the reason why the pod cannot run there.
+    ``used`` has the total resource requests of the pods on each node.
     """
 
     devices: Devices
@@ -83,7 +83,8 @@ class Result:
 
     ``node`` is empty if no node was found. ``complete`` is False if the search stopped at a limit.
     ``error`` says why the last node was rejected. ``failed`` is True if a selector error aborted
-    the search. ``short`` describes a node that has the devices but lacks cpu, memory or hugepages.
+    the search. ``short`` is a message about a node that has the devices, but not enough cpu, memory
+    or hugepages.
     """
 
     node: str = ""

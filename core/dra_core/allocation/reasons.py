@@ -81,8 +81,8 @@ class Code(enum.StrEnum):
 class Reason:
     """A reason why a device cannot be allocated for a request.
 
-    ``summary`` is the short form for scheduler messages. The long form is ``text``, such as "in use
-    by", followed by the device-specific ``value``, such as "team/train-7". If capacity is too low,
+    ``summary`` is a short text for scheduler messages. ``text`` and ``value`` together form a
+    longer one, such as "in use by" and "team/train-7". If the device has too little capacity,
     ``distance`` is the requested amount divided by the available amount; otherwise it is 0.
     """
 

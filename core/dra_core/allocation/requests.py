@@ -43,8 +43,8 @@ _OTHER_CLASS: Final = Reason(Code.CLASS_SELECTOR, "of other classes", "not selec
 class Option:
     """A request of a claim, or a subrequest in ``firstAvailable``, with the devices that fit it.
 
-    ``name`` is ``REQUEST`` or ``REQUEST/SUBREQUEST``. :meth:`find_devices` sets ``devices`` and the
-    fields below it.
+    ``name`` is ``REQUEST`` or ``REQUEST/SUBREQUEST``. ``devices`` is empty until
+    :meth:`find_devices` is called.
     """
 
     claim: Claim
@@ -114,7 +114,7 @@ class Option:
         return {name: amount for name, amount in amounts.items() if amount is not None}
 
     def total_refusals(self, device: Device, consumed: Counter[str]) -> tuple[Reason, ...]:
-        """Returns why the device is too small for this request, even if no claim uses it.
+        """Returns why the device would be too small for this request even if it were unused.
 
         The last result is cached, because consecutive devices usually have the same capacity.
         """

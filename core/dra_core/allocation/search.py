@@ -1,4 +1,4 @@
-"""Finds the first devices of a node that satisfy all requests of a pod's claims together."""
+"""Searches one node for a combination of devices that satisfies all claims of a pod."""
 
 from __future__ import annotations
 
@@ -89,10 +89,10 @@ def _with_devices(
 
 
 def _too_few(wanted: Sequence[Sequence[Option]]) -> bool:
-    """Returns whether the requests together need more unshared devices than the node has.
+    """Returns whether the node has fewer devices than the requests need in total.
 
-    This check saves a long search. It returns False if a CEL expression may fail, because only the
-    search can find and report that error.
+    This quick check saves a long search. It ignores requests that can share a device. It returns
+    False if a CEL expression may fail, because only the search can find and report that error.
     """
     needed, devices = 0, set[int]()
     for alternatives in wanted:
@@ -178,7 +178,7 @@ class _Search:
             return fits
         if option.needs_all:
             raise Unschedulable(
-                f"request {option.name} has allocationMode All, but a device violates a constraint"
+                f"request {option.name} needs all matching devices, but one violates a constraint"
             )
         return False
 
@@ -235,7 +235,7 @@ def _holds(constraint: DeviceConstraint, choices: Sequence[Choice]) -> bool:
 
 
 def _items(value: AttributeValue | None) -> frozenset[tuple[type, object]]:
-    """Returns an attribute's values as a set. Each value has its type, so 1 and True differ."""
+    """Converts an attribute to a set of (type, value) pairs, so that 1 and True are not equal."""
     if value is None:
         return frozenset()
     found = value if isinstance(value, tuple) else (value,)

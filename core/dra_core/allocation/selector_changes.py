@@ -16,7 +16,7 @@ _VERSION: Final = re.compile(r"""(['"])[0-9]+\.[0-9]+\.[0-9]+[^'"]*\1""")
 
 
 def for_false_operand(reason: Reason) -> Iterator[Change]:
-    """Suggests changing a false selector condition to match the device, or removing it."""
+    """Suggests how to change or remove a selector condition that the device does not meet."""
     operand = reason.facts["operand"]
     if value := reason.facts.get("value"):
         old = reason.facts["compared"]
@@ -39,7 +39,7 @@ def _with_operand(request: ExactRequest, old: str, new: str) -> ExactRequest:
 
 
 def for_error(reason: Reason) -> Iterator[Change]:
-    """Suggests a corrected name, a ``has()`` check or ``semver()`` for a selector that fails."""
+    """Suggests fixes for a selector that fails to evaluate, such as adding a ``has()`` check."""
     if reason.facts["selectorOf"] == "class":
         return
     expression, missing = reason.facts["expression"], reason.facts.get("missing")

@@ -49,7 +49,7 @@ def false_operands(option: Option, published: PublishedDevice) -> Iterator[Reaso
 def _compared(operand: str, published: PublishedDevice) -> dict[str, str]:
     """Returns the expected and the actual value for a condition such as ``model == "a100"``.
 
-    The result is empty if the condition has several fields or literals.
+    The result is empty unless the condition compares one device field with one literal.
     """
     found = [token["literal"] for token in _TOKEN.finditer(operand) if token["literal"]]
     literals = [literal for literal in found if literal[0] in "\"'"] or found
@@ -64,7 +64,10 @@ def _compared(operand: str, published: PublishedDevice) -> dict[str, str]:
 
 
 def not_of_class(option: Option, devices: Sequence[PublishedDevice]) -> str:
-    """Returns a condition of the DeviceClass that is false for the best-matching device."""
+    """Explains why a DeviceClass selects none of the devices.
+
+    The text names an unmet selector condition of the device that comes closest to matching.
+    """
     selectors = option.device_class.spec.selectors
     operands = [o for selector in selectors for o in conjuncts(selector.expression or "")]
     unmet = [[o for o in operands if not _result(o, published)] for published in devices]
@@ -101,7 +104,10 @@ def failure(
 def _about_missing(
     named: DeviceField, published: PublishedDevice, devices: Devices
 ) -> tuple[DeviceField | None, str]:
-    """Returns a similar field (or None) and a hint, for a field that the device does not have."""
+    """Returns a hint for a selector that reads an attribute or capacity that the device lacks.
+
+    The result is a pair: a field with a similar name (or None), and the text of the hint.
+    """
     if devices.have(named):
         return None, "; other devices have this field"
     if near := similar_field(named, [published.candidate.input]):

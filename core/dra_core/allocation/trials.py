@@ -25,8 +25,8 @@ _TRIAL_NODES: Final = 10
 class Trial:
     """Tests whether devices could be allocated for a request if the user changed the request.
 
-    Ignores the other requests of the claim. ``exact`` is the part of the request that changes:
-    ``exactly``, or an item of ``firstAvailable``.
+    Ignores the other requests of the claim. ``exact`` is the part of the request to change: its
+    field ``exactly``, or one subrequest in ``firstAvailable``.
     """
 
     def __init__(
@@ -48,11 +48,11 @@ class Trial:
         return bool(self.search(changed, nodes).node)
 
     def ends(self, request: ExactRequest, nodes: Iterable[JSON]) -> bool:
-        """Returns whether a selector fails on one of the nodes, which aborts the allocation."""
+        """Returns whether a selector error would abort the allocation on any of the nodes."""
         return any(self.search(request, [node]).failed for node in nodes)
 
     def error(self, request: ExactRequest, nodes: Iterable[JSON]) -> str:
-        """Searches the nodes for devices, and returns why the last node was rejected."""
+        """Tries the request on each node, and returns why the last node was rejected."""
         prefix = f"claim {self._claim.metadata.name}: "
         return self.search(request, nodes).error.removeprefix(prefix)
 
@@ -70,7 +70,7 @@ class Trial:
         return max(Counter(nodes).values())
 
     def waiting(self, in_use: Group) -> tuple[Finding, ...]:
-        """Returns the advice to wait, if enough matching devices exist but are in use."""
+        """Advises the user to wait, if enough matching devices exist but are in use."""
         count = self._exact.device_count
         if count > 1 and self.most_on_one_node(in_use.devices) < count:
             return ()
@@ -79,7 +79,7 @@ class Trial:
     def exact_count(self, most: int, nodes: Sequence[JSON]) -> tuple[Finding, ...]:
         """Suggests replacing ``allocationMode: All`` by a fixed number of devices.
 
-        ``most`` is the largest number of matching devices on one node. If that fails, tries 1.
+        First tries the number ``most``, the most matching devices on any node, and then tries 1.
         """
         for count in (most, 1):
             changed = replace(self._exact, allocation_mode="ExactCount", count=count)
@@ -100,8 +100,8 @@ class Trial:
     def change(self, group: Group, fitting: Iterable[PublishedDevice]) -> tuple[Finding, ...]:
         """Returns the smallest change to the request that makes a device in ``group`` allocatable.
 
-        The result is empty if no change helps. A corrected selector must also evaluate without
-        errors on ``fitting``, the devices that fit the request already.
+        The result is empty if no change helps. ``fitting`` lists the devices that already fit the
+        request. A corrected selector must not fail with an error on those devices.
         """
         if self._is_resource:
             return ()
@@ -138,7 +138,7 @@ class Trial:
 
 
 def change_finding(text: str, changed: Claim) -> Finding:
-    """Returns the line of ``dra explain`` that suggests a change, with the new ``spec.devices``."""
+    """Returns a ``dra explain`` finding that suggests changing a claim to ``changed``."""
     facts = {"claim": changed.metadata.name, "devices": wire.write(changed)["spec"]["devices"]}
     return Finding(Code.CHANGE, f"would fit {text} (tried)", facts)
 

@@ -40,7 +40,7 @@ class Candidate:
 
 
 class DerivedAttributeFailed(CelError):
-    """Raised if a derived attribute fails, which fails the allocation of the whole claim."""
+    """Raised if a derived attribute cannot be evaluated. The claim then cannot be allocated."""
 
     def __init__(self, attribute: str, device: str, expression: str, reason: str) -> None:
         self.attribute = attribute
@@ -55,8 +55,8 @@ class DerivedAttributeFailed(CelError):
 class DerivedAttributes:
     """Evaluates the derived attributes of a request, each one at most once per device.
 
-    Create a new object for each attempt to allocate a claim. ``deadline`` returns a new deadline
-    for each evaluation.
+    Create a new object for each attempt to allocate a claim. ``deadline`` is a function that is
+    called before each evaluation to get its time limit.
     """
 
     def __init__(

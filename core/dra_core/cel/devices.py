@@ -72,8 +72,9 @@ def similar_field(named: DeviceField, devices: Iterable[DeviceInput]) -> DeviceF
 def device_input(driver: str, device: Device) -> DeviceInput:
     """Converts a device to the CEL variable ``device``.
 
-    A name without a domain gets the driver's name as its domain. If an attribute is an invalid
-    version, every expression fails on the device, as in Kubernetes.
+    An attribute or capacity name without a domain gets the driver's name as its domain. If a
+    version attribute is not a valid semantic version, every expression fails for the device, as in
+    Kubernetes.
     """
     try:
         attributes = _by_domain(

@@ -26,8 +26,8 @@ _LOGICAL: Final = ("_&&_", "_||_")
 def check(parsed: Parsed, declarations: Declarations) -> Checked:
     """Checks the types in an expression. Raises ``CompileError`` with all errors found.
 
-    This changes the syntax tree of ``parsed``: a name with dots, such as ``net.IP``, becomes a
-    single node.
+    This modifies the syntax tree in ``parsed``: a name with dots, such as ``net.IP``, is parsed as
+    a field access and is replaced here by a single identifier.
     """
     return _Checker(parsed, declarations).run()
 

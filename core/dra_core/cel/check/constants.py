@@ -53,10 +53,10 @@ def _issues(checked: Checked) -> Iterator[tuple[int, str]]:
 
 
 def _pattern(node: Call) -> Iterator[tuple[int, str]]:
-    """Yields an error if a call of ``matches`` has an invalid literal regular expression.
+    """Yields an error if a call of ``matches`` has a literal that is not a valid pattern.
 
-    Kubernetes always checks the first argument in the parentheses. That is the pattern in
-    ``text.matches(pattern)``, but the text in ``matches(text, pattern)``.
+    Like Kubernetes, this checks the first argument in the parentheses, even in the form
+    ``matches(text, pattern)``, where that argument is not the pattern.
     """
     if node.function != "matches" or not node.args or not isinstance(node.args[0], Const):
         return

@@ -90,8 +90,8 @@ def overloads(environment: Environment) -> Mapping[str, tuple[Overload, ...]]:
 def _libraries(environment: Environment) -> Iterator[tuple[Overload, ...]]:
     """Yields the libraries of CEL functions in the order in which Kubernetes declares them.
 
-    The order decides which overload a call uses. In Kubernetes 1.37, the position of the list
-    functions depends on whether the expression is new or already stored in the cluster.
+    The order decides which overload a call uses. Kubernetes 1.37 declares its list functions later
+    for expressions that are already stored in the cluster than for new expressions.
     """
     moved = environment.stored and environment.version >= (1, 37)
     for module in (standard, arithmetic, comparisons, conversions, times, urls, regexps):

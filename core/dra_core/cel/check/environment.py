@@ -48,11 +48,11 @@ class Environment:
         list_attributes: bool,
         unchanged: bool = False,
     ) -> Environment | None:
-        """Returns the environment in which an API server validates an expression.
+        """Returns the environment in which an API server validates a CEL expression.
 
-        ``unchanged`` is true if a DeviceClass is updated but the expression stays the same.
-        Kubernetes 1.37 then skips validation, so the result is None. 1.34 validates it like a new
-        expression.
+        ``unchanged`` is true if an update of a DeviceClass keeps the expression. Kubernetes 1.37
+        does not validate such an expression, so the result is None. Kubernetes 1.34 validates it as
+        if it were new.
         """
         if unchanged and minor >= 37:
             return None

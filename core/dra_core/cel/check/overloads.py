@@ -29,9 +29,9 @@ def bind_overload(
 ) -> Function:
     """Returns the Python function that implements a call of a CEL function.
 
-    ``chosen`` has the IDs of the overloads that fit the argument types, ``operands``. If several
-    fit, the returned function selects one at run time, and raises ``EvalError`` if none accepts the
-    values.
+    ``operands`` lists the argument types, and ``chosen`` lists the IDs of the overloads that accept
+    these types. If there are several IDs, the returned function selects an overload at run time,
+    and raises ``EvalError`` if none accepts the arguments.
     """
     if len(chosen) == 1:
         overload = next(one for one in overloads if one.id == chosen[0])

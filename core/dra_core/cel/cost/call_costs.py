@@ -1,10 +1,10 @@
 """Computes the run-time cost of CEL function calls, which counts towards the cost limit.
 
-The cost of a call is looked up first among the list, set and network functions, then among those
-that Kubernetes adds, then among the standard CEL functions. Any other call costs 1.
+Cost rules are looked up in this order: list, set and network functions; functions that Kubernetes
+adds; standard CEL functions. A call without a rule costs 1.
 
-A failed call costs as much as one whose result has size 1. For some failed calls, Kubernetes panics
-while it computes the cost. This module then raises ``Aborted``.
+If a call fails, its cost is computed as if the result had size 1. For some failed calls, the cost
+computation of Kubernetes panics. This module raises ``Aborted`` for those calls.
 """
 
 from __future__ import annotations
@@ -157,7 +157,10 @@ def traversal_cost(value: Value) -> int:
 
 
 def _walk(value: Value, seen: dict[int, int]) -> int:
-    """Returns the cost of reading a list or map. ``seen`` caches nested ones by their ``id``."""
+    """Returns the cost of reading all items of a list or map.
+
+    ``seen`` caches the cost of each nested list or map by its ``id()``.
+    """
     cost = 0
     for item in value if type(value) is list else chain.from_iterable(value.items()):
         if type(item) is list or type(item) is Map:

@@ -24,8 +24,9 @@ _RESULTS: Final = ("__result__", "@result")
 class Path:
     """A chain of field names, such as ``device.driver``, used to look up the field's size limit.
 
-    Paths with the same prefix share storage, so extending one with :meth:`to` can change another.
-    This copies a side effect of Go's ``append`` that changes the cost estimates of Kubernetes.
+    Calling :meth:`to` twice on the same path can overwrite the first result, like ``append`` on a
+    Go slice. This is deliberate: Kubernetes has the same side effect, and it changes cost
+    estimates.
     """
 
     __slots__ = ("_cells", "_length")

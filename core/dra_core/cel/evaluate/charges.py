@@ -26,7 +26,7 @@ def call_charge(step: CallStep) -> CostFunction | None:
 
 
 def equality_charge(step: EqualStep) -> tuple[int, CostFunction | None]:
-    """Returns how to count the cost of ``a == b``: as a fixed number, or with a function.
+    """Returns the cost of ``a == b`` as a pair: a fixed cost, and a function for a variable cost.
 
     If one side is constant, the result is ``(maximum cost, None)``, otherwise ``(0, function)``.
     """
@@ -42,8 +42,8 @@ def charged(
 ) -> Run:
     """Wraps a CEL function call so that its cost counts towards the cost limit.
 
-    ``runs`` has one function per argument, which evaluates it. If an argument fails, the wrapper
-    raises ``CostLimitNear``, so that the expression is evaluated again with exact costs.
+    The functions in ``runs`` evaluate the arguments. If one of them fails, the wrapper raises
+    ``CostLimitNear``, so that the expression is evaluated again with exact costs.
     """
 
     def run_charged(env: Env) -> Value:

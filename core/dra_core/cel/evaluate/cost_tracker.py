@@ -1,7 +1,7 @@
 """Counts the exact cost of evaluating a CEL expression, in the same way as Kubernetes.
 
-The result of each operation ("step") is kept on a stack. Removing a result also removes those above
-it. A function call adds to the cost only if the results of all its arguments are on the stack.
+Intermediate results are kept on a stack. When a result is removed, all newer results are removed
+too. Kubernetes counts the cost of a function call only if all its arguments are still on the stack.
 """
 
 from __future__ import annotations
@@ -62,7 +62,11 @@ class CostTracker:
             raise CostExceeded("operation cancelled: actual cost limit exceeded")
 
     def push_all(self, steps: Sequence[int], values: Sequence[Value]) -> None:
-        """Pushes the results of operations with distinct IDs, without checking the cost limit."""
+        """Pushes several intermediate results onto the stack, without checking the cost limit.
+
+        ``steps`` has the IDs of the operations that produced the values. They must all be
+        different.
+        """
         latest, ids = self._latest, self._ids
         self._before.extend([latest.get(step, -1) for step in steps])
         latest.update(zip(steps, range(len(ids), len(ids) + len(steps)), strict=True))
@@ -75,7 +79,7 @@ class CostTracker:
             self._cut(place)
 
     def pop(self, steps: tuple[int, ...]) -> list[Value] | None:
-        """Removes and returns the results of a call's arguments, or None if one is missing."""
+        """Pops the arguments of a call from the stack. Returns None if one is not on the stack."""
         if len(steps) > _MANY and self._ids[-len(steps) :] == list(steps):
             return self._pop_top(steps)
         found: list[Value] = []

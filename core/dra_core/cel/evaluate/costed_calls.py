@@ -51,7 +51,10 @@ def unary(step: CallStep, run: Run, charge: Charge) -> Run:
 
 
 def binary(step: CallStep, left: Run, right: Run, charge: Charge) -> Run:
-    """Compiles a call that evaluates its second argument even if the first fails, like cel-go."""
+    """Returns a function that evaluates a CEL call with two arguments and counts its cost.
+
+    As in Kubernetes, the second argument is evaluated even if the first one fails.
+    """
     call, step_id, copies = step.call, step.id, step.copies
 
     def function(env: Env) -> Value:
@@ -74,7 +77,10 @@ def binary(step: CallStep, left: Run, right: Run, charge: Charge) -> Run:
 
 
 def any_arity(step: CallStep, runs: Sequence[Run], charge: Charge) -> Run:
-    """Compiles a call that skips its remaining arguments after one fails, like cel-go."""
+    """Returns a function that evaluates a CEL call with any number of arguments.
+
+    As in Kubernetes, the remaining arguments are skipped after one fails.
+    """
     call, step_id, copies = step.call, step.id, step.copies
 
     def function(env: Env) -> Value:

@@ -18,9 +18,10 @@ _Part = Callable[[Env], "list[Value] | Failure"]
 
 
 def in_parts(items: Sequence[Step], runs: Sequence[Run]) -> list[_Part]:
-    """Groups consecutive constants in a list literal, so that each group is evaluated at once.
+    """Splits a list literal into parts, so that consecutive constants are evaluated at once.
 
-    Every other item is a part of its own. Returns an empty list if grouping would not save time.
+    Each item that is not constant becomes a separate part. Returns an empty list if splitting would
+    not save time.
     """
     parts: list[_Part] = []
     for constant, group in groupby(zip(items, runs, strict=True), key=_is_constant):

@@ -34,7 +34,7 @@ def unequal(left: Value, right: Value) -> bool:
 
 def has_value(value: Value) -> bool:
     if type(value) is not Optional:
-        raise EvalError("cannot initialize an optional item from a value that is not optional")
+        raise EvalError("a list or map item is marked with ?, but its value is not optional")
     return value.has_value
 
 
@@ -69,7 +69,10 @@ def construct(step: ObjectStep, values: list[Value], deadline: Deadline) -> Valu
 
 
 def is_member(value: Value, keys: frozenset[object]) -> bool:
-    """Evaluates ``value in [...]`` for a constant list. Raises ``Aborted`` for an invalid key."""
+    """Evaluates ``value in [...]`` for a constant list, whose items are in the set ``keys``.
+
+    Raises ``Aborted`` if ``value`` has a type that cannot be a map key.
+    """
     return key_of(value) in keys
 
 
@@ -82,7 +85,10 @@ def loop_items(value: Value, *, pairs: bool) -> list[Value]:
 
 
 def extend_list(call: Callable[..., Value], accu: Value, more: Value) -> Value:
-    """Computes ``accu + more`` in place for a CEL loop. Uses ``call`` unless both are lists."""
+    """Appends the items of ``more`` to ``accu``, the list that a CEL loop is building.
+
+    If either value is not a list, returns ``call(accu, more)`` instead.
+    """
     if type(accu) is not list or type(more) is not list:
         return call(accu, more)
     check_items(len(accu) + len(more))
@@ -146,8 +152,8 @@ def index_of(key: Value) -> int:
     if kind is Uint or kind is float:
         if INT_MIN < key <= INT_MAX and key == int(key):
             return int(key)
-        raise EvalError(f"unsupported index value {key} in list")
-    raise EvalError(f"unsupported index type '{type_of(key).name}' in list")
+        raise EvalError(f"list index {key} is not a whole number, or is out of range")
+    raise EvalError(f"a list index must be a number, but has the type {type_of(key).name}")
 
 
 def no_such_key(container: Value, key: Value) -> EvalError:

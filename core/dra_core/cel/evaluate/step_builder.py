@@ -130,7 +130,7 @@ class _StepBuilder:
         return self._specialised(step)
 
     def _certain_type(self, node: Node) -> Type:
-        """Returns the type of a subexpression if it is guaranteed at run time, else ``dyn``."""
+        """Returns the type of a subexpression, or ``dyn`` if the type may differ at run time."""
         return self._checked.types[node.id] if self._is_certain(node) else DYN
 
     def _is_certain(self, node: Node) -> bool:
@@ -266,7 +266,7 @@ class _StepBuilder:
 
 
 def _missing(name: str) -> NoReturn:
-    raise EvalError(f"no such attribute(s): {name}")
+    raise EvalError(f"the variable {name} has no value in this part of the expression")
 
 
 def _attribute_of(step: Step) -> steps.Attribute:
@@ -292,7 +292,7 @@ def _member(step: steps.CallStep, items: list[Value]) -> Step:
 
 
 def _other_kinds(item: Value) -> list[object]:
-    """Converts a number to map keys of the other CEL number types: ``1`` to ``1u`` and ``1.0``."""
+    """Returns map keys for the same number in the other CEL types: ``1u`` and ``1.0`` for ``1``."""
     kind = type(item)
     if kind in (str, bool) or (kind is float and not item.is_integer()):
         return []

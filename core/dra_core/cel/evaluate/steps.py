@@ -49,9 +49,9 @@ class Qualifier:
 
 
 class Attribute:
-    """A value followed by field or index accesses, such as ``device.driver``; also called a path.
+    """A value followed by field or index accesses, such as ``device.driver``.
 
-    The class has the name that the CEL library of Kubernetes uses. It is not a device attribute.
+    The name "attribute" comes from the CEL library cel-go, and is unrelated to device attributes.
     """
 
     __slots__ = ("node", "qualifiers")
@@ -71,8 +71,8 @@ class Attribute:
 class Variable(Attribute):
     """A variable, followed by any number of field or index accesses: ``device.driver``.
 
-    ``rooted`` means that the name has a leading dot: ``.device`` is the global variable, even if a
-    loop variable has the same name. Kubernetes counts no cost for field accesses on such a name.
+    ``rooted`` is true if the name starts with a dot, as in ``.device``. Such a name always refers
+    to the global variable, never to a loop variable, and accessing its fields costs nothing.
     """
 
     __slots__ = ("accu", "rooted", "slot")
@@ -118,7 +118,7 @@ class Conditional(Attribute):
 
 @dataclass(slots=True, eq=False)
 class AttributeStep(Step):
-    """Reads a variable or field. With ``presence``, it tests if the field exists: ``has(a.b)``."""
+    """Reads a variable or field. If ``presence`` is true, only tests whether the field exists."""
 
     attribute: Attribute
     presence: bool = False

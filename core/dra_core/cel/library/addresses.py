@@ -64,9 +64,9 @@ def parse_ip(text: str) -> IpValue:
     try:
         address = ipaddress.ip_address(text)
     except ValueError as error:
-        raise EvalError(f"IP Address {text!r} parse error during conversion from string") from error
+        raise EvalError(f"{text!r} is not a valid IP address") from error
     if "%" in text:
-        raise EvalError(f"IP address {text!r} with zone value is not allowed")
+        raise EvalError(f"IP address {text!r} must not have a zone such as %eth0")
     number = int(address)
     if address.version == 6 and number >> 32 == _MAPPED:
         raise EvalError(f"IPv4-mapped IPv6 address {text!r} is not allowed")
@@ -77,10 +77,10 @@ def parse_cidr(text: str) -> CidrValue:
     """Parses a network such as ``10.0.0.0/8``. Raises ``EvalError`` if the text is invalid."""
     host, slash, length = text.rpartition("/")
     if not slash or _PREFIX_LENGTH.fullmatch(length) is None:
-        raise EvalError(f"network address {text!r} parse error during conversion from string")
+        raise EvalError(f"{text!r} is not a network in CIDR notation, such as 10.0.0.0/8")
     address = parse_ip(host)
     if int(length) > _BITS[address.family]:
-        raise EvalError(f"network address {text!r} parse error: prefix length out of range")
+        raise EvalError(f"the prefix length of the network {text!r} is too large")
     return CidrValue(address, int(length))
 
 

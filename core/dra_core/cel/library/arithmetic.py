@@ -138,7 +138,7 @@ def _earlier(start: Timestamp, span: Duration) -> Timestamp:
 
 
 def _between(end: Timestamp, start: Timestamp) -> Duration:
-    """Returns ``end - start``. Raises ``EvalError`` if the duration overflows, like Kubernetes."""
+    """Returns ``end - start``. Raises ``EvalError`` if the nanoseconds overflow an int64."""
     seconds = end.nanos // SECOND - start.nanos // SECOND
     fraction = end.nanos % SECOND - start.nanos % SECOND
     return Duration(checked_int(checked_int(seconds * SECOND) + fraction))

@@ -1,7 +1,8 @@
 """Declares the CEL ``authorizer`` functions of Kubernetes, which device expressions cannot use.
 
-Device expressions have no variable ``authorizer``. The declarations are still needed to accept the
-same expressions as Kubernetes: a call on a value of unknown type compiles, and fails at run time.
+Device expressions have no variable ``authorizer``. But Kubernetes compiles a call of these
+functions on a value of type ``dyn``, and fails only at run time. These declarations give the same
+behavior.
 """
 
 from __future__ import annotations

@@ -18,12 +18,12 @@ MAX_TEXT: Final = 10_000_000
 
 def check_items(count: int) -> None:
     if count > MAX_ITEMS:
-        raise CostExceeded(f"actual cost limit exceeded: a list of {count} items")
+        raise CostExceeded(f"actual cost limit exceeded: a list would have {count} items")
 
 
 def check_text(length: int) -> None:
     if length > MAX_TEXT:
-        raise CostExceeded(f"actual cost limit exceeded: a string of length {length}")
+        raise CostExceeded(f"actual cost limit exceeded: a string would have length {length}")
 
 
 #: Maximum number of comparisons in one call. Each one costs one or two units.
@@ -32,4 +32,4 @@ MAX_COMPARISONS: Final = 1_000_000
 
 def check_comparisons(count: int) -> None:
     if count > MAX_COMPARISONS:
-        raise CostExceeded(f"actual cost limit exceeded: {count} comparisons of items")
+        raise CostExceeded(f"actual cost limit exceeded: one call would need {count} comparisons")

@@ -1,10 +1,10 @@
 """The CEL functions for lists, such as ``sum``, ``indexOf``, ``slice`` and ``sort``.
 
-They come from two libraries: that of Kubernetes, and version 3 of the list extension of cel-go, the
-CEL implementation that Kubernetes uses.
+Kubernetes defines some of them. The others are from its CEL library, cel-go (list extension,
+version 3).
 
-If the item type is unknown at compile time, the first item selects the overload. A later item of
-another type is not always an error: ``[dyn(1), dyn("a")].max()`` is 1.
+If the item type is unknown at compile time, the type of the first item decides which overload is
+used. Other items can sometimes have another type: ``[dyn(1), dyn("a")].max()`` is 1.
 """
 
 from __future__ import annotations
@@ -133,7 +133,10 @@ def _includes(target: Value, value: Value) -> bool:
 
 
 def _includes_at_most(target: Value, value: Value) -> bool:
-    """Implements the CEL function ``includes`` of Kubernetes 1.36, which reads at most 48 items."""
+    """Implements the CEL function ``includes`` as in Kubernetes 1.36.
+
+    Raises ``EvalError`` if a list has more than 48 items and the value is not among the first 48.
+    """
     if type(target) is list and len(target) > _MAX_INCLUDES:
         if _includes(target[:_MAX_INCLUDES], value):
             return True
@@ -167,7 +170,7 @@ def _slice(items: list[Value], start: int, end: int) -> list[Value]:
             f"cannot slice({start}, {end}), start index must be less than or equal to end index"
         )
     if len(items) < end:
-        raise EvalError(f"cannot slice({start}, {end}), list is length {len(items)}")
+        raise EvalError(f"cannot slice({start}, {end}): the list has only {len(items)} items")
     return items[start:end]
 
 
@@ -175,7 +178,7 @@ def _flatten(items: Value, depth: Value = 1) -> list[Value]:
     if type(items) is not list or type(depth) is not int:
         raise no_such_overload("flatten")
     if depth < 0:
-        raise EvalError("level must be non-negative")
+        raise EvalError(f"the depth for flatten() must not be negative, got {depth}")
     flat: list[Value] = items
     while depth and any(type(item) is list for item in flat):
         check_items(sum(len(item) if type(item) is list else 1 for item in flat))
@@ -193,8 +196,8 @@ def _sort_by(items: Value, keys: Value) -> list[Value]:
         raise no_such_overload()
     if len(items) != len(keys):
         raise EvalError(
-            "@sortByAssociatedKeys() expected a list of the same size as the associated keys list, "
-            f"but got {len(items)} and {len(keys)} elements respectively"
+            "sortBy() needs a list and sort keys of the same length, "
+            f"but got {len(items)} and {len(keys)} elements"
         )
     if not items:
         return items
