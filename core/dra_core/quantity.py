@@ -321,7 +321,10 @@ def _long(match: re.Match[str], power: int, form: Format) -> Quantity:
 
 @lru_cache(maxsize=256)
 def _text(unscaled: int, exponent: int, form: Format, *, fast: bool) -> str:
-    """Formats a quantity. Takes its fields, because the cache must not mix up 1Ki and 1024."""
+    """Returns the canonical text of a quantity, with a cache.
+
+    A ``Quantity`` cannot be the cache key: 1Ki and 1024 are equal, but their texts differ.
+    """
     return _canonical(Quantity(unscaled, exponent, form, fast))
 
 
@@ -410,7 +413,7 @@ def _without_factors(number: int, base: int) -> tuple[int, int]:
 
 
 def _up64(number: int, shift: int) -> tuple[int, bool]:
-    """Multiplies by ``10^shift``, overflowing as Go does. Also returns whether it fit an int64."""
+    """Returns ``number * 10^shift``, with overflow as in Go, and whether it fits in an int64."""
     if not number or shift <= 0:
         return number, True
     product = number * _ten(shift) if shift <= _FAST_DIGITS else 0

@@ -199,7 +199,7 @@ def test_reading_an_optional() -> None:
     assert call("value", Optional(has_value=True, value=5)) == 5
     assert call("hasValue", Optional(has_value=True, value=None)) is True
     assert call("hasValue", NONE) is False
-    with pytest.raises(EvalError, match=r"optional.none\(\) dereference"):
+    with pytest.raises(EvalError, match="value of an empty optional"):
         call("value", NONE)
     for function in ("value", "hasValue"):
         with pytest.raises(EvalError, match="no such overload"):
@@ -211,7 +211,7 @@ def test_optionals_and_lists() -> None:
     for function in ("optional.unwrap", "unwrapOpt"):
         assert call(function, some) == [1, None]
         assert call(function, []) == []
-        with pytest.raises(EvalError, match="not optional"):
+        with pytest.raises(EvalError, match="items must be optional values"):
             call(function, [*some, 1])
         with pytest.raises(EvalError, match="no such overload"):
             call(function, [1])  # the first item decides whether the list fits

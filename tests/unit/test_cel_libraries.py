@@ -163,7 +163,7 @@ def test_parts_of_urls(text: str, parts: tuple[str, ...]) -> None:
 )
 def test_invalid_urls(text: str) -> None:
     assert not call("is_url_string", text)
-    with pytest.raises(EvalError, match="URL parse error"):
+    with pytest.raises(EvalError, match="cannot parse the string as a URL"):
         url(text)
 
 

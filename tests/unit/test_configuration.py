@@ -89,7 +89,7 @@ def test_the_last_matching_parameters_of_the_claim_count() -> None:
 def test_unexpected_parameters_are_refused(parameters: Any, expected: str) -> None:
     with pytest.raises(InvalidObject) as caught:
         read(config(parameters))
-    assert str(caught.value).startswith("parameters of the claim for request 'gpu': ")
+    assert str(caught.value).startswith("invalid parameters in the claim for request 'gpu': ")
     assert expected in str(caught.value)
     assert len(str(caught.value)) < 300
 

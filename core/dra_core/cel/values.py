@@ -156,7 +156,10 @@ class Map:
         return iter(self.entries.values())
 
     def find(self, key: Value) -> tuple[Value, Value] | None:
-        """Returns the key and its value, or None. Raises ``Aborted`` for an invalid key type."""
+        """Returns the entry for ``key`` as a pair of key and value, or None if there is none.
+
+        Raises ``Aborted`` if ``key`` has a type that map keys cannot have.
+        """
         entries, kind = self.entries, type(key)
         if kind is str:
             return entries.get(key)
@@ -255,7 +258,10 @@ def _equal_containers(left: Value, right: Value, seen: _Seen) -> bool:
 
 
 def _alike(left: Value, right: Value, seen: _Seen) -> bool:
-    """Returns whether two list or map items are equal. Errors mean equal, as in Kubernetes."""
+    """Returns whether two items of lists or maps are equal.
+
+    As in Kubernetes, the items count as equal if comparing them raises an error.
+    """
     if type(left) in _SIMPLE and type(left) is type(right):
         return left == right  # type: ignore[no-any-return]
     try:

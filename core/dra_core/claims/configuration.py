@@ -22,7 +22,7 @@ def configuration(claim: Claim, result: AllocationResult, kind: type[T]) -> T:
     """Returns the parameters for an allocated device as an instance of the dataclass ``kind``.
 
     Parameters in the claim take precedence over those in the DeviceClass, and later ones over
-    earlier ones; they are not merged. Without parameters, ``kind`` must have defaults.
+    earlier ones; they are not merged. If there are no parameters, the defaults of ``kind`` apply.
 
     The field ``time_slice`` is ``timeSlice`` in JSON. Fields can have the types str, int, float,
     bool, Literal, tuple[X, ...], X | None, and dataclasses. Strings must be printable and must not
@@ -44,7 +44,7 @@ def configuration(claim: Claim, result: AllocationResult, kind: type[T]) -> T:
         return typing.cast("T", _read(kind, chosen.parameters if chosen else {}))
     except ValueError as error:
         raise InvalidObject(
-            f"parameters of the {source} for request {result.request!r}: {error}"
+            f"invalid parameters in the {source} for request {result.request!r}: {error}"
         ) from error
 
 

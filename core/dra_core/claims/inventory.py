@@ -34,7 +34,7 @@ class State(enum.Enum):
 class ListedDevice:
     """A row of ``dra devices``. ``claims`` and ``pods`` are given as ``namespace/name``.
 
-    ``notes`` describe taints, remaining capacity, attachment state, and why a device is blocked.
+    ``notes`` are remarks for the user, e.g. about taints or the remaining capacity.
     """
 
     published: PublishedDevice
@@ -139,7 +139,7 @@ def _attachment(published: PublishedDevice, claim: str, cluster: ClusterSnapshot
 
 
 def _capacity_left(published: PublishedDevice, devices: Devices) -> list[tuple[str, int]]:
-    """Returns each remaining capacity of a shared device, as display text and in nano-units."""
+    """Returns what is left of each capacity of a shared device: a text, and the amount * 10^9."""
     if not devices.has_shares(published):
         return []
     consumed, found = devices.consumed(published.id), []

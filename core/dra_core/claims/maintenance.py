@@ -102,9 +102,9 @@ class Maintenance:
     ) -> frozenset[Taint]:
         """Returns the taints that the devices under maintenance must have now.
 
-        Each device gets NoSchedule. After the deadline, a device also gets NoExecute if one of its
-        pods was created before the deadline. Diagnostic pods that start later therefore keep
-        running.
+        Each device gets NoSchedule. After the deadline, a device also gets NoExecute if a pod from
+        before the deadline still uses it. Pods that are created later, e.g. to diagnose the device,
+        do not cause that taint.
         """
         overdue = (
             (result.device_id, Effect.NO_EXECUTE)
@@ -203,10 +203,10 @@ def obstacle(
 
 
 def _reason_returned(group: Group, since: datetime) -> str:
-    """Returns advice for the user if pods started to use a device after it was tainted, else "".
+    """Returns advice for the user if the group has running pods that are newer than the taint.
 
-    ``since`` is the time of the taint. Evicting such a pod would not help, because its replacement
-    could get the device again.
+    Returns "" otherwise. ``since`` is the time of the taint. Evicting such a pod would not help,
+    because its replacement could get the device again.
     """
     late = [pod for pod in group.running if pod.created and pod.created >= since]
     if not late:

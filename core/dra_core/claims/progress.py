@@ -90,7 +90,7 @@ def _on_node(name: str, pod: JSON, cluster: ClusterSnapshot) -> Finding:
 
 
 def _not_scheduled(pod: JSON, cluster: ClusterSnapshot) -> Iterator[Finding]:
-    """Yields the problems with claims of a pod that bypassed kube-scheduler with ``nodeName``."""
+    """Yields claim problems that arise if a pod sets ``nodeName`` and so skips the scheduler."""
     name = pod["spec"]["nodeName"]
     node = cluster.find("Node", "default", name) or unknown_node(name)
     fix = f"replace nodeName with nodeSelector: {{kubernetes.io/hostname: {name}}}"
@@ -188,7 +188,7 @@ def _unknown_resources(pod: JSON, cluster: ClusterSnapshot) -> Iterator[Finding]
 
 
 def _restricted(places: Places, claim: Claim) -> Places:
-    """Returns ``places`` with only the nodes on which the allocated claim can be used."""
+    """Narrows the candidate nodes in ``places`` to those that can access the claim's devices."""
     selector = claim.allocation.node_selector if claim.allocation else None
     if selector is None:
         return places
@@ -210,7 +210,7 @@ def _scheduler(pod: JSON, *, uses_claims: bool) -> Finding:
 
 
 def _places(pod: JSON | None, cluster: ClusterSnapshot) -> Places:
-    """Finds the nodes on which the pod can run. Without Node objects, every node is accepted."""
+    """Finds the nodes on which the pod can run. If no Nodes were loaded, all nodes qualify."""
     nodes, refused, used = {}, {}, cluster.used_by_pods()
     if pod is not None:
         pod = _with_backed_resources(pod, cluster)
@@ -227,7 +227,7 @@ def _places(pod: JSON | None, cluster: ClusterSnapshot) -> Places:
 
 
 def _with_backed_resources(pod: JSON, cluster: ClusterSnapshot) -> JSON:
-    """Returns the pod with a status that lists which of its extended resources DRA provides."""
+    """Returns the pod with ``status.extendedResourceClaimStatus`` filled in, if it needs one."""
     status = pod.get("status") or {}
     if "extendedResourceClaimStatus" in status:
         return pod

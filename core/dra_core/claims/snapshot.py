@@ -87,7 +87,7 @@ class ClusterSnapshot:
         return [unknown_node(name) for name in names]
 
     def nodes_with_needed_resources(self) -> list[str]:
-        """Returns the nodes whose devices consume node cpu, memory or hugepages."""
+        """Returns the names of nodes that have a device that needs cpu, memory or hugepages."""
         needing = (
             pool.slices[0].spec.node_name
             for pool in self.devices.pools()

@@ -74,7 +74,7 @@ def tainted(view: View) -> Iterator[Finding]:
 
 
 def _allocated(view: View) -> Iterator[tuple[AllocationResult, str]]:
-    """Yields each allocated device with its claim's ``namespace/name``, except admin access."""
+    """Yields each allocated device and its claim's ``namespace/name``. Skips admin access."""
     for key, claim in view.cluster.objects.get("ResourceClaim", {}).items():
         if allocation := (claim.get("status") or {}).get("allocation"):
             used = {"devices": {"results": [result for _, result in in_use(allocation)]}}

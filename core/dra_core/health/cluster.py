@@ -46,7 +46,7 @@ def examine(view: View) -> Iterator[Finding]:
 
 
 def left_out(view: View) -> Iterator[str]:
-    """Yields a message for each check of ``dra doctor`` that lacks the objects that it needs."""
+    """Yields a message for each check that is skipped because its objects could not be loaded."""
     why = "not allowed to list" if view.cluster.whole else "the files do not contain"
     for check in CHECKS:
         if missing := [f"{kind}s" for kind in check.needs if not view.cluster.knows(kind)]:
@@ -74,6 +74,6 @@ def examine_api(server: ApiFacts) -> Iterator[Finding]:
 
 
 def dropped_fields(server: ApiFacts) -> dict[str, tuple[str, ...]]:
-    """Maps each disabled feature gate to the fields that the API server drops."""
+    """Returns, for each disabled feature gate, the fields that the API server does not store."""
     off = {gate for gate, on in (server.gates or {}).items() if not on}
     return {gate: fields for gate, fields in gated_fields().items() if gate in off}

@@ -63,7 +63,10 @@ def examine(node: NodeFolders) -> Iterator[Finding]:
 
 @dataclass(frozen=True, slots=True)
 class Containerd:
-    """The CDI settings of containerd. ``unread`` lists folders missing from ``cdi_spec_dirs``."""
+    """The CDI settings in the configuration file of containerd.
+
+    ``unread`` lists CDI folders that containerd ignores because they are not in ``cdi_spec_dirs``.
+    """
 
     path: PurePath
     cdi_enabled: bool

@@ -31,7 +31,7 @@ class ApiFacts:
 class View:
     """The objects of the cluster that ``dra doctor`` checks.
 
-    ``before`` is a cutoff time. Newer problems may be transient, and are not reported.
+    Problems that began after the time ``before`` are not reported, because they may be transient.
     """
 
     cluster: ClusterSnapshot
@@ -42,7 +42,7 @@ class View:
             yield from pool.devices
 
     def lasts(self, since: Iterable[str | datetime | None]) -> bool:
-        """Returns whether a problem is old enough to report, given the times of related changes."""
+        """Returns whether a problem is old enough to report: no time in ``since`` is too recent."""
         known = (times.parse(item) if isinstance(item, str) else item for item in since if item)
         return all(time <= self.before for time in known)
 

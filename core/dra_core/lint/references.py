@@ -16,9 +16,10 @@ _COMPARED_MAX: Final = 100
 
 
 class References:
-    """Checks that the claims, templates and requests that pods refer to exist.
+    """Checks for pods that refer to a claim, template or request that does not exist.
 
-    If the files contain no claims (or templates) for a namespace, those references are skipped.
+    References to claims are checked only if the input has a claim in the pod's namespace. The same
+    applies to templates.
     """
 
     def __init__(self, objects: Sequence[AnyObject]) -> None:

@@ -89,9 +89,9 @@ class ClaimInUse:
 
 @dataclass(frozen=True, slots=True)
 class SliceTaints:
-    """The fields of a ResourceSlice that evictions need.
+    """The fields of a ResourceSlice that are needed to decide which pods to evict.
 
-    ``devices`` has the names of all devices. ``taints`` has only tainted devices.
+    ``devices`` names all devices of the slice. ``taints`` maps each tainted device to its taints.
     """
 
     name: str

@@ -31,5 +31,5 @@ def is_complete(newest: Sequence[Slice]) -> bool:
 
 
 def lacks_slices(newest: Sequence[Slice]) -> bool:
-    """Returns whether slices of a pool are missing, going by the highest ``resourceSliceCount``."""
+    """Returns whether a pool has fewer slices than the highest ``resourceSliceCount`` in them."""
     return len(newest) < max((item.slice_count for item in newest), default=0)

@@ -114,7 +114,7 @@ def _effective(
 
 
 def _since(taint: DeviceTaint, before: Sequence[EffectiveTaint], seen: datetime) -> datetime:
-    """Returns when a taint was first seen: at its time in the list ``before``, else at ``seen``."""
+    """Returns when a taint was first seen: the time recorded in ``before``, or else ``seen``."""
     same = (p.since for p in before if _identity(p.taint) == _identity(taint))
     return next(same, seen)
 
@@ -171,7 +171,7 @@ class Rules:
         return rule
 
     def selecting(self, device: DeviceId) -> list[str]:
-        """Returns the names or UIDs of the DeviceTaintRules that apply to the device, sorted."""
+        """Returns the sorted keys (name or UID) of the DeviceTaintRules that select the device."""
         if not self._keys:
             return []
         return sorted([key for one in _selections(device) for key in self._keys.get(one, ())])

@@ -94,7 +94,7 @@ def _has_lists(device: Device) -> bool:
 
 
 def _strip_lists(device: Device) -> Device:
-    """Removes list attributes, but turns a list of one value into that (equivalent) value."""
+    """Removes the attributes that are lists. A list with one item is replaced by that item."""
     kept = {}
     for name, value in device.attributes.items():
         if not is_list(value):

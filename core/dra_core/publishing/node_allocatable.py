@@ -1,4 +1,4 @@
-"""Converts the node resources that devices need between the APIs of Kubernetes 1.37 and 1.36.
+"""Converts a device's need for cpu, memory or hugepages between Kubernetes 1.36 and 1.37.
 
 1.37 has the field ``nodeAllocatableResources``, with overhead and two multipliers: one for consumed
 capacity and one for the number of devices. 1.36 has the field ``nodeAllocatableResourceMappings``,

@@ -70,8 +70,9 @@ def plan(
 ) -> Plan:
     """Returns the writes that make the slices in the cluster match the pool.
 
-    ``name`` returns the name of a slice from its index. ``last_generation`` and ``taint_memory``
-    preserve the pool's generation and the ``timeAdded`` of taints if somebody deleted slices.
+    ``name`` returns the name of a slice from its index. In case somebody has deleted slices, the
+    caller passes what it remembers of them: the pool's generation in ``last_generation``, and the
+    ``timeAdded`` of taints in ``taint_memory``.
     """
     mine = sorted((s for s in actual if s.pool == pool.name), key=lambda s: (s.generation, s.name))
     known = dict(taint_memory or {}) | taint_times.times(d for s in mine for d in s.devices)

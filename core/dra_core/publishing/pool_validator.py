@@ -192,7 +192,7 @@ _other_fields = attrgetter(
 def has_same_verdict(device: Device, valid: Device) -> bool:
     """Validates ``device`` quickly by comparing it with a device that is known to be valid.
 
-    Returns True if the two differ only in name and attribute values, and those are valid. False
+    Returns True if only the name and attribute values of ``device`` differ, and are valid. False
     means that ``device`` needs a full validation.
     """
     try:
@@ -207,7 +207,7 @@ def has_same_verdict(device: Device, valid: Device) -> bool:
 
 
 def _same(part: object, other: object) -> bool:
-    """Compares two fields of devices strictly: 1 differs from True, and ``1000m`` from ``1``."""
+    """Returns whether two values are equal and written alike: ``1000m`` differs from ``1``."""
     if isinstance(part, dict) and isinstance(other, dict):
         return tuple(part) == tuple(other) and all(map(_same, part.values(), other.values()))
     return part is other or repr(part) == repr(other)

@@ -22,7 +22,7 @@ REMOVED: Final = "removed"
 
 
 def merge_published(last: Pool | None, published: Sequence[PublishedSlice]) -> Pool:
-    """Returns a pool with all devices of the earlier pool ``last`` and of the published slices.
+    """Merges the devices of the published slices and those of ``last``, the previous pool.
 
     If several slices have the same device, the newest generation takes precedence.
     """
@@ -45,7 +45,7 @@ def merge_published(last: Pool | None, published: Sequence[PublishedSlice]) -> P
 
 
 def without_devices(pool: Pool, names: Collection[str]) -> Pool:
-    """Removes the devices ``names``, and counter sets that no other device consumes."""
+    """Returns the pool without the named devices, and without counter sets that are then unused."""
     devices = tuple(d for d in pool.devices if d.name not in names)
     consumed = {c.counter_set for d in devices for c in d.consumes_counters}
     sets = tuple(s for s in pool.shared_counters if s.name in consumed)
@@ -59,7 +59,7 @@ def retained_devices(
     driver: DriverName,
     node: NodeName | None,
 ) -> Pool:
-    """Returns the removed devices that must stay published, each with a taint, as a pool.
+    """Returns a pool of the removed devices that must stay published, and taints each of them.
 
     ``last`` is the pool before the driver removed the devices, ``pool`` is the pool without them.
     ``names`` maps the name of each such device to the seconds since its removal.
@@ -80,7 +80,7 @@ def retained_devices(
 
 
 def _with_room(taints: list[DeviceTaint]) -> list[DeviceTaint]:
-    """Makes room for one more taint: at the limit, drops the taint with the weakest effect."""
+    """Drops the taint with the weakest effect if a device cannot have any more taints."""
     if len(taints) < TAINTS_MAX:
         return taints
     weakest = min(taints, key=lambda taint: list(Effect).index(taint.known_effect))
@@ -88,9 +88,9 @@ def _with_room(taints: list[DeviceTaint]) -> list[DeviceTaint]:
 
 
 def _placed(device: Device, last: Pool, pool: Pool, node: NodeName | None) -> Device:
-    """Adapts the node selection of a removed device after the pool has changed its ``nodes``.
+    """Updates the node fields of a removed device, e.g. ``nodeName``, to suit the current pool.
 
-    A device must select nodes itself if the pool has ``Nodes.EACH_DEVICE``, and must not otherwise.
+    Only devices in a pool with ``Nodes.EACH_DEVICE`` have such fields, and there they are required.
     """
     if (last.nodes is Nodes.EACH_DEVICE) == (pool.nodes is Nodes.EACH_DEVICE):
         return device

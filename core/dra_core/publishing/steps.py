@@ -21,9 +21,9 @@ from dra_core.publishing.pool_validator import PoolValidator
 
 @dataclass(frozen=True, slots=True)
 class Rejection:
-    """A device that the API server has rejected: why, and when the driver tries it again.
+    """Records why the API server rejected a device, and when the driver will try again.
 
-    The driver may change the device; ``versions`` holds each variant that was rejected.
+    ``versions`` holds every definition of the device that was sent and rejected.
     """
 
     versions: tuple[Device, ...]
@@ -55,8 +55,9 @@ class Facts:
 class Draft:
     """A driver's pool while it is being changed into one that the API server can store.
 
-    Three maps give the reason for each unpublished device: ``withheld`` (a feature gate is off),
-    ``rejected`` (by the API server) and ``lost`` (removed while in use, and cannot be kept).
+    Three fields map the name of each unpublished device to the reason. Devices in ``withheld`` need
+    a disabled feature gate. The API server refused those in ``rejected``. Those in ``lost`` were
+    removed by the driver while a claim uses them, and cannot stay published.
     """
 
     pool: Pool

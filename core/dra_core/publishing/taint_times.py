@@ -29,9 +29,9 @@ def times(devices: Iterable[Device]) -> dict[tuple[DeviceName, str, str, str], d
 
 
 def with_known_times(devices: Iterable[Device], known: Times) -> tuple[Device, ...]:
-    """Sets a missing ``timeAdded`` of a taint to the time in ``known``.
+    """Returns the devices with each missing ``timeAdded`` of a taint filled in from ``known``.
 
-    A time set by the vendor stays, but loses fractions of a second, as on the API server.
+    A time that the driver has set is kept, but cut to whole seconds as the API server does.
     """
     return tuple(_with_times(device, known) if device.taints else device for device in devices)
 

@@ -1,7 +1,7 @@
 """Converts CEL values to protobuf field types, for literals like ``google.protobuf.Value{...}``.
 
-A value whose type was unknown at compile time is converted or rejected here, at run time. A number
-is never converted to another numeric type.
+The conversion happens at run time, and fails if the value does not suit the field. For example, an
+int is not accepted for a double field.
 """
 
 from __future__ import annotations
@@ -71,7 +71,7 @@ class ObjectValue:
 def _content(value: Value) -> Value:
     while type(value) is Optional:
         if not value.has_value:
-            raise EvalError("optional.none() dereference")
+            raise EvalError("cannot read the value of an empty optional")
         value = value.value
     return value
 

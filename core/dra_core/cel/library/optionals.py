@@ -28,7 +28,10 @@ def _of_non_zero(value: Value) -> Optional:
 
 
 def _is_zero(value: Value) -> bool:
-    """Returns whether a value is 0, "" or the like. False for Kubernetes types, e.g. a quantity."""
+    """Returns whether the value is the zero value of its type, such as 0, "" or an empty list.
+
+    Types that Kubernetes adds to CEL, such as quantities, have no zero value.
+    """
     kind = type(value)
     if kind in _PLAIN:
         return not value
@@ -43,7 +46,7 @@ def _is_zero(value: Value) -> bool:
 
 def _value(optional: Optional) -> Value:
     if not optional.has_value:
-        raise EvalError("optional.none() dereference")
+        raise EvalError("cannot read the value of an empty optional")
     return optional.value
 
 

@@ -1,7 +1,7 @@
 """Decodes the serialized protobuf message inside a ``google.protobuf.Any``.
 
 Only the well-known protobuf types are supported. Unknown fields and fields with the wrong encoding
-are ignored. Only ``google.protobuf.Empty`` keeps them, because ``==`` compares them in Kubernetes.
+are ignored, except in ``google.protobuf.Empty``, where Kubernetes compares such fields for ``==``.
 """
 
 from __future__ import annotations
@@ -28,7 +28,7 @@ _Field = tuple[str, int, Callable[[Value, Value, int], Value]]
 
 
 def unpacked(url: str, data: bytes) -> tuple[str, dict[str, Value]] | None:
-    """Returns the type name and fields of a serialized message, or None if unknown or invalid."""
+    """Decodes a protobuf message to its type name and fields. Returns None if that fails."""
     name = url.rpartition("/")[2]
     fields = _MESSAGES.get(name)
     if fields is None:

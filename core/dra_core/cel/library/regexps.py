@@ -45,7 +45,10 @@ def find(text: str, pattern: str) -> str:
 
 
 def find_all(text: str, pattern: str, limit: int = -1) -> list[str]:
-    """Returns ``limit`` matches (all if negative). Raises ``EvalError`` for an invalid pattern."""
+    """Returns at most ``limit`` matches, or all matches if ``limit`` is negative.
+
+    Raises ``EvalError`` for an invalid pattern.
+    """
     match = compiled(pattern)
     encoded = text.encode()
     found: list[str] = []
@@ -67,8 +70,8 @@ def precompiled(
 ) -> Callable[..., Value] | None:
     """Compiles the constant pattern in a call of ``matches``, ``find`` or ``findAll``.
 
-    Returns a function that runs the call, or None for other calls and for computed patterns. Raises
-    ``EvalError`` for an invalid pattern.
+    Returns a function that runs the call, or None if ``function`` is none of these three or the
+    pattern is not a constant. Raises ``EvalError`` for an invalid pattern.
     """
     call = _SEARCHES.get(function)
     if call is None or len(constants) < 2 or (constant := constants[1]) is None:
@@ -129,7 +132,7 @@ def _compile(translated: str, pattern: str) -> _Matcher:
 
 @functools.cache
 def _re2() -> Any:
-    """Returns the C extension of google-re2, to bypass the pattern cache of its Python wrapper."""
+    """Imports the C extension of google-re2. Its Python wrapper would cache too many patterns."""
     try:
         return importlib.import_module("re2")._re2  # noqa: SLF001
     except (ImportError, AttributeError) as error:

@@ -60,7 +60,7 @@ def ordering(name: str, of: Type, compare: Callable[[Any, Any], int]) -> tuple[O
 
 
 def accepts(parse: Callable[..., object], error: type[Exception]) -> Callable[..., bool]:
-    """Returns a validator such as ``isIP``. It returns False if ``parse`` raises ``error``."""
+    """Builds a function such as ``isIP``, which returns False if ``parse`` raises ``error``."""
 
     def is_valid(*args: object) -> bool:
         try:

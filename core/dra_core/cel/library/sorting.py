@@ -150,7 +150,7 @@ class _Sorting:
         return low, high
 
     def _split_equal(self, start: int, end: int, pivot: int) -> int:
-        """Moves the items that equal the quicksort pivot to the front. Returns the next index."""
+        """Moves the items that equal the pivot to the front. Returns the index after them."""
         self._swap(start, pivot)
         low, high = start + 1, end - 1
         while True:

@@ -100,8 +100,8 @@ def _zone(offset: int) -> str:
 class Civil:
     """A calendar date and a time of day, also for years that Python's ``date`` does not support.
 
-    Read the year from ``year``, not from ``day``: ``day`` is moved into a supported year by a
-    multiple of 400 years, after which the calendar repeats.
+    ``year`` is the real year. The year inside ``day`` can differ from it by a multiple of 400,
+    because the calendar repeats every 400 years.
     """
 
     year: int

@@ -69,7 +69,7 @@ def _fixed_offset(zone: str) -> int:
 def _number(text: str) -> int:
     number = parse_int(text)
     if number is None:
-        raise EvalError(f"time zone offset: not a number: {text!r}")
+        raise EvalError(f"{text!r} in the time zone offset is not a number")
     return number
 
 

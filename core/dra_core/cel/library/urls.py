@@ -34,7 +34,7 @@ class UrlValue:
 
 
 def parse_request(text: str) -> Url:
-    """Parses a URL as in an HTTP request, where ``#`` starts no fragment. Raises ``BadUrl``."""
+    """Parses a URL like Go's ``ParseRequestURI``: ``#`` is not special. Raises ``BadUrl``."""
     return url_syntax.parse(_bytes(text), absolute=True)
 
 
@@ -43,7 +43,7 @@ def _url(text: str) -> UrlValue:
         parse_request(text)
         return UrlValue(url_syntax.parse_with_fragment(_bytes(text)))
     except BadUrl as error:
-        raise EvalError(f"URL parse error during conversion from string: {error}") from error
+        raise EvalError(f"cannot parse the string as a URL: {error}") from error
 
 
 def _bytes(text: str) -> str:

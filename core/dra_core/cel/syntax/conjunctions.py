@@ -6,7 +6,10 @@ from dra_core.cel.syntax.lexer import tokenize
 
 
 def conjuncts(source: str) -> list[str]:
-    """Splits an expression at each top-level ``&&``, unless it has a top-level ``||`` or ``?:``."""
+    """Splits an expression such as ``a && b`` into its conditions, ``a`` and ``b``.
+
+    An expression with ``||`` or ``?:`` outside of brackets is returned in one piece.
+    """
     found, start, end, depth, before = [], 0, 0, 0, "&&"
     for kind, text, at in tokenize(source):
         if depth == 0 and before == "&&":

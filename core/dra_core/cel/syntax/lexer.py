@@ -77,7 +77,7 @@ _VALID_START: Final = {
 
 
 def tokenize(source: str) -> list[Token]:
-    """Returns tokens up to ``END``, or up to ``INVALID`` if a character cannot start a token."""
+    """Splits an expression into tokens. The last one is ``END``, or the first ``INVALID`` one."""
     found: list[Token] = []
     for match in _TOKEN.finditer(source):
         kind = match.lastgroup

@@ -3,9 +3,9 @@
 Kubernetes rejects expressions that are nested more than 250 levels deep. It counts levels in two
 ways, and this module reproduces both.
 
-First, the parser has three counters: ``_depth`` for the last part of ``?:``, ``_relations`` for
-comparisons, and ``_calcs`` for sums and products. A bracket increases all three, so ``((((…`` can
-have 249 levels, but ``1+(1+(1+…`` only 124.
+First, the parser counts three kinds of nesting: else branches of ``?:`` (``_depth``), comparisons
+(``_relations``), and arithmetic (``_calcs``). A bracket adds a level to all three counters. So
+``((((…`` can have 249 brackets, but ``1+(1+(1+…`` only 124, because ``+`` also adds a level.
 
 Second, the height of the syntax tree is limited. Each field access, method call, index, comparison,
 sum, product and ``?:`` adds a level. Function calls, lists, maps, ``!``, ``&&`` and the code that

@@ -24,7 +24,7 @@ class Const(Node):
 
 @dataclass(slots=True, eq=False)
 class Ident(Node):
-    """A name in an expression, such as ``device``. ``.x`` means the global ``x``, not a local."""
+    """A name in an expression, such as ``device``. With a leading dot, the name is global."""
 
     name: str
 
