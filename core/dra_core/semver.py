@@ -66,8 +66,8 @@ class SemVer:
         numbers = [_without_zeros(part) for part in parts]
         if len(numbers) < 3 and ("+" in numbers[-1] or "-" in numbers[-1]):
             raise InvalidVersion(
-                f"version {shorten(text, 40)} is not valid: write MAJOR.MINOR.PATCH before a "
-                "pre-release or build"
+                f"version {shorten(text, 40)} is not valid: a version with a '-' or '+' suffix "
+                "needs all three numbers, e.g. '1.2.0-rc.1'"
             )
         numbers += ["0"] * (3 - len(numbers))
         return cls.parse(".".join(numbers))

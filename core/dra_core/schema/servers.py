@@ -19,15 +19,16 @@ GATES: Final[Mapping[int, Mapping[str, bool]]] = {
 
 @dataclass(frozen=True, slots=True)
 class Server:
-    """An API server of Kubernetes 1.``minor``; ``gates`` overrides defaults of feature gates."""
+    """The Kubernetes minor version of an API server, and the feature gates that are set on it."""
 
     minor: int = max(GATES)
     gates: Mapping[str, bool] = field(default_factory=lambda: MappingProxyType({}))
 
     def has(self, gate: str) -> bool:
-        """Returns whether a feature gate is on. ``A + B`` means that both gates must be on.
+        """Returns whether a feature gate is on. If ``gate`` is ``A + B``, both gates must be on.
 
-        A gate that only later Kubernetes versions have is off. A gate that has been removed is on.
+        A gate that this Kubernetes version does not have yet counts as off. A gate that it no
+        longer has counts as on.
         """
         known = GATES[self.minor]
         return all(

@@ -176,9 +176,9 @@ def _units(quantity: Quantity, unit: int) -> int:
 
 
 def _decimal_text(text: str) -> tuple[int, int]:
-    """Returns a quantity's value in units of 10^-9, and how many decimal places its text has.
+    """Returns a key for comparing quantities: the value in units of 10^-9, and the decimal places.
 
-    With DRAFractionalCapacityRange, the API server treats 1 and 1.0 as two different values.
+    With the feature gate DRAFractionalCapacityRange, the API server treats 1 and 1.0 as different.
     """
     match = _NUMBER.fullmatch(text)
     suffix = match["suffix"] if match else ""

@@ -27,7 +27,10 @@ def validate_create(device_class: Object, server: Server) -> list[Problem]:
 
 
 def validate_update(new: Object, old: Object, server: Server) -> list[Problem]:
-    """Validates a DeviceClass update. Unchanged opaque parameters may exceed their size limit."""
+    """Validates an update of a DeviceClass.
+
+    After Kubernetes 1.34, the size of opaque parameters is checked only if ``config`` has changed.
+    """
     if wrong := gates.wrong_types(KIND, new, old, server=server):
         return wrong
     spec = gates.drop_disabled(KIND, new, old, server)["spec"]
@@ -54,7 +57,10 @@ def validate_update(new: Object, old: Object, server: Server) -> list[Problem]:
 
 
 def _metadata(meta: Object, server: Server) -> list[Problem]:
-    """Validates metadata. After 1.34, a bad ``generateName`` is reported as a bad ``name``."""
+    """Validates the metadata of a DeviceClass.
+
+    After Kubernetes 1.34, the error for an invalid ``generateName`` is reported only on ``name``.
+    """
     found = metadata.created_metadata(dict(meta), server)
     return [p for p in found if p.field != "metadata.generateName" or version_134.applies(server)]
 

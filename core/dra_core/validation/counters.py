@@ -35,7 +35,7 @@ def _named_sets(items: list[JSON], name: str, path: Path, limit: int) -> Problem
 
 
 def new_names(sets: list[JSON], old: list[JSON], path: Path) -> Problems:
-    """Validates the names of counters that are in ``sets`` but not in the stored ``old``.
+    """Validates the counter names that are new, compared with the stored counter sets in ``old``.
 
     Kubernetes 1.37 checks these names even if a counter set has too many counters.
     """

@@ -57,7 +57,7 @@ def binding_conditions(device: Item, path: Path) -> Problems:
 
 
 def operations(words: Sequence[str], path: Path, stored: Sequence[str] = ()) -> Problems:
-    """Validates ``skipNodeOperations``. Accepts unknown values that the stored object has."""
+    """Validates ``skipNodeOperations``. An unknown value is accepted if it is already stored."""
     yield from check_unique(words, path)
     for number, word in enumerate(words):
         if word not in OPERATIONS and word not in stored:

@@ -36,7 +36,7 @@ class DerivedCost:
     total: int = 0
 
     def add(self, cost: int) -> None:
-        """Adds an expression's CEL cost to the total, which overflows like the server's uint64."""
+        """Adds the cost of a CEL expression. The total wraps at 2^64, as in the API server."""
         self.total = (self.total + cost) % 2**64
 
     def problems(self, path: Path) -> Problems:

@@ -1,7 +1,7 @@
 """Fields that an API server drops because a feature gate is off.
 
-The server drops the fields before validation. It keeps all fields of a gate if the stored object
-already uses one of them. The gate of each field is in :mod:`dra_core.schema.types`.
+The server drops the fields before validation. But if the stored object already uses such a field,
+it keeps all fields that need the same gate. :mod:`dra_core.schema.types` lists each field's gate.
 """
 
 from __future__ import annotations
@@ -82,7 +82,7 @@ def drop_disabled(
 def drop_gated_fields(kind: str, new: JSON, old: JSON, server: Server, part: str = "spec") -> None:
     """Removes from ``new`` the fields whose feature gate is off, as the API server does.
 
-    Keeps the fields of a gate if the stored object ``old`` already has one of them.
+    If the stored object ``old`` already uses such a field, all fields that need its gate are kept.
     """
     shape = types.KINDS[kind]
     disabled = frozenset(g for g in _GATES[kind] if not server.has(g))

@@ -1,4 +1,4 @@
-"""Rules for ``metadata`` of objects whose names are DNS subdomains (apimachinery, core)."""
+"""Validates ``metadata`` like the API server. Object names must be DNS subdomains."""
 
 from __future__ import annotations
 

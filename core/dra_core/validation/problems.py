@@ -60,7 +60,7 @@ Check = Callable[[Any, Path], Iterable[Problem]]
 
 
 def unique(problems: Iterable[Problem]) -> list[Problem]:
-    """Returns the first problem for each field and error type: two rules may report one mistake."""
+    """Removes duplicates: keeps only the first problem with the same field and error type."""
     found: dict[tuple[str, ErrorType], Problem] = {}
     for problem in problems:
         found.setdefault((problem.field, problem.type), problem)

@@ -57,7 +57,10 @@ def validate_status_update(new: Object, old: Object, server: Server) -> list[Pro
 
 
 def _without_version(new: Object) -> list[Problem]:
-    """Reports a v1 update that lacks ``resourceVersion``. The server then skips other checks."""
+    """Returns an error if an update through API version v1 has no ``resourceVersion``.
+
+    The API server rejects such an update without any other validation.
+    """
     meta = gates.metadata_of(new)
     if new.get("apiVersion") != "resource.k8s.io/v1" or meta.get("resourceVersion"):
         return []

@@ -99,10 +99,7 @@ def _is_about_claims(name: str, part: pods.Part) -> bool:
 
 
 def _v1beta1(shape: Struct) -> Struct:
-    """Converts the schema of a v1 type to v1beta1.
-
-    In v1beta1, a device has its fields below ``basic``, and a request has those of ``exactly``.
-    """
+    """Converts the schema of a v1 type to v1beta1. See :mod:`dra_core.wire.versions`."""
     fields = dict(shape.fields)
     if "exactly" in fields and isinstance(exactly := fields.pop("exactly").shape, Struct):
         return Struct({**fields, **exactly.fields})

@@ -31,10 +31,11 @@ def applies(server: Server) -> bool:
 
 
 def drop_timestamp(status: Item, old: Item, disabled: frozenset[str]) -> frozenset[str]:
-    """Applies the gate DRADeviceBindingConditions to ``allocationTimestamp``, as 1.34 does.
+    """Removes ``allocationTimestamp`` from a claim's status if Kubernetes 1.34 would drop it.
 
-    If the gate is off, removes that field from ``status``. Returns ``disabled``, the gates that are
-    off. The gate counts as on if the stored claim ``old`` already has the field.
+    ``disabled`` contains the feature gates that are off. The field is dropped if they include
+    DRADeviceBindingConditions, unless the stored claim ``old`` already has the field. Returns the
+    gates whose fields must still be dropped.
     """
     gate = "DRADeviceBindingConditions"
     if "allocationTimestamp" in old.get("status", {}).get("allocation", {}):

@@ -142,7 +142,7 @@ def slice_to_json(
     nodes = published.nodes
     if nodes is Nodes.THIS and node is None:
         raise InvalidValue(
-            f"pool {published.pool!r} has nodes=Nodes.THIS, but the driver runs without a node"
+            f"pool {published.pool!r} is node-local (Nodes.THIS), but the driver has no node name"
         )
     spec = SliceSpec(
         driver=driver,

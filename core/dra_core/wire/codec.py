@@ -146,7 +146,7 @@ def is_empty(part: object) -> bool:
 class Record(Generic[T]):
     """Converts a dataclass from and to a JSON object.
 
-    The dataclass must have a field ``unknown``, which keeps the JSON fields that it lacks.
+    The dataclass must have a field ``unknown``, which stores all unrecognized JSON fields.
     """
 
     def __init__(self, model: Callable[..., T], fields: tuple[Field, ...]) -> None:

@@ -126,7 +126,7 @@ def listed(data: Mapping[str, Any]) -> JSON:
 
 
 def rule(data: Mapping[str, Any]) -> DeviceTaintRule:
-    """Reads a DeviceTaintRule, dropping annotations and conditions that do not affect eviction."""
+    """Reads a DeviceTaintRule, keeping only the annotations and conditions that affect eviction."""
     v1 = to_v1(data)
     whole = _object(v1.get("metadata"), "metadata")
     annotations = _object(whole.get("annotations"), "metadata.annotations")

@@ -50,7 +50,7 @@ _KEYS: Final[Mapping[type, str]] = {bool: "bool", int: "int", str: "string", Ver
 
 
 class _Attribute:
-    """Converts device attributes. In JSON, the only key names the type: ``{"ints": [1, 2]}``."""
+    """Converts device attributes. In JSON, each maps its type to its value: ``{"int": 1}``."""
 
     def read(self, data: object, where: str) -> AttributeValue:
         if not isinstance(data, OBJECT):

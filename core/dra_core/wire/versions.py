@@ -1,7 +1,8 @@
 """Conversion between resource.k8s.io/v1 and older API versions.
 
-v1beta2 has the shape of v1. v1beta1 has the fields of a device below ``basic``, and those of
-``exactly`` in the request itself. DeviceTaintRule has not changed since v1alpha3.
+v1beta2 has the same fields as v1. In v1beta1, the fields of a device are nested in ``basic``, and a
+request has no ``exactly``: those fields are directly in the request. DeviceTaintRule has not
+changed since v1alpha3.
 """
 
 from __future__ import annotations
