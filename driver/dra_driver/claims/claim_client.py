@@ -65,7 +65,10 @@ class ClaimClient:
         return found
 
     def apply(self, claim: Claim, owner: Sequence[str], entries: Sequence[DeviceStatus]) -> None:
-        """Write device conditions to the claim's status, with ``owner`` in the field manager."""
+        """Write device conditions to the claim's status, using server-side apply.
+
+        Each ``owner`` gets its own field manager, so it does not remove the conditions of others.
+        """
         reference, version = claim.reference, claim.metadata.resource_version
         body = wire.device_conditions_patch(reference, version, entries, "v1")
         conditions.apply(self._api, _path(reference), body, "driver", owner)

@@ -19,10 +19,11 @@ _PAUSE: Final = 0.05
 
 
 class ClaimLocks:
-    """Locks claims between processes. Each claim is one byte of a shared lock file.
+    """Ensures that only one process at a time works on a claim.
 
-    Linux releases the locks when the process ends. They do not work between threads. The file must
-    be opened only once: closing a second descriptor would release all locks of the process.
+    Each claim is locked by locking one byte of a shared file. Linux releases the locks when the
+    process ends. The locks do not exclude threads of the same process. The file must be opened only
+    once: closing a second descriptor would release all locks of the process.
     """
 
     def __init__(self, path: Path) -> None:

@@ -100,7 +100,7 @@ class ClaimController:
         return self.preparer.close(grace)
 
     def set_pool(self, pool: Pool) -> None:
-        """Remember the capacity of devices that claims can share."""
+        """Remember the pool's shareable devices, to check later that claims fit their capacity."""
         self._shared[pool.name] = [d for d in pool.devices if d.allow_multiple_allocations]
 
     def _capacity(self, wanted: DeviceId) -> Mapping[str, Quantity]:

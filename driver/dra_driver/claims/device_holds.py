@@ -44,10 +44,10 @@ class DeviceHolds:
         self._unknown: set[ClaimUID] = set()
 
     def reserve(self, uid: ClaimUID, claim: str, results: Sequence[AllocationResult]) -> bool:
-        """Reserve devices atomically. Raises DeviceInUse if another claim uses one of them.
+        """Reserve all of the devices or none. Raises DeviceInUse if another claim uses one of them.
 
-        Returns False if the claim already had a reservation. The claim keeps the devices of that
-        reservation without a new check, even if their capacity has shrunk since.
+        Returns False if the claim already had a reservation. Devices that the claim had already
+        reserved are not checked again, even if their capacity has shrunk since.
         """
         with self._lock:
             before = self._holds.get(uid)
@@ -74,7 +74,7 @@ class DeviceHolds:
             self._remove(uid)
 
     def release_unknown(self, uid: ClaimUID) -> None:
-        """Stop refusing new reservations merely because this claim's devices are unknown."""
+        """Allow new reservations again, although the devices of this claim are still unknown."""
         with self._lock:
             self._unknown.discard(uid)
 
@@ -120,8 +120,8 @@ class DeviceHolds:
         exceeded = exclusivity.exceeded_capacity(shares, self._capacity_of(device))
         if exceeded is not None:
             raise DeviceInUse(
-                f"device {device.pool}/{device.device} has too little {exceeded!r} left, because "
-                f"other claims on this node use the device; {_RETRY}"
+                f"device {device.pool}/{device.device} has too little {exceeded!r} capacity left, "
+                f"because other claims on this node use the device; {_RETRY}"
             )
 
     def _results_for(self, uid: ClaimUID, device: DeviceId) -> list[AllocationResult]:

@@ -88,7 +88,7 @@ class ClaimOperations:
         }
 
     def start(self, name: str, work: Work[T], claim: ClaimReference) -> None:
-        """Start an operation without waiting for it, unless it already runs for this claim."""
+        """Start an operation in the background, unless it is already in progress for the claim."""
         self._join(name, work, claim, is_active=lambda: True)
 
     def _join(
@@ -148,7 +148,12 @@ class ClaimOperations:
             return ClaimResult(value=operation.result(deadline, self._limit))
         except FutureTimeout:
             reason = _timeout_reason(operation, len(self._running))
-            _log.warning("claim delayed", claim=str(claim), operation=operation.name, error=reason)
+            _log.warning(
+                "claim operation timed out",
+                claim=str(claim),
+                operation=operation.name,
+                error=reason,
+            )
         except CancelledError:
             reason = (
                 "rejected, because the driver is stopping or the process limit (pids.max) of its "
@@ -206,7 +211,7 @@ class _Operation(Generic[T]):
         self.abandoned = False
 
     def result(self, deadline: float, limit: float) -> T:
-        """Wait for the result, until ``deadline`` or the operation's time ``limit`` is reached."""
+        """Wait for the result until ``deadline``, or until the work has taken ``limit`` seconds."""
         while True:
             began, now = self.began, time.monotonic()
             end = deadline if began is None else min(deadline, began + limit)

@@ -151,11 +151,11 @@ class PreparedClaims:
         self._holds.add(reference.uid, Hold(str(reference), record.claim.results_of(self._driver)))
 
     def release_unknown(self, claim: ClaimUID) -> None:
-        """Stop waiting to learn the devices of a claim that was deleted from the API server.
+        """Allow new claims again, after a claim whose devices are unknown has been deleted.
 
         If a claim's record is damaged or lost, its devices are unknown, and the driver refuses to
-        prepare new claims. This method ends that. If the record is lost, it also removes the
-        claim's files: the kubelet's folders were deleted, so it will never unprepare the claim.
+        prepare new claims. If the record is lost, this method also removes the claim's files: the
+        kubelet's folders were deleted too, so the kubelet will never unprepare the claim.
         """
         if self._records.has(claim):
             self._holds.release_unknown(claim)
@@ -169,7 +169,7 @@ class PreparedClaims:
         self._cdi_folder.remove(claim)
 
     def mark_unprepared(self, claim: ClaimUID) -> None:
-        """Mark the claim as no longer prepared. Its devices stay reserved until it is removed."""
+        """Mark the claim as no longer prepared. Its devices stay reserved until :meth:`remove`."""
         self._records.mark_unprepared(claim)
 
     def remove(self, claim: ClaimUID) -> None:

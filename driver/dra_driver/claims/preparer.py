@@ -94,7 +94,7 @@ class Preparer:
         return self._operations.run("unprepare", self._unprepare, claims, timeout, is_active)
 
     def recover(self, reference: ClaimReference) -> None:
-        """Repair a claim's state in the background, unless an operation on it is in progress."""
+        """Start to repair a claim after a crash or reboot, unless the driver is working on it."""
         if not self._operations.is_busy(reference.uid):
             self._operations.start("recover", self._recover, reference)
 
@@ -159,7 +159,7 @@ class Preparer:
             raise
 
     def _has_allocation(self, record: ClaimRecord, claim: Claim) -> bool:
-        """Returns whether the claim still has the devices and the configuration of the record."""
+        """Returns whether the claim's devices and configuration still match ``record``."""
         return self._allocation(record.claim) == self._allocation(claim)
 
     def _allocation(self, claim: Claim) -> tuple[object, ...]:
@@ -198,7 +198,7 @@ class Preparer:
                 self._set_up(record.claim)
 
     def _is_stale(self, record: ClaimRecord) -> bool:
-        """Returns whether the claim is orphaned and was prepared before the last reboot."""
+        """Returns whether the claim was prepared before a reboot and has lost its allocation."""
         return record.boot_id != self._boot_id and self.is_orphan(record)
 
     def is_orphan(self, record: ClaimRecord) -> bool:

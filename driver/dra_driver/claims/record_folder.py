@@ -42,7 +42,7 @@ class RecordFolder:
             raise self._error("use", self._folder, error) from error
 
     def claims(self) -> frozenset[ClaimUID]:
-        """Returns the claims that have a record, even one that is damaged or being removed."""
+        """Returns the claims that have a record file: ``.json``, ``.undo`` or ``.damaged``."""
         return self._with(_SUFFIXES)
 
     def recorded(self) -> frozenset[ClaimUID]:
@@ -80,7 +80,7 @@ class RecordFolder:
         return any(os.path.exists(self._path(claim, suffix)) for suffix in _SUFFIXES)
 
     def write(self, record: ClaimRecord) -> None:
-        """Write the record atomically. It is synced to disk only once the claim is prepared."""
+        """Write the record atomically. Sync it to disk only if the claim is fully prepared."""
         path = self._path(record.claim.reference.uid, _RECORD)
         write_atomically(path, records.encode(record), 0o600, durable=bool(record.cdi))
 

@@ -59,7 +59,10 @@ class Registration(pluginregistration_v1_pb2_grpc.RegistrationServicer):
     def NotifyRegistrationStatus(
         self, request: pluginregistration_v1_pb2.RegistrationStatus, context: grpc.ServicerContext
     ) -> pluginregistration_v1_pb2.RegistrationStatusResponse:
-        """Record whether the kubelet accepted the driver. Raising would deregister the driver."""
+        """Record whether the kubelet accepted the driver.
+
+        This method must not raise an exception, or the kubelet would deregister the driver.
+        """
         if request.plugin_registered:
             _log.info("registered with the kubelet", driver=self._info.name)
             self.registered.set()

@@ -45,7 +45,11 @@ def _count(text: str) -> int:
 
 
 class FabricProfile:
-    """On a node, publishes local devices. With ``--no-node``, publishes the fabric's devices."""
+    """Simulated devices that are attached to a node over a fabric when a pod needs them.
+
+    An instance with ``--no-node`` publishes them. An instance on a node prepares them, and
+    publishes only devices that are not part of the fabric.
+    """
 
     SUMMARY: ClassVar[str] = "devices of a simulated fabric"
     DRIVER_NAME: ClassVar[str] = "fabric.example.com"
@@ -177,7 +181,7 @@ class Agent:
         try:
             items = {item.id: item for item in self._attached() if item.state == "attached"}
         except (Unreachable, RequestError) as error:
-            _log.debug("failed to list attachments", error=str(error))
+            _log.debug("failed to list the devices attached to this node", error=str(error))
             return
         now = self._monotonic()
         self._next = {number: at for number, at in self._next.items() if number in items}
@@ -188,5 +192,7 @@ class Agent:
             try:
                 self._confirm(item)
             except api.DraError as error:
-                _log.warning("failed to confirm attachment", device=item.device, error=str(error))
+                _log.warning(
+                    "failed to set binding condition", device=item.device, error=str(error)
+                )
                 self._next[number] = now if error.retryable else now + _REPEAT

@@ -29,7 +29,7 @@ _PARSERS: Final[Mapping[str, Callable[[bytes], Any]]] = {
 
 @dataclass(frozen=True, slots=True)
 class CdiDevice:
-    """A CDI device: its names (most specific first) and the paths of its device nodes."""
+    """A CDI device, with all its names (longest first) and the paths of its device nodes."""
 
     kind: str
     names: tuple[str, ...]
@@ -110,7 +110,10 @@ def _files(folder: Path) -> list[Path]:
 
 
 def _repeated(specs: Mapping[Path, _Spec]) -> dict[tuple[str, str], tuple[Path, Path]]:
-    """Find devices that are defined twice in one folder. Maps (kind, name) to the two files."""
+    """Find CDI devices that two spec files in the same folder both define.
+
+    Maps the CDI kind and name of each such device to the two files.
+    """
     found: dict[tuple[str, str], tuple[Path, Path]] = {}
     seen: dict[tuple[Path, str, str], Path] = {}
     for path, spec in specs.items():

@@ -31,8 +31,8 @@ _CHARACTERS_MIN: Final = 3
 class HostDevice:
     """A device of the host that the driver offers.
 
-    ``names`` maps additional paths in the container to the device nodes that appear there. ``cdi``
-    is the fully qualified CDI name, if the device comes from a CDI spec.
+    ``names`` gives device nodes additional paths in the container: it maps each path to its device
+    node. ``cdi`` is the fully qualified CDI name, if the device comes from a CDI spec.
     """
 
     name: str
@@ -74,13 +74,19 @@ def find(machine: Machine, sets: Iterable[DeviceSet], specs: CdiSpecs) -> list[H
 
 
 def offered(found: Sequence[HostDevice]) -> list[HostDevice]:
-    """Returns the devices to publish, omitting duplicates of hardware that a CDI device covers."""
+    """Returns the devices to publish.
+
+    If a PCI device was found both in a CDI spec and in /dev, only the CDI device is returned.
+    """
     taken = {device.hardware.pci for device in found if device.cdi} - {""}
     return [device for device in found if device.cdi or device.hardware.pci not in taken]
 
 
 def overlaps(found: Iterable[HostDevice]) -> dict[str, str]:
-    """Finds exclusive devices that two device sets select. Returns error messages by set."""
+    """Finds devices that must not be shared, but that two configuration entries both select.
+
+    Returns a map from the entry (``set NAME``) to an error message.
+    """
     problems, first = {}, dict[str, DeviceSet]()
     for device in found:
         name = device.cdi or device.nodes[0].path  # partitions of a GPU have the same first node
@@ -116,9 +122,9 @@ def _by_path(
 def _by_group(
     machine: Machine, group: Iterable[GroupPath], repeated: frozenset[str]
 ) -> Iterator[_Found]:
-    """Yields devices that each combine several paths, like a group in generic-device-plugin.
+    """Yields devices that consist of several device nodes, one for each path pattern in ``group``.
 
-    Paths can have wildcards. The n-th device consists of the n-th match of each path.
+    The first device gets the first match of each pattern, the second device the second, and so on.
     """
     matches = {path: list(_by_path(machine, [path.path], repeated)) for path in group}
     matches = {path: found for path, found in matches.items() if found or not path.optional}
@@ -169,9 +175,9 @@ def _by_cdi(machine: Machine, devices: Iterable[CdiDevice]) -> Iterator[_Found]:
 
 
 def _identity(hardware: Hardware, repeated: frozenset[str]) -> str:
-    """Returns an identifier that is unique within a device set and stable across reboots.
+    """Returns an ID that is stable across reboots: the serial number, USB port or PCI address.
 
-    ``repeated`` are serial numbers that several USB devices have.
+    Serial numbers in ``repeated`` are not used, because several USB devices have them.
     """
     serial = hardware.serial
     if serial and serial not in repeated and len(set(serial)) >= _CHARACTERS_MIN:

@@ -123,7 +123,7 @@ class HostProfile:
         return devices.find(self._machine, self._sets.sets, self._specs)
 
     def _report_changed_edits(self, found: Sequence[HostDevice]) -> None:
-        """Ask the framework to prepare claims again if their device nodes have changed.
+        """Ask the framework to prepare claims again if device nodes, such as /dev/ttyUSB0, changed.
 
         The first call always asks, because devices may have changed while no driver was running.
         """
@@ -133,7 +133,7 @@ class HostProfile:
             self._context.edits_changed()
 
     def _advertised(self, found: Sequence[HostDevice]) -> dict[str, str]:
-        """Finds the device sets that a device plugin on this node also offers.
+        """Finds device sets (configured groups of devices) that a device plugin also offers.
 
         Maps each set's name to the plugin's extended resource, such as ``nvidia.com/gpu``.
         """

@@ -41,8 +41,8 @@ class UsbPattern:
 class GroupPath:
     """A path pattern from ``groups`` in a generic-device-plugin configuration.
 
-    Each file that matches can be part of up to ``limit`` devices. ``mount_path`` is its path in the
-    container, or its folder there if ``mount_path`` ends in a slash.
+    Each matching file can be part of up to ``limit`` devices. The file appears in the container at
+    ``mount_path``, or inside ``mount_path`` if that ends in a slash.
     """
 
     path: str

@@ -16,13 +16,14 @@ _FOR_FILES: Final = ("type", "readOnly")
 
 
 class Group(dict[str, Any]):
-    """A group of generic-device-plugin, converted to keyword arguments for ``DeviceSet``."""
+    """Arguments for ``DeviceSet``, made from a ``groups`` entry of generic-device-plugin."""
 
 
 def sets(devices: object) -> list[tuple[str, object]]:
-    """Convert the ``devices`` of generic-device-plugin to (name, value) pairs of device sets.
+    """Convert the ``devices`` list of a generic-device-plugin configuration to device sets.
 
-    A value is a ValueError if the device cannot be converted.
+    Returns pairs of a name and the settings of the set. If an entry cannot be converted, its pair
+    has a ValueError instead of the settings.
     """
     if not isinstance(devices, list):
         raise api.InvalidValue(f"devices: {devices!r} must be a list")

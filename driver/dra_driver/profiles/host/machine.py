@@ -86,7 +86,7 @@ class Machine:
             yield Node(self._on_host(real), kind, major, minor, sysfs)
 
     def _resolved(self, path: Path) -> Path | None:
-        """Resolve symbolic links, mapping /dev to the folder where the host's /dev is mounted."""
+        """Resolve symbolic links. Returns None unless the target is a file in the host's /dev."""
         for _ in range(_LINKS_MAX):
             real = Path(os.path.realpath(path))
             if real.is_relative_to(self._dev):
@@ -183,7 +183,10 @@ def _text(path: Path) -> str:
 
 
 def _serial_ports_first(node: Node) -> tuple[bool, list[str | int]]:
-    """Sorts raw USB device nodes last, so that an ``alias`` refers to the serial port, if any."""
+    """A sort key that puts a USB device's serial port before its file in /dev/bus/usb.
+
+    The setting ``alias`` applies to the first device node, which should be the serial port.
+    """
     return subsystem(node) == "usb", _natural_order(Path(node.path))
 
 

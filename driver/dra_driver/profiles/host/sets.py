@@ -98,7 +98,10 @@ def read(path: Path | None) -> Sets:
 
 
 def parse(text: str) -> Sets:
-    """Parse device sets from YAML. Setting a name to null disables the default set of that name."""
+    """Parse the YAML configuration, and merge its device sets with the built-in ones.
+
+    To disable a built-in device set, the configuration gives ``null`` as its value.
+    """
     content = _content(text)
     given = _given(content)
     replaced = {name for name, _ in given}
@@ -160,7 +163,7 @@ def _device_set(name: str, value: object) -> DeviceSet:
         raise ValueError("a device set needs 'nodes', 'usb' or 'cdi', e.g. nodes: [/dev/fuse]")
     if "cdi" in values and (others := _NOT_WITH_CDI & values.keys()):
         raise ValueError(
-            f"cdi cannot be used with {min(others)}, because the CDI spec says what a container "
-            "gets; remove one of the two"
+            f"cdi cannot be used with {min(others)}, because the CDI spec already defines how the "
+            "device appears in a container; remove one of the two"
         )
     return DeviceSet(name, **values)
