@@ -151,6 +151,6 @@ def test_a_feature_that_stays_unavailable_is_logged_once(
     assert harness.api.dry_runs == 4
     log = capsys.readouterr().out
     assert log.count("pool published without unsupported features") == 1
-    assert "pool published with all its features" not in log
+    assert "unsupported features no longer left out" not in log
     harness.publish(pool("a", "x"))
-    assert "pool published with all its features" in capsys.readouterr().out
+    assert "unsupported features no longer left out" in capsys.readouterr().out

@@ -43,7 +43,7 @@ ANSWER_TIMEOUT, RETRY_INTERVAL = 10.0, 300.0
 
 @dataclass(frozen=True, slots=True, order=True)
 class NodePool:
-    """The node and the pool of a ResourceSlice. Older slices sort first."""
+    """Says which node publishes which pool in a ResourceSlice. Sorts by creation time."""
 
     created: str
     node: str
@@ -55,7 +55,7 @@ class NodePool:
 
 
 def names_in_use(slices: Iterable[NodePool], node: NodeName | None) -> dict[str, str]:
-    """Returns the pool names that ``node`` must not use, each with the slice that uses it."""
+    """Maps each pool name that belongs to another node to a description of that node's slice."""
     owners: dict[str, NodePool] = {}
     for item in sorted(slices, key=lambda s: (not _named_after(s.node, s.pool), s)):
         owners.setdefault(item.pool, item)
@@ -69,7 +69,7 @@ def _named_after(node: str, pool: str) -> bool:
 class PoolNames:
     """Finds pools whose names other nodes already use. Not thread-safe.
 
-    ``in_use`` returns the pool names of other nodes, each with a slice. It may raise ApiError.
+    ``in_use`` maps each such name to a description of a slice that uses it. It may raise ApiError.
     """
 
     def __init__(
@@ -118,7 +118,7 @@ class PoolNames:
         return self._conflicts == self._names & self._in_use.keys()
 
     def _refresh(self) -> None:
-        """Read the pool names of other nodes. Raises ApiError only with ``--no-node``."""
+        """Read the pool names of other nodes. Logs an ApiError; with ``--no-node``, raises it."""
         try:
             self._in_use, error = self._read_in_use(), ""
         except ApiError as failure:
@@ -151,8 +151,8 @@ def _key(mark: str) -> tuple[str, ...]:
 class PublisherConflicts:
     """Prevents two publishers from overwriting each other's slices. Not thread-safe.
 
-    Instances with the same ``identity`` share a lock and count as one publisher. The error message
-    for a conflict contains the host name and ``fix``, which tells the administrator what to do.
+    Instances with the same ``identity`` share a lock and count as one publisher. ``fix`` is advice
+    for the administrator, which is added to the error message about a conflict.
     """
 
     def __init__(

@@ -37,7 +37,7 @@ _OLDEST_RULES: Final = 36
 
 @dataclass(frozen=True, slots=True)
 class DiscoveryResult:
-    """The result of ``pools()``: ``error`` if it failed, ``pool_errors`` for invalid pools."""
+    """The pools that the driver reported, with errors of the call and of individual pools."""
 
     pools: tuple[Pool, ...] = ()
     error: str = ""

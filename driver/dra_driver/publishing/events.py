@@ -51,9 +51,10 @@ class EventRecorder:
         self._logged: dict[tuple[str, str], Mapping[str, str]] = {}
 
     def log_new(self, event: str, errors: Mapping[str, str], group: str = "") -> None:
-        """Log the ``errors`` that the last call with the same ``event`` and ``group`` did not have.
+        """Log errors with the message ``event``, except those that have not changed.
 
-        ``event`` is the log message. ``errors`` maps a subject, such as a pool, to its error.
+        ``errors`` maps a subject, such as a pool, to its error. It is compared with the ``errors``
+        of the previous call that had the same ``event`` and ``group``.
         """
         before = self._logged.pop((event, group), {})
         for subject, error in errors.items():
@@ -63,9 +64,9 @@ class EventRecorder:
             self._logged[event, group] = errors
 
     def record_all(self, reason: str, notes: Mapping[str, str]) -> None:
-        """Record a Warning Event for each item of ``notes``, which maps subjects to messages.
+        """Record a Warning Event for each problem. ``notes`` maps a subject to the Event's text.
 
-        Earlier problems with the same ``reason`` count as solved if ``notes`` lacks their subject.
+        ``notes`` must contain all current problems with this ``reason``. Others count as solved.
         """
         solved = {subject: "" for known, subject in self._recorded if known == reason}
         for subject, note in {**solved, **notes}.items():

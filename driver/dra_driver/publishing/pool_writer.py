@@ -45,14 +45,17 @@ _RETAINED: Final = (
 
 
 class RejectedDevices:
-    """The valid devices of a pool that the API server rejects, e.g. by an admission policy."""
+    """Remembers devices that the API server rejects, e.g. because of an admission policy."""
 
     def __init__(self, clock: Callable[[], float]) -> None:
         self._clock = clock
         self.by_name: dict[DeviceName, steps.Rejection] = {}
 
     def add(self, rejected: PublishedSlice, causes: Sequence[tuple[str, str]]) -> bool:
-        """Remember the devices that an API error names in ``causes``; False if it names none."""
+        """Remember which devices of a slice the API server has rejected. Returns False if none.
+
+        ``causes`` are the field paths and messages from the server's error response.
+        """
         reasons: dict[int, list[str]] = {}
         for path, message in causes:
             found = _DEVICE.match(path)
@@ -136,7 +139,7 @@ class PoolWriter:
             if not draft.publishable or self._write_pool(draft.pool):
                 self._report_published(draft, valid.rejected)
                 return
-        raise ApiInvalid(f"pool {pool.name!r}: the API server keeps rejecting or changing it")
+        raise ApiInvalid(f"pool {pool.name!r}: the API server keeps rejecting or altering slices")
 
     def _draft(self, pool: Pool, memory: _PoolMemory) -> steps.Draft:
         facts = steps.Facts(
@@ -262,7 +265,7 @@ class PoolWriter:
             changes = list(draft.changes[:_LOGGED])
             _log.warning("pool published without unsupported features", pool=pool, changes=changes)
         elif memory.changes and not draft.changes:
-            _log.info("pool published with all its features", pool=pool)
+            _log.info("pool published, unsupported features no longer left out", pool=pool)
         memory.changes = draft.changes
 
     def _report_rejected(self, pool: str, by: str, reasons: Mapping[str, str]) -> None:

@@ -15,10 +15,10 @@ _GRACE: Final = 3.0
 
 
 class PublisherLock:
-    """A lock that is always held, for drivers with only one instance. Base class of all locks."""
+    """Base class of the locks. Used directly, it is always held: enough for a single instance."""
 
     def wait_until_known(self) -> None:
-        """Blocks until the first attempt to get the lock has ended, or until :meth:`stop`."""
+        """Wait until the first attempt to get the lock has ended or :meth:`stop` is called."""
 
     def is_held(self) -> bool:
         """Returns whether this instance holds the lock. Runs before each write; must not block."""

@@ -63,7 +63,10 @@ class RetrySchedule:
 
 
 class WriteDelayed(Exception):
-    """Raised if writing a pool must wait ``seconds``. If ``others`` is true, all pools wait."""
+    """Raised if a pool can be written only after a delay of ``seconds``.
+
+    If ``others`` is true, the delay also applies to all other pools.
+    """
 
     def __init__(self, seconds: float, *, others: bool) -> None:
         super().__init__(f"write delayed by {seconds:g} s")
@@ -100,9 +103,9 @@ class ConflictBackoff:
 class PoolPacing:
     """Makes sure that the scheduler sees incomplete pools only for a short time.
 
-    A pool is incomplete while its slices are rewritten. A change starts only when the rate limit
-    allows all its writes at once. Afterwards the pool stays unchanged for as long as the change
-    took.
+    A pool is incomplete while its slices are rewritten. An update therefore starts only when the
+    rate limit allows all its writes at once. If an update takes N seconds, the next update of the
+    same pool waits N seconds, at most ``PAUSE_MAX``.
     """
 
     def __init__(self, limit: TokenBucket, clock: Callable[[], float]) -> None:

@@ -62,7 +62,10 @@ class DeviceUsage:
 
     @property
     def next_check(self) -> float | None:
-        """Seconds until the claims should be checked again; None if no device was removed."""
+        """Returns the seconds until the next check whether claims still use removed devices.
+
+        Returns None if there are no removed devices.
+        """
         return CHECK_INTERVAL if self._removed else None
 
     def start_round(self) -> None:
@@ -225,7 +228,8 @@ class Retention:
     ) -> list[Pool]:
         """Returns the pools that the driver no longer reports but whose devices are still in use.
 
-        The returned pools are empty. Pools in ``invalid`` are ignored: they stay published as is.
+        The returned pools have no devices. The pools named in ``invalid`` are skipped: the driver
+        reported them with errors, so their slices stay unchanged.
         """
         self.usage.start_round()
         self.remember(published)
@@ -267,7 +271,10 @@ class Retention:
             self._save()
 
     def _save(self) -> None:
-        """Save the pools in a file if their nodes, devices or consumed counters have changed."""
+        """Save the published pools to a file, but only after a relevant change.
+
+        Relevant are a pool's nodes, its device names and the counters that its devices consume.
+        """
         consumption = _consumption(self._last)
         if self._record and consumption != self._recorded:
             self._record.write(list(self._last.values()))

@@ -2,10 +2,10 @@
 
 If a feature gate is off, the API server silently drops the fields of the feature. To detect this,
 the first slice that uses a feature is sent as a dry run. If the answer lacks fields of the feature,
-the feature is unavailable. The pool is then published without it, in the way that the pool's
-``fallbacks`` or :mod:`dra_core.publishing.features` define. This keeps dropped fields from changing
-what a device means. Answers to real writes are checked in the same way. An unavailable feature is
-reported once, and tried again from time to time.
+the feature is unavailable. The pool is then adapted to work without the feature (see the pool's
+``fallbacks`` and :mod:`dra_core.publishing.features`), because just dropping fields could change
+how a device is allocated. Answers to real writes are checked in the same way. An unavailable
+feature is reported once, and tried again from time to time.
 
 Two features make the server reject the slice instead. For attributes with lists, dropping the list
 leaves an attribute without a value, which is invalid. Node-allocatable resources are forbidden for

@@ -81,7 +81,7 @@ class SliceClient:
                 yield WatchEvent("DELETED", event.object)
 
     def node_pool_names(self) -> Mapping[str, str]:
-        """Returns the pool names that other nodes use, each with a slice of that pool."""
+        """Maps each pool name that belongs to another node to a description of its slice."""
         found: list[NodePool] = []
         query = {"fieldSelector": f"spec.driver={self._driver}"}
         for page in self._api.pages(_PATH, query, accept=_TABLE):
@@ -134,8 +134,8 @@ class Relisted:
 class SliceWatch:
     """Lists and watches the driver's slices: those of this node, or those without ``nodeName``.
 
-    The second kind of watch receives slices from all nodes. A driver on a node therefore starts it
-    only if it publishes slices without ``nodeName`` itself.
+    A watch for slices without ``nodeName`` receives such slices from the whole cluster. A driver on
+    a node therefore starts that watch only if it publishes such slices itself.
     """
 
     def __init__(self, api: SliceClient, scope: Scope) -> None:

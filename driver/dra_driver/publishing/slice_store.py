@@ -98,7 +98,10 @@ def _scope(item: Mapping[str, Any]) -> Scope:
 
 
 def _unless_changed(item: Item, known: Mapping[str, Item]) -> Item:
-    """Returns the cached slice if ``item`` has the same version, to avoid parsing it again."""
+    """Returns ``item``, or its copy in ``known`` if the slice has not changed.
+
+    Reusing the copy avoids parsing the slice again.
+    """
     before = known.get(item["metadata"]["name"])
     return item if before is None or _identity(before) != _identity(item) else before
 
@@ -108,6 +111,6 @@ def _identity(item: Mapping[str, Any]) -> tuple[str, str]:
 
 
 def _newer(a: Mapping[str, Any], b: Mapping[str, Any]) -> bool:
-    """Compares ``resourceVersion`` as a number, which KEP-5504 allows."""
+    """Returns whether slice ``a`` is newer than ``b``, based on ``resourceVersion`` (KEP-5504)."""
     first, second = a["metadata"]["resourceVersion"], b["metadata"]["resourceVersion"]
     return int(first) > int(second) if first.isdigit() and second.isdigit() else first != second

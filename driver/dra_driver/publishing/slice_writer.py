@@ -95,8 +95,8 @@ class SliceWriter:
     def relist_if_uncertain(self) -> None:
         """If the last write got no answer, list the slices to find out whether it succeeded.
 
-        The watch may be broken, too. With outdated slices, the publisher could use a pool
-        generation twice, for different devices.
+        Waiting for a watch event is not enough, since the watch may have lost its connection too.
+        With an outdated cache, two different versions of a pool could get the same generation.
         """
         if self._uncertain:
             self._relist()
@@ -127,10 +127,10 @@ class SliceWriter:
         return names.slice_name(index, self.node or "", self.driver, pool, attempt)
 
     def has_valid_metadata(self, name: str) -> bool:
-        """Returns False if the slice is annotated by another publisher or has no owner reference.
+        """Returns whether the slice has an owner reference and no other publisher's annotation.
 
-        If the API server has dropped the owner reference, the slice still counts as valid: writing
-        it again would change nothing.
+        A missing owner reference is accepted with ``--no-node``, and if the API server has dropped
+        it: writing the slice again would change nothing.
         """
         item = self._store.get(name)
         if item is not None and self._conflicts.is_foreign(item):
