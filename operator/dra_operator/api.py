@@ -97,7 +97,8 @@ class AttachmentOwner:
 class AttachRequest:
     """A device to attach to a node.
 
-    ``results`` has several items if the claim uses several shares of the device.
+    ``results`` are the claim's allocation results for the device. There are several if the device
+    allows multiple allocations and the claim has more than one of them.
     """
 
     device: DeviceId

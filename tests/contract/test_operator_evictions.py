@@ -559,7 +559,7 @@ def test_a_condition_of_another_field_manager_is_kept(
     harness.cluster.api("PATCH", path, {"spec": {"taint": {"effect": "NoExecute"}}})
 
     def skipped() -> bool:
-        records = operator.events("condition not written")
+        records = operator.events("rule status not updated")
         return any(record["rule"] == f"{harness.name}-r" for record in records)
 
     wait_for("the operator has noticed", skipped)

@@ -55,9 +55,10 @@ def _state(record: AttachmentRecord) -> str:
 
 
 class AttachmentController:
-    """Attaches and detaches the devices of the drivers in ``attachers``.
+    """Attaches and detaches devices. ``attachers`` has the attacher of each DRA driver.
 
-    ``cluster`` is the UID of the namespace kube-system. Empty ``namespaces`` mean all namespaces.
+    ``cluster`` identifies this cluster by the UID of the namespace kube-system. Only claims in
+    ``namespaces`` are handled; if it is empty, all claims are.
     """
 
     def __init__(

@@ -75,8 +75,8 @@ class DeviceTaints:
     def taint(self, device: DeviceId, *, retry: bool) -> str:
         """Taint the device and delay the next attempt to attach it; returns the text for an Event.
 
-        With ``retry``, temporary errors of the API server are raised. After any other error the
-        device has no taint, but the next attempt is still delayed.
+        If tainting fails, the next attempt is delayed anyway. But if ``retry`` is true and the
+        error is temporary, the ApiError is raised so that the caller can try again.
         """
         failures = self._failures.get(device, 0) + 1
         seconds = self._duration.delay(failures)

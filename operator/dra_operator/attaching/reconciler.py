@@ -292,7 +292,12 @@ class Reconciler:
     def _warn_once(self, record: AttachmentRecord, reason: str, note: str) -> None:
         if reason not in record.reported_reasons:
             record.reported_reasons.add(reason)
-            _log.warning("problem with attachment", **_fields(record), reason=reason, note=note)
+            _log.warning(
+                "attachment lost, or binding condition owned by another field manager",
+                **_fields(record),
+                reason=reason,
+                note=note,
+            )
             self._record_event(record, "Warning", reason, note)
 
     def _record_event(self, record: AttachmentRecord, kind: str, reason: str, note: str) -> None:

@@ -92,7 +92,7 @@ class AttachmentRecord:
 class AttachmentRecords:
     """Keeps a record of each device that the operator must attach or detach.
 
-    ``external`` has, by driver, the binding conditions that another program sets.
+    ``external`` maps each driver to the binding conditions that the operator must not set.
     """
 
     def __init__(
@@ -144,7 +144,7 @@ class AttachmentRecords:
         record.target, record.due = None, NOW
 
     def remove_released(self) -> None:
-        """Drop the records of devices that need detaching. Call this while not the leader."""
+        """Forget devices that wait to be detached. For standby instances: the leader detaches."""
         for record in [r for r in self.records.values() if r.target is None and not r.busy]:
             del self.records[record.key]
 

@@ -33,7 +33,10 @@ _CALLS_MAX: Final = 256
 
 
 class TimeLimitedAttacher:
-    """Adds timeouts to an attacher. While a call hangs, new calls for its device and claim fail."""
+    """Wraps an attacher, and raises RetryLater if a call exceeds its timeout.
+
+    Until that call returns, further calls for the same device and claim also raise RetryLater.
+    """
 
     def __init__(self, attacher: Attacher) -> None:
         self.EXTERNAL_CONDITIONS = attacher.EXTERNAL_CONDITIONS

@@ -215,9 +215,10 @@ class ClusterCache:
         return [*in_slice, *(self._rule_taints[uid] for uid in self._rules.selecting(device))]
 
     def eviction_groups(self, pod: Pod) -> frozenset[EvictionGroup]:
-        """Returns which taints caused the pod's eviction, each as (UID of its rule or slice, pool).
+        """For an evicted pod, returns the sources of the taints that caused the eviction.
 
-        The result is empty if the pod was deleted for another reason.
+        Each item is a pair: the UID of a DeviceTaintRule or ResourceSlice, and the pool of the
+        tainted device. The result is empty if the pod was deleted for another reason.
         """
         if not pod.evicted:
             return frozenset()

@@ -37,7 +37,7 @@ class Resource:
 
 @dataclass(frozen=True, slots=True)
 class ServedResources:
-    """The resources to watch. ``unwatched`` has the reason for each one that is not watched."""
+    """Which API resources the operator can watch. ``unwatched`` says why it cannot watch others."""
 
     minor: int = 0
     watched: Mapping[str, Resource] = field(default_factory=dict)

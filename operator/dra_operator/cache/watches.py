@@ -1,6 +1,6 @@
 """Runs kopf, whose watches fill the caches, and restarts kopf when needed.
 
-kopf has an event loop of its own, because it cancels all newer tasks of the loop when it stops. It
+kopf runs in a separate event loop: when it stops, it cancels all tasks started after it. kopf
 is restarted when a watch ends for any reason, such as expired credentials, and when the served
 resources or the operator's RBAC permissions change. A restart keeps caches and scheduled evictions.
 
@@ -315,7 +315,7 @@ class Watches:
 
 
 class _Connector(aiohttp.TCPConnector):
-    """Records all connections in ``transports``, because kopf leaves some of them open."""
+    """Collects the HTTP connections that kopf opens, so that they can be closed when it stops."""
 
     def __init__(self, transports: weakref.WeakSet[asyncio.Transport], **options: Any) -> None:
         super().__init__(**options)

@@ -73,7 +73,7 @@ class EvictionAttempts:
         if not dependencies.may_write():
             return AttemptResult("not leading", _NO_TAINT)
         if not dependencies.taints.has_taint(plan.cause):
-            _log.info("taint no longer exists", pod=str(plan.pod), reason=str(plan.cause))
+            _log.info("taint is gone, pod not evicted", pod=str(plan.pod), reason=str(plan.cause))
             dependencies.request_resync()
             return AttemptResult("no taint", _NO_TAINT)
         self._evict(plan)

@@ -36,9 +36,10 @@ class EvictionState(enum.Enum):
 class PlannedEviction:
     """A scheduled eviction of a pod.
 
-    ``rules`` are the UIDs of all DeviceTaintRules that evict the pod, now or later. ``entry``
-    identifies the newest queue item for this eviction; older items are ignored. ``delete_at`` is
-    the monotonic time from which ``--delete-after`` deletes the pod; the first failure sets it.
+    ``rules`` are the UIDs of all DeviceTaintRules that evict the pod, now or later. The queue may
+    contain an eviction several times; only the item with the number ``entry`` is valid.
+    ``delete_at`` is set when an attempt first fails: from this monotonic time on, the pod is
+    deleted instead of evicted (``--delete-after``).
     """
 
     pod: Pod
@@ -119,7 +120,10 @@ class EvictionQueue:
             self._promote(uid, entry)
 
     def next_due(self) -> Iterator[PlannedEviction]:
-        """Yields evictions that are due: for each pool, the first of each rule or slice."""
+        """Yields the first due eviction of each queue.
+
+        There is one queue for each combination of device pool and taint source (rule or slice).
+        """
         for group, queue in list(self._due.items()):
             while queue and not self._is_current(queue[0][2], queue[0][1], EvictionState.DUE):
                 heapq.heappop(queue)

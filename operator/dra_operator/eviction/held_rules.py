@@ -52,7 +52,7 @@ class HeldRules:
     def is_held(self, uid: str) -> bool:
         """Returns whether a DeviceTaintRule waits for a user's confirmation before it evicts pods.
 
-        ``uid`` identifies the source of a taint. If that is a ResourceSlice, the result is False.
+        Returns False if ``uid`` is not the UID of a rule, but for example of a ResourceSlice.
         """
         rule = self._cluster.find_rule(uid)
         if rule is None or self._share >= 1.0 or _is_confirmed(rule):

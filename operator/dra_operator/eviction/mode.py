@@ -139,10 +139,10 @@ _RESULTS: Final = {True: "running", False: "not running", None: "interrupted"}
 
 
 def find_obstacle(minor: int, unwatched: str) -> str:
-    """Returns why the device taint eviction controller cannot be detected, or an empty string.
+    """Returns why the operator cannot test whether kube-controller-manager evicts pods, or "".
 
-    ``minor`` is the minor version of Kubernetes. ``unwatched`` is the reason why DeviceTaintRules
-    are not watched; empty if they are.
+    ``minor`` is the minor version of Kubernetes. If the operator does not watch DeviceTaintRules,
+    ``unwatched`` is the reason; otherwise it is empty.
     """
     if unwatched or minor >= DETECTABLE:
         return unwatched

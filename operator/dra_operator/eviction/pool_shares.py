@@ -28,7 +28,7 @@ class _PoolCount:
 
 
 class PoolShares:
-    """Limits concurrent evictions, separately for each device pool and each rule or slice.
+    """Limits how many pods a DeviceTaintRule or ResourceSlice evicts from one pool at a time.
 
     The limit is the fraction ``share`` of the pods that use the pool, but at least one pod. An
     evicted pod counts until it terminates or exceeds its grace period. Not thread-safe.
@@ -67,7 +67,7 @@ class PoolShares:
         discard(self._attempted, group, uid)
 
     def remove_pod(self, group: EvictionGroup, uid: str) -> None:
-        """Remove a pod from the pool's counts. Call this when the pod no longer uses the pool."""
+        """Stop counting a pod as being evicted and as a user of the device pool."""
         self.remove(group, uid)
         if count := self._counts.get(group[1]):
             count.pods -= 1

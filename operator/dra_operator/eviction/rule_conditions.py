@@ -25,7 +25,10 @@ COMPLETED: Final = "Completed"
 
 @dataclass(frozen=True, slots=True)
 class EvictionProgress:
-    """Pod counts for one DeviceTaintRule. ``terminated`` is reset when the operator restarts."""
+    """How many pods a DeviceTaintRule still has to evict, is evicting, and has evicted.
+
+    The count of evicted pods, ``terminated``, starts at 0 when the operator restarts.
+    """
 
     pending: int = 0
     terminating: int = 0

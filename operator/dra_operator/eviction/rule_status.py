@@ -65,9 +65,9 @@ class InTreeEvictor(Protocol):
 
 @dataclass(slots=True)
 class _LastWrite:
-    """The rule and its pod counts at the time when the operator last updated its condition.
+    """Remembers a DeviceTaintRule and its eviction progress as of the last status update.
 
-    ``next_at`` is the monotonic time of the next check.
+    ``next_at`` is the monotonic time at which to check whether another update is needed.
     """
 
     rule: DeviceTaintRule
@@ -147,10 +147,10 @@ class RuleStatusWriter:
         except (ApiConflict, ApiForbidden) as error:
             self._skip(rule, str(error))
         except DraError as error:
-            _log.warning("failed to write condition", rule=rule.metadata.name, error=str(error))
+            _log.warning("failed to update rule status", rule=rule.metadata.name, error=str(error))
             progress = None
         except Exception:  # noqa: BLE001 - rules can contain anything
-            _log.exception("failed to write condition", rule=rule.metadata.name)
+            _log.exception("failed to update rule status", rule=rule.metadata.name)
             progress = None
         self._last[uid] = _LastWrite(rule, progress, now + (PERIOD if evicting else PREVIEW))
 
@@ -209,4 +209,4 @@ class RuleStatusWriter:
     def _skip(self, rule: DeviceTaintRule, reason: str) -> None:
         if rule.metadata.uid not in self._skipped:
             self._skipped.add(rule.metadata.uid)
-            _log.warning("condition not written", rule=rule.metadata.name, reason=reason)
+            _log.warning("rule status not updated", rule=rule.metadata.name, reason=reason)

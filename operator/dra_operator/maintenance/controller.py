@@ -33,7 +33,7 @@ class MaintenanceController:
         self._changes.append((uid, name))
 
     def stop(self, uid: str) -> None:
-        """Forget a deleted DeviceMaintenance. The garbage collector deletes its rules."""
+        """Forget a deleted DeviceMaintenance. Kubernetes garbage-collects its DeviceTaintRules."""
         self._changes.append((uid, None))
 
     def slice_changed(self, event: str | None, data: Mapping[str, Any]) -> None:

@@ -233,7 +233,10 @@ class Drain:
                     yield group
 
     def _is_due(self, group: Group) -> bool:
-        """Returns whether to retry a refused eviction now. Retries slow down while all fail."""
+        """Returns whether it is time to retry the group's eviction after it was refused.
+
+        The interval between retries grows with the time since the last successful eviction.
+        """
         now = self._dependencies.clock.monotonic()
         pause = min(_RETRY + (now - self._evicted_at) // 10, _RETRY_MAX)
         return now >= self._refused_at(group) + pause
@@ -257,10 +260,10 @@ class Drain:
         return ""
 
     def _evict(self, group: Group, evicting: set[str]) -> None:
-        """Evict the pods of the group that are in ``evicting``. Safe to repeat.
+        """Evict the group's pods whose UIDs are in ``evicting``. Safe to repeat.
 
-        If the API server refuses to evict every one of the group's pods, they are removed from
-        ``evicting``. After other errors they stay in it: an eviction might have succeeded.
+        If all evictions of the group are refused, the UIDs are removed from ``evicting``. After
+        other errors they are kept, because an eviction might have succeeded.
         """
         dependencies, refused = self._dependencies, 0
         for pod in group.running:

@@ -1,7 +1,7 @@
-"""The published devices that a DeviceMaintenance selects.
+"""Finds the published devices that a DeviceMaintenance selects.
 
-Selectors run on each ResourceSlice as it arrives: they need device attributes, which are not
-cached.
+The CEL selectors are evaluated as soon as a ResourceSlice arrives, because they need the device
+attributes and the operator does not cache those.
 """
 
 from __future__ import annotations

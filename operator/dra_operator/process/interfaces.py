@@ -71,7 +71,7 @@ class EventRecorder(Protocol):
 
 
 class ProbeApi(Protocol):
-    """Manages temporary DeviceTaintRules that detect if kube-controller-manager evicts pods."""
+    """Manages test DeviceTaintRules, used to detect whether kube-controller-manager evicts pods."""
 
     def create(self) -> str:
         """Create a DeviceTaintRule that taints nothing; returns its name."""
