@@ -68,7 +68,7 @@ def discovery_entry(definition: JSON, version: JSON) -> JSON:
 
 
 def types(name: str, schema: JSON) -> dict[str, dict[str, JSON]]:
-    """Convert the OpenAPI schema of the kind ``name`` to a table of types (:mod:`.schema`)."""
+    """Convert a custom resource's OpenAPI schema to the type definitions of :mod:`.schema`."""
     found: dict[str, dict[str, JSON]] = {}
     _entry(name, {"type": "object", "properties": schema.get("properties", {})}, found)
     if schema.get(_UNTYPED[0]):

@@ -38,7 +38,7 @@ _STORED_AS: Final[Mapping[GroupResource, GroupResource]] = {
 
 @dataclass(frozen=True, slots=True)
 class Subresource:
-    """A subresource, whose ``kind`` can be its own: ``pods/eviction`` takes an Eviction."""
+    """A subresource. Its ``kind`` may differ from the parent's: Eviction for ``pods/eviction``."""
 
     kind: str
     verbs: frozenset[str]
@@ -108,7 +108,10 @@ class Catalog:
             raise statuses.unknown_path() from None
 
     def stored(self, resource: Resource) -> Resource:
-        """Returns the resource that stores the objects: itself, except for the two Event APIs."""
+        """Returns the resource under which the objects of ``resource`` are stored.
+
+        This is ``resource`` itself, except that both Event APIs share one storage.
+        """
         if resource.group_resource == (resource.group, resource.plural):
             return resource
         return self.find(resource.group_resource[0], "v1", resource.group_resource[1])
