@@ -100,7 +100,7 @@ class AsyncApiClient:
         content: str = "application/json",
         accept: str = "application/json",
     ) -> JSON:
-        """Raises the subclass of ApiError for the HTTP status, such as ApiNotFound for 404."""
+        """Send a request. Raises a subclass of ApiError if it fails, e.g. ApiNotFound for 404."""
         what = f"{method} {path}"
         data = None if body is None else json.dumps(body)
         headers = {"Accept": accept} | ({} if data is None else {"Content-Type": content})
@@ -196,9 +196,9 @@ class Informer:
         self._changed.append(changed)
 
     def store(self, item: JSON) -> None:
-        """Put an object that the API server returned after a write into the cache.
+        """Update the cache with an object from the API server's response to a write.
 
-        Otherwise a controller could repeat the write before the watch reports the change.
+        With an outdated cache, a controller could repeat the write before the watch event arrives.
         """
         known = self.objects.get(key(item))
         newest = self._version if known is None else int(version_of(known))

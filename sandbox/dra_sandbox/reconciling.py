@@ -23,8 +23,8 @@ _WORKERS: Final = 8
 class Reconciler(Generic[K]):
     """A controller's work queue: calls ``reconcile`` for the key of each object that needs work.
 
-    A failed call is retried, and delays no other key. Calls for the same key never overlap. If a
-    key is requested while its call runs, another call follows.
+    Failed calls are retried without delaying other keys. Calls for the same key never overlap: a
+    key that is queued during its own call is reconciled again afterwards.
     """
 
     def __init__(
@@ -39,7 +39,7 @@ class Reconciler(Generic[K]):
         self._failures: dict[K, int] = {}
 
     def request(self, key: K, after: float = 0.0) -> None:
-        """Call ``reconcile`` for the key in ``after`` seconds."""
+        """Schedule a call of ``reconcile`` for the key, with a delay of ``after`` seconds."""
         if after > 0:
             asyncio.get_running_loop().call_later(after, self.request, key)
         elif key not in self._queued:

@@ -94,12 +94,12 @@ class Sandbox:
     ) -> Self:
         """Start a sandbox and wait until it is ready.
 
-        Without ``keep``, the sandbox stops when this process ends. ``without`` contains the
-        :data:`COMPONENTS` that are not started.
+        The sandbox stops when this process ends, unless ``keep`` is true. To leave out some of the
+        :data:`COMPONENTS`, name them in ``without``.
 
-        With ``kubeconfig``, the sandbox uses the API server of an existing cluster. To read
-        container logs, this API server needs ``kubelet_certificate``, a PEM file with certificate
-        and key.
+        With ``kubeconfig``, the sandbox uses the API server of an existing cluster. That server
+        fetches container logs over HTTPS, so the kubelets then need ``kubelet_certificate``, a PEM
+        file with certificate and key.
 
         Raises InvalidValue if the sandbox is already running, and SandboxFailed if it does not
         start.

@@ -53,7 +53,7 @@ class Types:
         return found
 
     def stored(self, gvk: Kind, obj: JSON) -> JSON:
-        """Returns the object as it is stored: built-in kinds lose their empty lists and maps."""
+        """Returns the object to store. Empty lists and maps are dropped from built-in kinds."""
         if "/".join(gvk) == self._kinds["/".join(gvk)]:
             return obj
         found: JSON = canonical.without_empty_lists(self.schema(gvk), obj)

@@ -75,7 +75,7 @@ class Schema:
 
     @cached_property
     def defaulted(self) -> list[tuple[str, Schema]]:
-        """The fields with a default value, except where it equals the zero value in Go."""
+        """The fields that have a default. Defaults such as 0 are ignored, except for pointers."""
         return [(name, field) for name, field in self.fields.items()
                 if field.default or (field.pointer and field.default is not None)]  # fmt: skip
 

@@ -37,8 +37,8 @@ _PRIORITIES: Final = {
 class ApiServer:
     """An embedded Kubernetes API server. Clients need no credentials.
 
-    ``minor`` is 37 for Kubernetes 1.37. ``gates`` are feature gates of resource.k8s.io that differ
-    from their defaults.
+    ``minor`` is the minor version to simulate, e.g. 37 for Kubernetes 1.37. ``gates`` turns feature
+    gates of DRA on or off.
     """
 
     def __init__(self, minor: int = 37, gates: Mapping[str, bool] | None = None) -> None:

@@ -69,7 +69,7 @@ class Collection:
         self.watchers: set[asyncio.Event] = set()
 
     def changes_after(self, version: int) -> list[Change]:
-        """Raises StatusError (410) if the changes after ``version`` are no longer in memory."""
+        """Returns the changes after ``version``. Raises StatusError (410) if it is too old."""
         if version < self._complete_after:
             message = f"too old resource version: {version} ({self._complete_after})"
             raise statuses.StatusError(410, "Expired", message)

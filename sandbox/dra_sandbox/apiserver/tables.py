@@ -41,7 +41,10 @@ def row(resource: GroupResource, definitions: list[JSON], obj: JSON) -> list[Any
 
 
 def custom_row(resource: Resource, obj: JSON) -> list[Any]:
-    """Returns a custom resource's row. A ``jsonPath`` must be simple, like ``.spec.size``."""
+    """Returns the table row of a custom resource.
+
+    In the ``jsonPath`` of a column, only field names are supported, as in ``.spec.size``.
+    """
     cells = []
     for column in _printer_columns(resource):
         found = value_at(obj, column["jsonPath"].removeprefix("."))

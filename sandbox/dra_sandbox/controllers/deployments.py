@@ -25,7 +25,7 @@ _REVISION: Final = "deployment.kubernetes.io/revision"
 
 
 class Deployments:
-    """Replaces the pods of a Deployment after a change of its template.
+    """Replaces the pods of a Deployment when its pod template changes.
 
     All new pods are created at once. ``maxUnavailable`` limits how many old pods are deleted at a
     time. ``maxSurge``, ``paused`` and rollbacks are not supported.

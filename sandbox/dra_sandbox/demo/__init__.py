@@ -36,7 +36,7 @@ def run(
 ) -> None:
     """Run the demo in a new sandbox. Raises StepFailed if a step of the demo fails.
 
-    :meth:`Sandbox.start` explains ``kubeconfig`` and ``kubelet_certificate``.
+    For the arguments, see :meth:`Sandbox.start`.
     """
     output = StepPrinter(total=8)
     with output.step("Start a Kubernetes cluster with two simulated nodes"):

@@ -32,7 +32,7 @@ class StepPrinter:
 
     @contextmanager
     def step(self, title: str) -> Iterator[None]:
-        """Print the heading of a step, and name the step in errors from the ``with`` block."""
+        """Print the heading of a step. Errors in the ``with`` block get its title as a prefix."""
         self._number += 1
         self.write(f"\n== {self._number}/{self._total} {title}  [{self.elapsed:.0f} s]")
         try:

@@ -32,6 +32,7 @@ class Attachment:
     """The attachment of a device to a node.
 
     ``state`` is ``attaching``, ``attached`` or ``detaching``. ``link`` is ``up`` or ``down``.
+    ``tag`` contains key-value pairs with which the client identifies the attachment's owner.
     """
 
     id: int

@@ -9,6 +9,7 @@
     POST   /v1/faults                  {operation, kind, seconds, device, count}: faults to simulate
     PUT    /v1/settings                {latency, devices, slots, linksDown, stuck}: all optional
 
+``tag`` contains key-value pairs with which the client identifies the owner of an attachment.
 Errors are ``{reason, message}``.
 """
 
@@ -64,7 +65,9 @@ class Service:
         device, node, tag = body.get("device"), body.get("node"), body.get("tag")
         if not (isinstance(device, str) and isinstance(node, str) and isinstance(tag, dict)):
             raise RequestError(
-                400, "Invalid", "device and node must be strings, tag must be an object"
+                400,
+                "Invalid",
+                "the fields 'device' and 'node' must be strings, and 'tag' an object",
             )
         fault = self._simulate_fault("attach", device)
         with self._lock:

@@ -19,9 +19,9 @@ _READERS: Final[Mapping[str, Callable[[bytes], Any]]] = {
 
 
 def edits(folders: Sequence[Path], ids: Iterable[str]) -> list[str]:
-    """Returns what the CDI devices ``ids`` change in a container, one line for each change.
+    """Describe how the CDI devices in ``ids`` would modify a container, one line per change.
 
-    Specs in later folders take precedence. Raises InvalidValue for an unknown device.
+    If several folders define a device, the last one wins. Raises InvalidValue if none does.
     """
     specs = [spec for folder in folders for spec in _specs(folder)]
     lines: list[str] = []

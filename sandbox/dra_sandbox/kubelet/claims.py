@@ -67,9 +67,9 @@ class Claims:
 
 
 def claim_names(pod: JSON) -> Iterator[tuple[str, str]]:
-    """Yields the name in the pod spec and the ResourceClaim's name for each claim of a pod.
+    """Yields two names for each claim of a pod: the name in the pod spec, and the object's name.
 
-    The name in the pod spec is empty for the claim that provides extended resources. Raises
+    The claim for extended resources is not in the pod spec, so that name is empty for it. Raises
     PreparationFailed if a claim has not been created from its template yet.
     """
     status = pod.get("status") or {}
@@ -82,7 +82,7 @@ def claim_names(pod: JSON) -> Iterator[tuple[str, str]]:
         if name is None:
             if claim["name"] not in made:
                 raise PreparationFailed(
-                    f"the ResourceClaim for the pod's claim {claim['name']!r} is not created yet"
+                    f"claim {claim['name']!r} of the pod has not been created from its template yet"
                 )
             name = made[claim["name"]]
         if name is not None:  # null: no claim is needed

@@ -34,7 +34,7 @@ _ARCHITECTURES: Final = {"x86_64": "amd64", "aarch64": "arm64"}
 class Kubelet:
     """Runs the pods of a node.
 
-    ``registry`` is the folder for the registration sockets of drivers, ``cdi`` for their CDI files.
+    Drivers put registration sockets into the folder ``registry``, and CDI files into ``cdi``.
     """
 
     def __init__(self, api: AsyncApiClient, name: str, registry: Path, cdi: Path) -> None:
@@ -66,13 +66,15 @@ class Kubelet:
             await self._api.request("DELETE", _SLICES, query={"fieldSelector": selector})
         except ApiError as error:
             _log.warning(
-                "failed to delete slices of unregistered driver",
+                "failed to delete ResourceSlices of unregistered driver",
                 node=self._name,
                 driver=driver,
                 error=str(error),
             )
         else:
-            _log.info("slices of unregistered driver deleted", node=self._name, driver=driver)
+            _log.info(
+                "deleted ResourceSlices of unregistered driver", node=self._name, driver=driver
+            )
 
     async def _send_heartbeats(self, port: int) -> None:
         path = f"/api/v1/nodes/{self._name}/status"

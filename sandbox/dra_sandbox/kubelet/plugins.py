@@ -51,9 +51,9 @@ class _Plugin:
 
 
 class Plugins:
-    """Keeps a driver registered while its socket is in the folder ``registry``.
+    """Registers the drivers that have a socket in the folder ``registry``, and calls them.
 
-    ``changed`` is called with the name of a driver and whether the driver is now registered.
+    The callback ``changed`` gets a driver's name and True on registration, False on unregistration.
     """
 
     def __init__(self, registry: Path, changed: Callable[[str, bool], None]) -> None:
@@ -156,7 +156,7 @@ class Plugins:
 
 
 def _sockets(folder: Path) -> dict[Path, tuple[int, int]]:
-    """Returns the inode and ctime of each socket, which change when a driver restarts."""
+    """Returns the inode and ctime of each socket. The caller uses them to detect restarts."""
     found = {}
     for path in folder.glob("*"):  # empty if the folder is missing
         with contextlib.suppress(FileNotFoundError):

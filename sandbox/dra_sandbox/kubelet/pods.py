@@ -91,7 +91,7 @@ class Pods:
             await asyncio.sleep(_RETRY)
 
     async def _end(self, pod: JSON, starting: asyncio.Task[None] | None) -> None:
-        """Unprepare the pod's claims and delete the pod, once the task that starts it has ended."""
+        """Wait for the pod's startup task to end, then unprepare its claims and delete the pod."""
         if starting is not None:
             await asyncio.wait({starting})
         metadata = pod["metadata"]

@@ -21,7 +21,8 @@ _POLL: Final = 0.2
 async def log_server(logs: Sequence[Logs], certificate: Path | None) -> AsyncIterator[int]:
     """Serve container logs on 127.0.0.1. Yields the port.
 
-    ``certificate`` is a PEM file with certificate and key. Real API servers require TLS.
+    With ``certificate``, a PEM file with certificate and key, it serves HTTPS. A real API server
+    fetches logs only over HTTPS.
     """
     tls = None
     if certificate is not None:

@@ -31,10 +31,10 @@ class NotBound(DraError):
 
 
 class Binder:
-    """Reserves claims and binds pods.
+    """Reserves claims for pods, and binds the pods to nodes.
 
-    Each updated claim is put into the informer ``claims`` immediately, because the next pod may
-    need the same claim.
+    After updating a claim, it also updates the cache ``claims`` without waiting for the watch
+    event, because the next pod may use the same claim.
     """
 
     def __init__(
@@ -108,7 +108,10 @@ class Binder:
             await asyncio.sleep(_POLL)
 
     async def bind(self, pod: JSON, node: str) -> None:
-        """Raises NotBound if the pod is bound to another node, ApiNotFound if it was deleted."""
+        """Bind the pod to the node.
+
+        Raises NotBound if the pod is bound to another node, and ApiNotFound if it was deleted.
+        """
         metadata = {name: pod["metadata"][name] for name in ("name", "namespace", "uid")}
         body = {
             "apiVersion": "v1",
@@ -144,7 +147,7 @@ class Binder:
 def is_ready(claim: Claim, timeout: timedelta, now: datetime) -> bool:
     """Whether the binding conditions of the claim's devices are met.
 
-    Raises NotBound if a binding failure condition is true, or after ``timeout``.
+    Raises NotBound if a device reports a failure, or is still not ready after ``timeout``.
     """
     waiting = [
         result

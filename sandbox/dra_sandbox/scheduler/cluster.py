@@ -15,8 +15,8 @@ _RESOURCES: Final = "/apis/resource.k8s.io/v1"
 class Cluster:
     """Caches all nodes, devices and DeviceClasses.
 
-    ``rules`` is the URL path of DeviceTaintRules. ``changed`` is called when unschedulable pods may
-    have become schedulable.
+    ``rules`` is the URL path of DeviceTaintRules. The function ``changed`` is called after each
+    change that might allow a pending pod to be scheduled.
     """
 
     def __init__(self, informers: Informers, rules: str, changed: Callable[[], None]) -> None:

@@ -35,9 +35,9 @@ class Placement:
 def place(pod: JSON, claims: Sequence[Claim], cluster: Cluster) -> Placement:
     """Choose a node for the pod, and devices for its claims.
 
-    Of the suitable nodes, the one with the fewest pods is chosen. Raises Unschedulable if there is
-    none. If the claims have CEL selectors, up to 100 suitable nodes are checked, as in
-    kube-scheduler; raises SelectorFailed if a selector fails on one of them.
+    Chooses the suitable node with the fewest pods, or raises Unschedulable. Like kube-scheduler, it
+    does not stop at the first match when evaluating the claims' CEL selectors: it looks for up to
+    100 suitable nodes, and raises SelectorFailed if an evaluation fails on any node that it tries.
     """
     selects = any(
         exact.selectors
@@ -73,7 +73,7 @@ def _allocations(
     for claim in claims:
         known = claim.status.allocation if claim.status else None
         if known and known.node_selector and not matches_node(known.node_selector, node):
-            raise Unschedulable(f"claim {claim.metadata.name} is allocated for other nodes")
+            raise Unschedulable(f"the devices of claim {claim.metadata.name} are on other nodes")
     missing = [claim for claim in claims if claim.results is None]
     if not missing:
         return {}

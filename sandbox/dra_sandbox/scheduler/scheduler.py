@@ -118,9 +118,9 @@ class Scheduler:
         self._tasks.create_task(self._bind(pod, claims, placement))
 
     def _claims_of(self, pod: JSON) -> Iterator[JSON]:
-        """Yields the pod's ResourceClaims. Raises Unschedulable if the pod cannot use one.
+        """Yields the pod's ResourceClaims. Raises Unschedulable if any of them is not usable.
 
-        The error has an empty message if the pod only has to wait for a claim.
+        The error message is empty if a claim is merely still being created or allocated.
         """
         statuses = (pod.get("status") or {}).get("resourceClaimStatuses") or []
         known = {item["name"] for item in statuses}

@@ -48,7 +48,7 @@ class ApplyConflict(InvalidValue):
 
 
 def dotted(path: tuple[str, ...]) -> str:
-    """Format a path of ``managedFields`` for messages: ``.spec.containers[name="a"].image``."""
+    """Format a field path for error messages, e.g. as ``.spec.containers[name="a"].image``."""
     text = ""
     for name in path:
         kind, value = name[0], name[2:]

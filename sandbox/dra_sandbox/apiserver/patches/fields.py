@@ -29,10 +29,10 @@ ABSENT: Final = _Absent()
 
 
 class Comparison:
-    """Finds the differences between two objects.
+    """Finds the differences between the objects ``old`` and ``new``.
 
-    ``changed`` contains the fields that ``new`` adds or changes. ``removed`` contains the fields
-    that ``new`` lacks. If ``stored`` is true, an empty list or map equals a missing one.
+    The attribute ``changed`` lists added and modified fields, and ``removed`` lists deleted fields.
+    If ``stored`` is true, an empty list or map counts as equal to a missing one, as in etcd.
     """
 
     def __init__(self, schema: Schema, old: Any, new: Any, *, stored: bool) -> None:
@@ -78,7 +78,7 @@ class Comparison:
 def named(schema: Schema, value: Any, path: Path = (), *, strict: bool = False) -> Fields:
     """Returns the paths of all fields in an object.
 
-    Raises Unmergeable for an unknown field and, if ``strict`` is true, for duplicate list items.
+    Raises Unmergeable for an unknown field. With ``strict``, duplicate list items raise it too.
     """
     if schema.structure == "atomic":
         return {path}
@@ -95,14 +95,14 @@ def named(schema: Schema, value: Any, path: Path = (), *, strict: bool = False) 
 
 
 def is_leaf(schema: Schema, old: Any, new: Any) -> bool:
-    """Returns whether server-side apply replaces the value as a whole instead of field by field."""
+    """Whether server-side apply replaces the whole value instead of merging its fields."""
     return schema.structure == "atomic" or not (old or new)
 
 
 def elements(schema: Schema, value: Any) -> dict[str, list[Any]]:
-    """Returns the fields or list items of ``value``.
+    """Returns the fields or list items of ``value``, by their names in ``managedFields``.
 
-    The keys are their names in ``managedFields``, such as ``f:spec``. Duplicate items share a key.
+    For example, ``f:spec`` is such a name. Duplicate list items are grouped under one name.
     """
     if not value:
         return {}
@@ -127,7 +127,9 @@ def element(schema: Schema, item: Any) -> str:
     keys = {key: item.get(key, fields[key].default) for key in sorted(schema.keys)}
     found = {key: value for key, value in keys.items() if key in item or value is not None}
     if not found:
-        raise Unmergeable(f"list item {item!r:.80} needs one of the keys {', '.join(schema.keys)}")
+        raise Unmergeable(
+            f"list item {item!r:.80} has no identifying field ({', '.join(schema.keys)})"
+        )
     return f"k:{_text(found)}"
 
 
@@ -170,7 +172,7 @@ def _without_dots(tree: JSON) -> JSON:
 
 
 def decode(tree: JSON, path: Path = ()) -> Iterator[Path]:
-    """Yields the field paths in ``fieldsV1`` of an entry in ``managedFields``."""
+    """Convert ``fieldsV1``, the tree of fields in a ``managedFields`` entry, to field paths."""
     for name, inner in tree.items():
         if name == ".":
             yield path
@@ -186,7 +188,7 @@ def _text(value: Any) -> str:
 
 
 def merged(schema: Schema, live: Any, config: Any) -> Any:
-    """Returns the result of server-side apply of ``config`` to the stored value ``live``."""
+    """Returns the stored value ``live`` with ``config`` merged into it by server-side apply."""
     if is_leaf(schema, live, config):
         return live if config is ABSENT else config
     if schema.structure != "fields":

@@ -15,7 +15,7 @@ _OLD_UPDATERS: Final = "ancient-changes"
 
 
 class Manager(NamedTuple):
-    """Identifies an entry of ``managedFields``. A field manager can have several entries."""
+    """Identifies an entry of ``managedFields``: who wrote the fields, and with which operation."""
 
     operation: str
     name: str
@@ -45,7 +45,7 @@ def manager(name: str, operation: str, api_version: str, subresource: str) -> Ma
 
 
 def read(entries: list[JSON] | None) -> Managers:
-    """Parse ``managedFields``. If one entry is malformed, the result is empty."""
+    """Parse ``managedFields``. Returns no managers at all if any entry is malformed."""
     found: Managers = {}
     for entry in entries or ():
         operation, version = entry.get("operation"), entry.get("apiVersion")

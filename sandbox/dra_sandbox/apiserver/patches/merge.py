@@ -41,7 +41,7 @@ def _without_nulls(value: Any) -> Any:
 
 
 def json_patch(current: JSON, operations: Any) -> JSON:
-    """Raises InvalidPatch if the patch is malformed, and PatchFailed if an operation fails."""
+    """Apply a JSON patch. Raises InvalidPatch if it is malformed, PatchFailed if it fails."""
     if not isinstance(operations, list) or not all(isinstance(o, dict) for o in operations):
         raise InvalidPatch("a JSON patch must be a list of operations such as "
                            '{"op": "add", "path": "/metadata/labels/a", "value": "b"}')  # fmt: skip

@@ -65,7 +65,7 @@ def _retained(current: JSON, patch: JSON) -> JSON:
     named = {key for key, value in patch.items() if value is not None and not key.startswith("$")}
     if not isinstance(retained, list) or not named.issubset(retained):
         raise InvalidPatch(
-            f"{_RETAIN} must list every field of the patch, but is {retained!r:.200}"
+            f"{_RETAIN} must list all fields that the patch sets; got {retained!r:.200}"
         )
     return {key: value for key, value in current.items() if key in retained}
 
@@ -87,7 +87,9 @@ def _merge_ordered(
         wanted = [identity(item) for item in order]
         kept = [identity(item) for item in patch if not _is_directive(item)]
         if order and [name for name in wanted if name in kept] != kept:
-            raise InvalidPatch(f"the patch's item order {kept} contradicts {_ORDER}{key} {wanted}")
+            raise InvalidPatch(
+                f"the patch has items in the order {kept}, but its {_ORDER}{key} lists {wanted}"
+            )
     items = current if patch is None else _merge_value(schema, current, patch)
     if items is None:
         return
@@ -146,9 +148,10 @@ def _identity(schema: Schema) -> Callable[[Any], Any]:
 def _ordered(
     items: list[Any], order: list[Any], current: list[Any], identity: Callable[[Any], Any]
 ) -> list[Any]:
-    """Sort the items of a merged list as in ``order``.
+    """Sort the items of a merged list into the order that the patch asks for in ``order``.
 
-    Items that are not in ``order`` keep the position that they have in the stored list ``current``.
+    Items that ``order`` does not mention are placed according to the list before the patch,
+    ``current``.
     """
     wanted = [identity(item) for item in order]
     before = [identity(item) for item in current]
