@@ -156,5 +156,5 @@ def test_a_server_too_slow_for_the_lease_is_reported(
         a.election.renew()
     assert not a.is_leader
     assert [(log["event"], log["seconds"]) for log in logs] == [
-        ("lease update took too long, not acting as leader", 12)
+        ("not acting as leader because updating the lease took too long", 12)
     ]

@@ -40,7 +40,8 @@ def api_error(
 ) -> ApiError:
     """Returns the exception for an error response.
 
-    ``what`` is the method and path of the request, ``answer`` the ``Status`` object or empty.
+    ``what`` is the method and path of the request. ``answer`` is the ``Status`` object in the
+    response, or empty if there is none.
     """
     kind = error_kind(status)
     text = str(answer.get("message") or reason or "no reason given")

@@ -74,7 +74,7 @@ class ApiClient:
     def connect(
         cls, kubeconfig: Path | None, user_agent: str = "dragoman", context: str | None = None
     ) -> Self:
-        """Load credentials, without opening a connection yet. Raises InvalidValue."""
+        """Create a client, but send no request. Raises InvalidValue for unusable credentials."""
         configuration = credentials.configuration(kubeconfig, context)
         try:
             return cls(configuration, user_agent)
@@ -142,13 +142,15 @@ class ApiClient:
         found = self.request("GET", "/version")
         digits = "".join(c for c in str(found.get("minor")) if c.isascii() and c.isdigit())
         if not digits:
-            raise ApiUnavailable(f"/version has no minor version: {str(found)[:80]}")
+            raise ApiUnavailable(
+                f"GET /version: the answer has no minor version: {str(found)[:80]}"
+            )
         return int(digits)
 
     def pages(
         self, path: str, query: Mapping[str, str] | None = None, accept: str = _JSON
     ) -> Iterator[JSON]:
-        """Returns the pages of a list. Raises ApiExpired if reading all of them takes too long."""
+        """Yields the pages of a list. Raises ApiExpired if the ``continue`` token expires."""
         asked = {**(query or {}), "limit": str(_PAGE)}
         while True:
             page = self.request("GET", path, asked, accept=accept)
@@ -169,7 +171,10 @@ class ApiClient:
         accept: str = _JSON,
         silence: float,
     ) -> urllib3.BaseHTTPResponse:
-        """Returns the unread response. Reading fails after ``silence`` seconds without data."""
+        """Send a request, and return the response without reading its body.
+
+        Reading the body times out if the server sends nothing for ``silence`` seconds.
+        """
         headers = urllib3.HTTPHeaderDict(self._impersonation)
         headers.update({"Accept": accept, "User-Agent": self.user_agent})
         if body is not None:

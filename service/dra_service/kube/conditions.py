@@ -12,9 +12,9 @@ from dra_service.kube.client import APPLY, JSON, ApiClient
 def apply(api: ApiClient, path: str, patch: JSON, program: str, owner: Sequence[str]) -> JSON:
     """Patch the status of a claim with server-side apply.
 
-    ``owner`` identifies the writer, such as a device. Each writer gets its own field manager, so
-    that it does not remove the conditions of others. Raises ApiConflict if the claim has changed,
-    or if another field manager owns the condition.
+    The name of the field manager is derived from ``owner``, e.g. from a device name. A patch for
+    one owner thus keeps the conditions of other owners. Raises ApiConflict if the claim has
+    changed, or if another field manager owns the condition.
     """
     digest = hashlib.sha256("/".join(owner).encode()).hexdigest()[:16]
     query = {"fieldManager": f"dragoman-{program}-{digest}", "force": "false"}

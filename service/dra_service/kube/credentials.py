@@ -22,10 +22,10 @@ _POD_NAMESPACE: Final = Path("/var/run/secrets/kubernetes.io/serviceaccount/name
 def configuration(
     kubeconfig: Path | None, context: str | None = None
 ) -> kubernetes.client.Configuration:
-    """Load ``kubeconfig``, ``$KUBECONFIG``, the pod's service account, or ``~/.kube/config``.
+    """Load credentials from the first source that is available, or raise InvalidValue.
 
-    Only the first of these that is set is loaded. ``context`` is the current context by default.
-    Raises InvalidValue if this fails.
+    The sources are ``kubeconfig``, ``$KUBECONFIG``, the pod's service account, and
+    ``~/.kube/config``. If ``context`` is None, the kubeconfig's current context is used.
     """
     made = kubernetes.client.Configuration()
     _check_readable(kubeconfig)
@@ -46,13 +46,13 @@ def configuration(
 
 
 def _is_in_pod(kubeconfig: Path | None) -> bool:
-    """Returns whether the credentials are those of the pod's service account."""
+    """Whether the program runs in a pod and no kubeconfig was specified."""
     in_pod = "KUBERNETES_SERVICE_HOST" in os.environ
     return kubeconfig is None and "KUBECONFIG" not in os.environ and in_pod
 
 
 def namespace(kubeconfig: Path | None, context: str | None = None) -> str:
-    """Returns the namespace of a context, or ``default``. Call :func:`configuration` first."""
+    """Returns the default namespace for requests. Call :func:`configuration` first."""
     if context is None and _is_in_pod(kubeconfig):
         return _POD_NAMESPACE.read_text().strip() if _POD_NAMESPACE.exists() else "default"
     return _context(kubeconfig, context).get("namespace") or "default"

@@ -25,7 +25,7 @@ class EventSource:
     def new_event(
         self, regarding: Mapping[str, str], kind: str, reason: str, note: str, *, name: str
     ) -> JSON:
-        """Returns an Event of type ``kind``, Normal or Warning. Its name begins with ``name``."""
+        """Build an Event with the name prefix ``name``. ``kind`` is Normal or Warning."""
         namespace = regarding.get("namespace", _DEFAULT)
         return {
             "apiVersion": "events.k8s.io/v1",

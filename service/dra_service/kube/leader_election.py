@@ -30,7 +30,7 @@ _TYPE: Final = {"apiVersion": "coordination.k8s.io/v1", "kind": "Lease"}
 
 @dataclass(frozen=True, slots=True)
 class LeaseRecord:
-    """The fields of a Lease. ``renewed`` comes from the leader's clock, which may be wrong."""
+    """The fields of a Lease. The time ``renewed`` is unreliable, since clocks may differ."""
 
     holder: str
     renewed: str
@@ -120,7 +120,7 @@ class LeaderElection:
 
     @property
     def term(self) -> int | None:
-        """How many times this instance has become the leader; None while it is not the leader."""
+        """A number that grows each time this instance becomes leader. None if it is not leader."""
         terms = self._terms
         return terms if self.is_leader else None
 
@@ -173,7 +173,7 @@ class LeaderElection:
         if not self.is_leader:
             seconds = round(self._monotonic() - started)
             _log.warning(
-                "lease update took too long, not acting as leader",
+                "not acting as leader because updating the lease took too long",
                 seconds=seconds,
                 limit_seconds=_TRUST,
             )

@@ -42,10 +42,10 @@ def read(client: ApiClient, cluster: ClusterSnapshot, namespace: str, notice: No
 
 
 def read_all(client: ApiClient, cluster: ClusterSnapshot, namespace: str, notice: Notice) -> None:
-    """Load devices, claims, nodes, pods that have claims, and Events about failed preparations.
+    """Load devices, claims, nodes, pods with claims, and FailedPrepareDynamicResources Events.
 
-    Kinds that the user may not list are added to ``cluster.unlisted``. Pods are read before claims,
-    so that all users of a claim are known. Raises ApiError.
+    If RBAC forbids listing a kind, it is added to ``cluster.unlisted``. Pods are read before
+    claims, so that no pod is missed that uses one of the claims. Raises ApiError.
     """
     running = {"fieldSelector": "status.phase!=Succeeded,status.phase!=Failed"}
     failed = {"fieldSelector": "reason=FailedPrepareDynamicResources"}
@@ -86,8 +86,8 @@ def read_if_allowed(
 ) -> None:
     """Add the objects at ``path`` to ``cluster``.
 
-    If RBAC forbids listing them, call ``notice`` with a warning. ``missing`` is the part of the
-    warning that describes the consequence.
+    If RBAC forbids listing them, call ``notice`` with a warning. The warning ends with the text
+    ``missing``, which tells the user what information is lacking as a result.
     """
     try:
         cluster.add(filter(wanted, list_objects(client, path, kind, query)))

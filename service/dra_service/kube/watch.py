@@ -62,7 +62,8 @@ def list_and_watch(
 ) -> Iterator[ListResult | WatchEvent]:
     """Yields a list of objects, then the watch events for them. After an error it lists again.
 
-    ``failed`` gets the error and the number of consecutive failures. It must wait or raise.
+    After each error, the function ``failed`` is called with the error and the number of consecutive
+    failures. It must sleep to delay the retry, or raise an exception to give up.
     """
     failures = 0
     while True:
@@ -93,8 +94,8 @@ def follow(
 ) -> Iterator[WatchEvent]:
     """Yields all objects of a kind, then their changes. Raises ApiError if a retry cannot help.
 
-    ``seen`` has the metadata of objects that the caller has read before. Those that no longer exist
-    are reported as deleted.
+    In ``seen``, pass the metadata of objects that you have read before. A DELETED event is yielded
+    for each of them that no longer exists.
     """
 
     def failed(error: Exception, failures: int) -> None:
@@ -147,7 +148,7 @@ def _lines(response: urllib3.BaseHTTPResponse) -> Iterator[bytes]:
 def _event(path: str, data: JSON) -> WatchEvent:
     kind_of_event, status = data.get("type"), data.get("object")
     if not isinstance(status, dict) or kind_of_event not in _EVENTS:
-        raise ApiUnavailable(f"watch of {path}: {str(data)[:80]} is not a watch event")
+        raise ApiUnavailable(f"watch of {path}: expected a watch event, got {str(data)[:80]}")
     if kind_of_event == "ERROR":
         kind = error_kind(int(status.get("code", 500)), ApiUnavailable)
         raise kind(f"watch of {path}: {status.get('message', 'ended by the server')}")

@@ -9,7 +9,7 @@ from dataclasses import dataclass
 
 
 class RateLimiter:
-    """Limits operations to ``per_second``. For example, 0.1 allows one every 10 seconds."""
+    """Limits how many operations start per second. A rate of 0.1 allows one every 10 seconds."""
 
     def __init__(self, per_second: float) -> None:
         self._window = max(1.0, 1.0 / per_second)
@@ -39,11 +39,11 @@ class TokenBucket:
         return self._tokens
 
     def delay(self, count: int) -> float:
-        """Returns the seconds to wait until ``count`` tokens, at most ``burst``, are available."""
+        """Returns the seconds until the bucket has ``count`` tokens or is full."""
         return max(0.0, (min(count, self._burst) - self.available()) / self._rate)
 
     def take(self, count: int = 1) -> float:
-        """Take tokens; returns the seconds to wait before using them."""
+        """Take tokens, even if too few are available. Returns how many seconds to wait for them."""
         self._tokens = self.available() - count
         return max(0.0, -self._tokens / self._rate)
 

@@ -24,7 +24,7 @@ _log = structlog.get_logger(__name__)
 class Control:
     """Tells a program to stop, or to reload its settings.
 
-    It avoids threading.Event, whose lock can cause a deadlock in a signal handler.
+    It uses a pipe, because the lock of a threading.Event could deadlock in a signal handler.
     """
 
     def __init__(self) -> None:
@@ -50,7 +50,7 @@ class Control:
 
     @contextlib.contextmanager
     def interruptible(self) -> Iterator[None]:
-        """Let SIGTERM interrupt the ``with`` block by raising SystemExit. Use it for long waits."""
+        """Make SIGTERM raise SystemExit inside the ``with`` block, to cut a long wait short."""
         self._interruptible = True
         try:
             if self.stopping:
@@ -75,7 +75,7 @@ class Control:
 
 
 def main(name: str, run: Callable[[Control], int], *, reloads: bool = False) -> int:
-    """Call ``run`` and return its exit status, or 2 for invalid settings, 1 for other errors."""
+    """Call ``run`` and return its exit status. On errors, return 1, or 2 for invalid settings."""
     control = Control()
     control.handle_signals(reloads=reloads)
     try:

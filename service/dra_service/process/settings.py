@@ -61,10 +61,10 @@ def _common_flags() -> list[click.Parameter]:
 
 
 def parsed(command: click.Command, arguments: Sequence[str], program: str) -> Any:
-    """Parse ``arguments`` with the flags of ``command`` and those that all programs have.
+    """Parse ``arguments``, after adding the flags that all programs share to ``command``.
 
-    Returns the result of the command's callback, or the exit status after ``--help`` or
-    ``--version``.
+    Returns the result of the command's function. For ``--help`` and ``--version``, returns the exit
+    status instead.
     """
     command.params += _common_flags()
     click.version_option(package_name="dragoman", prog_name=program, allow_from_autoenv=False)(
@@ -113,7 +113,10 @@ def _read_file(path: Path) -> Any:
 
 
 def _load(context: click.Context, _: click.Parameter, path: Path | None) -> Path | None:
-    """Load flag defaults from the settings file, and store its ``options`` in ``context.obj``."""
+    """Use the values in the settings file as the defaults of the flags.
+
+    The file's ``options`` section is stored in ``context.obj`` instead.
+    """
     data = _read_file(path) if path else {}
     if not isinstance(data, dict):
         raise InvalidValue(f"settings file {path} must be a YAML mapping")

@@ -24,9 +24,9 @@ def start(name: str, work: Callable[[], object]) -> threading.Thread:
 
 
 def pool(count: int, name: str) -> ThreadPoolExecutor:
-    """Create a thread pool and start all its threads now, while the process limit allows it.
+    """Create a thread pool and start all its threads immediately.
 
-    Raises ThreadLimitReached.
+    Starting them later could fail at the process limit. Raises ThreadLimitReached.
     """
     executor = ThreadPoolExecutor(count, name)
     started = threading.Event()
