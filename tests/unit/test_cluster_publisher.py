@@ -220,7 +220,7 @@ def test_a_pool_for_this_node_needs_a_node() -> None:
         validator.validate(pool("p", nodes=Nodes.THIS))
     assert validator.validate(pool("p")).rejected == {}
     this = PublishedSlice("s", PoolName("p"), 1, 1)
-    with pytest.raises(InvalidValue, match=r"pool 'p' has nodes=Nodes\.THIS, but"):
+    with pytest.raises(InvalidValue, match=r"pool 'p' is node-local \(Nodes\.THIS\), but"):
         wire.slice_to_json(this, DRIVER, None, None)
 
 

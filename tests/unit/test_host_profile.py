@@ -150,7 +150,7 @@ def test_a_new_configuration_applies_without_a_restart(host: Host) -> None:
         ("{nodes: [/dev/x], alias: zigbee}", "alias: 'zigbee' must be a path below /dev/"),
         ("{nodes: [/dev/x], unplugged: {evictAfter: 5}}", "unplugged: evictAfter: 5 must be a"),
         ("{cdi: gpu}", "cdi: 'gpu' must be a CDI device name or pattern, such as nvidia.com/gpu=*"),
-        ("{cdi: k8s.x.com/claim=*}", "cdi: 'k8s.x.com/claim=*' belongs to a DRA driver"),
+        ("{cdi: k8s.x.com/claim=*}", "cdi: 'k8s.x.com/claim=*' belongs to another DRA driver"),
         ("{cdi: x.com/a=*, alias: /dev/x}", "cdi cannot be used with alias"),
         ("[/dev/x]", "['/dev/x'] must be a mapping with the keys nodes"),
     ],

@@ -75,7 +75,7 @@ def _result(line: bytes, environment: Environment, timeout: float) -> JSON:
         result["id"] = _id(request)
         kind, expression = _kind(request), request.get("expression")
         if not isinstance(expression, str):
-            raise InvalidValue("the field expression is missing or not a string")
+            raise InvalidValue("the field 'expression' is missing or not a string")
         data = request.get("device")
         device = from_data({} if data is None else data)
         program = compile_expression(kind, expression, environment)

@@ -50,9 +50,8 @@ class Group:
     def order(self) -> tuple[object, ...]:
         """Returns a sort key that puts the most relevant group of rejected devices first.
 
-        The criteria are, in this order: a selector fails with an error; the selectors match; there
-        are few reasons for the rejection; the devices have no taints (tainted devices are often
-        broken); a change to the request could help.
+        Selector errors come first, and devices that the selectors reject come last. In between,
+        devices with fewer problems come earlier. Tainted devices come later, as they may be broken.
         """
         changeable = next(changes(self.reasons), None) is not None
         distance = max(reason.distance for reason in self.reasons)

@@ -13,7 +13,7 @@ from dra_core import names
 from dra_core.errors import InvalidName, InvalidValue
 from dra_core.model.objects import empty_map
 
-_MOMENTS: Final = (
+_STAGES: Final = (
     "prestart",
     "createRuntime",
     "createContainer",
@@ -57,11 +57,11 @@ class Mount:
 class Hook:
     """A program on the host that the container runtime runs during the container lifecycle.
 
-    ``moment`` is one of the hooks in the OCI runtime specification, e.g. ``createContainer``. The
-    first item of ``arguments`` is the name of the program. ``timeout`` is in seconds.
+    ``stage`` says when, with a name from the OCI runtime specification such as ``createContainer``.
+    The first item of ``arguments`` is the name of the program. ``timeout`` is in seconds.
     """
 
-    moment: str
+    stage: str
     path: str
     arguments: tuple[str, ...] = ()
     env: Mapping[str, str] = empty_map()
@@ -163,10 +163,10 @@ def _mount(mount: Mount) -> dict[str, Any]:
 
 
 def _hook(hook: Hook) -> dict[str, Any]:
-    if hook.moment not in _MOMENTS:
+    if hook.stage not in _STAGES:
         raise InvalidValue(
-            f"hook {hook.path!r} has moment={hook.moment!r}, which is not the name of an OCI hook; "
-            f"use one of {', '.join(_MOMENTS)}"
+            f"hook {hook.path!r} has the unknown stage {hook.stage!r}; "
+            f"use one of {', '.join(_STAGES)}"
         )
     if hook.timeout is not None and hook.timeout <= 0:
         raise InvalidValue(
@@ -178,7 +178,7 @@ def _hook(hook: Hook) -> dict[str, Any]:
         "timeout": hook.timeout,
     }
     return {
-        "hookName": hook.moment,
+        "hookName": hook.stage,
         "path": _absolute("hook", hook.path),
         **{key: value for key, value in optional.items() if value},
     }

@@ -143,7 +143,7 @@ def _digest(parts: Iterable[str]) -> str:
 
 @dataclass(frozen=True, slots=True)
 class Group:
-    """Pods that share claims. They are evicted together, or the devices would not become free."""
+    """Pods that share claims. Their devices become free only if all of them are evicted."""
 
     claims: tuple[ClaimInUse, ...]
     pods: tuple[Pod, ...]

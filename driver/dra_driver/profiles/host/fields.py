@@ -99,7 +99,7 @@ def _cdi(value: object) -> str:
         )
     if value.startswith(OF_PLUGINS):
         raise ValueError(
-            f"{value!r} belongs to a DRA driver, which allocates its devices itself; use devices "
+            f"{value!r} belongs to another DRA driver, which allocates it; use only devices "
             "whose CDI name does not start with 'k8s.'"
         )
     return value
