@@ -726,10 +726,10 @@ BAD: dict[str, tuple[bytes, str]] = {
     "a list": (b"[]", "the line is not a JSON object"),
     "a text": (b'"true"', "the line is not a JSON object"),
     "nothing": (b"null", "the line is not a JSON object"),
-    "no expression": (b'{"id": 7}', "expression is missing or not a string"),
+    "no expression": (b'{"id": 7}', "'expression' is missing or not a string"),
     "an expression that is a number": (
         question(expression=5),
-        "expression is missing or not a string",
+        "'expression' is missing or not a string",
     ),
     "a kind that is not known": (question(kind="x"), "kind must be selector or derived, not 'x'"),
     "a kind that is a list": (question(kind=[]), "kind must be selector or derived, not a list"),
