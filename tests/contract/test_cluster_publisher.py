@@ -236,7 +236,7 @@ def test_a_pool_for_this_node_is_reported_and_others_are_published(
     wait_for("the other pool is published", lambda: len(harness.slices_without_node()) == 1)
     ok, message = publisher.process.conditions()["Published"]
     assert not ok
-    assert message.startswith("pool 'wrong' has nodes=Nodes.THIS (the default), but this publisher")
+    assert message.startswith("pool 'wrong' has nodes=Nodes.THIS (the default), but the driver")
     assert "Nodes.ALL" in message
 
 

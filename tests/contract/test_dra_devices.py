@@ -168,8 +168,19 @@ def test_a_slice_deleted_before_the_watch_starts_is_removed(
             harness.api("DELETE", f"{RESOURCES}/resourceslices/{old}-slice")
             harness.slice(new, "new")
 
-    with contextlib.closing(FaultProxy(control_plane.kubeconfig, tmp_path)) as proxy:
-        rule = proxy.add(lambda call: call.about_slices, act=replace_before_second_list)
+    # The proxy can pass on the token of a service account, but no client certificate.
+    user = {"kind": "ServiceAccount", "namespace": harness.name, "name": "admin"}
+    binding = {"roleRef": {"kind": "ClusterRole", "name": "cluster-admin"}, "subjects": [user]}
+    bindings = "/apis/rbac.authorization.k8s.io/v1/clusterrolebindings"
+    harness.api("POST", bindings, {"metadata": {"name": harness.name}, **binding})
+    accounts = f"/api/v1/namespaces/{harness.name}/serviceaccounts"
+    harness.api("POST", accounts, {"metadata": {"name": "admin"}})
+    account = control_plane.service_account_kubeconfig(harness.name, "admin")
+    with contextlib.closing(FaultProxy(account, tmp_path)) as proxy:
+        rule = proxy.add(
+            lambda call: call.about_slices and "continue" not in call.query,
+            act=replace_before_second_list,
+        )
         command = [sys.executable, "-m", "dra_cli", "devices", "--watch"]
         command += [f"--driver={harness.driver}", f"--kubeconfig={proxy.kubeconfig}"]
         with subprocess.Popen(command, stdout=subprocess.PIPE, text=True) as process:
