@@ -77,7 +77,8 @@ class RecordFolder:
         return None
 
     def has(self, claim: ClaimUID) -> bool:
-        return any(os.path.exists(self._path(claim, suffix)) for suffix in _SUFFIXES)
+        # Not os.path.exists, which returns False after an I/O error.
+        return any(Path(self._path(claim, suffix)).exists() for suffix in _SUFFIXES)
 
     def write(self, record: ClaimRecord) -> None:
         """Write the record atomically. Sync it to disk only if the claim is fully prepared."""
@@ -92,12 +93,12 @@ class RecordFolder:
         self._rename(claim, _UNDO, _DAMAGED)
 
     def remove(self, claim: ClaimUID) -> None:
-        paths = [p for s in _SUFFIXES if os.path.exists(p := self._path(claim, s))]
+        paths = [p for s in _SUFFIXES if (p := Path(self._path(claim, s))).exists()]
         if not paths:
             return
         try:
             for path in paths:
-                Path(path).unlink(missing_ok=True)
+                path.unlink(missing_ok=True)
             sync_folder(self._folder)
         except OSError as error:
             raise self._error("remove", self._path(claim, _RECORD), error) from error
