@@ -9,7 +9,7 @@ import pytest
 
 from dra_core.errors import ApiConflict, ApiForbidden, ApiInvalid, ApiUnavailable
 from dra_core.publishing import layout
-from dra_driver.publishing.rate_limits import RETRY_AFTER_MAX, RETRY_MIN
+from dra_driver.publishing.rate_limits import QUIET, RETRY_AFTER_MAX, RETRY_MIN
 from dra_driver.publishing.retention import CHECK_INTERVAL
 from dra_driver.publishing.slice_client import Relisted, SliceClient
 from dra_driver.publishing.slice_store import Scope
@@ -37,7 +37,7 @@ def test_a_paused_pool_is_not_delayed_by_one_that_fails(harness: PublisherHarnes
     harness.publish(pool("a", "x"), pool("b", device("y", attributes={"serial": 1})))
     wait = harness.publish(pool("a", "x"), pool("b", device("y", attributes={"serial": 2})))
     assert wait is not None
-    assert wait == 1.0, "as long as the change of b took"
+    assert wait == QUIET, "the pause of b, not the retry of a"
 
 
 def test_the_first_failure_of_a_pool_is_retried_soon(harness: PublisherHarness) -> None:

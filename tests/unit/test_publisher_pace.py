@@ -2,6 +2,8 @@
 
 from __future__ import annotations
 
+import itertools
+from collections.abc import Callable
 from typing import Any
 
 import pytest
@@ -15,6 +17,7 @@ from dra_driver.publishing.rate_limits import (
     CORRECTION_DELAY,
     CORRECTION_DELAY_MAX,
     PAUSE_MAX,
+    QUIET,
     RATE,
     RETRY_MAX,
     RETRY_MIN,
@@ -185,7 +188,7 @@ def test_unchanged_slices_are_not_parsed_again(
 def test_the_write_limit_delays_a_pool() -> None:
     now = 0.0
     limit = TokenBucket(BURST, RATE, lambda: now)
-    pacing = PoolPacing(limit, lambda: now)
+    pacing = PoolPacing(limit, lambda: now, lambda _: now)
     pacing.begin("a", int(BURST))
     pacing.begin("a", 10 * int(BURST))  # more than a burst: starts with a burst
     limit.take(int(BURST) + 1)
@@ -200,39 +203,114 @@ def test_the_write_limit_delays_a_pool() -> None:
     assert pacing.first == ""
 
 
-def test_a_pool_pauses_for_as_long_as_its_change_took() -> None:
-    now = 0.0
-    pacing = PoolPacing(TokenBucket(BURST, RATE, lambda: now), lambda: now)
-    pacing.begin("a", 3)
-    now = 1.0
-    pacing.end("a")
-    with pytest.raises(WriteDelayed) as delayed:
-        pacing.begin("a", 1)
-    assert (delayed.value.seconds, delayed.value.others) == (1.0, False)
-    pacing.begin("b", 1)
-    pacing.begin("a", 0)
-    now = 2.0
-    pacing.begin("a", 1)
-    now = 100.0
-    pacing.end("a")
-    with pytest.raises(WriteDelayed) as delayed:
-        pacing.begin("a", 1)
-    assert delayed.value.seconds == PAUSE_MAX
-
-
-def test_a_paused_pool_does_not_delay_others(harness: PublisherHarness) -> None:
+def slow_updates(
+    harness: PublisherHarness, seconds: float, meanwhile: Callable[[], None] = lambda: None
+) -> None:
     def slow(verb: str, body: dict[str, Any]) -> dict[str, Any]:
-        harness.now += verb == "update"
+        harness.now += seconds if verb == "update" else 0.0
+        meanwhile()
         return store(verb, body)
 
     store = harness.api.store
     harness.api.store = slow  # type: ignore[method-assign]
+
+
+@pytest.mark.parametrize(("took", "pause"), [(2.0, 2.0), (100.0, PAUSE_MAX)])
+def test_a_pool_that_keeps_changing_pauses_for_as_long_as_its_change_took(
+    harness: PublisherHarness, took: float, pause: float
+) -> None:
+    slow_updates(harness, took / 2)
+    harness.publish(full(2, 0))
+    harness.publish(full(2, 1))
+    changes = int(pause / 0.25)
+    for serial in range(2, 2 + changes):
+        assert harness.publish(full(2, serial)) is not None
+        harness.now += 0.25
+    assert serials(harness) == {1}
+    assert harness.publish(full(2, -1)) is None
+    assert serials(harness) == {-1}
+
+
+def test_the_last_change_does_not_wait_for_the_end_of_the_pause(harness: PublisherHarness) -> None:
+    slow_updates(harness, 1.0)
+    harness.publish(full(2, 0))
+    harness.publish(full(2, 1))
+    assert harness.publish(full(2, 2)) == QUIET
+    harness.now += QUIET / 2
+    assert harness.publish(full(2, 2)) == QUIET / 2, "a rescan is no change"
+    harness.now += QUIET / 2
+    assert harness.publisher.step() is None
+    assert serials(harness) == {2}
+
+
+def test_an_outdated_change_is_abandoned_once(harness: PublisherHarness) -> None:
+    harness.publish(full(8, 0, "a"), full(8, 0))
+    reported = full(8, 1, "a"), full(8, 2)
+    slow_updates(harness, 0.25, lambda: harness.report(*reported))
+    harness.api.writes.clear()
+    assert harness.publish(full(8, 0, "a"), full(8, 1)) == 0.0
+    assert len(harness.api.writes) == 3, "half a second after the newer report"
+    newer, reported = reported, (full(8, 1, "a"), full(8, 3))
+    harness.publish(*newer)
+    assert serials(harness) == {2}, "a pool that is changed again and again must become complete"
+    written = [harness.api.items[w.split()[1]]["spec"]["pool"]["name"] for w in harness.api.writes]
+    assert written == ["n1"] * 11 + ["a"] * 8, "the incomplete pool comes first"
+
+
+@pytest.mark.parametrize(("slices", "keeps_changing"), [(8, True), (99, False)])
+def test_a_change_is_finished_if_the_next_one_would_be_outdated_or_delayed(
+    harness: PublisherHarness, slices: int, *, keeps_changing: bool
+) -> None:
+    harness.publish(full(slices, 0))
+    harness.now += 10.0
+    serial = itertools.count(2, keeps_changing)
+    slow_updates(
+        harness,
+        0.25 if keeps_changing else 0.02,
+        lambda: harness.report(full(slices, next(serial))),
+    )
+    harness.publish(full(slices, 1))
+    assert serials(harness) == {1}
+
+
+def test_a_change_that_fails_halfway_is_continued_without_a_pause(
+    harness: PublisherHarness,
+) -> None:
+    slow_updates(harness, 0.5)
+    harness.publish(full(8, 0))
+    harness.publish(full(8, 1))
+    harness.now += harness.publish(full(8, 2)) or 0.0
+    harness.api.faults_at = {2: ApiUnavailable("the second write")}
+    harness.publisher.step()
+    assert {item["spec"]["pool"]["generation"] for item in harness.api.items.values()} == {2, 3}
+    assert harness.publish(full(8, 3)) is None
+    assert serials(harness) == {3}
+
+
+@pytest.mark.parametrize("interval", [0.25, 0.75, 1.0, 1.5, 2.5, 3.0])
+def test_a_pool_is_complete_half_of_the_time_however_often_it_changes(
+    harness: PublisherHarness, interval: float
+) -> None:
+    def reported() -> Pool:
+        return full(8, int((harness.now - began) / interval))
+
+    began, incomplete = harness.now, 0.0
+    harness.publish(reported())
+    slow_updates(harness, 0.25, lambda: harness.report(reported()))
+    while (before := harness.now) < began + 200:
+        harness.publish(reported())
+        incomplete += harness.now - before
+        harness.now += 0.125
+    assert 0.4 < incomplete / (harness.now - began) < 0.52
+
+
+def test_a_paused_pool_does_not_delay_others(harness: PublisherHarness) -> None:
+    slow_updates(harness, 1.0)
     harness.publish(full(1, 0, "a"), full(1, 0, "b"))
     assert harness.publish(full(1, 1, "a"), full(1, 0, "b")) is None
-    assert harness.publish(full(1, 2, "a"), full(1, 1, "b")) == 1.0
+    assert harness.publish(full(1, 2, "a"), full(1, 1, "b")) == QUIET
     assert serials(harness, "a") == {1}
     assert serials(harness, "b") == {1}
-    harness.now += 1.0
     harness.publisher.step()
     assert serials(harness, "a") == {2}
 

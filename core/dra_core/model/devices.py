@@ -171,10 +171,15 @@ class Device:
         """Compares all fields. Unlike in Python, the attribute values 1 and True are different."""
         if not isinstance(other, Device):
             return NotImplemented
-        return self is other or (
-            _values(self) == _values(other)
-            and all(_kind(v) == _kind(other.attributes[k]) for k, v in self.attributes.items())
-        )
+        if self is other:
+            return True
+        if _values(self) != _values(other):
+            return False
+        for name, value in self.attributes.items():
+            others = other.attributes[name]
+            if value is not others and _kind(value) != _kind(others):
+                return False
+        return True
 
     def __hash__(self) -> int:
         return hash(self.name)

@@ -62,5 +62,7 @@ def _part(part: Any) -> Any:
         value = getattr(part, name)
         if type(value) in _SIMPLE or value is EMPTY or (type(value) is tuple and not value):
             continue
-        found[name] = deepcopy(dict(value)) if name == "unknown" else _value(value)
+        copy = deepcopy(dict(value)) if name == "unknown" else _value(value)
+        if copy is not value:  # parts that cannot change are shared, and so compare quickly
+            found[name] = copy
     return replace(part, **found) if found else part

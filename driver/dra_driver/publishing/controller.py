@@ -90,12 +90,13 @@ class SliceController:
             ),
             events=events,
             metrics=metrics,
+            changed_at=lambda pool: self._discovery.changed_at(pool),  # noqa: PLW0108 - set below
             strict=settings.generations == "strict",
             holds_lock=lock.is_held,
             watch_shared=self._watch_shared,
         )
         enqueue = self._publisher.enqueue
-        self._discovery = Discovery(
+        self._discovery: Discovery = Discovery(
             source.pools, enqueue, rescan=settings.rescan_interval, on_pool=on_pool
         )
         scopes = Scope if node else (Scope.SHARED,)

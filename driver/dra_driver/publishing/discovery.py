@@ -6,6 +6,7 @@ passes its results to :class:`DesiredPools`.
 
 from __future__ import annotations
 
+import math
 import threading
 import time
 from collections.abc import Callable, Mapping, Sequence
@@ -65,10 +66,15 @@ class Discovery:
         self._stopping = threading.Event()
         self._began: float | None = None
         self._before: dict[str, Pool] = {}
+        self._changed_at: dict[str, float] = {}
 
     def refresh(self) -> None:
         """Ask the driver for its pools soon. Thread-safe."""
         self._changed.set()
+
+    def changed_at(self, pool: str) -> float:
+        """Returns when the driver first reported the pool as it is now. Thread-safe."""
+        return self._changed_at.get(pool, -math.inf)
 
     def stop(self) -> None:
         self._stopping.set()
@@ -100,6 +106,7 @@ class Discovery:
         """Call ``pools()`` and copy the result, because the driver may change its objects later."""
         pools: list[Pool] = []
         errors: dict[str, str] = {}
+        changed_at: dict[str, float] = {}
         try:
             for pool in self._pools():
                 if not isinstance(pool, Pool):
@@ -109,6 +116,8 @@ class Discovery:
                 name = str(pool.name)
                 try:
                     copy = copies.copy_pool(pool, self._before.get(name))
+                    same = copy == self._before.get(name)
+                    changed_at[name] = self.changed_at(name) if same else self._clock()
                     self._on_pool(copy)
                     pools.append(copy)
                 except Exception as error:  # noqa: BLE001 - other pools must be published
@@ -121,6 +130,7 @@ class Discovery:
             _log.exception("discovery failed")
             return DiscoveryResult(error=f"discovery failed: {type(error).__name__}, see the log")
         self._before = {str(pool.name): pool for pool in pools}
+        self._changed_at = changed_at
         return DiscoveryResult(tuple(pools), pool_errors=errors)
 
 

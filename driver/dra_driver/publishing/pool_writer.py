@@ -194,6 +194,7 @@ class PoolWriter:
             if not isinstance(write, planner.Delete) and self._needs_adapting(write.slice):
                 return False
         for write in writes:
+            self._pacing.abandon_if_outdated(pool.name, len(writes))
             if not self._write(write):
                 return False
         self._generations[pool.name] = plan.generation

@@ -62,6 +62,7 @@ class Publisher:
 
     ``holds_lock`` returns whether this instance may write now. ``watch_shared`` starts the watch of
     slices without ``nodeName``; it is called when the driver has a pool that needs such slices.
+    ``changed_at`` returns when the driver last changed a pool, even if the change is still queued.
     """
 
     def __init__(
@@ -74,6 +75,7 @@ class Publisher:
         *,
         events: EventRecorder,
         metrics: Registry,
+        changed_at: Callable[[str], float],
         strict: bool = False,
         holds_lock: Callable[[], bool] = lambda: True,
         watch_shared: Callable[[], None] = lambda: None,
@@ -95,7 +97,7 @@ class Publisher:
         self._retries = RetrySchedule(clock)
         self._conflict_backoff = ConflictBackoff(clock)
         limit = TokenBucket(BURST, RATE, clock)
-        self._pacing = PoolPacing(limit, clock)
+        self._pacing = PoolPacing(limit, clock, changed_at)
         self.features = ServerFeatures(clock, events)
         self._writer = SliceWriter(
             driver,

@@ -19,6 +19,8 @@ RETRY_AFTER_MAX: Final = 120.0
 BURST, RATE = 100.0, 30.0
 #: The longest pause after a change of a pool, in seconds. The pause is as long as the change took.
 PAUSE_MAX: Final = 5.0
+#: Seconds without a change of a pool after which the driver's last change counts as final.
+QUIET: Final = 0.5
 #: If another client changes a slice, the publisher corrects the slice after this many seconds, so
 #: that several changes need only one correction. While the client continues, the delay grows up to
 #: the second number.
@@ -106,14 +108,24 @@ class PoolPacing:
     A pool is incomplete while its slices are rewritten. An update therefore starts only when the
     rate limit allows all its writes at once. If an update takes N seconds, the next update of the
     same pool waits N seconds, at most ``PAUSE_MAX``.
+
+    Once the driver stops changing a pool, its last change is not delayed: the pause ends early, or
+    an update with older devices is abandoned. The next pause makes up for that time, and does not
+    end early. ``changed_at`` returns when the driver last changed a pool.
     """
 
-    def __init__(self, limit: TokenBucket, clock: Callable[[], float]) -> None:
+    def __init__(
+        self, limit: TokenBucket, clock: Callable[[], float], changed_at: Callable[[str], float]
+    ) -> None:
         self._limit = limit
         self._clock = clock
-        self._paused_until: dict[str, float] = {}
+        self._changed_at = changed_at
+        #: By pool: when its pause ends, and whether the pause may end earlier.
+        self._pauses: dict[str, tuple[float, bool]] = {}
+        #: By pool: seconds to add to its next pause.
+        self._owed: dict[str, float] = {}
         self._began = 0.0
-        #: The pool that waits for the write limit and has to be published first.
+        #: The pool that waits for the write limit, or is incomplete, and has to be published first.
         self.first = ""
 
     def begin(self, pool: str, writes: int) -> None:
@@ -122,13 +134,28 @@ class PoolPacing:
             self.first = ""
         if not writes:
             return
-        self._began = self._clock()
-        if (pause := self._paused_until.get(pool, 0.0) - self._began) > 0.0:
-            raise WriteDelayed(pause, others=False)
+        now = self._began = self._clock()
+        until, may_end_early = self._pauses.get(pool, (now, False))
+        end = min(until, self._changed_at(pool) + QUIET) if may_end_early else until
+        if end > now:
+            raise WriteDelayed(end - now, others=False)
         if delay := self._limit.delay(writes):
             self.first = pool
             raise WriteDelayed(delay, others=True)
+        self._pauses.pop(pool, None)  # an update that fails halfway must not be paused
+        if until > now:
+            self._owed[pool] = until - now
+
+    def abandon_if_outdated(self, pool: str, writes: int) -> None:
+        """Raises WriteDelayed if the running update should start again with newer devices."""
+        now = self._clock()
+        outdated = self._began < self._changed_at(pool) <= now - QUIET
+        if outdated and pool not in self._owed and not self._limit.delay(writes):
+            self._owed[pool] = now - self._began
+            self.first = pool
+            raise WriteDelayed(0.0, others=True)
 
     def end(self, pool: str) -> None:
-        now = self._clock()
-        self._paused_until[pool] = now + min(now - self._began, PAUSE_MAX)
+        now, owed = self._clock(), self._owed.pop(pool, 0.0)
+        self._pauses = {name: pause for name, pause in self._pauses.items() if pause[0] > now}
+        self._pauses[pool] = now + min(now - self._began + owed, PAUSE_MAX), not owed

@@ -12,7 +12,7 @@ from dra_core.model.slices import Pool
 from dra_core.names import DeviceName, DriverName, NodeName, PoolName
 from dra_driver.process import metrics
 from dra_driver.publishing.conflicts import PublisherConflicts
-from dra_driver.publishing.discovery import DiscoveryResult
+from dra_driver.publishing.discovery import Discovery, DiscoveryResult
 from dra_driver.publishing.events import EventRecorder
 from dra_driver.publishing.publisher import Publisher
 from dra_driver.publishing.retention import DeviceUsage, PublishedRecord, Retention
@@ -187,6 +187,8 @@ class PublisherHarness:
             lambda _, reason, note: self.notes.append(f"{reason}: {note}"), self.api.owner, clock
         )
         usage = DeviceUsage(self._prepared, self._allocated, clock)
+        self._pools: tuple[Pool, ...] = ()
+        self._discovery = Discovery(lambda: self._pools, lambda _: None, rescan=60, clock=clock)
         self.publisher = Publisher(
             DRIVER,
             self.node,
@@ -195,6 +197,7 @@ class PublisherHarness:
             PublisherConflicts("identity", "host", "fix", events=events, clock=clock),
             events=events,
             metrics=self.metrics,
+            changed_at=self._discovery.changed_at,
             holds_lock=lambda: next(self.lock_checks, self.holds_lock),
             clock=clock,
         )
@@ -204,7 +207,13 @@ class PublisherHarness:
         for scope in Scope if self.node else (Scope.SHARED,):
             self.publisher.handle(Relisted(scope, self.api.list(scope).items))
 
+    def report(self, *pools: Pool) -> None:
+        """The driver reports these pools, but the publisher is busy and does not read them."""
+        self._pools = pools
+        self._discovery.discover()
+
     def publish(self, *pools: Pool) -> float | None:
         """The driver reports these pools; returns in how many seconds the next step is due."""
+        self.report(*pools)
         self.publisher.handle(DiscoveryResult(pools))
         return self.publisher.step()
