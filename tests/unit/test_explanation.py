@@ -213,6 +213,15 @@ def test_a_deletion_affects_only_objects_of_its_kind() -> None:
     assert (len(cluster.devices.allocated()), cluster.classes) == (1, {})
 
 
+def test_a_snapshot_without_nodes_knows_those_that_still_have_slices() -> None:
+    cluster = ClusterSnapshot(whole=True)
+    first, second, other = resource_slice(), resource_slice(name="b"), resource_slice(node="node-2")
+    cluster.add([first, second, other])
+    cluster.change("DELETED", first)
+    cluster.change("DELETED", other)
+    assert [node["metadata"]["name"] for node in cluster.nodes()] == ["node-1"]
+
+
 def test_a_shared_device_tells_how_much_of_its_capacity_is_left() -> None:
     consumed = {"shareID": "1", "consumedCapacity": {"memory": "30Gi"}}
     user = resource_claim("user", device="a", **consumed)

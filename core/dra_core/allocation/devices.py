@@ -89,8 +89,8 @@ class Devices:
         self._slices: dict[PoolId, dict[str, ResourceSlice]] = {}
         self._pool_of_slice: dict[str, PoolId] = {}
         self._pools: dict[PoolId, PublishedPool] = {}
+        #: Pools by the ``nodeName`` of their slices; "" for slices without one.
         self._node_pools: dict[str, set[PoolId]] = {}
-        self._shared_pools: set[PoolId] = set()
         self.rules = taints.Rules()
         self._allocations: dict[str, list[tuple[DeviceId, Counter[str] | None]]] = {}
         #: The claims that use a whole device, and those that use shares, with their number.
@@ -110,11 +110,15 @@ class Devices:
         name = item["metadata"]["name"]
         before = self._pool_of_slice.pop(name, None)
         if before is not None:
-            del self._slices[before][name]
+            slices = self._slices[before]
+            node = slices.pop(name).spec.node_name or ""
             self._forget(before)
-            if not self._slices[before]:
+            if not slices:
                 del self._slices[before]
-                self._shared_pools.discard(before)
+            if all((other.spec.node_name or "") != node for other in slices.values()):
+                self._node_pools[node].remove(before)
+                if not self._node_pools[node]:
+                    del self._node_pools[node]
         if kind == "DELETED":
             return
         found = wire.read(item)
@@ -123,10 +127,11 @@ class Devices:
         self._pool_of_slice[name] = pool
         self._slices.setdefault(pool, {})[name] = found
         self._forget(pool)
-        if found.spec.node_name:
-            self._node_pools.setdefault(found.spec.node_name, set()).add(pool)
-        else:
-            self._shared_pools.add(pool)
+        self._node_pools.setdefault(found.spec.node_name or "", set()).add(pool)
+
+    def node_names(self) -> list[str]:
+        """Returns the names of the nodes that have slices."""
+        return sorted(filter(None, self._node_pools))
 
     def _forget(self, pool: PoolId) -> None:
         self._fields.clear()
@@ -292,12 +297,11 @@ class Devices:
     def pools_for(self, node: JSON) -> list[PublishedPool]:
         """Returns the pools with devices for the node. The scheduler tries them in this order."""
         found = []
-        for pool in self._node_pools.get(node["metadata"]["name"], set()) | self._shared_pools:
-            if self._slices.get(pool):
-                whole = self.pool(pool)
-                devices = tuple(item for item in whole.devices if item.is_available_on(node))
-                if devices:
-                    found.append(PublishedPool(pool, devices, whole.problems, whole.slices))
+        local = self._node_pools.get(node["metadata"]["name"], set())
+        for pool in local | self._node_pools.get("", set()):
+            whole = self.pool(pool)
+            if devices := tuple(item for item in whole.devices if item.is_available_on(node)):
+                found.append(PublishedPool(pool, devices, whole.problems, whole.slices))
         return sorted(found, key=lambda item: item.order)
 
 

@@ -31,7 +31,6 @@ class ClusterSnapshot:
         self.objects: dict[str, dict[Key, JSON]] = {}
         #: Kinds that the user may not list: an object that is missing here may exist.
         self.unlisted: set[str] = set()
-        self._slice_nodes: set[str] = set()
 
     def add(self, items: Iterable[JSON]) -> None:
         """Adds objects to the snapshot. Raises InvalidObject if a required field is missing."""
@@ -44,8 +43,6 @@ class ClusterSnapshot:
         deleted = event == "DELETED"
         if kind == "ResourceSlice":
             self.devices.slice_changed(event, item)
-            if not deleted and (node := item["spec"].get("nodeName")):
-                self._slice_nodes.add(node)
         elif kind == "DeviceTaintRule":
             self.devices.rule_changed(event, item)
         elif kind == "DeviceClass" and deleted:
@@ -83,8 +80,7 @@ class ClusterSnapshot:
         """Returns the Nodes or, if there are none, placeholders for the nodes in ResourceSlices."""
         if self.knows_nodes:
             return list(self.objects["Node"].values())
-        names = sorted(self._slice_nodes) or ["any-node"]
-        return [unknown_node(name) for name in names]
+        return [unknown_node(name) for name in self.devices.node_names() or ["any-node"]]
 
     def nodes_with_needed_resources(self) -> list[str]:
         """Returns the names of nodes that have a device that needs cpu, memory or hugepages."""
