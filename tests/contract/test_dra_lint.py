@@ -85,7 +85,7 @@ def test_common_mistakes_in_selectors_have_a_hint() -> None:
         'device.capacity["a.io"].memory > quantity("40Gi")': ".compareTo(",
         'memory > quantity("40Gi")': 'device.capacity["DRIVER"].memory',
         'device.attributes.model == "x"': "name the domain",
-        'device.attributes["a.io"].x.includes(1)': "DRAListTypeAttributes",
+        'device.attributes["a.io"].x.includes(1)': "1.36 or newer with the feature gate DRAList",
     }
     spec = json.dumps({"selectors": [{"cel": {"expression": text}} for text in hints]})
     lines = lint(CLASS.replace("{}", spec), "--kubernetes-version=1.36").stdout.splitlines()
@@ -270,11 +270,42 @@ def test_a_pod_that_names_a_missing_template_or_request_gets_warnings() -> None:
     assert "claims[0].request: claim 'gpu' has no request 'x'" in request
 
 
-def test_a_dump_of_18_mib_is_checked() -> None:
-    notes = {"metadata": {"name": "a", "annotations": {"a": "x" * 2**17}}, "spec": {}}
-    item = {"apiVersion": "resource.k8s.io/v1", "kind": "DeviceClass", **notes}
-    done = lint(json.dumps({"apiVersion": "v1", "kind": "List", "items": [item] * 144}))
-    assert (done.returncode, "144 objects" in done.stderr) == (0, True)
+@pytest.mark.parametrize(
+    ("namespace", "name", "warning"),
+    [
+        ("ops", "cc", "'cc' is not in the given files; did you mean 'c'?"),
+        ("dev", "c", "'c' is in namespace 'ops', but the pod is in 'dev'"),
+        ("dev", "other", ""),  # the files have no claims of this namespace
+        ("null", "c", ""),  # kubectl --namespace decides
+    ],
+)
+def test_a_pod_that_names_a_missing_claim(namespace: str, name: str, warning: str) -> None:
+    pod = POD.replace("{name: p}", f"{{name: p, namespace: {namespace}}}")
+    done = lint(f"{CLAIM}---\n{pod.replace('Name: c', f'Name: {name}')}")
+    assert warning in done.stdout if warning else not done.stdout
+
+
+def test_18_mib_of_slices_are_checked() -> None:
+    attributes = {f"attribute{n}": {"string": "x" * 64} for n in range(8)}
+    devices = [{"name": f"gpu-{n}", "attributes": attributes} for n in range(128)]
+    items = [
+        {
+            "apiVersion": "resource.k8s.io/v1",
+            "kind": "ResourceSlice",
+            "metadata": {"name": f"s{n}"},
+            "spec": {
+                "driver": "a.io",
+                "nodeName": f"n{n}",
+                "pool": {"name": f"n{n}", "generation": 1, "resourceSliceCount": 1},
+                "devices": devices if n < 199 else [{"name": "GPU"}],
+            },
+        }
+        for n in range(200)
+    ]
+    dump = json.dumps({"apiVersion": "v1", "kind": "List", "items": items})
+    assert len(dump) > 18 * 2**20
+    (line,) = lint(dump).stdout.splitlines()
+    assert "ResourceSlice s199: spec.devices[0].name" in line
 
 
 def test_taint_rules_of_1_34() -> None:

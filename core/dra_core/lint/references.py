@@ -18,18 +18,21 @@ _COMPARED_MAX: Final = 100
 class References:
     """Checks for pods that refer to a claim, template or request that does not exist.
 
-    References to claims are checked only if the input has a claim in the pod's namespace. The same
-    applies to templates.
+    References to claims are checked only if the input has a claim in the pod's namespace, or one
+    with that name in another namespace. The same applies to templates.
     """
 
     def __init__(self, objects: Sequence[AnyObject]) -> None:
         #: Names of requests, by the pod's field and namespace, and then by the value of the field.
         self._requests: dict[tuple[str, str], dict[str, list[str]]] = {}
+        #: The namespace of a claim or template, by the pod's field and its value.
+        self._namespaces: dict[tuple[str, str], str] = {}
         for item in objects:
             if isinstance(item, Claim | ClaimTemplate):
                 key = _FIELDS[type(item)], item.metadata.namespace
                 names = [request.name for request in devices_of(item)[2].requests]
                 self._requests.setdefault(key, {})[item.metadata.name] = names
+                self._namespaces[key[0], item.metadata.name] = item.metadata.namespace
 
     def warnings(
         self, about: str, namespace: str, path: str, spec: Mapping[str, Any]
@@ -42,10 +45,13 @@ class References:
         for number, entry in enumerate(spec.get("resourceClaims", ())):
             for field in _FIELDS.values():
                 name, known = entry.get(field), self._requests.get((field, namespace), {})
+                at = f"{path}.resourceClaims[{number}].{field}"
                 if name in known:
                     requests[entry.get("name")] = known[name]
+                elif namespace and (other := self._namespaces.get((field, name))):
+                    text = f"{name!r} is in namespace {other!r}, but the pod is in {namespace!r}"
+                    yield LintWarning("unknown-claim", about, at, text)
                 elif name and known:
-                    at = f"{path}.resourceClaims[{number}].{field}"
                     text = f"{name!r} is not in the given files{_hint(name, known)}"
                     yield LintWarning("unknown-claim", about, at, text)
         for at, claim, request in _used_requests(spec):

@@ -26,7 +26,8 @@ from dra_core.validation.problems import Path, Problems, forbidden, internal, in
 _HINTS: Final = {
     "applied to '(kubernetes.Quantity, ": 'compare with .compareTo(quantity("40Gi")) > 0',
     "applied to '(map(string, any)": 'name the domain: device.attributes["DRIVER"].NAME',
-    "reference to 'includes'": "includes() needs the feature gate DRAListTypeAttributes",
+    "reference to 'includes'": "includes() needs Kubernetes 1.36 or newer with the feature gate "
+    "DRAListTypeAttributes",
     "reference to 'memory'": 'write device.capacity["DRIVER"].memory',
 }
 
