@@ -47,10 +47,11 @@ spec:
           ports:
             - name: probes
               containerPort: 8080
+          # A restarted kubelet runs this probe again. With /healthz it would delay a necessary restart.
           startupProbe:
-            httpGet: {path: /healthz, port: probes}
+            tcpSocket: {port: probes}
             periodSeconds: 1
-            failureThreshold: 60
+            failureThreshold: 300
           livenessProbe:
             httpGet: {path: /healthz, port: probes}
             periodSeconds: 20

@@ -119,6 +119,17 @@ def test_the_driver_runs_longer_than_the_pods_that_use_it(control_plane: Cluster
     assert update["rollingUpdate"] == {"maxSurge": 1, "maxUnavailable": 0}
 
 
+@pytest.mark.parametrize("overlay", ["default", "operator", "cluster-publisher"])
+def test_every_program_has_five_minutes_to_start(control_plane: Cluster, overlay: str) -> None:
+    """The probes are served only after the constructor of a vendor's driver or attacher."""
+    rendered = render(control_plane, f"overlays/{overlay}")
+    items = [item for item in rendered if item["kind"] in ("DaemonSet", "Deployment")]
+    assert items
+    for container in (c for i in items for c in i["spec"]["template"]["spec"]["containers"]):
+        probe = container["startupProbe"]
+        assert probe["periodSeconds"] * probe["failureThreshold"] >= 300, container["name"]
+
+
 @pytest.mark.case("REG-02")
 def test_socket_names_differ_during_a_rolling_update(control_plane: Cluster) -> None:
     items = render(control_plane, "overlays/demo")

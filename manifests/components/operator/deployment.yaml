@@ -49,6 +49,10 @@ spec:
           ports:
             - name: probes
               containerPort: 8080
+          startupProbe:
+            httpGet: {path: /healthz, port: probes}
+            periodSeconds: 1
+            failureThreshold: 300
           livenessProbe:
             httpGet: {path: /healthz, port: probes}
             periodSeconds: 20
