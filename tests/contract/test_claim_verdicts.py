@@ -26,7 +26,7 @@ from dra_core.validation import claim_status, claims, classes, gates, taint_rule
 from dra_core.validation.problems import ErrorType, Problem
 from dra_testing.claim_mutations import mutated
 from dra_testing.claim_objects import ADMIN_NAMESPACE, Maker
-from dra_testing.verdicts import OLDER, VERSIONS, ApiServer, Verdict, path_of
+from dra_testing.verdicts import OLDER, VERSIONS, ApiServer, Verdict, path_of, round_trip_difference
 from testcluster import versions
 from testcluster.cluster import Cluster
 
@@ -112,7 +112,9 @@ def difference(result: CheckedWrite, server: Server) -> str:
             f"missing {sorted(verdict.causes - ours.keys())}, "
             f"too much {sorted(ours.keys() - verdict.causes)}; {verdict.message[:1000]}"
         )
-    return stored_difference(result, server) if verdict.stored is not None else ""
+    if verdict.stored is None:
+        return ""
+    return stored_difference(result, server) or round_trip_difference(verdict.stored)
 
 
 def stored_difference(result: CheckedWrite, server: Server) -> str:

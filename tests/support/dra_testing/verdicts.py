@@ -96,12 +96,17 @@ def difference(problems: Iterable[Problem], verdict: Verdict) -> str:
     more = [f"too much {c}: {ours[c]}" for c in sorted(ours.keys() - verdict.causes)]
     if verdict.accepted == bool(ours):
         more.append(f"accepted by the server: {verdict.accepted}")
-    if verdict.stored:
-        written = _without_empty(wire.write(wire.read(verdict.stored)))
-        if written != _without_empty(verdict.stored):
-            more.append(f"the codec changes {verdict.stored} to {written}")
+    if verdict.stored and (changed := round_trip_difference(verdict.stored)):
+        more.append(changed)
     text = "\n".join([*missing, *more])
     return f"{text}\nthe server: {verdict.message}" if text else ""
+
+
+def round_trip_difference(stored: JSON) -> str:
+    """Empty if the codec reads and writes a stored object without changing it."""
+    version = stored["apiVersion"].partition("/")[2]
+    written = _without_empty(wire.from_v1(wire.write(wire.read(stored)), version))
+    return "" if written == _without_empty(stored) else f"the codec changes {stored} to {written}"
 
 
 def _without_empty(data: Any) -> Any:
