@@ -433,9 +433,12 @@ def test_sigterm_ends_a_constructor_that_waits(short_path: Path, start_driver: S
 
 def test_with_umask_0_only_the_owner_may_write(short_path: Path, start_driver: Start) -> None:
     harness = DriverHarness(short_path)
-    start_driver(*harness.arguments(), program=vendor_program("os.umask(0)")).wait_for("serving")
+    # A later chmod would leave a moment in which others can connect.
+    program = vendor_program("os.umask(0); os.chmod = lambda *_, **__: None")
+    start_driver(*harness.arguments(), program=program).wait_for("serving")
     folders = harness.kubelet_root, harness.plugin_dir.parent, harness.plugin_dir, harness.cdi
-    assert not [path for path in folders if path.stat().st_mode & 0o022]
+    paths = *folders, harness.service(), harness.registration()
+    assert not [path for path in paths if path.stat().st_mode & 0o022]
 
 
 def test_version_is_that_of_the_package() -> None:

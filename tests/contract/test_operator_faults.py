@@ -546,3 +546,24 @@ def test_a_pod_keeps_the_finalizer_of_another_kopf_operator(harness: EvictionHar
             assert harness.pods()["a"]["metadata"]["finalizers"] == [finalizer]
     finally:
         set_finalizers(harness, "a")
+
+
+def test_the_operator_stays_healthy_with_a_slow_api_server(harness: EvictionHarness) -> None:
+    """Each request takes 12 seconds in long runs. The operator then needs 8 minutes to start."""
+    harness.pod_with("dev-0", "a")
+    harness.rule("r", device="dev-0")
+    proxy = FaultProxy(harness.kubeconfig(), harness.folder)
+    proxy.add(lambda _: True, seconds=12.0 if SOAK else 0.1)
+    with (
+        contextlib.closing(proxy),
+        harness.operator(*UNLIMITED, account=proxy.kubeconfig) as operator,
+    ):
+        operator.wait_for("operator starting")
+
+        def has_evicted() -> bool:
+            status, body = operator.get("/healthz")
+            if status != 200:
+                pytest.fail(f"/healthz: {body}")  # wait_for would retry a failed assertion
+            return not harness.remaining()
+
+        wait_for("the pod is evicted", has_evicted, timeout=800 if SOAK else 60, interval=0.5)

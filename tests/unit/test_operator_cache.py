@@ -172,15 +172,16 @@ def test_a_changed_rule_selects_other_devices() -> None:
         assert evict_at(cache) == T0, selector
 
 
-def test_rules_for_other_devices_cost_no_time() -> None:
+@pytest.mark.parametrize("selector", [{"device": "d"}, {}])
+def test_rules_for_other_devices_cost_no_time(selector: dict[str, Any]) -> None:
     cache = cluster(*(a_rule(f"r{n}", driver=DRIVER, pool=f"p{n}") for n in range(5_000)))
-    for n in range(2_000):
+    for n in range(10_000):
         cache.update(a_pod(f"u{n}", f"c{n}"))
         cache.update(a_claim(f"u{n}", uid=f"c{n}", name=f"c{n}"))
     before = time.process_time()
-    assert len(cache.update(a_rule(device="d"))) == 2_000
-    assert all(evict_at(cache, f"u{n}") == T0 for n in range(2_000))
-    assert time.process_time() - before < 1.0
+    assert len(cache.update(a_rule("new", **selector))) == 10_000
+    assert all(evict_at(cache, f"u{n}") == T0 for n in range(10_000))
+    assert time.process_time() - before < 5.0
 
 
 def test_a_rule_for_one_device_does_not_visit_the_other_devices_of_its_pool() -> None:
