@@ -312,8 +312,10 @@ def test_random_changes_leave_no_wrong_pool(harness: PublishingHarness) -> None:
             error.add_note(f"change {change} of seed {seed}\n{harness.history()}")
             raise
         slowest = max(slowest, time.monotonic() - began)
-        seen = {m.devices for m in harness.watcher.moments[at:]}
-        assert seen <= {None, before, pool.names}, (seed, change)
+        # A removed device stays published, with a taint, until the driver has listed the claims.
+        seen = {m.offered for m in harness.watcher.moments[at:]}
+        wrong = seen - {None, before, pool.names}
+        assert not wrong, f"change {change} of seed {seed}: {wrong}\n{harness.history()}"
         slices = max(len(m.slices) for m in harness.watcher.moments[at - 1 :])
         if undisturbed and slices <= 4:
             longest = max(longest, harness.watcher.longest_incomplete(at))

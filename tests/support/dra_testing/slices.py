@@ -47,6 +47,8 @@ class Moment:
     generation: int
     slices: tuple[tuple[str, str], ...]  # name, resourceVersion
     devices: tuple[str, ...] | None
+    #: The same without devices that have the taint for removed devices.
+    offered: tuple[str, ...] | None
 
 
 class Watcher:
@@ -92,6 +94,12 @@ class Watcher:
         current = [s for s in specs if s["pool"]["generation"] == newest]
         complete = {s["pool"]["resourceSliceCount"] for s in current} == {len(current)}
         devices = tuple(d["name"] for s in current for d in s.get("devices", ()))
+        offered = tuple(
+            d["name"]
+            for s in current
+            for d in s.get("devices", ())
+            if not any(t["key"] == f"{s['driver']}/removed" for t in d.get("taints", ()))
+        )
         self.moments.append(
             Moment(
                 at=time.monotonic(),
@@ -102,6 +110,7 @@ class Watcher:
                     (n, s["metadata"]["resourceVersion"]) for n, s in sorted(self._slices.items())
                 ),
                 devices=devices if complete else None,
+                offered=offered if complete else None,
             )
         )
 
