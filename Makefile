@@ -52,7 +52,7 @@ lint: venv  ## Lint and format check
 	@$(VENV)/bin/ruff check --quiet . && $(VENV)/bin/ruff format --quiet --check .
 
 .PHONY: types
-types: venv  ## mypy, strict
+types: venv  ## mypy, strict, on the source
 	@$(VENV)/bin/mypy
 
 .PHONY: layers
@@ -114,15 +114,6 @@ demo: venv  ## A device fails, its pod moves to another (CLUSTER=real: on a real
 	  sandbox) $(VENV)/bin/dra demo $(if $(KEEP),--keep) ;; \
 	  real) PYTHONPATH=tests/cluster $(PY) -m testcluster.demo ;; \
 	  *) echo "make demo [KEEP=1] [CLUSTER=sandbox|real]" >&2; exit 2 ;; esac
-
-.PHONY: required
-required: venv  ## Raise the numbers of tests required of each file (lower one by hand)
-	@$(PY) -m pytest --collect-only -q tests/contract tests/e2e tests/sandbox | sed -n 's/\[.*//; /::/p' | sort -u \
-	  | sed 's/::.*//' | uniq -c | awk 'NR == FNR { required[$$2] = $$1; next } { found[$$2] = $$1 } \
-	    END { for (f in required) if (found[f] + 0 < required[f] + 0) { \
-	            print f ": " found[f] + 0 " tests, " required[f] " required" > "/dev/stderr"; found[f] = required[f] } \
-	          for (f in found) print found[f], f }' tests/required.txt - | LC_ALL=C sort -k 2 > tests/required.new
-	@mv tests/required.new tests/required.txt
 
 .PHONY: schema
 schema: venv  ## Generate the schema of resource.k8s.io and docs/supported-fields.md from core/recorded

@@ -18,7 +18,6 @@ READER = build.Target("cdi", takes="some seconds", folder=Path(__file__).parent 
 
 
 @pytest.mark.control_plane
-@pytest.mark.case("CDI-02")
 def test_each_file_has_the_lowest_version_that_its_content_allows(
     short_path: Path, control_plane: Cluster, start_driver: Callable[..., DriverProcess]
 ) -> None:

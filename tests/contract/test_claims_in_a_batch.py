@@ -93,7 +93,6 @@ def assert_plain(error: str) -> None:
         assert trace not in error, error
 
 
-@pytest.mark.case("DRV-04")
 @pytest.mark.parametrize("version", ["v1", "v1beta1"])
 def test_each_claim_of_a_call_has_its_own_result(
     harness: DriverHarness, make: Callable[..., Claim], version: str
@@ -130,7 +129,6 @@ def test_each_claim_of_a_call_has_its_own_result(
     assert [c for c in asked if harness.cdi_file(c[2]).exists()] == [good, mixed]
 
 
-@pytest.mark.case("DRV-09")
 def test_each_device_has_its_own_cdi_id(harness: DriverHarness, make: Callable[..., Claim]) -> None:
     claim = make(harness, Result("gpu-0"), Result("gpu-1"), Result("gpu-1", request="two"))
 
@@ -144,7 +142,6 @@ def test_each_device_has_its_own_cdi_id(harness: DriverHarness, make: Callable[.
     assert harness.kubelet().prepare(claim)[claim[2]] == answer
 
 
-@pytest.mark.case("DRV-04")
 def test_devices_have_the_name_of_the_main_request(
     harness: DriverHarness, make: Callable[..., Claim]
 ) -> None:
@@ -155,7 +152,6 @@ def test_devices_have_the_name_of_the_main_request(
     assert devices(answer) == [(harness.node, "gpu-3", ["gpu"]), (harness.node, "gpu-4", ["more"])]
 
 
-@pytest.mark.case("DRV-04")
 def test_only_v1_has_share_ids(harness: DriverHarness, make: Callable[..., Claim]) -> None:
     shares = [str(uuid.uuid4()) for _ in range(2)]
     claim = make(harness, *(Result("gpu-0", share=share) for share in shares), Result("gpu-1"))
@@ -172,7 +168,6 @@ def test_only_v1_has_share_ids(harness: DriverHarness, make: Callable[..., Claim
     assert len(ids) == 3
 
 
-@pytest.mark.case("DRV-04")
 def test_a_claim_that_is_twice_in_a_call_is_prepared_once(
     vendor: DriverHarness, make: Callable[..., Claim], start_driver: Start
 ) -> None:
@@ -188,7 +183,6 @@ def test_a_claim_that_is_twice_in_a_call_is_prepared_once(
     assert {uid: answer.error for uid, answer in answers.items()} == {claim[2]: ""}
 
 
-@pytest.mark.case("DRV-04")
 @pytest.mark.parametrize("version", ["v1", "v1beta1"])
 def test_a_bug_in_a_driver_fails_only_that_claim_without_details(
     vendor: DriverHarness, make: Callable[..., Claim], start_driver: Start, version: str
@@ -216,7 +210,6 @@ def test_a_bug_in_a_driver_fails_only_that_claim_without_details(
     assert record["exception"]
 
 
-@pytest.mark.case("DRV-04")
 def test_a_driver_that_raises_system_exit_fails_only_that_claim(
     vendor: DriverHarness, make: Callable[..., Claim], start_driver: Start
 ) -> None:
@@ -231,7 +224,6 @@ def test_a_driver_that_raises_system_exit_fails_only_that_claim(
     assert driver.process.poll() is None
 
 
-@pytest.mark.case("DRV-04")
 def test_an_error_that_is_not_utf_8_fails_only_that_claim(
     vendor: DriverHarness, make: Callable[..., Claim], start_driver: Start
 ) -> None:
@@ -248,7 +240,6 @@ def test_an_error_that_is_not_utf_8_fails_only_that_claim(
     assert re.search(r"cannot read /dev/x-.+y$", answers[wrong[2]].error)
 
 
-@pytest.mark.case("DRV-04")
 def test_values_of_variables_are_not_logged(
     vendor: DriverHarness, make: Callable[..., Claim], start_driver: Start
 ) -> None:
@@ -265,7 +256,6 @@ def test_values_of_variables_are_not_logged(
     assert not any(frame.get("locals") for frame in exception["frames"])
 
 
-@pytest.mark.case("DRV-04")
 def test_without_an_api_server_prepare_fails_soon_and_unprepare_succeeds(
     short_path: Path, start_driver: Start
 ) -> None:
@@ -288,7 +278,6 @@ def test_without_an_api_server_prepare_fails_soon_and_unprepare_succeeds(
     assert not harness.cdi_file(claims[0][2]).exists()
 
 
-@pytest.mark.case("DRV-04")
 def test_prepare_ends_in_time_although_the_api_server_does_not_answer(
     short_path: Path, start_driver: Start
 ) -> None:
@@ -307,7 +296,6 @@ def test_prepare_ends_in_time_although_the_api_server_does_not_answer(
     server.close()
 
 
-@pytest.mark.case("DRV-04")
 def test_unprepare_succeeds_for_unknown_claims(
     harness: DriverHarness, make: Callable[..., Claim]
 ) -> None:
@@ -324,7 +312,6 @@ def test_unprepare_succeeds_for_unknown_claims(
     assert not harness.cdi_file(known[2]).exists()
 
 
-@pytest.mark.case("DRV-04")
 def test_an_invalid_uid_fails_only_that_claim(
     harness: DriverHarness, make: Callable[..., Claim]
 ) -> None:
@@ -342,7 +329,6 @@ def test_an_invalid_uid_fails_only_that_claim(
             assert "UID" in answers[uid].error
 
 
-@pytest.mark.case("DRV-07")
 def test_a_repeated_prepare_joins_the_running_one(
     vendor: DriverHarness, make: Callable[..., Claim], start_driver: Start
 ) -> None:
@@ -371,7 +357,6 @@ def test_a_repeated_prepare_joins_the_running_one(
     assert vendor.cdi_file(slow[2]).exists()
 
 
-@pytest.mark.case("DRV-07")
 @pytest.mark.sandbox
 def test_a_driver_that_hangs_keeps_no_call_waiting(
     vendor: DriverHarness, make: Callable[..., Claim], start_driver: Start
@@ -399,7 +384,6 @@ def test_a_driver_that_hangs_keeps_no_call_waiting(
     assert calls == [f"prepare {slow[2]}", f"unprepare {slow[2]}"]
 
 
-@pytest.mark.case("DRV-04")
 def test_an_unprepare_that_the_kubelet_gave_up_does_not_run_later(
     vendor: DriverHarness, make: Callable[..., Claim], start_driver: Start
 ) -> None:

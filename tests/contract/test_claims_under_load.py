@@ -85,8 +85,6 @@ def _kind(error: str) -> str:
     return next((kind for kind in kinds if kind in error), error)
 
 
-@pytest.mark.case("DRV-01")
-@pytest.mark.case("DRV-07")
 def test_no_device_has_two_claims_and_every_call_is_answered(node: Node) -> None:
     driver = node.launch("--claim-timeout=0.5", program=unreliable_driver.PROGRAM)
     driver.wait_for("serving", timeout=60.0)

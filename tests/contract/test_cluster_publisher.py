@@ -123,7 +123,6 @@ class TestOnEveryVersion:
         assert harness.slices() == []
 
 
-@pytest.mark.case("PUB-01")
 def test_deleted_and_changed_slices_are_restored(harness: ClusterPublisherHarness) -> None:
     publisher = harness.run(pool(200))
     harness.watcher.wait_for(names(200))
@@ -144,7 +143,6 @@ def test_deleted_and_changed_slices_are_restored(harness: ClusterPublisherHarnes
     wait_for("the slice is deleted", lambda: len(harness.slices()) == 2)
 
 
-@pytest.mark.case("PUB-06")
 def test_instances_on_nodes_and_the_cluster_publisher_are_independent(
     harness: ClusterPublisherHarness,
 ) -> None:
@@ -178,7 +176,6 @@ def test_instances_on_nodes_and_the_cluster_publisher_are_independent(
     harness.delete(other_driver)
 
 
-@pytest.mark.case("PUB-06")
 @pytest.mark.parametrize("kind", ["nodeName", "owner"])
 def test_a_pool_whose_name_a_node_uses_is_not_published(
     harness: ClusterPublisherHarness, kind: str
@@ -204,7 +201,6 @@ def test_a_pool_whose_name_a_node_uses_is_not_published(
     publisher.wait_until_published()
 
 
-@pytest.mark.case("PUB-06")
 def test_a_slice_that_got_a_node_as_owner_is_not_changed(
     harness: ClusterPublisherHarness,
 ) -> None:
@@ -240,7 +236,6 @@ def test_a_pool_for_this_node_is_reported_and_others_are_published(
     assert "Nodes.ALL" in message
 
 
-@pytest.mark.case("PUB-04")
 def test_a_failed_discovery_keeps_the_slices(harness: ClusterPublisherHarness) -> None:
     publisher = harness.run(pool(2))
     publisher.wait_until_published()
@@ -250,7 +245,6 @@ def test_a_failed_discovery_keeps_the_slices(harness: ClusterPublisherHarness) -
     assert harness.slices() == before
 
 
-@pytest.mark.case("PUB-04")
 def test_a_removed_device_stays_until_its_claim_is_deleted(
     harness: ClusterPublisherHarness,
 ) -> None:
@@ -267,7 +261,6 @@ def test_a_removed_device_stays_until_its_claim_is_deleted(
     harness.watcher.wait_for(names(1))
 
 
-@pytest.mark.case("PUB-02")
 def test_an_unavailable_feature_is_an_event_about_the_pod(
     harness: ClusterPublisherHarness,
 ) -> None:
@@ -294,7 +287,6 @@ def test_an_unavailable_feature_is_an_event_about_the_pod(
     assert (event["reason"], event["reportingController"]) == ("FeatureUnavailable", DRIVER)
 
 
-@pytest.mark.case("PUB-06")
 def test_another_replica_takes_over_when_the_publisher_is_killed(
     harness: ClusterPublisherHarness,
 ) -> None:
@@ -342,7 +334,6 @@ def test_another_replica_takes_over_immediately_after_an_orderly_stop(
     third.wait_until_published()
 
 
-@pytest.mark.case("PUB-06")
 def test_a_replica_that_cannot_renew_its_lease_stops_writing(
     harness: ClusterPublisherHarness,
 ) -> None:

@@ -101,7 +101,6 @@ def other_claim(record: ClaimRecord) -> ClaimRecord:
     return replace(record, claim=replace(record.claim, metadata=metadata), cdi={})
 
 
-@pytest.mark.case("CKPT-04")
 @pytest.mark.parametrize("with_cdi_file", [True, False])
 def test_a_damaged_record_frees_no_device(tmp_path: Path, *, with_cdi_file: bool) -> None:
     disk = Disk(tmp_path)
@@ -117,7 +116,6 @@ def test_a_damaged_record_frees_no_device(tmp_path: Path, *, with_cdi_file: bool
         assert disk.is_empty(), f"DRAGOMAN_SEED={SEED}: {content!r}"
 
 
-@pytest.mark.case("CKPT-04")
 def test_a_driver_starts_with_any_content_of_the_cdi_folder(tmp_path: Path) -> None:
     disk = Disk(tmp_path)
     for content in damaged(cdi.encode(disk.record.cdi)):

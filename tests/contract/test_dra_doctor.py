@@ -200,7 +200,6 @@ def test_damaged_files_of_a_node_are_named(healthy: Sandbox) -> None:
     assert (codes(report), status) == (expected, 1)
 
 
-@pytest.mark.case("CDI-03")
 @pytest.mark.parametrize(
     ("plugin", "settings", "status"),
     [

@@ -513,7 +513,6 @@ def findings(*objects: dict[str, Any], arguments: tuple[str, ...] = ()) -> list[
     return found
 
 
-@pytest.mark.case("CEL-01")
 def test_a_selector_that_fails_on_a_device_is_reported_with_device_and_hint() -> None:
     """An error is not "no match": the scheduler would give up on the claim, on all nodes."""
     (found,) = findings(AB, claim(f"{OWN}.model == 'x'"))
@@ -525,14 +524,12 @@ def test_a_selector_that_fails_on_a_device_is_reported_with_device_and_hint() ->
     assert lint(together(AB, claim(f"{OWN}.model == 'x'")), "--strict").returncode == 1
 
 
-@pytest.mark.case("CEL-01")
 @pytest.mark.parametrize("guard", [f"'model' in {OWN}", f"has({OWN}.model)"])
 def test_a_guarded_selector_is_clean(guard: str) -> None:
     done = lint(together(AB, claim(f"{guard} && {OWN}.model == 'x'")), "--strict")
     assert (done.stdout, done.returncode) == ("", 0)
 
 
-@pytest.mark.case("CEL-01")
 def test_a_class_must_guard_for_its_driver() -> None:
     nic = slice_("q", "nic.example.com", [{"name": "eth0"}])
     gpu = slice_("p", DRIVER, [{"name": "a", "attributes": {"model": {"string": "x"}}}])
@@ -550,7 +547,6 @@ def test_a_class_must_guard_for_its_driver() -> None:
     assert (found["object"], found["type"]) == ("DeviceClass gpu", "selector-error")
 
 
-@pytest.mark.case("CEL-01")
 def test_a_misspelt_key_is_counted() -> None:
     (found,) = findings(AB, claim(f"'modle' in {OWN} && {OWN}.modle == 'x'"))
     assert found["type"] == "selector-matches-nothing"

@@ -52,7 +52,6 @@ def title(claim: Claim) -> str:
     return f"claim default/{claim[1]} (UID {claim[2]})"
 
 
-@pytest.mark.case("CKPT-04")
 def test_damaged_files_are_reported_and_repaired_as_by_the_driver(node: Node, run: Run) -> None:
     intact, without_cdi_file, damaged = claims = [node.claim(f"plain-{n}") for n in range(3)]
     driver = node.start()

@@ -81,7 +81,6 @@ def points(trace: Path, name: str) -> list[Point]:
     return chosen
 
 
-@pytest.mark.case("CKPT-04")
 @pytest.mark.parametrize("count", [1, 3])
 @pytest.mark.parametrize("verb", ["prepare", "unprepare"])
 def test_after_a_crash_each_device_has_one_claim(node: Node, verb: str, count: int) -> None:
@@ -111,7 +110,6 @@ def test_after_a_crash_each_device_has_one_claim(node: Node, verb: str, count: i
     assert node.harness.calls().count(f"prepare {other[2]}") == 1
 
 
-@pytest.mark.case("CKPT-04")
 def test_crashes_and_reboots_at_random_moments_with_50_claims(node: Node) -> None:
     """Each claim has its own thread, so the moment is given by the calls of the vendor's driver."""
     claims, rivals = ([node.claim(f"plain-{n}") for n in range(50)] for _ in range(2))
@@ -149,7 +147,6 @@ def check(node: Node, claims: Sequence[Claim], point: Point) -> None:
     assert node.unprepare(claims[first]) == "", point
 
 
-@pytest.mark.case("CKPT-01")
 def test_after_a_crash_at_the_start_claims_are_prepared_again(node: Node) -> None:
     claims = [node.claim(f"plain-{n}") for n in range(3)]
     driver = node.start()

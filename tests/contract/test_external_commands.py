@@ -54,7 +54,6 @@ def driver(harness: DriverHarness) -> Iterator[DriverProcess]:
         yield process
 
 
-@pytest.mark.case("REG-06")
 def test_many_parallel_commands_leave_no_resources_behind(
     harness: DriverHarness, claims: Claims, driver: DriverProcess
 ) -> None:
@@ -91,7 +90,6 @@ def test_many_parallel_commands_leave_no_resources_behind(
     wait_for("files and threads are as before", settled)
 
 
-@pytest.mark.case("REG-06")
 def test_a_command_that_does_not_end_is_killed_with_its_child(
     harness: DriverHarness, claims: Claims, driver: DriverProcess
 ) -> None:
@@ -112,7 +110,6 @@ def test_a_command_that_does_not_end_is_killed_with_its_child(
     assert harness.kubelet().prepare(fine)[fine[2]].error == ""
 
 
-@pytest.mark.case("REG-06")
 def test_a_program_that_does_not_exist_is_named(
     harness: DriverHarness, claims: Claims, driver: DriverProcess
 ) -> None:
@@ -122,7 +119,6 @@ def test_a_program_that_does_not_exist_is_named(
     assert_untold(driver, error)
 
 
-@pytest.mark.case("REG-06")
 def test_a_failed_command_is_named_with_its_error(
     harness: DriverHarness, claims: Claims, driver: DriverProcess
 ) -> None:
@@ -132,7 +128,6 @@ def test_a_failed_command_is_named_with_its_error(
     assert_untold(driver, error)
 
 
-@pytest.mark.case("REG-06")
 def test_a_command_can_write_more_than_a_pipe_holds(
     harness: DriverHarness, claims: Claims, driver: DriverProcess
 ) -> None:
@@ -148,7 +143,6 @@ def test_a_command_that_writes_without_end_is_killed(
     assert "'yes' wrote more than 16 MiB" in error
 
 
-@pytest.mark.case("REG-06")
 def test_fork_handlers_of_grpc_are_off() -> None:
     """They are switched off before gRPC is imported."""
     program = (
@@ -161,14 +155,12 @@ def test_fork_handlers_of_grpc_are_off() -> None:
     assert subprocess.check_output(command, env=environment, text=True, timeout=20) == "0\n"
 
 
-@pytest.mark.case("REG-06")
 def test_the_code_forks_only_with_subprocess() -> None:
     sources = [p for part in ("core", "driver") for p in (ROOT / part).rglob("*.py")]
     assert len(sources) > 10
     assert [f for path in sources for f in forks(ast.parse(path.read_text()), path)] == []
 
 
-@pytest.mark.case("REG-06")
 @pytest.mark.parametrize(
     "code",
     [

@@ -80,7 +80,6 @@ def test_a_misspelt_field_is_rejected(server: Cluster, tmp_path: Path) -> None:
     assert 'unknown field "spec.selector"' in printed
 
 
-@pytest.mark.case("REG-03")
 @pytest.mark.parametrize("overlay", ["demo", "other-paths"])
 def test_paths_are_set_in_one_place(control_plane: Cluster, overlay: str) -> None:
     items = render(control_plane, f"overlays/{overlay}")
@@ -108,7 +107,6 @@ def test_paths_are_set_in_one_place(control_plane: Cluster, overlay: str) -> Non
     }
 
 
-@pytest.mark.case("PKG-02")
 def test_the_driver_runs_longer_than_the_pods_that_use_it(control_plane: Cluster) -> None:
     items = render(control_plane, "overlays/demo")
     pod = driver_pod(items)
@@ -130,7 +128,6 @@ def test_every_program_has_five_minutes_to_start(control_plane: Cluster, overlay
         assert probe["periodSeconds"] * probe["failureThreshold"] >= 300, container["name"]
 
 
-@pytest.mark.case("REG-02")
 def test_socket_names_differ_during_a_rolling_update(control_plane: Cluster) -> None:
     items = render(control_plane, "overlays/demo")
     (container,) = driver_pod(items)["containers"]
@@ -178,7 +175,6 @@ def allowed(items: list[dict[str, Any]], role: str) -> set[str]:
     }
 
 
-@pytest.mark.case("PKG-01")
 def test_the_driver_has_the_permissions_of_its_allow_list(control_plane: Cluster) -> None:
     items = render(control_plane, "overlays/demo")
     listed = (Path(__file__).parents[1] / "data" / "driver" / "rights.txt").read_text().split()
@@ -196,7 +192,6 @@ def test_the_operator_has_the_permissions_of_its_allow_list(control_plane: Clust
     assert (others["verbs"], others["resourceNames"]) == (["get", "update"], ["dragoman-operator"])
 
 
-@pytest.mark.case("BIND-03")
 def test_permissions_to_set_conditions_of_devices(control_plane: Cluster) -> None:
     items = render(control_plane, "overlays/operator-attaching")
     role = find(items, "ClusterRole", "dragoman-operator-attaching")
@@ -312,7 +307,6 @@ def published(name: str, driver: str = "gpu.example.com", **spec: Any) -> dict[s
     return {"metadata": {"name": name}, "spec": spec}
 
 
-@pytest.mark.case("PKG-01")
 @pytest.mark.parametrize("version", ["v1", "v1beta1", "v1beta2"])
 def test_the_driver_writes_only_slices_of_its_node_and_driver(
     policy: Cluster, version: str
@@ -362,7 +356,6 @@ def test_the_driver_writes_only_slices_of_its_node_and_driver(
         unbound.request("POST", path, None, body("x", nodeName="policy-1"))
 
 
-@pytest.mark.case("PKG-01")
 def test_the_cluster_publisher_has_the_permissions_of_its_allow_list(
     control_plane: Cluster,
 ) -> None:
@@ -411,7 +404,6 @@ def test_the_cluster_publisher_needs_no_privileges_and_no_host_access(
     assert "created (server dry run)" in printed
 
 
-@pytest.mark.case("PKG-01")
 @pytest.mark.parametrize("version", ["v1", "v1beta1", "v1beta2"])
 def test_the_cluster_publisher_writes_only_slices_of_its_driver_without_a_node(
     server: Cluster, version: str
@@ -483,7 +475,6 @@ def test_the_cluster_publisher_writes_only_slices_of_its_driver_without_a_node(
         server.api("DELETE", "/api/v1/nodes/policy-3")
 
 
-@pytest.mark.case("PKG-01")
 def test_the_policies_cover_every_write_of_every_version(control_plane: Cluster) -> None:
     base = render(control_plane, "overlays/demo")
     publisher = render(control_plane, "overlays/cluster-publisher")

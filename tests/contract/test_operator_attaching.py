@@ -72,8 +72,6 @@ def is_empty(fabric: FabricProcess) -> bool:
     return not fabric.attachments()
 
 
-@pytest.mark.case("BIND-01")
-@pytest.mark.case("BIND-03")
 def test_a_pod_is_bound_once_its_device_is_attached(
     operator: Operator, fabric: FabricProcess, harness: AttachingHarness
 ) -> None:
@@ -104,7 +102,6 @@ def test_a_pod_is_bound_once_its_device_is_attached(
     )
 
 
-@pytest.mark.case("BIND-04")
 def test_a_pod_gets_another_device_after_a_failure(
     operator: Operator, fabric: FabricProcess, harness: AttachingHarness
 ) -> None:
@@ -122,7 +119,6 @@ def test_a_pod_gets_another_device_after_a_failure(
     assert [record["reason"] for record in failures] == ["PortDown"]
 
 
-@pytest.mark.case("BIND-04")
 def test_a_device_that_is_not_attached_in_time_is_replaced(
     operator: Operator, fabric: FabricProcess, harness: AttachingHarness
 ) -> None:
@@ -138,7 +134,6 @@ def test_a_device_that_is_not_attached_in_time_is_replaced(
     assert fabric.attached() == {device: "a"}
 
 
-@pytest.mark.case("BIND-04")
 def test_the_operator_continues_after_a_timeout_of_the_scheduler(
     cluster: Cluster, fabric: FabricProcess, harness: AttachingHarness, tmp_path: Path
 ) -> None:
@@ -183,7 +178,6 @@ def test_a_device_is_detached_if_its_claim_is_deleted_early(
         harness.claim("a")
 
 
-@pytest.mark.case("BIND-01")
 def test_a_claim_can_have_devices_of_two_drivers(
     cluster: Cluster, fabric: FabricProcess, harness: AttachingHarness, tmp_path: Path
 ) -> None:
@@ -283,7 +277,6 @@ def test_a_hundred_devices_are_attached_in_parallel(
     wait_for("the metric is updated", lambda: counter in operator.get("/metrics")[1])
 
 
-@pytest.mark.case("BIND-01")
 def test_fields_of_others_in_the_status_are_kept(
     operator: Operator, fabric: FabricProcess, harness: AttachingHarness
 ) -> None:
@@ -307,7 +300,6 @@ def test_fields_of_others_in_the_status_are_kept(
     assert (ours["operation"], ours["subresource"]) == ("Apply", "status")
 
 
-@pytest.mark.case("BIND-01")
 def test_a_condition_conflict_gives_the_pod_another_device(
     operator: Operator, fabric: FabricProcess, harness: AttachingHarness
 ) -> None:
@@ -326,7 +318,6 @@ def test_a_condition_conflict_gives_the_pod_another_device(
     assert fabric.attached() == {harness.devices("a")[0]: "a"}
 
 
-@pytest.mark.case("BIND-03")
 def test_a_missing_permission_is_logged_once(
     cluster: Cluster, fabric: FabricProcess, harness: AttachingHarness, tmp_path: Path
 ) -> None:
@@ -349,7 +340,6 @@ def test_a_missing_permission_is_logged_once(
         assert len(errors) == 1
 
 
-@pytest.mark.case("BIND-01")
 def test_a_changed_claim_is_not_written(cluster: Cluster, harness: AttachingHarness) -> None:
     harness.slice(2)
     harness.pod("a")

@@ -66,8 +66,6 @@ def scheduled(operator: Operator, harness: EvictionHarness, pod: str) -> dict[st
 
 
 @pytest.mark.sandbox
-@pytest.mark.case("EVCT-01")
-@pytest.mark.case("EVCT-05")
 def test_a_rule_on_a_device_evicts_its_pods_and_no_others(
     operator: Operator, harness: EvictionHarness
 ) -> None:
@@ -89,7 +87,6 @@ def test_a_rule_on_a_device_evicts_its_pods_and_no_others(
     assert harness.remaining() == {"neighbour", "tolerating"}
 
 
-@pytest.mark.case("EVCT-05")
 def test_an_evicted_pod_has_the_condition_disruption_target(
     operator: Operator, harness: EvictionHarness
 ) -> None:
@@ -120,7 +117,6 @@ def test_a_taint_in_a_slice_evicts_with_effect_no_execute_only(
     wait_for("the pod is evicted", lambda: harness.remaining() == {"b"})
 
 
-@pytest.mark.case("EVCT-03")
 def test_a_rule_with_effect_none_or_for_another_pool_evicts_no_pods(
     operator: Operator, harness: EvictionHarness
 ) -> None:
@@ -132,7 +128,6 @@ def test_a_rule_with_effect_none_or_for_another_pool_evicts_no_pods(
     wait_for("the last rule has worked", lambda: harness.remaining() == {"a"})
 
 
-@pytest.mark.case("EVCT-04")
 def test_a_toleration_delays_or_prevents_the_eviction(
     operator: Operator, harness: EvictionHarness
 ) -> None:
@@ -154,7 +149,6 @@ def test_a_toleration_delays_or_prevents_the_eviction(
     assert 0.0 <= done["delay_seconds"] < 1.0
 
 
-@pytest.mark.case("EVCT-04")
 def test_deleting_a_rule_in_time_cancels_the_eviction(
     operator: Operator, harness: EvictionHarness
 ) -> None:
@@ -206,7 +200,6 @@ def test_a_pod_with_two_budgets_is_reported(operator: Operator, harness: Evictio
     wait_for("the pod is evicted", lambda: harness.remaining() == set())
 
 
-@pytest.mark.case("OPER-02")
 def test_an_eviction_stays_scheduled_during_an_outage(
     operator: Operator, harness: EvictionHarness
 ) -> None:
@@ -222,8 +215,6 @@ def test_an_eviction_stays_scheduled_during_an_outage(
     wait_for("the watches work again", lambda: harness.remaining() == set(), timeout=30)
 
 
-@pytest.mark.case("OPER-01")
-@pytest.mark.case("OPER-04")
 def test_the_operator_writes_nothing_but_conditions_to_objects(
     operator: Operator, harness: EvictionHarness
 ) -> None:
@@ -293,7 +284,6 @@ def test_a_second_instance_and_mode_observe_evict_no_pods(
 
 
 # -- selectors and tolerations
-@pytest.mark.case("EVCT-03")
 @pytest.mark.parametrize(
     ("selector", "gone"),
     [
@@ -318,7 +308,6 @@ def test_selectors(
     assert harness.remaining() == {"zero", "one"} - gone
 
 
-@pytest.mark.case("EVCT-05")
 def test_a_pod_in_a_terminating_namespace_is_not_an_error(
     operator: Operator, harness: EvictionHarness
 ) -> None:
@@ -361,8 +350,6 @@ TOLERATIONS: dict[str, tuple[list[dict[str, Any]], bool]] = {
 }
 
 
-@pytest.mark.case("EVCT-01")
-@pytest.mark.case("EVCT-04")
 def test_tolerations(operator: Operator, harness: EvictionHarness) -> None:
     for name, (tolerations, _) in TOLERATIONS.items():
         harness.claim(name, "dev-0", **({"tolerations": tolerations} if tolerations else {}))
@@ -374,8 +361,6 @@ def test_tolerations(operator: Operator, harness: EvictionHarness) -> None:
 
 
 @pytest.mark.sandbox
-@pytest.mark.case("EVCT-03")
-@pytest.mark.case("EVCT-08")
 def test_a_rule_that_is_too_wide_is_held_until_it_is_confirmed(
     operator: Operator, harness: EvictionHarness
 ) -> None:
@@ -396,7 +381,6 @@ def test_a_rule_that_is_too_wide_is_held_until_it_is_confirmed(
 
 
 @pytest.mark.sandbox
-@pytest.mark.case("EVCT-03")
 def test_the_pods_of_a_held_rule_are_evicted_because_of_other_taints(
     operator: Operator, harness: EvictionHarness
 ) -> None:
@@ -445,7 +429,6 @@ def test_a_pod_of_two_held_rules_is_evicted_when_it_no_longer_tolerates_a_third(
 
 
 # -- slices, extended resources, shared claims
-@pytest.mark.case("EVCT-04")
 def test_removing_a_taint_from_a_slice_in_time_cancels_the_eviction(
     operator: Operator, harness: EvictionHarness
 ) -> None:
@@ -458,7 +441,6 @@ def test_removing_a_taint_from_a_slice_in_time_cancels_the_eviction(
     assert harness.remaining() == {"a"}
 
 
-@pytest.mark.case("EVCT-02")
 def test_the_pod_of_an_extended_resource_is_evicted(
     operator: Operator, harness: EvictionHarness
 ) -> None:
@@ -492,7 +474,6 @@ def test_a_shared_claim_is_deallocated_after_its_last_pod(
 
 
 # -- conditions of rules
-@pytest.mark.case("EVCT-08")
 def test_kubectl_can_wait_for_the_condition_of_a_rule(
     operator: Operator, harness: EvictionHarness
 ) -> None:
@@ -519,8 +500,6 @@ def test_kubectl_can_wait_for_the_condition_of_a_rule(
     assert done["message"] == "1 pod evicted, none pending."
 
 
-@pytest.mark.case("EVCT-03")
-@pytest.mark.case("EVCT-08")
 def test_effect_none_gives_a_preview(operator: Operator, harness: EvictionHarness) -> None:
     harness.slice("s", {"name": "dev-0"}, {"name": "dev-1"}, {"name": "dev-2"})
     harness.claim("c", "dev-0")
@@ -538,7 +517,6 @@ def test_effect_none_gives_a_preview(operator: Operator, harness: EvictionHarnes
     assert harness.remaining() == {"a", "b", "e"}
 
 
-@pytest.mark.case("EVCT-08")
 def test_a_condition_of_another_field_manager_is_kept(
     operator: Operator, harness: EvictionHarness
 ) -> None:

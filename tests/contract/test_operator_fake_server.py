@@ -8,8 +8,6 @@ from collections.abc import Callable, Iterator
 from pathlib import Path
 from typing import Any
 
-import pytest
-
 from dra_testing.api_server_134 import JSON, ApiServer134
 from dra_testing.operator_harness import Operator
 from testcluster.polling import wait_for
@@ -146,7 +144,6 @@ UNSUPPORTED: dict[str, dict[str, Any]] = {
 }
 
 
-@pytest.mark.case("EVCT-03")
 def test_rules_with_unsupported_selectors_evict_no_pods_and_are_reported(tmp_path: Path) -> None:
     with evicting(
         tmp_path,

@@ -272,7 +272,6 @@ def test_a_rule_stays_held_after_its_pods_have_terminated_and_the_operator_has_r
         assert harness.condition("wide")["reason"] == "Held"
 
 
-@pytest.mark.case("OPER-02")
 def test_the_operator_continues_after_an_outage_of_the_api_server(harness: EvictionHarness) -> None:
     """Evictions that were due during the outage start right after it."""
     harness.pod_with("dev-0", "a", tolerations=[{**TOLERATION, "tolerationSeconds": 3}])
@@ -298,7 +297,6 @@ def test_the_operator_continues_after_an_outage_of_the_api_server(harness: Evict
         assert operator.stop() == 0
 
 
-@pytest.mark.case("OPER-02")
 def test_a_revoked_token_is_noticed_and_a_new_one_is_read(harness: EvictionHarness) -> None:
     account = revocable_kubeconfig(harness, "bound-1")
     with harness.operator(*UNLIMITED, account=account) as operator:
@@ -357,7 +355,6 @@ def is_used(rule: Rule, times: int) -> bool:
     return rule.used > times
 
 
-@pytest.mark.case("OPER-02")
 def test_the_operator_recovers_from_refusals_errors_and_broken_watches(
     harness: EvictionHarness,
 ) -> None:
@@ -398,7 +395,6 @@ def test_the_lease_is_released_after_a_renewal_without_an_answer(harness: Evicti
     assert not harness.cluster.api("GET", path)["spec"].get("holderIdentity")
 
 
-@pytest.mark.case("OPER-02")
 def test_a_stalled_watch_makes_the_operator_unhealthy(harness: EvictionHarness) -> None:
     with proxied(harness, "--resync-interval=1") as (proxy, operator):
         harness.pod_with("dev-1", "a")

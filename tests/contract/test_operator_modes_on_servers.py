@@ -83,7 +83,6 @@ def rule_names(harness: EvictionHarness) -> list[str]:
     return [item["metadata"]["name"] for item in harness.cluster.api("GET", harness.rules)["items"]]
 
 
-@pytest.mark.case("EVCT-08")
 def test_auto_selects_observe_if_the_in_tree_evictor_runs(in_tree: Cluster, tmp_path: Path) -> None:
     with operating(in_tree, tmp_path, "--mode=auto") as (operator, harness):
         selected = operator.wait_for("mode selected", timeout=30)
@@ -133,7 +132,6 @@ def test_auto_selects_evict_after_two_probes_if_the_in_tree_evictor_is_off(
         )
 
 
-@pytest.mark.case("OPER-05")
 def test_without_rules_auto_selects_observe_and_evict_uses_slices(
     without_rules: Cluster, tmp_path: Path
 ) -> None:
@@ -151,7 +149,6 @@ def test_without_rules_auto_selects_observe_and_evict_uses_slices(
         assert not [r for r in operator.records() if r.get("level") == "error"]
 
 
-@pytest.mark.case("OPER-05")
 def test_auto_selects_observe_if_the_in_tree_evictor_can_ignore_rules(
     ignoring_rules: Cluster, tmp_path: Path
 ) -> None:
@@ -195,7 +192,6 @@ def set_permissions(cluster: Cluster, *verbs: str) -> None:
     cluster.api("PUT", ROLE, {**role, "rules": rules})
 
 
-@pytest.mark.case("OPER-05")
 def test_a_resource_is_watched_as_soon_as_the_permission_is_granted(
     in_tree: Cluster, tmp_path: Path
 ) -> None:
@@ -235,7 +231,6 @@ def test_auto_selects_observe_without_permission_to_create_rules(
         assert "the operator is not allowed to create a DeviceTaintRule" in selected["reason"]
 
 
-@pytest.mark.case("PKG-01")
 def test_the_operator_may_write_only_its_own_rules(in_tree: Cluster, tmp_path: Path) -> None:
     harness = EvictionHarness(in_tree, tmp_path)
     account = harness.kubeconfig()
@@ -268,7 +263,6 @@ def test_the_operator_may_write_only_its_own_rules(in_tree: Cluster, tmp_path: P
     harness.close()
 
 
-@pytest.mark.case("PUB-12")
 def test_a_pod_without_a_driver_is_reported(in_tree: Cluster, tmp_path: Path) -> None:
     arguments = ("--mode=observe", "--report-pending-after=3")
     with operating(in_tree, tmp_path, *arguments) as (operator, harness):

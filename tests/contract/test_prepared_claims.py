@@ -39,7 +39,6 @@ def node(
     made.claims.delete_all()
 
 
-@pytest.mark.case("DRV-01")
 def test_a_device_of_another_claim_is_refused_until_that_is_unprepared(node: Node) -> None:
     node.start()
     first, second = node.claim("plain-0"), node.claim("plain-1", "plain-0")
@@ -56,7 +55,6 @@ def test_a_device_of_another_claim_is_refused_until_that_is_unprepared(node: Nod
     assert node.prepare(second) == ""
 
 
-@pytest.mark.case("DRV-01")
 def test_a_device_is_in_use_while_it_is_prepared(node: Node) -> None:
     node.start()
     gate = node.harness.gate("a")
@@ -69,7 +67,6 @@ def test_a_device_is_in_use_while_it_is_prepared(node: Node) -> None:
         assert running.result(20) == ""
 
 
-@pytest.mark.case("DRV-01")
 def test_claims_share_a_device_by_admin_access_and_shares(node: Node) -> None:
     node.start()
     labels = {"resource.kubernetes.io/admin-access": "true"}
@@ -83,7 +80,6 @@ def test_claims_share_a_device_by_admin_access_and_shares(node: Node) -> None:
     assert "is in use" in node.prepare(node.claim("plain-1"))
 
 
-@pytest.mark.case("DRV-01")
 def test_shares_do_not_consume_more_than_the_device_has(node: Node) -> None:
     """The shared device has 2Gi of memory, and each share consumes 1Gi."""
     driver = node.start("--option=shared=2Gi", "--http-address=127.0.0.1:0", "--log-level=debug")
@@ -98,7 +94,6 @@ def test_shares_do_not_consume_more_than_the_device_has(node: Node) -> None:
     assert node.prepare(claims[2]) == ""
 
 
-@pytest.mark.case("DRV-01")
 def test_of_50_claims_for_a_device_one_is_prepared(node: Node) -> None:
     node.start()
     claims = [node.claim("plain-0") for _ in range(50)]
@@ -109,7 +104,6 @@ def test_of_50_claims_for_a_device_one_is_prepared(node: Node) -> None:
     assert len(node.files()) == 2
 
 
-@pytest.mark.case("DRV-02")
 @pytest.mark.parametrize("folder", ["cdi", "claims"])
 def test_a_claim_that_cannot_be_written_holds_no_device(node: Node, folder: str) -> None:
     node.start()
@@ -124,7 +118,6 @@ def test_a_claim_that_cannot_be_written_holds_no_device(node: Node, folder: str)
     assert node.prepare(first) == ""
 
 
-@pytest.mark.case("DRV-03")
 def test_unprepare_needs_no_api_server(node: Node) -> None:
     claim, unknown = node.claim("plain-0"), ("default", "unknown", "some-uid")
     first = node.start()
@@ -145,7 +138,6 @@ def test_unprepare_needs_no_api_server(node: Node) -> None:
     assert node.files() == set()
 
 
-@pytest.mark.case("DRV-06")
 def test_a_claim_with_another_device_is_prepared_anew(node: Node) -> None:
     node.start()
     claim, other = node.claim("plain-0"), node.claim("plain-0")
@@ -157,7 +149,6 @@ def test_a_claim_with_another_device_is_prepared_anew(node: Node) -> None:
     assert node.prepare(other) == ""
 
 
-@pytest.mark.case("EXT-10")
 def test_parameters_of_the_claim_are_checked_and_take_precedence(node: Node) -> None:
     node.start()
     device = [Result("configured-0", VENDOR)]
@@ -181,7 +172,6 @@ def test_parameters_of_the_claim_are_checked_and_take_precedence(node: Node) -> 
     assert node.files() == set()
 
 
-@pytest.mark.case("CKPT-01")
 @pytest.mark.parametrize("boot_id", ["an earlier boot", ""])
 def test_after_a_reboot_claims_are_prepared_again_without_a_call(node: Node, boot_id: str) -> None:
     claims = [node.claim(f"plain-{n}") for n in range(3)]
@@ -228,8 +218,6 @@ def test_the_kubelet_gets_cdi_devices_of_other_vendors_after_a_restart_too(node:
     assert len(node.harness.calls()) == 1
 
 
-@pytest.mark.case("CKPT-01")
-@pytest.mark.case("CKPT-02")
 def test_missing_cdi_files_are_written_again_without_a_call(node: Node) -> None:
     claims = [node.claim(f"plain-{n}") for n in range(3)]
     first = node.start()
@@ -280,7 +268,6 @@ def test_claims_of_a_driver_without_records_are_kept(node: Node) -> None:
     assert node.files() == set()
 
 
-@pytest.mark.case("CKPT-04")
 @pytest.mark.parametrize("loss", ["of records", "of content"])
 def test_claims_that_share_a_device_are_recovered_without_their_records(
     node: Node, loss: str
@@ -304,7 +291,6 @@ def test_claims_that_share_a_device_are_recovered_without_their_records(
     assert [node.device_ids(claim) for claim in claims[:2]] == names
 
 
-@pytest.mark.case("REG-02")
 def test_two_instances_do_not_prepare_the_same_device(node: Node) -> None:
     """As in a rolling update."""
     for pod in ("old", "new"):
@@ -322,7 +308,6 @@ def test_two_instances_do_not_prepare_the_same_device(node: Node) -> None:
     assert len(node.files()) == 2 + 2 * errors.count("")
 
 
-@pytest.mark.case("REG-02")
 def test_a_late_prepare_of_the_old_instance_runs_neither_beside_nor_after_the_new(
     node: Node,
 ) -> None:
@@ -354,7 +339,6 @@ def test_a_device_can_be_released_by_deleting_the_files_of_its_claim(node: Node)
     wait_for("the device is free", lambda: node.prepare(second) == "")
 
 
-@pytest.mark.case("CKPT-03")
 def test_a_record_with_unknown_and_missing_fields_is_used(node: Node) -> None:
     """As written by another release; the checksum is that of the stored bytes."""
     claim = node.claim("plain-0")
@@ -390,7 +374,6 @@ def rewrite(path: Path, change: Callable[[dict[str, Any]], None]) -> None:
     path.write_bytes(header + b"\n" + body + b"\n")
 
 
-@pytest.mark.case("CKPT-03")
 def test_a_record_of_this_format_can_always_be_read(node: Node) -> None:
     """The file in tests/data is never changed, so later releases must read it."""
     uid = "11111111-2222-3333-4444-555555555555"
@@ -404,7 +387,6 @@ def test_a_record_of_this_format_can_always_be_read(node: Node) -> None:
     assert node.harness.calls()[-1] == f"unprepare {uid}"
 
 
-@pytest.mark.case("CKPT-04")
 @pytest.mark.parametrize("damage", ["empty", "half", "flipped", "version"])
 @pytest.mark.parametrize("with_cdi_file", [True, False])
 def test_a_damaged_record_is_replaced_and_holds_its_devices(
@@ -440,7 +422,6 @@ def test_a_damaged_record_is_replaced_and_holds_its_devices(
     assert node.prepare(other) == ""
 
 
-@pytest.mark.case("CKPT-06")
 def test_only_claims_that_are_certainly_gone_are_orphans(node: Node) -> None:
     deleted, replaced, normal, *unknown = (node.claim(f"plain-{n}") for n in range(6))
     make_node(node.cluster, node.harness.node)
@@ -476,7 +457,6 @@ def test_only_claims_that_are_certainly_gone_are_orphans(node: Node) -> None:
         driver.stop()
 
 
-@pytest.mark.case("CDI-03")
 def test_the_cdi_folder_can_be_a_link_with_a_trailing_slash(node: Node) -> None:
     node.harness.cdi.mkdir()
     (node.harness.folder / "link").symlink_to(node.harness.cdi)

@@ -174,7 +174,6 @@ def reported(harness: PublishingHarness) -> str:
     return "; ".join(found)
 
 
-@pytest.mark.case("PUB-02")
 def test_every_field_is_kept_or_reported(harness: PublishingHarness, param: str) -> None:
     harness.declare_feature()
     fallbacks = dict.fromkeys(
@@ -236,7 +235,6 @@ def test_every_field_is_kept_or_reported(harness: PublishingHarness, param: str)
         assert "pool withheld: needs DRAPartitionableDevices" in changes
 
 
-@pytest.mark.case("PUB-10")
 def test_node_allocatable_resources_have_the_field_of_the_version(
     harness: PublishingHarness, param: str
 ) -> None:
@@ -269,7 +267,6 @@ def test_node_allocatable_resources_have_the_field_of_the_version(
         assert FEATURE in found
 
 
-@pytest.mark.case("PUB-10")
 def test_a_node_that_does_not_declare_the_feature(
     control_plane: Cluster, short_path: Path, start_driver: Callable[..., DriverProcess]
 ) -> None:

@@ -111,7 +111,6 @@ class TestOnEveryVersion:
         }
 
 
-@pytest.mark.case("PUB-06")
 def test_only_one_of_two_instances_publishes(harness: PublishingHarness) -> None:
     """During a rolling update the new instance publishes after the old one has stopped."""
     start(harness, 2)

@@ -41,7 +41,6 @@ def reasons(harness: PublishingHarness) -> set[str]:
     return {event["reason"] for event in harness.events()}
 
 
-@pytest.mark.case("PUB-06")
 def test_of_two_nodes_with_one_pool_name_one_publishes(
     harnesses: tuple[PublishingHarness, PublishingHarness],
 ) -> None:
@@ -63,7 +62,6 @@ def test_of_two_nodes_with_one_pool_name_one_publishes(
     assert len(second.published()) == len(first.published()) == 2
 
 
-@pytest.mark.case("PUB-06")
 def test_of_two_nodes_that_start_with_one_pool_name_one_publishes(
     harnesses: tuple[PublishingHarness, PublishingHarness],
 ) -> None:

@@ -41,7 +41,6 @@ def a_write(call: Call) -> bool:
     return call.write and call.about_slices
 
 
-@pytest.mark.case("PUB-01")
 def test_changes_during_an_interrupted_watch_are_reverted(harness: PublishingHarness) -> None:
     harness.start(numbered(200))
     harness.wait_for(*names(200))
@@ -97,7 +96,6 @@ def test_an_expired_watch_starts_with_a_list(
     assert harness.driver.events("thread failed") == []
 
 
-@pytest.mark.case("PUB-02")
 def test_dropped_fields_are_reported_once_and_devices_withheld(harness: PublishingHarness) -> None:
     """Without these fields the devices would have a different meaning."""
     harness.proxy.add(lambda _: True, strip=("allowMultipleAllocations", "consumesCounters"))
@@ -140,7 +138,6 @@ def test_dropped_fields_are_reported_once_and_devices_withheld(harness: Publishi
     assert {e["reason"] for e in harness.events()} == {"FeatureUnavailable"}
 
 
-@pytest.mark.case("PUB-02")
 def test_a_fallback_publishes_devices_without_the_field(harness: PublishingHarness) -> None:
     harness.proxy.add(lambda _: True, strip=("taints",))
     taints = [{"key": "pools.example.com/hot", "effect": "NoSchedule"}]
@@ -188,7 +185,6 @@ class Killed:
         return bool(self.rule.used)
 
 
-@pytest.mark.case("PUB-03")
 @pytest.mark.parametrize("when", ["before", "after"])
 def test_a_driver_that_is_killed_at_any_request_leaves_no_wrong_pool(
     harness: PublishingHarness, when: str
@@ -267,7 +263,6 @@ def kill_at_a_write(harness: PublishingHarness, number: int) -> Rule:
     return harness.proxy.add(a_write, act=act)
 
 
-@pytest.mark.case("PUB-03")
 def test_random_changes_leave_no_wrong_pool(harness: PublishingHarness) -> None:
     """Pools of up to 1,000 devices, with taints; faults and crashes on the way."""
     seed = int(os.environ.get("DRAGOMAN_CHANGES_SEED") or random.randrange(2**32))
@@ -339,7 +334,6 @@ def test_strict_generations(harness: PublishingHarness) -> None:
     assert [s["spec"]["pool"]["generation"] for s in harness.slices()] == [2, 2]
 
 
-@pytest.mark.case("PUB-04")
 def test_an_empty_pool_is_not_a_failed_discovery(harness: PublishingHarness) -> None:
     harness.fail_discovery("the module is not loaded")
     harness.proxy.add(lambda c: c.write and c.path.endswith("/events"), times=2, status=503)
@@ -364,7 +358,6 @@ def test_an_empty_pool_is_not_a_failed_discovery(harness: PublishingHarness) -> 
     wait_for("no pool, no slice", lambda: harness.slices() == [])
 
 
-@pytest.mark.case("PUB-06")
 def test_shared_pools_and_pools_of_nodes_are_independent(
     harness: PublishingHarness, short_path: Path, start_driver: Callable[..., DriverProcess]
 ) -> None:
@@ -398,7 +391,6 @@ def test_shared_pools_and_pools_of_nodes_are_independent(
         other.close()
 
 
-@pytest.mark.case("PUB-07")
 def test_taint_times_are_kept(harness: PublishingHarness) -> None:
     def tainted(**attributes: int) -> list[dict[str, object]]:
         taints = [
@@ -424,7 +416,6 @@ def test_taint_times_are_kept(harness: PublishingHarness) -> None:
     assert len(harness.proxy.writes()) == 3
 
 
-@pytest.mark.case("PUB-09")
 def test_the_first_taint_splits_a_slice_of_100_devices(harness: PublishingHarness) -> None:
     harness.start(numbered(100))
     harness.wait_for(*names(100))
@@ -440,7 +431,6 @@ def test_the_first_taint_splits_a_slice_of_100_devices(harness: PublishingHarnes
     assert {m.devices for m in harness.watcher.moments[at:]} <= {None, names(100)}
 
 
-@pytest.mark.case("PUB-09")
 def test_a_list_attribute_that_the_server_drops_is_left_out(
     harness: PublishingHarness,
 ) -> None:
@@ -462,7 +452,6 @@ def test_a_list_attribute_that_the_server_drops_is_left_out(
     assert told["feature"] == "DRAListTypeAttributes"
 
 
-@pytest.mark.case("PUB-12")
 def test_withdrawing_happens_before_deregistration(harness: PublishingHarness) -> None:
     harness.set_pools(numbered(3))
     harness.run("--on-stop=withdraw")
@@ -476,7 +465,6 @@ def test_withdrawing_happens_before_deregistration(harness: PublishingHarness) -
     assert not registration.exists()
 
 
-@pytest.mark.case("PUB-12")
 def test_a_stop_keeps_the_slices(harness: PublishingHarness) -> None:
     harness.start(numbered(3))
     harness.wait_for(*names(3))

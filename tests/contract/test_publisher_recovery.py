@@ -26,7 +26,6 @@ def harness(
     made.close()
 
 
-@pytest.mark.case("PUB-01")
 def test_a_discovery_that_hangs_does_not_delay_a_repair(harness: PublishingHarness) -> None:
     harness.start(numbered(2))
     harness.wait_for("d-0", "d-1")
@@ -51,7 +50,6 @@ def test_a_pool_from_a_generator_is_published_whatever_other_pools_contain(
     harness.wait_for("a")
 
 
-@pytest.mark.case("PUB-09")
 def test_invalid_devices_are_left_out_and_logged_once(harness: PublishingHarness) -> None:
     harness.start({"devices": devices("valid"), "invalid": True})
     harness.wait_for("valid")
@@ -63,7 +61,6 @@ def test_invalid_devices_are_left_out_and_logged_once(harness: PublishingHarness
     assert len(rejected) == len({record["subject"] for record in rejected}) == 7
 
 
-@pytest.mark.case("PUB-01")
 def test_slices_belong_to_a_node_that_was_recreated(harness: PublishingHarness) -> None:
     """The garbage collector deletes the slices of the old Node."""
     harness.start(devices("a"))
@@ -81,7 +78,6 @@ def test_slices_belong_to_a_node_that_was_recreated(harness: PublishingHarness) 
     harness.wait_for("a")
 
 
-@pytest.mark.case("PUB-04")
 def test_a_pool_that_is_invalid_after_a_restart_stays_unchanged(harness: PublishingHarness) -> None:
     harness.start(devices("a", "b"))
     harness.wait_for("a", "b")
@@ -129,7 +125,6 @@ def test_a_slice_that_lost_its_owner_gets_it_back(harness: PublishingHarness) ->
     harness.wait_until_published()
 
 
-@pytest.mark.case("PUB-01")
 def test_a_slice_whose_deletion_is_delayed_by_a_finalizer_is_replaced(
     harness: PublishingHarness,
 ) -> None:

@@ -78,7 +78,6 @@ def sockets_in(folder: Path) -> list[str]:
     return sorted(path.name for path in folder.iterdir() if path.is_socket())
 
 
-@pytest.mark.case("REG-01")
 def test_sockets_of_a_killed_process_are_replaced(
     harness: DriverHarness, start_driver: Start
 ) -> None:
@@ -93,7 +92,6 @@ def test_sockets_of_a_killed_process_are_replaced(
     assert sockets_in(harness.registry) == ["gpu.example.com-reg.sock"]
 
 
-@pytest.mark.case("REG-01")
 def test_a_second_process_fails_and_the_first_continues(
     harness: DriverHarness, start_driver: Start
 ) -> None:
@@ -113,7 +111,6 @@ def test_a_second_process_fails_and_the_first_continues(
     assert harness.kubelet().unprepare(("default", "claim", "some-uid"))["some-uid"].error == ""
 
 
-@pytest.mark.case("REG-01")
 @pytest.mark.parametrize("pod_uid", ["", POD_2], ids=["refused", "side-by-side"])
 def test_a_second_process_keeps_unfinished_files_of_the_first(
     short_path: Path, control_plane: Cluster, start_driver: Start, pod_uid: str
@@ -142,7 +139,6 @@ def test_a_second_process_keeps_unfinished_files_of_the_first(
     claims.delete_all()
 
 
-@pytest.mark.case("CDI-01")
 def test_an_unfinished_file_of_a_killed_process_is_removed(
     short_path: Path, control_plane: Cluster, start_driver: Start
 ) -> None:
@@ -163,7 +159,6 @@ def test_an_unfinished_file_of_a_killed_process_is_removed(
     claims.delete_all()
 
 
-@pytest.mark.case("REG-01")
 def test_of_two_processes_that_start_at_the_same_time_one_serves(
     harness: DriverHarness, start_driver: Start, tmp_path: Path
 ) -> None:
@@ -190,7 +185,6 @@ def test_of_two_processes_that_start_at_the_same_time_one_serves(
         assert winner.stop() == 0
 
 
-@pytest.mark.case("REG-01")
 def test_sigterm_lets_a_running_prepare_finish_and_leaves_no_file(
     vendor: DriverHarness, start_driver: Start, slow_claim: tuple[str, str, str]
 ) -> None:
@@ -214,7 +208,6 @@ def test_sigterm_lets_a_running_prepare_finish_and_leaves_no_file(
     assert list(vendor.registry.iterdir()) == []
 
 
-@pytest.mark.case("REG-01")
 def test_repeated_sigterm_does_not_interrupt_the_stop(
     vendor: DriverHarness, start_driver: Start, slow_claim: tuple[str, str, str]
 ) -> None:
@@ -232,7 +225,6 @@ def test_repeated_sigterm_does_not_interrupt_the_stop(
     assert [path.name for path in vendor.plugin_dir.iterdir()] == ["claims"]
 
 
-@pytest.mark.case("REG-01")
 def test_the_registration_socket_is_removed_first(
     harness: DriverHarness, start_driver: Start
 ) -> None:
@@ -244,7 +236,6 @@ def test_the_registration_socket_is_removed_first(
     assert names == [harness.registration().name, harness.service().name, "dra.lock"]
 
 
-@pytest.mark.case("REG-01")
 def test_stale_sockets_of_older_pods_are_removed(
     harness: DriverHarness, start_driver: Start
 ) -> None:
@@ -259,7 +250,6 @@ def test_stale_sockets_of_older_pods_are_removed(
     assert locks == [f"dra-{POD_2}.lock"]
 
 
-@pytest.mark.case("REG-01")
 def test_two_pods_can_serve_at_the_same_time(harness: DriverHarness, start_driver: Start) -> None:
     old = serving(start_driver(*harness.arguments(f"--pod-uid={POD_1}")))
     before = [harness.service(POD_1).stat().st_ino, harness.registration(POD_1).stat().st_ino]
@@ -279,7 +269,6 @@ def test_two_pods_can_serve_at_the_same_time(harness: DriverHarness, start_drive
     assert sockets_in(harness.registry) == [harness.registration(POD_2).name]
 
 
-@pytest.mark.case("REG-01")
 def test_sockets_of_other_processes_are_kept(harness: DriverHarness, start_driver: Start) -> None:
     """Even without a lock file, and if they belong to other drivers."""
     harness.registry.mkdir(parents=True)
@@ -297,7 +286,6 @@ def test_sockets_of_other_processes_are_kept(harness: DriverHarness, start_drive
     assert foreign.is_socket()
 
 
-@pytest.mark.case("REG-01")
 @pytest.mark.parametrize("which", ["service", "registration"])
 def test_a_socket_that_another_process_serves_is_not_replaced(
     harness: DriverHarness, which: str
@@ -316,7 +304,6 @@ def test_a_socket_that_another_process_serves_is_not_replaced(
         assert path.is_socket()
 
 
-@pytest.mark.case("REG-01")
 @pytest.mark.parametrize("which", ["service", "registration"])
 def test_a_file_in_place_of_a_socket_is_not_deleted(harness: DriverHarness, which: str) -> None:
     path = harness.service() if which == "service" else harness.registration()
@@ -330,7 +317,6 @@ def test_a_file_in_place_of_a_socket_is_not_deleted(harness: DriverHarness, whic
     assert path.read_text() == "precious"
 
 
-@pytest.mark.case("REG-01")
 def test_a_pod_uid_that_is_too_long_for_the_path_is_hashed(
     short_path: Path, start_driver: Start
 ) -> None:
@@ -355,7 +341,6 @@ def test_a_pod_uid_that_is_too_long_for_the_path_is_hashed(
         assert Path(endpoint).is_socket()
 
 
-@pytest.mark.case("REG-01")
 def test_the_sockets_are_for_root_only(harness: DriverHarness, start_driver: Start) -> None:
     serving(start_driver(*harness.arguments()))
     for path in (harness.service(), harness.registration()):

@@ -73,7 +73,6 @@ def be_a_dangling_link(folder: Path) -> None:
     folder.symlink_to("nowhere")
 
 
-@pytest.mark.case("REG-01")
 @pytest.mark.parametrize("meanwhile", [be_missing, be_a_file, be_a_dangling_link])
 def test_the_driver_registers_with_a_reinstalled_kubelet(
     served: Served, meanwhile: Callable[[Path], None]
@@ -91,7 +90,6 @@ def test_the_driver_registers_with_a_reinstalled_kubelet(
     wait_for("it is healthy", lambda: not served.failing())
 
 
-@pytest.mark.case("REG-01")
 def test_the_registry_can_be_a_link_that_changes(short_path: Path, start_driver: Start) -> None:
     harness = DriverHarness(short_path)
     old, new = short_path / "old", short_path / "new"
@@ -107,7 +105,6 @@ def test_the_registry_can_be_a_link_that_changes(short_path: Path, start_driver:
     wait_for("the driver is available again", served.answers)
 
 
-@pytest.mark.case("REG-01")
 @pytest.mark.parametrize("which", ["service", "registration"])
 def test_a_stale_socket_from_a_backup_is_replaced(served: Served, which: str) -> None:
     harness = served.harness
@@ -119,7 +116,6 @@ def test_a_stale_socket_from_a_backup_is_replaced(served: Served, which: str) ->
     wait_for("the driver is available again", served.answers)
 
 
-@pytest.mark.case("REG-01")
 def test_a_removed_plugin_folder_is_created_and_locked_again(served: Served) -> None:
     harness = served.harness
     shutil.rmtree(harness.plugin_dir)
@@ -162,7 +158,6 @@ def test_claims_are_prepared_after_the_whole_kubelet_root_was_removed(
     assert harness.record(uid).exists()
 
 
-@pytest.mark.case("REG-01")
 def test_a_running_prepare_ends_although_its_socket_was_removed(
     slow_claim: tuple[DriverHarness, str, str, str], start_driver: Start
 ) -> None:

@@ -58,7 +58,6 @@ def loud(driver: DriverProcess) -> list[dict[str, Any]]:
     return [record for record in driver.records() if record.get("level") != "debug"]
 
 
-@pytest.mark.case("REG-04")
 def test_the_driver_announces_its_versions_newest_first(
     harness: DriverHarness, driver: DriverProcess
 ) -> None:
@@ -70,7 +69,6 @@ def test_the_driver_announces_its_versions_newest_first(
     assert list(info.supported_versions) == ["v1.DRAPlugin", "v1beta1.DRAPlugin"]
 
 
-@pytest.mark.case("REG-04")
 def test_all_announced_versions_are_served(harness: DriverHarness, driver: DriverProcess) -> None:
     kubelet = harness.kubelet()
     for name in kubelet.info().supported_versions:
@@ -84,7 +82,6 @@ def test_all_announced_versions_are_served(harness: DriverHarness, driver: Drive
         assert answers[version].error.endswith("still running; the kubelet will retry")
 
 
-@pytest.mark.case("REG-04")
 @pytest.mark.parametrize("version", HEALTH)
 def test_calls_of_the_health_service_are_rejected_without_log_messages(
     harness: DriverHarness, driver: DriverProcess, version: str
@@ -106,7 +103,6 @@ def test_calls_of_the_health_service_are_rejected_without_log_messages(
     assert len(loud(driver)) - before - 1 <= 1
 
 
-@pytest.mark.case("REG-04")
 def test_registration_answers_within_a_second_while_prepares_hang(
     harness: DriverHarness, driver: DriverProcess, server: SilentServer
 ) -> None:
@@ -129,7 +125,6 @@ def test_registration_answers_within_a_second_while_prepares_hang(
         assert answer[uid].error.endswith("still running; the kubelet will retry")
 
 
-@pytest.mark.case("REG-04")
 def test_a_rejected_registration_is_logged_and_the_driver_continues(
     harness: DriverHarness, driver: DriverProcess
 ) -> None:

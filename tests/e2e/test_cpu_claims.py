@@ -65,7 +65,6 @@ def quotas(pod_uid: str) -> list[int]:
     return found
 
 
-@pytest.mark.case("PUB-10")
 def test_a_claim_raises_the_limit_of_pod_and_container(
     cpu_driver: DriverProcess, namespace: Namespace
 ) -> None:
@@ -84,7 +83,6 @@ def test_a_claim_raises_the_limit_of_pod_and_container(
     assert quotas(found["metadata"]["uid"]) == [110_000, 110_000]
 
 
-@pytest.mark.case("PUB-10")
 def test_a_device_is_not_overcommitted(namespace: Namespace) -> None:
     """There are two NUMA nodes with one CPU each, so the third claim cannot be allocated."""
     one_cpu = request("cpus", CPU, capacity={"requests": {"cpus": "1"}})

@@ -109,8 +109,6 @@ def pools(cluster: Cluster) -> dict[str, list[str]]:
     return found
 
 
-@pytest.mark.case("BIND-01")
-@pytest.mark.case("BIND-03")
 def test_a_device_is_attached_for_a_pod_and_detached_after_it(
     cluster_node: Cluster,
     fabric: FabricProcess,

@@ -105,7 +105,6 @@ def untouched(namespace: Namespace, before: dict[str, Any]) -> bool:
     return same and bool(namespace.environment(name, "a"))
 
 
-@pytest.mark.case("REG-01")
 def test_the_driver_registers_with_a_reinstalled_kubelet_in_a_container(
     installed: Installed, namespace: Namespace
 ) -> None:
@@ -160,7 +159,6 @@ def test_the_driver_has_all_permissions_it_needs(installed: Installed) -> None:
     assert installed.slices()
 
 
-@pytest.mark.case("REG-02")
 def test_a_rollout_affects_no_pod(installed: Installed, namespace: Namespace) -> None:
     """The new instance starts before the old one stops, and slices are not recreated."""
     before = consumer(namespace)

@@ -163,7 +163,6 @@ def unschedulable(namespace: Namespace, name: str, why: str) -> None:
     wait_for(f"pod {name} cannot be scheduled: {why}", refused, timeout=60.0)
 
 
-@pytest.mark.case("PUB-10")
 def test_consumed_capacity_is_multiplied(namespace: Namespace) -> None:
     three = of_kind("shared", capacity={"requests": {"units": "3"}})
     found = started(namespace, limited("100m", "32Mi"), claim("c", three))
@@ -178,7 +177,6 @@ def test_consumed_capacity_is_multiplied(namespace: Namespace) -> None:
     assert pod_cgroups.of_pod(found) == pod_cgroups.of_pod(started(namespace, plain))
 
 
-@pytest.mark.case("PUB-10")
 def test_devices_count_for_the_container_that_references_the_claim(namespace: Namespace) -> None:
     wanted = limited("100m", "32Mi", "a", "b")
     del wanted["spec"]["containers"][1]["resources"]["claims"]
@@ -193,7 +191,6 @@ def test_devices_count_for_the_container_that_references_the_claim(namespace: Na
     assert len(weights) == 1
 
 
-@pytest.mark.case("PUB-10")
 def test_overhead_counts_once_for_the_pod_and_for_each_container(namespace: Namespace) -> None:
     wanted = limited("100m", "32Mi", "a", "b")
     found = started(namespace, wanted, claim("c", of_kind("costly", count=2)))
@@ -209,7 +206,6 @@ def test_overhead_counts_once_for_the_pod_and_for_each_container(namespace: Name
     assert limits(pod_cgroups.of_pod(found)) == (38_000, 64 * MI)
 
 
-@pytest.mark.case("PUB-10")
 def test_containers_without_limits_get_none(namespace: Namespace) -> None:
     wanted = limited("100m", "32Mi", "a", "b")
     del wanted["spec"]["containers"][1]["resources"]["limits"]
@@ -219,7 +215,6 @@ def test_containers_without_limits_get_none(namespace: Namespace) -> None:
     assert limits(pod_cgroups.of_pod(found)) == (None, None)
 
 
-@pytest.mark.case("PUB-10")
 def test_a_besteffort_pod_gets_no_cpu_weight(namespace: Namespace) -> None:
     """Unlike the API documentation says, the pod stays BestEffort."""
     wanted = pod("p", {"c": {"resourceClaimName": "c"}}, {"a": ["c"]})
@@ -231,7 +226,6 @@ def test_a_besteffort_pod_gets_no_cpu_weight(namespace: Namespace) -> None:
     assert limits(pod_cgroups.of_pod(found)) == (None, None)
 
 
-@pytest.mark.case("PUB-10")
 @pytest.mark.parametrize("kind", ["whole", "costly", "shared"])
 def test_a_mapped_claim_can_be_used_by_one_pod(namespace: Namespace, kind: str) -> None:
     source = {"c": {"resourceClaimName": "c"}}
@@ -240,7 +234,6 @@ def test_a_mapped_claim_can_be_used_by_one_pod(namespace: Namespace, kind: str) 
     unschedulable(namespace, "q", "claim c has a mapped device and cannot be shared across pods")
 
 
-@pytest.mark.case("PUB-10")
 def test_a_claim_with_only_overhead_can_be_shared(namespace: Namespace) -> None:
     source = {"c": {"resourceClaimName": "c"}}
     found = started(namespace, limited("100m", "32Mi"), claim("c", of_kind("overhead", count=2)))
@@ -252,7 +245,6 @@ def test_a_claim_with_only_overhead_can_be_shared(namespace: Namespace) -> None:
     assert limits(pod_cgroups.of_pod(found)) == (16_000, 32 * MI)
 
 
-@pytest.mark.case("PUB-10")
 def test_resources_of_the_pod_must_cover_the_claim(namespace: Namespace) -> None:
     wanted = limited("100m", "32Mi")
     enough = {"cpu": "150m", "memory": "64Mi"}
@@ -269,7 +261,6 @@ def test_resources_of_the_pod_must_cover_the_claim(namespace: Namespace) -> None
     assert limits(pod_cgroups.of_container(found, "a")) == (15_000, 48 * MI)
 
 
-@pytest.mark.case("PUB-10")
 def test_resources_of_a_claim_are_subtracted_from_the_node(
     cluster_node: Cluster, namespace: Namespace
 ) -> None:

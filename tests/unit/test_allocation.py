@@ -41,7 +41,6 @@ CONSUMED: dict[str, tuple[str, Any, str | None, str | None]] = {
 }
 
 
-@pytest.mark.case("ALLOC-07")
 @pytest.mark.parametrize("case", CONSUMED)
 def test_what_a_request_consumes(case: str) -> None:
     total, policy, amount, consumed = CONSUMED[case]
@@ -94,7 +93,6 @@ class Cluster:
         return [str(d.id.device) for _, d in search([claim], self.classes, pools, self.devices)]
 
 
-@pytest.mark.case("ALLOC-01")
 def test_all_devices_are_those_that_class_and_request_select() -> None:
     cluster = Cluster()
     small = {"memory": {"value": "1Gi"}}
@@ -179,7 +177,6 @@ def test_each_device_of_a_count_needs_the_capacity() -> None:
         cluster.allocate(count=3, **large)
 
 
-@pytest.mark.case("ALLOC-02")
 def test_a_device_that_was_tried_and_given_up_keeps_no_counters() -> None:
     cluster = Cluster()
     half = [{"counterSet": "card", "counters": {"memory": {"value": "2"}}}]
@@ -197,7 +194,6 @@ def test_a_device_that_was_tried_and_given_up_keeps_no_counters() -> None:
     assert cluster.choose(*requests) == ["alone", "a"]
 
 
-@pytest.mark.case("ALLOC-04")
 def test_shares_of_a_device_consume_its_counters_once() -> None:
     cluster = Cluster()
 
@@ -233,7 +229,6 @@ def test_admin_access_ignores_other_claims_but_not_taints() -> None:
         cluster.allocate(adminAccess=True, count=2)
 
 
-@pytest.mark.case("ALLOC-06")
 def test_a_pool_with_more_slices_than_it_tells_is_not_used() -> None:
     cluster = Cluster()
     cluster.publish({"name": "a"})

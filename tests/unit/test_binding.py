@@ -59,7 +59,6 @@ def entry(share: str | None = None, **conditions: str) -> DeviceStatus:
     return DeviceStatus(*DEVICE, share_id=share, conditions=made)
 
 
-@pytest.mark.case("BIND-04")
 def test_conditions_come_from_the_allocation_without_external_ones() -> None:
     found = target()
     assert (found.binding_conditions, found.failure_conditions, found.external_conditions) == (
@@ -79,7 +78,6 @@ def test_a_device_with_external_conditions_only_is_not_attached() -> None:
     assert binding.attach_targets(claim(RESULT), {}) == {}
 
 
-@pytest.mark.case("BIND-01")
 def test_all_shares_of_a_device_are_one_target() -> None:
     both = target(replace(RESULT, share_id="a"), replace(RESULT, share_id="b"))
     assert both.shares == ("a", "b")
@@ -128,7 +126,6 @@ def test_the_next_action_follows_from_the_state(
     assert binding.next_action(None, state, failed, late) is Action.DETACH
 
 
-@pytest.mark.case("BIND-04")
 def test_the_deadline_counts_from_the_allocation() -> None:
     seen = NOW + timedelta(seconds=100)
     assert binding.deadline(target(), seen, 580) == NOW + timedelta(seconds=580)
@@ -147,7 +144,6 @@ def test_a_report_sets_either_the_binding_or_the_failure_condition() -> None:
     assert failed.conditions == (Condition("Bad", "True", "Unspecified", "", NOW),)
 
 
-@pytest.mark.case("BIND-01")
 def test_the_transition_time_changes_with_the_status_only() -> None:
     before = replace(entry(), conditions=(Condition("Ready", "False", last_transition_time=NOW),))
     later = NOW + timedelta(seconds=9.5)

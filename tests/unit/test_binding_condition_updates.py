@@ -69,7 +69,6 @@ def conditions(claims: Claims) -> BindingConditions:
     return BindingConditions(DRIVER, claims, lambda: NOW)
 
 
-@pytest.mark.case("BIND-01")
 def test_a_condition_is_applied_with_its_own_field_manager_and_once(
     claims: Claims, conditions: BindingConditions
 ) -> None:

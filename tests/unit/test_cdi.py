@@ -19,7 +19,6 @@ def result(device: str, request: str = "gpu", share: str | None = None) -> Alloc
     return AllocationResult(request, DRIVER, PoolName("p"), DeviceName(device), share_id=share)
 
 
-@pytest.mark.case("CDI-02")
 @pytest.mark.parametrize("first", "0123456789abcdef")
 def test_the_cdi_version_supports_the_fields_in_use(first: str) -> None:
     uid = ClaimUID(f"{first}0000000-1111-2222-3333-444444444444")

@@ -64,7 +64,6 @@ class Names:
         return [str(p.name) for p in found]
 
 
-@pytest.mark.case("PUB-06")
 def test_a_pool_waits_until_no_node_uses_its_name() -> None:
     harness = Names()
     harness.in_use = {"a": "slice 's' of node 'n1'"}
@@ -105,7 +104,6 @@ def test_slices_without_a_node_have_neither_nodename_nor_owner(harness: Publishe
     assert item["metadata"]["name"].startswith("00000-memory.example.com-")
 
 
-@pytest.mark.case("PUB-06")
 def test_a_pool_is_deleted_when_a_node_uses_its_name(harness: PublisherHarness) -> None:
     assert harness.publish(pool("a", devices=200)) is None
     harness.api.pools_of_nodes = {"a": "slice 's' of node 'n1'"}
@@ -116,7 +114,6 @@ def test_a_pool_is_deleted_when_a_node_uses_its_name(harness: PublisherHarness) 
     assert note.startswith("PoolNameConflict: pool 'a' is not published")
 
 
-@pytest.mark.case("PUB-06")
 def test_an_instance_without_the_lock_writes_nothing(harness: PublisherHarness) -> None:
     harness.holds_lock = False
     assert harness.publish(pool()) is not None, "it checks the lock again"
@@ -131,7 +128,6 @@ def test_an_instance_without_the_lock_writes_nothing(harness: PublisherHarness) 
     assert len(harness.api.writes) == 1
 
 
-@pytest.mark.case("PUB-06")
 def test_an_instance_that_loses_the_lock_stops_between_two_writes(
     harness: PublisherHarness,
 ) -> None:
@@ -300,7 +296,6 @@ def test_the_settings_file_can_contain_no_node(tmp_path: Path) -> None:
     assert parsed(f"--config={file}").instance == ClusterSettings(None, None, None)
 
 
-@pytest.mark.case("PUB-06")
 def test_a_released_lock_is_not_acquired_again(tmp_path: Path) -> None:
     lock = NodeLock(tmp_path / "lock")
     assert lock.is_held()
@@ -312,7 +307,6 @@ def test_a_released_lock_is_not_acquired_again(tmp_path: Path) -> None:
     assert NodeLock(tmp_path / "lock").is_held()
 
 
-@pytest.mark.case("PUB-06")
 def test_an_instance_that_loses_the_lock_before_it_marks_a_slice_stands_by(
     harness: PublisherHarness,
 ) -> None:

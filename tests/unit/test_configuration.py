@@ -67,7 +67,6 @@ def test_the_last_matching_parameters_of_the_claim_count() -> None:
     assert found == Parameters(limits=Limits(1, 2), debug=True, log_file="a/b")
 
 
-@pytest.mark.case("EXT-10")
 @pytest.mark.parametrize(
     ("parameters", "expected"),
     [
@@ -94,7 +93,6 @@ def test_unexpected_parameters_are_refused(parameters: Any, expected: str) -> No
     assert len(str(caught.value)) < 300
 
 
-@pytest.mark.case("EXT-10")
 def test_random_parameters_are_read_or_refused() -> None:
     chosen = random.Random(os.environ["DRAGOMAN_SEED"])
     keys = ["kind", "logFile", "limits", "names", "debug", "memory", "share", "", "__class__"]

@@ -41,7 +41,6 @@ class RunningDiscovery:
 
 @pytest.mark.filterwarnings("ignore::pytest.PytestUnhandledThreadExceptionWarning")
 @pytest.mark.parametrize("error", [SystemExit(1), asyncio.CancelledError()], ids=repr)
-@pytest.mark.case("PUB-04")
 def test_a_driver_that_raises_system_exit_is_called_again(error: BaseException) -> None:
     errors: list[BaseException] = [error]
 

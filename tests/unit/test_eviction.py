@@ -65,7 +65,6 @@ def evict_at(
     return decision.evict_at
 
 
-@pytest.mark.case("EVCT-04")
 @pytest.mark.parametrize(
     ("taints", "tolerations", "at"),
     [
@@ -90,7 +89,6 @@ def test_the_earliest_taint_that_is_not_tolerated_counts(
     assert evict_at(a_claim(result("d", *tolerations)), a_pod(), {"d": taints}) == at
 
 
-@pytest.mark.case("EVCT-01")
 def test_each_device_has_tolerations_of_its_own() -> None:
     both = a_claim(result("d", tolerating()), result("e"))
     assert evict_at(both, a_pod(), {"d": [a_taint()], "e": [a_taint()]}) == T0
@@ -122,8 +120,6 @@ BY_GROUP = Controller("scheduling.k8s.io", "PodGroup", "g", "u-g")
 GROUP = (Consumer("podgroups", "g", "u-g", api_group="scheduling.k8s.io"),)
 
 
-@pytest.mark.case("EVCT-02")
-@pytest.mark.case("EVCT-05")
 @pytest.mark.parametrize(
     ("pod", "claim", "why"),
     [

@@ -314,7 +314,6 @@ def test_a_feature_gate_of_the_scheduler_that_is_off() -> None:
     assert "gate DRADerivedAttributes, which is off" in request_needs.text
 
 
-@pytest.mark.case("ALLOC-09")
 @pytest.mark.parametrize(
     ("counts", "devices", "text"),
     [
@@ -332,7 +331,6 @@ def test_too_many_devices_together_need_no_search(
     assert text in found.details[-1].text
 
 
-@pytest.mark.case("ALLOC-09")
 def test_too_many_combinations_are_left_to_the_scheduler() -> None:
     """Of forty devices any eight have different values, nine do not."""
     devices = ({"name": f"d{i}", "attributes": {"port": {"int": i % 8}}} for i in range(40))

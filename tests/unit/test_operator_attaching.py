@@ -131,7 +131,6 @@ def test_attachments_of_other_clusters_and_namespaces_are_kept() -> None:
     assert len(harness.fabric.items) == 2
 
 
-@pytest.mark.case("BIND-04")
 def test_a_device_that_cannot_be_attached_is_tainted_reported_and_detached() -> None:
     harness, uid = with_claim()
     harness.fabric.latency = 100.0
@@ -185,7 +184,6 @@ def test_an_invalid_list_of_attachments_affects_no_claim() -> None:
     assert harness.server.status(uid, GPU, READY) == "True"
 
 
-@pytest.mark.case("BIND-04")
 def test_the_device_is_tainted_before_the_failure_is_reported() -> None:
     harness = SimulationHarness()
     harness.fabric.broken.add(GPU)
@@ -228,7 +226,6 @@ def test_the_next_attempt_is_delayed_if_a_tainted_device_is_allocated(served: bo
     assert harness.server.status(again, GPU, READY) == "True"
 
 
-@pytest.mark.case("BIND-04")
 def test_a_device_that_is_attached_after_the_deadline_is_detached() -> None:
     harness, uid = with_claim(Limits(deadline=580.0))
     harness.fabric.latency = 700.0
@@ -244,7 +241,6 @@ def test_a_device_that_is_attached_after_the_deadline_is_detached() -> None:
     assert harness.fabric.items == []
 
 
-@pytest.mark.case("BIND-04")
 def test_an_attachment_made_after_a_timeout_is_detached() -> None:
     harness, uid = with_claim(Limits(deadline=30.0))
     harness.fabric.faults.extend(["late"])
@@ -257,7 +253,6 @@ def test_an_attachment_made_after_a_timeout_is_detached() -> None:
     assert harness.fabric.items == []
 
 
-@pytest.mark.case("BIND-04")
 def test_a_device_is_not_ready_until_it_is_verified() -> None:
     harness, uid = with_claim()
     harness.fabric.unverified = True
@@ -280,7 +275,6 @@ def test_the_operator_recovers_from_a_lost_request_a_bug_and_a_double_attachment
     )
 
 
-@pytest.mark.case("BIND-01")
 def test_conditions_of_others_are_kept() -> None:
     harness = SimulationHarness()
     uid = harness.server.allocate("c", result("gpu-0", EXTERNAL))
@@ -296,7 +290,6 @@ def test_conditions_of_others_are_kept() -> None:
     assert all(EXTERNAL not in statuses for _, _, statuses in harness.server.writes)
 
 
-@pytest.mark.case("BIND-01")
 def test_a_condition_set_by_another_field_manager_is_not_overwritten() -> None:
     harness, uid = with_claim(Limits(deadline=60.0))
     harness.server.set(uid, GPU, READY, "Unknown")
@@ -319,7 +312,6 @@ def test_a_failed_device_without_a_failure_condition_is_not_ready() -> None:
     assert len(harness.server.rules) == 1
 
 
-@pytest.mark.case("BIND-01")
 def test_all_shares_of_a_device_have_the_same_conditions() -> None:
     harness = SimulationHarness()
     uid = harness.server.allocate("c", result("gpu-0", share="s1"), result("gpu-0", share="s2"))
@@ -333,7 +325,6 @@ def test_all_shares_of_a_device_have_the_same_conditions() -> None:
     assert len(harness.fabric.items) == 1
 
 
-@pytest.mark.case("BIND-01")
 def test_the_transition_time_changes_with_the_status_only() -> None:
     harness, uid = with_claim()
     harness.fabric.latency = 40.0
@@ -429,7 +420,6 @@ def test_a_device_is_tainted_if_a_node_agent_reports_a_failure() -> None:
     assert harness.fabric.items == []
 
 
-@pytest.mark.case("BIND-03")
 def test_a_missing_permission_does_not_cause_many_requests() -> None:
     harness = SimulationHarness()
     harness.server.forbidden = True
@@ -497,7 +487,6 @@ def test_a_condition_without_a_share_does_not_count_for_a_shared_device() -> Non
     assert ("s1", READY) in {(s, k) for _, s, k in harness.server.claims[claim].conditions}
 
 
-@pytest.mark.case("BIND-04")
 def test_a_device_that_is_verified_after_the_deadline_is_not_ready() -> None:
     harness, uid = with_claim(Limits(deadline=60.0))
 
@@ -511,7 +500,6 @@ def test_a_device_that_is_verified_after_the_deadline_is_not_ready() -> None:
     assert harness.fabric.items == []
 
 
-@pytest.mark.case("BIND-04")
 def test_a_device_that_has_failed_during_verification_is_not_ready() -> None:
     harness, uid = with_claim()
     harness.fabric.while_verifying = lambda: harness.server.set(uid, GPU, FAILED, "True")

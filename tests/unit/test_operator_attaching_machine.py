@@ -10,7 +10,6 @@ import logging
 import os
 from datetime import datetime
 
-import pytest
 import structlog
 from hypothesis import Phase, event, settings
 from hypothesis import strategies as st
@@ -307,7 +306,7 @@ class Machine(RuleBasedStateMachine):
 def _no_change() -> None: ...
 
 
-TestMachine = pytest.mark.case("BIND-04")(Machine.TestCase)
+TestMachine = Machine.TestCase
 _SOAK = os.environ.get("DRAGOMAN_SOAK")
 TestMachine.settings = settings(
     max_examples=int(_SOAK or "100"),

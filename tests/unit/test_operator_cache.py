@@ -93,7 +93,6 @@ def test_an_unchanged_object_affects_no_pods() -> None:
     assert [cache.remove(kind, "never") for kind in (PODS, CLAIMS, SLICES, RULES)] == [NO_PODS] * 4
 
 
-@pytest.mark.case("EVCT-05")
 def test_a_successor_under_the_same_name_is_another_pod() -> None:
     old = a_pod("u1", name="web-0")
     new = a_pod("u2", name="web-0", claims=(PodClaim("fresh"),))
@@ -114,7 +113,6 @@ def test_a_claim_with_the_same_name_outlives_the_late_deletion_of_the_old_one() 
     assert evict_at(cache) == T0
 
 
-@pytest.mark.case("EVCT-02")
 def test_a_claim_can_appear_later_in_the_status_of_a_pod() -> None:
     bare = a_pod(claims=())
     owner = Controller("", "Pod", "pod-u1", "u1")

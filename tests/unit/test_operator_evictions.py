@@ -207,7 +207,6 @@ def tainted(*uids: str, **limits: Any) -> Harness:
 
 
 # -- times
-@pytest.mark.case("EVCT-04")
 @pytest.mark.parametrize(
     ("toleration", "since", "at"),
     [
@@ -247,7 +246,6 @@ def test_extreme_times_are_handled(since: datetime, seconds: int | None) -> None
     assert sorted(harness.evicted) == (["far", "near"] if past else ["near"])
 
 
-@pytest.mark.case("EVCT-04")
 def test_deleting_a_rule_in_time_cancels_the_eviction_with_an_event() -> None:
     harness = Harness()
     harness.update(a_pod(), a_claim("u1", toleration=for_seconds(60)), a_rule())
@@ -283,7 +281,6 @@ def test_a_repeated_list_neither_delays_nor_repeats_an_eviction() -> None:
 
 
 # -- pods
-@pytest.mark.case("EVCT-05")
 def test_a_pod_that_terminates_anyway_is_not_evicted() -> None:
     harness = Harness()
     shared(harness, "u1", "u2", "u3")
@@ -295,7 +292,6 @@ def test_a_pod_that_terminates_anyway_is_not_evicted() -> None:
     assert harness.events == [("u3", EVICTED)]
 
 
-@pytest.mark.case("EVCT-05")
 @pytest.mark.parametrize("error", [ApiNotFound("no pod"), ApiConflict("another UID")])
 def test_a_pod_that_is_gone_or_replaced_is_not_evicted_again(error: ApiError) -> None:
     harness = tainted("u1")
@@ -629,7 +625,6 @@ def test_metrics_show_the_states_of_evictions() -> None:
     assert harness.metrics["pods_terminated_total"] == 1
 
 
-@pytest.mark.case("EVCT-03")
 def test_a_rule_for_too_many_pods_is_held_until_it_is_confirmed() -> None:
     harness = Harness(hold_share=0.2)
     shared(harness, *(f"u{n}" for n in range(40)))
@@ -647,7 +642,6 @@ def test_a_rule_for_too_many_pods_is_held_until_it_is_confirmed() -> None:
     assert not harness.controller.progress("r1").held
 
 
-@pytest.mark.case("EVCT-03")
 def test_a_rule_for_few_pods_is_never_held() -> None:
     harness = tainted(*(f"u{n}" for n in range(10)), hold_share=0.0)
     harness.run(5)
@@ -882,7 +876,6 @@ def without_driver(harness: Harness) -> list[str]:
     return [uid for uid, reason in harness.events if reason == DRIVER_MISSING]
 
 
-@pytest.mark.case("PUB-12")
 def test_a_pod_without_a_driver_is_reported_once() -> None:
     harness = Harness()
     harness.mode = Mode.OBSERVE
@@ -900,7 +893,6 @@ def test_a_pod_without_a_driver_is_reported_once() -> None:
     assert harness.metrics["pods_without_driver"] == 1
 
 
-@pytest.mark.case("PUB-12")
 @pytest.mark.parametrize(
     ("pod", "users"),
     [
@@ -925,7 +917,6 @@ def test_other_pods_are_not_reported(pod: Pod, users: tuple[str, ...]) -> None:
     assert without_driver(harness) == []
 
 
-@pytest.mark.case("PUB-12")
 def test_only_the_leader_reports_and_the_report_can_be_disabled() -> None:
     for harness in (Harness(report_pending_after=0.0), Harness()):
         harness.leading = False

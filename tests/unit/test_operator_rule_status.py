@@ -97,7 +97,6 @@ class Harness:
         return [(at, c.status, c.reason) for at, _, c, _ in self.writes]
 
 
-@pytest.mark.case("EVCT-08")
 def test_an_evicted_pod_is_counted_once() -> None:
     harness = Harness()
     harness.current = EvictionProgress(pending=1, namespaces=1)
@@ -119,7 +118,6 @@ def test_an_evicted_pod_is_counted_once() -> None:
     assert all(c.observed_generation == 1 for _, _, c, _ in harness.writes)
 
 
-@pytest.mark.case("EVCT-08")
 def test_the_condition_is_written_every_ten_seconds_at_most() -> None:
     harness = Harness()
     for left in range(100, -1, -1):
@@ -159,8 +157,6 @@ def test_the_transition_time_changes_with_the_status_only() -> None:
     assert times == [T0, T0, T0, T0 + timedelta(seconds=30)]
 
 
-@pytest.mark.case("EVCT-03")
-@pytest.mark.case("EVCT-08")
 def test_effect_none_gives_a_preview_once_a_minute() -> None:
     harness = Harness(a_rule(effect="None"))
     harness.run(130)
@@ -242,7 +238,6 @@ def foreign(writer: str, at: datetime = T0 - timedelta(minutes=1)) -> RuleCondit
     return RuleCondition("uid-r", 1, old, writer)
 
 
-@pytest.mark.case("EVCT-08")
 @pytest.mark.parametrize(
     ("found", "off"), [(foreign("kubectl"), True), (foreign(""), True), (foreign(IN_TREE), False)]
 )

@@ -25,7 +25,6 @@ def fail_discovery(harness: PublisherHarness, why: str) -> None:
     harness.publisher.step()
 
 
-@pytest.mark.case("PUB-04")
 def test_a_failed_discovery_is_reported_once_even_before_anything_is_published(
     harness: PublisherHarness,
 ) -> None:

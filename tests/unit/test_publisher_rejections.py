@@ -58,7 +58,6 @@ def test_an_invalid_pool_does_not_affect_others(harness: PublisherHarness, inval
     assert harness.publisher.last_error or "devices_rejected" in harness.metrics.text()
 
 
-@pytest.mark.case("PUB-04")
 def test_a_pool_that_is_invalid_from_the_start_stays_as_it_was_published(
     harness: PublisherHarness,
 ) -> None:
@@ -364,7 +363,6 @@ def test_a_device_in_use_that_another_client_published_twice_does_not_block_othe
     assert harness.publisher.last_error == ""
 
 
-@pytest.mark.case("PUB-04")
 def test_removed_devices_in_use_keep_their_counters(harness: PublisherHarness) -> None:
     sets = tuple(CounterSet(f"gpu-{n}", {"m": Counter(Quantity.parse("2"))}) for n in range(2))
     devices = [

@@ -119,7 +119,6 @@ def test_of_slices_with_the_same_device_the_last_by_name_counts() -> None:
         assert keys(pool_taints(iter(order), None, SEEN)) == {"d": ["second"], "e": [TAINT.key]}
 
 
-@pytest.mark.case("EVCT-04")
 def test_a_taint_without_a_time_counts_from_when_it_was_first_seen() -> None:
     bare = replace(TAINT, time_added=None)
     first = pool_taints([a_slice(1, d=bare)], None, SEEN)
@@ -137,7 +136,6 @@ def test_a_taint_without_a_time_counts_from_when_it_was_first_seen() -> None:
 DEVICE = DeviceId(DriverName("a.example.com"), PoolName("p"), DeviceName("d"))
 
 
-@pytest.mark.case("EVCT-03")
 @pytest.mark.parametrize(
     ("selector", "selected"),
     [
@@ -214,7 +212,6 @@ def for_seconds(seconds: int | None, effect: str = "NoExecute") -> DeviceTolerat
     return DeviceToleration(TAINT.key, "Exists", effect=effect, toleration_seconds=seconds)
 
 
-@pytest.mark.case("EVCT-04")
 @pytest.mark.parametrize(
     ("tolerations", "seconds"),
     [
@@ -237,7 +234,6 @@ def test_how_long_a_taint_is_tolerated(tolerations: list[DeviceToleration], seco
     assert toleration_seconds(tolerations, TAINT) == seconds
 
 
-@pytest.mark.case("EVCT-04")
 @pytest.mark.parametrize(
     ("tolerations", "api", "in_tree"),
     [

@@ -94,7 +94,6 @@ def test_a_slice_keeps_names_and_taints(version: str) -> None:
     assert found.taints == {DeviceName("a"): (DeviceTaint("k", "NoExecute", "", MOMENT),)}
 
 
-@pytest.mark.case("EVCT-03")
 @pytest.mark.parametrize("version", ["v1", "v1beta2", "v1alpha3"])
 @pytest.mark.parametrize(
     ("spec", "selector"),
@@ -126,7 +125,6 @@ def test_the_status_of_a_rule_keeps_only_the_held_condition() -> None:
     )
 
 
-@pytest.mark.case("EVCT-02")
 def test_the_claims_of_a_pod_are_found_in_all_places() -> None:
     pod = reduced.pod(
         {

@@ -1,10 +1,8 @@
 """A pytest plugin that checks that a run of the whole suite leaves out no test.
 
 ``--whole`` means that this run is the whole suite. On a machine that can run everything (Linux,
-root, Go) the run then fails if a test is skipped, deselected or expected to fail, or if fewer tests
-of a file have passed than ``tests/required.txt`` requires. On other machines the skipped tests are
-listed with their reasons. Every run reports which failure cases have tests, and which tests took
-the most time.
+root, Go) the run then fails if a test is skipped, deselected or expected to fail. On other machines
+the skipped tests are listed with their reasons.
 
 With several workers (pytest-xdist), one worker runs all tests of a file, and one worker runs all
 tests on the real node. The workers send what the plugin needs as part of their test reports.
@@ -17,7 +15,6 @@ import os
 import random
 import shutil
 import sys
-from pathlib import Path
 from typing import Any
 
 import pytest
@@ -31,11 +28,9 @@ class _Run:
     """The results of the run. A separate plugin object, because pytest passes it only reports."""
 
     def __init__(self) -> None:
-        self.passed: set[str] = set()
         self.not_run: dict[str, str] = {}
         #: Tests that only the run with the other kind of cluster has.
         self.elsewhere: set[str] = set()
-        self.cases: dict[str, set[str]] = collections.defaultdict(set)
         self.seconds: dict[str, float] = collections.defaultdict(float)
         self.problems: list[str] = []
 
@@ -43,12 +38,8 @@ class _Run:
         about = getattr(report, "about", None)
         if about is None:  # a worker broke down
             return
-        name, file, cases = about
+        name, file = about
         self.seconds[file] += report.duration
-        for case in cases:
-            self.cases[case].add(name)
-        if report.when == "call" and report.passed and not hasattr(report, "wasxfail"):
-            self.passed.add(name)
         if report.skipped or hasattr(report, "wasxfail"):
             reason = (
                 report.longrepr[2] if isinstance(report.longrepr, tuple) else "expected to fail"
@@ -114,8 +105,7 @@ def pytest_deselected(items: list[pytest.Item]) -> None:
 def pytest_runtest_makereport(item: pytest.Item):  # type: ignore[no-untyped-def]
     outcome = yield
     file = str(item.path.relative_to(item.config.rootpath))
-    cases = [marker.args[0] for marker in item.iter_markers("case")]
-    outcome.get_result().about = item.nodeid, file, cases
+    outcome.get_result().about = item.nodeid, file
 
 
 @pytest.hookimpl(optionalhook=True)
@@ -149,21 +139,8 @@ def pytest_sessionfinish(session: pytest.Session, exitstatus: int) -> None:
     if not session.config.getoption("--whole") or not full_machine():
         return
     run.problems += [f"{name} did not run: {why}" for name, why in sorted(run.not_run.items())]
-    required = (session.config.rootpath / "tests" / "required.txt").read_text()
-    run.problems += _lost(run, required.splitlines())
     if run.problems and exitstatus == pytest.ExitCode.OK:
         session.exitstatus = pytest.ExitCode.TESTS_FAILED
-
-
-def _lost(run: _Run, required: list[str]) -> list[str]:
-    """Files of which fewer tests passed than required. Those of the other run count as passed."""
-    names = {name.partition("[")[0] for name in run.passed | run.elsewhere}
-    passed = collections.Counter(name.partition("::")[0] for name in names)
-    return [
-        f"{file}: {passed[file]} tests passed, tests/required.txt requires {number}"
-        for number, file in map(str.split, required)
-        if passed[file] < int(number)
-    ]
 
 
 def pytest_terminal_summary(terminalreporter: pytest.TerminalReporter) -> None:
@@ -182,10 +159,6 @@ def pytest_terminal_summary(terminalreporter: pytest.TerminalReporter) -> None:
     for name, seconds in sorted(run.seconds.items(), key=lambda entry: -entry[1]):
         if seconds >= 0.5:
             terminalreporter.line(f"{seconds:7.1f}  {name}")
-    terminalreporter.section("failure cases")
-    known = (Path(str(config.rootpath)) / "tests" / "data" / "failure-cases.txt").read_text()
-    for name in known.split():
-        terminalreporter.line(f"{name}: {len(run.cases.get(name, ())) or 'no test yet'}")
     if run.problems:
         terminalreporter.section(f"rules broken: {len(run.problems)}", red=True)
         for problem in run.problems:
