@@ -431,7 +431,7 @@ class TestNodes:
 
 
 class TestTaintTimes:
-    """``timeAdded`` of an unchanged taint survives every write (PUB-07)."""
+    """``timeAdded`` of an unchanged taint survives every write."""
 
     device = devices(1)[0]
 
