@@ -55,7 +55,9 @@ def test_an_invalid_pool_does_not_affect_others(harness: PublisherHarness, inval
     harness.publish(pool("a", "old"))
     harness.publish(invalid, pool("b", "y"))
     assert harness.api.names("b") == ["y"]
-    assert harness.publisher.last_error or "devices_rejected" in harness.metrics.text()
+    pool_named = f"pool '{invalid.name}'" in harness.publisher.last_error
+    device_counted = 'devices_rejected{by="validation",pool="a"} 1' in harness.metrics.text()
+    assert pool_named != device_counted
 
 
 def test_a_pool_that_is_invalid_from_the_start_stays_as_it_was_published(
