@@ -66,7 +66,7 @@ unit: venv  ## Unit tests: no process, no network
 .PHONY: check
 check: lint types layers unit  ## Lint, types, layers, unit tests: under 2 minutes
 
-PYTEST := $(PY) -m pytest --whole --no-loadscope-reorder
+PYTEST := $(PY) -m pytest --no-loadscope-reorder
 
 .PHONY: test
 test: lint layers  ## All that needs Python alone, control planes are sandboxes: 6 minutes
@@ -75,32 +75,23 @@ test: lint layers  ## All that needs Python alone, control planes are sandboxes:
 # WORKERS: how many tests run side by side. Many of them wait for other processes.
 .PHONY: test-sandbox
 test-sandbox: venv
-	@$(PYTEST) -n $(or $(WORKERS),3) --cluster=sandbox tests
+	@$(PYTEST) -n $(or $(WORKERS),3) --suite=sandbox --cluster=sandbox tests
 
 .PHONY: test-kubernetes
-test-kubernetes: venv  ## Real control planes and a real node (root, Go; cold: builds Kubernetes)
-	@PYTHONPATH=tests/cluster $(PY) -m testcluster build all
-	@$(PYTEST) -n $(or $(WORKERS),2) --cluster=kubernetes tests
+test-kubernetes: venv  ## What needs real Kubernetes, on 1.37 (root, Go; cold: builds it)
+	@$(TESTCLUSTER) build default
+	@$(PYTEST) -n $(or $(WORKERS),2) --suite=kubernetes tests
+
+.PHONY: test-versions
+test-versions: venv  ## Kubernetes 1.34 to 1.36, and the tests of the sandbox again on real control planes
+	@$(TESTCLUSTER) build all
+	@$(PYTEST) -n $(or $(WORKERS),2) --suite=versions tests
+	@DRAGOMAN_OLDER=1 DRAGOMAN_SOAK=7 $(PYTEST) -n $(or $(WORKERS),2) --suite=versions --timeout=3000 \
+	  $(foreach kind,slice claim cel,tests/contract/test_$(kind)_verdicts.py)
 
 .PHONY: soak
-soak: venv  ## Long runs: NAME=mutants|publish|verdicts|older|values|cel|operator|binding|crash|claims|sandbox|host|allocation|maintenance [PART=i/n], see docs/soak.md
-	@case "$(NAME)" in \
-	  mutants) rules=0; $(PY) tests/mutants/rules.py || rules=$$?; $(PY) tests/mutants/run.py --part $(or $(PART),1/1) $(if $(ONLY),--only "$(ONLY)") && exit $$rules ;; \
-	  verdicts) DRAGOMAN_SOAK=2000 $(PY) -m pytest -q tests/contract/test_slice_verdicts.py tests/contract/test_claim_verdicts.py ;; \
-	  older) DRAGOMAN_OLDER=1 DRAGOMAN_SOAK=1000 $(PY) -m pytest -q --timeout=3000 $(foreach kind,slice claim cel,tests/contract/test_$(kind)_verdicts.py) -k "not of_137" ;; \
-	  publish) DRAGOMAN_SOAK=500 $(PY) -m pytest -q -s --timeout=3000 tests/contract/test_publisher_faults.py -k "random or killed" ;; \
-	  sandbox) DRAGOMAN_SOAK=2000 $(PY) -m pytest -q -n 6 --timeout=3000 tests/contract/test_sandbox_answers.py ;; \
-	  binding) DRAGOMAN_SOAK=2000 $(PY) -m pytest -q --timeout=3000 tests/unit/test_operator_attaching_machine.py ;; \
-	  maintenance) DRAGOMAN_SOAK=2000 $(PY) -m pytest -q --timeout=3000 tests/unit/test_operator_maintenance_machine.py ;; \
-	  allocation) DRAGOMAN_SOAK=10000 $(PY) -m pytest -q --timeout=3000 tests/contract/test_allocation_verdicts.py ;; \
-	  values) DRAGOMAN_SOAK=20000 $(PY) -m pytest -q tests/contract/test_values.py ;; \
-	  operator) DRAGOMAN_SOAK=1 $(PY) -m pytest -q -s --timeout=900 tests/contract/test_operator_faults.py ;; \
-	  host) DRAGOMAN_SOAK=20 $(PY) -m pytest -q --cluster=kubernetes --timeout=3000 tests/e2e/test_host_devices.py -k reboots ;; \
-	  crash) DRAGOMAN_SOAK=1 $(PY) -m pytest -q -s --timeout=3000 tests/contract/test_driver_crashes.py ;; \
-	  claims) DRAGOMAN_SOAK=60 $(PY) -m pytest -q -s --timeout=3000 --cluster=sandbox tests/contract/test_claims_under_load.py; \
-	    DRAGOMAN_SOAK=60 $(PY) -m pytest -q --show-capture=no --timeout=3000 --cluster=sandbox tests/contract/test_damaged_claim_files.py tests/unit/test_configuration.py ;; \
-	  cel) DRAGOMAN_SOAK=10000 $(PY) -m pytest -q tests/contract/test_cel.py tests/contract/test_cel_verdicts.py ;; \
-	  *) echo "make soak NAME=mutants|publish|verdicts|older|values|cel|operator|binding|crash|claims|sandbox|host|allocation|maintenance [PART=i/n]" >&2; exit 2 ;; esac
+soak: venv  ## Long random runs and mutants (K=words of pytest -k, FACTOR=20 times the usual cases)
+	@DRAGOMAN_SOAK=$(or $(FACTOR),20) $(PYTEST) -v -n $(or $(WORKERS),0) --suite=soak --timeout=3000 -k "$(K)" tests
 
 .PHONY: bench
 bench: venv  ## Speed beside a reference: NAME=cel|publish|prepare|evict|scale|sandbox|commands, see docs/benchmarks.md

@@ -1,8 +1,11 @@
-# Tests each change. For a tag v0.1.0 it also runs the demo in a kind cluster, then publishes that image and the wheel.
+# Tests each change on the sandbox; weekly and on request also on real Kubernetes.
+# For a tag v0.1.0 it also runs the demo in a kind cluster, then publishes that image and the wheel.
 name: CI
 on:
   push: {branches: [main], tags: ["v*"]}
   pull_request:
+  schedule: [{cron: "17 3 * * 1"}]
+  workflow_dispatch:
 permissions: {contents: read}
 jobs:
   test:
@@ -11,6 +14,16 @@ jobs:
     steps:
       - uses: actions/checkout@v6
       - run: make test
+  kubernetes:
+    if: github.event_name == 'schedule' || github.event_name == 'workflow_dispatch'
+    strategy:
+      fail-fast: false
+      matrix: {target: [test-kubernetes, test-versions]}
+    runs-on: ubuntu-24.04
+    timeout-minutes: 150
+    steps:
+      - uses: actions/checkout@v6
+      - run: sudo env "PATH=$PATH" make ${{ matrix.target }}
   release:
     needs: test
     if: startsWith(github.ref, 'refs/tags/')

@@ -8,8 +8,8 @@ TESTCLUSTER := PYTHONPATH=tests/cluster $(PY) -m testcluster
 
 .PHONY: cluster-build cluster-up cluster-down cluster-status kubectl
 
-cluster-build: venv ## build Kubernetes, etcd and containerd from Go modules (TARGET=all, BACKGROUND=1)
-	@$(TESTCLUSTER) build $(or $(TARGET),all) $(if $(BACKGROUND),--background)
+cluster-build: venv ## build Kubernetes, etcd and containerd from Go modules (TARGET=all: every version; BACKGROUND=1)
+	@$(TESTCLUSTER) build $(or $(TARGET),default) $(if $(BACKGROUND),--background)
 
 cluster-up: venv ## start a cluster (NODE=1, VERSION=1.36.3, GATES=none, NAME=main)
 	@$(TESTCLUSTER) up --name $(or $(NAME),main) $(if $(NODE),--node) $(if $(VERSION),--version $(VERSION)) $(if $(GATES),--gates $(GATES))

@@ -1,7 +1,7 @@
 """A device fits a claim exactly if it does for ``structured.NewAllocator`` of Kubernetes 1.37.2.
 
 That allocator runs in the Go program of ``tests/oracle``. The pairs are new on each run;
-``DRAGOMAN_SEED`` repeats an earlier run, ``DRAGOMAN_SOAK=10000`` compares that many.
+``DRAGOMAN_SEED`` repeats an earlier run.
 
 Two differences are known and not among the pairs. The allocator uses an old generation of a pool if
 the node sees all slices of that generation and none of a newer one. And without the feature gate
@@ -27,10 +27,11 @@ from dra_core.wire import claim_from_json
 from dra_testing.allocation_pairs import ALWAYS, FEATURES, GATES, NODE, Pair, pairs
 from dra_testing.cel_oracle import Oracle
 from dra_testing.random_claims import Case
+from dra_testing.soak import FACTOR
 
-pytestmark = pytest.mark.go
+pytestmark = [pytest.mark.go, pytest.mark.soak]
 
-COUNT: Final = int(os.environ.get("DRAGOMAN_SOAK") or 600)
+COUNT: Final = 600 * FACTOR
 SEED: Final = int(os.environ.get("DRAGOMAN_SEED") or random.SystemRandom().randrange(10**6))
 #: Of the pairs, each feature is in at least so many, and at least so many of these have each
 #: outcome. In small runs an outcome can be missing by chance.

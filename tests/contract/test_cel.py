@@ -2,7 +2,7 @@
 
 They are compared with ``k8s.io/dynamic-resource-allocation/cel`` v0.37.2 in the Go program of
 ``tests/oracle``. Expressions are new on each run; ``DRAGOMAN_SEED`` brings back those of an earlier
-one, ``DRAGOMAN_SOAK=10000`` asks for that many selectors and half as many derived attributes.
+one.
 """
 
 from __future__ import annotations
@@ -20,14 +20,15 @@ from dra_testing import cel_costly, cel_devices, cel_expressions, cel_hostile
 from dra_testing.cel_compare import Comparison, other_error, our_answer, plain_answer, verdict
 from dra_testing.cel_known import KNOWN
 from dra_testing.cel_oracle import Oracle
+from dra_testing.soak import FACTOR
 
-pytestmark = pytest.mark.go
+pytestmark = [pytest.mark.go, pytest.mark.soak]
 
 JSON = dict[str, Any]
 Record = Callable[[str, object], None]
 
-COUNT: Final = int(os.environ.get("DRAGOMAN_SOAK") or 1000)
-NEAR: Final = 500 if os.environ.get("DRAGOMAN_SOAK") else 60
+COUNT: Final = 1000 * FACTOR
+NEAR: Final = 60 * FACTOR
 SEED: Final = int(os.environ.get("DRAGOMAN_SEED") or random.SystemRandom().randrange(10**6))
 #: Questions for one run of the program.
 BATCH: Final = 2000

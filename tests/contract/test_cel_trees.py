@@ -1,6 +1,6 @@
 """Our parser and that of cel-go make the same trees, and report errors at the same offsets.
 
-``DRAGOMAN_SOAK`` compares ten times as many texts, ``DRAGOMAN_SEED`` those of an earlier run.
+``DRAGOMAN_SEED`` repeats an earlier run.
 """
 
 from __future__ import annotations
@@ -22,11 +22,12 @@ from dra_testing.cel_hostile import edges, pairs
 from dra_testing.cel_oracle import JSON, Oracle
 from dra_testing.cel_trees import agree, parsed, reference
 from dra_testing.cel_wrong import damaged
+from dra_testing.soak import FACTOR
 
-pytestmark = pytest.mark.go
+pytestmark = [pytest.mark.go, pytest.mark.soak]
 
 CASES: Final = Path(__file__).resolve().parents[1] / "data" / "cel" / "cases.json"
-COUNT: Final = 10_000 if os.environ.get("DRAGOMAN_SOAK") else 1_000
+COUNT: Final = 1_000 * FACTOR
 SEED: Final = os.environ.get("DRAGOMAN_SEED") or secrets.token_hex(4)
 
 

@@ -4,8 +4,7 @@ Objects with expressions of every library, good and bad, near the limit of costs
 what is there only in some versions and with some gates. New objects go to the server as dry runs;
 classes are also updated, with expressions that were stored before the rules knew them.
 
-``DRAGOMAN_SOAK`` asks for 500 objects on each server, ``DRAGOMAN_SEED`` for those of an earlier
-run.
+``DRAGOMAN_SEED`` repeats an earlier run.
 """
 
 from __future__ import annotations
@@ -26,17 +25,18 @@ from dra_core.validation import claims, classes
 from dra_core.validation.problems import Problem
 from dra_testing import cel_costly, cel_devices, cel_expressions
 from dra_testing.cel_oracle import Oracle
+from dra_testing.soak import FACTOR
 from dra_testing.verdicts import PANIC, VERSIONS, ApiServer, Verdict, difference, path_of
 from testcluster import versions
 from testcluster.cluster import Cluster
 
-pytestmark = pytest.mark.control_plane
+pytestmark = [pytest.mark.control_plane, pytest.mark.soak]
 
 JSON = dict[str, Any]
 Factory = Callable[..., Cluster]
 
 LONG: Final = 500
-COUNT: Final = LONG if os.environ.get("DRAGOMAN_SOAK") else 60
+COUNT: Final = 60 * FACTOR
 SEED: Final = int(os.environ.get("DRAGOMAN_SEED") or random.SystemRandom().randrange(10**6))
 CONTROLLERS: Final = ("kube-controller-manager", "kube-scheduler")
 #: Their verdicts depend on version and gates.

@@ -3,8 +3,7 @@
 Random objects, each one change away from a valid one, go to the server as dry runs and through the
 offline rules: accepted or not, the set of (field, reason), and what would be stored are the same.
 
-``DRAGOMAN_SOAK=1000`` asks for that many creates per server (a third each of updates and updates
-of the status come on top), ``DRAGOMAN_SEED`` for the objects of an earlier run.
+``DRAGOMAN_SEED`` repeats an earlier run.
 """
 
 from __future__ import annotations
@@ -26,16 +25,17 @@ from dra_core.validation import claim_status, claims, classes, gates, taint_rule
 from dra_core.validation.problems import ErrorType, Problem
 from dra_testing.claim_mutations import mutated
 from dra_testing.claim_objects import ADMIN_NAMESPACE, Maker
+from dra_testing.soak import FACTOR
 from dra_testing.verdicts import OLDER, VERSIONS, ApiServer, Verdict, path_of, round_trip_difference
 from testcluster import versions
 from testcluster.cluster import Cluster
 
-pytestmark = pytest.mark.control_plane
+pytestmark = [pytest.mark.control_plane, pytest.mark.soak]
 
 JSON = dict[str, Any]
 Factory = Callable[..., Cluster]
 
-CREATES = int(os.environ.get("DRAGOMAN_SOAK") or 150)
+CREATES = 150 * FACTOR
 #: They would change the objects (rule status, reservations).
 CONTROLLERS = ("kube-controller-manager", "kube-scheduler")
 SEED = int(os.environ.get("DRAGOMAN_SEED") or random.SystemRandom().randrange(10**6))

@@ -1,13 +1,9 @@
-"""64 callers want 8 devices of a driver that is slow, fails and hangs at random.
-
-``DRAGOMAN_SOAK`` is how many seconds they do so.
-"""
+"""64 callers want 8 devices of a driver that is slow, fails and hangs at random."""
 
 from __future__ import annotations
 
 import collections
 import concurrent.futures
-import os
 import random
 import threading
 import time
@@ -20,13 +16,14 @@ import pytest
 from dra_testing import unreliable_driver
 from dra_testing.driver_process import DriverProcess
 from dra_testing.prepared_claims import Claim, Node
+from dra_testing.soak import FACTOR
 
 if TYPE_CHECKING:
     from testcluster.cluster import Cluster
 
-pytestmark = pytest.mark.sandbox
+pytestmark = [pytest.mark.sandbox, pytest.mark.soak]
 
-SECONDS = float(os.environ.get("DRAGOMAN_SOAK", "6"))
+SECONDS = 6.0 * FACTOR
 CALLERS, DEVICES = 64, 8
 #: Seconds that a caller waits for an answer. The driver hangs for up to 3 s, at times repeatedly.
 PATIENCE = 10.0

@@ -1,6 +1,6 @@
 """Whatever a disk fault leaves of the files of claims: the driver starts, and devices stay in use.
 
-``DRAGOMAN_SOAK`` damages 20,000 files of each kind, ``DRAGOMAN_SEED`` those of an earlier run.
+``DRAGOMAN_SEED`` repeats an earlier run.
 """
 
 from __future__ import annotations
@@ -28,11 +28,12 @@ from dra_protos import dra_v1_pb2
 from dra_testing.driver_process import DriverProcess
 from dra_testing.kubelet import channel
 from dra_testing.prepared_claims import Node
+from dra_testing.soak import FACTOR
 from testcluster.cluster import Cluster
 
 DRIVER = DriverName("vendor.example.com")
 RECORD = Path(__file__).parents[1] / "data" / "driver" / "claim-record-1.json"
-COUNT = 20_000 if os.environ.get("DRAGOMAN_SOAK") else 500
+COUNT = 500 * FACTOR
 SEED = os.environ.get("DRAGOMAN_SEED") or str(random.SystemRandom().randrange(10**6))
 #: Contents that have nothing to do with the file.
 OTHERS = (
@@ -101,6 +102,7 @@ def other_claim(record: ClaimRecord) -> ClaimRecord:
     return replace(record, claim=replace(record.claim, metadata=metadata), cdi={})
 
 
+@pytest.mark.soak
 @pytest.mark.parametrize("with_cdi_file", [True, False])
 def test_a_damaged_record_frees_no_device(tmp_path: Path, *, with_cdi_file: bool) -> None:
     disk = Disk(tmp_path)
@@ -116,6 +118,7 @@ def test_a_damaged_record_frees_no_device(tmp_path: Path, *, with_cdi_file: bool
         assert disk.is_empty(), f"DRAGOMAN_SEED={SEED}: {content!r}"
 
 
+@pytest.mark.soak
 def test_a_driver_starts_with_any_content_of_the_cdi_folder(tmp_path: Path) -> None:
     disk = Disk(tmp_path)
     for content in damaged(cdi.encode(disk.record.cdi)):
@@ -133,6 +136,7 @@ def as_yaml(spec: object) -> bytes:
 @pytest.mark.parametrize(
     ("suffix", "write"), [("json", lambda s: json.dumps(s).encode()), ("yaml", as_yaml)]
 )
+@pytest.mark.soak
 def test_damaged_cdi_specs_of_others_are_problems_and_no_errors(
     tmp_path: Path, suffix: str, write: Callable[[object], bytes]
 ) -> None:
@@ -148,6 +152,7 @@ def test_damaged_cdi_specs_of_others_are_problems_and_no_errors(
     assert [device.names for device in specs.find("nvidia.com/gpu=*")] == [("gpu0",)]
 
 
+@pytest.mark.soak
 @pytest.mark.sandbox
 def test_damaged_requests_affect_no_prepared_claim(
     short_path: Path, control_plane: Cluster, start_driver: Callable[..., DriverProcess]

@@ -1,6 +1,6 @@
 """A driver that is killed at any file or network call loses no claim, and holds no device twice.
 
-Ordinary runs kill it at a share of these calls, ``make soak NAME=crash`` at each.
+Ordinary runs kill it at a share of these calls, ``make soak`` at each.
 """
 
 from __future__ import annotations
@@ -21,16 +21,17 @@ import pytest
 from dra_testing.driver_harness import VENDOR_PROGRAM
 from dra_testing.driver_process import DriverProcess
 from dra_testing.prepared_claims import Claim, Node
+from dra_testing.soak import FACTOR
 from testcluster.polling import wait_for
 
 if TYPE_CHECKING:
     from testcluster.cluster import Cluster
 
-pytestmark = pytest.mark.slow
+pytestmark = [pytest.mark.slow, pytest.mark.soak]
 
 CALLS = "openat", "write", "fsync", "rename", "unlink", "sendto", "sendmsg"
 #: The driver is killed at one of so many calls.
-SHARE = 1 if os.getenv("DRAGOMAN_SOAK") else 20
+SHARE = max(1, 20 // FACTOR)
 #: A kind of call, and its number among those of its thread.
 Point = tuple[str, int]
 

@@ -312,11 +312,13 @@ def test_uninstalling_during_a_drain_leaves_no_rule(cluster: Cluster) -> None:
     assert "install the operator" in admin.dra("drain", "--node=node-1", status=1)
 
 
+@pytest.mark.versions
 def test_kubernetes_136_with_rules(pytestconfig: pytest.Config, tmp_path: Path) -> None:
     with installed(pytestconfig, tmp_path, version="1.36.3") as cluster:
         drain_within_budget(Admin(cluster), 6)
 
 
+@pytest.mark.versions
 def test_without_rules_no_pod_is_evicted(pytestconfig: pytest.Config, tmp_path: Path) -> None:
     off = "--runtime-config=resource.k8s.io/v1beta2=false,resource.k8s.io/v1alpha3=false"
     options = {"version": "1.36.3", "gates": "none", "flags": {"kube-apiserver": (off,)}}
@@ -329,6 +331,7 @@ def test_without_rules_no_pod_is_evicted(pytestconfig: pytest.Config, tmp_path: 
         assert admin.running_on("node-1") == pods
 
 
+@pytest.mark.versions
 def test_if_the_scheduler_ignores_rules_evictions_stop(
     pytestconfig: pytest.Config, tmp_path: Path
 ) -> None:

@@ -366,6 +366,7 @@ def test_a_changed_claim_is_not_written(cluster: Cluster, harness: AttachingHarn
     assert harness.conditions("a") == {READY: ("False", "Soon")}
 
 
+@pytest.mark.versions
 def test_attaching_works_without_rules(
     make_control_plane: fixtures.Factory, fabric: FabricProcess, tmp_path: Path
 ) -> None:

@@ -7,7 +7,6 @@ from __future__ import annotations
 
 import contextlib
 import datetime as dt
-import os
 import random
 import shutil
 import time
@@ -27,6 +26,7 @@ from dra_testing import operator_harness
 from dra_testing.fault_proxy import FaultProxy, Rule
 from dra_testing.limited_user import User
 from dra_testing.operator_harness import DRIVER, NAMESPACE, EvictionHarness, Operator
+from dra_testing.soak import FACTOR
 from testcluster import fixtures
 from testcluster.cluster import Cluster
 from testcluster.errors import ApiError
@@ -40,7 +40,7 @@ UNLIMITED = (*LIMITED, "--pool-share=1")
 TAINT = {"key": "example.com/bad", "effect": "NoExecute"}
 TOLERATION = {"key": "example.com/bad", "operator": "Exists", "effect": "NoExecute"}
 #: Seconds without an API server: a minute in long runs.
-SOAK = "DRAGOMAN_SOAK" in os.environ
+SOAK = FACTOR > 1
 OUTAGE = 60.0 if SOAK else 8.0
 FAULTS: dict[str, dict[str, Any]] = {
     "500": {"status": 500},
@@ -272,6 +272,7 @@ def test_a_rule_stays_held_after_its_pods_have_terminated_and_the_operator_has_r
         assert harness.condition("wide")["reason"] == "Held"
 
 
+@pytest.mark.soak
 def test_the_operator_continues_after_an_outage_of_the_api_server(harness: EvictionHarness) -> None:
     """Evictions that were due during the outage start right after it."""
     harness.pod_with("dev-0", "a", tolerations=[{**TOLERATION, "tolerationSeconds": 3}])
@@ -355,6 +356,7 @@ def is_used(rule: Rule, times: int) -> bool:
     return rule.used > times
 
 
+@pytest.mark.soak
 def test_the_operator_recovers_from_refusals_errors_and_broken_watches(
     harness: EvictionHarness,
 ) -> None:
@@ -544,6 +546,7 @@ def test_a_pod_keeps_the_finalizer_of_another_kopf_operator(harness: EvictionHar
         set_finalizers(harness, "a")
 
 
+@pytest.mark.soak
 def test_the_operator_stays_healthy_with_a_slow_api_server(harness: EvictionHarness) -> None:
     """Each request takes 12 seconds in long runs. The operator then needs 8 minutes to start."""
     harness.pod_with("dev-0", "a")

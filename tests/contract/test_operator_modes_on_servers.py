@@ -132,6 +132,7 @@ def test_auto_selects_evict_after_two_probes_if_the_in_tree_evictor_is_off(
         )
 
 
+@pytest.mark.versions
 def test_without_rules_auto_selects_observe_and_evict_uses_slices(
     without_rules: Cluster, tmp_path: Path
 ) -> None:
@@ -149,6 +150,7 @@ def test_without_rules_auto_selects_observe_and_evict_uses_slices(
         assert not [r for r in operator.records() if r.get("level") == "error"]
 
 
+@pytest.mark.versions
 def test_auto_selects_observe_if_the_in_tree_evictor_can_ignore_rules(
     ignoring_rules: Cluster, tmp_path: Path
 ) -> None:

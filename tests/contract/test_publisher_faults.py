@@ -19,13 +19,14 @@ import pytest
 from dra_testing.driver_process import DriverProcess
 from dra_testing.fault_proxy import Call, Rule
 from dra_testing.publishing_harness import PublishingHarness, devices, names, numbered
+from dra_testing.soak import FACTOR
 from testcluster.cluster import Cluster
 from testcluster.polling import wait_for
 
 pytestmark = pytest.mark.control_plane
 
 #: Random changes of a pool.
-CHANGES = int(os.environ.get("DRAGOMAN_SOAK", "25"))
+CHANGES = 25 * FACTOR
 
 
 @pytest.fixture
@@ -185,6 +186,7 @@ class Killed:
         return bool(self.rule.used)
 
 
+@pytest.mark.soak
 @pytest.mark.parametrize("when", ["before", "after"])
 def test_a_driver_that_is_killed_at_any_request_leaves_no_wrong_pool(
     harness: PublishingHarness, when: str
@@ -263,6 +265,7 @@ def kill_at_a_write(harness: PublishingHarness, number: int) -> Rule:
     return harness.proxy.add(a_write, act=act)
 
 
+@pytest.mark.soak
 def test_random_changes_leave_no_wrong_pool(harness: PublishingHarness) -> None:
     """Pools of up to 1,000 devices, with taints; faults and crashes on the way."""
     seed = int(os.environ.get("DRAGOMAN_CHANGES_SEED") or random.randrange(2**32))

@@ -20,12 +20,13 @@ from dra_core.wire import claim_from_json, read, tables
 from dra_sandbox.scheduler.placement import allocation_of
 from dra_testing.random_claims import Case
 from dra_testing.scheduling_harness import RESOURCES, Harness
+from dra_testing.soak import FACTOR
 from testcluster.cluster import Cluster
 from testcluster.polling import wait_for
 
-pytestmark = pytest.mark.control_plane
+pytestmark = [pytest.mark.control_plane, pytest.mark.soak]
 
-CASES = int(os.environ.get("DRAGOMAN_SOAK", "60"))
+CASES = 60 * FACTOR
 UNSCHEDULABLE = "unschedulable"
 
 

@@ -1,8 +1,7 @@
 """The sandbox's API server responds to random requests like kube-apiserver 1.37.2 and 1.36.3.
 
-A failure prints the seed; set it as ``DRAGOMAN_SEED`` to repeat the run. ``DRAGOMAN_SOAK=2000``
-sends that many requests for each kind of object. ``dra_testing/api_pair.py`` lists known
-differences.
+A failure prints the seed; set it as ``DRAGOMAN_SEED`` to repeat the run.
+``dra_testing/api_pair.py`` lists known differences.
 """
 
 from __future__ import annotations
@@ -24,6 +23,7 @@ from dra_testing.api_pair import ALLOWED, Allowed, Differences, Pair, Server
 from dra_testing.api_requests import SELECTORS, Request, Requests, Resource, resources
 from dra_testing.claim_objects import Maker
 from dra_testing.embedded_api import serve
+from dra_testing.soak import FACTOR
 from testcluster import start
 from testcluster.errors import ApiError
 from testcluster.fixtures import unique_name
@@ -33,7 +33,7 @@ from testcluster.record import Options
 
 pytestmark = pytest.mark.control_plane
 
-COUNT: Final = int(os.environ.get("DRAGOMAN_SOAK", "100"))
+COUNT: Final = 100 * FACTOR
 SEED: Final = os.environ.get("DRAGOMAN_SEED") or secrets.token_hex(4)
 #: Requests until watches are compared and all objects are deleted.
 _ROUND: Final = 50
@@ -67,6 +67,7 @@ def servers(request: pytest.FixtureRequest) -> Iterator[Servers]:
         start.down(cluster.name, Progress())
 
 
+@pytest.mark.soak
 @pytest.mark.parametrize("name", resources(37))
 def test_random_requests_get_the_same_answers(servers: Servers, name: str) -> None:
     minor, real, ours = servers

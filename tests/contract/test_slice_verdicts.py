@@ -1,8 +1,7 @@
 """Offline verdicts on ResourceSlices equal those of API servers 1.37.2, 1.36.3, gates on and off.
 
 Each run takes fresh seeds; a failure prints the seed and the change that made the object, and
-``DRAGOMAN_SEED=…`` runs the same objects again. ``DRAGOMAN_SOAK=1000`` sets how many creates there
-are per server (and 40 % as many updates).
+``DRAGOMAN_SEED=…`` runs the same objects again.
 """
 
 from __future__ import annotations
@@ -26,6 +25,7 @@ from dra_core.validation.gates import drop_disabled
 from dra_core.validation.problems import ErrorType, Problem
 from dra_core.validation.slices import KIND, validate_create, validate_update
 from dra_testing import slice_objects
+from dra_testing.soak import FACTOR
 from dra_testing.verdicts import (
     OLDER,
     PANIC,
@@ -56,7 +56,7 @@ GATES = {
     "less": "none,DRADeviceTaints=false,DRADeviceTaintRules=false,DRAPartitionableDevices=false,"
     "DRAConsumableCapacity=false,DRADeviceBindingConditions=false",
 }
-CREATES = int(os.environ.get("DRAGOMAN_SOAK", "150"))
+CREATES = 150 * FACTOR
 UPDATES = CREATES * 2 // 5
 SEED = os.environ.get("DRAGOMAN_SEED") or secrets.token_hex(4)
 PARTITIONS = "DRAPartitionableDevices"
@@ -167,6 +167,7 @@ class Tally:
         assert len(self.changes) >= min(25, total // 4)
 
 
+@pytest.mark.soak
 def test_creates(api: ApiServer, capsys: pytest.CaptureFixture[str]) -> None:
     tally = Tally(f"create on {api.cluster.version} {api.cluster.record.options.gates[:40]}")
     for i in range(CREATES):
@@ -178,6 +179,7 @@ def test_creates(api: ApiServer, capsys: pytest.CaptureFixture[str]) -> None:
     tally.check(capsys)
 
 
+@pytest.mark.soak
 def test_updates(api: ApiServer, capsys: pytest.CaptureFixture[str]) -> None:
     tally = Tally(f"update on {api.cluster.version} {api.cluster.record.options.gates[:40]}")
     for i in range(UPDATES):

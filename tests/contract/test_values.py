@@ -7,8 +7,8 @@ comparison also runs without Go; after a change of the list, in that folder::
     go run -mod=readonly . < ../../../data/values/questions.jsonl \
         > ../../../data/values/answers-0.37.2.jsonl
 
-With Go, random questions are put to both with a fresh seed: 2,000 of each kind, or 20,000 when
-``DRAGOMAN_SOAK`` is set. ``DRAGOMAN_SEED`` repeats a run. Of a refusal only the verdict is
+With Go, random questions are put to both with a fresh seed: 2,000 of each kind.
+``DRAGOMAN_SEED`` repeats a run. Of a refusal only the verdict is
 compared, not the wording.
 """
 
@@ -28,6 +28,7 @@ import pytest
 from dra_core.errors import InvalidQuantity, InvalidVersion
 from dra_core.quantity import Quantity
 from dra_core.semver import SemVer
+from dra_testing.soak import FACTOR
 
 if TYPE_CHECKING:
     from collections.abc import Callable
@@ -393,11 +394,12 @@ def test_the_go_program_is_built_from_the_version_in_the_name_of_the_answers() -
     assert "github.com/blang/semver/v4 v4.0.0\n" in required
 
 
+@pytest.mark.soak
 @pytest.mark.go
 @pytest.mark.parametrize("kind", KINDS)
 def test_random_questions_are_answered_as_kubernetes_does(kind: str, program: Path) -> None:
     seed = int(os.environ.get("DRAGOMAN_SEED") or random.randrange(2**32))
-    count = 20_000 if os.environ.get("DRAGOMAN_SOAK") else 2_000
+    count = 2_000 * FACTOR
     rng = random.Random(f"{seed} {kind}")
     questions = [KINDS[kind](rng) for _ in range(count)]
     theirs = [json.loads(line) for line in ask(program, questions).splitlines()]

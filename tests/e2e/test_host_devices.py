@@ -14,6 +14,7 @@ from typing import Any
 import pytest
 
 from dra_testing.pods import Namespace, claim, pod, request
+from dra_testing.soak import FACTOR
 from testcluster import installation
 from testcluster.cluster import Cluster
 from testcluster.driver_image import IMAGE, ensure_driver_image
@@ -174,6 +175,7 @@ def test_an_unplugged_device_evicts_its_pod_and_comes_back_clean(
     assert namespace.allocated("after") == ["stick"]
 
 
+@pytest.mark.soak
 def test_pods_keep_their_devices_when_the_node_reboots(
     cluster: Cluster, namespace: Namespace
 ) -> None:
@@ -187,7 +189,7 @@ def test_pods_keep_their_devices_when_the_node_reboots(
         (status,) = namespace.get("pod", name)["status"]["containerStatuses"]
         return str(status["containerID"]) if "running" in status["state"] else ""
 
-    for _ in range(int(os.environ.get("DRAGOMAN_SOAK", "2"))):
+    for _ in range(1 + FACTOR):
         stopped = {container(name) for name in paths}
         cluster.require_node().reboot()
 

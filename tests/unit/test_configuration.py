@@ -12,6 +12,7 @@ import pytest
 from dra_core import wire
 from dra_core.claims.configuration import configuration
 from dra_core.errors import InvalidObject
+from dra_testing.soak import FACTOR
 
 DRIVER = "gpu.example.com"
 
@@ -93,6 +94,7 @@ def test_unexpected_parameters_are_refused(parameters: Any, expected: str) -> No
     assert len(str(caught.value)) < 300
 
 
+@pytest.mark.soak
 def test_random_parameters_are_read_or_refused() -> None:
     chosen = random.Random(os.environ["DRAGOMAN_SEED"])
     keys = ["kind", "logFile", "limits", "names", "debug", "memory", "share", "", "__class__"]
@@ -105,7 +107,7 @@ def test_random_parameters_are_read_or_refused() -> None:
         items = {key: value(depth + 1) for key in chosen.sample(keys, chosen.randint(0, 2))}
         return items if form is dict else list(items.values())
 
-    count, accepted = 20_000 if os.environ.get("DRAGOMAN_SOAK") else 500, []
+    count, accepted = 500 * FACTOR, []
     for _ in range(count):
         try:
             accepted.append(read(config(value(0))))

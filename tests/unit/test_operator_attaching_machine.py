@@ -7,9 +7,9 @@ only attached devices are ready.
 from __future__ import annotations
 
 import logging
-import os
 from datetime import datetime
 
+import pytest
 import structlog
 from hypothesis import Phase, event, settings
 from hypothesis import strategies as st
@@ -27,6 +27,7 @@ from dra_testing.attaching_simulation import (
     device,
     result,
 )
+from dra_testing.soak import FACTOR
 
 NAMES, DEVICES, NODES = ("a", "b", "c"), ("gpu-0", "gpu-1", "gpu-2"), ("node-1", "node-2")
 OTHERS = (EXTERNAL, "example.com/other")
@@ -306,15 +307,14 @@ class Machine(RuleBasedStateMachine):
 def _no_change() -> None: ...
 
 
-TestMachine = Machine.TestCase
-_SOAK = os.environ.get("DRAGOMAN_SOAK")
+TestMachine = pytest.mark.soak(Machine.TestCase)
 TestMachine.settings = settings(
-    max_examples=int(_SOAK or "100"),
+    max_examples=100 * FACTOR,
     stateful_step_count=40,
     deadline=None,
     database=None,
     # Shrinking takes minutes.
-    phases=tuple(Phase) if _SOAK else (Phase.generate,),
-    report_multiple_bugs=bool(_SOAK),
+    phases=tuple(Phase) if FACTOR > 1 else (Phase.generate,),
+    report_multiple_bugs=FACTOR > 1,
     print_blob=True,
 )

@@ -8,13 +8,13 @@ from __future__ import annotations
 
 import contextlib
 import itertools
-import os
 from collections.abc import Iterator, Sequence
 from dataclasses import replace
 from datetime import UTC, datetime, timedelta
 from typing import Any, cast
 from unittest.mock import Mock
 
+import pytest
 from hypothesis import Phase, settings
 from hypothesis import strategies as st
 from hypothesis.stateful import RuleBasedStateMachine, initialize, rule
@@ -30,6 +30,7 @@ from dra_operator.maintenance.controller import MaintenanceController
 from dra_operator.maintenance.drain import Dependencies
 from dra_operator.process.interfaces import EvictionRefused
 from dra_operator.process.resources import CLAIMS, PODS, RULES
+from dra_testing.soak import FACTOR
 
 T0 = datetime(2026, 1, 1, tzinfo=UTC)
 V1, DRIVER = "resource.k8s.io/v1", "gpu.example.com"
@@ -249,9 +250,9 @@ class Machine(RuleBasedStateMachine):
         assert not server.rules
 
 
-TestMachine = Machine.TestCase
+TestMachine = pytest.mark.soak(Machine.TestCase)
 TestMachine.settings = settings(
-    max_examples=int(os.environ.get("DRAGOMAN_SOAK", "60")),
+    max_examples=60 * FACTOR,
     stateful_step_count=30,
     deadline=None,
     database=None,

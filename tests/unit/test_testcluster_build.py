@@ -58,7 +58,8 @@ def test_the_version_is_stamped(tmp_path: Path) -> None:
 
 
 def test_all_means_each_target_of_the_ordinary_tests_once() -> None:
-    assert list(build.names("all")) == ["tools", "kube-1.37", "kube-1.36", "kind"]
+    assert list(build.names("default")) == ["tools", "kube-1.37", "kind"]
+    assert sorted(build.names("all")) == sorted(build.TARGETS)
 
 
 def test_an_unknown_target_is_refused() -> None:

@@ -61,7 +61,9 @@ def _parser() -> argparse.ArgumentParser:
     commands = parser.add_subparsers(required=True, metavar="COMMAND")
 
     one = commands.add_parser("build", help="build from Go modules into the cache")
-    one.add_argument("target", nargs="?", default="all", choices=[*build.TARGETS, "all"])
+    one.add_argument(
+        "target", nargs="?", default="default", choices=[*build.TARGETS, "default", "all"]
+    )
     one.add_argument("--background", action="store_true", help="build in the background")
     one.set_defaults(run=_build)
 
@@ -127,7 +129,7 @@ def _build(given: argparse.Namespace) -> int:
             )
             print(f"{name}: {folder}")
         except ClusterError as error:
-            if name != "kind" or given.target != "all":
+            if name != "kind" or given.target == "kind":
                 raise
             # Only the tests with kind need it.
             progress.say(f"kind cannot be built on this machine, the rest is complete: {error}")

@@ -294,10 +294,9 @@ def _reason(messages: list[str]) -> str:
 
 
 def names(word: str) -> Iterator[str]:
-    """The targets for ``word``, a name or ``all``, the shortest builds first."""
-    if word == "all":
-        first = ("tools", versions.find(versions.DEFAULT).module)
-        older = [versions.find(number).module for number in versions.OLDER]
-        yield from (name for name in dict.fromkeys((*first, *TARGETS)) if name not in older)
+    """The targets for ``word``: a name, ``default`` (no older Kubernetes) or ``all``."""
+    if word in {"default", "all"}:
+        first = ("tools", versions.find(versions.DEFAULT).module, "kind")
+        yield from first if word == "default" else dict.fromkeys((*first, *reversed(TARGETS)))
     else:
         yield find(word).name

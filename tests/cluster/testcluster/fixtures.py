@@ -74,6 +74,9 @@ def running(config: pytest.Config, **wanted: Any) -> Iterator[Cluster]:
         with sandbox.running(options.checked()) as cluster:
             yield cluster
         return
+    other = versions.find(options.version).number != versions.DEFAULT
+    if other and config.getoption("--suite", None) == "kubernetes":
+        pytest.fail(f"a test on Kubernetes {options.version} needs @pytest.mark.versions")
     cluster = _started(config, options)
     try:
         yield cluster

@@ -67,7 +67,7 @@ class Version:
 
 
 DEFAULT = "1.37.2"
-#: Only ``make soak NAME=older`` builds and uses these, and only their API server.
+#: Of these only the API server is built.
 OLDER = ("1.34.4", "1.35.12")
 VERSIONS = {
     version.number: version

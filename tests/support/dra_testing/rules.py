@@ -1,8 +1,8 @@
-"""A pytest plugin that checks that a run of the whole suite leaves out no test.
+"""A pytest plugin that divides the tests into suites and checks that a suite leaves out no test.
 
-``--whole`` means that this run is the whole suite. On a machine that can run everything (Linux,
-root, Go) the run then fails if a test is skipped, deselected or expected to fail. On other machines
-the skipped tests are listed with their reasons.
+``--suite=NAME`` runs one of them, as its make target does. On a machine that can run everything
+(Linux, root, Go) the run then fails if a test is skipped, deselected or expected to fail. On other
+machines the skipped tests are listed with their reasons.
 
 With several workers (pytest-xdist), one worker runs all tests of a file, and one worker runs all
 tests on the real node. The workers send what the plugin needs as part of their test reports.
@@ -13,15 +13,22 @@ from __future__ import annotations
 import collections
 import os
 import random
+import re
 import shutil
 import sys
 from typing import Any
 
 import pytest
 
+from dra_testing.soak import FACTOR
+from testcluster import versions
+
 _WHOLE = pytest.StashKey["_Run"]()
 #: Fixtures that start a control plane.
 _CLUSTERS = {"control_plane", "control_plane_136", "make_control_plane", "cluster_node"}
+_SUITES = ("sandbox", "kubernetes", "versions", "soak")
+#: A version of Kubernetes in the parameters of a test: 1.36.3, 1.36-on, control_plane_136.
+_VERSION = re.compile(r"(?:\b1\.|_1)(\d\d)\b")
 
 
 class _Run:
@@ -29,8 +36,6 @@ class _Run:
 
     def __init__(self) -> None:
         self.not_run: dict[str, str] = {}
-        #: Tests that only the run with the other kind of cluster has.
-        self.elsewhere: set[str] = set()
         self.seconds: dict[str, float] = collections.defaultdict(float)
         self.problems: list[str] = []
 
@@ -53,7 +58,7 @@ def full_machine() -> bool:
 
 
 def pytest_addoption(parser: pytest.Parser) -> None:
-    parser.addoption("--whole", action="store_true", help="this is the whole suite: see rules.py")
+    parser.addoption("--suite", choices=_SUITES, help="run a whole suite: see rules.py")
 
 
 def pytest_configure(config: pytest.Config) -> None:
@@ -70,9 +75,7 @@ def pytest_report_header() -> str:
 
 def pytest_collection_modifyitems(config: pytest.Config, items: list[pytest.Item]) -> None:
     """Cheap tests first, those on the node last; the other way round with several workers."""
-    here = [item for item in items if _belongs(item, config.getoption("--cluster"))]
-    config.stash[_WHOLE].elsewhere |= {i.nodeid for i in items} - {i.nodeid for i in here}
-    items[:] = here
+    items[:] = [item for item in items if _belongs(item, config)]
     order = ["unit", "contract", "e2e"]
     shared = hasattr(config, "workerinput")
 
@@ -86,19 +89,36 @@ def pytest_collection_modifyitems(config: pytest.Config, items: list[pytest.Item
     items.sort(key=rank)
 
 
-def _belongs(item: pytest.Item, cluster: str | None) -> bool:
-    """Whether a run of this kind has the test."""
+def _belongs(item: pytest.Item, config: pytest.Config) -> bool:
+    """Whether this run has the test."""
+    suites = _suites(item)
+    if suite := config.getoption("--suite"):
+        return suite in suites
+    wanted = {"sandbox": {"sandbox"}, "kubernetes": {"kubernetes", "versions"}}
+    return bool(suites & wanted.get(config.getoption("--cluster"), set(_SUITES) - {"soak"}))
+
+
+def _suites(item: pytest.Item) -> set[str]:
+    """The suites that have the test: at least one."""
+    if item.path.parent.name == "mutants":
+        return {"soak"}
     marks = {mark.name for mark in item.iter_markers()}
     fixtures = set(getattr(item, "fixturenames", ()))
-    needs_more = bool(marks & {"control_plane", "node", "go", "slow"} or fixtures & _CLUSTERS)
-    if cluster == "sandbox":
-        return not needs_more or "sandbox" in marks
-    return needs_more or cluster is None
+    suites = marks & {"sandbox", "soak"}
+    if marks & {"control_plane", "node", "versions"} or fixtures & _CLUSTERS:
+        minors = set(map(int, _VERSION.findall(item.name.partition("[")[2])))
+        older = minors - {versions.find(versions.DEFAULT).minor}
+        repeated = "sandbox" in marks and "reference" not in marks
+        if older or repeated or "versions" in marks or "control_plane_136" in fixtures:
+            return suites | {"versions"}
+        return suites | {"kubernetes"}
+    return suites | {"kubernetes" if marks & {"go", "slow"} else "sandbox"}
 
 
 def pytest_deselected(items: list[pytest.Item]) -> None:
     for item in items:
-        item.config.stash[_WHOLE].not_run[item.nodeid] = "deselected"
+        if item.config.getoption("--suite") not in {None, "soak"}:
+            item.config.stash[_WHOLE].not_run[item.nodeid] = "deselected"
 
 
 @pytest.hookimpl(hookwrapper=True)
@@ -115,7 +135,7 @@ def pytest_xdist_make_scheduler(config: pytest.Config, log: Any) -> object:
 
     class ByFile(LoadScopeScheduling):  # type: ignore[misc]
         def _split_scope(self, nodeid: str) -> str:
-            file = nodeid if "DRAGOMAN_SOAK" in os.environ else nodeid.partition("::")[0]
+            file = nodeid if FACTOR > 1 else nodeid.partition("::")[0]
             return "node" if file.startswith("tests/e2e/") else file
 
     return ByFile(config, log)
@@ -126,7 +146,6 @@ def pytest_testnodedown(node: Any, error: object) -> None:
     """A worker has ended: what it left out."""
     run, output = node.config.stash[_WHOLE], getattr(node, "workeroutput", {})
     run.not_run.update(output.get("not_run", {}))
-    run.elsewhere.update(output.get("elsewhere", ()))
 
 
 @pytest.hookimpl(trylast=True)
@@ -134,9 +153,8 @@ def pytest_sessionfinish(session: pytest.Session, exitstatus: int) -> None:
     run = session.config.stash[_WHOLE]
     if hasattr(session.config, "workeroutput"):
         session.config.workeroutput["not_run"] = run.not_run
-        session.config.workeroutput["elsewhere"] = sorted(run.elsewhere)
         return
-    if not session.config.getoption("--whole") or not full_machine():
+    if session.config.getoption("--suite") in {None, "soak"} or not full_machine():
         return
     run.problems += [f"{name} did not run: {why}" for name, why in sorted(run.not_run.items())]
     if run.problems and exitstatus == pytest.ExitCode.OK:
@@ -146,14 +164,11 @@ def pytest_sessionfinish(session: pytest.Session, exitstatus: int) -> None:
 def pytest_terminal_summary(terminalreporter: pytest.TerminalReporter) -> None:
     config = terminalreporter.config
     run = config.stash[_WHOLE]
-    if run.elsewhere:
-        other = "test" if config.getoption("--cluster") == "kubernetes" else "test-kubernetes"
-        terminalreporter.line(f"{len(run.elsewhere)} more tests: make {other}")
     if run.not_run:
         terminalreporter.section(f"not run: {len(run.not_run)}")
         for name, why in sorted(run.not_run.items()):
             terminalreporter.line(f"{name}: {why}")
-    if not config.getoption("--whole"):
+    if not config.getoption("--suite"):
         return
     terminalreporter.section("seconds by file (of one worker)")
     for name, seconds in sorted(run.seconds.items(), key=lambda entry: -entry[1]):

@@ -47,7 +47,7 @@ KINDS = {
 #: The ``status`` where the server closed the connection without an answer, as it does after a
 #: panic in its own rules.
 PANIC = 0
-#: ``make soak NAME=older`` compares with 1.34 and 1.35. Their errors name other fields at times,
+#: ``make test-versions`` compares with 1.34 and 1.35. Their errors name other fields at times,
 #: so only acceptance and the stored object count.
 OLDER = bool(os.environ.get("DRAGOMAN_OLDER"))
 VERSIONS = versions.OLDER if OLDER else ("1.37.2", "1.36.3")

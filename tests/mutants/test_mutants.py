@@ -1,12 +1,7 @@
-"""Break the product on purpose and see the tests fail.
-
-``python tests/mutants/run.py [--part i/n] [--only TEXT]``; status 0 if every fault of
-``mutants.toml`` was noticed by every one of its tests. Each is made in a copy of the tree.
-"""
+"""Break a safety rule on purpose, in a copy of the tree, and see the tests fail."""
 
 from __future__ import annotations
 
-import argparse
 import ast
 import os
 import re
@@ -14,44 +9,42 @@ import shutil
 import subprocess
 import sys
 import tempfile
-import time
 import tomllib
 from collections.abc import Iterator
 from pathlib import Path
 from typing import Any
 
+import pytest
+
 ROOT = Path(__file__).resolve().parents[2]
 _WORD = re.compile(r"'([^']*)'")
-#: Statuses of pytest: all passed, some failed. Others mean that nothing was tested.
-PASSED, FAILED = 0, 1
-
-
-def main() -> int:
-    """Run the mutants of one part; the exit status."""
-    parser = argparse.ArgumentParser(description=__doc__)
-    parser.add_argument("--part", default="1/1", help="i/n: the i-th of n parts")
-    parser.add_argument("--only", default="", help="mutants whose fault has this text")
-    options = parser.parse_args()
-    part, parts = map(int, options.part.split("/"))
-    chosen = [m for m in load()[part - 1 :: parts] if options.only in m["fault"]]
-    survivors = 0
-    for number, mutant in enumerate(chosen, start=1):
-        began = time.monotonic()
-        print(f"[{number}/{len(chosen)}] {mutant['fault']}", flush=True)
-        for test, done in _tried(mutant):
-            noticed = done.returncode == FAILED and "Failed: Timeout" not in done.stdout
-            survivors += not noticed
-            print(f"    {'noticed' if noticed else 'SURVIVED'}: {test}", flush=True)
-            print(f"        {_reason(done)}", flush=True)
-        print(f"    {time.monotonic() - began:.0f} s", flush=True)
-    print(f"{len(chosen)} mutants, {survivors} tests that did not notice")
-    return 1 if survivors or not chosen else 0
 
 
 def load() -> list[dict[str, Any]]:
     """All mutants, each with the ``place`` that heads its entry."""
     places = tomllib.loads((Path(__file__).parent / "mutants.toml").read_text())
     return [{"place": place, **mutant} for place, group in places.items() for mutant in group]
+
+
+each_mutant = pytest.mark.parametrize("mutant", load(), ids=lambda mutant: mutant["fault"])
+
+
+@each_mutant
+def test_it_applies(mutant):
+    file, text = mutated(mutant)
+    assert text != (ROOT / file).read_text()
+    for test in mutant["tests"]:
+        path, *names = test.partition("[")[0].split("::")
+        source = (ROOT / "tests" / path).read_text()
+        assert all(re.search(rf"\b{name}\b", source) for name in names), test
+
+
+@each_mutant
+def test_it_is_noticed(mutant):
+    for test, done in _tried(mutant):
+        output = f"{test}\n{done.stdout[-3000:]}{done.stderr[-1000:]}"
+        assert done.returncode == pytest.ExitCode.TESTS_FAILED, output
+        assert "Failed: Timeout" not in done.stdout, output
 
 
 def mutated(mutant: dict[str, Any]) -> tuple[Path, str]:
@@ -126,32 +119,19 @@ def _tried(mutant: dict[str, Any]) -> Iterator[tuple[str, subprocess.CompletedPr
         shutil.copytree(ROOT, copy, ignore=ignored)
         (copy / file).write_text(text)
         for test in mutant["tests"]:
-            yield test, _run(copy, test, mutant.get("soak"))
+            yield test, _run(copy, test, mutant.get("factor", 1))
 
 
-def _run(copy: Path, test: str, soak: int | None) -> subprocess.CompletedProcess[str]:
+def _run(copy: Path, test: str, factor: int) -> subprocess.CompletedProcess[str]:
     project = tomllib.loads((copy / "pyproject.toml").read_text())
     packages = project["tool"]["hatch"]["build"]["targets"]["wheel"]["packages"]
     sources = os.pathsep.join(str((copy / package).parent) for package in packages)
     return subprocess.run(
         [sys.executable, "-m", "pytest", "-q", "-x", "-p", "no:cacheprovider", f"tests/{test}"],
         cwd=copy,
-        env=os.environ | {"PYTHONPATH": sources} | ({"DRAGOMAN_SOAK": str(soak)} if soak else {}),
+        env=os.environ | {"PYTHONPATH": sources, "DRAGOMAN_SOAK": str(factor)},
         stdin=subprocess.DEVNULL,
         capture_output=True,
         text=True,
         check=False,
     )
-
-
-def _reason(done: subprocess.CompletedProcess[str]) -> str:
-    """Pytest's summary and errors: a test can also fail in its set-up, or be skipped."""
-    if done.returncode not in (PASSED, FAILED):
-        return done.stdout[-2000:] + done.stderr[-2000:]
-    lines = (done.stdout or done.stderr).splitlines()
-    errors = [line[:300] for line in lines if line.startswith("E ")]
-    return "\n        ".join(lines[-1:] + errors[:1] + errors[1:][-8:])
-
-
-if __name__ == "__main__":
-    sys.exit(main())
