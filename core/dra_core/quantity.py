@@ -32,6 +32,7 @@ from dataclasses import dataclass
 from functools import lru_cache, total_ordering
 from typing import Final
 
+from dra_core import deprecated
 from dra_core.errors import InvalidQuantity, shorten
 
 
@@ -162,6 +163,8 @@ class Quantity:
     def __hash__(self) -> int:
         number, times = _without_factors(self.unscaled, 10)
         return hash((number, self.exponent + times if number else 0))
+
+    is_zero = deprecated.quantity_is_zero
 
     def sign(self) -> int:
         return _order(self.unscaled, 0)

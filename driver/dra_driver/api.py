@@ -31,7 +31,7 @@ from __future__ import annotations
 from collections.abc import Callable, Mapping, Sequence
 from dataclasses import dataclass
 from pathlib import Path
-from typing import Protocol, runtime_checkable
+from typing import TYPE_CHECKING, Protocol, runtime_checkable
 
 from dra_core.claims.configuration import configuration
 from dra_core.claims.container_edits import ContainerEdits, DeviceNode, Hook, Mount
@@ -56,6 +56,7 @@ from dra_core.model.taints import DeviceTaint
 from dra_core.names import ClaimUID, DeviceName, DriverName, NodeName, PoolName, check_dns_label
 from dra_core.quantity import Quantity
 from dra_core.semver import has_syntax as is_semantic_version
+from dra_driver import deprecated
 from dra_driver.linux.commands import run as run_command
 from dra_driver.linux.sysfs import NumaNode, Sysfs
 
@@ -111,6 +112,9 @@ __all__ = [
     "run_command",
 ]
 
+if not TYPE_CHECKING:  # type checkers would accept any name
+    __getattr__ = deprecated.api_names
+
 
 @dataclass(frozen=True, slots=True)
 class Option:
@@ -144,6 +148,7 @@ class BindingConditionUpdate:
     message: str = ""
 
 
+@deprecated.context_members
 @dataclass(frozen=True, slots=True)
 class Context:
     """Settings and callbacks that the framework passes to a driver. Callbacks are thread-safe.

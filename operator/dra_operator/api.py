@@ -33,12 +33,13 @@ from __future__ import annotations
 
 from collections.abc import Mapping, Sequence
 from dataclasses import dataclass
-from typing import Protocol
+from typing import TYPE_CHECKING, Protocol
 
 from dra_core.errors import DraError, InvalidValue
 from dra_core.model.claims import AllocationResult, ClaimReference
 from dra_core.model.devices import DeviceId
 from dra_core.names import DeviceName, DriverName, PoolName
+from dra_operator import deprecated
 
 __all__ = [
     "AllocationResult",
@@ -59,6 +60,9 @@ __all__ = [
     "PoolName",
     "RetryLater",
 ]
+
+if not TYPE_CHECKING:  # type checkers would accept any name
+    __getattr__ = deprecated.api_names
 
 
 class AttachFailed(DraError):
@@ -93,6 +97,7 @@ class AttachmentOwner:
     uid: str
 
 
+@deprecated.tag_member
 @dataclass(frozen=True, slots=True)
 class AttachRequest:
     """A device to attach to a node.
@@ -107,6 +112,7 @@ class AttachRequest:
     results: tuple[AllocationResult, ...] = ()
 
 
+@deprecated.tag_member
 @dataclass(frozen=True, slots=True)
 class Attachment:
     """A device that the fabric has attached to a node, is attaching, or is detaching."""

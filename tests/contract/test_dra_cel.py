@@ -190,14 +190,14 @@ class TestJson:
         }
 
     def test_errors(self) -> None:
+        issues = [{"offset": 8, "message": "undeclared reference to 'nope' (in container '')"}]
         assert report("true && nope") == {
             "kind": "selector",
             "expression": "true && nope",
             "compileError": "1:9: undeclared reference to 'nope' (in container '')\n"
             " | true && nope\n | ........^",
-            "issues": [
-                {"offset": 8, "message": "undeclared reference to 'nope' (in container '')"}
-            ],
+            "issues": issues,
+            "faults": issues,
         }
         failed = report(f"{OWN}.x == 1", device=DEVICE)
         assert failed["errors"] == 1
@@ -596,7 +596,7 @@ class TestBatch:
             "aboveLimit": False,
         }
         assert answers[2]["compileError"].startswith("1:1: undeclared reference to 'nope'")
-        assert sorted(answers[2]) == ["compileError", "id", "issues"]
+        assert sorted(answers[2]) == ["compileError", "faults", "id", "issues"]
         assert answers[3] == {"id": 4, "evalError": "no such key: x", "offset": len(OWN)} | {
             "cost": 5,
             **facts,

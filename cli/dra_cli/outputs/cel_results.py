@@ -5,6 +5,7 @@ from __future__ import annotations
 import time
 from typing import Any, Final
 
+from dra_cli.deprecated import with_old_keys
 from dra_cli.inputs.devices import InputDevice, attribute_to_json
 from dra_core.cel import (
     MAX_COST,
@@ -41,7 +42,7 @@ def expression_info(program: Program) -> JSON:
 def compile_error(error: CompileError) -> JSON:
     """Converts a compile error to JSON. Offsets count Unicode code points."""
     issues = [{"offset": issue.offset, "message": issue.text} for issue in error.issues]
-    return {"compileError": str(error), "issues": issues}
+    return with_old_keys({"compileError": str(error), "issues": issues})
 
 
 def evaluate(program: Program, device: InputDevice, timeout: float) -> JSON:

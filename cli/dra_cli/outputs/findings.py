@@ -45,6 +45,8 @@ class Finding:
     field: str
     type: str
     message: str
+    #: Deprecated: the file with the number of the document.
+    source: str = ""
 
 
 def is_dra_object(data: Mapping[str, Any]) -> bool:
@@ -104,7 +106,9 @@ def _checked(
 
     def finding(level: str, field: str, kind: str, message: str) -> Finding:
         line = document.place.line(field)
-        return Finding(level, document.place.file, line, name, field, kind, message)
+        return Finding(
+            level, document.place.file, line, name, field, kind, message, document.source
+        )
 
     known, unknown = without_unknown(document.data, target)
     found = [finding("error", p.field, "UnknownField", p.detail) for p in unknown]

@@ -9,6 +9,7 @@ from typing import Any, Final
 from urllib.parse import quote
 
 import dra_core
+from dra_cli.deprecated import with_old_keys
 from dra_cli.outputs.findings import Finding
 from dra_core.schema.servers import Server
 
@@ -47,7 +48,7 @@ def _json(report: Report) -> Iterator[str]:
     server = report.server
     data = {
         "server": {"version": f"1.{server.minor}", "featureGates": dict(server.gates)},
-        "objects": {"checked": report.checked, "skipped": report.skipped},
+        "objects": with_old_keys({"checked": report.checked, "skipped": report.skipped}),
         "unreadable": report.unreadable,
         "findings": [asdict(finding) for finding in report.findings],
     }

@@ -8,6 +8,7 @@ from typing import Final, cast
 
 from dra_core.errors import InvalidValue
 from dra_core.names import DriverName
+from dra_operator import deprecated
 from dra_operator.api import Attacher, AttacherFactory, Context
 from dra_operator.attaching.time_limit import TimeLimitedAttacher
 
@@ -40,4 +41,4 @@ def _create(driver: str, name: str, options: Mapping[str, str]) -> Attacher:
         raise InvalidValue(
             f"--attacher {driver}={name}: cannot load {found[name].value}: {error}"
         ) from error
-    return factory(Context(driver, dict(options)))
+    return cast("Attacher", deprecated.adapted(factory(Context(driver, dict(options))), Attacher))

@@ -18,6 +18,7 @@ import click
 from dra_core import names
 from dra_core.errors import InvalidValue
 from dra_core.wire.reduced import CONFIRMED
+from dra_operator import deprecated
 from dra_operator.process.interfaces import Mode
 from dra_service.process import settings
 from dra_service.process.settings import choice, flag, number
@@ -68,6 +69,8 @@ def parse(arguments: Sequence[str]) -> Settings | int:
         "in the YAML file of --config (pool-share: 0.1). Flags take precedence over the "
         "environment, which takes precedence over the file.",
     )
+    for old, new in deprecated.FLAGS.items():
+        settings.add_old_name(command, old, new)
     result = settings.parsed(command, arguments, PROGRAM)
     return result if isinstance(result, Settings) else int(result or 0)
 

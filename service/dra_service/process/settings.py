@@ -12,6 +12,7 @@ from typing import Any, Final
 
 import click
 import yaml
+from click.core import ParameterSource
 
 from dra_core.errors import InvalidValue
 
@@ -44,6 +45,31 @@ def number(
 def choice(name: str, values: Sequence[str], text: str) -> click.Option:
     """Returns a flag that accepts one of ``values``. The first value is the default."""
     return flag(name, values[0], text, type=click.Choice(values))
+
+
+def add_old_name(command: click.Command, old: str, new: str) -> None:
+    """Accept ``old`` for the flag ``new``, also as variable and key, with a line on standard error.
+
+    If both are set, the usual precedence of flags, variables and keys decides, and then ``new``.
+    """
+    current = next(parameter for parameter in command.params if new in parameter.opts)
+    alias = click.Option([old], type=current.type, hidden=True)
+    command.params.append(alias)
+    function: Any = command.callback
+    order = [ParameterSource.COMMANDLINE, ParameterSource.ENVIRONMENT, ParameterSource.DEFAULT_MAP]
+
+    def rank(parameter: click.Parameter) -> int:
+        source = click.get_current_context().get_parameter_source(str(parameter.name))
+        return order.index(source) if source in order else len(order)
+
+    def call(**values: Any) -> Any:
+        if (value := values.pop(str(alias.name))) is not None:
+            click.echo(f"{command.name}: {old} is deprecated; use {new}", err=True)
+            if rank(alias) < rank(current):
+                values[str(current.name)] = value
+        return function(**values)
+
+    command.callback = call
 
 
 def _common_flags() -> list[click.Parameter]:
@@ -125,7 +151,7 @@ def _load(context: click.Context, _: click.Parameter, path: Path | None) -> Path
     context.default_map, context.obj = {}, {}
     for key, value in data.items():
         if key not in known:
-            names = ", ".join(sorted(known))
+            names = ", ".join(sorted(k for k, p in known.items() if not getattr(p, "hidden", 0)))
             raise InvalidValue(
                 f"settings file {path}: unknown setting {key!r}; use one of: {names}"
             )

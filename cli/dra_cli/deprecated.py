@@ -1,0 +1,11 @@
+"""Old keys of JSON output, which stand beside the new ones."""
+
+from __future__ import annotations
+
+from typing import Any, Final
+
+_OLD_KEYS: Final = {"issues": "faults", "skipped": "passedOver"}
+
+
+def with_old_keys(data: dict[str, Any]) -> dict[str, Any]:
+    return data | {old: data[new] for new, old in _OLD_KEYS.items() if new in data}
