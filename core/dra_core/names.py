@@ -26,6 +26,7 @@ _CDI_VENDOR: Final = re.compile(r"[A-Za-z]([A-Za-z0-9_.-]*[A-Za-z0-9])?")
 _CDI_CLASS: Final = re.compile(r"[A-Za-z]([A-Za-z0-9_-]*[A-Za-z0-9])?")
 _CDI_DEVICE: Final = re.compile(r"[A-Za-z0-9]([A-Za-z0-9_.:-]*[A-Za-z0-9])?")
 _UID: Final = re.compile(r"[A-Za-z0-9]([A-Za-z0-9.-]*[A-Za-z0-9])?")
+_UUID: Final = re.compile(r"[0-9a-f]{8}(-[0-9a-f]{4}){3}-[0-9a-f]{12}")
 
 
 def _check(what: str, value: str, valid: bool, rule: str) -> str:
@@ -69,6 +70,11 @@ def check_uid(what: str, value: str) -> str:
 
 def is_uid(value: str) -> bool:
     return len(value) <= 128 and bool(_UID.fullmatch(value))
+
+
+def is_uuid(value: str) -> bool:
+    """Returns whether a UID has the form that kube-apiserver gives it."""
+    return bool(_UUID.fullmatch(value))
 
 
 def check_cdi_kind(value: str) -> str:

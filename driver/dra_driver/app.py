@@ -109,6 +109,7 @@ class _KubeletPlugin:
             driver,
             ClaimClient(api),
             node.plugin_dir,
+            node=node.name,
             cdi_folder=node.cdi_dir,
             timeout=node.claim_timeout,
             orphans=OrphanPolicy(node.orphan_interval, node.on_orphan == "unprepare"),
@@ -187,7 +188,7 @@ class _KubeletPlugin:
             sender=events,
             metrics=self._metrics,
             identity=files.machine_identity(node.plugin_dir),
-            on_pool=claims.set_pool,
+            on_pools=claims.hardware.set_pools,
             prepared=claims.prepared.devices,
             record=PublishedRecord(node.plugin_dir / "published.json", s.driver_name, node.name),
         )

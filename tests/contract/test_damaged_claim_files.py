@@ -85,7 +85,7 @@ class Disk:
             DRIVER,
             RecordFolder(claims),
             CdiFolder(cdi_folder, DRIVER),
-            DeviceHolds(lambda _: {}),
+            DeviceHolds(lambda _: None),
             others_run=lambda: False,
             report=lambda *_: None,
         )

@@ -4,7 +4,6 @@ from __future__ import annotations
 
 import concurrent.futures
 import contextlib
-import hashlib
 import json
 import shutil
 import signal
@@ -17,7 +16,7 @@ import pytest
 from dra_testing.driver_harness import VENDOR, Result, open_gate
 from dra_testing.driver_process import DriverProcess
 from dra_testing.fault_proxy import FaultProxy
-from dra_testing.prepared_claims import Node
+from dra_testing.prepared_claims import Node, rewrite
 from dra_testing.slices import driver_kubeconfig, make_node
 from testcluster import kubeconfig
 from testcluster.polling import wait_for
@@ -362,16 +361,6 @@ def test_a_record_with_unknown_and_missing_fields_is_used(node: Node) -> None:
     assert data["future"] == {"a": [1]}
     assert data["claim"]["future"] == "b"
     assert node.unprepare(claim) == ""
-
-
-def rewrite(path: Path, change: Callable[[dict[str, Any]], None]) -> None:
-    """Change the data in a record, and its checksum."""
-    header, body = path.read_bytes().splitlines()
-    data = json.loads(body)
-    change(data)
-    body = json.dumps(data).encode()
-    header = json.dumps(json.loads(header) | {"sha256": hashlib.sha256(body).hexdigest()}).encode()
-    path.write_bytes(header + b"\n" + body + b"\n")
 
 
 def test_a_record_of_this_format_can_always_be_read(node: Node) -> None:

@@ -46,7 +46,7 @@ def inspect(*, folder: Path, cdi_dir: Path, driver_name: str | None) -> None:
     """List the claims with their devices."""
     rows = [("CLAIM", "UID", "STATE", "DEVICES")]
     for claim in _open(folder, cdi_dir, driver_name).claims():
-        devices = ", ".join(f"{result.pool}/{result.device}" for result in claim.results)
+        devices = ", ".join(f"{d.pool}/{d.device}".lstrip("/") for d in claim.devices)
         rows.append((claim.name or "(unknown)", claim.uid, claim.state.value, devices))
     widths = [max(map(len, column)) for column in zip(*rows, strict=True)]
     for row in rows:
@@ -56,7 +56,7 @@ def inspect(*, folder: Path, cdi_dir: Path, driver_name: str | None) -> None:
 @state.command()
 @_folder_options
 def verify(*, folder: Path, cdi_dir: Path, driver_name: str | None) -> int:
-    """Report damaged or missing files, and devices prepared for two claims.
+    """Report damaged or missing files, and hardware prepared for two claims.
 
     Exit status: 1 if there is a problem.
     """
@@ -105,12 +105,13 @@ def repair(
 
 def _open(folder: Path, cdi_dir: Path, driver_name: str | None) -> Inspection:
     name = names.check_driver_name(driver_name or folder.resolve().name)
-    if not (folder / "claims").is_dir():
+    inspection = Inspection(name, folder, cdi_dir)
+    if not ((folder / "claims").is_dir() or inspection.claims()):
         raise InvalidValue(
             f"{folder} has no folder 'claims'; use the folder of a driver, such as "
             "/var/lib/kubelet/plugins/host.dragoman.internal"
         )
-    return Inspection(name, folder, cdi_dir)
+    return inspection
 
 
 def _title(claim: ClaimFiles) -> str:

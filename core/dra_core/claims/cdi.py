@@ -7,7 +7,7 @@ specification (cncf-tags/container-device-interface).
 from __future__ import annotations
 
 import json
-from collections.abc import Mapping, Sequence
+from collections.abc import Collection, Mapping, Sequence
 from typing import Any, Final
 
 from dra_core import names
@@ -119,10 +119,11 @@ def device_ids(document: Mapping[str, Any]) -> list[tuple[str, ...]]:
 def allocated_devices(content: bytes, driver: DriverName) -> frozenset[DeviceId] | None:
     """Returns the allocated devices that a claim's CDI file lists, or None if the file is damaged.
 
-    Leaves out devices with admin access.
+    Leaves out devices with admin access. The first release wrote no annotations; its files give
+    all devices, with an empty pool.
     """
     try:
-        found = [item["annotations"][DEVICE_ANNOTATION] for item in json.loads(content)["devices"]]
+        found = [_device_of(item) for item in json.loads(content)["devices"]]
         return frozenset(
             DeviceId(driver, PoolName(pool), DeviceName(device))
             for pool, _, device in (name.rpartition("/") for name in found)
@@ -130,3 +131,19 @@ def allocated_devices(content: bytes, driver: DriverName) -> frozenset[DeviceId]
         )
     except (ValueError, KeyError, TypeError, AttributeError, RecursionError):
         return None
+
+
+def _device_of(item: Mapping[str, Any]) -> str:
+    if "annotations" in item:
+        found: str = item["annotations"][DEVICE_ANNOTATION]
+    else:
+        _uid, _index, _request, found = item["name"].split("_")
+    return found
+
+
+def outdates_record(devices: Collection[DeviceId] | None) -> bool:
+    """Returns whether the :func:`allocated_devices` of a file are from the first release.
+
+    That release knows no records. A record beside its file is from before a rollback.
+    """
+    return any(not device.pool for device in devices or ())

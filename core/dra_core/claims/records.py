@@ -14,9 +14,13 @@ from dataclasses import dataclass, replace
 from typing import Any, Final
 
 from dra_core import wire
+from dra_core.claims.exclusivity import Hardware
 from dra_core.errors import InvalidObject
 from dra_core.model.claims import Claim
+from dra_core.model.devices import DeviceId
 from dra_core.model.objects import EMPTY, empty_map
+from dra_core.model.slices import Nodes
+from dra_core.wire import JSON, tables
 
 #: New fields do not change the version. A release that writes the next version must come after a
 #: release that can read it.
@@ -28,13 +32,17 @@ class ClaimRecord:
     """The on-disk state of a claim that the driver has prepared or is preparing.
 
     ``boot_id`` is the node's boot ID at the time of preparation. ``cdi`` is the claim's CDI
-    document, which is empty until the claim is prepared.
+    document, which is empty until the claim is prepared. ``hardware`` says what the claim's devices
+    consume, as far as that is known. A record is ``unconfirmed`` while no container can have its
+    devices, after a reboot for example, and the API server has not said whether the claim exists.
     """
 
     claim: Claim
     boot_id: str = ""
     cdi: Mapping[str, Any] = empty_map()
     unknown: Mapping[str, Any] = empty_map()
+    hardware: Mapping[DeviceId, Hardware] = empty_map()
+    unconfirmed: bool = False
 
 
 def new(claim: Claim, boot_id: str, old: ClaimRecord | None = None) -> ClaimRecord:
@@ -55,6 +63,13 @@ def encode(record: ClaimRecord) -> bytes:
         "bootID": record.boot_id,
         "cdi": dict(record.cdi),
     }
+    if record.hardware:
+        data["hardware"] = [
+            {"driver": device.driver, "pool": device.pool, **hardware_to_json(hardware)}
+            for device, hardware in record.hardware.items()
+        ]
+    if record.unconfirmed:
+        data["unconfirmed"] = True
     body = json.dumps(data, separators=(",", ":")).encode()
     header = json.dumps({"version": VERSION, "sha256": hashlib.sha256(body).hexdigest()})
     return header.encode() + b"\n" + body + b"\n"
@@ -77,10 +92,34 @@ def decode(content: bytes) -> ClaimRecord:
     body = rest.removesuffix(b"\n")
     if hashlib.sha256(body).hexdigest() != checksum:
         raise InvalidObject("the checksum does not match the content of the claim record")
-    data = json.loads(body)
-    return ClaimRecord(
-        claim=wire.claim_from_json(data.pop("claim")),
-        boot_id=data.pop("bootID", None) or "",
-        cdi=data.pop("cdi", None) or {},
-        unknown=data,
+    try:
+        data = json.loads(body)
+        listed = [(item, hardware_from_json(item)) for item in data.pop("hardware", None) or ()]
+        return ClaimRecord(
+            claim=wire.claim_from_json(data.pop("claim")),
+            boot_id=data.pop("bootID", None) or "",
+            cdi=data.pop("cdi", None) or {},
+            hardware={DeviceId(i["driver"], i["pool"], h.device.name): h for i, h in listed},
+            unconfirmed=data.pop("unconfirmed", None) is True,
+            unknown=data,
+        )
+    except (ValueError, KeyError, TypeError, AttributeError) as error:
+        raise InvalidObject(f"the content of the claim record is not valid: {error!r}") from error
+
+
+def hardware_to_json(hardware: Hardware) -> JSON:
+    nodes = hardware.nodes
+    return {
+        "device": wire.device_to_json(hardware.device),
+        "sharedCounters": [tables.COUNTER_SET.write(item) for item in hardware.counter_sets],
+        "nodes": nodes.value if isinstance(nodes, Nodes) else tables.NODE_SELECTOR.write(nodes),
+    }
+
+
+def hardware_from_json(data: Mapping[str, Any]) -> Hardware:
+    nodes = data["nodes"]
+    return Hardware(
+        wire.device_from_json(data["device"]),
+        tuple(tables.COUNTER_SET.read(item, "sharedCounters") for item in data["sharedCounters"]),
+        Nodes(nodes) if isinstance(nodes, str) else tables.NODE_SELECTOR.read(nodes, "nodes"),
     )

@@ -30,6 +30,8 @@ class ClaimReference:
     uid: ClaimUID
 
     def __str__(self) -> str:
+        if not self.name:  # a deleted claim of which only the UID is left
+            return f"with UID {self.uid}"
         return f"{self.namespace}/{self.name} (UID {self.uid})"
 
 

@@ -160,6 +160,7 @@ CLAIM_STATUS: Final[Record[claims.ClaimStatus]] = _record(
     claims.ClaimStatus, types.RESOURCE_CLAIM_STATUS
 )
 CONDITION: Final[Record[objects.Condition]] = _record(objects.Condition, types.CONDITION)
+COUNTER_SET: Final[Record[slices.CounterSet]] = _record(slices.CounterSet, types.COUNTER_SET)
 DEVICE: Final[Record[Device]] = _record(Device, types.DEVICE)
 DEVICE_STATUS: Final[Record[claims.DeviceStatus]] = _record(
     claims.DeviceStatus, types.ALLOCATED_DEVICE_STATUS

@@ -7,10 +7,12 @@ from collections.abc import Mapping
 from pathlib import Path
 from typing import Any
 
+from dra_core import names
 from dra_core.claims import cdi
 from dra_core.errors import StorageError
 from dra_core.model.devices import DeviceId
 from dra_core.names import ClaimUID, DriverName
+from dra_driver.linux import files
 from dra_driver.linux.files import TEMPORARY_SUFFIX, remove_abandoned, write_atomically
 
 
@@ -41,7 +43,27 @@ class CdiFolder:
             found = [cdi.claim_of_file(self._driver, name) for name in os.listdir(self._folder)]
         except OSError:
             return frozenset()
-        return frozenset(claim for claim in found if claim is not None)
+        # A copy has another name than the UID with which the names of its CDI devices start.
+        return frozenset(c for c in found if c and (names.is_uuid(c) or self._names_claim(c)))
+
+    def _names_claim(self, claim: ClaimUID) -> bool:
+        return f'"{claim}_0_'.encode() in self._read(claim)
+
+    def stamps(self) -> dict[ClaimUID, files.Stamp | None]:
+        """Returns for each claim a value that changes whenever its file does."""
+        return {claim: self._stamp(claim) for claim in self.claims()}
+
+    def _stamp(self, claim: ClaimUID) -> files.Stamp | None:
+        try:
+            return files.stamp(self._path(claim))
+        except OSError as error:
+            raise StorageError(f"cannot read {self._path(claim)}: {error.strerror}") from error
+
+    def _read(self, claim: ClaimUID) -> bytes:
+        try:
+            return files.read_regular(self._path(claim))
+        except OSError:
+            return b""
 
     def write(self, claim: ClaimUID, document: Mapping[str, Any]) -> None:
         """Write the claim's CDI file, unless the file is up to date.
@@ -49,35 +71,29 @@ class CdiFolder:
         The file is not synced to disk, because it can be restored from the claim's record.
         """
         if not self.has_document(claim, document):
+            if os.path.isdir(self._path(claim)):
+                self.remove(claim)
             write_atomically(self._path(claim), cdi.encode(document), durable=False)
 
     def has_document(self, claim: ClaimUID, document: Mapping[str, Any]) -> bool:
-        try:
-            return self._path(claim).read_bytes() == cdi.encode(document)
-        except OSError:
-            return False
+        return self._read(claim) == cdi.encode(document)
 
     def has(self, claim: ClaimUID) -> bool:
-        return self._path(claim).exists()
+        return self._stamp(claim) is not None
 
     def devices(self, claim: ClaimUID) -> frozenset[DeviceId] | None:
         """Returns the devices in the claim's CDI file, or None if they cannot be read from it."""
-        try:
-            return cdi.allocated_devices(self._path(claim).read_bytes(), self._driver)
-        except OSError:
-            return None
+        return cdi.allocated_devices(self._read(claim), self._driver)
 
     def remove(self, claim: ClaimUID) -> None:
         path = self._path(claim)
         try:
-            path.unlink()
-        except (FileNotFoundError, NotADirectoryError):
-            return
+            files.remove(path)
         except OSError as error:
             raise StorageError(f"cannot remove {path}: {error.strerror}") from error
 
-    def _path(self, claim: ClaimUID) -> Path:
-        return self._folder / cdi.file_name(self._driver, claim)
+    def _path(self, claim: ClaimUID) -> str:
+        return f"{self._folder}/{cdi.file_name(self._driver, claim)}"
 
     def last_error(self) -> str:
         """Returns an error message if the CDI folder is unusable, otherwise an empty string."""

@@ -2,26 +2,25 @@
 
 from __future__ import annotations
 
-import contextlib
+import os
 import threading
-from collections.abc import Callable, Mapping
+from collections.abc import Callable
 from pathlib import Path
 
-from dra_core.model.devices import Device, DeviceId
-from dra_core.model.slices import Pool
-from dra_core.names import DriverName
-from dra_core.quantity import Quantity
+from dra_core.names import DriverName, NodeName
 from dra_driver.api import Driver
 from dra_driver.claims.cdi_folder import CdiFolder
 from dra_driver.claims.claim_client import ClaimClient
 from dra_driver.claims.claim_locks import ClaimLocks
 from dra_driver.claims.device_holds import DeviceHolds
+from dra_driver.claims.node_hardware import NodeHardware
 from dra_driver.claims.operations import ClaimOperations
 from dra_driver.claims.orphans import OrphanPolicy, Orphans
 from dra_driver.claims.prepared_claims import PreparedClaims
 from dra_driver.claims.preparer import Preparer
 from dra_driver.claims.record_folder import RecordFolder
 from dra_driver.claims.recovery import Recovery
+from dra_driver.claims.repairs import Repairs
 from dra_driver.linux import files
 from dra_service.process.metrics import Registry
 
@@ -46,6 +45,7 @@ class ClaimController:
         claims: ClaimClient,
         folder: Path,
         *,
+        node: NodeName,
         cdi_folder: Path,
         timeout: float,
         orphans: OrphanPolicy,
@@ -55,7 +55,8 @@ class ClaimController:
     ) -> None:
         self.metrics = Registry("dra_driver_", _METRICS)
         self.driver = driver
-        self._shared: dict[str, list[Device]] = {}
+        self.hardware = NodeHardware(folder)
+        self._folder = folder
         self._cdi_folder = CdiFolder(cdi_folder, name)
         self._records = RecordFolder(folder / "claims")
         self._locks = ClaimLocks(folder / "claims" / "locks")
@@ -63,28 +64,43 @@ class ClaimController:
             name,
             self._records,
             self._cdi_folder,
-            DeviceHolds(self._capacity),
+            DeviceHolds(self.hardware.find),
             others_run=others_run,
             report=report,
         )
+        operations = ClaimOperations(timeout, self.metrics)
         self.preparer = Preparer(
             name,
             driver,
             claims,
+            node=node,
             prepared=self.prepared,
+            hardware=self.hardware,
             locks=self._locks,
             boot_id=files.boot_id(),
-            operations=ClaimOperations(timeout, self.metrics),
+            operations=operations,
         )
-        self._recovery = Recovery(self.preparer, self.prepared, claims, edits_changed)
-        self.orphans = Orphans(self.preparer, self.prepared, orphans, report, self.metrics)
+        self._repairs = repairs = Repairs(
+            name,
+            self.preparer,
+            claims,
+            prepared=self.prepared,
+            hardware=self.hardware,
+            locks=self._locks,
+            operations=operations,
+        )
+        self._recovery = Recovery(repairs, self.prepared, self.hardware, claims, edits_changed)
+        self.orphans = Orphans(repairs, self.prepared, orphans, self.metrics)
 
     def open(self) -> None:
         """Load the prepared claims from disk. Raises StorageError if a folder is unusable."""
+        is_new = not any(os.path.lexists(self._folder / n) for n in ("claims", "published.json"))
         self._cdi_folder.open()
         self._records.open()
         self._locks.open()
+        self.hardware.read_published()
         self.prepared.load()
+        self._repairs.open(folder_is_new=is_new)
 
     def start(self, thread: Callable[[str, Callable[[], None]], threading.Thread]) -> None:
         thread("claim-recovery", self._recovery.run)
@@ -98,14 +114,3 @@ class ClaimController:
         self._recovery.stop()
         self.orphans.stop()
         return self.preparer.close(grace)
-
-    def set_pool(self, pool: Pool) -> None:
-        """Remember the pool's shareable devices, to check later that claims fit their capacity."""
-        self._shared[pool.name] = [d for d in pool.devices if d.allow_multiple_allocations]
-
-    def _capacity(self, wanted: DeviceId) -> Mapping[str, Quantity]:
-        for device in self._shared.get(wanted.pool, ()):
-            if device.name == wanted.device:
-                with contextlib.suppress(AttributeError):  # the publisher reports invalid devices
-                    return {name: capacity.value for name, capacity in device.capacity.items()}
-        return {}

@@ -1,4 +1,4 @@
-"""Tracks the devices in use on this node, so that no device is prepared for two claims.
+"""Tracks the devices in use on this node, so that no hardware is prepared for two claims.
 
 The scheduler already allocates each device only once. But it gives a device to another claim when a
 pod was deleted by force, or its node was unreachable, while the containers still run.
@@ -7,71 +7,86 @@ pod was deleted by force, or its node was unreachable, while the containers stil
 from __future__ import annotations
 
 import threading
-from collections import defaultdict
 from collections.abc import Callable, Collection, Mapping, Sequence
 from dataclasses import dataclass
 from typing import Final
 
 from dra_core.claims import exclusivity
-from dra_core.errors import DeviceInUse
+from dra_core.claims.exclusivity import Hardware, Use
+from dra_core.errors import DeviceInUse, listed
 from dra_core.model.claims import AllocationResult
 from dra_core.model.devices import DeviceId
-from dra_core.names import ClaimUID
-from dra_core.quantity import Quantity
+from dra_core.model.objects import empty_map
+from dra_core.names import ClaimUID, PoolName
 
-#: Returns the capacity of a device, or nothing if it is not known.
-CapacityOf = Callable[[DeviceId], Mapping[str, Quantity]]
+#: Returns the hardware of a device, or None if it is not known. Must not block.
+FindHardware = Callable[[DeviceId], Hardware | None]
 
 _RETRY: Final = "the kubelet will retry"
 
 
 @dataclass(frozen=True, slots=True)
 class Hold:
-    """The devices reserved for a claim. ``results`` is None if the devices are unknown."""
+    """The devices reserved for a claim. ``results`` is None if the devices are unknown.
+
+    ``hardware`` has what the claim's record says about the devices.
+    """
 
     claim: str
     results: tuple[AllocationResult, ...] | None
+    hardware: Mapping[DeviceId, Hardware] = empty_map()
+
+    def has(self, device: DeviceId) -> bool:
+        return any(exclusivity.same_device(r.device_id, device) for r in self.results or ())
 
 
 class DeviceHolds:
-    """Tracks in memory which devices are reserved for each claim. Thread-safe."""
+    """Tracks in memory which devices are reserved for each claim. Thread-safe.
 
-    def __init__(self, capacity_of: CapacityOf) -> None:
-        self._capacity_of = capacity_of
+    ``find`` is asked about devices whose hardware is not in a record.
+    """
+
+    def __init__(self, find: FindHardware) -> None:
+        self._find = find
         self._lock = threading.Lock()
         self._holds: dict[ClaimUID, Hold] = {}
-        self._holders: defaultdict[DeviceId, set[ClaimUID]] = defaultdict(set)
         self._unknown: set[ClaimUID] = set()
 
-    def reserve(self, uid: ClaimUID, claim: str, results: Sequence[AllocationResult]) -> bool:
-        """Reserve all of the devices or none. Raises DeviceInUse if another claim uses one of them.
+    def reserve(self, uid: ClaimUID, hold: Hold, *, discovered: bool) -> bool:
+        """Reserve all of the devices or none. Raises DeviceInUse if other claims use the hardware.
 
         Returns False if the claim already had a reservation. Devices that the claim had already
-        reserved are not checked again, even if their capacity has shrunk since.
+        reserved are not checked again, even if their capacity has shrunk since. ``discovered`` says
+        whether the driver has reported its devices.
         """
         with self._lock:
             before = self._holds.get(uid)
-            is_new = before is None
-            had = {result.device_id for result in before.results or ()} if before else set()
-            self._check(uid, [r for r in results if r.device_id not in had], is_new=is_new)
-            self._remove(uid)
-            self._add(uid, Hold(claim, tuple(results)))
-            return is_new
+            if before is None:
+                self._check_unknown(uid)
+            new = [u for u in self._uses(hold) if not (before and before.has(u.result.device_id))]
+            self._check(uid, new, discovered=discovered)
+            self._set(uid, hold)
+            return before is None
 
-    def check(self, uid: ClaimUID, results: Sequence[AllocationResult]) -> None:
-        """Raises DeviceInUse if another claim has one of the devices."""
+    def check(self, uid: ClaimUID, *, discovered: bool) -> None:
+        """Raises DeviceInUse if other claims use the hardware that this one has reserved."""
         with self._lock:
-            self._check(uid, results)
+            self._check_unknown(uid)
+            self._check(uid, self._uses(self._holds[uid]), discovered=discovered)
+
+    def get(self, uid: ClaimUID) -> Hold | None:
+        with self._lock:
+            return self._holds.get(uid)
 
     def add(self, uid: ClaimUID, hold: Hold) -> None:
         """Record the devices that a claim already uses, without checking for conflicts."""
         with self._lock:
-            self._remove(uid)
-            self._add(uid, hold)
+            self._set(uid, hold)
 
     def release(self, uid: ClaimUID) -> None:
         with self._lock:
-            self._remove(uid)
+            self._holds.pop(uid, None)
+            self._unknown.discard(uid)
 
     def release_unknown(self, uid: ClaimUID) -> None:
         """Allow new reservations again, although the devices of this claim are still unknown."""
@@ -81,6 +96,16 @@ class DeviceHolds:
     def claims(self) -> frozenset[ClaimUID]:
         with self._lock:
             return frozenset(self._holds)
+
+    def with_new_hardware(self) -> frozenset[ClaimUID]:
+        """Returns the claims whose record lacks the hardware of a device, which is now known."""
+        with self._lock:
+            return frozenset(
+                uid
+                for uid, hold in self._holds.items()
+                for result in hold.results or ()
+                if result.device_id not in hold.hardware and self._find(result.device_id)
+            )
 
     def devices(self) -> Collection[DeviceId]:
         """Returns the devices of all claims, except those with admin access."""
@@ -92,53 +117,38 @@ class DeviceHolds:
                 if not result.admin_access
             )
 
-    def _check(
-        self, uid: ClaimUID, results: Sequence[AllocationResult], *, is_new: bool = True
-    ) -> None:
-        for unknown in self._unknown - {uid} if is_new else ():
+    def _check_unknown(self, uid: ClaimUID) -> None:
+        for unknown in self._unknown - {uid}:
             raise DeviceInUse(
                 f"the record of claim {self._holds[unknown].claim} is damaged; no new claim can be "
                 "prepared until the driver learns that claim's devices from the API server; "
                 f"{_RETRY}"
             )
-        for result in results:
-            others = self._holders.get(result.device_id, set()) - {uid}
-            shares = [r for r in results if r.device_id == result.device_id]
-            for other in others:
-                for held in self._results_for(other, result.device_id):
-                    if exclusivity.conflicts(result, held):
-                        raise DeviceInUse(
-                            f"device {result.pool}/{result.device} is in use on this node by claim "
-                            f"{self._holds[other].claim}, until that claim is unprepared; {_RETRY}"
-                        )
-                    shares.append(held)
-            if is_new and others and not result.admin_access:
-                self._check_capacity(result.device_id, shares)
 
-    def _check_capacity(self, device: DeviceId, shares: Sequence[AllocationResult]) -> None:
-        shares = [share for share in shares if not share.admin_access]
-        exceeded = exclusivity.exceeded_capacity(shares, self._capacity_of(device))
-        if exceeded is not None:
-            raise DeviceInUse(
-                f"device {device.pool}/{device.device} has too little {exceeded!r} capacity left, "
-                f"because other claims on this node use the device; {_RETRY}"
-            )
+    def _check(self, uid: ClaimUID, wanted: Sequence[Use], *, discovered: bool) -> None:
+        others = [hold for other, hold in self._holds.items() if other != uid]
+        for pool in dict.fromkeys(use.result.pool for use in wanted):
+            own = [use for use in wanted if use.result.pool == pool]
+            held = [use for hold in others for use in self._uses(hold, pool)]
+            found = exclusivity.conflict(own, held)
+            if found := found or exclusivity.possible_conflict(own, held, discovered=discovered):
+                until = "that claim is" if len(found.holders) == 1 else "those claims are"
+                raise DeviceInUse(
+                    f"device {found.device} {found.problem} on this node by claim "
+                    f"{listed(found.holders)}, until {until} unprepared; {_RETRY}"
+                )
 
-    def _results_for(self, uid: ClaimUID, device: DeviceId) -> list[AllocationResult]:
-        return [r for r in self._holds[uid].results or () if r.device_id == device]
+    def _uses(self, hold: Hold, pool: str = "") -> list[Use]:
+        """Devices whose pool is unknown count as those of ``pool``."""
+        uses = []
+        for result in hold.results or ():
+            device = DeviceId(result.driver, result.pool or PoolName(pool), result.device)
+            uses.append(Use(hold.claim, result, hold.hardware.get(device) or self._find(device)))
+        return uses
 
-    def _add(self, uid: ClaimUID, hold: Hold) -> None:
+    def _set(self, uid: ClaimUID, hold: Hold) -> None:
         self._holds[uid] = hold
         if hold.results is None:
             self._unknown.add(uid)
-        for result in hold.results or ():
-            self._holders[result.device_id].add(uid)
-
-    def _remove(self, uid: ClaimUID) -> None:
-        hold = self._holds.pop(uid, None)
-        self._unknown.discard(uid)
-        for result in hold.results or () if hold else ():
-            holders = self._holders.get(result.device_id, set())
-            holders.discard(uid)
-            if not holders:
-                self._holders.pop(result.device_id, None)
+        else:
+            self._unknown.discard(uid)

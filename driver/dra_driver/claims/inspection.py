@@ -6,20 +6,20 @@ restore lost records from the API server and prepare claims again.
 
 from __future__ import annotations
 
-from collections import defaultdict
 from dataclasses import dataclass, replace
 from enum import Enum
 from pathlib import Path
 from typing import Final
 
-from dra_core.claims import exclusivity
+from dra_core.claims import cdi, exclusivity
+from dra_core.claims.exclusivity import Use
 from dra_core.claims.records import ClaimRecord
-from dra_core.errors import InvalidObject, InvalidValue, StorageError
-from dra_core.model.claims import AllocationResult
+from dra_core.errors import InvalidObject, InvalidValue, StorageError, listed
 from dra_core.model.devices import DeviceId
 from dra_core.names import ClaimUID, DriverName
 from dra_driver.claims.cdi_folder import CdiFolder
 from dra_driver.claims.claim_locks import ClaimLocks
+from dra_driver.claims.node_hardware import NodeHardware
 from dra_driver.claims.record_folder import RecordFolder
 from dra_driver.linux import files
 
@@ -51,13 +51,15 @@ class ClaimFiles:
     """The state of a claim's files on the node.
 
     ``name`` is ``namespace/name``, if known. ``problem`` describes an error and its fix, if any.
+    ``uses`` is empty without a record; then ``devices`` are those of the CDI file.
     """
 
     uid: ClaimUID
     state: State
     problem: str = ""
     name: str = ""
-    results: tuple[AllocationResult, ...] = ()
+    devices: tuple[DeviceId, ...] = ()
+    uses: tuple[Use, ...] = ()
 
 
 class Inspection:
@@ -68,6 +70,8 @@ class Inspection:
         self._records = RecordFolder(folder / "claims")
         self._cdi_folder = CdiFolder(cdi_folder, driver)
         self._locks = ClaimLocks(folder / "claims" / "locks")
+        self._hardware = NodeHardware(folder)
+        self._hardware.read_published()
 
     def claims(self) -> list[ClaimFiles]:
         uids = self._records.claims() | self._cdi_folder.claims()
@@ -78,8 +82,9 @@ class Inspection:
             record = self._records.read(uid)
         except InvalidObject as error:
             return ClaimFiles(uid, State.DAMAGED, f"{error}; run dra state repair")
-        if record is None:
-            return ClaimFiles(uid, State.NO_RECORD, _NO_RECORD)
+        in_file = self._cdi_folder.devices(uid)
+        if record is None or cdi.outdates_record(in_file):
+            return ClaimFiles(uid, State.NO_RECORD, _NO_RECORD, "", tuple(sorted(in_file or ())))
         reference, results = record.claim.reference, record.claim.results_of(self._driver)
         name = f"{reference.namespace}/{reference.name}"
         if not results and record.claim.results:
@@ -87,7 +92,12 @@ class Inspection:
                 f"claim {name} has no device of driver {self._driver}; "
                 f"use --driver-name={record.claim.results[0].driver}"
             )
-        return ClaimFiles(uid, *self._state(uid, record), name, results)
+        devices = tuple(result.device_id for result in results)
+        uses = tuple(
+            Use(name, result, record.hardware.get(device) or self._hardware.find(device))
+            for result, device in zip(results, devices, strict=True)
+        )
+        return ClaimFiles(uid, *self._state(uid, record), name, devices, uses)
 
     def _state(self, uid: ClaimUID, record: ClaimRecord) -> tuple[State, str]:
         if not record.cdi:
@@ -114,6 +124,7 @@ class Inspection:
 
     def forget(self, uid: ClaimUID) -> None:
         """Deletes all files of a claim, so that other claims can have its devices."""
+        self._records.open()
         self._locks.open()
         with self._locks.hold(uid, lambda: _busy(uid)):
             self._cdi_folder.remove(uid)
@@ -125,20 +136,31 @@ def _busy(uid: ClaimUID) -> None:
 
 
 def _with_conflicts(claims: list[ClaimFiles]) -> list[ClaimFiles]:
-    users: defaultdict[DeviceId, list[tuple[ClaimFiles, AllocationResult]]] = defaultdict(list)
-    for claim in claims:
-        for result in claim.results:
-            users[result.device_id].append((claim, result))
+    conflicts = {
+        claim.uid: exclusivity.conflict(
+            claim.uses, [use for other in claims if other is not claim for use in other.uses]
+        )
+        for claim in claims
+    }
+    # A counter may have grown since a claim was prepared. Then only the older claims overrun it.
+    fitting = {claim.name for claim in claims if conflicts[claim.uid] is None}
 
     def checked(claim: ClaimFiles) -> ClaimFiles:
-        for result in claim.results:
-            for other, held in users[result.device_id]:
-                if other.uid != claim.uid and exclusivity.conflicts(result, held):
-                    problem = (
-                        f"claim {other.name} also uses device {result.pool}/{result.device}; "
-                        "delete the pods of one of the two claims"
-                    )
-                    return replace(claim, state=State.IN_CONFLICT, problem=problem)
-        return claim
+        found = conflicts[claim.uid]
+        if found is None or claim.state is not State.PREPARED:
+            return claim
+        if found.problem == exclusivity.IN_USE:
+            problem = (
+                f"claim {found.holders[0]} also uses device {found.device}; "
+                "delete the pods of one of the two claims"
+            )
+        elif fitting.isdisjoint(found.holders):
+            problem = (
+                f"device {found.device} {found.problem} by claim {listed(found.holders)}; "
+                "delete the pods of one of these claims"
+            )
+        else:
+            return claim
+        return replace(claim, state=State.IN_CONFLICT, problem=problem)
 
-    return [checked(claim) if claim.state is State.PREPARED else claim for claim in claims]
+    return [checked(claim) for claim in claims]

@@ -2,6 +2,7 @@
 
 A call of the kubelet can contain several claims; each claim succeeds or fails on its own. If the
 kubelet repeats a call after a timeout, the new call waits for the operation that is still running.
+If that operation has failed meanwhile, the new call gets its error.
 
 An operation cannot be interrupted. After ``--claim-timeout``, the kubelet gets an error instead of
 waiting for a driver that hangs. The claim stays locked until the operation ends.
@@ -22,7 +23,7 @@ from typing import Any, Final, Generic, TypeVar
 
 import structlog
 
-from dra_core.errors import DraError, InvalidObject
+from dra_core.errors import ApiError, DeviceInUse, DraError, InvalidObject
 from dra_core.model.claims import ClaimReference
 from dra_core.names import ClaimUID
 from dra_service.process.metrics import Registry
@@ -147,6 +148,7 @@ class ClaimOperations:
         try:
             return ClaimResult(value=operation.result(deadline, self._limit))
         except FutureTimeout:
+            self._queue.keep_error(claim.uid, operation)
             reason = _timeout_reason(operation, len(self._running))
             _log.warning(
                 "claim operation timed out",
@@ -209,6 +211,15 @@ class _Operation(Generic[T]):
         self.began: float | None = None
         self.calls = [is_active]
         self.abandoned = False
+        #: Whether a call has got the result.
+        self.answered = False
+
+    def has_unseen_error(self) -> bool:
+        """Errors that have nothing to do with the driver's work are not worth the next call."""
+        if self.answered or not self.future.done() or self.future.cancelled():
+            return False
+        error = self.future.exception()
+        return error is not None and not isinstance(error, CallEnded | ApiError | DeviceInUse)
 
     def result(self, deadline: float, limit: float) -> T:
         """Wait for the result until ``deadline``, or until the work has taken ``limit`` seconds."""
@@ -217,8 +228,11 @@ class _Operation(Generic[T]):
             end = deadline if began is None else min(deadline, began + limit)
             look = end if began is not None else min(end, now + _LOOK)
             wait([self.future], max(0.0, look - now))
-            if self.future.done() or time.monotonic() >= end:
-                return self.future.result(0)
+            if self.future.done():
+                self.answered = True
+                return self.future.result()
+            if time.monotonic() >= end:
+                raise FutureTimeout
 
 
 class _Queue:
@@ -227,6 +241,8 @@ class _Queue:
     def __init__(self) -> None:
         self._lock = threading.Lock()
         self._newest: dict[ClaimUID, _Operation[Any]] = {}
+        #: Operations that a call gave up waiting for, until the next operation of their claim.
+        self._late: dict[ClaimUID, _Operation[Any]] = {}
 
     def join(
         self,
@@ -240,6 +256,9 @@ class _Queue:
             if newest and newest.name == name and not (newest.abandoned or newest.future.done()):
                 newest.calls.append(is_active)
                 return newest
+            late = self._late.pop(uid, None)
+            if late and late.name == name and late.has_unseen_error():
+                return late
             operation: _Operation[T] = _Operation(name, is_active)
             self._newest[uid] = operation
         operation.future.add_done_callback(lambda _: self._remove(uid, operation))
@@ -248,6 +267,12 @@ class _Queue:
         else:
             newest.future.add_done_callback(lambda _: start(operation))
         return operation
+
+    def keep_error(self, uid: ClaimUID, operation: _Operation[Any]) -> None:
+        """If the operation fails, give its error to the next call of the same kind."""
+        with self._lock:
+            if self._newest.get(uid, operation) is operation:
+                self._late[uid] = operation
 
     def has(self, uid: ClaimUID) -> bool:
         with self._lock:

@@ -5,8 +5,9 @@ The scheduler considers their devices free, but the driver refuses to prepare th
 
 from __future__ import annotations
 
+import random
 import threading
-from collections.abc import Callable
+import time
 from dataclasses import dataclass
 
 import structlog
@@ -14,7 +15,8 @@ import structlog
 from dra_core.errors import StorageError
 from dra_core.model.claims import ClaimReference
 from dra_driver.claims.prepared_claims import PreparedClaims
-from dra_driver.claims.preparer import Preparer
+from dra_driver.claims.recovery import INTERVAL
+from dra_driver.claims.repairs import Repairs
 from dra_service.process.metrics import Registry
 
 _log = structlog.get_logger(__name__)
@@ -32,45 +34,56 @@ class Orphans:
     """Reports prepared claims that were deleted or deallocated, and optionally unprepares them.
 
     A claim is reported only if two checks in a row find it: the kubelet may still unprepare it.
+    Between the checks, unconfirmed claims are repaired as soon as the API server answers.
     """
 
     def __init__(
         self,
-        preparer: Preparer,
+        repairs: Repairs,
         prepared: PreparedClaims,
         policy: OrphanPolicy,
-        report: Callable[[str, str], None],
         metrics: Registry,
     ) -> None:
-        self._preparer = preparer
+        self._repairs = repairs
         self._prepared = prepared
         self._policy = policy
-        self._report = report
         self._suspected: set[ClaimReference] = set()
         self._stop = threading.Event()
         self._metrics = metrics
 
     def run(self) -> None:
-        while not self._stop.wait(self._policy.interval):
+        due = time.monotonic() + self._policy.interval
+        while not self._stop.wait(min(INTERVAL, self._policy.interval)):
             try:
-                self._check()
+                self._confirm()
+                if time.monotonic() >= due:
+                    self._check()
+                    due = time.monotonic() + self._policy.interval
             except StorageError as error:
                 _log.warning("failed to list prepared claims", error=str(error))
 
     def stop(self) -> None:
         self._stop.set()
 
+    def _confirm(self) -> None:
+        # One failure ends the round, to spare the API server; the order lets no claim block others.
+        claims = self._prepared.unconfirmed()
+        random.shuffle(claims)
+        for record in filter(None, map(self._prepared.read, claims)):
+            if not record.unconfirmed:
+                continue
+            if self._repairs.is_orphan(record.claim.reference, record) is None:
+                return
+            self._repairs.recover(record.claim.reference)
+
     def _check(self) -> None:
         records = filter(None, map(self._prepared.read, self._prepared.claims()))
-        found = {record.claim.reference for record in records if self._preparer.is_orphan(record)}
+        claims = dict.fromkeys(self._prepared.unrecorded())
+        claims |= {record.claim.reference: record for record in records}
+        found = {c for c, record in claims.items() if self._repairs.is_orphan(c, record)}
         confirmed, self._suspected = found & self._suspected, found
         self._metrics.set("orphaned_claims", len(confirmed))
         for claim in confirmed:
-            _log.warning("claim orphaned", claim=str(claim), unprepare=self._policy.unprepare)
-            text = f"claim {claim} is deleted or deallocated, but still has devices on this node"
+            self._prepared.report_orphan(claim, unprepare=self._policy.unprepare)
             if self._policy.unprepare:
-                self._report("ClaimOrphaned", f"{text}; the driver will unprepare it")
-                self._preparer.unprepare_orphan(claim)
-            else:
-                advice = f"when the devices are unused, run: dra state repair --forget {claim.uid}"
-                self._report("ClaimOrphaned", f"{text}; {advice}")
+                self._repairs.unprepare_orphan(claim)

@@ -1,20 +1,24 @@
 """Manages the records, CDI files and reserved devices of the claims prepared on this node.
 
-Another instance of the driver may use the same files during a rolling update. An instance cannot
-see the reservations in the other's memory. To detect conflicts, it reads the other's records before
-and after it reserves devices.
+The files are the truth, and the reservations in memory follow them. Another instance of the driver
+may change the files during a rolling update. To detect conflicts, an instance reads what has
+changed before and after it reserves devices.
 """
 
 from __future__ import annotations
 
+import contextlib
 import threading
-from collections.abc import Callable, Collection
+from collections.abc import Callable, Collection, Iterator
+from dataclasses import dataclass
+from typing import Final
 
 import structlog
 
+from dra_core.claims import cdi
 from dra_core.claims.records import ClaimRecord
 from dra_core.errors import InvalidObject
-from dra_core.model.claims import AllocationResult
+from dra_core.model.claims import AllocationResult, ClaimReference
 from dra_core.model.devices import DeviceId
 from dra_core.names import ClaimUID, DriverName
 from dra_driver.claims.cdi_folder import CdiFolder
@@ -22,6 +26,17 @@ from dra_driver.claims.device_holds import DeviceHolds, Hold
 from dra_driver.claims.record_folder import RecordFolder
 
 _log = structlog.get_logger(__name__)
+
+_WHILE_OTHERS_RUN: Final = object()
+
+
+@dataclass(frozen=True, slots=True)
+class _Files:
+    """What the files of a claim said when they had this ``stamp``."""
+
+    stamp: object
+    intact: bool = False
+    unconfirmed: bool = False
 
 
 class PreparedClaims:
@@ -48,33 +63,62 @@ class PreparedClaims:
         self._others_run = others_run
         self._report = report
         self._loading = threading.Lock()
-        self._others_ran = True
-        #: Claims whose devices are reserved, and whose record is being written.
-        self._reserving: set[ClaimUID] = set()
+        #: What the driver's folder was like before the last load for a reservation.
+        self._instances: object = _WHILE_OTHERS_RUN
+        #: Guards the fields below.
+        self._lock = threading.Lock()
+        self._files: dict[ClaimUID, _Files] = {}
+        #: Claims that this instance is changing, and those it has changed since a load began.
+        self._changing: list[ClaimUID] = []
+        self._changed: set[ClaimUID] = set()
+        #: Claims without a record that stay so until the kubelet calls.
+        self._unrecorded: dict[ClaimUID, ClaimReference] = {}
+        #: Claims whose devices only the API server names; they may be prepared on another node.
+        self._presumed: set[ClaimUID] = set()
 
     def claims(self) -> frozenset[ClaimUID]:
         return self._records.claims() | self._cdi_folder.claims()
 
     def incomplete(self) -> frozenset[ClaimUID]:
-        """Returns the claims that lack a record or a CDI file."""
-        recorded, with_cdi_file = self._records.recorded(), self._cdi_folder.claims()
-        return (self._records.claims() | with_cdi_file) - (recorded & with_cdi_file)
+        """Returns the claims whose files were missing, damaged or lacking at the last load."""
+        with self._lock:
+            faulty = {claim for claim, found in self._files.items() if not found.intact}
+            return (self._holds.with_new_hardware() | faulty).difference(self._unrecorded)
+
+    def unconfirmed(self) -> list[ClaimUID]:
+        """Returns the claims whose record was ``unconfirmed`` at the last load."""
+        with self._lock:
+            return [claim for claim, found in self._files.items() if found.unconfirmed]
+
+    def unrecorded(self) -> list[ClaimReference]:
+        """Returns the claims that have devices, but for which no record can be written."""
+        with self._lock:
+            found = [(claim, self._holds.get(uid)) for uid, claim in self._unrecorded.items()]
+        return [claim for claim, hold in found if hold and hold.results is not None]
 
     def with_devices(self) -> frozenset[ClaimUID]:
-        """Returns the claims for which this driver instance has reserved devices."""
-        return self._holds.claims()
+        """Returns the claims that have devices, except :meth:`unrecorded` ones."""
+        with self._lock:
+            return self._holds.claims().difference(self._unrecorded)
 
     def devices(self) -> Collection[DeviceId]:
         """Returns the devices in use, except those with admin access."""
         return self._holds.devices()
 
+    def devices_of(self, claim: ClaimUID) -> list[DeviceId] | None:
+        """Returns the devices prepared for a claim, without admin access; None if unknown."""
+        hold = self._holds.get(claim)
+        if hold is None or hold.results is None or claim in self._presumed:
+            return None
+        return [result.device_id for result in hold.results if not result.admin_access]
+
     def is_known(self, claim: ClaimUID) -> bool:
         return self._records.has(claim) or self._cdi_folder.has(claim)
 
     def read(self, claim: ClaimUID) -> ClaimRecord | None:
-        """Returns the claim's record, or None if the record is missing or damaged."""
+        """Returns the claim's record, or None if it is missing, damaged or outdated."""
         try:
-            return self._records.read(claim)
+            record = self._records.read(claim)
         except InvalidObject as error:
             self._records.set_aside(claim)
             _log.error("claim record damaged", uid=claim, error=str(error))
@@ -84,83 +128,137 @@ class PreparedClaims:
                 "prepares the claim again with data from the API server.",
             )
             return None
+        return None if record and cdi.outdates_record(self._cdi_folder.devices(claim)) else record
 
     def load(self) -> None:
-        """Rebuild the device reservations from the files on the node."""
+        """Update the device reservations from the files that have changed."""
         with self._loading:
-            self._load()
+            with self._lock:
+                self._changed = set(self._changing)
+            records, cdi_files = self._records.stamps(), self._cdi_folder.stamps()
+            for claim in self._holds.claims() | records.keys() | cdi_files.keys():
+                stamp = records.get(claim), cdi_files.get(claim)
+                seen = self._files.get(claim)
+                if claim not in self._changed and (seen is None or seen.stamp != stamp):
+                    self._load(claim, stamp)
 
-    def _load(self) -> None:
-        before = self._holds.claims()
-        reserving = self._reserving.copy()  # before reading: the record may be written meanwhile
-        found = self.claims()
-        for claim in before - found - reserving:
-            self._holds.release(claim)
-        for claim in found - before:
-            self._holds.add(claim, self._hold(claim))
-            if not self.is_known(claim):  # it was unprepared in the meantime
-                self._holds.release(claim)
-
-    def _hold(self, claim: ClaimUID) -> Hold:
+    def _load(self, claim: ClaimUID, stamp: object) -> None:
         record = self.read(claim)
+        found: _Files | None = None
+        hold = None
         if record is not None:
-            return Hold(str(record.claim.reference), record.claim.results_of(self._driver))
-        devices = self._cdi_folder.devices(claim)
+            intact = bool(record.cdi) and self._cdi_folder.has_document(claim, record.cdi)
+            found, hold = _Files(stamp, intact, record.unconfirmed), self._hold(record)
+        elif self.is_known(claim):
+            found, hold = _Files(stamp), self._hold_without_record(claim)
+        with self._lock:
+            if claim in self._changed:  # what was read may be older than the change
+                return
+            self._unrecorded.pop(claim, None)
+            if hold or not found:
+                self._presumed.discard(claim)
+            if found is None:
+                self._files.pop(claim, None)
+                self._holds.release(claim)
+                return
+            self._files[claim] = found
+            if hold:
+                self._holds.add(claim, hold)
+
+    def _hold(self, record: ClaimRecord) -> Hold:
+        claim = record.claim
+        return Hold(str(claim.reference), claim.results_of(self._driver), record.hardware)
+
+    def _hold_without_record(self, claim: ClaimUID) -> Hold | None:
+        """Returns what the CDI file says, or None if this instance already knows more."""
+        before, devices = self._holds.get(claim), self._cdi_folder.devices(claim)
         if devices is None:
-            return Hold(f"with UID {claim}", None)
+            return None if before else Hold(f"with UID {claim}", None)
+        if before and before.results is not None and all(map(before.has, devices)):
+            return None
         results = (AllocationResult("", d.driver, d.pool, d.device) for d in devices)
         return Hold(f"with UID {claim}", tuple(results))
 
-    def reserve(self, record: ClaimRecord) -> bool:
+    @contextlib.contextmanager
+    def _change(self, claim: ClaimUID) -> Iterator[None]:
+        """Keeps :meth:`load` away from a claim whose files and reservation are being changed."""
+        with self._lock:
+            self._changing.append(claim)
+            self._changed.add(claim)
+        try:
+            yield
+        finally:
+            with self._lock:
+                self._changing.remove(claim)
+                self._files.pop(claim, None)
+                self._unrecorded.pop(claim, None)
+
+    def reserve(self, record: ClaimRecord, *, discovered: bool = True) -> bool:
         """Reserve the devices of a claim that is going to be prepared.
 
         Returns False if the claim already had a reservation, for example from before a reboot.
-        Raises DeviceInUse if another claim uses one of the devices.
+        Raises DeviceInUse if other claims use the hardware. ``discovered`` says whether the driver
+        has reported its devices.
         """
-        reference, results = record.claim.reference, record.claim.results_of(self._driver)
-        uid = reference.uid
+        uid = record.claim.reference.uid
         self._load_others()
-        self._reserving.add(uid)
-        try:
-            if not self._holds.reserve(uid, str(reference), results):
+        with self._change(uid):
+            if not self._holds.reserve(uid, self._hold(record), discovered=discovered):
                 return False
             try:
                 self._records.write(record)
                 # Another instance may reserve the same device at the same time. Each checks the
                 # records after writing its own, so at least one of the two notices.
                 self._load_others()
-                self._holds.check(uid, results)
+                self._holds.check(uid, discovered=discovered)
             except BaseException:
                 self.remove(uid)
                 raise
             return True
-        finally:
-            self._reserving.discard(uid)
+
+    def presume(self, record: ClaimRecord) -> None:
+        """Reserve the devices of a claim without a record, which may be prepared on this node."""
+        uid = record.claim.reference.uid
+        self._holds.reserve(uid, self._hold(record), discovered=True)
+        self._presumed.add(uid)
 
     def _load_others(self) -> None:
+        # An instance that came and went has left no lock, but has changed the driver's folder.
+        instances = self._records.parent_stamp()
         others_run = self._others_run()
-        if others_run or self._others_ran:
+        if others_run or instances != self._instances:
             self.load()
-            self._others_ran = others_run
+            self._instances = _WHILE_OTHERS_RUN if others_run else instances
 
     def complete(self, record: ClaimRecord) -> None:
         """Mark a claim as prepared: write its CDI file and its record."""
-        reference = record.claim.reference
-        self._cdi_folder.write(reference.uid, record.cdi)
-        self._records.write(record)
-        self._holds.add(reference.uid, Hold(str(reference), record.claim.results_of(self._driver)))
+        self._cdi_folder.write(record.claim.reference.uid, record.cdi)
+        self.update(record)
+
+    def update(self, record: ClaimRecord) -> None:
+        uid = record.claim.reference.uid
+        with self._change(uid):
+            self._records.write(record)
+            self._holds.add(uid, self._hold(record))
+            self._presumed.discard(uid)
+
+    def leave_unrecorded(self, claim: ClaimReference) -> None:
+        """Stop trying to restore a claim's record. If its devices are unknown, it blocks none."""
+        with self._lock:
+            self._unrecorded[claim.uid] = claim
+        self.release_unknown(claim.uid)
 
     def release_unknown(self, claim: ClaimUID) -> None:
-        """Allow new claims again, after a claim whose devices are unknown has been deleted.
+        """Allow new claims again, which the driver refuses while a claim's devices are unknown."""
+        self._holds.release_unknown(claim)
 
-        If a claim's record is damaged or lost, its devices are unknown, and the driver refuses to
-        prepare new claims. If the record is lost, this method also removes the claim's files: the
-        kubelet's folders were deleted too, so the kubelet will never unprepare the claim.
-        """
-        if self._records.has(claim):
-            self._holds.release_unknown(claim)
-        else:
-            self.remove(claim)
+    def report_orphan(self, claim: ClaimReference, *, unprepare: bool = False) -> None:
+        _log.warning("claim orphaned", claim=str(claim), unprepare=unprepare)
+        text = f"claim {claim} is deleted or deallocated, but still has devices on this node"
+        advice = f"when the devices are unused, run: dra state repair --forget {claim.uid}"
+        self._report(
+            "ClaimOrphaned", f"{text}; {'the driver will unprepare it' if unprepare else advice}"
+        )
 
     def restore_cdi_file(self, record: ClaimRecord) -> None:
         self._cdi_folder.write(record.claim.reference.uid, record.cdi)
@@ -173,6 +271,16 @@ class PreparedClaims:
         self._records.mark_unprepared(claim)
 
     def remove(self, claim: ClaimUID) -> None:
-        self._cdi_folder.remove(claim)
-        self._records.remove(claim)
-        self._holds.release(claim)
+        with self._change(claim):
+            self._cdi_folder.remove(claim)
+            self._records.remove(claim)
+            self._holds.release(claim)
+            self._presumed.discard(claim)
+
+    def without_cdi_file(self) -> frozenset[ClaimUID]:
+        return self._records.claims() - self._cdi_folder.claims()
+
+    def with_lost_record(self) -> frozenset[ClaimUID]:
+        """Returns the claims that have only a CDI file, of a release that also writes a record."""
+        alone = self._cdi_folder.claims() - self._records.claims()
+        return frozenset(c for c in alone if not cdi.outdates_record(self._cdi_folder.devices(c)))

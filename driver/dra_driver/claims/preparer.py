@@ -1,4 +1,4 @@
-"""Prepares and unprepares claims when the kubelet asks for it, and again after a reboot.
+"""Prepares and unprepares claims when the kubelet asks for it.
 
 To prepare a claim, :class:`Preparer` reads the claim, reserves its devices, writes a record, calls
 the driver, writes the CDI file, and completes the record. If a step fails, the previous ones are
@@ -11,6 +11,7 @@ again only after a reboot, or after it reports that container edits have changed
 
 from __future__ import annotations
 
+import threading
 import time
 from collections.abc import Mapping, Sequence
 from dataclasses import dataclass, replace
@@ -19,22 +20,21 @@ from typing import Final
 import structlog
 
 from dra_core import names
-from dra_core.claims import cdi, records
+from dra_core.allocation import nodes
+from dra_core.claims import cdi, exclusivity, records
 from dra_core.claims.records import ClaimRecord
 from dra_core.errors import (
-    ApiError,
     ApiUnauthorized,
     ApiUnavailable,
-    ClaimGone,
     ClaimNotAllocated,
-    InvalidObject,
     PreparationFailed,
 )
 from dra_core.model.claims import AllocationResult, Claim, ClaimReference
-from dra_core.names import ClaimUID, DriverName
+from dra_core.names import ClaimUID, DriverName, NodeName
 from dra_driver.api import Driver
 from dra_driver.claims.claim_client import ClaimClient
 from dra_driver.claims.claim_locks import ClaimLocks
+from dra_driver.claims.node_hardware import NodeHardware
 from dra_driver.claims.operations import Check, ClaimOperations, ClaimResult, IsActive
 from dra_driver.claims.prepared_claims import PreparedClaims
 
@@ -43,6 +43,8 @@ _log = structlog.get_logger(__name__)
 #: Seconds for which the driver retries to read a claim. The kubelet would retry only after a minute
 #: or more.
 _READ_TIMEOUT: Final = 1.5
+#: Unprepared claims that are remembered; several times the pods of a node.
+_REMEMBERED: Final = 1024
 
 
 @dataclass(frozen=True, slots=True)
@@ -57,7 +59,8 @@ Prepared = tuple[PreparedDevice, ...]
 class Preparer:
     """Prepares and unprepares several claims at the same time. Thread-safe.
 
-    ``boot_id`` identifies the current boot of the machine.
+    ``boot_id`` identifies the current boot of the machine. :meth:`set_up` and :meth:`undo` need the
+    lock of the claim.
     """
 
     def __init__(
@@ -66,7 +69,9 @@ class Preparer:
         driver: Driver,
         claims: ClaimClient,
         *,
+        node: NodeName,
         prepared: PreparedClaims,
+        hardware: NodeHardware,
         locks: ClaimLocks,
         boot_id: str,
         operations: ClaimOperations,
@@ -77,7 +82,12 @@ class Preparer:
         self._claims = claims
         self._prepared = prepared
         self._locks = locks
-        self._boot_id = boot_id
+        self._node = node
+        self._hardware = hardware
+        self.boot_id = boot_id
+        #: The claims that were unprepared last, oldest first. The call may have timed out.
+        self._unprepared: dict[ClaimUID, None] = {}
+        self._remembering = threading.Lock()
         self._outdated: set[ClaimUID] = set()
         self._operations = operations
 
@@ -92,11 +102,6 @@ class Preparer:
     ) -> Mapping[ClaimUID, ClaimResult[None]]:
         """Unprepare the claims. A claim that is not prepared counts as a success."""
         return self._operations.run("unprepare", self._unprepare, claims, timeout, is_active)
-
-    def recover(self, reference: ClaimReference) -> None:
-        """Start to repair a claim after a crash or reboot, unless the driver is working on it."""
-        if not self._operations.is_busy(reference.uid):
-            self._operations.start("recover", self._recover, reference)
 
     def mark_outdated(self) -> None:
         """Mark all claims to be prepared again, because their container edits have changed."""
@@ -116,8 +121,13 @@ class Preparer:
             claim = self._read(reference)
             if claim.results is None:
                 raise ClaimNotAllocated(f"claim {reference} is not allocated")
+            if self.is_on_node(claim) is False:
+                raise ClaimNotAllocated(
+                    f"claim {reference} is allocated on another node than {self._node}; delete "
+                    "the pod to have it scheduled again"
+                )
             check()
-            return self._set_up(claim)
+            return self.set_up(claim)
 
     def _read(self, reference: ClaimReference) -> Claim:
         deadline = time.monotonic() + _READ_TIMEOUT
@@ -131,23 +141,37 @@ class Preparer:
                 time.sleep(pause)
                 pause *= 2
 
-    def _set_up(self, claim: Claim) -> Prepared:
+    def is_on_node(self, claim: Claim) -> bool | None:
+        """Returns whether a claim is allocated on this node; None if its node is not named."""
+        selector = claim.allocation and claim.allocation.node_selector
+        if not selector:
+            return None
+        if not nodes.matches_node(selector, nodes.unknown_node(self._node)):
+            return False
+        return None if nodes.matches_node(selector, nodes.unknown_node("")) else True
+
+    def set_up(self, claim: Claim, *, unconfirmed: bool = False) -> Prepared:
+        """Prepare a claim, unless its record says that it is prepared."""
         reference, results = claim.reference, claim.results_of(self._name)
         old = self._prepared.read(reference.uid)
-        if old is not None and not (old.cdi and self._has_allocation(old, claim)):
-            self._undo(reference)
+        if self._must_undo(claim, old):
+            self.undo(reference)
             old = None
-        if old is not None and old.boot_id != self._boot_id:
+        if old is not None and old.boot_id != self.boot_id:
             self._prepared.remove_cdi_file(reference.uid)  # devices may have other numbers
         elif old is not None and reference.uid not in self._outdated:
-            self._prepared.restore_cdi_file(old)
-            return self._answer(old)
+            return self._keep(old, unconfirmed=unconfirmed)
         if not results:
             if self._prepared.is_known(reference.uid):
-                self._undo(reference)
+                self.undo(reference)
             return ()
-        record = records.new(claim, self._boot_id, old)
-        is_new = self._prepared.reserve(record)
+        devices = [result.device_id for result in results]
+        hardware = self._hardware.describe(devices, old.hardware if old else {})
+        record = records.new(claim, self.boot_id, old)
+        record = replace(record, hardware=hardware, unconfirmed=unconfirmed)
+        is_new = self._prepared.reserve(record, discovered=self._hardware.discovered)
+        with self._remembering:
+            self._unprepared.pop(reference.uid, None)
         self._outdated.discard(reference.uid)
         try:
             return self._call_driver(record, results)
@@ -158,13 +182,36 @@ class Preparer:
                 self._outdated.add(reference.uid)
             raise
 
-    def _has_allocation(self, record: ClaimRecord, claim: Claim) -> bool:
-        """Returns whether the claim's devices and configuration still match ``record``."""
+    def _must_undo(self, claim: Claim, old: ClaimRecord | None) -> bool:
+        if old is None:
+            return self.has_other_devices(claim)
+        return not (old.cdi and self.has_allocation(old, claim))
+
+    def _keep(self, old: ClaimRecord, *, unconfirmed: bool) -> Prepared:
+        """Answer from the record, and add to it what has become known about the hardware."""
+        devices = [result.device_id for result in old.claim.results_of(self._name)]
+        known = {device: found for device in devices if (found := self._hardware.find(device))}
+        record = replace(old, hardware={**known, **old.hardware}, unconfirmed=unconfirmed)
+        if record != old:
+            self._prepared.update(record)
+        self._prepared.restore_cdi_file(record)
+        return self._answer(record)
+
+    def has_allocation(self, record: ClaimRecord, claim: Claim) -> bool:
+        """Returns whether the claim's devices, configuration and node still match ``record``."""
         return self._allocation(record.claim) == self._allocation(claim)
 
     def _allocation(self, claim: Claim) -> tuple[object, ...]:
-        allocation = claim.status.allocation if claim.status else None
-        return claim.results_of(self._name), allocation and allocation.devices.config
+        found = claim.allocation
+        return claim.results_of(self._name), found and (found.devices.config, found.node_selector)
+
+    def has_other_devices(self, claim: Claim) -> bool:
+        """Returns whether a device is prepared for the claim that its allocation does not have."""
+        allocated = [result.device_id for result in claim.results_of(self._name)]
+        return not all(
+            any(exclusivity.same_device(held, device) for device in allocated)
+            for held in self._prepared.devices_of(claim.reference.uid) or ()
+        )
 
     def _call_driver(self, record: ClaimRecord, results: Sequence[AllocationResult]) -> Prepared:
         uid = record.claim.reference.uid
@@ -186,56 +233,30 @@ class Preparer:
         ids = cdi.device_ids(record.cdi)
         return tuple(PreparedDevice(result, i) for result, i in zip(results, ids, strict=True))
 
-    def _recover(self, reference: ClaimReference, check: Check) -> None:
-        with self._locks.hold(reference.uid, check):
-            record = self._prepared.read(reference.uid)
-            if record is None:
-                if self._prepared.is_known(reference.uid):
-                    self._set_up(self._read(reference))
-            elif not record.cdi or self._is_stale(record):
-                self._undo(reference)
-            else:
-                self._set_up(record.claim)
-
-    def _is_stale(self, record: ClaimRecord) -> bool:
-        """Returns whether the claim was prepared before a reboot and has lost its allocation."""
-        return record.boot_id != self._boot_id and self.is_orphan(record)
-
-    def is_orphan(self, record: ClaimRecord) -> bool:
-        """Returns whether the claim was deleted, deallocated or reallocated in the API server."""
-        try:
-            return not self._has_allocation(record, self._claims.read(record.claim.reference))
-        except ClaimGone:
-            return True
-        except (ApiError, InvalidObject):
-            return False
-
-    def unprepare_orphan(self, reference: ClaimReference) -> None:
-        """Unprepare a claim without a request from the kubelet, if it is still orphaned."""
-        self._operations.start("unprepare orphan", self._unprepare_orphan, reference)
-
-    def _unprepare_orphan(self, reference: ClaimReference, check: Check) -> None:
-        with self._locks.hold(reference.uid, check):
-            record = self._prepared.read(reference.uid)
-            if record is not None and self.is_orphan(record):
-                self._undo(reference)
-
     def _unprepare(self, reference: ClaimReference, check: Check) -> None:
         names.check_uid("claim UID", reference.uid)
         with self._locks.hold(reference.uid, check):
             if self._prepared.is_known(reference.uid):
-                self._undo(reference)
-            else:
+                self.undo(reference)
+            elif reference.uid not in self._unprepared:
                 self._undo_failed(reference)
+                self._remember_unprepared(reference.uid)
 
-    def _undo(self, reference: ClaimReference) -> None:
+    def undo(self, reference: ClaimReference) -> None:
         self._prepared.mark_unprepared(reference.uid)
         self._driver.unprepare(reference)
         self._prepared.remove(reference.uid)
+        self._remember_unprepared(reference.uid)
+
+    def _remember_unprepared(self, claim: ClaimUID) -> None:
+        with self._remembering:
+            self._unprepared[claim] = None
+            if len(self._unprepared) > _REMEMBERED:
+                del self._unprepared[next(iter(self._unprepared))]
 
     def _undo_failed(self, reference: ClaimReference) -> None:
         """Roll back a failed preparation. Errors are only logged; the next call retries."""
         try:
-            self._undo(reference)
+            self.undo(reference)
         except Exception:  # noqa: BLE001 - a vendor's error
             _log.exception("failed to roll back an unsuccessful claim preparation")

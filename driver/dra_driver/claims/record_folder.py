@@ -2,28 +2,30 @@
 
 ``UID.json`` is the record of a claim that is prepared, or is being prepared. It is renamed to
 ``UID.undo`` when the claim is being unprepared, and ``UID.damaged`` is a copy that could not be
-read. All files of a claim are deleted when it is unprepared.
+read. All files of a claim are deleted when it is unprepared. Other files, such as a copy under
+another name, are ignored.
 """
 
 from __future__ import annotations
 
 import errno
 import os
-from collections.abc import Collection
 from dataclasses import replace
 from pathlib import Path
 from typing import Final
 
+from dra_core import names
 from dra_core.claims import records
 from dra_core.claims.records import ClaimRecord
 from dra_core.errors import InvalidObject, StorageError
 from dra_core.names import ClaimUID
+from dra_driver.linux import files
 from dra_driver.linux.files import TEMPORARY_SUFFIX, remove_abandoned, sync_folder, write_atomically
 
 _RECORD, _UNDO, _DAMAGED = ".json", ".undo", ".damaged"
 _SUFFIXES: Final = (_RECORD, _UNDO, _DAMAGED)
-#: Errors of a file whose content is lost, while the rest of the disk works.
-_DAMAGE: Final = (errno.EIO, errno.EUCLEAN, errno.EBADMSG)
+#: Errors of a file whose content is lost or that is no file, while the rest of the disk works.
+_DAMAGE: Final = (errno.EIO, errno.EUCLEAN, errno.EBADMSG, errno.EISDIR, errno.ELOOP, errno.ENXIO)
 
 
 class RecordFolder:
@@ -43,28 +45,47 @@ class RecordFolder:
 
     def claims(self) -> frozenset[ClaimUID]:
         """Returns the claims that have a record file: ``.json``, ``.undo`` or ``.damaged``."""
-        return self._with(_SUFFIXES)
+        return frozenset(claim for claim, _ in self._list())
 
-    def recorded(self) -> frozenset[ClaimUID]:
-        """Returns the claims that are prepared, or are being prepared."""
-        return self._with((_RECORD,))
+    def stamps(self) -> dict[ClaimUID, list[object]]:
+        """Returns for each claim a value that changes whenever one of its files does."""
+        found: dict[ClaimUID, list[object]] = {}
+        for claim, suffix in sorted(self._list()):
+            found.setdefault(claim, []).append((suffix, self._stamp(self._path(claim, suffix))))
+        return found
 
-    def _with(self, suffixes: Collection[str]) -> frozenset[ClaimUID]:
+    def parent_stamp(self) -> files.Stamp | None:
+        """Changes when an instance of the driver creates or removes its socket."""
+        return self._stamp(f"{os.path.dirname(self._folder)}/")
+
+    def _stamp(self, path: str) -> files.Stamp | None:
         try:
-            names = map(os.path.splitext, os.listdir(self._folder))
+            return files.stamp(path)
+        except OSError as error:
+            raise self._error("read", path, error) from error
+
+    def _list(self) -> list[tuple[ClaimUID, str]]:
+        try:
+            found = map(os.path.splitext, os.listdir(self._folder))
         except FileNotFoundError:
-            return frozenset()
+            return []
         except OSError as error:
             raise self._error("read", self._folder, error) from error
-        return frozenset(ClaimUID(uid) for uid, end in names if end in suffixes and uid[0] != ".")
+        named = [(ClaimUID(uid), suffix) for uid, suffix in found if suffix in _SUFFIXES]
+        return [(c, suffix) for c, suffix in named if names.is_uuid(c) or self._has_own_record(c)]
+
+    def _has_own_record(self, claim: ClaimUID) -> bool:
+        try:
+            return self.read(claim) is not None
+        except (InvalidObject, StorageError):
+            return False
 
     def read(self, claim: ClaimUID) -> ClaimRecord | None:
         """Returns the claim's record, or None. Raises InvalidObject if the record is damaged."""
         for suffix in (_RECORD, _UNDO):
             path = self._path(claim, suffix)
             try:
-                with open(path, "rb") as file:
-                    record = records.decode(file.read())
+                record = records.decode(files.read_regular(path))
             except FileNotFoundError:
                 continue
             except OSError as error:
@@ -73,12 +94,13 @@ class RecordFolder:
                 raise self._error("read", path, error) from error
             except InvalidObject as error:
                 raise InvalidObject(f"record {path} cannot be used: {error}") from error
+            if (owner := record.claim.reference).uid != claim:
+                raise InvalidObject(f"record {path} is that of another claim, {owner}")
             return record if suffix == _RECORD else replace(record, cdi={})
         return None
 
     def has(self, claim: ClaimUID) -> bool:
-        # Not os.path.exists, which returns False after an I/O error.
-        return any(Path(self._path(claim, suffix)).exists() for suffix in _SUFFIXES)
+        return any(self._stamp(self._path(claim, suffix)) for suffix in _SUFFIXES)
 
     def write(self, record: ClaimRecord) -> None:
         """Write the record atomically. Sync it to disk only if the claim is fully prepared."""
@@ -93,20 +115,26 @@ class RecordFolder:
         self._rename(claim, _UNDO, _DAMAGED)
 
     def remove(self, claim: ClaimUID) -> None:
-        paths = [p for s in _SUFFIXES if (p := Path(self._path(claim, s))).exists()]
+        paths = [p for s in _SUFFIXES if self._stamp(p := self._path(claim, s))]
         if not paths:
             return
         try:
             for path in paths:
-                path.unlink(missing_ok=True)
+                files.remove(path)
             sync_folder(self._folder)
         except OSError as error:
             raise self._error("remove", self._path(claim, _RECORD), error) from error
 
     def _rename(self, claim: ClaimUID, before: str, after: str) -> None:
-        path = self._path(claim, before)
+        path, target = self._path(claim, before), self._path(claim, after)
         try:
-            os.rename(path, self._path(claim, after))
+            try:
+                os.rename(path, target)
+            except OSError as error:
+                if error.errno not in (errno.EISDIR, errno.ENOTDIR, errno.ENOTEMPTY):
+                    raise
+                files.remove(target)  # one of the two is a folder
+                os.rename(path, target)
         except FileNotFoundError:
             return
         except OSError as error:

@@ -1,7 +1,7 @@
 """Prepares claims again if necessary, without waiting for the kubelet.
 
 The kubelet does not repeat NodePrepareResources for a running pod, or after a driver restart. A
-claim is prepared again after a reboot, if its record is damaged, if its CDI file is missing, or if
+claim is prepared again after a reboot, if its record or its CDI file is damaged or missing, or if
 the driver reports that its container edits have changed. A claim that was half prepared when the
 driver ended is unprepared.
 """
@@ -15,91 +15,99 @@ from collections.abc import Collection
 import structlog
 
 from dra_core.errors import ApiError, StorageError
+from dra_core.model.claims import ClaimReference
 from dra_core.names import ClaimUID
 from dra_driver.claims.claim_client import ClaimClient
+from dra_driver.claims.node_hardware import NodeHardware
 from dra_driver.claims.prepared_claims import PreparedClaims
-from dra_driver.claims.preparer import Preparer
+from dra_driver.claims.repairs import Repairs
 
 _log = structlog.get_logger(__name__)
 
-#: Seconds between checks for claims that lack a file, and the longest pause between attempts to
-#: recover the same claim.
-_INTERVAL, _LONGEST_PAUSE = 5.0, 300.0
+#: Seconds between checks of the claims' files, and the longest pause between attempts to recover
+#: the same claim.
+INTERVAL, _LONGEST_PAUSE = 5.0, 300.0
+#: The longest pause while a record is lost: until it is restored, its claim may block all devices.
+_LONGEST_PAUSE_IF_LOST = 20.0
 
 
 class Recovery:
+    """Decides when to repair a claim."""
+
     def __init__(
         self,
-        preparer: Preparer,
+        repairs: Repairs,
         prepared: PreparedClaims,
+        hardware: NodeHardware,
         claims: ClaimClient,
         edits_changed: threading.Event,
     ) -> None:
-        self._preparer = preparer
+        self._repairs = repairs
         self._prepared = prepared
+        self._hardware = hardware
         self._claims = claims
         self._edits_changed = edits_changed
         #: When each claim is due, and the pause after that attempt.
         self._attempts: dict[ClaimUID, tuple[float, float]] = {}
-        #: Claims without a record that the API server does not have either.
-        self._deleted: set[ClaimUID] = set()
+        #: The names of claims without a record, which cost a list of all claims. Empty if deleted.
+        self._found: dict[ClaimUID, ClaimReference] = {}
         self._stopping = False
 
     def run(self) -> None:
         choose = self._prepared.claims
         while not self._stopping:
             try:
+                self._hardware.read_published()
                 self._prepared.load()
                 if self._edits_changed.is_set():
                     self._edits_changed.clear()
-                    self._preparer.mark_outdated()
+                    self._repairs.preparer.mark_outdated()
                     self._attempts.clear()
                 self._recover(self._due(choose()))
                 choose = self._unfinished
             except StorageError as error:
                 _log.warning("failed to list prepared claims", error=str(error))
-                time.sleep(_INTERVAL)
-            self._edits_changed.wait(_INTERVAL)
+                time.sleep(INTERVAL)
+            self._edits_changed.wait(INTERVAL)
 
     def stop(self) -> None:
         self._stopping = True
         self._edits_changed.set()
 
     def _unfinished(self) -> frozenset[ClaimUID]:
-        return self._prepared.incomplete() | self._preparer.outdated()
+        return self._prepared.incomplete() | self._repairs.preparer.outdated()
 
     def _due(self, claims: Collection[ClaimUID]) -> list[ClaimUID]:
         now = time.monotonic()
-        planned = {claim: self._attempts.get(claim, (now, _INTERVAL)) for claim in claims}
+        planned = {claim: self._attempts.get(claim, (now, INTERVAL)) for claim in claims}
         due = [claim for claim, (start, _) in planned.items() if start <= now]
         repeated = {c: (now + planned[c][1], min(2 * planned[c][1], _LONGEST_PAUSE)) for c in due}
         self._attempts = planned | repeated
+        self._found = {claim: found for claim, found in self._found.items() if claim in planned}
         return due
 
     def _recover(self, claims: Collection[ClaimUID]) -> None:
         lost = set()
         for claim in claims:
             record = self._prepared.read(claim)
-            if record is None:
+            if record is not None:
+                self._repairs.recover(record.claim.reference)
+            elif self._prepared.is_known(claim):
                 lost.add(claim)
-            else:
-                self._preparer.recover(record.claim.reference)
-        if lost:
-            self._recover_lost(lost)
+                start, pause = self._attempts[claim]
+                self._attempts[claim] = start, min(pause, _LONGEST_PAUSE_IF_LOST)
+        self._look_up(lost - self._found.keys())
+        for claim in lost & self._found.keys():
+            self._repairs.recover(self._found[claim])
 
-    def _recover_lost(self, lost: Collection[ClaimUID]) -> None:
-        asked = frozenset(lost) - self._deleted
-        if not asked:
+    def _look_up(self, claims: Collection[ClaimUID]) -> None:
+        if not claims:
             return
         try:
-            found = self._claims.find(asked)
+            found = {reference.uid: reference for reference in self._claims.find(claims)}
         except ApiError as error:
             _log.warning(
                 "failed to look up claims whose local record is unusable", error=str(error)
             )
             return
-        for reference in found:
-            self._preparer.recover(reference)
-        for claim in asked - {reference.uid for reference in found}:
-            self._deleted.add(claim)
-            self._prepared.release_unknown(claim)
+        self._found |= {claim: ClaimReference("", "", claim) for claim in claims} | found

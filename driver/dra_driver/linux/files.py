@@ -3,16 +3,55 @@
 from __future__ import annotations
 
 import contextlib
+import errno
 import fcntl
 import hashlib
 import os
 import random
+import stat
 from pathlib import Path
 
 from dra_core.errors import StorageError
 
 #: Container runtimes ignore CDI files with this suffix.
 TEMPORARY_SUFFIX = ".tmp"
+
+#: Changes whenever a file is written or replaced.
+Stamp = tuple[int, int, int]
+
+
+def stamp(path: str | Path) -> Stamp | None:
+    """Returns None if nothing has this path. Raises OSError if that cannot be found out."""
+    try:
+        found = os.lstat(path)
+    except (FileNotFoundError, NotADirectoryError):
+        return None
+    return found.st_ino, found.st_size, found.st_ctime_ns
+
+
+def read_regular(path: str | Path) -> bytes:
+    """Read a file. Raises OSError; with EISDIR for a folder, and for a FIFO, which would block."""
+    descriptor = os.open(path, os.O_RDONLY | os.O_NONBLOCK | os.O_CLOEXEC)
+    try:
+        found = os.fstat(descriptor)
+        if not stat.S_ISREG(found.st_mode):
+            raise OSError(errno.EISDIR, "not a regular file")
+        return os.read(descriptor, found.st_size)
+    finally:
+        os.close(descriptor)
+
+
+def remove(path: str | Path) -> None:
+    """Remove a file if it exists. A folder with content is not ours, and is renamed instead."""
+    try:
+        os.unlink(path)
+    except (FileNotFoundError, NotADirectoryError):
+        return
+    except IsADirectoryError:
+        try:
+            os.rmdir(path)
+        except OSError:
+            os.rename(path, f"{path}.quarantined-{random.getrandbits(32):08x}")
 
 
 def write_atomically(
@@ -60,8 +99,10 @@ def _create_locked(path: str, mode: int) -> int:
 
 
 def remove_abandoned(path: Path) -> None:
-    """Remove a file unless a process has locked it."""
+    """Remove a file unless a process has locked it. Leaves what is not a regular file."""
     try:
+        if not stat.S_ISREG(path.lstat().st_mode):
+            return
         descriptor = os.open(path, os.O_RDONLY | os.O_NOFOLLOW | os.O_CLOEXEC)
     except FileNotFoundError:
         return

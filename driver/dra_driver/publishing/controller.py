@@ -9,7 +9,7 @@ from __future__ import annotations
 import socket
 import threading
 import time
-from collections.abc import Callable, Collection
+from collections.abc import Callable, Collection, Sequence
 from functools import partial
 from typing import Final
 
@@ -65,7 +65,7 @@ class SliceController:
         metrics: Registry,
         identity: str,
         prepared: Callable[[], Collection[DeviceId]] = frozenset,
-        on_pool: Callable[[Pool], None] = lambda _: None,
+        on_pools: Callable[[Sequence[Pool]], None] = lambda _: None,
         record: PublishedRecord | None = None,
     ) -> None:
         driver = settings.driver_name
@@ -97,7 +97,7 @@ class SliceController:
         )
         enqueue = self._publisher.enqueue
         self._discovery: Discovery = Discovery(
-            source.pools, enqueue, rescan=settings.rescan_interval, on_pool=on_pool
+            source.pools, enqueue, rescan=settings.rescan_interval, on_pools=on_pools
         )
         scopes = Scope if node else (Scope.SHARED,)
         self._watches = {scope: SliceWatch(slices, scope) for scope in scopes}

@@ -54,13 +54,13 @@ class Discovery:
         handle: Callable[[DiscoveryResult], None],
         *,
         rescan: float,
-        on_pool: Callable[[Pool], None] = lambda _: None,
+        on_pools: Callable[[Sequence[Pool]], None] = lambda _: None,
         clock: Callable[[], float] = time.monotonic,
     ) -> None:
         self._pools = pools
         self._handle = handle
         self._rescan = rescan
-        self._on_pool = on_pool
+        self._on_pools = on_pools
         self._clock = clock
         self._changed = threading.Event()
         self._stopping = threading.Event()
@@ -118,7 +118,6 @@ class Discovery:
                     copy = copies.copy_pool(pool, self._before.get(name))
                     same = copy == self._before.get(name)
                     changed_at[name] = self.changed_at(name) if same else self._clock()
-                    self._on_pool(copy)
                     pools.append(copy)
                 except Exception as error:  # noqa: BLE001 - other pools must be published
                     errors[name] = f"pool {name!r} is not valid: {type(error).__name__}: {error}"
@@ -131,6 +130,7 @@ class Discovery:
             return DiscoveryResult(error=f"discovery failed: {type(error).__name__}, see the log")
         self._before = {str(pool.name): pool for pool in pools}
         self._changed_at = changed_at
+        self._on_pools(tuple(pools))
         return DiscoveryResult(tuple(pools), pool_errors=errors)
 
 

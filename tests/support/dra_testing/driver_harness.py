@@ -197,12 +197,18 @@ class Claims:
         return claim
 
     def allocate(
-        self, claim: tuple[str, str, str], results: Sequence[Result], config: Sequence[Any] = ()
+        self,
+        claim: tuple[str, str, str],
+        results: Sequence[Result],
+        config: Sequence[Any] = (),
+        node: str = "",
     ) -> None:
-        """Replace the allocation of a claim."""
+        """Replace the allocation of a claim. With ``node`` it gets a selector for that node."""
         path = f"{_PATH}/{claim[1]}"
         devices = {"results": self._results(results), "config": [*config]}
-        for status in ({}, {"allocation": {"devices": devices}}):
+        term = {"matchFields": [{"key": "metadata.name", "operator": "In", "values": [node]}]}
+        selector = {"nodeSelector": {"nodeSelectorTerms": [term]}} if node else {}
+        for status in ({}, {"allocation": {"devices": devices, **selector}}):
             body = self.server.api("GET", path) | {"status": status}
             self.server.api("PUT", f"{path}/status", body)
 

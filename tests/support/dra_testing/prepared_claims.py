@@ -2,8 +2,10 @@
 
 from __future__ import annotations
 
+import contextlib
+import hashlib
 import json
-from collections.abc import Callable
+from collections.abc import Callable, Iterator
 from dataclasses import replace
 from pathlib import Path
 from typing import Any
@@ -11,6 +13,8 @@ from typing import Any
 from dra_core.claims import records
 from dra_testing.driver_harness import VENDOR, VENDOR_PROGRAM, Claims, DriverHarness, Result
 from dra_testing.driver_process import DriverProcess
+from dra_testing.fault_proxy import FaultProxy
+from dra_testing.slices import driver_kubeconfig, make_node
 from testcluster.cluster import Cluster
 
 Claim = tuple[str, str, str]
@@ -32,6 +36,22 @@ class Node:
         driver = self.launch(*arguments)
         driver.wait_for("serving", timeout=60.0)
         return driver
+
+    def register(self) -> None:
+        """Create the Node, so that the driver can publish, and use the driver's own account."""
+        make_node(self.cluster, self.harness.node)
+        self.harness.credentials = driver_kubeconfig(self.cluster, self.harness.node)
+
+    @contextlib.contextmanager
+    def outage(self) -> Iterator[FaultProxy]:
+        """Drivers that start in the block get 503 from the API server until ``clear()``."""
+        before = self.harness.credentials
+        own = driver_kubeconfig(self.cluster, self.harness.node)
+        with contextlib.closing(FaultProxy(own, self.harness.folder)) as proxy:
+            proxy.add(lambda _: True, status=503)
+            self.harness.credentials = proxy.kubeconfig
+            yield proxy
+        self.harness.credentials = before
 
     def claim(self, *devices: str | Result) -> Claim:
         """An allocated claim; a name is that of a device of this node."""
@@ -79,3 +99,13 @@ class Node:
             )
         for path in self.harness.cdi.iterdir():
             path.unlink()
+
+
+def rewrite(path: Path, change: Callable[[dict[str, Any]], object]) -> None:
+    """Change the data in a record, and its checksum."""
+    header, body = path.read_bytes().splitlines()
+    data = json.loads(body)
+    change(data)
+    body = json.dumps(data).encode()
+    header = json.dumps(json.loads(header) | {"sha256": hashlib.sha256(body).hexdigest()}).encode()
+    path.write_bytes(header + b"\n" + body + b"\n")

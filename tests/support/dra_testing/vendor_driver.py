@@ -9,6 +9,7 @@ from __future__ import annotations
 
 import os
 import sys
+import time
 from collections.abc import Mapping, Sequence
 from dataclasses import dataclass
 from pathlib import Path
@@ -51,6 +52,19 @@ ALL_EDITS = api.ContainerEdits(
 )
 
 
+#: The partitions of a card with 4 slots, and the slots that each consumes.
+PARTS = {"part-whole": 4, "part-half-0": 2, "part-half-1": 2, "part-half-2": 2, "part-quarter": 1}
+
+
+def _slots(count: int) -> dict[str, api.Counter]:
+    return {"slots": api.Counter(api.Quantity.parse(str(count)))}
+
+
+def _part(name: str, slots: int, **fields: Any) -> api.Device:
+    consumed = api.CounterConsumption("card", _slots(slots))
+    return api.Device(api.DeviceName(name), {"part": name}, consumes_counters=(consumed,), **fields)
+
+
 class VendorDriver:
     SUMMARY: ClassVar[str] = "for tests"
     DRIVER_NAME: ClassVar[str] = "vendor.example.com"
@@ -58,6 +72,8 @@ class VendorDriver:
         api.Option("folder", "/", "folder of gates and calls"),
         api.Option("count", "1", "number of devices", int),
         api.Option("shared", "", "memory of the device 'shared', which several claims can have"),
+        api.Option("card", "", "if not empty, there are the partitions 'part-…' of a card"),
+        api.Option("seconds", "0", "that unprepare takes", float),
     )
 
     def __init__(self, context: api.Context) -> None:
@@ -69,7 +85,12 @@ class VendorDriver:
         return Path(self._context.options()["folder"])
 
     def pools(self) -> Sequence[api.Pool]:
-        """The file ``suffix`` changes what ``prepare`` returns."""
+        """The file ``suffix`` changes what ``prepare`` returns.
+
+        Devices named in the file ``hidden`` are left out. Fails while there is a file ``broken``.
+        """
+        if (self._folder / "broken").exists():
+            raise api.PreparationFailed("the bus does not answer")
         before, self._suffix = self._suffix, self._read("suffix")
         if self._suffix != before:
             self._context.edits_changed()
@@ -82,7 +103,14 @@ class VendorDriver:
                     api.DeviceName("shared"), capacity=capacity, allow_multiple_allocations=True
                 )
             )
-        return [api.Pool(api.PoolName(self._context.node_name), tuple(devices))]
+        sets: tuple[api.CounterSet, ...] = ()
+        if self._context.options()["card"]:
+            sets = (api.CounterSet("card", _slots(4)),)
+            devices += [_part(name, slots) for name, slots in PARTS.items()]
+            large = {"memory": api.Capacity.of("8Gi")}
+            devices += [_part("part-shared", 2, capacity=large, allow_multiple_allocations=True)]
+        reported = tuple(d for d in devices if d.name not in self._read("hidden").split())
+        return [api.Pool(api.PoolName(self._context.node_name), reported, sets)]
 
     def prepare(
         self, claim: api.Claim, results: Sequence[api.AllocationResult]
@@ -94,6 +122,7 @@ class VendorDriver:
     def unprepare(self, claim: api.ClaimReference) -> None:
         """Fails while the folder has a file ``busy``."""
         self._record("unprepare", claim.uid)
+        time.sleep(float(self._context.options()["seconds"]))
         if (self._folder / "busy").exists():
             raise api.PreparationFailed("the device is busy")
 
@@ -114,13 +143,14 @@ class VendorDriver:
         kind, _, rest = result.device.partition("-")
         secret = SECRET + rest
         match kind:
-            case "plain" | "shared" | "configured" | "foreign":
+            case "plain" | "shared" | "configured" | "foreign" | "part":
                 # A foreign device is in the CDI spec of another vendor, too.
                 others = (f"other.example.com/card={rest}",) if kind == "foreign" else ()
                 env = {"VENDOR": self._value(claim, result)}
                 return api.ContainerEdits(env=env, cdi_devices=others)
-            case "slow":  # until the test opens the FIFO for writing
-                (self._folder / f"gate-{rest}").read_bytes()
+            case "slow":  # until the test opens the FIFO; fails with what it writes
+                if error := (self._folder / f"gate-{rest}").read_text():
+                    raise api.PreparationFailed(error)
                 return api.ContainerEdits(env={"VENDOR": result.device})
             case "bug":
                 raise ValueError(f"cannot log in with {secret}")

@@ -1,0 +1,113 @@
+"""What is known about the hardware behind the names of devices: counters and capacity."""
+
+from __future__ import annotations
+
+import json
+import threading
+from collections.abc import Iterable, Mapping, Sequence
+from dataclasses import replace
+from functools import cached_property
+from pathlib import Path
+from typing import Final
+
+from dra_core import wire
+from dra_core.claims import records
+from dra_core.claims.exclusivity import Hardware
+from dra_core.errors import DraError
+from dra_core.model.devices import Device, DeviceId
+from dra_core.model.slices import Nodes, Pool, PublishedSlice
+from dra_driver.linux import files
+
+#: Seconds that a claim waits for the first answer of ``pools()`` after the driver's start.
+_DISCOVERY_WAIT: Final = 3.0
+
+
+class NodeHardware:
+    """Finds devices in the pools that the driver reports, or else in those published last.
+
+    The published pools also have removed devices that are in use, and the devices of fallbacks.
+    ``folder`` is the driver's folder on the node. Thread-safe.
+    """
+
+    def __init__(self, folder: Path) -> None:
+        self._file = folder / "published.json"
+        self._reported = _Pools(())
+        self._published: tuple[files.Stamp | None, _Pools] = None, _Pools(())
+        self._discovered = threading.Event()
+
+    @property
+    def discovered(self) -> bool:
+        """Whether the driver has reported its pools since it started."""
+        return self._discovered.is_set()
+
+    def set_pools(self, pools: Sequence[Pool]) -> None:
+        self._reported = _Pools(pools)
+        self._discovered.set()
+
+    def read_published(self) -> None:
+        """Read the published pools if their file has changed. The publisher reports damage."""
+        try:
+            stamp = files.stamp(self._file)
+            if stamp is not None and stamp != self._published[0]:
+                slices = json.loads(files.read_regular(self._file))["slices"]
+                self._published = stamp, _Pools([wire.published_slice(item) for item in slices])
+        except (OSError, DraError, ValueError, LookupError, TypeError, RecursionError):
+            return
+
+    def find(self, device: DeviceId) -> Hardware | None:
+        """Returns what is known without reading a file or waiting."""
+        return self._reported.find(device) or self._published[1].find(device)
+
+    def describe(
+        self, devices: Sequence[DeviceId], known: Mapping[DeviceId, Hardware]
+    ) -> dict[DeviceId, Hardware]:
+        """Returns the hardware of the devices; from ``known`` only if no pool has the device."""
+        if not all(map(self._reported.find, devices)):
+            self.read_published()
+        if not all(device in known or self.find(device) for device in devices):
+            self._discovered.wait(_DISCOVERY_WAIT)
+        return {d: found for d in devices if (found := self.find(d) or known.get(d))}
+
+    def are_local(self, devices: Iterable[DeviceId]) -> bool:
+        """Returns whether all devices are in pools that only this node can use."""
+        pools = (*self._published[1].pools, *self._reported.pools)
+        nodes = {str(_name(pool)): pool.nodes for pool in pools}
+        return all(nodes.get(device.pool) is Nodes.THIS for device in devices)
+
+
+class _Pools:
+    """Pools that are indexed when they are first needed: most scans are never looked at."""
+
+    def __init__(self, pools: Sequence[Pool | PublishedSlice]) -> None:
+        self.pools = pools
+        self._found: dict[DeviceId, Hardware | None] = {}
+
+    @cached_property
+    def _devices(self) -> dict[tuple[str, str], tuple[Device, Pool | PublishedSlice]]:
+        return {
+            (str(_name(pool)), device.name): (device, pool)
+            for pool in self.pools
+            for device in pool.devices
+            if isinstance(getattr(device, "name", None), str)
+        }
+
+    def find(self, wanted: DeviceId) -> Hardware | None:
+        if wanted not in self._found:
+            found = self._devices.get((wanted.pool, wanted.device))
+            self._found[wanted] = _hardware(*found) if found else None
+        return self._found[wanted]
+
+
+def _name(pool: Pool | PublishedSlice) -> str:
+    return pool.name if isinstance(pool, Pool) else pool.pool
+
+
+def _hardware(device: Device, pool: Pool | PublishedSlice) -> Hardware | None:
+    """Returns the hardware as a record stores it, or None if the driver's values are not valid."""
+    try:
+        consumed = {item.counter_set for item in device.consumes_counters}
+        sets = tuple(item for item in pool.shared_counters if item.name in consumed)
+        data = records.hardware_to_json(Hardware(replace(device, taints=()), sets, pool.nodes))
+        return records.hardware_from_json(json.loads(json.dumps(data)))
+    except Exception:  # noqa: BLE001 - a vendor's values, which the publisher reports
+        return None

@@ -1,0 +1,187 @@
+"""Brings a claim whose files are damaged, lost or outdated in line with the API server.
+
+Two rules hold. Without a call of the kubelet, a device is prepared only if it is certainly one of
+this node. And a claim that has lost its allocation keeps its devices as long as containers may use
+them: a pod that was deleted by force keeps running until the kubelet notices.
+"""
+
+from __future__ import annotations
+
+from dataclasses import replace
+
+import structlog
+
+from dra_core.claims import records
+from dra_core.claims.records import ClaimRecord
+from dra_core.errors import ApiError, ClaimGone, DeviceInUse, InvalidObject
+from dra_core.model.claims import Claim, ClaimReference
+from dra_core.names import ClaimUID, DriverName
+from dra_driver.claims.claim_client import ClaimClient
+from dra_driver.claims.claim_locks import ClaimLocks
+from dra_driver.claims.node_hardware import NodeHardware
+from dra_driver.claims.operations import Check, ClaimOperations
+from dra_driver.claims.prepared_claims import PreparedClaims
+from dra_driver.claims.preparer import Preparer
+
+_log = structlog.get_logger(__name__)
+
+
+class Repairs:
+    """Repairs claims in the background, each in turn with the kubelet's calls. Thread-safe."""
+
+    def __init__(
+        self,
+        name: DriverName,
+        preparer: Preparer,
+        claims: ClaimClient,
+        *,
+        prepared: PreparedClaims,
+        hardware: NodeHardware,
+        locks: ClaimLocks,
+        operations: ClaimOperations,
+    ) -> None:
+        self.preparer = preparer
+        self._name = name
+        self._claims = claims
+        self._prepared = prepared
+        self._hardware = hardware
+        self._locks = locks
+        self._operations = operations
+        self._lacked_cdi_file: set[ClaimUID] = set()
+        self._abandoned: frozenset[ClaimUID] = frozenset()
+
+    def open(self, *, folder_is_new: bool) -> None:
+        """Note what happened to the files while the driver did not run.
+
+        The first release wrote no records: after a rollback it unprepared a claim by deleting only
+        the CDI file. And if the driver's folder is new beside its CDI files, the kubelet was
+        installed anew; it ends the containers of such claims, but never unprepares them.
+        """
+        self._lacked_cdi_file = set(self._prepared.without_cdi_file())
+        self._abandoned = self._prepared.with_lost_record() if folder_is_new else frozenset()
+
+    def recover(self, reference: ClaimReference) -> None:
+        """Start to repair a claim, unless the driver is working on it.
+
+        A ``reference`` without a name says that the claim is deleted.
+        """
+        if not self._operations.is_busy(reference.uid):
+            self._operations.start("recover", self._recover, reference)
+
+    def _recover(self, reference: ClaimReference, check: Check) -> None:
+        with self._locks.hold(reference.uid, check):
+            record = self._prepared.read(reference.uid)
+            if record is None:
+                if self._prepared.is_known(reference.uid):
+                    self._recover_lost(reference)
+            elif record.cdi:
+                self._recover_recorded(record)
+            else:
+                self.preparer.undo(record.claim.reference)
+
+    def _recover_recorded(self, record: ClaimRecord) -> None:
+        reference = record.claim.reference
+        rebooted = record.boot_id != self.preparer.boot_id
+        lacked = reference.uid in self._lacked_cdi_file and not rebooted
+        if lacked and reference.uid in self._prepared.without_cdi_file():
+            record = self._mark_unconfirmed(record)
+            self._prepared.restore_cdi_file(record)  # the API server may take long
+        self._lacked_cdi_file.discard(reference.uid)
+        if rebooted or record.unconfirmed:
+            if self.preparer.is_on_node(record.claim) is False:  # the disk was cloned
+                self._release(reference, "it was prepared under another node name")
+                return
+            orphaned = self.is_orphan(reference, record)
+            if orphaned:
+                self._release(reference, "it lost its allocation while the driver did not run")
+                return
+            if orphaned is None:
+                record = self._mark_unconfirmed(record)
+            elif record.unconfirmed:
+                record = replace(record, unconfirmed=False)
+                self._prepared.update(record)
+        self.preparer.set_up(record.claim, unconfirmed=record.unconfirmed)
+
+    def _mark_unconfirmed(self, record: ClaimRecord) -> ClaimRecord:
+        if not record.unconfirmed:
+            record = replace(record, unconfirmed=True)
+            self._prepared.update(record)
+        return record
+
+    def _recover_lost(self, reference: ClaimReference) -> None:
+        claim, held = self._current(reference), self._prepared.devices_of(reference.uid)
+        if claim is not None and self._may_be_prepared(claim):
+            try:
+                self._take_over(claim)
+            except DeviceInUse:  # so this allocation is not the one that was prepared
+                self._prepared.release_unknown(reference.uid)
+                raise
+        elif reference.uid in self._abandoned:
+            self._prepared.remove(reference.uid)
+            _log.warning("stale claim released", reason="the kubelet's folder was deleted")
+        elif held is not None:
+            self._prepared.leave_unrecorded(reference)
+            self._prepared.report_orphan(reference)
+        elif claim is not None:
+            self._release(reference, "its files are lost, and it has no devices on this node")
+        else:
+            self._prepared.leave_unrecorded(reference)
+            _log.warning("claim is deleted and its files are lost; its devices are unknown")
+
+    def _take_over(self, claim: Claim) -> None:
+        reference, held = claim.reference, self._prepared.devices_of(claim.reference.uid)
+        devices = [result.device_id for result in claim.results_of(self._name)]
+        hardware = self._hardware.describe(devices, {})
+        if (
+            (held and all(device.pool for device in held))
+            or self.preparer.is_on_node(claim)
+            or self._hardware.are_local(devices)
+        ):
+            self.preparer.set_up(claim)
+            return
+        # Pods on any node can have these devices; only the kubelet knows whether one runs here.
+        if held is None:
+            self._prepared.presume(replace(records.new(claim, ""), hardware=hardware))
+        if self._hardware.discovered:
+            self._prepared.leave_unrecorded(reference)
+
+    def _may_be_prepared(self, claim: Claim) -> bool:
+        """Returns whether the allocation of a claim without a record can be what is prepared."""
+        return (
+            bool(claim.results_of(self._name))
+            and self.preparer.is_on_node(claim) is not False
+            and not self.preparer.has_other_devices(claim)
+        )
+
+    def _release(self, reference: ClaimReference, reason: str) -> None:
+        self._prepared.release_unknown(reference.uid)
+        self.preparer.undo(reference)
+        _log.warning("stale claim released", reason=reason)
+
+    def _current(self, reference: ClaimReference) -> Claim | None:
+        try:
+            return self._claims.read(reference) if reference.name else None
+        except ClaimGone:
+            return None
+
+    def is_orphan(self, reference: ClaimReference, record: ClaimRecord | None) -> bool | None:
+        """Returns whether the claim was deleted, deallocated or reallocated; None if unknown."""
+        try:
+            claim = self._current(reference)
+        except (ApiError, InvalidObject):
+            return None
+        if claim is None:
+            return True
+        if record is None:
+            return not self._may_be_prepared(claim)
+        return not self.preparer.has_allocation(record, claim)
+
+    def unprepare_orphan(self, reference: ClaimReference) -> None:
+        """Unprepare a claim without a request from the kubelet, if it is still orphaned."""
+        self._operations.start("unprepare orphan", self._unprepare_orphan, reference)
+
+    def _unprepare_orphan(self, reference: ClaimReference, check: Check) -> None:
+        with self._locks.hold(reference.uid, check):
+            record = self._prepared.read(reference.uid)
+            if self._prepared.is_known(reference.uid) and self.is_orphan(reference, record):
+                self.preparer.undo(reference)

@@ -1,0 +1,224 @@
+"""The files of prepared claims change behind the driver's back, or no longer tell the truth."""
+
+from __future__ import annotations
+
+import os
+import shutil
+import uuid
+
+import pytest
+
+from dra_cli import app
+from dra_testing.driver_harness import VENDOR, Result
+from dra_testing.prepared_claims import Node
+from testcluster.polling import wait_for
+
+pytestmark = pytest.mark.sandbox
+
+
+@pytest.fixture
+def node(short_path, control_plane, start_driver):
+    made = Node(short_path, control_plane, start_driver)
+    yield made
+    made.claims.delete_all()
+
+
+def test_holds_follow_the_records_of_another_instance(node):
+    old = node.start("--pod-uid=old")
+    node.start("--pod-uid=new")
+    moved, first, second = node.claim("plain-0"), node.claim("plain-0"), node.claim("plain-1")
+    assert node.prepare(moved, "old") == ""
+    assert moved[2] in node.prepare(first, "new")
+
+    assert node.unprepare(moved, "old") == ""
+    node.claims.allocate(moved, [Result("plain-1", VENDOR)])
+    assert node.prepare(moved, "old") == ""
+
+    assert moved[2] in node.prepare(second, "new")
+    assert node.prepare(first, "new") == ""
+    old.stop()
+
+
+def test_a_claim_of_an_instance_that_came_and_went_holds_its_device(node):
+    """A rolling update that is undone."""
+    node.start("--pod-uid=old")
+    assert node.prepare(node.claim("plain-9"), "old") == ""
+    first, second = node.claim("plain-0"), node.claim("plain-0")
+    new = node.start("--pod-uid=new")
+    assert node.prepare(first, "new") == ""
+    new.stop()
+    assert first[2] in node.prepare(second, "old")
+
+
+def test_after_a_reboot_only_devices_of_this_node_are_prepared(node):
+    own, moved, remote, network = claims = [node.claim(f"plain-{n}") for n in range(4)]
+    driver = node.start()
+    assert not any(map(node.prepare, claims))
+    driver.kill()
+    node.reboot()
+    for claim in claims:
+        node.harness.record(claim[2]).write_bytes(b"")
+    node.claims.allocate(moved, [Result("plain-1", VENDOR, pool="other")], node="other")
+    node.claims.allocate(remote, [Result("plain-2", VENDOR, pool="rack")], node="other")
+    node.claims.allocate(network, [Result("plain-3", VENDOR, pool="rack")])
+
+    driver = node.start()
+
+    driver.wait_for("claim operation completed", count=4)
+    assert [c for c in node.harness.calls()[4:] if c.startswith("prepare")] == [f"prepare {own[2]}"]
+    assert node.prepare(node.claim("plain-1", "plain-2", "plain-3")) == ""
+    assert not [name for name in node.files() if moved[2] in name or remote[2] in name]
+    # Only the kubelet knows whether a pod of this node has the claim for the rack's device.
+    assert network[2] in node.prepare(node.claim(Result("plain-3", VENDOR, pool="rack")))
+    assert node.prepare(network) == ""
+
+
+def test_the_kubelet_cannot_prepare_a_claim_of_another_node(node):
+    node.start()
+    claim, device = node.claim(), [Result("plain-0", VENDOR, pool="rack")]
+    node.claims.allocate(claim, device, node=node.harness.node)
+    assert node.prepare(claim) == ""
+    node.claims.allocate(claim, device, node="other")
+
+    assert f"is allocated on another node than {node.harness.node}" in node.prepare(claim)
+
+    assert node.harness.calls() == [f"prepare {claim[2]}"]
+
+
+def test_a_claim_without_a_record_gets_no_device_of_another_claim(node):
+    """It was allocated anew, but its CDI file is from the allocation before."""
+    moved, other = node.claim("plain-0"), node.claim("part-whole")
+    driver = node.start("--option=card=yes")
+    assert [node.prepare(moved), node.prepare(other)] == ["", ""]
+    driver.kill()
+    node.harness.record(moved[2]).unlink()
+    node.claims.allocate(moved, [Result("part-quarter", VENDOR)])
+
+    node.start("--option=card=yes")
+
+    assert other[2] in node.prepare(moved)
+    assert node.harness.calls()[2:] == [f"unprepare {moved[2]}"]
+
+
+def test_a_claim_deleted_during_a_reboot_is_released_once_the_api_server_answers(node):
+    deleted, kept, forced = claims = [node.claim(f"plain-{n}") for n in range(3)]
+    driver = node.start()
+    assert not any(map(node.prepare, claims))
+    driver.kill()
+    node.reboot()
+    node.claims.delete(deleted[1])
+    with node.outage() as proxy:
+        driver = node.start()
+        driver.wait_for("claim operation completed", count=3)
+        driver.kill()  # the doubt must outlast a restart
+        driver = node.start("--orphan-interval=0.2")
+
+        proxy.clear()
+        assert node.prepare(forced) == ""
+        node.claims.delete(forced[1])
+
+        wait_for("the device is free", lambda: node.prepare(node.claim("plain-0")) == "")
+        assert f"unprepare {deleted[2]}" in node.harness.calls()
+        assert forced[2] in driver.wait_for("claim orphaned")["claim"]
+        assert forced[2] in node.prepare(node.claim("plain-2")), "its containers may run"
+        assert kept[2] in node.prepare(node.claim("plain-1"))
+        driver.kill()
+
+
+def test_files_that_are_damaged_beside_a_running_driver_are_repaired(node):
+    claims = [node.claim(f"plain-{n}") for n in range(5)]
+    driver = node.start()
+    assert not any(map(node.prepare, claims))
+    cdi_files = [node.harness.cdi_file(claim[2]) for claim in claims]
+    records = [node.harness.record(claim[2]) for claim in claims]
+    good = [path.read_bytes() for path in cdi_files]
+
+    os.truncate(cdi_files[0], 10)
+    cdi_files[1].write_bytes(good[1].replace(b"plain-1", b"plain-7"))
+    os.truncate(records[2], 10)
+    os.truncate(records[3], 0)
+    os.truncate(cdi_files[3], 0)
+    cdi_files[4].unlink()
+    (cdi_files[4] / "mounted").mkdir(parents=True)
+
+    verify = ["state", "verify", str(node.harness.plugin_dir), f"--cdi-dir={node.harness.cdi}"]
+    wait_for("all is repaired", lambda: app.main(verify) == 0, interval=0.3)
+    assert [path.read_bytes() for path in cdi_files] == good
+    assert len(driver.events("claim record damaged")) == 2
+    assert claims[3][2] in node.prepare(node.claim("plain-3"))
+
+
+def test_a_deleted_claim_keeps_its_device_although_its_files_are_damaged(node):
+    """The pod was deleted by force."""
+    claim = node.claim("plain-0")
+    driver = node.start()
+    assert node.prepare(claim) == ""
+    node.claims.delete(claim[1])
+    os.truncate(node.harness.record(claim[2]), 0)
+    node.harness.cdi_file(claim[2]).unlink()
+
+    driver.wait_for("claim orphaned")
+
+    assert claim[2] in node.prepare(node.claim("plain-0"))
+    assert node.prepare(node.claim("plain-1")) == ""
+
+
+def test_what_is_no_record_stops_nothing_and_holds_nothing(node):
+    copied, folder, pipe = claims = [node.claim(f"plain-{n}") for n in range(3)]
+    driver = node.start()
+    assert not any(map(node.prepare, claims))
+    records, cdi_file = node.harness.plugin_dir / "claims", node.harness.cdi_file(copied[2])
+    copies = [records / name for name in ("backup.json", f"{copied[2]}.old.json", "old.undo")]
+    for path in copies:
+        shutil.copy(node.harness.record(copied[2]), path)
+    copies.append(shutil.copy(cdi_file, cdi_file.with_suffix(".old.json")))
+    assert node.unprepare(copied) == ""
+    driver.kill()
+    (records / "notes.json").write_text("{}")
+    node.harness.record(folder[2]).unlink()
+    (node.harness.record(folder[2]) / "precious").mkdir(parents=True)
+    node.harness.record(pipe[2]).unlink()
+    os.mkfifo(node.harness.record(pipe[2]))
+    for name in (f"{uuid.uuid4()}.json", ".left.tmp", "archive.json"):
+        (records / name).mkdir()
+
+    node.start()
+
+    wait_for("the device is free", lambda: node.prepare(node.claim("plain-0")) == "")
+    for claim in (folder, pipe):
+        wait_for("a new record", node.harness.record(claim[2]).is_file)
+        assert node.unprepare(claim) == ""
+    assert all(path.exists() for path in (*copies, records / "notes.json"))
+    assert len(list(records.rglob("precious"))) == 1
+    assert node.prepare(node.claim("plain-1", "plain-2")) == ""
+
+
+def test_the_next_call_gets_the_result_of_a_slow_unprepare(node):
+    driver = node.start("--claim-timeout=1", "--option=seconds=1.5")
+    claim, unknown = node.claim("plain-0"), ("default", "unknown", str(uuid.uuid4()))
+    assert node.prepare(claim) == ""
+
+    answers = node.harness.kubelet().unprepare(claim, unknown)
+    assert all("still running" in answer.error for answer in answers.values())
+    driver.wait_for("claim operation completed", count=3)
+
+    assert [node.unprepare(claim), node.unprepare(unknown)] == ["", ""]
+    assert len(node.harness.calls()) == 3
+    assert node.prepare(claim) == ""
+    assert "still running" in node.unprepare(claim), "the result is not used twice"
+
+
+@pytest.mark.parametrize("error", ["", "the firmware does not load"])
+def test_the_next_call_gets_the_result_of_a_slow_prepare(node, error):
+    driver = node.start("--claim-timeout=1")
+    claim, gate = node.claim("slow-a"), node.harness.gate("a")
+    assert "still running" in node.prepare(claim)
+    gate.write_text(error)
+    driver.wait_for("claim operation failed" if error else "claim operation completed")
+
+    assert node.prepare(claim).rpartition(": ")[2] == error
+
+    assert node.harness.calls().count(f"prepare {claim[2]}") == 1
+    gate.unlink()
+    gate.touch()
+    assert node.prepare(claim) == ""

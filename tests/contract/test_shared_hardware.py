@@ -1,0 +1,161 @@
+"""Devices with different names can be the same hardware: partitions consume shared counters.
+
+The card of the vendor's driver has 4 slots. The claims get their devices by hand, as they would
+from the scheduler after a pod was deleted by force.
+"""
+
+from __future__ import annotations
+
+import concurrent.futures
+import signal
+
+import pytest
+
+from dra_cli import app
+from dra_testing.driver_harness import VENDOR, Result
+from dra_testing.prepared_claims import Node, rewrite
+from testcluster.polling import wait_for
+
+pytestmark = pytest.mark.sandbox
+
+
+@pytest.fixture
+def node(short_path, control_plane, start_driver):
+    made = Node(short_path, control_plane, start_driver)
+    yield made
+    made.claims.delete_all()
+
+
+CARD = "--option=card=yes"
+
+
+def share(device, number):
+    return Result(device, VENDOR, share=f"{number}0000000-0000-0000-0000-000000000000")
+
+
+def as_first_records(path):
+    """Leave only the fields that the first records had."""
+    first = ("claim", "bootID", "cdi")
+    rewrite(path, lambda data: [data.pop(key) for key in list(data) if key not in first])
+
+
+def test_partitions_are_refused_if_they_overrun_a_counter(node):
+    node.start(CARD)
+    whole, quarter = node.claim("part-whole"), node.claim("part-quarter")
+    halves = [node.claim(f"part-half-{n}") for n in range(3)]
+    assert node.prepare(whole) == ""
+    before = node.files()
+
+    error = node.prepare(quarter)
+
+    assert "part-quarter needs 1 of counter 'slots' in counter set 'card', which has 4" in error
+    assert f"default/{whole[1]} (UID {whole[2]})" in error
+    assert error.endswith("the kubelet will retry")
+    assert node.files() == before
+    assert node.prepare(node.claim("plain-0")) == ""
+    assert node.unprepare(whole) == ""
+    assert [node.prepare(half) for half in halves[:2]] == ["", ""]
+    assert all(half[2] in node.prepare(halves[2]) for half in halves[:2])
+    assert node.unprepare(halves[0]) == ""
+    assert halves[1][2] in node.prepare(node.claim("part-half-0", "part-quarter"))
+    assert node.prepare(quarter) == ""
+
+
+def test_admin_access_takes_no_counters_and_shares_take_them_once(node):
+    node.start(CARD)
+    labels = {"resource.kubernetes.io/admin-access": "true"}
+    node.cluster.api("PATCH", "/api/v1/namespaces/default", {"metadata": {"labels": labels}})
+    admin = Result("part-whole", VENDOR, admin=True)
+    fitting = admin, share("part-shared", 0), "part-half-0", share("part-shared", 1), admin
+    assert [node.prepare(node.claim(device)) for device in fitting] == [""] * 5
+    assert "counter 'slots'" in node.prepare(node.claim("part-quarter"))
+
+
+def test_two_instances_do_not_overrun_a_counter(node):
+    for pod in ("old", "new"):
+        node.start(CARD, f"--pod-uid={pod}")
+    whole = node.claim("part-whole")
+    assert node.prepare(whole, "old") == ""
+    assert whole[2] in node.prepare(node.claim("part-quarter"), "new")
+    assert node.unprepare(whole, "new") == ""
+    halves = [node.claim(f"part-half-{n}") for n in range(3)]
+    with concurrent.futures.ThreadPoolExecutor(3) as pool:
+        errors = list(pool.map(node.prepare, halves, ("old", "new", "old")))
+    assert errors.count("") <= 2
+
+
+def test_the_record_keeps_the_counters_of_a_partition_that_is_no_longer_reported(node):
+    """Without published.json and without slices."""
+    held = node.claim("part-half-0")
+    driver = node.start(CARD)
+    assert node.prepare(held) == ""
+    driver.kill()
+    assert not (node.harness.plugin_dir / "published.json").exists()
+    (node.harness.folder / "hidden").write_text("part-half-0")
+
+    node.start(CARD)
+
+    assert held[2] in node.prepare(node.claim("part-whole"))
+    assert node.prepare(node.claim("part-half-1")) == ""
+
+
+def test_unknown_counters_count_as_taken(node):
+    held, other = node.claim("part-half-0"), node.claim("part-quarter")
+    driver = node.start(CARD)
+    assert node.prepare(held) == ""
+    driver.kill()
+    as_first_records(node.harness.record(held[2]))
+    (node.harness.folder / "hidden").write_text("part-half-0")
+
+    driver = node.start(CARD)
+
+    error = node.prepare(other)
+    assert "may share hardware with device part-half-0, whose counters are unknown" in error
+    assert held[2] in error
+    assert node.prepare(node.claim("plain-0")) == ""
+    (node.harness.folder / "hidden").unlink()
+    driver.signal(signal.SIGHUP)
+    wait_for("the counters are known", lambda: node.prepare(other) == "")
+    record = node.harness.record(held[2])
+    wait_for("the record has them", lambda: b"consumesCounters" in record.read_bytes())
+
+
+def test_a_driver_that_cannot_report_its_devices_overruns_nothing(node):
+    first = node.claim(share("shared", 0))
+    driver = node.start(CARD, "--option=shared=1Gi")
+    assert node.prepare(first) == ""
+    driver.kill()
+    (node.harness.folder / "broken").touch()
+
+    node.start(CARD, "--option=shared=1Gi")
+
+    assert "has too little 'memory'" in node.prepare(node.claim(share("shared", 1)))
+    assert "the driver has not reported its devices" in node.prepare(node.claim("part-whole"))
+
+
+@pytest.mark.parametrize("counters_in", ["the records", "published.json"])
+def test_dra_state_reports_claims_that_overrun_a_counter(node, capsys, counters_in):
+    whole, half, plain = (node.claim(d) for d in ("part-whole", "part-half-0", "plain-0"))
+    if counters_in == "published.json":
+        node.register()
+    driver = node.start(CARD)
+    if counters_in == "published.json":
+        wait_for("the file", (node.harness.plugin_dir / "published.json").exists)
+    assert node.prepare(whole) == ""
+    kept = {p: p.read_bytes() for p in (node.harness.record(whole[2]), *node.harness.cdi.iterdir())}
+    assert [node.unprepare(whole), node.prepare(half), node.prepare(plain)] == ["", "", ""]
+    driver.kill()
+    verify = ["state", "verify", str(node.harness.plugin_dir), f"--cdi-dir={node.harness.cdi}"]
+    assert app.main(verify) == 0
+    for path, content in kept.items():
+        path.write_bytes(content)
+    for claim in (whole, half) if counters_in == "published.json" else ():
+        as_first_records(node.harness.record(claim[2]))
+
+    assert app.main(verify) == 1
+
+    lines = capsys.readouterr().out.splitlines()
+    (line,) = [line for line in lines if half[2] in line]
+    assert "needs 2 of counter 'slots'" in line
+    assert f"default/{whole[1]}" in line
+    assert lines[-1] == "3 claims, 2 with a problem"
