@@ -116,3 +116,14 @@ def test_every_setting_is_documented(capsys: pytest.CaptureFixture[str]) -> None
     config.parse(["--help"])
     flags = re.findall(r"^  (--[\w-]+)", capsys.readouterr().out, re.MULTILINE)
     assert [flag for flag in flags if f"`{flag}`" not in page] == ["--version"]
+
+
+@pytest.mark.parametrize("plural", ["", "S"])
+def test_a_repeatable_flag_has_a_variable_of_its_name(monkeypatch, plural):
+    """The names in the plural are older."""
+    monkeypatch.setenv(f"DRA_OPERATOR_NAMESPACE{plural}", "a b")
+    monkeypatch.setenv(f"DRA_OPERATOR_ATTACHER{plural}", "d.io=fabric")
+    monkeypatch.setenv(f"DRA_OPERATOR_ATTACHER_OPTION{plural}", "d.io:pool=p")
+    settings = config.parse([])
+    assert (settings.namespaces, settings.attachers) == (("a", "b"), {"d.io": "fabric"})
+    assert settings.attacher_options == {"d.io": {"pool": "p"}}

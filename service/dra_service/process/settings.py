@@ -93,6 +93,11 @@ def parsed(command: click.Command, arguments: Sequence[str], program: str) -> An
     status instead.
     """
     command.params += _common_flags()
+    for parameter in command.params:
+        # click names the variable after the parameter, not the flag. That one stays as an alias.
+        key = parameter.opts[0].removeprefix("--")
+        if key.replace("-", "_") != parameter.name and not parameter.envvar:
+            parameter.envvar = f"{program}_{key}".replace("-", "_").upper()
     click.version_option(package_name="dragoman", prog_name=program, allow_from_autoenv=False)(
         command
     )
