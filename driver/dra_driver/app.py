@@ -28,12 +28,12 @@ import structlog
 
 from dra_core.errors import InvalidValue
 from dra_core.names import NodeName
-from dra_driver.api import Context, Driver, Profile
 from dra_driver.claims.claim_client import ClaimClient
 from dra_driver.claims.conditions import BindingConditions
 from dra_driver.claims.controller import ClaimController
 from dra_driver.claims.orphans import OrphanPolicy
 from dra_driver.cluster_publisher import ClusterPublisher
+from dra_driver.interfaces import Context, Driver, Profile
 from dra_driver.kubelet import services, sockets
 from dra_driver.kubelet.unix_server import UnixServer
 from dra_driver.linux import files

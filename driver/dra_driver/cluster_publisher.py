@@ -14,7 +14,7 @@ from contextlib import ExitStack
 
 import structlog
 
-from dra_driver.api import Context
+from dra_driver.interfaces import Context
 from dra_driver.process import metrics
 from dra_driver.process.config import ClusterSettings, Settings
 from dra_driver.process.lifetime import Lifetime

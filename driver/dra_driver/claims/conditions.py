@@ -13,8 +13,8 @@ from dra_core.errors import ApiConflict
 from dra_core.model.devices import DeviceId
 from dra_core.model.objects import Condition
 from dra_core.names import DriverName
-from dra_driver.api import BindingConditionUpdate
 from dra_driver.claims.claim_client import ClaimClient
+from dra_driver.interfaces import BindingConditionUpdate
 
 _log = structlog.get_logger(__name__)
 

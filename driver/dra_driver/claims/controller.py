@@ -8,7 +8,6 @@ from collections.abc import Callable
 from pathlib import Path
 
 from dra_core.names import DriverName, NodeName
-from dra_driver.api import Driver
 from dra_driver.claims.cdi_folder import CdiFolder
 from dra_driver.claims.claim_client import ClaimClient
 from dra_driver.claims.claim_locks import ClaimLocks
@@ -21,6 +20,7 @@ from dra_driver.claims.preparer import Preparer
 from dra_driver.claims.record_folder import RecordFolder
 from dra_driver.claims.recovery import Recovery
 from dra_driver.claims.repairs import Repairs
+from dra_driver.interfaces import Driver
 from dra_driver.linux import files
 from dra_service.process.metrics import Registry
 

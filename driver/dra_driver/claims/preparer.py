@@ -31,12 +31,12 @@ from dra_core.errors import (
 )
 from dra_core.model.claims import AllocationResult, Claim, ClaimReference
 from dra_core.names import ClaimUID, DriverName, NodeName
-from dra_driver.api import Driver
 from dra_driver.claims.claim_client import ClaimClient
 from dra_driver.claims.claim_locks import ClaimLocks
 from dra_driver.claims.node_hardware import NodeHardware
 from dra_driver.claims.operations import Check, ClaimOperations, ClaimResult, IsActive
 from dra_driver.claims.prepared_claims import PreparedClaims
+from dra_driver.interfaces import Driver
 
 _log = structlog.get_logger(__name__)
 

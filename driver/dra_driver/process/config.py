@@ -20,7 +20,7 @@ from click.core import ParameterSource
 from dra_core import names
 from dra_core.errors import DraError, InvalidValue
 from dra_core.names import DriverName, NodeName, PodUID
-from dra_driver.api import Profile
+from dra_driver.interfaces import Profile
 from dra_driver.process import flags
 from dra_service.process import settings
 

@@ -11,7 +11,7 @@ from typing import Final
 import structlog
 
 from dra_core.errors import InvalidValue
-from dra_driver.api import Context, PoolSource
+from dra_driver.interfaces import Context, PoolSource
 from dra_driver.process import config
 from dra_driver.process.config import Profiles, Settings
 from dra_service.process import threads

@@ -19,8 +19,8 @@ from dra_core.model.devices import DeviceId
 from dra_core.model.slices import Pool
 from dra_core.names import NodeName
 from dra_core.publishing import features, node_allocatable
-from dra_driver.api import PoolSource
 from dra_driver.claims.claim_client import ClaimClient
+from dra_driver.interfaces import PoolSource
 from dra_driver.process.config import Settings
 from dra_driver.publishing.conflicts import PublisherConflicts
 from dra_driver.publishing.discovery import Discovery

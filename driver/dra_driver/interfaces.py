@@ -1,0 +1,153 @@
+"""What a vendor's driver implements, and what the framework gives it.
+
+Vendors import these names from :mod:`dra_driver.api`.
+"""
+
+from __future__ import annotations
+
+from collections.abc import Callable, Mapping, Sequence
+from dataclasses import dataclass
+from pathlib import Path
+from typing import Protocol, runtime_checkable
+
+from dra_core.claims.container_edits import ContainerEdits
+from dra_core.errors import InvalidValue
+from dra_core.model.claims import AllocationResult, Claim, ClaimReference
+from dra_core.model.slices import Pool
+from dra_core.names import DeviceName, DriverName, NodeName, PoolName
+from dra_driver import deprecated
+
+
+@dataclass(frozen=True, slots=True)
+class Option:
+    """A setting of a driver, which users set with ``--option NAME=VALUE``.
+
+    The framework calls ``check`` with the value as text. ``check`` must raise ``ValueError`` if the
+    value is not valid. The user sees its message, for example "option count='x' of profile 'gpu' is
+    not valid: expected a whole number from 0 to 10000".
+    """
+
+    name: str
+    default: str
+    help: str
+    check: Callable[[str], object] = str
+
+
+@dataclass(frozen=True, slots=True)
+class BindingConditionUpdate:
+    """The new status of a binding condition, or binding failure condition, of an allocated device.
+
+    ``condition`` is the type of the condition. Its status becomes "True" if ``met``, otherwise
+    "False". ``reason`` must be one word in CamelCase.
+    """
+
+    claim: ClaimReference
+    pool: PoolName
+    device: DeviceName
+    condition: str
+    met: bool
+    reason: str
+    message: str = ""
+
+
+@deprecated.context_members
+@dataclass(frozen=True, slots=True)
+class Context:
+    """Settings and callbacks that the framework passes to a driver. Callbacks are thread-safe.
+
+    ``node`` is the name of the node, ``folder`` the driver's folder on the node. Both are None with
+    ``--no-node``. A driver that always needs a node should use ``node_name`` and ``plugin_dir``
+    instead: they are never None, and with ``--no-node`` the user gets a clear error message.
+    """
+
+    driver_name: DriverName
+    node: NodeName | None
+    folder: Path | None
+    #: Returns the current options. After a SIGHUP the framework reads the options again and then
+    #: calls ``pools``.
+    options: Callable[[], Mapping[str, str]]
+    #: The driver may call this when its devices have changed. The framework then calls ``pools``
+    #: soon, instead of at the next rescan.
+    pools_changed: Callable[[], None] = lambda: None
+    #: The driver may call this when :meth:`Driver.prepare` would now return other items, e.g. since
+    #: a device node has another number. The framework then calls it again for all prepared claims.
+    #: Running containers do not change, restarted ones get the new items.
+    edits_changed: Callable[[], None] = lambda: None
+    #: Returns ``status.capacity`` of the Node, e.g. what device plugins advertise; raises ApiError.
+    node_capacity: Callable[[], Mapping[str, str]] = dict
+    #: The folder in which the container runtime finds the CDI files of this driver, and of others.
+    cdi_folder: Path | None = None
+    #: Sets a binding condition in the status of a claim. Returns False if the condition already had
+    #: this status. Raises ClaimGone, ApiError, and InvalidValue if the device is not allocated to
+    #: the claim or does not have this condition.
+    set_binding_condition: Callable[[BindingConditionUpdate], bool] = lambda _: False
+
+    @property
+    def node_name(self) -> NodeName:
+        """The name of the node; raises InvalidValue with ``--no-node``."""
+        if self.node is None:
+            raise self._no_node("a node name")
+        return self.node
+
+    @property
+    def plugin_dir(self) -> Path:
+        """The driver's folder on the node; raises InvalidValue with ``--no-node``."""
+        if self.folder is None:
+            raise self._no_node("a folder on the node")
+        return self.folder
+
+    def _no_node(self, needed: str) -> InvalidValue:
+        return InvalidValue(
+            f"driver {self.driver_name!r} needs {needed} and cannot run with --no-node; remove "
+            "--no-node, or choose a profile that publishes devices for the whole cluster"
+        )
+
+
+class PoolSource(Protocol):
+    """A driver that only publishes devices. It can run only with ``--no-node``."""
+
+    def pools(self) -> Sequence[Pool]:
+        """Return all pools of this node, or with ``--no-node`` all pools that belong to no node.
+
+        Each pool must contain all its devices. The framework stops publishing a missing device as
+        soon as no claim uses it. The scheduler prefers the devices that come first. If the driver
+        cannot determine its devices now, it must raise an exception, of any type. The framework
+        then leaves the published pools unchanged and calls this method again later.
+        """
+
+
+@runtime_checkable
+class Driver(PoolSource, Protocol):
+    """A driver for the devices of a node."""
+
+    def prepare(
+        self, claim: Claim, results: Sequence[AllocationResult]
+    ) -> Sequence[ContainerEdits]:
+        """Prepare the devices in ``results``; return the container edits of each, in order.
+
+        The framework may call this method again for a claim that is already prepared, for example
+        after a reboot. If the driver cannot prepare a device, it must raise an exception. The owner
+        of the pod sees the message of a :class:`~dra_core.errors.DraError`; the message of any
+        other exception appears only in the driver's log.
+        """
+
+    def unprepare(self, claim: ClaimReference) -> None:
+        """Undo ``prepare``. The driver must not raise an error if the claim is not prepared."""
+
+
+class Profile(Protocol):
+    """Describes and creates a driver that ``--profile`` selects. Usually the driver's class."""
+
+    @property
+    def OPTIONS(self) -> Sequence[Option]: ...  # noqa: N802 - a constant of the class
+
+    @property
+    def SUMMARY(self) -> str:  # noqa: N802
+        """A short description of the driver's devices, for ``--help``."""
+
+    @property
+    def DRIVER_NAME(self) -> str:  # noqa: N802
+        """The name of the driver, unless the user sets ``--driver-name``."""
+
+    def __call__(self, context: Context) -> PoolSource:
+        """Create the driver. On a node it must be a :class:`Driver`, which can prepare claims."""
