@@ -55,7 +55,7 @@ class DraError(Exception):
 
 
 class InvalidValue(DraError):
-    pass
+    """A setting or input is not valid. At the start of a program it means exit status 2."""
 
 
 class InvalidName(InvalidValue):
@@ -91,10 +91,12 @@ class DeviceInUse(ClaimError):
 
 
 class UnknownDevice(ClaimError):
-    pass
+    """A claim has a device that the driver does not have."""
 
 
 class PreparationFailed(DraError):
+    """A device cannot be prepared or unprepared now. The kubelet calls again."""
+
     retryable = True
 
 

@@ -15,6 +15,7 @@ from dra_core.errors import InvalidObject
 from dra_core.lint import device_selectors
 from dra_core.lint import objects as rules
 from dra_core.lint import pods as pod_lint
+from dra_core.lint.codes import Code
 from dra_core.lint.references import References
 from dra_core.schema.servers import Server
 from dra_core.validation import gates, objects, pods
@@ -111,7 +112,7 @@ def _checked(
         )
 
     known, unknown = without_unknown(document.data, target)
-    found = [finding("error", p.field, "UnknownField", p.detail) for p in unknown]
+    found = [finding("error", p.field, Code.UNKNOWN_FIELD, p.detail) for p in unknown]
     if not is_dra_object(known):
         wrong = pods.validate(known)
         return found + [finding("error", p.field, p.type.value, p.detail) for p in wrong], None
@@ -119,21 +120,22 @@ def _checked(
     served = target.api_versions(kind)
     if api in (f"{GROUP}/{version}" for version in VERSIONS.get(kind, ()) if version not in served):
         detail = f"Kubernetes 1.{target.minor} has no {kind} in {api}; use {GROUP}/{served[0]}"
-        return [*found, finding("error", "apiVersion", "Undecodable", detail)], None
+        return [*found, finding("error", "apiVersion", Code.UNDECODABLE, detail)], None
     try:
         data = wire.to_v1(known)
         if wrong := gates.wrong_types(kind, data, server=target):
-            return found + [finding("error", p.field, "Undecodable", p.detail) for p in wrong], None
+            found += [finding("error", p.field, Code.UNDECODABLE, p.detail) for p in wrong]
+            return found, None
         namespace = _mapping(data.get("metadata")).get("namespace") or "default"
         problems = objects.validate_create(data, target, admin_namespace=namespace in admin)
         kept = gates.drop_disabled(kind, data, None, target)
     except InvalidObject as error:
-        return [*found, finding("error", "", "Undecodable", str(error))], None
+        return [*found, finding("error", "", Code.UNDECODABLE, str(error))], None
     found += [
         finding(
             "warning",
             f"spec.{path}",
-            "dropped-field",
+            Code.DROPPED_FIELD,
             f"Kubernetes 1.{target.minor} drops this field, since its feature gate is disabled",
         )
         for path in sorted(set(dropped_fields(data.get("spec"), kept.get("spec"))))
@@ -141,7 +143,7 @@ def _checked(
     found += [finding("error", p.field, p.type.value, p.detail) for p in problems]
     value, reason = _value(data, kept)
     if value is None and not problems:
-        found.append(finding("error", "", "Undecodable", reason))
+        found.append(finding("error", "", Code.UNDECODABLE, reason))
     return found, value
 
 

@@ -1,4 +1,7 @@
-"""Reasons why a claim gets no device. Their codes are stable: ``docs/explain.md`` lists them."""
+"""Reasons why a claim gets no device.
+
+Their codes are stable; their comments are in ``docs/reference/codes.md``.
+"""
 
 from __future__ import annotations
 
@@ -16,64 +19,165 @@ from dra_core.model.requests import ExactRequest
 class Code(enum.StrEnum):
     """The values of the ``code`` field in the output of ``dra explain -o json``."""
 
-    # Why a device cannot be allocated for a request.
+    # Why a device cannot be allocated
+    #: The device is of another class; not shown.
     CLASS_SELECTOR = "class-selector"
+    #: A condition of the request's selector is false.
+    #: Fix: compare it with the values that the devices have.
     SELECTOR = "selector"
+    #: A selector fails on a device; the claim then gets no device, on any node.
+    #: Fix: correct the name, or check the attribute with `has(…)` first ([CEL](cel.md)).
     SELECTOR_ERROR = "selector-error"
+    #: The device has no capacity of that name.
+    #: Fix: correct the name.
     CAPACITY_MISSING = "capacity-missing"
+    #: The driver allows smaller amounts only.
+    #: Fix: request less.
     CAPACITY_POLICY = "capacity-policy"
+    #: The device is too small.
+    #: Fix: request less.
     CAPACITY_TOTAL = "capacity-total"
+    #: Other claims use too much of a shared device.
+    #: Fix: request less, or wait.
     CAPACITY_LEFT = "capacity-left"
+    #: Other partitions of the same hardware are in use.
+    #: Fix: wait, or request a smaller partition.
     COUNTERS_LEFT = "counters-left"
+    #: Partitions in use on the same hardware have no compatibility group in common with this one.
+    #: Fix: wait, or request a partition of the same kind.
     COMPATIBILITY_GROUPS = "compatibility-groups"
+    #: The device needs a feature gate of kube-scheduler that is off.
+    #: Fix: enable it.
     FEATURE_GATE = "feature-gate"
+    #: A claim uses the device.
+    #: Fix: wait, or delete the pod of that claim.
     IN_USE = "in-use"
+    #: The device is tainted.
+    #: Fix: ask why; tolerate the taint if the pod can live with it.
     TAINT = "taint"
+    #: The pod cannot run on the device's node.
+    #: Fix: change the pod's `nodeSelector`, affinity or tolerations.
     NODE = "node"
+    #: The driver has not published all slices of the pool.
+    #: Fix: wait some seconds, then look at the driver's log.
     POOL_INCOMPLETE = "pool-incomplete"
+    #: The slices of the pool contradict each other.
+    #: Fix: see the driver's log.
     POOL_INVALID = "pool-invalid"
+    #: The driver has replaced the slice with this device.
+    #: Fix: nothing: the device is gone.
     POOL_GENERATION = "pool-generation"
-    # Results for a request, or for all requests of a pod.
+    # Results for requests
+    #: There are devices.
     FITS = "fits"
+    #: Every device has a reason.
+    #: Fix: see the reasons.
     NO_DEVICE_FITS = "no-device-fits"
+    #: No device belongs to the class.
+    #: Fix: is the driver running? does the class select it?
     NO_DEVICES = "no-devices"
+    #: Enough devices fit, but not on one node.
+    #: Fix: request fewer.
     TOO_FEW = "too-few-devices"
+    #: `allocationMode: All` needs every device to be free.
+    #: Fix: use `ExactCount`.
     NOT_ALL = "not-all-devices"
+    #: The DeviceClass does not exist, or none has the extended resource.
+    #: Fix: correct the name, or install the driver's class.
     CLASS_MISSING = "class-missing"
+    #: The request is of a newer kind.
+    #: Fix: update `dra`.
     INVALID_REQUEST = "invalid-request"
+    #: Requests or constraints exclude each other.
+    #: Fix: see the constraint that is in the way.
     COMBINATION = "combination"
+    #: The devices of the requests do not have the values that this constraint needs.
+    #: Fix: correct its attribute, or leave it out.
     CONSTRAINT = "constraint"
+    #: The devices need more cpu, memory or hugepages of their node than it has left.
+    #: Fix: request less of the device; the containers need not request the same amount again.
     NODE_RESOURCES = "node-resources"
+    #: There are too many combinations to try.
     NOT_SEARCHED = "not-searched"
+    #: A change with which the request fits.
     CHANGE = "change"
-    # How far a claim has come.
+    # How far a claim has come
+    #: The pod names a ResourceClaim that does not exist.
+    #: Fix: create it, or correct the name.
     CLAIM_MISSING = "claim-missing"
+    #: The pod names a ResourceClaimTemplate that does not exist.
+    #: Fix: create it, or correct the name.
     TEMPLATE_MISSING = "template-missing"
+    #: No claim has been made from the template yet.
+    #: Fix: see the message; is kube-controller-manager running?
     CLAIM_NOT_CREATED = "claim-not-created"
+    #: The claim is being deleted.
+    #: Fix: create a new one after that.
     CLAIM_DELETED = "claim-deleted"
+    #: 256 pods use the claim.
+    #: Fix: use another claim.
     CLAIM_FULL = "claim-full"
+    #: Another pod uses the claim, whose devices count as cpu or memory of one pod.
+    #: Fix: use another claim.
     CLAIM_OF_ONE_POD = "claim-of-one-pod"
+    #: No pod uses the claim yet.
+    #: Fix: create the pod.
     CLAIM_UNUSED = "claim-unused"
+    #: A pod waits for the claim.
+    #: Fix: `dra explain pod`.
     CLAIM_PENDING = "claim-pending"
+    #: The claim has these devices.
     ALLOCATED = "allocated"
+    #: The pod got its node by `nodeName`, or from a scheduler without DRA, so nothing allocates the
+    #: claim.
+    #: Fix: select the node with a `nodeSelector`.
     NOT_ALLOCATED = "not-allocated"
+    #: The claim is allocated on a node where this pod cannot run.
+    #: Fix: let both pods run there, or use two claims.
     OTHER_NODES = "other-nodes"
+    #: The device is allocated and being attached.
+    #: Fix: wait; look at the log of the controller that attaches devices.
     BINDING = "binding"
+    #: Attaching the device failed.
+    #: Fix: see the message.
     BINDING_FAILED = "binding-failed"
-    # How far a pod has come.
+    # How far a pod has come
+    #: The pod has no node.
+    #: Fix: see the details.
     POD_PENDING = "pod-pending"
+    #: The pod has scheduling gates.
+    #: Fix: the component that set them removes them.
     POD_GATED = "pod-gated"
+    #: The pod is being deleted.
     POD_DELETED = "pod-deleted"
+    #: The pod is being evicted.
     POD_EVICTED = "pod-evicted"
+    #: The pod has ended.
     POD_FINISHED = "pod-finished"
+    #: The pod has a node, but no usable claim there.
+    #: Fix: see the details.
     POD_BLOCKED = "pod-blocked"
+    #: The pod has a node, and its devices are no problem so far.
+    #: Fix: see the last Event.
     POD_STARTING = "pod-starting"
+    #: The pod runs with its devices.
     POD_RUNNING = "pod-running"
+    #: A next step that was not tried.
     ADVICE = "advice"
+    #: The driver of an allocated device does not run on the node.
+    #: Fix: start the driver, or use a class of another driver.
     DRIVER_MISSING = "driver-missing"
+    #: The driver could not prepare the devices on the node.
+    #: Fix: see the message and the driver's log.
     PREPARE_FAILED = "prepare-failed"
+    #: No node can run the pod, whatever its devices.
+    #: Fix: change the pod's `nodeSelector`, affinity or tolerations.
     NO_NODE = "no-node"
+    #: The pod asks for no device.
+    #: Fix: see the message of the scheduler.
     NO_CLAIMS = "no-claims"
+    #: Devices do not prevent the pod.
+    #: Fix: see the message of the scheduler.
     SCHEDULER = "scheduler"
 
 

@@ -1,4 +1,7 @@
-"""The findings of ``dra doctor``. Their codes are stable and listed in ``docs/doctor.md``."""
+"""The findings of ``dra doctor``.
+
+Their codes are stable; their comments are in ``docs/reference/codes.md``.
+"""
 
 from __future__ import annotations
 
@@ -18,37 +21,68 @@ class Severity(enum.StrEnum):
 
 class Code(enum.StrEnum):
     # The API server
+    #: The cluster is too old: it does not serve `resource.k8s.io/v1`.
     API_VERSION = "api-version"
+    #: Somebody has turned off a feature gate that is on by default.
     GATE_OFF = "gate-off"
     # Published devices
+    #: Slices of a pool are missing, so none of its devices is allocated.
     POOL_INCOMPLETE = "pool-incomplete"
+    #: The slices of a pool contradict each other, so none of its devices is allocated.
     POOL_INVALID = "pool-invalid"
+    #: The drivers of several nodes write the same pool.
     POOL_OF_SEVERAL_NODES = "pool-of-several-nodes"
+    #: Two drivers offer the same PCI device of a node, so two pods can get it.
     PUBLISHED_TWICE = "published-twice"
+    #: The clock of a node differs from that of the API server by more than 30 s.
     NODE_CLOCK = "node-clock"
+    #: Slices belong to a node that does not exist.
     NODE_MISSING = "node-missing"
+    #: Slices belong to a node that is not ready.
     NODE_NOT_READY = "node-not-ready"
+    #: A device plugin offers an extended resource for which a DeviceClass has devices on the same
+    #: node.
     DEVICE_PLUGIN = "device-plugin"
+    #: A DeviceClass selects no device.
     CLASS_EMPTY = "class-empty"
+    #: The selector of a DeviceClass fails on a device of any driver; no claim of the class gets a
+    #: device.
     CLASS_FAILS = "class-fails"
+    #: A DeviceTaintRule taints no device.
     RULE_WITHOUT_DEVICES = "rule-without-devices"
+    #: A DeviceTaintRule taints all devices.
     RULE_FOR_ALL_DEVICES = "rule-for-all-devices"
     # Claims and pods
+    #: A claim keeps devices, but its pods have ended.
     CLAIM_UNUSED = "claim-unused"
+    #: A deleted claim still exists, because a pod or a finalizer keeps it.
     CLAIM_DELETED = "claim-deleted"
+    #: A claim has a device that is not published any more; often its driver does not run.
     DEVICE_GONE = "device-gone"
+    #: A claim has a device with a taint that it does not tolerate.
     TAINTED_IN_USE = "tainted-in-use"
+    #: A pod waits on its node, because the driver cannot prepare its devices.
     PREPARE_FAILED = "prepare-failed"
     # A node
+    #: Drivers cannot register: the kubelet's folder is missing or not writable.
     KUBELET_FOLDER = "kubelet-folder"
+    #: The kubelet does not serve its sockets.
     KUBELET_STOPPED = "kubelet-stopped"
+    #: No process serves a socket: a driver has crashed or was removed.
     SOCKET_STALE = "socket-stale"
+    #: A driver runs, but the kubelet cannot find it.
     NOT_REGISTERED = "not-registered"
+    #: Drivers cannot write CDI files.
     CDI_FOLDER = "cdi-folder"
+    #: containerd has CDI disabled, or reads other folders.
     CDI_IGNORED = "cdi-ignored"
+    #: Container runtimes ignore a damaged CDI file.
     CDI_INVALID = "cdi-invalid"
+    #: Two CDI files have the same device, so no container gets it.
     CDI_CONFLICT = "cdi-conflict"
+    #: dragoman's record of a prepared claim is damaged.
     RECORD_DAMAGED = "record-damaged"
+    #: dragoman's driver keeps devices of a claim that the kubelet does not know any more.
     CLAIM_FORGOTTEN = "claim-forgotten"
 
 

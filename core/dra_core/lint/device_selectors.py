@@ -24,6 +24,7 @@ from dra_core.cel import (
     device_input,
     similar_field,
 )
+from dra_core.lint.codes import Code
 from dra_core.lint.objects import LintWarning, devices_of, requests_of
 from dra_core.model.claims import Claim, ClaimTemplate
 from dra_core.model.requests import DeviceClass, DeviceSelector
@@ -115,12 +116,12 @@ def _evaluate(
     for selector in selectors:
         evaluated = len(selector.evaluated)
         if selector.failed:
-            code, message = "selector-error", _failure(selector)
+            code, message = Code.SELECTOR_ERROR, _failure(selector)
         elif count < len(devices):
-            code = "selector-timeout"
+            code = Code.SELECTOR_TIMEOUT
             message = f"evaluated for {count} of {len(devices)} devices only: time limit exceeded"
         elif evaluated and not selector.matched:
-            code = "selector-matches-nothing"
+            code = Code.SELECTOR_MATCHES_NOTHING
             message = f"matches 0 of {evaluated} devices{_hints(selector)}"
         else:
             continue

@@ -11,6 +11,7 @@ from collections.abc import Iterable, Iterator, Mapping, Sequence
 from dataclasses import dataclass
 from typing import Final, NamedTuple
 
+from dra_core.lint.codes import Code
 from dra_core.model.claims import Claim, ClaimTemplate
 from dra_core.model.devices import Device
 from dra_core.model.requests import DeviceClaim, DeviceClass, ExactRequest
@@ -25,14 +26,14 @@ from dra_core.wire import AnyObject
 class LintWarning:
     """A probable mistake in a valid object. ``subject`` names it: ``ResourceClaim ml/gpu``."""
 
-    code: str
+    code: Code
     subject: str
     field: str
     message: str
 
 
 class _Finding(NamedTuple):
-    code: str
+    code: Code
     field: str
     message: str
 
@@ -54,7 +55,7 @@ def _checks(objects: Sequence[AnyObject]) -> Iterator[tuple[str, Iterator[_Findi
     states = pool_states(slices)
     drivers: set[str] = {state.driver for state in states}
     for state in states:
-        problems = (_Finding("invalid-pool", "spec.pool", problem) for problem in state.problems)
+        problems = (_Finding(Code.INVALID_POOL, "spec.pool", problem) for problem in state.problems)
         yield f"pool {state.name} of driver {state.driver}", problems
     for driver in sorted(drivers):
         yield f"driver {driver}", _driver(driver)
@@ -93,7 +94,7 @@ def _rule(rule: DeviceTaintRule) -> Iterator[_Finding]:
         return
     if (selector.driver, selector.pool, selector.device) == (None, None, None):
         yield _Finding(
-            "taints-every-device",
+            Code.TAINTS_EVERY_DEVICE,
             "spec.deviceSelector",
             "is empty, so NoExecute evicts all pods with devices; set driver, pool or device",
         )
@@ -102,9 +103,9 @@ def _rule(rule: DeviceTaintRule) -> Iterator[_Finding]:
 def _driver(name: str) -> Iterator[_Finding]:
     if "." not in name:
         rule = "should end in a DNS domain of the vendor"
-        yield _Finding("vendor-domain", "spec.driver", f"{rule}, e.g. 'gpu.example.com'")
+        yield _Finding(Code.VENDOR_DOMAIN, "spec.driver", f"{rule}, e.g. 'gpu.example.com'")
     if name != name.lower():
-        yield _Finding("lower-case", "spec.driver", "should use only lower case characters")
+        yield _Finding(Code.LOWER_CASE, "spec.driver", "should use only lower case characters")
 
 
 def _device(where: str, device: Device, driver: str) -> Iterator[_Finding]:
@@ -113,7 +114,7 @@ def _device(where: str, device: Device, driver: str) -> Iterator[_Finding]:
             short = name.removeprefix(f"{driver}/")
             if short != name and short in named:
                 yield _Finding(
-                    "shadowed-name",
+                    Code.SHADOWED_NAME,
                     f"{where}.{kind}[{name}]",
                     f"{name!r} and {short!r} are the same name, because the domain defaults to the "
                     "driver name; remove one",
@@ -123,12 +124,12 @@ def _device(where: str, device: Device, driver: str) -> Iterator[_Finding]:
         span = capacity.request_policy.valid_range if capacity.request_policy else None
         if span and span.minimum is not None and span.minimum.sign() < 0:
             field = f"{where}.capacity[{name}].requestPolicy.validRange.min"
-            yield _Finding("negative-minimum", field, f"{span.minimum} must be 0 or more")
+            yield _Finding(Code.NEGATIVE_MINIMUM, field, f"{span.minimum} must be 0 or more")
     # It also requires exactly one node selector term; servers check that only in the slice's spec.
     terms = device.node_selector.terms if device.node_selector else ()
     if len(terms) > 1:
         yield _Finding(
-            "several-terms",
+            Code.SEVERAL_TERMS,
             f"{where}.nodeSelector.nodeSelectorTerms",
             f"has {len(terms)} terms, but the API allows only one; Kubernetes up to 1.37 does not "
             "check this",
@@ -137,7 +138,7 @@ def _device(where: str, device: Device, driver: str) -> Iterator[_Finding]:
         if resource not in device.node_allocatable_136:
             continue
         yield _Finding(
-            "counted-twice",
+            Code.COUNTED_TWICE,
             f"{where}.nodeAllocatableResources[{resource}]",
             f"{resource} is set here for Kubernetes 1.37 and in nodeAllocatableResourceMappings "
             "for 1.36; keep only the field for your Kubernetes version",
@@ -149,7 +150,7 @@ def _class(device_class: DeviceClass, drivers: set[str]) -> Iterator[_Finding]:
         match = DRIVER_ONLY.fullmatch(selector.expression or "")
         if match and match[2] not in drivers:
             yield _Finding(
-                "class-without-devices",
+                Code.CLASS_WITHOUT_DEVICES,
                 f"spec.selectors[{index}].cel.expression",
                 f"no ResourceSlice has driver {match[2]!r}; the drivers are: "
                 f"{', '.join(sorted(drivers))}",
@@ -185,7 +186,7 @@ def _claim(
     for place, request in requests_of(where, spec):
         if classes and request.device_class_name not in classes:
             yield _Finding(
-                "unknown-class",
+                Code.UNKNOWN_CLASS,
                 f"{place}.deviceClassName",
                 f"{request.device_class_name!r} is not one of the given DeviceClasses: "
                 f"{', '.join(sorted(classes))}",
@@ -193,7 +194,7 @@ def _claim(
         count = len(request.tolerations)
         if count > _MAX_TOLERATIONS:
             yield _Finding(
-                "many-tolerations",
+                Code.MANY_TOLERATIONS,
                 f"{place}.tolerations",
                 f"has {count} items, but the API allows only {_MAX_TOLERATIONS}; Kubernetes up to "
                 "1.37 does not check this",
@@ -203,7 +204,7 @@ def _claim(
         for index, derived in enumerate(request.derived_attributes):
             if derived.name in published:
                 yield _Finding(
-                    "shadowed-name",
+                    Code.SHADOWED_NAME,
                     f"{place}.derivedAttributes[{index}].name",
                     f"{derived.name!r} is also an attribute that a driver publishes; use another "
                     "domain, e.g. 'derived/…'",
@@ -224,14 +225,14 @@ def _toleration(
 ) -> Iterator[_Finding]:
     if toleration.toleration_seconds is not None and toleration.effect != "NoExecute":
         field = f"{where}.tolerationSeconds"
-        yield _Finding("ignored-seconds", field, "has no meaning without effect NoExecute")
+        yield _Finding(Code.IGNORED_SECONDS, field, "has no meaning without effect NoExecute")
     if toleration.effect == Effect.NONE.value:
         rule = "taints with effect None need no toleration: use NoSchedule or NoExecute"
-        yield _Finding("no-effect", f"{where}.effect", f"{rule}, or remove the field")
+        yield _Finding(Code.NO_EFFECT, f"{where}.effect", f"{rule}, or remove the field")
     if not toleration.key and toleration.operator != "Exists":
-        yield _Finding("empty-key", where, "an empty key needs operator Exists")
+        yield _Finding(Code.EMPTY_KEY, where, "an empty key needs operator Exists")
     elif taints and not any(tolerates(toleration, taint) for taint in taints):
         known = sorted({f"{t.key}={t.value}:{t.effect}" for t in taints})
         yield _Finding(
-            "tolerates-nothing", where, f"matches none of the given taints: {', '.join(known)}"
+            Code.TOLERATES_NOTHING, where, f"matches none of the given taints: {', '.join(known)}"
         )

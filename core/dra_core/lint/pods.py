@@ -13,6 +13,7 @@ from __future__ import annotations
 from collections.abc import Iterable, Iterator, Mapping, Sequence
 from typing import Any
 
+from dra_core.lint.codes import Code
 from dra_core.lint.objects import DRIVER_ONLY, LintWarning, devices_of, requests_of, subject
 from dra_core.model.claims import Claim, ClaimTemplate
 from dra_core.model.requests import DeviceClass
@@ -39,7 +40,7 @@ def warnings(
             for name in (str(r.get("name")) for r in _mappings(resources.get("claims"))):
                 for resource in sorted(mapped.get(name, frozenset()) & requested):
                     yield LintWarning(
-                        "counted-twice",
+                        Code.COUNTED_TWICE,
                         about,
                         f"spec.containers[{number}].resources.requests[{resource}]",
                         f"claim {name!r} already requests {resource}; request here only what the "

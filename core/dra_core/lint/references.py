@@ -6,6 +6,7 @@ import difflib
 from collections.abc import Collection, Iterator, Mapping, Sequence
 from typing import Any, Final
 
+from dra_core.lint.codes import Code
 from dra_core.lint.objects import LintWarning, devices_of
 from dra_core.model.claims import Claim, ClaimTemplate
 from dra_core.wire import AnyObject
@@ -50,16 +51,16 @@ class References:
                     requests[entry.get("name")] = known[name]
                 elif namespace and (other := self._namespaces.get((field, name))):
                     text = f"{name!r} is in namespace {other!r}, but the pod is in {namespace!r}"
-                    yield LintWarning("unknown-claim", about, at, text)
+                    yield LintWarning(Code.UNKNOWN_CLAIM, about, at, text)
                 elif name and known:
                     text = f"{name!r} is not in the given files{_hint(name, known)}"
-                    yield LintWarning("unknown-claim", about, at, text)
+                    yield LintWarning(Code.UNKNOWN_CLAIM, about, at, text)
         for at, claim, request in _used_requests(spec):
             if claim in requests and request not in requests[claim]:
                 text = (
                     f"claim {claim!r} has no request {request!r}{_hint(request, requests[claim])}"
                 )
-                yield LintWarning("unknown-request", about, f"{path}.{at}", text)
+                yield LintWarning(Code.UNKNOWN_REQUEST, about, f"{path}.{at}", text)
 
 
 def _used_requests(spec: Mapping[str, Any]) -> Iterator[tuple[str, str, str]]:

@@ -13,15 +13,25 @@ from dra_core.errors import shorten
 class ErrorType(enum.Enum):
     """The API server's validation error types (``field.ErrorType`` in Go)."""
 
+    #: A field that must be set is missing or empty.
     REQUIRED = "FieldValueRequired"
+    #: A name or value occurs twice.
     DUPLICATE = "FieldValueDuplicate"
+    #: The value breaks a rule of the field, or a CEL expression does not compile.
     INVALID = "FieldValueInvalid"
+    #: The value is not one of those that the field allows.
     NOT_SUPPORTED = "FieldValueNotSupported"
+    #: The field is not allowed here, or a CEL expression costs too much.
     FORBIDDEN = "FieldValueForbidden"
+    #: The value refers to something that the object does not have.
     NOT_FOUND = "FieldValueNotFound"
+    #: The value is too long.
     TOO_LONG = "FieldValueTooLong"
+    #: The list or map has too many items.
     TOO_MANY = "FieldValueTooMany"
+    #: The value has the wrong type.
     TYPE_INVALID = "FieldValueTypeInvalid"
+    #: A CEL expression has a constant that cannot be evaluated, such as an invalid pattern.
     INTERNAL = "InternalError"
 
 
