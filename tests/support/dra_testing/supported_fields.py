@@ -9,9 +9,11 @@ from typing import Final
 from dra_core.schema import types
 from dra_core.schema.servers import GATES, Server
 from dra_core.schema.shapes import Field, ListOf, MapOf, Struct
+from dra_core.validation import version_134
 from dra_core.wire import versions
 
 PAGE: Final = Path(__file__).resolve().parents[3] / "docs" / "supported-fields.md"
+_KEPT_BY_134: Final = {*version_134.NEVER_DROPPED}
 INTRO: Final = """\
 # Supported fields
 
@@ -41,6 +43,8 @@ def _rows(
     for name, field in shape.fields.items():
         own = field.gate or gate
         states = {m: "on" if Server(m).has(own) else "off" for m in minors if field.exists_in(m)}
+        if 34 in states and {name, *place.replace("[]", "").split(".")} & _KEPT_BY_134:
+            states[34] = "yes"
         yield (
             place,
             name,
