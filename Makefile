@@ -40,8 +40,9 @@ venv: $(VENV)/.installed  ## Make the virtual environment with pinned, hashed pa
 .PHONY: requirements
 requirements: venv  ## Pin requirements/*.txt anew from pyproject.toml and requirements/*.in
 	@$(PY) -m pip install --quiet --disable-pip-version-check uv
-	@for out in dev image; do \
+	@for out in dev docs image; do \
 	  if [ $$out = dev ]; then sources="--extra all pyproject.toml requirements/dev.in"; \
+	  elif [ $$out = docs ]; then sources=requirements/docs.in; \
 	  else sources="--extra driver --extra operator pyproject.toml requirements/image.in -c requirements/dev.txt"; fi; \
 	  $(VENV)/bin/uv pip compile -q --upgrade --universal --python-version 3.11 --generate-hashes \
 	    --no-emit-index-url --no-header $$sources -o requirements/$$out.txt; done
@@ -123,6 +124,25 @@ protos: venv  ## Generate protos/dra_protos anew
 clean:  ## Remove what make made in this folder (the build cache outside stays)
 	@rm -rf $(VENV) dist build .mypy_cache .ruff_cache .pytest_cache .import_linter_cache
 	@find . -name __pycache__ -prune -exec rm -rf {} +
+
+# -- documentation ---------------------------------------------------------------------------------
+.PHONY: reference pictures docs
+reference: venv  ## Generate docs/reference from the code
+	@PYTHONPATH=tools $(PY) -m dra_docs.reference
+
+pictures: venv  ## Make docs/images from the output of dra on a sandbox (chromium)
+	@PYTHONPATH=tools $(PY) -m dra_docs.pictures
+
+build/docs-venv/.installed: requirements/docs.txt
+	@$(PYTHON) -m venv --clear $(@D)
+	@$(@D)/bin/python -m pip install --quiet --disable-pip-version-check --no-deps --require-hashes -r $<
+	@touch $@
+
+docs: build/docs-venv/.installed  ## Build the documentation as a site with search; a warning is an error
+	@rm -rf build/site
+	@build/docs-venv/bin/python -m sphinx --quiet --fail-on-warning --nitpicky --fresh-env --conf-dir docs \
+	  --doctree-dir build/doctrees . build/site
+	@echo "open $(CURDIR)/build/site/index.html"
 
 # -- container image -------------------------------------------------------------------------------
 DRIVER_IMAGE := PYTHONPATH=tests/cluster $(PY) -m testcluster.driver_image

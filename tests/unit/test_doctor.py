@@ -3,7 +3,6 @@
 from __future__ import annotations
 
 from datetime import UTC, datetime, timedelta
-from pathlib import Path
 from typing import Any
 
 from dra_core.claims.snapshot import ClusterSnapshot
@@ -75,8 +74,3 @@ def test_it_says_what_is_not_checked() -> None:
     (line,) = left_out(forbidden)
     assert line.startswith("not allowed to list Events, so not checked: ")
     assert "the files do not contain Nodes" in "\n".join(left_out(view(whole=False)))
-
-
-def test_every_code_is_documented() -> None:
-    documented = (Path(__file__).parents[2] / "docs" / "doctor.md").read_text()
-    assert [code for code in Code if f"`{code}`" not in documented] == []

@@ -847,11 +847,6 @@ def test_a_claim_is_used_by_pods_that_reserved_it_and_others_wait() -> None:
     assert found.text == "claim default/mine is allocated and in use by pod user; waiting: pod p"
 
 
-def test_every_code_is_documented() -> None:
-    documented = (Path(__file__).parents[2] / "docs" / "explain.md").read_text()
-    assert [code for code in Code if f"`{code.value}`" not in documented] == []
-
-
 def test_a_class_without_devices_is_compared_with_devices_of_every_driver() -> None:
     """In a large cluster, the first driver alone has more devices than are compared."""
     others = resource_slice(*({"name": f"cpu-{number}"} for number in range(1001)), name="cpus")

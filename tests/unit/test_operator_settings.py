@@ -2,7 +2,6 @@
 
 from __future__ import annotations
 
-import re
 from pathlib import Path
 
 import pytest
@@ -109,13 +108,6 @@ def test_an_invalid_file_is_explained(tmp_path: Path, content: str, message: str
     with pytest.raises(InvalidValue) as error:
         config.parse(["--config", str(file)])
     assert message in str(error.value)
-
-
-def test_every_setting_is_documented(capsys: pytest.CaptureFixture[str]) -> None:
-    page = (Path(__file__).parents[2] / "docs" / "operator.md").read_text()
-    config.parse(["--help"])
-    flags = re.findall(r"^  (--[\w-]+)", capsys.readouterr().out, re.MULTILINE)
-    assert [flag for flag in flags if f"`{flag}`" not in page] == ["--version"]
 
 
 @pytest.mark.parametrize("plural", ["", "S"])

@@ -26,7 +26,7 @@ class Code(enum.StrEnum):
     #: Fix: compare it with the values that the devices have.
     SELECTOR = "selector"
     #: A selector fails on a device; the claim then gets no device, on any node.
-    #: Fix: correct the name, or check the attribute with `has(…)` first ([CEL](cel.md)).
+    #: Fix: correct the name, or check the attribute with `has(…)` first.
     SELECTOR_ERROR = "selector-error"
     #: The device has no capacity of that name.
     #: Fix: correct the name.

@@ -31,7 +31,7 @@ class ErrorType(enum.Enum):
     TOO_MANY = "FieldValueTooMany"
     #: The value has the wrong type.
     TYPE_INVALID = "FieldValueTypeInvalid"
-    #: A CEL expression has a constant that cannot be evaluated, such as an invalid pattern.
+    #: A constant part of a CEL expression fails, such as `int("x")`.
     INTERNAL = "InternalError"
 
 

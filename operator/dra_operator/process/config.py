@@ -1,7 +1,6 @@
 """Settings from flags, environment variables and a YAML file, in this order of precedence.
 
-Instead of the flag ``--some-name`` one can set the variable ``DRA_OPERATOR_SOME_NAME``, or the key
-``some-name`` in the file of ``--config``. docs/operator.md describes all settings.
+docs/reference/operator-settings.md lists the flag and the variable of each.
 """
 
 from __future__ import annotations
@@ -29,7 +28,7 @@ _DAY: Final = 86400.0
 
 @dataclass(frozen=True, slots=True)
 class Settings:
-    """The operator's settings, as described in docs/operator.md. No ``namespaces`` means all."""
+    """The operator's settings. No ``namespaces`` means all."""
 
     mode: Mode
     namespaces: tuple[str, ...]

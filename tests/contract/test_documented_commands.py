@@ -1,0 +1,47 @@
+"""The commands and files of the pages that a reader follows, run on the sandbox."""
+
+import pytest
+
+from dra_docs import ROOT, sessions
+from testcluster import build
+from testcluster.errors import Unavailable
+from testcluster.progress import Progress
+
+PAGES = ["README.md", "docs/getting-started.md", "docs/write-a-driver.md", "docs/lint.md"]
+
+
+def follow(steps, folder, programs=None):
+    assert steps
+    with sessions.shell(folder, programs) as shell:
+        for step in steps:
+            shell.follow(step)
+        assert not list(folder.glob("dragoman-*/*")), "the page leaves a sandbox running"
+
+
+def sections_with_kubectl(page):
+    steps = sessions.steps(ROOT / page)
+    return {step.section for step in steps if "kubectl" in step.command}
+
+
+@pytest.mark.parametrize("page", PAGES)
+def test_the_sections_that_need_python_alone(page, short_path):
+    skipped = sections_with_kubectl(page)
+    follow([s for s in sessions.steps(ROOT / page) if s.section not in skipped], short_path)
+
+
+@pytest.mark.go
+@pytest.mark.parametrize("page", [page for page in PAGES if sections_with_kubectl(page)])
+def test_all_sections_with_kubectl(page, short_path):
+    try:
+        kubectl = build.ensure("kube-1.37", Progress()) / "kubectl"
+    except Unavailable as reason:
+        pytest.skip(str(reason))
+    follow(list(sessions.steps(ROOT / page)), short_path, {"kubectl": kubectl})
+
+
+@pytest.mark.parametrize("text", ["$ echo a\nb", "$ echo a; echo b\na", "$ false"])
+def test_a_page_that_shows_another_result_fails(text, short_path):
+    page = short_path / "page.md"
+    page.write_text(f"```console\n{text}\n```\n")
+    with pytest.raises(AssertionError, match="the page has status 0"):
+        follow(list(sessions.steps(page)), short_path)

@@ -1,0 +1,51 @@
+"""The documentation: the reference is current, and links lead somewhere."""
+
+from pathlib import Path
+
+import pytest
+
+from dra_docs import ROOT, links, reference
+
+FOLDERS = "benchmarks cli core docs driver manifests operator sandbox service tests tools .github"
+SUFFIXES = {".md", ".py", ".yaml", ".html", ".json", ".sh", ".mk", ".toml", ""}
+
+
+def test_the_reference_is_current():
+    written = {page.name: page.read_text() for page in reference.FOLDER.iterdir()}
+    generated = reference.pages()
+    outdated = [name for name in written | generated if written.get(name) != generated.get(name)]
+    assert not outdated, "docs/reference differs from the code; run: make reference"
+
+
+def test_links_and_mentions_of_pages_lead_somewhere():
+    files = [*ROOT.iterdir(), *(f for name in FOLDERS.split() for f in (ROOT / name).rglob("*"))]
+    # Test data is what other versions wrote.
+    ours = [f for f in files if f.suffix in SUFFIXES and f.is_file() and "data" not in f.parts[-4:]]
+    assert ROOT / "README.md" in ours
+    ours.remove(Path(__file__).resolve())
+    assert [f"{f.relative_to(ROOT)}: {link}" for f in ours for link in links.broken(f, ROOT)] == []
+
+
+@pytest.mark.parametrize(
+    ("name", "text", "broken"),
+    [
+        ("a.md", "[a](docs/b.md#the-dra-lint-command) [b](docs) [c](https://example.com/x)", []),
+        ("a.md", "| a |\n|---|\n| [a](docs/c.md) ![b](b.png) |", ["docs/c.md", "b.png"]),
+        ("a.md", "# Here\n[a](#here) [b](#no) [c](docs/b.md#code)", ["#no", "docs/b.md#code"]),
+        ("a.py", "'see docs/b.md, docs/b.md#no, docs/c.md'", ["docs/b.md#no", "docs/c.md"]),
+    ],
+)
+def test_a_broken_link_is_found(tmp_path, name, text, broken):
+    (tmp_path / "docs").mkdir()
+    (tmp_path / "docs" / "b.md").write_text("# The `dra lint` command\n```sh\n# code\n```\n")
+    (tmp_path / name).write_text(text)
+    assert list(links.broken(tmp_path / name, tmp_path)) == broken
+
+
+@pytest.mark.parametrize(
+    ("index", "pages"), [("", "*.md"), ("", "reference/*.md"), ("adr", "*.md")]
+)
+def test_the_index_has_every_page(index, pages):
+    folder = ROOT / "docs" / index
+    listed = {folder / target for target in links.targets(folder / "README.md")}
+    assert {*folder.glob(pages)} - listed - {folder / "README.md"} == set()

@@ -1,0 +1,127 @@
+# What each Event means, for docs/reference/events.md. `make reference` compares the reasons with the source.
+dra-driver:
+  ClaimOrphaned:
+    type: Warning
+    object: Node
+    meaning: A claim is still [prepared](../claims.md), although it was deleted or deallocated.
+  ClaimRecordDamaged:
+    type: Warning
+    object: Node
+    meaning: The record of a [prepared claim](../claims.md#files) was damaged and is being replaced.
+  DevicesRejected:
+    type: Warning
+    object: Node
+    meaning: Devices are invalid, or the API server rejected them. The log names all of them.
+  DiscoveryFailed:
+    type: Warning
+    object: Node
+    meaning: The driver's `pools()` raised an exception. The slices stay unchanged.
+  DriverProblem:
+    type: Warning
+    object: Node
+    meaning: The driver reports a problem in `Pool.problems`, such as a mistake in a device set of profile `host`.
+  FeatureUnavailable:
+    type: Warning
+    object: Node
+    meaning: The cluster lacks [a feature](../publishing.md#features-that-the-cluster-lacks) that devices need.
+  FieldsDropped:
+    type: Warning
+    object: Node
+    meaning: The API server dropped fields of no known feature.
+  InvalidPool:
+    type: Warning
+    object: Node
+    meaning: A pool is invalid. Its slices stay unchanged.
+  ListClaimsFailed:
+    type: Warning
+    object: Node
+    meaning: Removed devices stay published, because it is unknown whether claims use them.
+  PoolNameConflict:
+    type: Warning
+    object: Node
+    meaning: Another node uses the name of a pool.
+  PublisherConflict:
+    type: Warning
+    object: Node
+    meaning: >-
+      [Another publisher](../publishing.md#conflicts-between-publishers) writes the same slices, or tried to.
+  RemovedDevicesInUse:
+    type: Warning
+    object: Node
+    meaning: >-
+      [Removed devices](../publishing.md#removed-devices-that-are-in-use) stay published, because claims use them.
+dra-operator:
+  DeviceAttachFailed:
+    type: Warning
+    object: ResourceClaim
+    meaning: The device could not be [attached](../binding.md). The scheduler allocates another one.
+  DeviceAttached:
+    type: Normal
+    object: ResourceClaim
+    meaning: The device is attached to the node.
+  DeviceAttaching:
+    type: Normal
+    object: ResourceClaim
+    meaning: The operator has begun to attach the device.
+  DeviceAttachmentLost:
+    type: Warning
+    object: ResourceClaim
+    meaning: The fabric has lost the attachment. The operator attaches the device again.
+  DeviceConditionConflict:
+    type: Warning
+    object: ResourceClaim
+    meaning: Another field manager has set a binding condition of the operator.
+  DeviceDetached:
+    type: Normal
+    object: ResourceClaim
+    meaning: The device is detached.
+  DeviceDriverMissing:
+    type: Warning
+    object: Pod
+    meaning: >-
+      The pod does not start, and no ResourceSlice has the pool of its devices: its driver is gone from the node. Also
+      in mode `observe`.
+  DeviceMaintenanceEviction:
+    type: Normal
+    object: Pod
+    meaning: A [drain](../maintenance.md) has evicted the pod.
+  DeviceTaintClaimStillAllocated:
+    type: Warning
+    object: ResourceClaim
+    meaning: 30 s after an evicted pod is gone, its devices are still not free.
+  DeviceTaintEviction:
+    type: Normal
+    object: Pod
+    meaning: The pod was evicted because of a taint of its device.
+  DeviceTaintEvictionBlocked:
+    type: Warning
+    object: Pod
+    meaning: >-
+      A PodDisruptionBudget does not allow the eviction, or it has failed four times for another reason, such as a
+      webhook.
+  DeviceTaintEvictionCancelled:
+    type: Normal
+    object: Pod
+    meaning: The pod is no longer to be evicted.
+  DeviceTaintEvictionHeld:
+    type: Warning
+    object: DeviceTaintRule
+    meaning: The rule would evict most pods, and is [held](../operator.md#held-rules) until you confirm it.
+  DeviceTaintEvictionStuck:
+    type: Warning
+    object: Pod
+    meaning: The evicted pod does not terminate, because of its finalizers, its kubelet or a long grace period.
+  DeviceTaintRuleNotSupported:
+    type: Warning
+    object: DeviceTaintRule
+    meaning: The rule has a field that the operator does not support. It evicts no pod.
+  DeviceTainted:
+    type: Normal
+    object: ResourceClaim
+    meaning: The device is tainted after a failed attachment, or the next attempt is delayed.
+  DevicesUnavailable:
+    type: Warning
+    object: Pod
+    meaning: >-
+      The pod is not scheduled because of its devices, with the reason that [`dra explain`](../explain.md) gives. Only
+      with `--explain-pending-after`.

@@ -1,0 +1,100 @@
+"""Describes the public names of a module, from their definitions in the source."""
+
+from __future__ import annotations
+
+import ast
+import enum
+import importlib
+import inspect
+import re
+from collections.abc import Iterator, Mapping
+from typing import Any, NewType
+
+from dra_docs import source, surface
+from dra_docs.markdown import blocks, code, docstring, fence, table
+
+
+def page(module_name: str) -> str:
+    names = surface.api(module_name)
+    module = importlib.import_module(module_name)
+    sections: dict[str, list[str]] = {}
+    for name, value in names.items():
+        if section := _section(value):
+            sections.setdefault(section, []).append(_definition(name, names))
+    aliases = [(code(n), code(_alias(v))) for n, v in names.items() if not _section(v)]
+    if aliases:
+        sections["Other types"] = [table(["Name", "Type"], aliases)]
+    order = ["Functions", "Interfaces", "Classes", "Exceptions", "Other types"]
+    return blocks(
+        docstring(inspect.getdoc(module)).replace("\n\n:\n", "\n"),
+        *(blocks(f"## {title}", *sections[title]) for title in order if title in sections),
+    )
+
+
+def _section(value: Any) -> str:
+    if inspect.isfunction(value):
+        return "Functions"
+    if not inspect.isclass(value):
+        return ""
+    if issubclass(value, Exception):
+        return "Exceptions"
+    return "Interfaces" if getattr(value, "_is_protocol", False) else "Classes"
+
+
+def _alias(value: Any) -> str:
+    if isinstance(value, NewType):
+        return str(value.__supertype__.__name__)
+    return re.sub(r"(\w+\.)+(?=\w)", "", str(value))
+
+
+def _definition(name: str, public: Mapping[str, Any]) -> str:
+    value = public[name]
+    module, node = source.definition(value)
+    if isinstance(node, ast.FunctionDef):
+        return blocks(f"### `{name}`", _function(name, node))
+    bases = [base.__name__ for base in value.__mro__[1:] if base in public.values()][:1]
+    if issubclass(value, enum.Enum):
+        members = [n for n in node.body if isinstance(n, ast.Assign)]
+        rows = [(code(source.assigned_name(n)), docstring(module.comment(n))) for n in members]
+        fields = table(["Member", "Meaning"], rows)
+    else:
+        fields = table(["Field", "Type", "Default", "Meaning"], _fields(module, node))
+    return blocks(
+        f"### `{name}`",
+        docstring(ast.get_docstring(node)),
+        f"Extends {code(*bases)}." if bases else "",
+        fields,
+        *(_function(f"{name}.{m.name}".removesuffix(".__init__"), m) for m in _methods(node)),
+    )
+
+
+def _fields(module: source.Module, node: ast.ClassDef) -> Iterator[list[str]]:
+    for field in node.body:
+        if isinstance(field, ast.AnnAssign) and (name := source.assigned_name(field))[0] != "_":
+            default = module.text(field.value).replace("empty_map()", "{}") if field.value else ""
+            internal = default.startswith(("_", "lambda", "field(", "dict"))
+            shown = "optional" if internal else code(default)
+            meaning = docstring(module.comment(field))
+            yield [code(name), code(ast.unparse(field.annotation)), shown, meaning]
+
+
+def _methods(node: ast.ClassDef) -> Iterator[ast.FunctionDef]:
+    for method in node.body:
+        if not isinstance(method, ast.FunctionDef) or "deprecat" in ast.unparse(method).lower():
+            continue
+        if method.name in ("__init__", "__call__") or not method.name.startswith("_"):
+            yield method
+
+
+def _function(name: str, node: ast.FunctionDef) -> str:
+    returns = ast.unparse(node.returns) if node.returns else "None"
+    if any(ast.unparse(decorator).endswith("property") for decorator in node.decorator_list):
+        signature = f"{name}: {returns}"
+    else:
+        arguments = re.sub(r"^(self|cls)(, |$)", "", ast.unparse(node.args))
+        arguments = re.sub(r"(?<=[\w\]])=", " = ", arguments)
+        signature = f"{name}({arguments})" + ("" if node.name == "__init__" else f" -> {returns}")
+        if len(signature) > 90:
+            lines = re.sub(r", (?=\*|\w+: )", ",\n    ", arguments)
+            signature = signature.replace(f"({arguments})", f"(\n    {lines},\n)")
+    return blocks(fence(signature, "python"), docstring(ast.get_docstring(node)))

@@ -1,0 +1,212 @@
+"""Generates ``docs/reference``: ``make reference``."""
+
+from __future__ import annotations
+
+import itertools
+import json
+import re
+from collections.abc import Iterator, Mapping
+from typing import Any, Final
+
+import click
+
+from dra_docs import ROOT, python_api, surface
+from dra_docs.markdown import blocks, code, fence, help_text, plain, table
+
+FOLDER: Final = ROOT / "docs" / "reference"
+_NOTICE: Final = "<!-- Generated from the code by `make reference`. Do not edit. -->"
+#: A help text ends like this if its default is not a value.
+_DESCRIBED_DEFAULT: Final = re.compile(r"\s*\[(?:default: ([^]]*)|(required[^]]*))\]$")
+_LIMITS: Final = {
+    "enum": "one of",
+    "format": "format",
+    "minimum": "at least",
+    "maximum": "at most",
+    "maxItems": "items: at most",
+    "maxLength": "characters: at most",
+}
+
+
+def pages() -> dict[str, str]:
+    """Returns the text of each page, by its file name."""
+    found = {
+        "commands.md": ("Commands", _commands()),
+        "driver-settings.md": ("Settings of the driver", _settings("dra-driver", _profiles())),
+        "operator-settings.md": ("Settings of the operator", _settings("dra-operator")),
+        "metrics.md": ("Metrics", _metrics()),
+        "events.md": ("Events", _events()),
+        "codes.md": ("Codes of lint, explain and doctor", _codes()),
+        "custom-resources.md": ("Custom resources", _custom_resources()),
+    }
+    for module in surface.API_MODULES:
+        name = f"{module.partition('.')[0].removeprefix('dra_')}-api.md"
+        found[name] = f"Python: `{module}`", python_api.page(module)
+    return {
+        name: blocks(f"# {title}", _NOTICE, text) + "\n" for name, (title, text) in found.items()
+    }
+
+
+def _commands() -> str:
+    parts = ["`dra` and `kubectl dra` are the same program. Each command has `--help`."]
+    for context in surface.commands():
+        path = context.command_path.split()
+        usage = " ".join([*path, *context.command.collect_usage_pieces(context)])
+        rows = [[_flag(flag, context), *_meaning(flag)] for flag in surface.flags(context)]
+        parts += [
+            f"{'#' * max(2, len(path))} {' '.join(path)}",
+            fence(usage),
+            help_text(context.command.help),
+            table(["Flag", "Default", "Meaning"], rows),
+        ]
+    return blocks(*parts)
+
+
+def _flag(flag: click.Option, context: click.Context) -> str:
+    *others, name = sorted(flag.opts, key=len)
+    if not flag.is_flag and not isinstance(flag.type, click.Choice):
+        name += f" {flag.make_metavar(context).removesuffix(' RANGE')}"
+    return code(*others, name, *flag.secondary_opts)
+
+
+def _meaning(flag: click.Option) -> tuple[str, str]:
+    """Returns the default of a flag, and its help with the values that it accepts."""
+    text, default = flag.help or "", ""
+    if described := _DESCRIBED_DEFAULT.search(text):
+        text, default = text[: described.start()], plain(described[1] or described[2])
+    elif flag.secondary_opts:
+        default = "on" if flag.default else "off"
+    elif flag.show_default and isinstance(flag.default, str | int | float):
+        default = code(_number(flag.default))
+    text = plain(text)
+    if isinstance(flag.type, click.Choice):
+        text += f" Values: {code(*flag.type.choices)}."
+    elif isinstance(flag.type, click.IntRange | click.FloatRange):
+        low, high = _number(flag.type.min), _number(flag.type.max)
+        text += f" At least {low}." if flag.type.max is None else f" From {low} to {high}."
+    return default, text
+
+
+def _number(value: object) -> str:
+    return str(value).removesuffix(".0") if isinstance(value, float) else str(value)
+
+
+def _settings(program: str, *more: str) -> str:
+    context = surface.settings(program)
+    rows = []
+    for flag in surface.flags(context):
+        name = _flag(flag, context)
+        if flag.envvar or flag.allow_from_autoenv:
+            variables = flag.envvar or f"{context.auto_envvar_prefix}_{flag.name}".upper()
+            name += f"<br>{code(variables if isinstance(variables, str) else variables[0])}"
+        rows.append([name, *_meaning(flag)])
+    return blocks(
+        fence(f"{program} [OPTIONS]"),
+        help_text(context.command.help),
+        "A setting is a flag, an environment variable, or a key in the YAML file of `--config`, in "
+        "this order of precedence. The key is the name of the flag without `--`. A flag that can "
+        "be repeated is a list in the file, and has values separated by spaces in the variable.",
+        "## Settings",
+        table(["Flag and variable", "Default", "Meaning"], rows),
+        *more,
+    )
+
+
+def _profiles() -> str:
+    parts = [
+        "## Profiles",
+        (
+            "Set an option with `--option NAME=VALUE`, or in the mapping `options` of the file. "
+            "Options from flags, variable and file are merged by name. SIGHUP reads them again."
+        ),
+    ]
+    for name, profile in surface.profiles().items():
+        rows = [[code(o.name), code(o.default), plain(o.help)] for o in profile.OPTIONS]
+        parts += [
+            f"### Profile `{name}`",
+            f"Driver {code(profile.DRIVER_NAME)}: {plain(profile.SUMMARY)}.",
+            table(["Option", "Default", "Meaning"], rows),
+        ]
+    return blocks(*parts)
+
+
+def _metrics() -> str:
+    intro = (
+        "Driver and operator serve these at `/metrics` of their `--http-address`. "
+        "[Monitoring](../monitoring.md) says which ones to watch."
+    )
+    parts = [intro]
+    for program in surface.PROGRAMS:
+        metrics = surface.metrics(program)
+        rows = [[code(m.name), m.type, code(*m.labels), plain(m.help)] for m in metrics]
+        parts += [f"## {program}", table(["Metric", "Type", "Labels", "Meaning"], rows)]
+    return blocks(*parts)
+
+
+def _events() -> str:
+    intro = (
+        "To list the Events with a reason: `kubectl get events -A --field-selector reason=REASON`. "
+        "Events about Nodes and DeviceTaintRules are in the namespace `default`. With `--no-node`, "
+        "the Events of the driver are about its pod."
+    )
+    parts = [intro]
+    for program in surface.PROGRAMS:
+        rows = [[code(e.reason), e.type, e.object, e.meaning] for e in surface.events(program)]
+        parts += [f"## {program}", table(["Reason", "Type", "Object", "Meaning"], rows)]
+    return blocks(*parts)
+
+
+def _codes() -> str:
+    intro = (
+        "[`dra lint`](../lint.md), [`dra explain`](../explain.md) and [`dra doctor`](../doctor.md) "
+        "give each finding a code. Codes [do not change](../compatibility.md); texts may."
+    )
+    parts = [intro]
+    for command, codes in surface.codes().items():
+        parts.append(f"## {command}")
+        for group, members in itertools.groupby(codes, lambda c: c.group):
+            rows = [
+                [code(c.code), c.severity, c.meaning, plain(c.fix.removesuffix("."))]
+                for c in members
+            ]
+            parts += [f"### {group}", table(["Code", "Severity", "Meaning", "What to do"], rows)]
+    return blocks(*parts)
+
+
+def _custom_resources() -> str:
+    parts = ["The manifests of the [operator](../operator.md) install these definitions."]
+    for definition in surface.custom_resources():
+        spec = definition["spec"]
+        for version in spec["versions"]:
+            schema = version["schema"]["openAPIV3Schema"]
+            parts += [
+                f"## {spec['names']['kind']} {version['name']}",
+                f"`apiVersion: {spec['group']}/{version['name']}`, scope: {spec['scope']}.",
+                schema["description"],
+                table(["Field", "Type", "Rules", "Meaning"], _fields(schema, "")),
+            ]
+    return blocks(*parts)
+
+
+def _fields(schema: Mapping[str, Any], prefix: str) -> Iterator[list[str]]:
+    for name, field in schema.get("properties", {}).items():
+        if not prefix and name in ("apiVersion", "kind"):
+            continue
+        rules = ["required"] if name in schema.get("required", ()) else []
+        rules += [f"default {code(json.dumps(field['default']))}"] if "default" in field else []
+        rules += [f"{text} {field[key]}" for key, text in _LIMITS.items() if key in field]
+        item = field.get("items", field)
+        kind = item.get("type", "any") + ("" if item is field else " list")
+        yield [code(prefix + name), kind, "; ".join(rules), plain(field.get("description", ""))]
+        yield from _fields(item, f"{prefix}{name}{'' if item is field else '[]'}.")
+
+
+def main() -> None:
+    generated = pages()
+    for path in FOLDER.glob("*.md"):
+        path.unlink()
+    for name, text in generated.items():
+        (FOLDER / name).write_text(text)
+
+
+if __name__ == "__main__":
+    main()
