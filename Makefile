@@ -107,6 +107,10 @@ demo: venv  ## A device fails, its pod moves to another (CLUSTER=real: on a real
 	  real) PYTHONPATH=tests/cluster $(PY) -m testcluster.demo ;; \
 	  *) echo "make demo [KEEP=1] [CLUSTER=sandbox|real]" >&2; exit 2 ;; esac
 
+.PHONY: surface
+surface: venv  ## Add new public names to tests/data/public-surface.txt, which guards them
+	@PYTHONPATH=tools:tests/cluster:tests/support $(PY) -m dra_testing.public_surface
+
 .PHONY: schema
 schema: venv  ## Generate the schema of resource.k8s.io and docs/supported-fields.md from core/recorded
 	@$(PY) core/generate_schema.py

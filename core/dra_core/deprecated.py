@@ -42,7 +42,7 @@ def renamed_members(**renamed: str) -> Callable[[type[T]], type[T]]:
                 named[renamed[old]] = named.pop(old)
             create(self, *values, **named)
 
-        kind.__init__ = initialize
+        kind.__init__, kind._renamed = initialize, renamed  # noqa: SLF001
         for old, new in renamed.items():
             setattr(kind, old, _alias(kind.__name__, old, new))
         return kind
