@@ -14,6 +14,7 @@ jobs:
     steps:
       - uses: actions/checkout@v6
       - run: make test
+      - run: make docs
   kubernetes:
     if: github.event_name == 'schedule' || github.event_name == 'workflow_dispatch'
     strategy:

@@ -7,7 +7,10 @@ from testcluster import build
 from testcluster.errors import Unavailable
 from testcluster.progress import Progress
 
-PAGES = ["README.md", "docs/getting-started.md", "docs/write-a-driver.md", "docs/lint.md"]
+PAGES = [
+    "README.md",
+    *(f"docs/{n}.md" for n in ("getting-started", "write-a-driver", "lint", "cel")),
+]
 
 
 def follow(steps, folder, programs=None):

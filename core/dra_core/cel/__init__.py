@@ -1,6 +1,6 @@
 """Evaluates CEL expressions of device selectors and derived attributes.
 
-Results and costs are the same as in Kubernetes.
+Results and estimated costs are the same as in Kubernetes; docs/cel.md has the differences.
 
 ::
 
