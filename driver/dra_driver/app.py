@@ -39,9 +39,9 @@ from dra_driver.kubelet.unix_server import UnixServer
 from dra_driver.linux import files
 from dra_driver.process import config, metrics
 from dra_driver.process.config import ClusterSettings, NodeSettings, Profiles, Settings
+from dra_driver.process.event_sender import EventSender
 from dra_driver.process.lifetime import Lifetime
 from dra_driver.publishing.controller import SliceController
-from dra_driver.publishing.events import EventSender
 from dra_driver.publishing.publisher_lock import NodeLock
 from dra_driver.publishing.retention import PublishedRecord
 from dra_service.kube.client import ApiClient
@@ -176,6 +176,7 @@ class _KubeletPlugin:
         )
         stack.callback(service.stop)
         service.start()
+        events.start()
         claims.start(self._lifetime.thread)
 
         controller = SliceController(

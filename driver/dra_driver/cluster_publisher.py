@@ -17,9 +17,9 @@ import structlog
 from dra_driver.interfaces import Context
 from dra_driver.process import metrics
 from dra_driver.process.config import ClusterSettings, Settings
+from dra_driver.process.event_sender import EventSender
 from dra_driver.process.lifetime import Lifetime
 from dra_driver.publishing.controller import SliceController
-from dra_driver.publishing.events import EventSender
 from dra_driver.publishing.publisher_lock import LeaseLock, PublisherLock
 from dra_service.kube.client import ApiClient
 from dra_service.kube.leader_election import LeaderElection, LeaseClient
@@ -41,6 +41,7 @@ class ClusterPublisher:
         api = ApiClient.connect(s.kubeconfig, "dragoman-driver")
         context = Context(s.driver_name, None, None, lifetime.options, lifetime.refresh)
         lock = self._lock(api)
+        events = EventSender(api, s.driver_name, self._identity, self._pod())
         controller = SliceController(
             s,
             None,
@@ -48,7 +49,7 @@ class ClusterPublisher:
             api,
             lock=lock,
             thread=lifetime.thread,
-            sender=EventSender(api, s.driver_name, self._identity, self._pod()),
+            sender=events,
             metrics=self._metrics,
             identity=self._instance.lease or socket.gethostname(),
         )
@@ -57,6 +58,7 @@ class ClusterPublisher:
             lifetime.refresh_pools = controller.refresh
             if isinstance(lock, LeaseLock):
                 lock.start(lifetime.thread)
+            events.start()
             controller.start()
             lifetime.serve_probes(
                 stack,

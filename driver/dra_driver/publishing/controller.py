@@ -22,9 +22,10 @@ from dra_core.publishing import features, node_allocatable
 from dra_driver.claims.claim_client import ClaimClient
 from dra_driver.interfaces import PoolSource
 from dra_driver.process.config import Settings
+from dra_driver.process.event_sender import EventSender
 from dra_driver.publishing.conflicts import PublisherConflicts
 from dra_driver.publishing.discovery import Discovery
-from dra_driver.publishing.events import EventRecorder, EventSender
+from dra_driver.publishing.events import EventRecorder
 from dra_driver.publishing.publisher import Publisher
 from dra_driver.publishing.publisher_lock import PublisherLock
 from dra_driver.publishing.retention import DeviceUsage, PublishedRecord, Retention
@@ -70,7 +71,6 @@ class SliceController:
     ) -> None:
         driver = settings.driver_name
         self._thread = thread
-        self._sender = sender
         self._lock = lock
         slices = SliceClient(api, driver, node)
         events = EventRecorder(sender.send, slices.owner)
@@ -109,7 +109,6 @@ class SliceController:
 
     def start(self) -> None:
         """Start the threads, without waiting for the API server."""
-        self._sender.start()
         self._publishing = self._thread("publisher", self._publish)
         for scope, watch in self._watches.items():
             self._thread(f"slice-watch-{scope.value}", partial(watch.run, self._publisher.enqueue))

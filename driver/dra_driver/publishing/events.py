@@ -5,30 +5,19 @@ The Events are about the Node, or with ``--no-node`` about the pod of the driver
 
 from __future__ import annotations
 
-import queue
 import time
 from collections.abc import Callable, Mapping
-from typing import Any, Final
 
 import structlog
 
-from dra_core.errors import ApiError, DraError
-from dra_core.names import DriverName
-from dra_driver.publishing.rate_limits import backoff
-from dra_service.kube.client import JSON, ApiClient
-from dra_service.kube.events import EventSource, post_event
-from dra_service.process import threads
+from dra_core.errors import DraError
+from dra_driver.process.event_sender import Object
 from dra_service.process.backoff import TokenBucket
 
 _log = structlog.get_logger(__name__)
 
 #: Events that can be sent without a pause, and then seconds until one more can be sent.
 BURST, INTERVAL = 20.0, 60.0
-#: Events that can wait to be sent; attempts to send an Event, which take about a minute.
-_QUEUE, _ATTEMPTS = 32, 8
-_REFERENCE: Final = ("apiVersion", "kind", "namespace", "name", "uid")
-
-Object = Mapping[str, Any]
 
 
 class EventRecorder:
@@ -95,55 +84,3 @@ class EventRecorder:
             self._send(owner, key[0], note)
             del self._waiting[key]
         self._limit.take(len(due))
-
-
-class EventSender:
-    """Sends Events in its own thread, so that a slow API server does not delay publishing.
-
-    With ``--no-node`` the Events are about ``pod``. If ``pod`` is None, these Events are dropped.
-    """
-
-    def __init__(
-        self,
-        api: ApiClient,
-        driver: DriverName,
-        instance: str,
-        pod: Mapping[str, str] | None = None,
-    ) -> None:
-        self._api = api
-        self._source = EventSource(driver, instance, "Publish")
-        self._pod = pod
-        self._queue: queue.Queue[JSON] = queue.Queue(_QUEUE)
-
-    def start(self) -> None:
-        threads.start("events", self._run)
-
-    def send(self, owner: Object | None, reason: str, note: str) -> None:
-        """Queue a Warning Event about ``owner``. If the queue is full, the Event is dropped."""
-        regarding = self._pod if owner is None else owner
-        if regarding is None:
-            return
-        try:
-            reference = {k: v for k, v in regarding.items() if k in _REFERENCE}
-            name = self._source.controller
-            self._queue.put_nowait(
-                self._source.new_event(reference, "Warning", reason, note, name=name)
-            )
-        except queue.Full:
-            _log.debug("event dropped, too many events wait to be sent", reason=reason)
-
-    def _run(self) -> None:
-        while True:
-            self._post(self._queue.get())
-
-    def _post(self, event: JSON) -> None:
-        for failures in range(1, _ATTEMPTS + 1):
-            try:
-                post_event(self._api, event)
-            except ApiError as error:
-                _log.debug("failed to send event", reason=event["reason"], error=str(error))
-                if not error.retryable:
-                    return
-                time.sleep(backoff(failures))
-            else:
-                return
