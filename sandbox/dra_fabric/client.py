@@ -1,7 +1,7 @@
-"""Deprecated: use :mod:`dra_sandbox.fabric.client`."""
+"""Deprecated: use :mod:`dra_fabric_client`."""
 
-from dra_sandbox.fabric import client
-from dra_sandbox.fabric.client import Attachment, Unreachable
+import dra_fabric_client as client
+from dra_fabric_client import Attachment, Unreachable
 
 __all__ = ["Attachment", "Client", "Refused", "Unreachable"]
 

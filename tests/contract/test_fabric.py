@@ -13,6 +13,7 @@ from dra_core.errors import PreparationFailed
 from dra_core.names import DeviceName, DriverName, NodeName, PoolName
 from dra_driver import api as driver_api
 from dra_driver.profiles.fabric import NODE_READY, Agent, FabricProfile
+from dra_fabric_client import Attachment, Client, RequestError, Unreachable
 from dra_operator.api import (
     Attacher,
     AttachFailed,
@@ -25,7 +26,6 @@ from dra_operator.api import (
 )
 from dra_operator.attachers.fabric import FabricAttacher
 from dra_operator.attaching import attacher_loader
-from dra_sandbox.fabric.client import Attachment, Client, RequestError, Unreachable
 from dra_testing.attaching_harness import FabricProcess
 from testcluster.polling import wait_for
 

@@ -16,7 +16,7 @@ from typing import ClassVar, Final
 import structlog
 
 from dra_driver import api
-from dra_sandbox.fabric.client import Attachment, Client, RequestError, Unreachable
+from dra_fabric_client import Attachment, Client, RequestError, Unreachable
 
 _log = structlog.get_logger(__name__)
 

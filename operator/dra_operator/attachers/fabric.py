@@ -6,6 +6,8 @@ from collections.abc import Sequence
 from dataclasses import asdict
 from typing import ClassVar, Final
 
+import dra_fabric_client as client
+from dra_fabric_client import Client, RequestError, Unreachable
 from dra_operator.api import (
     AttachFailed,
     Attachment,
@@ -20,8 +22,6 @@ from dra_operator.api import (
     PoolName,
     RetryLater,
 )
-from dra_sandbox.fabric import client
-from dra_sandbox.fabric.client import Client, RequestError, Unreachable
 
 #: HTTP statuses after which a retry can succeed: device busy, no free slot on the node.
 _RETRYABLE: Final = (409, 507)

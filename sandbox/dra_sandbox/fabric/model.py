@@ -9,7 +9,7 @@ from collections.abc import Mapping
 from dataclasses import dataclass, field
 from typing import Final
 
-from dra_sandbox.fabric.client import JSON, RequestError
+from dra_fabric_client import JSON, RequestError
 
 #: In this order: the request is lost, its response is lost, or the request is delayed by
 #: ``seconds``, processed twice, or rejected.

@@ -22,7 +22,7 @@ from http.server import BaseHTTPRequestHandler, ThreadingHTTPServer
 from typing import Any, Final
 from urllib.parse import parse_qs, urlsplit
 
-from dra_sandbox.fabric.client import JSON, RequestError
+from dra_fabric_client import JSON, RequestError
 from dra_sandbox.fabric.model import FAULTS, OPERATIONS, Fabric, Fault
 
 _BODY_MAX: Final = 2**16

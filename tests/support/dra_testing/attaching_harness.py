@@ -11,7 +11,7 @@ import sys
 from pathlib import Path
 from typing import Any
 
-from dra_sandbox.fabric.client import Attachment, Client
+from dra_fabric_client import Attachment, Client
 from dra_testing import operator_harness, pods
 from dra_testing.driver_process import DriverProcess
 from dra_testing.operator_harness import GROUP, NamespaceHarness, Operator
