@@ -2,15 +2,16 @@
 
 from __future__ import annotations
 
+import time
 from collections.abc import Sequence
 
 import click
 
 from dra_cli.inputs.documents import load
 from dra_cli.inputs.servers import server_options, target_server
-from dra_cli.outputs.findings import find, is_dra_object
-from dra_cli.outputs.lint_reports import FORMATS, Report
+from dra_cli.outputs.lint_reports import FORMATS, Report, placed
 from dra_core.errors import InvalidValue
+from dra_core.lint.findings import find, is_dra_object
 
 
 @click.command()
@@ -80,7 +81,8 @@ def lint(
         click.echo(f"dra: {error}", err=True)
 
     documents = [document for name in names for document in load(name, note, exclude)]
-    findings = find(documents, server)
+    found = find([document.data for document in documents], server, time.monotonic)
+    findings = [placed(finding, documents) for finding in found]
     checked = sum(is_dra_object(document.data) for document in documents)
     report = Report(server, findings, checked, len(documents) - checked, unreadable)
     for line in FORMATS[output](report):

@@ -10,8 +10,37 @@ from urllib.parse import quote
 
 import dra_core
 from dra_cli.deprecated import with_old_keys
-from dra_cli.outputs.findings import Finding
+from dra_cli.inputs.documents import Document
+from dra_core.lint import findings
+from dra_core.lint.codes import Code
 from dra_core.schema.servers import Server
+
+
+@dataclass(frozen=True, slots=True)
+class Finding:
+    """A finding with its place. For one about several objects ``file`` is empty and ``line`` 0."""
+
+    level: str
+    file: str
+    line: int
+    object: str
+    field: str
+    type: str
+    message: str
+    #: Deprecated: the file with the number of the document.
+    source: str = ""
+
+
+def placed(found: findings.Finding, documents: Sequence[Document]) -> Finding:
+    file, line, source = "", 0, ""
+    if found.index is not None:
+        document = documents[found.index]
+        file, line = document.place.file, document.place.line(found.field)
+        if found.level == "error" or found.type == Code.DROPPED_FIELD:
+            source = document.source
+    return Finding(
+        found.level, file, line, found.object, found.field, found.type, found.message, source
+    )
 
 
 @dataclass(frozen=True, slots=True)

@@ -1,14 +1,12 @@
-"""Checks Kubernetes objects for ``dra lint``, and collects the errors and warnings."""
+"""Checks Kubernetes objects as ``dra lint`` does, and collects the errors and warnings."""
 
 from __future__ import annotations
 
 import difflib
-import time
-from collections.abc import Iterable, Iterator, Mapping, Sequence
+from collections.abc import Callable, Iterable, Iterator, Mapping, Sequence
 from dataclasses import dataclass
 from typing import Any, Final
 
-from dra_cli.inputs.documents import Document
 from dra_core import wire
 from dra_core.cel import Deadline
 from dra_core.errors import InvalidObject
@@ -33,21 +31,18 @@ _NOT_VALIDATED: Final = "ResourcePoolStatusRequest"
 
 @dataclass(frozen=True, slots=True)
 class Finding:
-    """An error or warning of ``dra lint``.
+    """An error or a warning.
 
-    For an error, ``type`` is the error type that the API server would report. For a warning about
-    several objects, ``file`` is empty and ``line`` is 0.
+    For an error, ``type`` is the error type that the API server would report. ``index`` is the
+    position of the object among those checked, or None for a warning about several objects.
     """
 
     level: str
-    file: str
-    line: int
+    index: int | None
     object: str
     field: str
     type: str
     message: str
-    #: Deprecated: the file with the number of the document.
-    source: str = ""
 
 
 def is_dra_object(data: Mapping[str, Any]) -> bool:
@@ -60,30 +55,32 @@ def is_dra_object(data: Mapping[str, Any]) -> bool:
     return bool(misspelt) and str(data.get("kind")) in VERSIONS
 
 
-def find(documents: Sequence[Document], target: Server) -> list[Finding]:
+def find(
+    data: Sequence[Mapping[str, Any]], target: Server, clock: Callable[[], float]
+) -> list[Finding]:
+    """``clock`` returns seconds, and limits the time for evaluating selectors."""
     findings: list[Finding] = []
     values: list[wire.AnyObject] = []
-    admin = frozenset(_admin_namespaces(document.data for document in documents))
-    for document in documents:
-        found, value = _checked(document, target, admin)
+    admin = frozenset(_admin_namespaces(data))
+    for index, obj in enumerate(data):
+        found, value = _checked(index, obj, target, admin)
         findings += found
         if value is not None:
             values.append(value)
-    places = {_name(document.data): document.place for document in documents}
-    for w in _warnings([document.data for document in documents], values):
-        place = places.get(w.subject)
-        file, line = (place.file, place.line(w.field)) if place else ("", 0)
-        findings.append(Finding("warning", file, line, w.subject, w.field, w.code, w.message))
-    return findings
+    indices = {_name(obj): index for index, obj in enumerate(data)}
+    return findings + [
+        Finding("warning", indices.get(w.subject), w.subject, w.field, w.code, w.message)
+        for w in _warnings(data, values, clock)
+    ]
 
 
 def _warnings(
-    data: Sequence[Mapping[str, Any]], values: Sequence[wire.AnyObject]
+    data: Sequence[Mapping[str, Any]], values: Sequence[wire.AnyObject], clock: Callable[[], float]
 ) -> Iterator[rules.LintWarning]:
-    until = time.monotonic() + _SELECTOR_SECONDS
+    until = clock() + _SELECTOR_SECONDS
     plain = [d for d in data if (d.get("apiVersion"), d.get("kind")) == ("v1", "Pod")]
     yield from rules.warnings(values)
-    yield from device_selectors.warnings(values, lambda: Deadline(time.monotonic, until))
+    yield from device_selectors.warnings(values, lambda: Deadline(clock, until))
     yield from pod_lint.warnings(plain, values)
     references = References(values)
     for obj in data:
@@ -101,17 +98,14 @@ def _admin_namespaces(data: Iterable[Mapping[str, Any]]) -> Iterator[str]:
 
 
 def _checked(
-    document: Document, target: Server, admin: frozenset[str]
+    index: int, obj: Mapping[str, Any], target: Server, admin: frozenset[str]
 ) -> tuple[list[Finding], wire.AnyObject | None]:
-    name = _name(document.data)
+    name = _name(obj)
 
     def finding(level: str, field: str, kind: str, message: str) -> Finding:
-        line = document.place.line(field)
-        return Finding(
-            level, document.place.file, line, name, field, kind, message, document.source
-        )
+        return Finding(level, index, name, field, kind, message)
 
-    known, unknown = without_unknown(document.data, target)
+    known, unknown = without_unknown(obj, target)
     found = [finding("error", p.field, Code.UNKNOWN_FIELD, p.detail) for p in unknown]
     if not is_dra_object(known):
         wrong = pods.validate(known)
