@@ -148,6 +148,18 @@ def test_files_that_are_damaged_beside_a_running_driver_are_repaired(node):
     assert claims[3][2] in node.prepare(node.claim("plain-3"))
 
 
+def test_files_with_the_content_of_another_claim_free_no_device(node):
+    driver = node.start()
+    own, other = node.claim("plain-0"), node.claim("plain-1")
+    assert node.prepare(own) == node.prepare(other) == ""
+    driver.kill()
+    for file_of in (node.harness.record, node.harness.cdi_file):
+        shutil.copy(file_of(other[2]), file_of(own[2]))
+    node.start()
+    assert own[2] in node.prepare(node.claim("plain-0"))
+    wait_for("the file is repaired", lambda: node.devices_in_cdi_file(own) == ["plain-0"])
+
+
 def test_a_deleted_claim_keeps_its_device_although_its_files_are_damaged(node):
     """The pod was deleted by force."""
     claim = node.claim("plain-0")

@@ -83,6 +83,8 @@ class CdiFolder:
 
     def devices(self, claim: ClaimUID) -> frozenset[DeviceId] | None:
         """Returns the devices in the claim's CDI file, or None if they cannot be read from it."""
+        if not self._names_claim(claim):  # as in a copy of another claim's file
+            return None
         return cdi.allocated_devices(self._read(claim), self._driver)
 
     def remove(self, claim: ClaimUID) -> None:
