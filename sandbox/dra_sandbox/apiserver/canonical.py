@@ -19,7 +19,7 @@ from dra_core.errors import InvalidQuantity, InvalidValue
 from dra_core.quantity import Quantity
 
 from .defaults import set_defaults
-from .schema import JSON, Schema
+from .schema import JSON, OTHER_FIELDS, Schema
 
 _SECONDS: Final = re.compile(r"\d{4}-\d\d-\d\dT\d\d:\d\d:\d\dZ")
 _TIME: Final = re.compile(r"(\d{4}-\d\d-\d\dT\d\d:\d\d:\d\d)([.,]\d+)?(Z|[+-]\d\d:\d\d)")
@@ -81,9 +81,9 @@ def without_empty_lists(schema: Schema, value: Any) -> Any:
     if isinstance(value, dict) and schema.type == "object":
         fields, found = schema.fields, {}
         for key, item in value.items():
-            field = fields[key]
+            field = fields.get(key) or fields[OTHER_FIELDS]
             stored = without_empty_lists(field, item)
-            if stored is not None or not field.optional:
+            if stored is not None or not field.optional or field.nullable:
                 found[key] = stored
         return found
     if isinstance(value, dict) and schema.type == "map":
@@ -123,13 +123,13 @@ def pruned(schema: Schema, value: Any) -> Any:
 def _object(schema: Schema, value: JSON) -> JSON:
     fields, found = schema.fields, {}
     for name, item in value.items():
-        if field := fields.get(name):
+        if field := fields.get(name) or fields.get(OTHER_FIELDS):
             try:
                 stored = _value(field, item)
             except WrongType as error:
                 raise error.within(f".{name}") from None
             zero = stored is None or (not stored and not field.pointer and not field.omits_empty)
-            if not zero or not field.optional:
+            if not zero or not field.optional or field.nullable:
                 found[name] = stored
     for name, field in schema.required:
         if name not in found:

@@ -3,13 +3,14 @@
 from __future__ import annotations
 
 import operator
+import re
 from collections.abc import Iterator
 from typing import Any, Final
 
 from dra_core import times
 from dra_core.validation import problems
 from dra_core.validation.problems import Path, Problem
-from dra_sandbox.apiserver.schema import JSON
+from dra_sandbox.apiserver.schema import JSON, OTHER_FIELDS
 
 DEFINITIONS: Final = ("apiextensions.k8s.io", "customresourcedefinitions")
 _VERBS: Final = ["delete", "deletecollection", "get", "list", "patch", "create", "update", "watch"]
@@ -19,6 +20,9 @@ _COMMON_FIELDS: Final[JSON] = {
     "metadata": {"ref": "io.k8s.apimachinery.pkg.apis.meta.v1.ObjectMeta", "omit": "empty"},
 }
 _UNTYPED: Final = ("x-kubernetes-preserve-unknown-fields", "x-kubernetes-int-or-string")
+_OTHERS: Final = {OTHER_FIELDS: {"type": "any", "pointer": True, "omit": "empty", "nullable": True}}
+#: The only form of CEL rule that is evaluated: ``has(self.a) || has(self.b)``.
+_HAS_ANY: Final = re.compile(r"has\(self\.\w+\)( \|\| has\(self\.\w+\))*")
 _LIMITS: Final = (
     (("minimum", "minLength", "minItems", "minProperties"), operator.lt),
     (("maximum", "maxLength", "maxItems", "maxProperties"), operator.gt),
@@ -72,7 +76,8 @@ def types(name: str, schema: JSON) -> dict[str, dict[str, JSON]]:
     found: dict[str, dict[str, JSON]] = {}
     _entry(name, {"type": "object", "properties": schema.get("properties", {})}, found)
     if schema.get(_UNTYPED[0]):
-        found[name] |= {part: _entry(name, {}, found) for part in ("spec", "status")}
+        found[name] = {part: _entry(name, {}, found) for part in ("spec", "status")} | found[name]
+        found[name] |= _OTHERS
     found[name] |= _COMMON_FIELDS
     return found
 
@@ -81,7 +86,9 @@ def _entry(name: str, schema: JSON, found: dict[str, dict[str, JSON]]) -> JSON:
     # Each field is like a pointer in Go: custom resources keep zero values.
     entry: JSON = {"pointer": True, "omit": "empty", "default": schema.get("default")}
     kind, values = schema.get("type"), schema.get("additionalProperties")
-    if kind is None or values is True or any(map(schema.get, _UNTYPED)):
+    entry["nullable"] = schema.get("nullable", False)
+    untyped = any(map(schema.get, _UNTYPED))
+    if kind is None or values is True or (untyped and "properties" not in schema):
         return entry | {"type": "any"}
     if kind == "array":
         return entry | {
@@ -96,11 +103,12 @@ def _entry(name: str, schema: JSON, found: dict[str, dict[str, JSON]]) -> JSON:
         return entry | {"type": "map", "items": _entry(name, values, found)}
     fields = schema.get("properties", {})
     found[name] = {key: _entry(f"{name}.{key}", item, found) for key, item in fields.items()}
+    found[name] |= _OTHERS if untyped else {}
     return entry | {"ref": name}
 
 
 def object_problems(schema: JSON, value: Any, path: Path) -> Iterator[Problem]:
-    """Validate a custom resource against its schema. Ignores types, patterns and CEL rules."""
+    """Validate a custom resource against its schema. Ignores types, patterns and most CEL rules."""
     yield from _value_problems(schema, value, path)
     if isinstance(value, list):
         for number, item in enumerate(value):
@@ -119,6 +127,10 @@ def _value_problems(schema: JSON, value: Any, path: Path) -> Iterator[Problem]:
         for keyword in keywords:
             if keyword in schema and exceeds(size, schema[keyword]):
                 yield problems.invalid(path, value, f"violates {keyword}: {schema[keyword]}")
+    for rule in schema.get("x-kubernetes-validations", ()) if isinstance(value, dict) else ():
+        names = re.findall(r"self\.(\w+)", rule["rule"])
+        if _HAS_ANY.fullmatch(rule["rule"]) and all(value.get(name) is None for name in names):
+            yield problems.invalid(path, "object", rule.get("message", rule["rule"]))
     if value not in schema.get("enum", [value]):
         yield problems.not_supported(path, value, list(map(str, schema["enum"])))
     if schema.get("format") == "date-time":

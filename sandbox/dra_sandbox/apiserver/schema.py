@@ -29,6 +29,8 @@ JSON = dict[str, Any]
 #: What server-side apply merges: the whole value, each field, or (``set``, ``keyed``) each item.
 Structure = Literal["atomic", "fields", "set", "keyed"]
 
+#: Stands for all unknown fields in an object of a custom resource that preserves them.
+OTHER_FIELDS: Final = "*"
 #: Types that are structs in Go.
 _STRUCTS: Final = {"object", "any", "time", "microtime", "quantity", "int-or-string"}
 
@@ -57,6 +59,7 @@ class Schema:
         self.type: str = entry.get("type", "object")
         self.name: str = entry.get("ref", "")
         self.pointer: bool = entry.get("pointer", False)
+        self.nullable: bool = entry.get("nullable", False)
         self.omit: str | None = entry.get("omit")
         self.default = entry.get("default")
         self.keys: tuple[str, ...] = tuple(entry.get("keys", ()))
@@ -109,7 +112,9 @@ class Schema:
         return structures.get(self._entry.get("list"), "atomic")
 
     def child(self, name: str) -> Schema | None:
-        return self.items if self.type == "map" else self.fields.get(name)
+        if self.type == "map":
+            return self.items
+        return self.fields.get(name) or self.fields.get(OTHER_FIELDS)
 
     @cached_property
     def optional(self) -> bool:
