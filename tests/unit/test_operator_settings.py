@@ -100,6 +100,8 @@ def test_an_invalid_flag_is_explained_on_one_line(arguments: list[str], message:
         ("modes: evict", "unknown setting 'modes'; use one of: attach-deadline, "),
         ("mode: [evict]", "mode must be a single value"),
         ("mode: often", "'often' is not one of"),
+        ("namespace:", "namespace is empty"),
+        ("namespace: []", "namespace is empty"),
     ],
 )
 def test_an_invalid_file_is_explained(tmp_path: Path, content: str, message: str) -> None:
@@ -108,6 +110,18 @@ def test_an_invalid_file_is_explained(tmp_path: Path, content: str, message: str
     with pytest.raises(InvalidValue) as error:
         config.parse(["--config", str(file)])
     assert message in str(error.value)
+
+
+@pytest.mark.parametrize("variable", ["DRA_OPERATOR_NAMESPACE", "DRA_OPERATOR_NAMESPACES"])
+def test_a_namespace_in_the_environment_never_means_all(
+    monkeypatch: pytest.MonkeyPatch, variable: str
+) -> None:
+    monkeypatch.setenv(variable, "a b")
+    assert parsed().namespaces == ("a", "b")
+    monkeypatch.setenv(variable, "")
+    with pytest.raises(InvalidValue, match=f"{variable} is empty"):
+        parsed()
+    assert parsed("--namespace=c").namespaces == ("c",)
 
 
 @pytest.mark.parametrize("plural", ["", "S"])

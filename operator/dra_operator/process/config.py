@@ -24,6 +24,7 @@ from dra_service.process.settings import choice, flag, number
 
 PROGRAM: Final = "dra-operator"
 _DAY: Final = 86400.0
+_NAMESPACE_VARIABLES: Final = ("DRA_OPERATOR_NAMESPACE", "DRA_OPERATOR_NAMESPACES")
 
 
 @dataclass(frozen=True, slots=True)
@@ -85,7 +86,9 @@ def _parameters() -> list[click.Parameter]:
         click.Option(
             ["--namespace", "namespaces"],
             multiple=True,
-            help="Watch pods and claims in this namespace only; can be repeated.  [default: all]",
+            callback=_namespaces,
+            help="Watch pods and claims in this namespace only; can be repeated. An empty value is "
+            "an error.  [default: all]",
         ),
         number(
             "--pods-per-second",
@@ -175,6 +178,17 @@ def _parameters() -> list[click.Parameter]:
             help="Name of this instance in the Lease.  [default: host name and a random part]",
         ),
     ]
+
+
+def _namespaces(context: click.Context, _: click.Parameter, names: Sequence[str]) -> Sequence[str]:
+    """Refuse a setting that is present but empty: it would mean all namespaces."""
+    empty = [name for name in _NAMESPACE_VARIABLES if name in os.environ]
+    empty += ["namespace"] * ("namespaces" in (context.default_map or {}))
+    if empty and not names:
+        raise InvalidValue(
+            f"the setting {empty[0]} is empty; name a namespace, or remove the setting to watch all"
+        )
+    return names
 
 
 def _settings(**values: Any) -> Settings:

@@ -160,7 +160,7 @@ def _load(context: click.Context, _: click.Parameter, path: Path | None) -> Path
             raise InvalidValue(
                 f"settings file {path}: unknown setting {key!r}; use one of: {names}"
             )
-        if value is None:
+        if value is None and (key == "options" or not known[key].multiple):
             continue
         if key == "options":
             if not isinstance(value, dict):
@@ -168,7 +168,7 @@ def _load(context: click.Context, _: click.Parameter, path: Path | None) -> Path
             context.obj = {str(name): str(item) for name, item in value.items()}
         elif known[key].multiple:
             context.default_map[str(known[key].name)] = (
-                value if isinstance(value, list) else [value]
+                value if isinstance(value, list) else [value] * (value is not None)
             )
         elif isinstance(value, str | int | float):
             context.default_map[str(known[key].name)] = str(value)
