@@ -23,6 +23,8 @@ from dra_core.model.taints import (
 from dra_core.pools.taints import single_device
 
 _NAME_PREFIX: Final = "dragoman-attach-failed-"
+#: Of all versions of the operator; the rules of an older one can be left after an upgrade.
+NAME_PREFIXES: Final = (_NAME_PREFIX, "dragoman-hold-")
 _TAINT_KEY: Final = "dragoman-attach-failed"
 #: Without colons, which taint values must not contain.
 _TIME_FORMAT: Final = "%Y-%m-%dT%H.%M.%SZ"
@@ -60,4 +62,5 @@ def temporary_taint(rule: DeviceTaintRule) -> TemporaryTaint | None:
     except ValueError:
         return None
     found = TemporaryTaint(device, until)
-    return found if rule.metadata.name == found.name else None
+    names = [prefix + found.name.removeprefix(_NAME_PREFIX) for prefix in NAME_PREFIXES]
+    return found if rule.metadata.name in names else None

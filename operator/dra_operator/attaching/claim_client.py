@@ -14,6 +14,7 @@ from dra_core.model.claims import ClaimReference, DeviceStatus
 from dra_core.model.devices import DeviceId
 from dra_core.wire import reduced
 from dra_operator.attaching.interfaces import ConditionConflict, CurrentClaim
+from dra_operator.process import installation
 from dra_operator.process.resources import CLAIMS, RULES, PathResolver, api_version, collection
 from dra_service.kube import conditions
 from dra_service.kube.client import JSON, ApiClient
@@ -77,6 +78,7 @@ class TaintRuleClient:
             path = collection(self._path, RULES)
             version = api_version(path).rpartition("/")[2]
             body = wire.from_v1(wire.write(taint_rule(taint)), version)
+            body["metadata"]["ownerReferences"] = installation.owners(self._api)
             self._api.request("POST", path, None, body)
         except ApiConflict:
             _log.debug("DeviceTaintRule already exists", rule=taint.name)

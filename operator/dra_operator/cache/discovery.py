@@ -9,6 +9,7 @@ from typing import Any, Final
 from dra_core.claims import maintenance
 from dra_core.errors import ApiNotFound
 from dra_core.wire.versions import GROUP, VERSIONS
+from dra_operator.process import installation
 from dra_operator.process.resources import CLAIMS, MAINTENANCES, PODS, RULES, SLICES
 from dra_service.kube.client import METADATA_ONLY, ApiClient
 
@@ -18,7 +19,6 @@ _KINDS: Final[Mapping[str, str]] = {
     RULES: "DeviceTaintRule",
 }
 _NAMESPACED: Final = frozenset({PODS, CLAIMS})
-_REVIEWS: Final = "/apis/authorization.k8s.io/v1/selfsubjectaccessreviews"
 #: Maximum digits of a resourceVersion, a uint64.
 _DIGITS: Final = 20
 
@@ -101,22 +101,16 @@ class ResourceDiscovery:
         return ""
 
     def _is_allowed(self, resource: Resource, verb: str, namespace: str) -> bool:
-        attributes = {
-            "group": resource.group,
-            "resource": resource.plural,
-            "verb": verb,
-            "namespace": namespace,
-        }
-        review = {
-            "apiVersion": "authorization.k8s.io/v1",
-            "kind": "SelfSubjectAccessReview",
-            "spec": {"resourceAttributes": attributes},
-        }
-        answer = self._api.request("POST", _REVIEWS, None, review)
-        return bool((answer.get("status") or {}).get("allowed"))
+        asked = {"group": resource.group, "resource": resource.plural, "namespace": namespace}
+        return installation.is_allowed(self._api, verb=verb, **asked)
 
     def _scopes(self, resource: Resource) -> tuple[str, ...]:
         return (self._namespaces or ("",)) if resource.plural in _NAMESPACED else ("",)
+
+    def paths(self, served: ServedResources) -> dict[str, str]:
+        """Returns the plural name for each URL path that is to be watched."""
+        watched = served.watched.values()
+        return {r.path(namespace): r.plural for r in watched for namespace in self._scopes(r)}
 
     def count(self, resource: Resource) -> int:
         total = 0

@@ -10,6 +10,7 @@ from urllib.parse import quote
 from dra_core.model.objects import Condition
 from dra_core.wire import tables
 from dra_operator.eviction.rule_conditions import TYPE
+from dra_operator.process import installation
 from dra_operator.process.interfaces import RuleCondition
 from dra_operator.process.resources import RULES, PathResolver, api_version, collection
 from dra_service.kube.client import APPLY, JSON, ApiClient
@@ -43,7 +44,8 @@ class ProbeRuleClient(_RuleClient):
             "deviceSelector": {"driver": _NO_DRIVER},
             "taint": {"key": "dragoman/probe", "effect": "None"},
         }
-        body = {**self._kind(), "metadata": {"name": name}, "spec": spec}
+        metadata = {"name": name, "ownerReferences": installation.owners(self._api)}
+        body = {**self._kind(), "metadata": metadata, "spec": spec}
         self._api.request("POST", self._collection(), None, body)
         return name
 

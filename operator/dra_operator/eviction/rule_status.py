@@ -20,6 +20,7 @@ from typing import Final, Protocol
 
 import structlog
 
+from dra_core.claims import temporary_taints
 from dra_core.claims.binding import transition_time
 from dra_core.errors import ApiConflict, ApiForbidden, ApiNotFound, DraError
 from dra_core.model.objects import Condition
@@ -44,7 +45,7 @@ PREVIEW: Final = 60.0
 #: Field manager of kube-controller-manager's device taint eviction controller.
 IN_TREE: Final = "device-taint-eviction-controller"
 #: Name prefixes of the rules that the operator creates; they get no condition.
-_OWN: Final = ("dragoman-probe-", "dragoman-maintenance-", "dragoman-attach-failed-")
+_OWN: Final = ("dragoman-probe-", "dragoman-maintenance-", *temporary_taints.NAME_PREFIXES)
 UNSUPPORTED: Final = "DeviceTaintRuleNotSupported"
 
 
