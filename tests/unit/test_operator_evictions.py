@@ -33,15 +33,16 @@ from dra_core.model.taints import (
     RuleSpec,
     RuleStatus,
 )
-from dra_core.model.usage import ClaimInUse, Pod, PodClaim, SliceTaints
+from dra_core.model.usage import ClaimInUse, Controller, Pod, PodClaim, SliceTaints
 from dra_core.names import ClaimUID, DeviceName, DriverName, PodUID, PoolName
+from dra_core.wire import reduced
 from dra_core.wire.reduced import CONFIRMED
 from dra_operator.cache.cluster import ClusterCache, RulePreview
 from dra_operator.eviction.attempts import EVICTION as EVICTED
 from dra_operator.eviction.attempts import EVICTION_BLOCKED as BLOCKED
 from dra_operator.eviction.controller import CANCELLED, EvictionController, Limits
 from dra_operator.eviction.held_rules import HELD
-from dra_operator.eviction.rule_conditions import EvictionProgress
+from dra_operator.eviction.rule_conditions import EvictionProgress, in_progress
 from dra_operator.eviction.stuck_objects import DRIVER_MISSING, STILL_ALLOCATED, STUCK
 from dra_operator.process.interfaces import Dependencies, EvictionRefused, Mode, Subject
 from dra_operator.process.resources import PODS, RULES, SLICES
@@ -711,6 +712,95 @@ def test_a_new_leader_holds_what_the_last_one_held(observed: int, held: bool) ->
         harness.run(5)
         assert harness.controller.progress("r1").held is held
         assert len(harness.evicted) == (0 if held else 20)
+
+
+def annotated(generation: int, value: str | None, message: str = "") -> DeviceTaintRule:
+    """As the operator reads it. ``message`` is that of its condition about this generation."""
+    condition = {"type": "EvictionInProgress", "status": "True", "reason": "PodsPendingEviction"}
+    condition |= {"message": message, "observedGeneration": generation}
+    annotations = {} if value is None else {CONFIRMED: value}
+    metadata = {"name": "r1", "uid": "r1", "generation": generation, "annotations": annotations}
+    item = {"apiVersion": "resource.k8s.io/v1", "kind": "DeviceTaintRule", "metadata": metadata}
+    spec = {"deviceSelector": {}, "taint": {"key": "k", "effect": "NoExecute"}}
+    return reduced.rule(item | {"spec": spec, "status": {"conditions": [condition]}})
+
+
+IN_PROGRESS = in_progress(EvictionProgress(pending=20, confirmed=True), 2, None).message
+
+
+@pytest.mark.parametrize(
+    ("history", "listed", "confirmed"),
+    [
+        ([(1, "true")], True, True),
+        ([(1, "true"), (2, "true")], False, False),
+        ([(1, "1"), (2, "1")], False, False),
+        ([(1, "true"), (2, "true"), (2, None), (2, "true")], False, True),
+        ([(2, None), (2, "true")], True, True),
+        ([(1, None), (2, "true")], False, True),  # one update changes and confirms the rule
+        ([(1, None), (2, "true")], True, False),  # it may have been confirmed, then changed
+        ([(2, "true", "20 pods in 1 namespace pending eviction.")], True, False),  # by 143b76f
+        ([(2, "true", IN_PROGRESS)], True, True),  # the last leader had accepted it
+        ([(2, "true", IN_PROGRESS), (2, None, IN_PROGRESS)], False, False),
+        ([(2, "2")], True, True),
+        ([(1, "")], True, False),
+    ],
+)
+def test_a_confirmation_counts_for_the_spec_that_it_was_given_for(
+    history: list[Any], listed: bool, confirmed: bool
+) -> None:
+    harness = Harness(hold_share=0.5)
+    shared(harness, *(f"u{n}" for n in range(20)))
+    for version in history:
+        harness.controller.update(annotated(*version), listed=listed)
+    harness.run(5)
+    assert len(harness.evicted) == 20 * confirmed
+
+
+def managed(harness: Harness, uid: str, *, generated: bool, **claim: Any) -> None:
+    """A new pod of a ReplicaSet that has got the device, with the claim of the same name."""
+    owner = Controller("", "Pod", uid, uid) if generated else None
+    pod = a_pod(uid, claims=(PodClaim(uid, generated),), controller="ReplicaSet")
+    own = a_claim(uid, name=uid, uid=uid, controller=owner, **claim)
+    harness.update(own, replace(pod, created=harness.now()))
+
+
+@pytest.mark.parametrize(
+    ("generated", "toleration", "advice"),
+    [
+        (False, None, "scale the workload to zero"),
+        (True, for_seconds(3), "remove the toleration"),
+        (True, None, "check that kube-scheduler"),
+    ],
+)
+def test_a_replacement_that_gets_the_same_device_is_not_evicted(
+    generated: bool, toleration: DeviceToleration | None, advice: str
+) -> None:
+    """Pods that are newer than ``timeAdded`` are evicted if they were there first."""
+    harness = Harness(delete_after=0.0)
+    for uid in ("old-1", "old-2"):
+        managed(harness, uid, generated=generated, toleration=toleration)
+    harness.update(a_rule(since=-3600))
+    harness.run(5)
+    managed(harness, "new", generated=generated, toleration=toleration)
+    shared(harness, "bare", created=harness.now())
+    harness.run(60)
+    assert harness.evicted == ["old-1", "old-2", "bare"]
+    assert harness.events.count(("new", BLOCKED)) == 1
+    assert advice in harness.controller.progress("r1").advice
+    harness.controller.remove(RULES, ["r1"])
+    harness.run(120)
+    harness.update(a_rule(since=-3600))
+    harness.run(5)
+    assert harness.evicted[-1] == "new", "a new taint begins anew"
+
+
+def test_a_new_leader_does_not_evict_pods_that_joined_a_tainted_claim() -> None:
+    harness = Harness()
+    harness.run(5)
+    managed(harness, "new", generated=False)
+    harness.update(changed(a_rule(), generation=1, creation_timestamp=T0))
+    harness.run(60)
+    assert (harness.evicted, harness.events) == ([], [("new", BLOCKED)])
 
 
 def test_a_rule_that_has_begun_to_evict_is_not_held_when_other_pods_terminate() -> None:

@@ -25,7 +25,7 @@ class Cache:
     def __init__(self) -> None:
         self.cluster = ClusterCache(lambda: datetime(2026, 1, 1, tzinfo=UTC))
 
-    def update(self, item: CachedObject) -> None:
+    def update(self, item: CachedObject, **_: bool) -> None:
         self.cluster.update(item)
 
     def remove(self, plural: str, uids: Collection[str]) -> None:

@@ -11,6 +11,7 @@ import math
 from collections.abc import Callable, Iterable, Sequence
 from dataclasses import dataclass, replace
 from datetime import datetime
+from typing import Final
 
 from dra_core import times
 from dra_core.model.devices import DeviceId
@@ -26,6 +27,17 @@ from dra_core.pools.taints import (
 #: Seconds that a kubelet may need to clean up after a pod's grace period, and the upper limit for
 #: grace period and cleanup together.
 _CLEANUP, _LONGEST_SHUTDOWN = 15, 300
+#: Seconds that the scheduler has to notice a new taint.
+SCHEDULER_DELAY: Final = 2.0
+#: Why a new pod got a tainted device, and what to do.
+JOINED_CLAIM: Final = (
+    "new pods use the claim, which keeps its device as long as it has a pod; scale the workload to "
+    "zero until the claim is deallocated"
+)
+TAINT_IGNORED: Final = (
+    "got the device in spite of the taint; check that kube-scheduler has the feature gate "
+    "DRADeviceTaintRules, then delete the pod"
+)
 
 
 @dataclass(frozen=True, slots=True)
@@ -113,6 +125,15 @@ def reason_not_evicted(claim: ClaimInUse, pod: Pod) -> str:
 def uses(claim: ClaimInUse, pod: Pod) -> bool:
     """Returns whether the pod uses the claim's devices. A pod that is terminating still does."""
     return not reason_not_evicted(claim, replace(pod, deleting=False))
+
+
+def outlasts(claim: ClaimInUse, pod: Pod) -> bool:
+    """Returns whether a pod that replaces this one would use the same claim.
+
+    The scheduler does not check the taints of a claim that is already allocated.
+    """
+    named = any(item.name == claim.name and not item.generated for item in pod.claims)
+    return named or (claim.controller is not None and claim.controller.kind == "PodGroup")
 
 
 def _reason_by_pod(pod: Pod) -> str:

@@ -51,6 +51,8 @@ class Pod:
     #: Name of the PodGroup.
     group: str = ""
     pending_since: datetime | None = None
+    #: Kind of the controller that replaces the pod; "" if it has none.
+    controller: str = ""
 
     def __str__(self) -> str:
         return f"{self.namespace}/{self.name}"

@@ -6,6 +6,7 @@ Objects may be of any version that :mod:`dra_core.wire.versions` knows. All func
 
 from __future__ import annotations
 
+import sys
 from collections.abc import Mapping
 from datetime import datetime
 from typing import Any, Final
@@ -23,6 +24,8 @@ from dra_core.wire.versions import to_v1
 _METADATA: Final = ("name", "namespace", "uid", "generation", "creationTimestamp")
 #: Annotation of a DeviceTaintRule with which an admin confirms its evictions, however many.
 CONFIRMED: Final = "dragoman/confirmed"
+#: If the message of a rule's condition has this text, "true" confirms the observed generation.
+CONFIRMED_TRUE: Final = f'{CONFIRMED}: "true"'
 #: ``reason`` of the condition of a held rule, whose evictions wait for :data:`CONFIRMED`.
 HELD: Final = "Held"
 _CONDITION: Final = ("type", "status", "reason", "observedGeneration")
@@ -132,8 +135,13 @@ def rule(data: Mapping[str, Any]) -> DeviceTaintRule:
     annotations = _object(whole.get("annotations"), "metadata.annotations")
     metadata = _only(whole, _METADATA) | {"annotations": _only(annotations, (CONFIRMED,))}
     conditions = _list(_object(v1.get("status"), "status").get("conditions"), "status.conditions")
-    held = [_only(item, _CONDITION) for item in conditions if item.get("reason") == HELD]
-    status = {"status": {"conditions": held}} if held else {}
+    kept = [
+        _only(item, _CONDITION) | {"message": CONFIRMED_TRUE * accepts_true}
+        for item in conditions
+        for accepts_true in [CONFIRMED_TRUE in str(item.get("message"))]
+        if accepts_true or item.get("reason") == HELD
+    ]
+    status = {"status": {"conditions": kept}} if kept else {}
     found: DeviceTaintRule = tables.OBJECTS["DeviceTaintRule"].read(
         {"metadata": metadata, "spec": v1.get("spec"), **status}, ""
     )
@@ -150,6 +158,7 @@ def pod(data: Mapping[str, Any]) -> usage.Pod:
     whole = _object(data.get("metadata"), "metadata")
     deleting = whole.get("deletionTimestamp") is not None
     grace = whole.get("deletionGracePeriodSeconds") or 0
+    controller = _controller(data)
     return usage.Pod(
         namespace=metadata.namespace,
         name=metadata.name,
@@ -165,6 +174,7 @@ def pod(data: Mapping[str, Any]) -> usage.Pod:
         finished=status.get("phase") in _FINISHED,
         group=_text(group, "podGroupName"),
         pending_since=_pending_since(spec, status),
+        controller=sys.intern(controller.kind) if controller else "",
     )
 
 
@@ -199,7 +209,7 @@ def _pod_claims(spec: JSON, status: JSON) -> tuple[usage.PodClaim, ...]:
     return tuple(found)
 
 
-def _controller(data: JSON) -> usage.Controller | None:
+def _controller(data: Mapping[str, Any]) -> usage.Controller | None:
     metadata = _object(data.get("metadata"), "metadata")
     for owner in _list(metadata.get("ownerReferences"), "metadata.ownerReferences"):
         if owner.get("controller"):

@@ -93,7 +93,7 @@ class AttachmentController:
 
     # -- watched objects
 
-    def update(self, item: CachedObject) -> None:
+    def update(self, item: CachedObject, **_: bool) -> None:
         with self._lock:
             if isinstance(item, ClaimInUse):
                 if self._records.update(item, self._dependencies.clock.now()):

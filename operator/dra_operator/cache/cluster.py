@@ -177,7 +177,7 @@ class ClusterCache:
             self._taints_by_pool.pop(pool, None)
         old = old or {}
         changed = {name for name in {*old, *new} if old.get(name) != new.get(name)}
-        return self._pods_with(DeviceId(*pool, name) for name in changed)
+        return self.pods_with(DeviceId(*pool, name) for name in changed)
 
     def _update_rule(self, rule: DeviceTaintRule) -> PodUIDs:
         uid = rule.metadata.uid
@@ -241,12 +241,18 @@ class ClusterCache:
         ]
 
     def pods_using(self, pool: Pool) -> list[Pod]:
-        pods = (self.pods[uid] for uid in self._pods_with(self._allocated((*pool, None))))
+        pods = (self.pods[uid] for uid in self.pods_with(self._allocated((*pool, None))))
         return [pod for pod in pods if pod.node and not pod.finished]
 
     def allocated_devices(self, driver: str, pool: str) -> set[DeviceId]:
         """Returns the allocated devices of a pool. An empty ``driver`` or ``pool`` matches all."""
         return set(self._allocated((driver or None, pool or None, None)))
+
+    def devices_used_on(self, node: str) -> set[DeviceId]:
+        """Returns the allocated devices of the pods of a node."""
+        pods = (pod for pod in self.pods.values() if pod.node == node)
+        claims = (self.find_claim(pod.namespace, item.name) for pod in pods for item in pod.claims)
+        return {result.device_id for claim in claims if claim for result in claim.results}
 
     def uses(self, devices: Collection[DeviceId]) -> list[Use]:
         """Returns the claims that use the devices, with their pods. Admin access is ignored."""
@@ -288,7 +294,7 @@ class ClusterCache:
         allocated = list(self._allocated(selection))
         evicted = [
             pod
-            for pod in map(self.pods.__getitem__, self._pods_with(allocated))
+            for pod in map(self.pods.__getitem__, self.pods_with(allocated))
             if any(d.evict_at is not None for d in self._decide_by_claim(pod, only_this))
         ]
         namespaces = {pod.namespace for pod in evicted}
@@ -296,7 +302,7 @@ class ClusterCache:
 
     def _selected_by(self, rule: DeviceTaintRule | None) -> PodUIDs:
         selection = None if rule is None else taints.selection(rule.spec)
-        return NO_PODS if selection is None else self._pods_with(self._allocated(selection))
+        return NO_PODS if selection is None else self.pods_with(self._allocated(selection))
 
     def _allocated(self, selection: Selection) -> Iterator[DeviceId]:
         name = selection[2]
@@ -310,7 +316,7 @@ class ClusterCache:
         uids = {uid for d in devices for uid in index.get(d[:2], {}).get(d.device, ())}
         return [self._claims[uid] for uid in uids]
 
-    def _pods_with(self, devices: Iterable[DeviceId]) -> PodUIDs:
+    def pods_with(self, devices: Iterable[DeviceId]) -> PodUIDs:
         return NO_PODS.union(*map(self._pods_of_claim, self._claims_with(devices)))
 
 

@@ -37,7 +37,7 @@ _READERS: Final[Mapping[str, Callable[[Mapping[str, Any]], CachedObject]]] = {
 
 
 class ObjectCache(Protocol):
-    def update(self, item: CachedObject) -> None: ...
+    def update(self, item: CachedObject, *, listed: bool) -> None: ...
 
     def remove(self, plural: str, uids: Collection[str]) -> None: ...
 
@@ -82,7 +82,7 @@ class EventRouter:
             self.remove(plural, [uid])
             return
         for cache in self._caches:
-            cache.update(item)
+            cache.update(item, listed=kind is None)
         if self._devices:
             self._devices.change(uid, data)
 

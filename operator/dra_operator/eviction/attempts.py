@@ -14,12 +14,14 @@ import structlog
 from dra_core.errors import (
     ApiConflict,
     ApiError,
+    ApiForbidden,
     ApiNotFound,
     ApiUnavailable,
     ApiUnreachable,
     DraError,
 )
 from dra_operator.eviction.eviction_queue import PlannedEviction
+from dra_operator.process.installation import DELETING_HINT
 from dra_operator.process.interfaces import Dependencies, EvictionRefused
 
 _log = structlog.get_logger(__name__)
@@ -103,8 +105,15 @@ class EvictionAttempts:
                 uid=plan.uid,
                 error=str(error),
             )
+            self._delete(plan)
+
+    def _delete(self, plan: PlannedEviction) -> None:
+        pods = self._dependencies.pods
+        try:
             pods.set_disruption_target(plan.pod, f"deleted because {plan.cause}")
             pods.delete(plan.pod)
+        except ApiForbidden as error:
+            raise ApiForbidden(f"{error}; for --delete-after, {DELETING_HINT}") from error
 
     def _must_delete(self, plan: PlannedEviction) -> bool:
         if self._delete_after is None:

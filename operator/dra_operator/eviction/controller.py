@@ -28,6 +28,7 @@ from dra_operator.eviction.attempts import AttemptResult, EvictionAttempts
 from dra_operator.eviction.eviction_queue import EvictionQueue, EvictionState, PlannedEviction
 from dra_operator.eviction.held_rules import HeldRules
 from dra_operator.eviction.pool_shares import PoolShares
+from dra_operator.eviction.replacements import Replacements
 from dra_operator.eviction.rule_conditions import EvictionProgress
 from dra_operator.eviction.stuck_objects import StuckObjects
 from dra_operator.process.error_boundary import ErrorBoundary
@@ -64,6 +65,7 @@ class EvictionController:
         self._shares = PoolShares(cluster, limits.pool_share)
         self._queue = EvictionQueue()
         self._held_rules = HeldRules(cluster, self._queue, dependencies, limits.hold_share)
+        self._replacements = Replacements(cluster, dependencies.clock)
         self._attempts = EvictionAttempts(dependencies, limits.delete_after)
         self._stuck = StuckObjects(cluster, dependencies, limits.report_pending_after)
         self._mode: Mode | None = None
@@ -75,8 +77,10 @@ class EvictionController:
 
     # -- watched objects
 
-    def update(self, item: CachedObject) -> None:
+    def update(self, item: CachedObject, *, listed: bool = False) -> None:
         with self._lock:
+            if isinstance(item, DeviceTaintRule):
+                self._held_rules.update(item, listed=listed)
             self._schedule_all(self._cluster.update(item))
 
     def remove(self, plural: str, uids: Iterable[str]) -> None:
@@ -206,6 +210,9 @@ class EvictionController:
                 namespaces=len({plan.pod.namespace for plan in plans}),
                 terminated=self._terminated[rule],
                 held=self._held_rules.is_held(rule),
+                confirmation=self._held_rules.confirmation(rule),
+                confirmed=self._held_rules.is_confirmed(rule),
+                advice=min((f"pod {p.pod}: {p.advice}" for p in plans if p.advice), default=""),
             )
 
     # -- evictions
@@ -260,10 +267,29 @@ class EvictionController:
             if not allowed:
                 return _NO_ROOM
             plan = min(allowed, key=lambda plan: plan.order)
+            if self._spare(plan, now):
+                continue
+            self._replacements.record_eviction(plan.pod)
             self._rate.record_start(now)
             self._shares.add(plan.group, plan.uid)
             plan.state = EvictionState.ATTEMPTING
             self._dependencies.submit(lambda plan=plan: self._attempt(plan))  # type: ignore[misc]
+
+    def _spare(self, plan: PlannedEviction, now: float) -> bool:
+        """Put off the eviction if the next pod would get the same device. Returns whether so."""
+        reported, plan.advice = plan.advice, self._replacements.advice(plan.pod)
+        if not plan.advice:
+            return False
+        self._queue.retry(plan, now + _MAX_PAUSE)
+        if not reported:
+            _log.warning("pod not evicted", pod=str(plan.pod), uid=plan.uid, reason=plan.advice)
+            self._dependencies.metrics.add("pods_not_evicted_total")
+            note = f"{plan.cause}, but evicting the pod would not help: {plan.advice}"
+            record = self._dependencies.events.record
+            self._dependencies.submit(
+                lambda: record(plan.pod, "Warning", attempts.EVICTION_BLOCKED, note)
+            )
+        return True
 
     def _attempt(self, plan: PlannedEviction) -> None:
         result = self._attempts.run(plan)
@@ -294,6 +320,7 @@ class EvictionController:
         if now < self._reported_at + _REPORT_PERIOD:
             return
         self._reported_at = now
+        self._replacements.forget_lifted_taints()
         self._stuck.check(evicting=self._mode is Mode.EVICT and self._dependencies.may_write())
         count = Counter(plan.state for plan in self._queue.plans.values())
         for state in EvictionState:

@@ -51,6 +51,8 @@ class PlannedEviction:
     errors: Counter[type[DraError]] = field(default_factory=Counter)
     entry: int = 0
     delete_at: float | None = None
+    #: Set while evicting the pod would not help (:mod:`.replacements`).
+    advice: str = ""
 
     @property
     def uid(self) -> str:

@@ -1,6 +1,9 @@
 """Keeps a DeviceTaintRule that selects too many devices by mistake from draining the cluster.
 
-Such a rule is "held": it evicts no pods until a user confirms it with an annotation.
+Such a rule is "held": it evicts no pods until a user confirms it with an annotation. A
+confirmation is for one spec. Its value is either the rule's generation, or "true", which counts for
+the generation at which it was set. That is known if it is the first generation, if the operator saw
+the annotation appear, or if the rule's condition says so.
 """
 
 from __future__ import annotations
@@ -10,10 +13,11 @@ from typing import Final
 
 import structlog
 
+from dra_core.model.objects import Condition
 from dra_core.model.taints import DeviceTaintRule
 from dra_core.pools.taints import TaintSource
 from dra_core.wire import reduced
-from dra_core.wire.reduced import CONFIRMED
+from dra_core.wire.reduced import CONFIRMED, CONFIRMED_TRUE
 from dra_operator.cache.cluster import ClusterCache
 from dra_operator.eviction import rule_conditions
 from dra_operator.eviction.eviction_queue import EvictionQueue, PlannedEviction
@@ -48,6 +52,43 @@ class HeldRules:
         #: How many pods a rule would evict when it was last checked and not held.
         self._allowed: dict[Version, int] = {}
         self._total = float("-inf"), 0
+        #: By UID of a rule that was last seen without "true": its generation.
+        self._without_true: dict[str, int | None] = {}
+        #: By UID of a rule: the generation that "true" confirms.
+        self._true_for: dict[str, int | None] = {}
+
+    def update(self, rule: DeviceTaintRule, *, listed: bool) -> None:
+        """Note a rule's confirmation. If it is ``listed``, earlier changes may have been missed."""
+        uid, generation = _version(rule)
+        if rule.metadata.annotations.get(CONFIRMED) != "true":
+            self._without_true[uid] = generation
+            self._true_for.pop(uid, None)
+            return
+        appeared = uid in self._without_true
+        if (
+            (appeared and (self._without_true.pop(uid) == generation or not listed))
+            or generation in (None, 1)
+            or any(item.message == CONFIRMED_TRUE for item in _conditions(rule))
+        ):
+            self._true_for[uid] = generation
+
+    def confirmation(self, uid: str) -> str:
+        """Returns the value of the annotation that confirms the rule, or that would do so."""
+        rule = self._cluster.find_rule(uid)
+        if rule is None:
+            return "true"
+        value = rule.metadata.annotations.get(CONFIRMED)
+        if value is None or (value == "true" and self.is_confirmed(uid)):
+            return "true"
+        return str(rule.metadata.generation)
+
+    def is_confirmed(self, uid: str) -> bool:
+        rule = self._cluster.find_rule(uid)
+        if rule is None:
+            return False
+        generation = rule.metadata.generation
+        by_true = uid in self._true_for and self._true_for[uid] == generation
+        return by_true or rule.metadata.annotations.get(CONFIRMED) == str(generation)
 
     def is_held(self, uid: str) -> bool:
         """Returns whether a DeviceTaintRule waits for a user's confirmation before it evicts pods.
@@ -55,15 +96,17 @@ class HeldRules:
         Returns False if ``uid`` is not the UID of a rule, but for example of a ResourceSlice.
         """
         rule = self._cluster.find_rule(uid)
-        if rule is None or self._share >= 1.0 or _is_confirmed(rule):
+        if rule is None or self._share >= 1.0 or self.is_confirmed(uid):
             return False
-        if _has_held_condition(rule):
+        if any(item.reason == reduced.HELD for item in _conditions(rule)):
             self._held.add(_version(rule))  # somebody may remove the condition later
         return _version(rule) in self._held
 
     def remove(self, uid: str) -> None:
         self._held = {version for version in self._held if version[0] != uid}
         self._allowed = {v: pods for v, pods in self._allowed.items() if v[0] != uid}
+        self._without_true.pop(uid, None)
+        self._true_for.pop(uid, None)
 
     def hold_wide_rules(self, plans: Iterable[PlannedEviction], now: float) -> list[str]:
         """Make rules that would evict too many pods wait for confirmation; returns their UIDs."""
@@ -72,7 +115,7 @@ class HeldRules:
 
     def _hold_if_wide(self, source: TaintSource, now: float) -> bool:
         rule = self._cluster.find_rule(source.uid)
-        if rule is None or _is_confirmed(rule) or self.is_held(source.uid):
+        if rule is None or self.is_confirmed(source.uid) or self.is_held(source.uid):
             return False
         version, pods = _version(rule), self._queue.count(source.uid)
         if pods <= self._allowed.get(version, 0):
@@ -87,7 +130,7 @@ class HeldRules:
         note = (
             f"the rule would evict {pods} of the {total} pods that use devices, more than the "
             f"share of {self._share:g} (--hold-share): it evicts no pod until it has the "
-            f'annotation {CONFIRMED}: "true" or its spec is changed'
+            f'annotation {CONFIRMED}: "{self.confirmation(source.uid)}" or its spec is changed'
         )
         _log.warning(
             "rule would evict too many pods, waiting for confirmation",
@@ -104,13 +147,10 @@ def _version(rule: DeviceTaintRule) -> Version:
     return rule.metadata.uid, rule.metadata.generation
 
 
-def _is_confirmed(rule: DeviceTaintRule) -> bool:
-    return rule.metadata.annotations.get(CONFIRMED) == "true"
-
-
-def _has_held_condition(rule: DeviceTaintRule) -> bool:
-    return any(
-        (item.type, item.reason) == (rule_conditions.TYPE, reduced.HELD)
-        and item.observed_generation == rule.metadata.generation
+def _conditions(rule: DeviceTaintRule) -> list[Condition]:
+    """Returns the condition EvictionInProgress, if it is about the current spec."""
+    return [
+        item
         for item in (rule.status.conditions if rule.status else ())
-    )
+        if (item.type, item.observed_generation) == (rule_conditions.TYPE, rule.metadata.generation)
+    ]

@@ -35,24 +35,18 @@ class EvictionProgress:
     namespaces: int = 0
     terminated: int = 0
     held: bool = False
+    #: The value of the annotation that confirms the rule's current spec, and whether it has it.
+    confirmation: str = "true"
+    confirmed: bool = False
+    #: Why some pods are not evicted, and what to do.
+    advice: str = ""
 
 
 def in_progress(progress: EvictionProgress, generation: int, before: Condition | None) -> Condition:
     left = progress.pending + progress.terminating
     if left or progress.held:
-        where = f" in {_count(progress.namespaces, 'namespace')}" if left else ""
-        parts = [f"{_count(left, 'pod')}{where} pending eviction"]
-        if progress.terminating:
-            parts.append(f"terminating: {progress.terminating}")
-        if progress.held:
-            parts.append(
-                f'the rule evicts no pod until it has the annotation {CONFIRMED}: "true" '
-                "or its spec is changed"
-            )
-        if progress.terminated:
-            parts.append(f"terminated: {progress.terminated}")
         reason = HELD if progress.held else "PodsPendingEviction"
-        return _condition("True" if left else "False", reason, "; ".join(parts), generation)
+        return _condition("True" if left else "False", reason, _describe(progress), generation)
     if progress.terminated:
         text = f"{_count(progress.terminated, 'pod')} evicted, none pending"
         return _condition("False", COMPLETED, text, generation)
@@ -62,6 +56,22 @@ def in_progress(progress: EvictionProgress, generation: int, before: Condition |
         if before.status == "True":
             return _condition("False", COMPLETED, "No pods pending eviction", generation)
     return _condition("False", "NotStarted", "No pods to evict", generation)
+
+
+def _describe(progress: EvictionProgress) -> str:
+    left = progress.pending + progress.terminating
+    where = f" in {_count(progress.namespaces, 'namespace')}" if left else ""
+    annotation = f'the annotation {CONFIRMED}: "{progress.confirmation}"'
+    parts = [f"{_count(left, 'pod')}{where} pending eviction"]
+    if progress.terminating:
+        parts.append(f"terminating: {progress.terminating}")
+    if progress.held:
+        parts.append(f"the rule evicts no pod until it has {annotation} or its spec is changed")
+    if progress.confirmed:
+        parts.append(f"confirmed by {annotation}")  # the next leader relies on this text
+    if progress.terminated:
+        parts.append(f"terminated: {progress.terminated}")
+    return "; ".join(filter(None, [*parts, progress.advice]))
 
 
 def no_effect(preview: RulePreview, generation: int) -> Condition:
