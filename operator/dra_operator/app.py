@@ -46,6 +46,7 @@ from dra_operator.process import config, metrics
 from dra_operator.process.config import Settings
 from dra_operator.process.error_boundary import ErrorBoundary
 from dra_operator.process.events import KubeEventRecorder
+from dra_operator.process.installation import DeletionRights
 from dra_operator.process.interfaces import Dependencies, Mode
 from dra_operator.process.resources import CLAIMS, PODS, RULES
 from dra_service.kube.client import ApiClient
@@ -108,6 +109,7 @@ class _Operator:
         self._pool = threads.pool(_THREADS, "attempt")
         self._attacher_pools: dict[DriverName, ThreadPoolExecutor] = {}
         api = self._api = ApiClient.connect(s.kubeconfig, "dragoman-operator")
+        self._rights = DeletionRights(api, s.namespaces)
         self._leader_election = LeaderElection(
             LeaseClient(api, s.lease_namespace, s.lease_name),
             s.identity,
@@ -176,7 +178,8 @@ class _Operator:
                 events=events,
                 metrics=self._metrics,
                 clock=_Clock(),
-                may_write=lambda: self._watches.status.synced and self._may_write(),
+                may_write=lambda: self._watches.is_current() and self._may_write(),
+                missing_rights=DeletionRights(self._api, ()).check,
             )
         )
 
@@ -222,6 +225,8 @@ class _Operator:
             self._start_loop("maintenance", self._maintenances.run_due)
             if devices := self._devices:
                 self._start_loop("device metrics", lambda: self._count_devices(devices))
+            if s.delete_after is not None:
+                self._start_loop("permissions", self._rights.report)
             if s.explain_pending_after:
                 self._start_loop("pending pods", self._explain_pending_pods)
             self._run_main_loop()
@@ -338,11 +343,12 @@ class _Operator:
     def _health(self) -> list[CheckResult]:
         seconds = time.monotonic() - self._last_iteration
         fault = self._watches.find_fault()
+        text = fault or self._watches.describe()
         return [
             CheckResult(
                 "MainLoopRunning", seconds < _STALLED, f"last iteration {seconds:.1f} s ago"
             ),
-            CheckResult("WatchesHealthy", not fault, fault or "all watches are healthy"),
+            CheckResult("WatchesHealthy", not fault, text),
         ]
 
     def _readiness(self) -> list[CheckResult]:
@@ -353,9 +359,15 @@ class _Operator:
             CheckResult(
                 "CanListAndWatch", not required, required or "pods and claims can be watched"
             ),
-            CheckResult("CacheSynced", status.synced, status.last_error or "caches synced"),
+            CheckResult(
+                "CacheSynced",
+                status.synced,
+                "caches synced" if status.synced else status.last_error,
+            ),
+            CheckResult("WatchesCurrent", self._watches.is_current(), self._watches.describe()),
             # The following checks are for information: they never fail.
             CheckResult("UnwatchedResources", True, "; ".join(unwatched.values()) or "none"),
+            CheckResult("MissingPermissions", True, self._rights.missing or "none"),
             CheckResult("Mode", True, str(self._mode)),
             CheckResult("Leader", True, self._describe_leader()),
         ]

@@ -7,6 +7,7 @@ from __future__ import annotations
 
 import contextlib
 import datetime as dt
+import json
 import random
 import shutil
 import time
@@ -22,6 +23,9 @@ from dra_core import wire
 from dra_core.claims.temporary_taints import TemporaryTaint, taint_rule
 from dra_core.model.devices import DeviceId
 from dra_core.names import DeviceName, DriverName, PoolName
+from dra_operator.attaching.claim_client import TaintRuleClient
+from dra_operator.eviction.rule_client import ProbeRuleClient
+from dra_service.kube.client import ApiClient
 from dra_testing import operator_harness
 from dra_testing.fault_proxy import FaultProxy, Rule
 from dra_testing.limited_user import User
@@ -167,6 +171,25 @@ def test_an_eviction_that_a_policy_denies_is_reported_on_the_pod(harness: Evicti
         assert harness.remaining() == {"kept"}
 
 
+def test_the_operator_says_that_it_may_not_delete_pods(harness: EvictionHarness) -> None:
+    harness.claim("c", "dev-0")
+    harness.pod("guarded", "c", app="web")
+    harness.budget(1, app="web")
+    wait_for("the budget allows nothing", lambda: harness.allowed_disruptions() == 0)
+    harness.rule("r", device="dev-0")
+    file = operator_harness.MANIFESTS.with_name("operator-deleting") / "rbac.yaml"
+    with harness.operator(*LIMITED, "--delete-after=0") as operator:
+        assert "operator-deleting" in operator.wait_for("--delete-after has no effect")["reason"]
+        assert "delete pods" in operator.conditions()["MissingPermissions"][1]
+        assert "operator-deleting" in operator.wait_for("failed to evict pod")["error"]
+        assert harness.remaining() == {"guarded"}
+        harness.cluster.apply(file)
+        try:
+            wait_for("the pod is deleted", lambda: not harness.remaining(), timeout=30)
+        finally:
+            harness.cluster.kubectl("delete", "-f", str(file))
+
+
 def deny_evictions(harness: EvictionHarness) -> None:
     """Create an admission policy for the namespace, and wait until it is in force."""
     namespace = {"matchLabels": {"kubernetes.io/metadata.name": harness.name}}
@@ -243,6 +266,34 @@ def test_a_rule_stays_held_when_other_pods_start_and_when_the_operator_restarts(
         confirmed = {"metadata": {"annotations": {"dragoman/confirmed": "true"}}}
         harness.cluster.api("PATCH", f"{harness.rules}/{harness.name}-wide", confirmed)
         wait_for("all of its pods are evicted", lambda: harness.remaining() == others)
+
+
+@pytest.mark.sandbox
+@pytest.mark.parametrize("restart", [False, True])
+def test_a_confirmation_is_for_one_spec(harness: EvictionHarness, restart: bool) -> None:
+    def change(patch: dict[str, Any]) -> None:
+        harness.cluster.api("PATCH", f"{harness.rules}/{harness.name}-r", patch)
+
+    harness.pod_with("dev-0", "first")
+    harness.claim("c", "dev-1")
+    pods = {f"p{number}" for number in range(11)}
+    for name in sorted(pods):
+        harness.pod(name, "c")
+    harness.rule("r", device="dev-0")
+    change({"metadata": {"annotations": {"dragoman/confirmed": "true"}}})
+    with contextlib.ExitStack() as stack:
+        stack.enter_context(harness.operator(*UNLIMITED))
+        wait_for("its pod is evicted", lambda: harness.remaining() == pods, timeout=60)
+        if restart:
+            stack.close()
+        change({"spec": {"deviceSelector": {"device": None}}})
+        if restart:
+            stack.enter_context(harness.operator(*UNLIMITED))
+        wait_held(harness, "r")
+        assert harness.remaining() == pods
+        assert 'dragoman/confirmed: "2"' in harness.condition("r")["message"]
+        change({"metadata": {"annotations": {"dragoman/confirmed": "2"}}})
+        wait_for("all of its pods are evicted", lambda: not harness.remaining())
 
 
 def test_a_rule_stays_held_after_its_pods_have_terminated_and_the_operator_has_restarted(
@@ -377,6 +428,21 @@ def test_the_operator_recovers_from_refusals_errors_and_broken_watches(
             wait_for(f"it evicts after {name}", lambda: harness.remaining() == set(), timeout=90)
         wait_for("it is healthy", lambda: operator.get("/healthz")[0] == 200, timeout=90)
         assert operator.stop() == 0
+
+
+@pytest.mark.sandbox
+def test_probes_say_that_the_api_server_is_unavailable(harness: EvictionHarness) -> None:
+    """A restart would not help, so /healthz succeeds."""
+    with proxied(harness) as (proxy, operator):
+        wait_for("it is ready", lambda: operator.get("/readyz")[0] == 200)
+        proxy.add(lambda _: True, cut=True)
+        proxy.cut_watches()
+        wait_for("it is not ready", lambda: operator.get("/readyz")[0] == 503, timeout=40)
+        healthy, text = operator.conditions("/healthz")["WatchesHealthy"]
+        assert (healthy, "not watched" in text, "pods" in text) == (True, True, True), text
+        assert 'dra_operator_watch_up{resource="pods"} 0' in operator.get("/metrics")[1]
+        proxy.clear()
+        wait_for("it is ready again", lambda: operator.get("/readyz")[0] == 200, timeout=60)
 
 
 def test_the_operator_stops_without_waiting_for_connections(harness: EvictionHarness) -> None:
@@ -529,6 +595,39 @@ def test_an_operator_without_attachers_deletes_expired_taints(harness: EvictionH
     with leading(harness):
         wait_for("the rule is deleted", lambda: taint.name not in rules(), timeout=30)
         wait_for("the pod is evicted", lambda: harness.remaining() == set())
+
+
+@pytest.mark.sandbox
+def test_an_expired_taint_of_1037c30_is_deleted(harness: EvictionHarness) -> None:
+    file = Path(__file__).parents[1] / "data/releases/1037c30/operator/hold-rule.json"
+    stored = json.loads(file.read_text())
+    name = stored["metadata"]["name"]
+    harness.cluster.api("POST", harness.rules, stored | {"metadata": {"name": name}})
+    with leading(harness) as operator:
+        assert operator.wait_for("expired taint deleted", timeout=40)["rule"] == name
+    assert harness.cluster.client.call("GET", f"{harness.rules}/{name}").code == 404
+
+
+@pytest.mark.sandbox
+def test_uninstalling_removes_the_rules_that_the_operator_had_no_time_to_delete(
+    harness: EvictionHarness,
+) -> None:
+    def owners() -> list[list[str]]:
+        rules = [rule["metadata"] for rule in harness.cluster.api("GET", harness.rules)["items"]]
+        own = (rule for rule in rules if rule["name"].startswith("dragoman-"))
+        return [[owner["uid"] for owner in rule.get("ownerReferences", ())] for rule in own]
+
+    harness.cluster.apply(operator_harness.MANIFESTS / "devicemaintenance.yaml")
+    crd = "/apis/apiextensions.k8s.io/v1/customresourcedefinitions/"
+    crd += "devicemaintenances.dragoman.internal"
+    api = ApiClient.connect(harness.kubeconfig())
+    device = DeviceId(DriverName("gone.example.com"), PoolName("p"), DeviceName("dev-0"))
+    taint = TemporaryTaint(device, dt.datetime.now(dt.UTC) + dt.timedelta(minutes=15))
+    assert TaintRuleClient(api, lambda _: harness.rules).create(taint)
+    ProbeRuleClient(api, lambda _: harness.rules).create()
+    assert owners() == [[harness.cluster.api("GET", crd)["metadata"]["uid"]]] * 2
+    harness.cluster.api("DELETE", crd)
+    wait_for("no rule is left", lambda: not owners(), timeout=60)
 
 
 def test_a_pod_keeps_the_finalizer_of_another_kopf_operator(harness: EvictionHarness) -> None:

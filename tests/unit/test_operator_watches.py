@@ -7,19 +7,21 @@ import threading
 import time
 from collections.abc import Collection
 from typing import Any, cast
-from unittest.mock import Mock
+from unittest.mock import AsyncMock, Mock
 
 import kopf
 import pytest
+import yarl
 
 from dra_core.errors import ApiUnavailable
 from dra_core.model.taints import DeviceTaintRule
 from dra_core.model.usage import ClaimInUse, Pod, SliceTaints
-from dra_operator.cache import handlers
+from dra_operator.cache import handlers, watch_requests
 from dra_operator.cache import watches as module
 from dra_operator.cache.cluster import CachedObject
 from dra_operator.cache.handlers import EventRouter
-from dra_operator.cache.watches import LIMIT, START_LIMIT, Watches
+from dra_operator.cache.watch_requests import START_LIMIT
+from dra_operator.cache.watches import Watches
 from dra_operator.process.resources import CLAIMS, PODS, RULES, SLICES
 from testcluster.polling import wait_for
 
@@ -32,7 +34,7 @@ class Cache:
         self.items: list[CachedObject] = []
         self.removed: list[tuple[str, str]] = []
 
-    def update(self, item: CachedObject) -> None:
+    def update(self, item: CachedObject, **_: bool) -> None:
         self.items.append(item)
 
     def remove(self, plural: str, uids: Collection[str]) -> None:
@@ -155,29 +157,53 @@ def test_several_caches_get_the_same_events() -> None:
     assert len(first.items) == len(second.items) == 1
 
 
-@pytest.fixture
-def watches() -> Watches:
-    nothing = cast("Any", None)
-    return Watches(nothing, nothing, nothing, namespaces=(), on_synced=nothing)
+PATH = "/api/v1/pods"
 
 
-def test_watches_that_are_starting_are_not_restarted(watches: Watches) -> None:
-    started_at = time.monotonic()
-    assert not watches.must_restart(["pods"], started_at)
-    assert not watches.must_restart([], started_at - LIMIT)
+class Requests:
+    """Sends requests through WatchRequests, in virtual time."""
+
+    def __init__(self, monkeypatch: pytest.MonkeyPatch, *paths: str) -> None:
+        self.now = 0.0
+        monkeypatch.setattr(watch_requests, "time", Mock(monotonic=lambda: self.now))
+        self.followed = watch_requests.WatchRequests(dict.fromkeys(paths or [PATH], PODS))
+
+    def send(self, url: str, status: int = 200) -> Mock:
+        response = Mock(status=status, ok=status == 200, closed=False, reason="")
+        asyncio.run(self.followed(Mock(url=yarl.URL(url)), AsyncMock(return_value=response)))
+        return response
+
+    def after(self, seconds: float) -> tuple[bool, bool]:
+        """Whether the watch works, and whether kopf is to be restarted."""
+        self.now += seconds
+        return not self.followed.not_working(), bool(self.followed.given_up())
 
 
-def test_a_watch_that_has_ended_is_restarted(watches: Watches) -> None:
-    started_at = time.monotonic() - 2.0
-    watches.status.last_seen = {"pods": started_at + 1.0, "resourceclaims": started_at - 1.0}
-    assert watches.must_restart(["pods"], started_at)
-    assert not watches.must_restart(["resourceclaims"], started_at), (
-        "it was last seen before the restart"
-    )
+def test_a_watch_that_does_not_start_is_restarted(monkeypatch: pytest.MonkeyPatch) -> None:
+    requests = Requests(monkeypatch)
+    assert requests.after(START_LIMIT - 1) == (False, False)
+    assert requests.after(2) == (False, True)
 
 
-def test_a_watch_that_does_not_start_is_restarted(watches: Watches) -> None:
-    assert watches.must_restart(["pods"], time.monotonic() - START_LIMIT - 1.0)
+def test_a_watch_works_while_its_response_is_open(monkeypatch: pytest.MonkeyPatch) -> None:
+    requests = Requests(monkeypatch)
+    requests.send(f"/behind/a/proxy{PATH}?limit=200")
+    assert requests.after(1) == (True, False)
+    response = requests.send(f"{PATH}?watch=true")
+    assert requests.after(3600) == (True, False)
+    response.closed = True
+    for _ in range(100):
+        requests.send(f"{PATH}?watch=true", 500)
+        assert requests.after(5) == (False, False), "kopf retries"
+    assert "500" in requests.followed.error
+    assert requests.after(5) == (False, True)
+
+
+def test_each_namespace_needs_its_watch(monkeypatch: pytest.MonkeyPatch) -> None:
+    paths = [f"/api/v1/namespaces/{name}/pods" for name in "ab"]
+    requests = Requests(monkeypatch, *paths)
+    requests.send(f"{paths[0]}?watch=true")
+    assert requests.after(START_LIMIT + 1) == (False, True)
 
 
 class Server:
@@ -207,9 +233,10 @@ def test_watches_count_as_healthy_while_the_api_server_is_slow(
     monkeypatch: pytest.MonkeyPatch,
 ) -> None:
     async def run_kopf(stop_flag: asyncio.Event, **_: object) -> None:
-        await asyncio.create_task(stop_flag.wait(), name="watcher for pods.v1")
+        await stop_flag.wait()
 
     monkeypatch.setattr(kopf, "operator", run_kopf)
+    monkeypatch.setattr(watch_requests.WatchRequests, "not_working", lambda _: set())
     server = Server()
     watches = Watches(
         cast("Any", server), EventRouter(), Mock(), namespaces=(), on_synced=lambda: None

@@ -4,13 +4,14 @@ from __future__ import annotations
 
 import enum
 import hashlib
-from collections.abc import Collection, Iterable, Mapping, Sequence
-from dataclasses import dataclass
+from collections.abc import Collection, Iterable, Iterator, Mapping, Sequence
+from dataclasses import dataclass, fields
 from datetime import datetime
 from typing import Any, Final, Self
 
 from dra_core import times
 from dra_core.allocation.devices import PublishedDevice
+from dra_core.claims.eviction import JOINED_CLAIM, SCHEDULER_DELAY, TAINT_IGNORED, outlasts
 from dra_core.model.devices import DeviceId
 from dra_core.model.taints import DeviceTaint, DeviceTaintRule, Effect
 from dra_core.model.usage import ClaimInUse, Pod
@@ -24,8 +25,8 @@ PATH: Final = f"/apis/{GROUP}/{VERSION}/{PLURAL}"
 TAINT_KEY: Final = f"{GROUP}/maintenance"
 #: Each device gets a rule, and the scheduler compares each rule with each slice.
 MAX_SELECTED: Final = 1000
-#: Seconds that the scheduler has to notice a new rule.
-SCHEDULER_DELAY: Final = 2.0
+_FIELDS: Final = ("apiVersion", "kind", "metadata", "spec", "status")
+_SPEC_FIELDS: Final = ("devices", "maxTerminating", "deadline", "dryRun")
 
 #: A claim with the pods that use it.
 Use = tuple[ClaimInUse, Sequence[Pod]]
@@ -65,6 +66,25 @@ class Selector:
         return all(one in ("", actual) for one, actual in zip(wanted, device, strict=True))
 
 
+_SELECTOR_FIELDS: Final = tuple(item.name for item in fields(Selector))
+
+
+def _mistakes(data: Mapping[str, Any]) -> Iterator[str]:
+    """Yields a message for each field that is unknown, and for each selector field that is null.
+
+    The API server keeps such fields: without them a DeviceMaintenance could drain too much.
+    """
+    parts = [("", data, _FIELDS), ("spec.", data["spec"], _SPEC_FIELDS)]
+    selectors = enumerate(data["spec"]["devices"])
+    parts += [(f"spec.devices[{n}].", item, _SELECTOR_FIELDS) for n, item in selectors]
+    for path, part, known in parts:
+        for name, value in part.items():
+            if name not in known:
+                yield f"{path}{name} is not a known field; use one of: {', '.join(known)}"
+            elif known is _SELECTOR_FIELDS and not value:
+                yield f"{path}{name} is empty; give it a value, or leave it out to select all"
+
+
 @dataclass(frozen=True, slots=True)
 class Maintenance:
     name: str
@@ -76,6 +96,8 @@ class Maintenance:
     deadline: datetime | None
     dry_run: bool
     status: Mapping[str, Any]
+    #: If this is not empty, the other fields may not be what the user meant.
+    mistake: str = ""
 
     @classmethod
     def read(cls, data: Mapping[str, Any]) -> Self:
@@ -87,32 +109,38 @@ class Maintenance:
             uid=metadata["uid"],
             generation=metadata["generation"],
             resource_version=metadata["resourceVersion"],
-            selectors=tuple(Selector(**item) for item in spec["devices"]),
+            selectors=tuple(
+                Selector(*(item.get(name) or "" for name in _SELECTOR_FIELDS))
+                for item in spec["devices"]
+            ),
             max_terminating=spec["maxTerminating"],
             deadline=deadline and max(times.parse(deadline.upper()), created),
             dry_run=spec["dryRun"],
             status=data.get("status") or {},
+            mistake=next(_mistakes(data), ""),
         )
 
     def is_overdue(self, now: datetime) -> bool:
         return self.deadline is not None and now >= self.deadline
 
     def taints(
-        self, devices: Collection[DeviceId], groups: Iterable[Group], now: datetime
+        self, devices: Collection[DeviceId], groups: Sequence[Group], now: datetime
     ) -> frozenset[Taint]:
         """Returns the taints that the devices under maintenance must have now.
 
         Each device gets NoSchedule. After the deadline, a device also gets NoExecute if a pod from
         before the deadline still uses it. Pods that are created later, e.g. to diagnose the device,
-        do not cause that taint.
+        do not cause that taint. Neither does a device get it if new pods would join one of its
+        claims: Kubernetes would delete them as fast as they are created.
         """
+        groups = groups if self.is_overdue(now) else ()
+        spared = {device for group in groups if group.is_refilled for device in group.devices}
         overdue = (
-            (result.device_id, Effect.NO_EXECUTE)
-            for group in (groups if self.is_overdue(now) else ())
+            (device, Effect.NO_EXECUTE)
+            for group in groups
             if not all(pod.created and self.is_overdue(pod.created) for pod in group.pods)
-            for claim in group.claims
-            for result in claim.results
-            if result.device_id in devices
+            for device in group.devices
+            if device in devices and device not in spared
         )
         return frozenset((device, Effect.NO_SCHEDULE) for device in devices).union(overdue)
 
@@ -151,6 +179,17 @@ class Group:
     @property
     def running(self) -> list[Pod]:
         return [pod for pod in self.pods if not pod.deleting]
+
+    @property
+    def devices(self) -> list[DeviceId]:
+        return [result.device_id for claim in self.claims for result in claim.results]
+
+    @property
+    def is_refilled(self) -> bool:
+        """Whether a controller would replace deleted pods while their claim is still allocated."""
+        if [pod.controller for pod in self.pods] == ["StatefulSet"]:
+            return False  # it waits until its pod is gone
+        return any(pod.controller and outlasts(c, pod) for pod in self.pods for c in self.claims)
 
     def __str__(self) -> str:
         if len(self.pods) == 1:
@@ -211,13 +250,5 @@ def _reason_returned(group: Group, since: datetime) -> str:
     late = [pod for pod in group.running if pod.created and pod.created >= since]
     if not late:
         return ""
-    named = {claim.name for pod in late for claim in pod.claims if not claim.generated}
-    if len(group.pods) > 1 or any(claim.name in named for claim in group.claims):
-        return (
-            "new pods use the claim, which keeps its device as long as it has a pod; scale the "
-            "workload to zero until the claim is deallocated"
-        )
-    return (
-        "got the device in spite of the taint; check that kube-scheduler has the feature gate "
-        "DRADeviceTaintRules, then delete the pod"
-    )
+    joined = len(group.pods) > 1 or any(outlasts(claim, late[0]) for claim in group.claims)
+    return JOINED_CLAIM if joined else TAINT_IGNORED

@@ -29,6 +29,9 @@ spec:
             Takes devices out of service. New pods do not get them, and the pods that use them are evicted within their
             PodDisruptionBudgets. Delete it to put the devices back into service.
           type: object
+          # Dropping a misspelt field or a null could widen a drain, or turn a dry run into a drain. So they are kept: an
+          # admission policy rejects them, and the operator refuses those that get past it.
+          x-kubernetes-preserve-unknown-fields: true
           required: [spec]
           properties:
             apiVersion: {type: string}
@@ -41,6 +44,7 @@ spec:
             spec:
               description: Which devices are drained, and how fast.
               type: object
+              x-kubernetes-preserve-unknown-fields: true
               required: [devices]
               properties:
                 devices:
@@ -53,15 +57,20 @@ spec:
                       message: cannot be changed; create another DeviceMaintenance
                   items:
                     type: object
+                    x-kubernetes-preserve-unknown-fields: true
                     minProperties: 1
+                    x-kubernetes-validations:
+                      - rule: has(self.driver) || has(self.pool) || has(self.device) || has(self.node) || has(self.expression)
+                        message: must have driver, pool, device, node or expression
                     properties:
-                      driver: {description: Name of the DRA driver., type: string, minLength: 1, maxLength: 63}
-                      pool: {description: Name of the pool., type: string, minLength: 1, maxLength: 253}
-                      device: {description: Name of the device in its pool., type: string, minLength: 1, maxLength: 63}
-                      node: {description: The node that the device belongs to., type: string, minLength: 1, maxLength: 253}
+                      driver: {description: Name of the DRA driver., type: string, nullable: true, minLength: 1, maxLength: 63}
+                      pool: {description: Name of the pool., type: string, nullable: true, minLength: 1, maxLength: 253}
+                      device: {description: Name of the device in its pool., type: string, nullable: true, minLength: 1, maxLength: 63}
+                      node: {description: The node that the device belongs to., type: string, nullable: true, minLength: 1, maxLength: 253}
                       expression:
                         description: A CEL expression, as in the selectors of a DeviceClass.
                         type: string
+                        nullable: true
                         minLength: 1
                         maxLength: 10240
                 maxTerminating:
@@ -73,7 +82,7 @@ spec:
                 deadline:
                   description: >-
                     When devices that are still in use get a NoExecute taint. kube-controller-manager then deletes their
-                    pods, ignoring PodDisruptionBudgets.
+                    pods, ignoring PodDisruptionBudgets. The operator needs the permission to delete pods for this.
                   type: string
                   format: date-time
                 dryRun:

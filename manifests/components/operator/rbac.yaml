@@ -1,4 +1,5 @@
-# All permissions of the operator. Those marked (evict) are not used in mode observe.
+# The permissions of the operator. Those marked (evict) are not used in mode observe. It cannot delete pods without
+# components/operator-deleting.
 apiVersion: v1
 kind: ServiceAccount
 metadata:
@@ -10,18 +11,13 @@ kind: ClusterRole
 metadata:
   name: dragoman-operator
 rules:
-  # delete (evict): only with --delete-after.
   - apiGroups: [""]
     resources: [pods]
-    verbs: [list, watch, delete]
+    verbs: [list, watch]
   # Mode evict, and DeviceMaintenances in every mode.
   - apiGroups: [""]
     resources: [pods/eviction]
     verbs: [create]
-  # (evict) Sets the condition DisruptionTarget before a deletion: only with --delete-after.
-  - apiGroups: [""]
-    resources: [pods/status]
-    verbs: [patch]
   - apiGroups: [resource.k8s.io]
     resources: [resourceclaims]
     verbs: [list, watch]
@@ -41,6 +37,16 @@ rules:
   - apiGroups: [resource.k8s.io]
     resources: [devicetaintrules]
     verbs: [create, delete]
+  # This resource does not exist. The admission policy applies to whoever has this permission.
+  - apiGroups: [dragoman.internal]
+    resources: [policies]
+    resourceNames: [operator]
+    verbs: [obey]
+  # The owner of test rules and of taints after failed attachments, so that uninstalling deletes them.
+  - apiGroups: [apiextensions.k8s.io]
+    resources: [customresourcedefinitions]
+    resourceNames: [devicemaintenances.dragoman.internal]
+    verbs: [get]
   # (evict) Sets the condition EvictionInProgress.
   - apiGroups: [resource.k8s.io]
     resources: [devicetaintrules/status]

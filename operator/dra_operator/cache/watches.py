@@ -14,18 +14,20 @@ import asyncio
 import threading
 import time
 import weakref
-from collections.abc import Callable, Sequence
+from collections.abc import Callable
 from dataclasses import dataclass, field
+from functools import partial
 from typing import Any, Final
 
 import aiohttp
 import kopf
 import structlog
 
-from dra_core.errors import ApiError, ApiUnauthorized
+from dra_core.errors import ApiError, ApiUnauthorized, ApiUnavailable
 from dra_operator.cache import handlers
 from dra_operator.cache.discovery import ResourceDiscovery, ServedResources
 from dra_operator.cache.handlers import EventRouter
+from dra_operator.cache.watch_requests import WatchRequests
 from dra_operator.process.interfaces import Metrics
 from dra_operator.process.resources import MAINTENANCES, RULES
 from dra_service.kube.client import ApiClient
@@ -35,9 +37,9 @@ _log = structlog.get_logger(__name__)
 #: Seconds between checks of kopf's tasks, between discoveries of served resources, between starts
 #: or logins of kopf, and until kopf is cancelled if it does not stop.
 _CHECK, _DISCOVERY, _RESTART, _STOP = 1.0, 20.0, 2.0, 15.0
-#: Seconds without a working watch after which ``/healthz`` fails, and seconds after which kopf is
-#: restarted if a watch has not started. Then kopf has had time for requests of 12 seconds each.
-LIMIT, START_LIMIT = 60.0, 45.0
+#: Seconds without a working watch after which ``/healthz`` fails if the API server is available,
+#: and after which the caches count as outdated.
+LIMIT, OUTDATED = 60.0, 10.0
 #: What users are told about the effect of each resource that is not watched.
 _EFFECTS: Final = {
     RULES: "only taints in ResourceSlices evict pods",
@@ -57,6 +59,8 @@ class WatchStatus:
     last_seen: dict[str, float] = field(default_factory=dict)
     #: A resourceVersion that the watch has not reached yet, and since when it is known to exist.
     expected: dict[str, tuple[int, float]] = field(default_factory=dict)
+    #: The resources whose watch did not work at the last check.
+    down: frozenset[str] = frozenset()
     synced: bool = False
     last_error: str = "the watches have not started yet"
 
@@ -94,6 +98,8 @@ class Watches:
         #: Since when no resource could be discovered.
         self._failing_since: float | None = None
         self._unauthorized_since: float | None = None
+        #: Why the last discovery found the API server unavailable, and when it was last so.
+        self._outage, self._outage_at = "", float("-inf")
         self._transports: weakref.WeakSet[asyncio.Transport] = weakref.WeakSet()
         self.status = WatchStatus()
 
@@ -129,17 +135,22 @@ class Watches:
         while not self._stop.is_set():
             try:
                 served = self._discovery.discover()
-                self._failing_since = None
+                self._failing_since, self._outage = None, ""
                 self._report_resources(served)
                 asyncio.run(self._watch(served))
             except ApiError as error:
                 self._failing_since = self._failing_since or time.monotonic()
                 self.status.last_error = str(error)
+                self._note_outage(error)
                 _log.warning("failed to discover API resources", error=str(error))
             self._stop.wait(_RESTART)
 
     def find_fault(self) -> str:
-        """Returns an error message if watches have been failing for over a minute, otherwise ""."""
+        """Returns an error message if watches have been failing for over a minute, otherwise "".
+
+        The time during which the API server is unavailable does not count: a restart of the
+        operator would not help, and would lose the caches.
+        """
         now = time.monotonic()
         served = self.status.served
         if served is None:
@@ -148,11 +159,42 @@ class Watches:
         since = self._unauthorized_since
         if since is not None and now - since > LIMIT:
             return f"the API server has rejected the credentials for more than {LIMIT:g} s"
-        lost = [plural for plural in served.watched if now - self.status.last_seen[plural] > LIMIT]
-        if lost:
-            return f"resources not watched for more than {LIMIT:g} s: {', '.join(lost)}"
-        stalled = [plural for plural in served.watched if self._is_stalled(plural, now)]
-        return f"no events for more than {LIMIT:g} s: {', '.join(stalled)}" if stalled else ""
+        if now - self._outage_at <= LIMIT:
+            return ""
+        faults = {
+            "resources not watched": self._not_watched_for(LIMIT),
+            "no events": [plural for plural in served.watched if self._is_stalled(plural, now)],
+        }
+        return "; ".join(
+            f"{what} for more than {LIMIT:g} s: {', '.join(plurals)}"
+            for what, plurals in faults.items()
+            if plurals
+        )
+
+    def is_current(self) -> bool:
+        """Returns whether the caches are synced and follow the API server."""
+        return self.status.synced and not self._outage and not self._not_watched_for(OUTDATED)
+
+    def describe(self) -> str:
+        status = self.status
+        parts = [f"the API server is unavailable: {self._outage}"] if self._outage else []
+        if status.served is None:
+            parts.append("the watches have not started yet")
+        elif down := sorted(status.down):
+            seconds = time.monotonic() - min(status.last_seen[plural] for plural in down)
+            reason = f" ({status.last_error})" if status.last_error and not parts else ""
+            parts.append(f"not watched for {seconds:.0f} s: {', '.join(down)}{reason}")
+        return "; ".join(parts) or "all watches are healthy"
+
+    def _not_watched_for(self, seconds: float) -> list[str]:
+        status, now = self.status, time.monotonic()
+        watched = status.served.watched if status.served else ()
+        return [plural for plural in watched if now - status.last_seen[plural] > seconds]
+
+    def _note_outage(self, error: ApiError) -> None:
+        self._outage = str(error) if isinstance(error, ApiUnavailable) else ""
+        if self._outage:
+            self._outage_at = time.monotonic()
 
     def _is_stalled(self, plural: str, now: float) -> bool:
         version, since = self.status.expected.get(plural, (0, now))
@@ -175,9 +217,11 @@ class Watches:
 
     async def _watch(self, served: ServedResources) -> None:
         stop = asyncio.Event()
-        for plural in served.watched:
-            self.status.last_seen.setdefault(plural, time.monotonic())
+        known = self.status.served.watched if self.status.served else {}
+        self.status.last_seen |= dict.fromkeys(served.watched.keys() - known, time.monotonic())
+        self._set_down(served, set(served.watched))
         self.status.served = served
+        requests = WatchRequests(self._discovery.paths(served))
         self._metrics.add("watch_starts_total")
         resources = [(r.group, r.version, r.plural) for r in served.watched.values()]
         scope: dict[str, Any] = (
@@ -186,7 +230,7 @@ class Watches:
         # kopf does not need the identity here. But without one it would look up the user's name,
         # which fails in many containers.
         scope["identity"] = self._api.user_agent
-        registry = handlers.registry(self._router, resources, self._create_session)
+        registry = handlers.registry(self._router, resources, partial(self._login, requests))
         self._register(registry, served)
         operator = asyncio.create_task(
             kopf.operator(
@@ -197,8 +241,9 @@ class Watches:
             )
         )
         try:
-            await self._supervise(operator, served)
+            await self._supervise(operator, served, requests)
         finally:
+            self._set_down(served, set(served.watched))
             stop.set()
             await asyncio.wait({operator}, timeout=_STOP)
             operator.cancel()
@@ -211,22 +256,25 @@ class Watches:
                 transport.abort()
             await asyncio.sleep(0)  # abort() takes effect in the next iteration of the event loop
 
-    async def _supervise(self, operator: asyncio.Task[None], served: ServedResources) -> None:
-        started_at = time.monotonic()
+    async def _supervise(
+        self, operator: asyncio.Task[None], served: ServedResources, requests: WatchRequests
+    ) -> None:
         changes = asyncio.create_task(self._wait_for_changes(served))
         try:
             while not self._stop.is_set():
                 await asyncio.wait(
                     {operator, changes}, timeout=_CHECK, return_when=asyncio.FIRST_COMPLETED
                 )
-                unwatched = self._find_unwatched(served)
+                self._set_down(served, requests.not_working())
+                if self.status.synced:
+                    self.status.last_error = requests.error
                 if operator.done():
                     return
                 if changes.done():
                     changes.result()
                     return
-                if self.must_restart(unwatched, started_at):
-                    _log.warning("watches not running, restarting them", resources=unwatched)
+                if ended := sorted(requests.given_up()):
+                    _log.warning("watches not running, restarting them", resources=ended)
                     return
         finally:
             changes.cancel()
@@ -243,13 +291,14 @@ class Watches:
             try:
                 if not self.status.synced:
                     await loop.run_in_executor(None, self._check_synced, served)
-                if time.monotonic() - discovered_at > _DISCOVERY:
+                if time.monotonic() - discovered_at > (_RESTART if self._outage else _DISCOVERY):
                     discovered_at = time.monotonic()
                     if await loop.run_in_executor(None, self._discovery.discover) != served:
                         _log.info("API resources or permissions changed, restarting watches")
                         return
-                    self._unauthorized_since = None
+                    self._unauthorized_since, self._outage = None, ""
             except ApiError as error:
+                self._note_outage(error)
                 self._handle_error(error)
 
     def _handle_error(self, error: ApiError) -> None:
@@ -263,21 +312,12 @@ class Watches:
             self._unauthorized_since = time.monotonic()
             _log.warning("credentials rejected by the API server", error=str(error))
 
-    def _find_unwatched(self, served: ServedResources) -> list[str]:
-        names = [task.get_name() for task in asyncio.all_tasks() if not task.done()]
-        now, unwatched = time.monotonic(), []
+    def _set_down(self, served: ServedResources, down: set[str]) -> None:
         for plural in served.watched:
-            up = any(name.startswith(f"watcher for {plural}.") for name in names)
-            self._metrics.set("watch_up", float(up), resource=plural)
-            if up:
-                self.status.last_seen[plural] = now
-            else:
-                unwatched.append(plural)
-        return unwatched
-
-    def must_restart(self, unwatched: Sequence[str], started_at: float) -> bool:
-        ended = any(self.status.last_seen.get(p, started_at) > started_at for p in unwatched)
-        return ended or (bool(unwatched) and time.monotonic() - started_at > START_LIMIT)
+            self._metrics.set("watch_up", float(plural not in down), resource=plural)
+            if plural not in down:
+                self.status.last_seen[plural] = time.monotonic()
+        self.status.down = frozenset(down)
 
     def _check_synced(self, served: ServedResources) -> None:
         for plural, resource in served.watched.items():
@@ -289,7 +329,7 @@ class Watches:
         _log.info("caches synced", resources=sorted(served.watched))
         self._on_synced()
 
-    async def _create_session(self) -> kopf.AiohttpSession:
+    async def _login(self, requests: WatchRequests) -> kopf.AiohttpSession:
         """Create an HTTP session that rereads the token for each request, since tokens rotate."""
         since = time.monotonic() - self._logged_in_at
         await asyncio.sleep(max(0.0, _RESTART - since))
@@ -309,7 +349,7 @@ class Watches:
         session = aiohttp.ClientSession(
             connector=_Connector(self._transports, limit=0, ssl=self._api.tls()),
             headers={"User-Agent": self._api.user_agent},
-            middlewares=(authorize,),
+            middlewares=(requests, authorize),
         )
         return kopf.AiohttpSession(server=self._api.url, aiohttp_session=session)
 

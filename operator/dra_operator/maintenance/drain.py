@@ -15,9 +15,9 @@ from typing import Final
 
 import structlog
 
+from dra_core.claims.eviction import SCHEDULER_DELAY
 from dra_core.claims.maintenance import (
     MAX_SELECTED,
-    SCHEDULER_DELAY,
     Group,
     Maintenance,
     Phase,
@@ -51,6 +51,11 @@ _ENABLE_RULES: Final = (
     "--runtime-config=resource.k8s.io/v1beta2=true on kube-apiserver, and "
     "--feature-gates=DRADeviceTaintRules=true on all components of the control plane"
 )
+_NOT_ENFORCED: Final = "the deadline is not enforced"
+_REFILLED: Final = (
+    f"{_NOT_ENFORCED}, since new pods would join the claim and be deleted too; scale the workload "
+    "to zero until the claim is deallocated"
+)
 
 
 @dataclass(frozen=True, slots=True)
@@ -66,6 +71,8 @@ class Dependencies:
     clock: Clock
     #: Returns whether this instance leads and its caches are synced.
     may_write: Callable[[], bool]
+    #: Returns why the operator may not have pods deleted, or "". Raises ApiError.
+    missing_rights: Callable[[], str] = str
 
 
 @dataclass(frozen=True, slots=True)
@@ -93,6 +100,7 @@ class Drain:
         self._name, self._uid = name, uid
         self._dependencies = dependencies
         self.selection: Selection | None = None
+        self._missing_rights = ""
         #: Monotonic time since which all devices are tainted.
         self._tainted_since: float | None = None
         #: By group: when its eviction was refused, and why.
@@ -111,6 +119,7 @@ class Drain:
         if found is None:
             return False
         self._maintenance = found
+        self._missing_rights = self._dependencies.missing_rights() if found.deadline else ""
         problem = self._select()
         seen = self._observe()
         report = Report(Phase.REFUSED, problem) if problem else self._reconcile(seen)
@@ -122,6 +131,8 @@ class Drain:
 
     def _select(self) -> str:
         """Select the devices to drain. Returns an error message, or "" on success."""
+        if self._maintenance.mistake:
+            return self._maintenance.mistake
         for plural, reason in self._dependencies.unwatched().items():
             return f"no pod is evicted: {reason}" + f"; {_ENABLE_RULES}" * (plural == RULES)
         if self.selection is None:
@@ -157,9 +168,12 @@ class Drain:
             tainted = (t[0] for t in rules if rules[t].metadata.name == maintenance.rule_name(*t))
             devices = selection.devices.union(allocated, tainted)
             found = groups(cache.uses(devices))
-        taints = maintenance.taints(devices, found, self._dependencies.clock.now())
+            unjudged = selection.unjudged(cache) - devices
+            error = selection.error or _describe_unjudged(unjudged, cache)
+        to_delete = () if self._missing_rights else found
+        taints = maintenance.taints(devices, to_delete, self._dependencies.clock.now())
         unwatched = self._dependencies.unwatched()
-        return _Observed(devices, found, rules, taints, unwatched, selection.error)
+        return _Observed(devices, found, rules, taints, unwatched, error)
 
     def _reconcile(self, seen: _Observed) -> Report | None:
         """Taint the devices and evict their pods. Returns the new status, or None if unchanged."""
@@ -170,30 +184,44 @@ class Drain:
             return self._preview(seen)
         if not seen.devices:
             return Report(Phase.PENDING, "no device matches spec.devices")
-        errors = self._taint(seen)
+        overdue_errors = self._taint(seen, overdue=True)  # they do not stop the evictions
+        errors = self._taint(seen, overdue=False)
         if errors or any((device, Effect.NO_SCHEDULE) not in seen.rules for device in seen.devices):
             self._tainted_since = None
             return Report(Phase.PENDING, f"tainting {counted(len(seen.devices), 'device')}", errors)
         now = self._dependencies.clock.monotonic()
         if self._tainted_since is None:
             self._tainted_since = now
-        return self._drain(seen) if now >= self._tainted_since + SCHEDULER_DELAY else None
+        if now < self._tainted_since + SCHEDULER_DELAY:
+            return None
+        report = self._drain(seen)
+        return replace(report, details=[*overdue_errors, *report.details])
 
     def _preview(self, seen: _Observed) -> Report:
         details = [
             f"{group}: {self._obstacle(group, seen) or self._check(group) or 'would be evicted'}"
-            for group in seen.groups[:MAX_DETAILS]
+            + _describe_lost(group)
+            for group in sorted(seen.groups, key=lambda g: not _describe_lost(g))[:MAX_DETAILS]
         ]
         devices, pods = counted(len(seen.devices), "device"), counted(len(seen.pods), "pod")
+        lost = sum(not pod.controller for pod in seen.pods)
+        pods += f", {lost} without a controller" * bool(lost)
         return Report(Phase.DRY_RUN, f"would drain {devices} with {pods}", details)
 
-    def _taint(self, seen: _Observed) -> list[str]:
-        """Delete outdated DeviceTaintRules and create missing ones. Returns error messages."""
+    def _taint(self, seen: _Observed, *, overdue: bool) -> list[str]:
+        """Delete outdated DeviceTaintRules and create missing ones. Returns error messages.
+
+        ``overdue`` selects the rules of the deadline, or all others.
+        """
         client = self._dependencies.client
+        outdated, missing = (
+            [taint for taint in taints if (taint[1] is Effect.NO_EXECUTE) == overdue]
+            for taints in (seen.rules.keys() - seen.taints, seen.taints - seen.rules.keys())
+        )
         try:
-            for taint in islice(seen.rules.keys() - seen.taints, _RULES_MAX):
+            for taint in islice(outdated, _RULES_MAX):
                 client.delete_rule(seen.rules[taint].metadata.name)
-            for taint in islice(seen.taints - seen.rules.keys(), _RULES_MAX):
+            for taint in islice(missing, _RULES_MAX):
                 client.create_rule(self._maintenance.rule(*taint))
         except ApiError as error:
             return [f"failed to write a DeviceTaintRule: {error}"]
@@ -294,12 +322,15 @@ class Drain:
             if (reason := self._obstacle(group, seen) or self._refused.get(str(group), (0, ""))[1])
         ]
         overdue = self._maintenance.is_overdue(self._dependencies.clock.now())
+        if self._maintenance.deadline:
+            details[:0] = [f"{group}: {_REFILLED}" for group in seen.groups if group.is_refilled]
         text = f"{counted(len(seen.pods), 'pod')} left on {devices}"
         return Report(Phase.DRAINING, text + ", deadline exceeded" * overdue, details, evicting)
 
     def _write(self, report: Report, seen: _Observed) -> None:
         if self.selection:
-            notes = filter(None, [self.selection.error, self.selection.warning])
+            rights = self._missing_rights and f"{_NOT_ENFORCED}: {self._missing_rights}"
+            notes = filter(None, [seen.selection_error, self.selection.warning, rights])
             report = replace(report, details=[*notes, *report.details])
         old, now = self._maintenance, self._dependencies.clock.now()
         new = status(old, report, len(seen.devices), len(seen.pods), now)
@@ -309,6 +340,22 @@ class Drain:
         if new["phase"] != old.status.get("phase"):
             fields = {"phase": new["phase"], "reason": report.message}
             _log.info("maintenance changed phase", maintenance=old.name, **fields)
+
+
+def _describe_lost(group: Group) -> str:
+    lost = [pod.name for pod in group.running if not pod.controller]
+    which = "it" if len(group.pods) == 1 else ", ".join(lost)
+    return f"; no controller recreates {which}" if lost else ""
+
+
+def _describe_unjudged(devices: set[DeviceId], cache: ClusterCache) -> str:
+    used = {result.device_id for claim, _ in cache.uses(devices) for result in claim.results}
+    if not (used := used & devices):
+        return ""
+    return (
+        f"{counted(len(used), 'device')} in use, such as {min(used)}, may match but cannot be "
+        "checked while not published; check that the driver is running, or drain them by name"
+    )
 
 
 def _reason(error: ApiError) -> str:

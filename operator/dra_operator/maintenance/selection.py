@@ -14,6 +14,7 @@ from dra_core.cel import CelError, compile_selector
 from dra_core.claims.maintenance import Selector
 from dra_core.errors import InvalidObject, InvalidValue
 from dra_core.model.devices import DeviceId
+from dra_operator.cache.cluster import ClusterCache
 
 
 def devices_of(data: Mapping[str, Any]) -> Sequence[PublishedDevice]:
@@ -44,8 +45,11 @@ class Selection:
             for item in selectors
             if not item.expression and (not item.node or item.pool in ("", item.node))
         }
+        #: Selectors that can be evaluated only for a device that is published.
+        self._by_slice = [item for item in selectors if item.expression or item.node]
         #: The keys of the following mappings are UIDs of slices.
         self._devices: dict[str, set[DeviceId]] = {}
+        self._judged: dict[str, list[DeviceId]] = {}
         self._errors: dict[str, str] = {}
         self._warnings: dict[str, str] = {}
 
@@ -63,9 +67,25 @@ class Selection:
         """A warning if an unselected device shares hardware with a selected device, or ""."""
         return min(self._warnings.values(), default="")
 
+    def unjudged(self, cache: ClusterCache) -> set[DeviceId]:
+        """Returns the allocated devices that may match, but whose ResourceSlice is missing."""
+        found = {
+            device
+            for item in self._by_slice
+            for device in (
+                cache.devices_used_on(item.node)
+                if item.node
+                else cache.allocated_devices(item.driver, item.pool)
+            )
+            if item.has_names_of(device)
+        }
+        return found.difference(*self._judged.values())
+
     def update(self, uid: str, devices: Sequence[PublishedDevice]) -> None:
-        for known in (self._devices, self._errors, self._warnings):
+        for known in (self._devices, self._judged, self._errors, self._warnings):
             known.pop(uid, None)
+        if judged := [device.id for device in devices if self._needs_slice(device)]:
+            self._judged[uid] = judged
         selected = {device for device in devices if self._selects(uid, device)}
         if selected:
             self._devices[uid] = {device.id for device in selected}
@@ -74,6 +94,13 @@ class Selection:
             if other not in selected and not counters.isdisjoint(other.counters):
                 text = f"other partitions of the same hardware stay in service, such as {other.id}"
                 self._warnings.setdefault(uid, text)
+
+    def _needs_slice(self, device: PublishedDevice) -> bool:
+        node = device.node_selection[0]
+        return any(
+            item.has_names_of(device.id) and (not node or item.node in ("", node))
+            for item in self._by_slice
+        )
 
     def _selects(self, uid: str, device: PublishedDevice) -> bool:
         error = ""
