@@ -7,15 +7,21 @@ The kubelets are those of the sandbox.
 from __future__ import annotations
 
 import contextlib
+import json
+import os
 import subprocess
 import sys
 from collections.abc import Iterator
+from datetime import UTC, datetime
 from pathlib import Path
 from typing import Any
 
 import pytest
+import yaml
 
-from dra_core.claims.maintenance import KIND, PATH, TAINT_KEY
+from dra_core.claims.maintenance import KIND, PATH, TAINT_KEY, Maintenance
+from dra_core.model.devices import DeviceId
+from dra_core.model.taints import Effect
 from dra_sandbox.sandbox import Sandbox
 from dra_testing import operator_harness
 from dra_testing.scheduling_harness import RESOURCES, Harness, from_template, pod_spec
@@ -30,10 +36,13 @@ JSON = dict[str, Any]
 GPUS = 20
 #: Seconds. The garbage collector of Kubernetes looks for new resources twice a minute.
 LONG = 120.0
+RELEASED = Path(__file__).parents[1] / "data" / "releases" / "143b76f" / "operator"
 
 
 @contextlib.contextmanager
-def installed(config: pytest.Config, folder: Path, **options: Any) -> Iterator[Cluster]:
+def installed(
+    config: pytest.Config, folder: Path, mode: str = "observe", **options: Any
+) -> Iterator[Cluster]:
     with fixtures.running(config, **options) as cluster:
         operator_harness.install(cluster)
         with Sandbox.start(
@@ -43,7 +52,7 @@ def installed(config: pytest.Config, folder: Path, **options: Any) -> Iterator[C
         ) as nodes:
             for node in nodes.nodes:
                 nodes.run_driver(node, "gpu", {"count": str(GPUS)})
-            flags = "--mode=observe", "--no-leader-election"
+            flags = f"--mode={mode}", "--no-leader-election"
             with operator_harness.Operator(cluster, folder / "operator.log", *flags) as operator:
                 operator.wait_for("caches synced", timeout=LONG)
                 slices = f"{RESOURCES}/resourceslices"
@@ -119,16 +128,37 @@ class Admin(Harness):
         own = (rule["spec"] for rule in rules if rule["spec"]["taint"]["key"] == TAINT_KEY)
         return sorted(spec["deviceSelector"]["device"] for spec in own)
 
-    def dra(self, *arguments: str, status: int = 0) -> str:
+    def dra(self, *arguments: str, status: int = 0, typed: str | None = None) -> str:
+        """With ``typed``, standard input is a terminal on which a user has typed this line."""
         command = [sys.executable, "-m", "dra_cli", *arguments]
         command.append(f"--kubeconfig={self.cluster.kubeconfig}")
-        done = subprocess.run(command, capture_output=True, text=True, timeout=240, check=False)
+        with contextlib.ExitStack() as stack:
+            stdin = subprocess.DEVNULL
+            if typed is not None:
+                keyboard, stdin = os.openpty()
+                stack.callback(os.close, keyboard)
+                stack.callback(os.close, stdin)
+                os.write(keyboard, f"{typed}\n".encode())
+            done = subprocess.run(
+                command, stdin=stdin, capture_output=True, text=True, timeout=240, check=False
+            )
         assert done.returncode == status, done.stdout + done.stderr
         return done.stdout + done.stderr
+
+    def bare_pod(self, name: str) -> None:
+        claim = from_template(self.template(name, self.request()))
+        self.pod(name, claim, terminationGracePeriodSeconds=0)
+        self.wait_scheduled(name)
+
+    def use_own_driver(self) -> None:
+        """Claims get the devices of :meth:`slice` from now on."""
+        own = [{"cel": {"expression": f"device.driver == '{self.driver}'"}}]
+        self.api("PATCH", f"{RESOURCES}/deviceclasses/{self.driver}", {"spec": {"selectors": own}})
 
     def close(self) -> None:
         self.api("DELETE", PATH)
         self.api("DELETE", self.deployment)
+        self.api("DELETE", f"{self.pods_path}?gracePeriodSeconds=0")
         self.api("DELETE", f"{RESOURCES}/resourceslices?fieldSelector=spec.driver={self.driver}")
 
         def is_clean() -> bool:
@@ -193,6 +223,50 @@ def test_a_dry_run_changes_nothing_and_a_drain_can_be_cancelled(admin: Admin) ->
     assert len(admin.running_on("node-1") & pods) == 2
 
 
+@pytest.fixture
+def deleting(cluster: Cluster) -> Iterator[None]:
+    """The operator may delete pods."""
+    file = operator_harness.MANIFESTS.with_name("operator-deleting") / "rbac.yaml"
+    cluster.apply(file)
+    yield
+    for plural in ("clusterrolebindings", "clusterroles"):
+        path = f"/apis/rbac.authorization.k8s.io/v1/{plural}/dragoman-operator-deleting"
+        cluster.api("DELETE", path)
+
+
+def test_without_the_right_to_delete_pods_a_drain_goes_on_past_its_deadline(admin: Admin) -> None:
+    pods = admin.deploy(1)
+    admin.budget(0)
+    admin.maintain("m", {"node": "node-1"}, deadline="2020-01-01T00:00:00Z")
+    admin.wait_status("m", "not enforced", "operator-deleting", "budget keep", phase="Draining")
+    assert admin.running_on("node-1") == pods
+    admin.budget(1)
+    admin.wait_status("m", phase="Done")
+
+
+@pytest.mark.parametrize("name", ["dragoman-operator", "prod-dragoman-operator"])
+def test_the_operator_cannot_have_pods_deleted_by_default(cluster: Cluster, name: str) -> None:
+    cluster.kubectl("create", "serviceaccount", name)
+    role = "--clusterrole=dragoman-operator", f"--serviceaccount=default:{name}"
+    cluster.kubectl("create", "clusterrolebinding", f"default-{name}", *role)
+    account = cluster.service_account_kubeconfig("default", name)
+    maintenance = Maintenance("none", "none", 1, "1", (), 1, None, False, {})
+    rule = maintenance.rule(DeviceId("a.io", "p", "d"), Effect.NO_EXECUTE)
+    text = json.dumps({"apiVersion": "resource.k8s.io/v1", **rule})
+    create = "create", "--dry-run=server", "-f", "-"
+
+    def is_denied() -> bool:
+        printed = cluster.kubectl(*create, input=text, check=False, kubeconfig=account)
+        assert "only with components/operator-deleting" in printed
+        return True
+
+    wait_for("the rule is denied", is_denied)
+    for request in (("delete", "pods"), ("patch", "pods", "--subresource=status")):
+        answer = cluster.kubectl("auth", "can-i", *request, check=False, kubeconfig=account)
+        assert answer.split()[0] == "no"
+
+
+@pytest.mark.usefixtures("deleting")
 def test_kubernetes_deletes_the_remaining_pods_at_the_deadline(admin: Admin) -> None:
     (pod,) = admin.deploy(1)
     admin.budget(0)
@@ -257,13 +331,9 @@ def test_devices_come_and_go_under_two_maintenances(admin: Admin) -> None:
 
 
 def test_a_device_in_use_is_drained_although_it_is_not_published(admin: Admin) -> None:
-    own = [{"cel": {"expression": f"device.driver == '{admin.driver}'"}}]
-    admin.api("PATCH", f"{RESOURCES}/deviceclasses/{admin.driver}", {"spec": {"selectors": own}})
+    admin.use_own_driver()
     admin.slice("node-1", "failed")
-    admin.pod(
-        "p", from_template(admin.template("t", admin.request())), terminationGracePeriodSeconds=0
-    )
-    admin.wait_scheduled("p")
+    admin.bare_pod("p")
     parts = [{"counterSet": "gpu", "counters": {"memory": {"value": "1"}}}]
     devices = [{"name": name, "consumesCounters": parts} for name in ("whole", "half")]
     admin.api("PATCH", f"{RESOURCES}/resourceslices/node-1-slice", {"spec": {"devices": devices}})
@@ -291,6 +361,128 @@ def test_mistakes_are_rejected(cluster: Cluster, spec: JSON, field: str) -> None
     assert field in [cause["field"] for cause in reply.body["details"]["causes"]]
 
 
+@pytest.mark.sandbox
+@pytest.mark.parametrize(
+    ("mistake", "named"),
+    [
+        ({"spec": {"devices": [{"driver": "a.io", "nodeName": "a"}]}}, "nodeName"),
+        ({"spec": {"devices": [{"node": "a"}, {"node": "b", "devcie": "c"}]}}, "devcie"),
+        ({"spec": {"devices": [{"driver": "a.io", "node": None}]}}, "node"),
+        ({"spec": {"devices": [{"driver": "a.io"}], "dryrun": True}}, "dryrun"),
+        ({"spec": {"devices": [{"driver": "a.io"}]}, "dryRun": True}, "dryRun"),
+    ],
+)
+def test_a_field_that_is_misspelt_or_null_is_not_dropped(
+    admin: Admin, mistake: JSON, named: str
+) -> None:
+    """The admission policy rejects it. Where no policy is in force, the operator refuses it."""
+    reply = admin.cluster.client.call("POST", PATH, {**KIND, "metadata": {"name": "m"}, **mistake})
+    if reply.code == 201:
+        admin.wait_status("m", phase="Refused", devices=0)
+        assert named in admin.api("GET", f"{PATH}/m")["status"]["message"]
+        admin.dra("undrain", "--name=m")
+    else:
+        assert (reply.code, named in reply.body["message"]) == (422, True), reply.body
+
+
+@pytest.mark.sandbox
+def test_a_terminal_is_asked_before_most_pods_are_evicted(admin: Admin) -> None:
+    pods = admin.deploy(2)
+    admin.budget(0)
+    one = admin.devices(min(pods))["gpu"]
+    assert "2 of the 2 pods" in admin.dra("drain", "--node=node-1", typed="n", status=1)
+    assert admin.api("GET", PATH)["items"] == []
+    for arguments, typed in (
+        ([f"node-1/{one}"], "n"),  # not most pods
+        (["--node=node-1"], "y"),
+        (["--node=node-1"], "n"),  # only follows the drain
+        (["--driver=gpu.example.com"], None),
+        (["--driver=gpu.example.com", "--name=yes", "--yes"], "n"),
+    ):
+        printed = admin.dra("drain", *arguments, "--timeout=1s", typed=typed, status=1)
+        assert "the drain stays in effect" in printed
+        assert ("[y/N]" in printed) == (typed == "y")
+
+
+@pytest.mark.sandbox
+def test_a_terminal_is_asked_before_a_pod_is_lost(admin: Admin) -> None:
+    admin.use_own_driver()
+    admin.slice("node-1", "only")
+    admin.bare_pod("bare")
+    printed = admin.dra("drain", "only", "--dry-run", typed="n")
+    assert "/bare: would be evicted; no controller recreates it" in printed
+    assert f"{admin.name}/bare" in admin.dra("drain", "only", typed="", status=1)
+    assert admin.read("pods", "bare")
+
+
+@pytest.mark.sandbox
+def test_running_a_drain_again_keeps_its_deadline(admin: Admin) -> None:
+    def drain(*flags: str) -> str:
+        printed = admin.dra("drain", "--node=node-2", "--name=m", *flags)
+        deadline = admin.api("GET", f"{PATH}/m")["spec"]["deadline"]
+        assert f"from {deadline} on" in printed
+        assert f"context {context} " in printed
+        return str(deadline)
+
+    context = yaml.safe_load(admin.cluster.kubeconfig.read_text())["current-context"]
+    first = drain("--deadline=1h")
+    assert drain("--deadline=60m") == drain() == first
+    assert drain("--deadline=2h") > first
+    assert f"context {context} " in admin.dra("undrain", "--name=m")
+
+
+@pytest.mark.sandbox
+def test_a_drain_of_a_whole_driver_from_143b76f_continues(admin: Admin) -> None:
+    stored, rule = (
+        json.loads((RELEASED / f"{name}.json").read_text())
+        for name in ("maintenance", "maintenance-rule")
+    )
+    device = DeviceId(**rule["spec"]["deviceSelector"])
+    assert (
+        Maintenance.read(stored).rule_name(device, Effect.NO_SCHEDULE) == rule["metadata"]["name"]
+    )
+    name = stored["metadata"]["name"]
+    admin.bare_pod("p")
+    admin.api("POST", PATH, stored | {"metadata": {"name": name}})
+    admin.wait_status(name, phase="Done", devices=2 * GPUS)
+    assert admin.pods() == []
+    printed = admin.dra("drain", "--driver=gpu.example.com", "--deadline=876000h")
+    assert f"{name} configured" in printed
+    assert admin.api("GET", f"{PATH}/{name}")["spec"] == stored["spec"]
+
+
+@pytest.mark.sandbox
+@pytest.mark.parametrize("by", ["expression", "node"])
+def test_a_drain_is_not_done_while_a_device_in_use_cannot_be_judged(admin: Admin, by: str) -> None:
+    """The driver of node-1 is down, and the name of its pool does not tell the node."""
+    admin.use_own_driver()
+    pool = {"name": "rack", "generation": 1, "resourceSliceCount": 1}
+    admin.slice("node-1", "used", pool=pool)
+    admin.bare_pod("p")
+    admin.api("DELETE", f"{RESOURCES}/resourceslices/node-1-slice")
+    admin.slice("node-2", "free")
+    selector = {"expression": "true"} if by == "expression" else {"node": "node-1"}
+    admin.maintain("m", {"driver": admin.driver, **selector}, {"device": "free"})
+    admin.wait_status("m", f"{admin.driver}/rack/used", "not published", phase="Pending", devices=1)
+    admin.slice("node-1", "used", pool=pool)
+    admin.wait_status("m", phase="Done", devices=2)
+    assert admin.pods() == []
+
+
+@pytest.mark.sandbox
+@pytest.mark.usefixtures("deleting")
+def test_a_deadline_spares_a_claim_that_new_pods_would_join(admin: Admin) -> None:
+    admin.claim("shared", admin.request())
+    pods = admin.deploy(2, {"name": "gpu", "resourceClaimName": "shared"})
+    admin.budget(0)
+    last = max(pod["metadata"]["creationTimestamp"] for pod in admin.pods())
+    wait_for("the pods are older than a deadline", lambda: f"{datetime.now(UTC):%FT%TZ}" > last)
+    admin.maintain("m", {"node": "node-1"}, deadline="2020-01-01T00:00:00Z")
+    admin.wait_status("m", "the deadline is not enforced", "scale the workload to zero")
+    assert len(admin.tainted()) == GPUS, "NoSchedule alone"
+    assert admin.running_on("node-1") == pods
+
+
 def test_no_change_puts_devices_back_into_service(admin: Admin) -> None:
     admin.maintain("m", {"node": "a"})
     with pytest.raises(ApiError, match="create another DeviceMaintenance"):
@@ -310,6 +502,30 @@ def test_uninstalling_during_a_drain_leaves_no_rule(cluster: Cluster) -> None:
     cluster.kubectl("delete", "--ignore-not-found", "-k", str(overlay))
     wait_for("the rules are deleted", lambda: not admin.tainted(), LONG)
     assert "install the operator" in admin.dra("drain", "--node=node-1", status=1)
+
+
+@pytest.mark.sandbox
+def test_evictions_stop_when_new_pods_join_a_tainted_claim(
+    pytestconfig: pytest.Config, tmp_path: Path
+) -> None:
+    controllers = "*,-device-taint-eviction-controller"
+    with installed(pytestconfig, tmp_path, "evict", controllers=controllers) as cluster:
+        admin = Admin(cluster)
+        admin.claim("shared", admin.request())
+        pods = admin.deploy(4, {"name": "gpu", "resourceClaimName": "shared"})
+        taint = {"key": "example.com/bad", "effect": "NoExecute"}
+        spec = {"deviceSelector": {"pool": "node-1"}, "taint": taint}
+        rules = f"{RESOURCES}/devicetaintrules"
+        admin.api("POST", rules, {"metadata": {"name": "r"}, "spec": spec})
+
+        def advice() -> bool:
+            (condition,) = admin.api("GET", f"{rules}/r")["status"]["conditions"]
+            return condition["status"] == "True" and "scale the workload" in condition["message"]
+
+        wait_for("the old pods are gone", lambda: not admin.running_on("node-1") & pods, LONG)
+        wait_for("the rule says what to do", advice, 30)
+        assert "scale the workload to zero" in admin.events("DeviceTaintEvictionBlocked")[0]
+        assert len(admin.events("DeviceTaintEviction")) == len(pods)
 
 
 @pytest.mark.versions

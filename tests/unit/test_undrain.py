@@ -36,6 +36,8 @@ def rule(number: int) -> JSON:
 class SlowCollector:
     """A clock and an API client. A rule disappears every 10 seconds, until ``stuck`` are left."""
 
+    url = "https://example.com"
+
     def __init__(self, stuck: int) -> None:
         self.stuck = stuck
         self.now = 0.0
@@ -62,5 +64,6 @@ def test_it_gives_up_only_after_90_seconds_without_progress(
 ) -> None:
     collector = SlowCollector(stuck)
     monkeypatch.setattr(cluster, "connect", lambda _: (collector, "default"))
+    monkeypatch.setattr(cluster, "context_name", lambda _: "test")
     monkeypatch.setattr(drain, "time", collector)
     assert (app.main(["undrain", "--name=all"]), collector.now) == (status, seconds)

@@ -6,17 +6,18 @@ import contextlib
 import hashlib
 import math
 import re
+import sys
 import time
-from collections.abc import Callable, Iterator, Sequence
+from collections.abc import Callable, Collection, Iterator, Mapping, Sequence
 from dataclasses import asdict
 from datetime import UTC, datetime
 from typing import TYPE_CHECKING, Final
 
 import click
 
-from dra_cli.inputs import cluster
+from dra_cli.inputs import cluster, drained_pods
 from dra_core import times
-from dra_core.claims.maintenance import KIND, PATH, TAINT_KEY, Maintenance, Phase, Selector
+from dra_core.claims.maintenance import GROUP, KIND, PATH, TAINT_KEY, Maintenance, Phase, Selector
 from dra_core.claims.snapshot import ClusterSnapshot
 from dra_core.errors import ApiConflict, ApiError, ApiNotFound, ApiUnavailable, InvalidValue
 from dra_core.model.devices import DeviceId
@@ -30,6 +31,10 @@ if TYPE_CHECKING:
 #: Seconds between requests, and seconds without progress after which the command gives up.
 _POLL, _NO_PROGRESS = 0.5, 90.0
 _UNITS: Final = {"h": 3600, "m": 60, "s": 1}
+#: Annotation with the seconds of ``--deadline``, which tells a repeated command from a changed one.
+_DURATION: Final = f"{GROUP}/deadline-seconds"
+#: Without one of these flags a command does more, or does it in another cluster or as another user.
+_NOT_EMPTY: Final = ("node", "driver", "name", "context", "user")
 
 
 def _seconds(_context: click.Context, _option: click.Parameter, text: str | None) -> int | None:
@@ -55,7 +60,7 @@ def _device_options(command: Callable[..., int]) -> Callable[..., int]:
     callback=_seconds,
     metavar="DURATION",
     help="After this time, such as 30m, taint with NoExecute: Kubernetes then deletes the "
-    "remaining pods, ignoring PodDisruptionBudgets.",
+    "remaining pods, ignoring PodDisruptionBudgets. The same value again keeps the deadline.",
 )
 @click.option(
     "--max-terminating",
@@ -64,6 +69,7 @@ def _device_options(command: Callable[..., int]) -> Callable[..., int]:
     help="How many pods may be terminating at a time. Default: 5.",
 )
 @click.option("--dry-run", is_flag=True, help="Only show what would happen.")
+@click.option("-y", "--yes", is_flag=True, help="Do not ask for confirmation.")
 @click.option(
     "--timeout", callback=_seconds, metavar="DURATION", help="How long to wait. Default: no limit."
 )
@@ -76,6 +82,7 @@ def drain(
     deadline: int | None,
     max_terminating: int | None,
     dry_run: bool,
+    yes: bool,
     timeout: int | None,
     **connection: object,
 ) -> int:
@@ -84,16 +91,20 @@ def drain(
     DEVICE is NAME, POOL/NAME or DRIVER/POOL/NAME, as dra devices lists them. Without DEVICE, all
     devices of --node or --driver are drained. Works with all DRA drivers, and needs dra-operator.
 
+    On a terminal, asks first if the drain evicts most pods that use devices, or pods that no
+    controller recreates.
+
     If you stop the command, the drain continues. Run the command again to follow the drain or to
     change its options, or end it with dra undrain.
 
     Exit status: 0 when the devices are drained, 1 if they are not, 2 for invalid options.
     """
+    _refuse_empty_flags()
     if not (devices or node or driver):
         raise click.UsageError("specify a DEVICE, --node or --driver")
-    client, _ = cluster.connect(connection)
+    client = _connect(connection)
     with _api_errors():
-        _maintenances(client)  # fails if the operator is not installed
+        existing = _maintenances(client)  # fails if the operator is not installed
         known = _known(_read_devices(client))
         selectors = _selectors(devices, node, driver, known)
         if not _within(known, node, driver):
@@ -104,15 +115,14 @@ def drain(
         }
         if max_terminating:
             spec["maxTerminating"] = max_terminating
-        if deadline is not None:
-            moment = times.add_seconds(datetime.now(UTC), deadline)
-            spec["deadline"] = moment.strftime("%Y-%m-%dT%H:%M:%SZ")
         if dry_run:
-            return _preview(client, spec, timeout)
+            return _preview(client, spec | _deadline(deadline, None), timeout)
         name = name or _default_name(selectors)
-        click.echo(f"devicemaintenance/{name} {_apply(client, name, spec)}")
-        if deadline is not None:
-            _warn(f"from {spec['deadline']} on, pods may be deleted despite PodDisruptionBudgets")
+        begun = any(item.name == name and not item.dry_run for item in existing)
+        if not (yes or begun or _is_confirmed(client, _selected(known, node, driver, selectors))):
+            _warn("nothing was changed")
+            return 1
+        _apply(client, name, spec, deadline)
         return _follow(client, name, timeout)
 
 
@@ -132,16 +142,17 @@ def undrain(
 
     Exit status: 0 on success, 1 if a device is still under maintenance, 2 for invalid options.
     """
+    _refuse_empty_flags()
     if bool(devices or node or driver) == bool(name):
         raise click.UsageError("specify either devices (DEVICE, --node, --driver) or --name")
-    client, _ = cluster.connect(connection)
+    client = _connect(connection)
     with _api_errors():
         existing, snapshot = _maintenances(client), _read_devices(client)
         tainted, known = _tainted(snapshot), _known(snapshot)
         selectors = set() if name else set(_selectors(devices, node, driver, known))
         ended = {m.name for m in existing if m.name == name or set(m.selectors) <= selectors}
         wanted = {device for device, owner in tainted if owner in ended}
-        wanted |= {d for d in _within(known, node, driver) for s in selectors if s.has_names_of(d)}
+        wanted |= _selected(known, node, driver, selectors)
         others = sorted({owner for device, owner in tainted if device in wanted} - ended)
         if not ended and not others:
             names = ", ".join(item.name for item in existing) or "none"
@@ -152,6 +163,30 @@ def undrain(
         for one in others:
             _warn(f"another DeviceMaintenance still drains devices; run: dra undrain --name {one}")
         return int(not _wait_untainted(client, ended) or bool(others))
+
+
+def _refuse_empty_flags() -> None:
+    context = click.get_current_context()
+    for flag in context.command.params:
+        name = str(flag.name)
+        given = context.get_parameter_source(name) is not click.core.ParameterSource.DEFAULT
+        if name in _NOT_EMPTY and given and not context.params[name].strip():
+            raise click.UsageError(f"{flag.opts[0]} is empty; give it a value, or leave it out")
+
+
+def _connect(options: Mapping[str, object]) -> ApiClient:
+    client, _ = cluster.connect(options)
+    click.echo(f"Using context {cluster.context_name(options)} ({client.url})")
+    return client
+
+
+def _is_confirmed(client: ApiClient, devices: set[DeviceId]) -> bool:
+    """Asks the user if the drain is risky. Scripts have no terminal, and are not asked."""
+    on_terminal = sys.stdin is not None and sys.stdin.isatty()
+    risks = drained_pods.risks(client, devices) if on_terminal else []
+    for text in risks:
+        _warn(text)
+    return not risks or click.confirm("Drain the devices?", err=True)
 
 
 @contextlib.contextmanager
@@ -208,6 +243,12 @@ def _within(known: dict[DeviceId, str], node: str, driver: str) -> list[DeviceId
     return [d for d, on in known.items() if node in ("", on) and driver in ("", d.driver)]
 
 
+def _selected(
+    known: dict[DeviceId, str], node: str, driver: str, selectors: Collection[Selector]
+) -> set[DeviceId]:
+    return {d for d in _within(known, node, driver) for s in selectors if s.has_names_of(d)}
+
+
 def _selectors(
     names: Sequence[str], node: str, driver: str, known: dict[DeviceId, str]
 ) -> list[Selector]:
@@ -235,14 +276,39 @@ def _default_name(selectors: Sequence[Selector]) -> str:
     return f"{re.sub('[^a-z0-9]+', '-', words)[:56].strip('-')}-{digest}"
 
 
-def _apply(client: ApiClient, name: str, spec: JSON) -> str:
+def _apply(client: ApiClient, name: str, spec: JSON, seconds: int | None) -> None:
+    """Create or change the DeviceMaintenance. ``seconds`` is the value of ``--deadline``."""
+    metadata: JSON = {"name": name}
+    deadline = _deadline(seconds, None)
+    annotated = {"annotations": {_DURATION: str(seconds)}} if deadline else {}
     try:
-        client.request("POST", PATH, None, {**KIND, "metadata": {"name": name}, "spec": spec})
+        body = {**KIND, "metadata": metadata | annotated, "spec": spec | deadline}
+        stored, verb = client.request("POST", PATH, None, body), "created"
     except ApiConflict:
-        merge = "application/merge-patch+json"
-        client.request("PATCH", f"{PATH}/{name}", None, {"spec": spec}, content=merge)
-        return "configured"
-    return "created"
+        path, merge = f"{PATH}/{name}", "application/merge-patch+json"
+        body = {
+            "metadata": annotated,
+            "spec": spec | _deadline(seconds, client.request("GET", path)),
+        }
+        stored, verb = client.request("PATCH", path, None, body, content=merge), "configured"
+    click.echo(f"devicemaintenance/{name} {verb}")
+    if moment := stored["spec"].get("deadline"):
+        _warn(f"from {moment} on, pods may be deleted despite PodDisruptionBudgets")
+
+
+def _deadline(seconds: int | None, stored: JSON | None) -> JSON:
+    """Returns the field ``deadline`` to set, or nothing if a ``stored`` deadline is to stay.
+
+    It stays if it was set with the same duration. If that is not known, it is never put off.
+    """
+    if seconds is None:
+        return {}
+    moment = times.add_seconds(datetime.now(UTC), seconds)
+    if stored and (before := Maintenance.read(stored).deadline):
+        duration = (stored["metadata"].get("annotations") or {}).get(_DURATION)
+        if duration == str(seconds) or (duration is None and before <= moment):
+            return {}
+    return {"deadline": moment.strftime("%Y-%m-%dT%H:%M:%SZ")}
 
 
 def _preview(client: ApiClient, spec: JSON, timeout: int | None) -> int:

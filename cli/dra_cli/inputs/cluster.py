@@ -85,6 +85,13 @@ def connect(options: Mapping[str, Any]) -> tuple[ApiClient, str]:
     return client, credentials.namespace(kubeconfig, context)
 
 
+def context_name(options: Mapping[str, Any]) -> str:
+    """Returns the kubeconfig context that :func:`connect` uses."""
+    from dra_service.kube import credentials  # noqa: PLC0415
+
+    return credentials.context_name(options.get("kubeconfig"), options.get("context"))
+
+
 def from_server(
     client: ApiClient, subject: Subject, cluster: ClusterSnapshot, notice: Notice
 ) -> JSON:

@@ -56,6 +56,13 @@ def namespace(kubeconfig: Path | None, context: str | None = None) -> str:
     return load(kubeconfig).context(context).get("namespace") or "default"
 
 
+def context_name(kubeconfig: Path | None, context: str | None = None) -> str:
+    """Returns the name of the context in use. Call :func:`configuration` first."""
+    if context is None and _is_in_pod(kubeconfig):
+        return "in-cluster"
+    return context or load(kubeconfig).current_context
+
+
 def unusable(kubeconfig: Path | None, error: Exception) -> InvalidValue:
     where = kubeconfig or os.environ.get("KUBECONFIG") or "the default location"
     lines = str(error).strip().splitlines() or [type(error).__name__]

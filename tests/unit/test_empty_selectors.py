@@ -1,0 +1,25 @@
+"""An unset shell variable must not turn a selection into "all"."""
+
+from __future__ import annotations
+
+from pathlib import Path
+
+import pytest
+
+from dra_cli import app
+
+
+@pytest.mark.parametrize(
+    ("command", "flag"),
+    [
+        *((["drain", "--driver=a.io"], flag) for flag in ("node", "name", "context", "as")),
+        *((["undrain", "--driver=a.io"], flag) for flag in ("node", "name", "context", "as")),
+        (["drain", "--node=a"], "driver"),
+        (["undrain", "--name=a"], "driver"),
+    ],
+)
+def test_an_empty_flag_is_refused(
+    command: list[str], flag: str, tmp_path: Path, capsys: pytest.CaptureFixture[str]
+) -> None:
+    assert app.main([*command, f"--{flag}", "", f"--kubeconfig={tmp_path}/none"]) == 2
+    assert f"--{flag} is empty" in capsys.readouterr().err
