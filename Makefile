@@ -149,7 +149,7 @@ docs: build/docs-venv/.installed  ## Build the documentation as a site with sear
 	@echo "open $(CURDIR)/build/site/index.html"
 
 # -- container image -------------------------------------------------------------------------------
-DRIVER_IMAGE := PYTHONPATH=tests/cluster $(PY) -m testcluster.driver_image
+DRIVER_IMAGE := PYTHONPATH=tools $(PY) -m dra_image
 
 .PHONY: wheels image
 wheels: venv  ## Collect wheels in dist/wheels for `docker build` (PYTHON_VERSION=3.13, ARCH=x86_64)

@@ -316,8 +316,8 @@ def test_labels_and_size(
 
 @pytest.mark.node
 def test_a_built_image_is_found_again(archive: Path) -> None:
-    program = [sys.executable, "-m", "testcluster.driver_image", "build"]
-    environment = {**os.environ, "PYTHONPATH": str(ROOT / "tests" / "cluster")}
+    program = [sys.executable, "-m", "dra_image", "build"]
+    environment = {**os.environ, "PYTHONPATH": str(ROOT / "tools")}
     done = subprocess.run(program, env=environment, capture_output=True, text=True, check=True)
     assert done.stdout == f"{archive}\n"
     assert done.stderr == "", "nothing was built"

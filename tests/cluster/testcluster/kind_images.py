@@ -88,11 +88,11 @@ class _Builder:
         self._kind = build.module_folder("kind", "sigs.k8s.io/kind")
 
     def build(self) -> Path:
-        debian = driver_image.pack_debian(_DEBIAN, self._work, self._progress)
+        debian = driver_image.pack_debian(_DEBIAN, self._work)
         with self._progress.step("kind: images of its pods"):
             release = self._release(debian)
         archive = self._work / "images.tar"
-        base, _ = driver_image.default_base()
+        base = driver_image.default_base()
         with docker_engine.running(f"kindb{os.getpid()}", self._progress) as engine:
             # kind does not remove its temporary files.
             engine.environment["TMPDIR"] = str(self._work)

@@ -1,0 +1,1 @@
+"""Builds the container image of driver and operator: ``make wheels`` and ``make image``."""
