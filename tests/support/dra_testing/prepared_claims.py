@@ -46,7 +46,7 @@ class Node:
     def outage(self) -> Iterator[FaultProxy]:
         """Drivers that start in the block get 503 from the API server until ``clear()``."""
         before = self.harness.credentials
-        own = driver_kubeconfig(self.cluster, self.harness.node)
+        own = driver_kubeconfig(self.cluster, None)
         with contextlib.closing(FaultProxy(own, self.harness.folder)) as proxy:
             proxy.add(lambda _: True, status=503)
             self.harness.credentials = proxy.kubeconfig

@@ -20,7 +20,7 @@ _ROLE = Path(__file__).parents[3] / "manifests" / "base" / "driver-rbac.yaml"
 _NAMESPACE = _ROLE.with_name("namespace.yaml")
 
 
-def driver_kubeconfig(cluster: Cluster, node: str) -> Path:
+def driver_kubeconfig(cluster: Cluster, node: str | None) -> Path:
     """Credentials of the driver's service account with its shipped rights, bound to a node."""
     cluster.apply(_NAMESPACE, _ROLE)
     return cluster.service_account_kubeconfig("dragoman-system", "dragoman-driver", node=node)
