@@ -234,3 +234,15 @@ def test_the_next_call_gets_the_result_of_a_slow_prepare(node, error):
     gate.unlink()
     gate.touch()
     assert node.prepare(claim) == ""
+
+
+def test_the_error_of_a_slow_unprepare_outlasts_the_drivers_own_retries(node):
+    driver = node.start("--claim-timeout=1", "--option=seconds=1.5")
+    claim = node.claim("plain-0")
+    assert node.prepare(claim) == ""
+    (node.harness.folder / "busy").touch()
+    assert "still running" in node.unprepare(claim)
+
+    assert driver.wait_for("claim operation failed", count=2)["operation"] == "recover"
+
+    assert node.unprepare(claim).endswith("the device is busy")

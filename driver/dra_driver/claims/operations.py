@@ -241,7 +241,7 @@ class _Queue:
     def __init__(self) -> None:
         self._lock = threading.Lock()
         self._newest: dict[ClaimUID, _Operation[Any]] = {}
-        #: Operations that a call gave up waiting for, until the next operation of their claim.
+        #: Operations that a call gave up waiting for, until one for their claim succeeds.
         self._late: dict[ClaimUID, _Operation[Any]] = {}
 
     def join(
@@ -256,9 +256,10 @@ class _Queue:
             if newest and newest.name == name and not (newest.abandoned or newest.future.done()):
                 newest.calls.append(is_active)
                 return newest
-            late = self._late.pop(uid, None)
-            if late and late.name == name and late.has_unseen_error():
-                return late
+            if (late := self._late.get(uid)) and late.name == name:
+                del self._late[uid]
+                if late.has_unseen_error():
+                    return late
             operation: _Operation[T] = _Operation(name, is_active)
             self._newest[uid] = operation
         operation.future.add_done_callback(lambda _: self._remove(uid, operation))
@@ -288,3 +289,5 @@ class _Queue:
         with self._lock:
             if self._newest.get(uid) is operation:
                 del self._newest[uid]
+            if not (operation.future.cancelled() or operation.future.exception()):
+                self._late.pop(uid, None)
