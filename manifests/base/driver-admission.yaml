@@ -1,5 +1,5 @@
 # RBAC allows the driver to write all ResourceSlices. This policy restricts it to slices of its own
-# driver on the node of its pod, which is in the token of the service account.
+# driver and pools on the node of its pod, which is in the token of the service account.
 apiVersion: admissionregistration.k8s.io/v1
 kind: ValidatingAdmissionPolicy
 metadata:
@@ -14,10 +14,12 @@ spec:
         resources: [resourceslices]
   matchConditions:
     - name: by-the-driver
-      # In any namespace, so that the policy also applies after a change of the namespace.
+      # Whoever is bound to the role, so that the policy also applies to an account with another name or
+      # namespace. Administrators have every permission, and are left out.
       expression: >-
-        request.userInfo.username.startsWith('system:serviceaccount:') &&
-        request.userInfo.username.endsWith(':dragoman-driver')
+        request.userInfo.username.endsWith(':dragoman-driver') ||
+        authorizer.group('dragoman.internal').resource('policies').name('driver').check('obey').allowed() &&
+        !authorizer.group('dragoman.internal').resource('policies').name('driver').check('*').allowed()
   variables:
     - name: node
       expression: request.userInfo.?extra[?'authentication.kubernetes.io/node-name'][?0].orValue('')
@@ -28,8 +30,17 @@ spec:
       message: the token has no node name; use a token that is bound to the pod of the driver
     - expression: variables.slice.spec.?nodeName.orValue('') == variables.node
       messageExpression: "'a driver on node ' + variables.node + ' may write slices of that node only'"
-    - expression: variables.slice.spec.driver == 'gpu.example.com'
-      messageExpression: "'this service account may not write slices of driver ' + variables.slice.spec.driver"
+    - expression: authorizer.group('dragoman.internal').resource('drivers').name(variables.slice.spec.driver).check('publish').allowed()
+      messageExpression: >-
+        'this service account may not write slices of driver ' + variables.slice.spec.driver +
+        '; name the driver in its ClusterRole, for the resource drivers of dragoman.internal'
+    # A slice with the name of another node's pool could replace that pool, and evict its pods.
+    - expression: >-
+        request.operation == 'DELETE' || object.spec.pool.name.split('/')[0] == variables.node ||
+        authorizer.group('dragoman.internal').resource('pools').name(object.spec.pool.name).check('publish').allowed()
+      messageExpression: >-
+        'a driver on node ' + variables.node + ' may not write pool ' + object.spec.pool.name + '; name the pool ' +
+        variables.node + ' or ' + variables.node + '/SUFFIX, or install components/other-pool-names'
 ---
 apiVersion: admissionregistration.k8s.io/v1
 kind: ValidatingAdmissionPolicyBinding

@@ -22,6 +22,16 @@ rules:
   - apiGroups: [resource.k8s.io]
     resources: [resourceslices]
     verbs: [get, list, watch, create, update, delete]
+  # These resources do not exist. The admission policy asks for them: it applies to whoever has the
+  # first permission, and allows slices of the drivers that the second one names.
+  - apiGroups: [dragoman.internal]
+    resources: [policies]
+    resourceNames: [driver]
+    verbs: [obey]
+  - apiGroups: [dragoman.internal]
+    resources: [drivers]
+    resourceNames: [gpu.example.com]
+    verbs: [publish]
 ---
 apiVersion: rbac.authorization.k8s.io/v1
 kind: ClusterRoleBinding

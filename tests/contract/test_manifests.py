@@ -302,7 +302,7 @@ def policy(control_plane: Cluster) -> Iterator[Cluster]:
 
 
 def published(name: str, driver: str = "gpu.example.com", **spec: Any) -> dict[str, Any]:
-    pool = {"name": "p", "generation": 1, "resourceSliceCount": 1}
+    pool = {"name": spec.get("nodeName", "p"), "generation": 1, "resourceSliceCount": 1}
     spec = {"driver": driver, "pool": pool, "devices": [{"name": "d", "basic": {}}], **spec}
     return {"metadata": {"name": name}, "spec": spec}
 

@@ -14,10 +14,12 @@ spec:
         resources: [resourceslices]
   matchConditions:
     - name: by-the-cluster-publisher
-      # In any namespace, so that the policy also applies after a change of the namespace.
+      # Whoever is bound to the role, so that the policy also applies to an account with another name or
+      # namespace. Administrators have every permission, and are left out.
       expression: >-
-        request.userInfo.username.startsWith('system:serviceaccount:') &&
-        request.userInfo.username.endsWith(':dragoman-cluster-publisher')
+        request.userInfo.username.endsWith(':dragoman-cluster-publisher') ||
+        authorizer.group('dragoman.internal').resource('policies').name('cluster-publisher').check('obey').allowed() &&
+        !authorizer.group('dragoman.internal').resource('policies').name('cluster-publisher').check('*').allowed()
   variables:
     - name: slices
       expression: >-
@@ -30,7 +32,7 @@ spec:
         variables.slices.all(s,
         !s.metadata.?ownerReferences.orValue([]).exists(o, o.kind == 'Node'))
       message: a publisher without a node may not write slices that a Node owns
-    - expression: variables.slices.all(s, s.spec.driver == 'ports.example.com')
+    - expression: authorizer.group('dragoman.internal').resource('drivers').name(variables.slices[0].spec.driver).check('publish').allowed()
       messageExpression: >-
         'this service account may not write slices of driver ' + variables.slices[0].spec.driver
 ---

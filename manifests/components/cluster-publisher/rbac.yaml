@@ -17,7 +17,17 @@ rules:
   # To find out whether claims use removed devices.
   - apiGroups: [resource.k8s.io]
     resources: [resourceclaims]
-    verbs: [list]
+    verbs: [get, list]
+  # These resources do not exist. The admission policy asks for them: it applies to whoever has the
+  # first permission, and allows slices of the drivers that the second one names.
+  - apiGroups: [dragoman.internal]
+    resources: [policies]
+    resourceNames: [cluster-publisher]
+    verbs: [obey]
+  - apiGroups: [dragoman.internal]
+    resources: [drivers]
+    resourceNames: [ports.example.com]
+    verbs: [publish]
 ---
 apiVersion: rbac.authorization.k8s.io/v1
 kind: ClusterRoleBinding

@@ -9,11 +9,9 @@ patches:
       apiVersion: resource.k8s.io/v1
       kind: DeviceClass
       metadata: {name: gpu.example.com}
-  - target: {kind: ValidatingAdmissionPolicy, name: dragoman-driver-own-slices}
+  - target: {kind: ClusterRole, name: dragoman-driver}
     patch: |-
-      - op: replace
-        path: /spec/validations/2/expression
-        value: variables.slice.spec.driver == 'host.dragoman.internal'
+      - {op: replace, path: /rules/4/resourceNames, value: [host.dragoman.internal]}
   - target: {kind: DaemonSet, name: dragoman-driver}
     patch: |-
       - {op: replace, path: /spec/template/spec/containers/0/args/0, value: --profile=host}

@@ -65,6 +65,11 @@ rules:
   - apiGroups: [events.k8s.io]
     resources: [events]
     verbs: [create]
+  # This resource does not exist. The admission policy applies to whoever has this permission.
+  - apiGroups: [dragoman.internal]
+    resources: [policies]
+    resourceNames: [operator]
+    verbs: [obey]
 ---
 apiVersion: rbac.authorization.k8s.io/v1
 kind: ClusterRoleBinding
