@@ -64,6 +64,7 @@ from dra_driver.interfaces import (
     Profile,
 )
 from dra_driver.linux.commands import run as run_command
+from dra_driver.linux.files import write_atomically as write_file
 from dra_driver.linux.sysfs import NumaNode, Sysfs
 
 __all__ = [
@@ -116,6 +117,7 @@ __all__ = [
     "is_semantic_version",
     "main",
     "run_command",
+    "write_file",
 ]
 
 if not TYPE_CHECKING:  # type checkers would accept any name

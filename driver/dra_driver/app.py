@@ -190,7 +190,7 @@ class _KubeletPlugin:
             metrics=self._metrics,
             identity=files.machine_identity(node.plugin_dir),
             on_pools=claims.hardware.set_pools,
-            prepared=claims.prepared.devices,
+            prepared=claims.prepared.results,
             record=PublishedRecord(node.plugin_dir / "published.json", s.driver_name, node.name),
         )
         stack.callback(controller.stop)

@@ -85,7 +85,7 @@ class Disk:
             DRIVER,
             RecordFolder(claims),
             CdiFolder(cdi_folder, DRIVER),
-            DeviceHolds(lambda _: None),
+            DeviceHolds(lambda _: None, lambda *_: False),
             others_run=lambda: False,
             report=lambda *_: None,
         )

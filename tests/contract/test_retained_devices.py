@@ -223,6 +223,66 @@ def test_a_device_in_use_keeps_its_last_valid_attributes(
     assert set(harness.published()) == {"x", "y"}
 
 
+BROKEN = {"key": "example.com/broken", "effect": "NoExecute"}
+TOO_LONG = {"model": {"string": "a" * 65}}
+
+
+def taints_of(harness: PublishingHarness, name: str) -> set[str]:
+    found = harness.published().get(name, {}).get("taints", ())
+    return {f"{t['key']}={t.get('value', '')}:{t['effect']}" for t in found}
+
+
+@pytest.mark.sandbox
+@pytest.mark.parametrize("lifted", [True, False], ids=["lifted", "holds"])
+def test_a_restored_device_has_the_taints_that_it_had_last(
+    harness: PublishingHarness, claims: Claims, lifted: bool
+) -> None:
+    before, after = ([BROKEN], []) if lifted else ([], [BROKEN])
+    harness.start([*devices("x", taints=before), *devices("y")], rescan=0.2)
+    harness.wait_for("x", "y")
+    harness.set_pools([*devices("x", taints=after), *devices("y")])
+    wait_for("the taint changes", lambda: len(taints_of(harness, "x")) == len(after))
+    allocate(claims, "x")
+    harness.set_pools(devices("y"))
+    harness.wait_for("y", "x")
+    expected = taints_of(harness, "x")
+    assert len(expected) == len(after) + 1
+    harness.driver.stop()
+    harness.delete_slices()
+    harness.run()
+    wait_for("it is restored", lambda: taints_of(harness, "x"))
+    assert taints_of(harness, "x") == expected
+
+
+@pytest.mark.sandbox
+def test_a_taint_with_an_invalid_value_has_its_effect(
+    harness: PublishingHarness, claims: Claims
+) -> None:
+    harness.start(devices("x", "y"), rescan=0.2)
+    harness.wait_for("x", "y")
+    allocate(claims, "x")
+    harness.set_pools(devices("x", "y", taints=[BROKEN | {"value": "XID 79: fell off the bus"}]))
+    wait_for("it is tainted", lambda: taints_of(harness, "x"))
+    expected = {"example.com/broken=XID-79-fell-off-the-bus:NoExecute"}
+    assert taints_of(harness, "x") == taints_of(harness, "y") == expected
+    wait_for("an Event has the value", lambda: "published as" in str(harness.events()))
+
+
+@pytest.mark.sandbox
+def test_the_taints_of_an_invalid_device_in_use_follow_the_driver(
+    harness: PublishingHarness, claims: Claims
+) -> None:
+    removed = f"{DRIVER}/removed=:NoSchedule"
+    harness.start(devices("x"), rescan=0.2)
+    harness.wait_for("x")
+    allocate(claims, "x")
+    harness.set_pools(devices("x", attributes=TOO_LONG, taints=[BROKEN]))
+    wait_for("it is tainted", lambda: taints_of(harness, "x"))
+    assert taints_of(harness, "x") == {removed, "example.com/broken=:NoExecute"}
+    harness.set_pools(devices("x", attributes=TOO_LONG))
+    wait_for("the taint is lifted", lambda: taints_of(harness, "x") == {removed})
+
+
 def test_without_taints_a_removed_device_in_use_stays(
     harness: PublishingHarness, claims: Claims
 ) -> None:

@@ -212,8 +212,14 @@ def test_a_gpu_on_a_board_without_a_pcie_root_has_no_standard_attributes(host: H
 
 def test_pods_of_an_unplugged_device_are_evicted_after_its_grace_time(host: Host) -> None:
     host.config.write_text("sets: {stick: {nodes: [/dev/ttyX], unplugged: {evictAfter: 5m}}}")
+    assert host.pool().evict_after(_device("stick", "stick")) is None, "it was never seen"
+    host.tree.node(f"{MISC}/ttyX", "ttyX", 4, 1)
+    assert "stick" in host.names()
+    host.tree.unplug("ttyX")
+    host.start_driver()
     pool = host.pool()
     assert pool.evict_after(_device("stick", "stick")) == 300.0
+    assert pool.evict_after(_device("stick-share-2", "stick")) == 300.0
     assert pool.evict_after(_device("old", "old")) is None, "its set was removed, not the device"
     with pytest.raises(PreparationFailed, match="'stick' is not plugged in"):
         host.prepared("stick")

@@ -10,9 +10,9 @@ import pytest
 from dra_core.errors import ApiConflict, ApiForbidden, ApiInvalid, ApiUnavailable
 from dra_core.publishing import layout
 from dra_driver.publishing.rate_limits import QUIET, RETRY_AFTER_MAX, RETRY_MIN
-from dra_driver.publishing.retention import CHECK_INTERVAL
 from dra_driver.publishing.slice_client import Relisted, SliceClient
 from dra_driver.publishing.slice_store import Scope
+from dra_driver.publishing.usage import CHECK_INTERVAL
 from dra_service.kube.client import ApiClient
 from dra_service.kube.watch import WatchEvent
 from dra_testing.publisher_harness import DRIVER, NODE, PublisherHarness, device, pool

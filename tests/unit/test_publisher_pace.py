@@ -25,9 +25,9 @@ from dra_driver.publishing.rate_limits import (
     PoolPacing,
     WriteDelayed,
 )
-from dra_driver.publishing.retention import CHECK_INTERVAL
 from dra_driver.publishing.slice_client import Relisted
 from dra_driver.publishing.slice_store import Scope
+from dra_driver.publishing.usage import CHECK_INTERVAL
 from dra_service.kube.watch import WatchEvent
 from dra_service.process.backoff import TokenBucket
 from dra_testing.publisher_harness import PublisherHarness, copied, device, pool

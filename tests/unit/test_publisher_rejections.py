@@ -25,7 +25,7 @@ from dra_core.publishing import features, layout
 from dra_core.quantity import Quantity
 from dra_driver.publishing.discovery import DiscoveryResult
 from dra_driver.publishing.pool_writer import RETRY_INTERVAL
-from dra_driver.publishing.retention import CHECK_INTERVAL
+from dra_driver.publishing.usage import CHECK_INTERVAL
 from dra_testing.publisher_harness import PublisherHarness, copied, device, pool
 
 

@@ -2,22 +2,26 @@
 
 from __future__ import annotations
 
+import json
 from dataclasses import replace
 from pathlib import Path
 from typing import Any
 
 import pytest
 
+from dra_core import wire
 from dra_core.claims import cdi
 from dra_core.claims.container_edits import ContainerEdits
 from dra_core.errors import ApiForbidden, ApiInvalid, ApiUnavailable
 from dra_core.model.claims import AllocationResult
 from dra_core.model.devices import Counter, CounterConsumption, Device, DeviceId
 from dra_core.model.slices import CounterSet, Nodes, Pool
+from dra_core.model.taints import DeviceTaint
 from dra_core.names import ClaimUID, DeviceName, PoolName
 from dra_core.publishing import retention
 from dra_core.quantity import Quantity
-from dra_driver.publishing.retention import CHECK_INTERVAL, DeviceUsage, PublishedRecord
+from dra_driver.publishing.retention import PublishedRecord
+from dra_driver.publishing.usage import CHECK_INTERVAL
 from dra_testing.publisher_harness import DRIVER, NODE, PublisherHarness, device, pool
 
 TAINT = f"{DRIVER}/removed"
@@ -142,6 +146,72 @@ def test_a_record_that_was_removed_is_written_again(
     assert tainted(harness) == ["a/x"]
 
 
+def test_a_record_that_missed_changes_of_taints_evicts_nobody(harness, tmp_path) -> None:
+    """The first release with this file wrote it only when names or counters changed."""
+    taints = (DeviceTaint("a/hot", "NoSchedule"), DeviceTaint("a/broken", "NoExecute"))
+    harness.publish(pool("a", device("x", taints=taints), "y"))
+    content = json.loads((tmp_path / "published.json").read_text())
+    (tmp_path / "published.json").write_text(
+        json.dumps({key: content[key] for key in ("version", "slices")})
+    )
+    harness.allocated = {identity("a", "x")}
+    harness.api.items.clear()
+    harness.start()
+    harness.publish(pool("a", "y"))
+    assert [t["key"] for t in harness.api.devices("a")[1]["taints"]] == ["a/hot", TAINT]
+
+
+def test_the_record_gets_changed_attributes_within_a_minute(harness, tmp_path) -> None:
+    for model in ("old", "new"):
+        harness.publish(pool("a", device("x", attributes={"model": model})))
+    harness.now += 60.0
+    harness.publisher.step()
+    assert '"new"' in (tmp_path / "published.json").read_text()
+
+
+@pytest.mark.parametrize(
+    "unpublishable",
+    [{"attributes": {"n": 1.5}}, {"binds_to_node": True}],
+    ids=["invalid", "withheld"],
+)
+def test_pods_of_a_device_that_is_still_reported_are_not_evicted(harness, unpublishable) -> None:
+    harness.api.dropped = {"bindsToNode"}
+    harness.publish(pool("a", "x"))
+    harness.prepared = {"x"}
+    harness.publish(pool("a", device("x", **unpublishable), evict_after=lambda _: 0.0))
+    assert [t["effect"] for t in harness.api.devices("a")[0]["taints"]] == ["NoSchedule"]
+
+
+def test_a_withheld_device_is_no_reason_to_list_claims_for_ever(harness) -> None:
+    harness.api.dropped = {"taints"}
+    harness.publish(pool("a", "x", "y"))
+    for _ in range(200):
+        harness.publish(pool("a", device("x", taints=(DeviceTaint("a/b", "NoSchedule"),)), "y"))
+        harness.now += CHECK_INTERVAL
+    assert harness.api.names("a") == ["y"]
+    assert harness.claim_lists == 2
+
+
+@pytest.mark.parametrize(
+    ("given", "published"),
+    [
+        ([("a/b", "NoExecute", "ü" * 70 + "x" * 70)], [f"a/b={'x' * 63}:NoExecute"]),
+        ([("a/b", "NoExecute", 79)], ["a/b=79:NoExecute"]),
+        ([("a/b", "NoExecute", "!")], ["a/b:NoExecute"]),
+        ([("GPU fell off", "NoExecute")], [f"{DRIVER}/GPU-fell-off:NoExecute"]),
+        ([("", "NoSchedule")], [f"{DRIVER}/taint:NoSchedule"]),
+        (
+            [("a/b", "NoExecute"), *((f"a/n{n}", "None") for n in range(16))],
+            ["a/b:NoExecute", *(f"a/n{n}:None" for n in range(1, 16))],
+        ),
+    ],
+)
+def test_invalid_taints_keep_their_effects(harness, given, published) -> None:
+    harness.publish(pool("a", device("x", taints=tuple(DeviceTaint(*t) for t in given))))
+    assert [str(t) for t in wire.device_from_json(harness.api.devices("a")[0]).taints] == published
+    assert [note for note in harness.notes if note.startswith("DriverProblem: taints of device")]
+
+
 def test_an_invalid_record_is_ignored(harness: PublisherHarness, tmp_path: Path) -> None:
     harness.publish(pool("a", "x"))
     for content in ("", "{", "[]", '{"version": 2}', '{"version": 1, "slices": [{}]}'):
@@ -225,9 +295,8 @@ def test_removed_devices_in_use_still_consume_counters(harness: PublisherHarness
 @pytest.mark.parametrize("nodes", [Nodes.THIS, Nodes.ALL])
 def test_a_removed_device_gets_the_node_selection_of_its_pool(nodes: Nodes) -> None:
     def held(before: Pool, now: Pool) -> Device:
-        removed = {DeviceName("x"): 0.0}
-        (found,) = retention.retained_devices(now, before, removed, DRIVER, NODE).devices
-        return replace(found, taints=())
+        (found,) = retention.retained_devices(now, before, {DeviceName("x"): None}, NODE).devices
+        return found
 
     each = pool("a", device("x", node_name="n2"), nodes=Nodes.EACH_DEVICE)
     plain = pool("a", "x", nodes=nodes)
@@ -271,20 +340,16 @@ def test_an_unused_device_is_removed_although_lists_take_time(
     assert wait is None, "the claims are not listed any more"
 
 
-def test_a_list_that_takes_long_is_followed_by_a_long_pause() -> None:
-    now, lists = 0.0, 0
-
-    def slow() -> set[DeviceId]:
-        nonlocal now, lists
-        now, lists = now + 2.0, lists + 1
-        return {identity("a", "x")}
-
-    claims = DeviceUsage(frozenset, slow, lambda: now)
+def test_a_claim_that_keeps_a_removed_device_is_read_instead_of_all_claims(harness) -> None:
+    harness.list_seconds = 2.0
+    harness.publish(pool("a", "x", "y"))
+    harness.allocated = {identity("a", "x")}
     for _ in range(500):
-        claims.start_round()
-        assert claims.in_use({identity("a", "x")})
-        now += 1.0
-    assert lists <= 6
+        harness.now += 1.0
+        harness.publish(pool("a", "y"))
+    assert tainted(harness) == ["a/x"]
+    assert harness.claim_lists == 1
+    assert 0 < harness.claim_reads <= 500 / CHECK_INTERVAL
 
 
 @pytest.mark.parametrize("error", [ApiForbidden("no right"), ApiUnavailable("no answer")], ids=repr)

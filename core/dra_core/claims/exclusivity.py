@@ -7,7 +7,7 @@ or if their devices overrun a shared counter, as a whole card and one of its par
 from __future__ import annotations
 
 import functools
-from collections.abc import Iterable, Sequence
+from collections.abc import Callable, Iterable, Sequence
 from dataclasses import dataclass
 from typing import Final, NamedTuple
 
@@ -65,6 +65,19 @@ def conflict(wanted: Sequence[Use], held: Sequence[Use]) -> Conflict | None:
         found = _shares(use, own, same) if same else _counters(use, own, others)
         if found:
             return found
+    return None
+
+
+def renamed(
+    wanted: Sequence[Use], held: Sequence[Use], is_same: Callable[[DeviceId, DeviceId], bool]
+) -> Conflict | None:
+    """Returns a conflict with claims that have a wanted device under another name."""
+    held = _without_admin_access(held)
+    for use in _without_admin_access(wanted):
+        device = use.result.device_id
+        others = [other for other in held if other.result.device_id != device]
+        if same := [other for other in others if is_same(device, other.result.device_id)]:
+            return _conflict(use, f"is in use as {same[0].result.device}", same)
     return None
 
 

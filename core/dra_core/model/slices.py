@@ -93,7 +93,7 @@ class Fallback(enum.Enum):
 ReplaceDevice = Callable[[Device], Device | Sequence[Device] | None]
 
 
-def _never(device: Device) -> float | None:  # noqa: ARG001
+def _nothing(_: object) -> None:
     return None
 
 
@@ -108,6 +108,10 @@ class Pool:
     It returns the seconds from the removal until the pods are evicted (taint effect NoExecute), or
     None for never. ``problems`` maps a subject, such as a device name, to an error that users must
     correct. Problems are logged and recorded as Events.
+
+    ``current_name`` is called with the name of such a device first. If the hardware is still in
+    ``devices`` under another name, it returns that name: the device then does not count as removed,
+    and is not given to a second claim. Names that ``fallbacks`` return are known without it.
     """
 
     name: PoolName
@@ -117,8 +121,9 @@ class Pool:
     partition_type_attribute: str | None = None
     skip_node_operations: tuple[str, ...] = ()
     fallbacks: Mapping[str, Fallback | ReplaceDevice] = empty_map()
-    evict_after: Callable[[Device], float | None] = _never
+    evict_after: Callable[[Device], float | None] = _nothing
     problems: Mapping[str, str] = empty_map()
+    current_name: Callable[[str], str | None] = _nothing
 
 
 @dataclass(frozen=True, slots=True)

@@ -205,6 +205,17 @@ def adapt(pool: Pool, missing: Collection[str]) -> AdaptedPool:
     return AdaptedPool(None if unplaced else changed, withheld, stripped)
 
 
+def replacements(pool: Pool, device: Device) -> list[Device]:
+    """Returns what the pool's fallback functions publish instead of a device, under other names."""
+    return [
+        FEATURES[gate].strip(found)
+        for gate, fallback in pool.fallbacks.items()
+        if callable(fallback) and gate in FEATURES and FEATURES[gate].is_used(device)
+        for found in _replacements(device, FEATURES[gate], fallback)
+        if found.name != device.name
+    ]
+
+
 def _adapted(
     devices: Iterable[Device],
     gate: str,
@@ -217,12 +228,12 @@ def _adapted(
         if not feature.is_used(device):
             yield device
             continue
-        replacements = _replacements(device, feature, fallback)
-        if not replacements:
+        instead = _replacements(device, feature, fallback)
+        if not instead:
             withheld[device.name] = gate
             continue
         stripped[gate] = stripped.get(gate, 0) + 1
-        for found in replacements:
+        for found in instead:
             yield feature.strip(found) if feature.is_used(found) else found
 
 

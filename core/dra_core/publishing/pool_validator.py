@@ -16,8 +16,10 @@ from dra_core import names, wire
 from dra_core.errors import InvalidValue
 from dra_core.model.devices import AttributeValue, Capacity, Device, RawAttribute, Version
 from dra_core.model.slices import Nodes, Pool
+from dra_core.model.taints import DeviceTaint
 from dra_core.names import DriverName, NodeName
 from dra_core.pools.pool_state import unknown_counters
+from dra_core.publishing import taint_repair
 from dra_core.publishing.layout import SliceContent
 from dra_core.schema.servers import GATES, Server
 from dra_core.validation import devices as device_rules
@@ -35,10 +37,14 @@ _NO_PATH: Final = Path("")
 
 @dataclass(frozen=True, slots=True)
 class ValidatedPool:
-    """A pool with only its valid devices. ``rejected`` says why the other devices are invalid."""
+    """A pool with only its valid devices. ``rejected`` says why the other devices are invalid.
+
+    ``rejected_taints`` has the taints of those devices, unless their effects are unknown.
+    """
 
     pool: Pool
     rejected: Mapping[str, str]
+    rejected_taints: Mapping[str, tuple[DeviceTaint, ...]] = field(default_factory=dict)
 
 
 @dataclass(frozen=True, slots=True)
@@ -78,14 +84,31 @@ class PoolValidator:
         self._check_pool(pool)
         checked = self._check_devices(pool, bare)
         self._checked[pool.name] = _Checked(bare, self.server, checked)
-        valid, rejected = [], {}
+        valid, rejected, taints, problems = [], {}, {}, dict(pool.problems)
         counters = {s.name: s.counters for s in pool.shared_counters}
-        for name, (device, reason) in checked.items():
+        for name, (given, invalid) in checked.items():
+            device, reason = given, invalid
+            if reason and (mended := self._with_valid_taints(given)) and mended != given:
+                device, reason = mended, self._reason(mended, pool)
+                shown = ", ".join(str(t) for t in mended.taints if t not in given.taints)
+                problems[f"taints of device {pool.name}/{name}"] = (
+                    f"{invalid}; published as {shown or 'those with the strongest effects'}"
+                )
             if found := reason or _unknown_counter(device, counters):
                 rejected[name] = found
+                if mended := self._with_valid_taints(device):
+                    taints[name] = mended.taints
             else:
                 valid.append(device)
-        return ValidatedPool(replace(pool, devices=tuple(valid)), rejected)
+        pool = replace(pool, devices=tuple(valid), problems=problems)
+        return ValidatedPool(pool, rejected, taints)
+
+    def _with_valid_taints(self, device: Device) -> Device | None:
+        try:
+            taints = taint_repair.repaired(device.taints, self.driver)
+            return None if taints is None else replace(device, taints=taints)
+        except (AttributeError, TypeError):  # not a device
+            return None
 
     def keep_only(self, pools: Collection[str]) -> None:
         self._checked = {name: found for name, found in self._checked.items() if name in pools}

@@ -15,10 +15,13 @@ from dra_core.model.nodes import NodeSelector
 from dra_core.model.slices import CounterSet, Nodes, Pool, PublishedSlice
 from dra_core.model.taints import DeviceTaint, Effect
 from dra_core.names import DeviceName, DriverName, NodeName
+from dra_core.publishing.taint_repair import strongest
 from dra_core.validation.devices import TAINTS_MAX
 
 #: Part of the taint's key, ``<driver>/removed``. Also the partition type of devices without one.
 REMOVED: Final = "removed"
+#: Part of the key of the taint for hardware that is still there, but published under another name.
+REPLACED: Final = "replaced"
 
 
 def merge_published(last: Pool | None, published: Sequence[PublishedSlice]) -> Pool:
@@ -55,36 +58,34 @@ def without_devices(pool: Pool, names: Collection[str]) -> Pool:
 def retained_devices(
     pool: Pool,
     last: Pool,
-    names: Mapping[DeviceName, float],
-    driver: DriverName,
+    taints: Mapping[DeviceName, DeviceTaint | None],
     node: NodeName | None,
 ) -> Pool:
-    """Returns a pool of the removed devices that must stay published, and taints each of them.
+    """Returns a pool of the devices of ``last`` that must stay published.
 
-    ``last`` is the pool before the driver removed the devices, ``pool`` is the pool without them.
-    ``names`` maps the name of each such device to the seconds since its removal.
+    ``pool`` is the pool without them. ``taints`` maps the name of each to the taint that it gets.
     """
-    key = f"{driver}/{REMOVED}"
     devices = []
     for device in last.devices:
-        if device.name in names:
-            others = _with_room([t for t in device.taints if t.key != key])
-            grace = pool.evict_after(device)
-            evicted = grace is not None and names[device.name] >= grace
-            effect = Effect.NO_EXECUTE if evicted else Effect.NO_SCHEDULE
-            taint = DeviceTaint(key, effect.value)
-            placed = _placed(device, last, pool, node)
-            devices.append(replace(_typed(placed, pool), taints=(*others, taint)))
+        if device.name in taints:
+            kept = _typed(_placed(device, last, pool, node), pool)
+            if taint := taints[device.name]:
+                others = [t for t in device.taints if t.key != taint.key]
+                kept = replace(kept, taints=(*strongest(others, TAINTS_MAX - 1), taint))
+            devices.append(kept)
     counters = _counters(pool.shared_counters, last.shared_counters, devices)
     return replace(pool, devices=tuple(devices), shared_counters=counters, fallbacks={})
 
 
-def _with_room(taints: list[DeviceTaint]) -> list[DeviceTaint]:
-    """Drops the taint with the weakest effect if a device cannot have any more taints."""
-    if len(taints) < TAINTS_MAX:
-        return taints
-    weakest = min(taints, key=lambda taint: list(Effect).index(taint.known_effect))
-    return [taint for taint in taints if taint is not weakest]
+def removed_taint(driver: DriverName, seconds: float, grace: float | None) -> DeviceTaint:
+    """Returns the taint of a device that was removed ``seconds`` ago."""
+    evicted = grace is not None and seconds >= grace
+    effect = Effect.NO_EXECUTE if evicted else Effect.NO_SCHEDULE
+    return DeviceTaint(f"{driver}/{REMOVED}", effect.value)
+
+
+def replaced_taint(driver: DriverName) -> DeviceTaint:
+    return DeviceTaint(f"{driver}/{REPLACED}", Effect.NO_SCHEDULE.value)
 
 
 def _placed(device: Device, last: Pool, pool: Pool, node: NodeName | None) -> Device:

@@ -14,9 +14,10 @@ from typing import Final
 from dra_core.errors import InvalidValue
 from dra_core.model.devices import Device
 from dra_core.model.slices import Fallback, Pool
+from dra_core.model.taints import DeviceTaint
 from dra_core.names import DeviceName
-from dra_core.publishing import features, node_allocatable, retention, taint_times
-from dra_core.publishing.pool_validator import PoolValidator
+from dra_core.publishing import features, forms, node_allocatable, retention, taint_times
+from dra_core.publishing.pool_validator import PoolValidator, ValidatedPool
 
 
 @dataclass(frozen=True, slots=True)
@@ -43,8 +44,12 @@ class Facts:
     rejections: Mapping[DeviceName, Rejection]
     #: The pool with all devices that were published before.
     last: Pool
-    #: Removed devices that claims use, each with the seconds since its removal.
+    #: The pool as the driver reports it.
+    reported: ValidatedPool
+    #: Devices that claims use and a draft lacked, each with the seconds since its removal.
     in_use: Mapping[DeviceName, float] = field(default_factory=dict)
+    #: The allocations of these devices. Also has the devices that were published a moment ago.
+    allocations: forms.Allocations = field(default_factory=dict)
 
     def rejected(self, pool: Pool) -> dict[str, Rejection]:
         known = self.rejections
@@ -65,6 +70,8 @@ class Draft:
     changes: tuple[str, ...] = ()
     withheld: Mapping[str, str] = field(default_factory=dict)
     rejected: Mapping[str, str] = field(default_factory=dict)
+    #: Devices in use whose hardware is published in another form now.
+    replaced: tuple[DeviceName, ...] = ()
     #: Removed devices in use that stay published, and those that cannot.
     retained: tuple[str, ...] = ()
     lost: Mapping[str, str] = field(default_factory=dict)
@@ -98,35 +105,86 @@ def drop_rejected_devices(draft: Draft, facts: Facts) -> Draft:
     return replace(draft, pool=pool, rejected={name: r.reason for name, r in rejected.items()})
 
 
+def count_former_forms(draft: Draft, facts: Facts) -> Draft:
+    """Takes from each device what claims use of it under a former name."""
+    if not facts.allocations:
+        return draft
+    devices = {device.name: device for device in draft.pool.devices}
+    found = forms.origins(facts.reported.pool, facts.allocations.keys() - devices.keys())
+    replaced: list[DeviceName] = []
+    for origin in {h.device.name: h for h in found.values()}.values():
+        if current := [d for d in draft.pool.devices if origin.has_form(d.name)]:
+            former = {n: facts.allocations[n] for n, h in found.items() if h is origin}
+            left = {d.name: d for d in forms.remaining(origin, current, former, facts.in_use)}
+            gone = {d.name for d in current} - left.keys()
+            devices = {n: left.get(n, d) for n, d in devices.items() if n not in gone}
+            replaced += former.keys() & facts.in_use.keys()
+    pool = replace(draft.pool, devices=tuple(devices.values()))
+    return replace(draft, pool=pool, replaced=tuple(sorted(replaced)))
+
+
 def retain_devices_in_use(draft: Draft, facts: Facts) -> Draft:
-    """Adds back, with a taint, devices that the driver no longer reports but claims still use."""
+    """Adds back the devices that the draft lacks but claims still use."""
     if not facts.in_use:
         return draft
-    driver, node = facts.validator.driver, facts.validator.node
-    old = retention.retained_devices(draft.pool, facts.last, facts.in_use, driver, node)
+    kept_forms = _retained_forms(draft, facts)
+    last = replace(facts.last, devices=tuple(device for device, _ in kept_forms))
+    taints = {device.name: taint for device, taint in kept_forms}
+    old = retention.retained_devices(draft.pool, last, taints, facts.validator.node)
     old = replace(old, fallbacks=dict.fromkeys(features.FEATURES, Fallback.PUBLISH_WITHOUT))
     old = drop_missing_features(convert_node_resources(Draft(old), facts), facts).pool
     try:
         valid = facts.validator.validate(old)
     except InvalidValue as error:
-        return replace(draft, lost=dict.fromkeys(facts.in_use, str(error)))
+        return replace(draft, lost=dict.fromkeys(taints, str(error)))
     lost = {name: r.reason for name, r in facts.rejected(valid.pool).items()} | {**valid.rejected}
     kept = tuple(d for d in valid.pool.devices if d.name not in lost)
     counters = (valid.pool if kept else draft.pool).shared_counters
     pool = replace(draft.pool, devices=(*draft.pool.devices, *kept), shared_counters=counters)
-    return replace(draft, pool=pool, retained=tuple(d.name for d in kept), lost=lost)
+    retained = tuple(d.name for d in kept if d.name not in draft.replaced)
+    return replace(draft, pool=pool, retained=retained, lost=lost)
+
+
+def _retained_forms(draft: Draft, facts: Facts) -> list[tuple[Device, DeviceTaint | None]]:
+    """Returns each device to add back, and the taint that keeps further claims away from it.
+
+    While the driver reports the hardware, it has the reported taints and no others evict its pods.
+    """
+    driver, reported = facts.validator.driver, facts.reported
+    missing = facts.in_use.keys() - {device.name for device in draft.pool.devices}
+    origins = forms.origins(reported.pool, missing)
+    found: list[tuple[Device, DeviceTaint | None]] = []
+    for device in facts.last.devices:
+        name, grace = device.name, None
+        if name not in missing or name in draft.replaced:
+            continue
+        if name in origins:
+            taints = origins[name].device.taints
+        elif name in reported.rejected:
+            taints = reported.rejected_taints.get(name, device.taints)
+        else:
+            taints, grace = device.taints, reported.pool.evict_after(device)
+        taint = retention.removed_taint(driver, facts.in_use[name], grace)
+        found.append((replace(device, taints=taints), taint))
+    for name in draft.replaced:
+        # A copy is counted exactly while it is published, so another claim may get it.
+        counted = name in origins[name].replacements
+        form = forms.former_form(origins[name], name, facts.last.devices)
+        found.append((form, None if counted else retention.replaced_taint(driver)))
+    return found
 
 
 STEPS: Final = (
     convert_node_resources,
     drop_missing_features,
     drop_rejected_devices,
+    count_former_forms,
     retain_devices_in_use,
 )
 
 
-def run(pool: Pool, facts: Facts) -> Draft:
-    draft = Draft(pool)
+def run(facts: Facts) -> Draft:
+    draft = Draft(facts.reported.pool)
     for step in STEPS:
         draft = step(draft, facts)
     return draft

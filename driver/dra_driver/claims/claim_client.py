@@ -9,9 +9,7 @@ from urllib.parse import quote
 from dra_core import wire
 from dra_core.errors import ApiNotFound, ApiUnavailable, ClaimGone
 from dra_core.model.claims import Claim, ClaimReference, DeviceStatus
-from dra_core.model.devices import DeviceId
-from dra_core.names import ClaimUID, DriverName
-from dra_core.pools.pool_state import in_use
+from dra_core.names import ClaimUID
 from dra_service.kube import conditions
 from dra_service.kube.client import JSON, ApiClient
 
@@ -44,15 +42,6 @@ class ClaimClient:
 
     def _get(self, reference: ClaimReference) -> Claim:
         return wire.claim_from_json(self._api.request("GET", _path(reference)))
-
-    def allocated_devices(self, driver: DriverName) -> frozenset[DeviceId]:
-        """Returns the driver's allocated devices. This requires listing all ResourceClaims."""
-        found: set[DeviceId] = set()
-        for page in self._api.pages(f"{_GROUP}/resourceclaims"):
-            for item in page.get("items") or []:
-                allocation = (item.get("status") or {}).get("allocation") or {}
-                found.update(device for device, _ in in_use(allocation) if device.driver == driver)
-        return frozenset(found)
 
     def find(self, uids: Collection[ClaimUID]) -> list[ClaimReference]:
         """Look up claims by UID in all namespaces. Deleted claims are missing from the result."""

@@ -64,7 +64,7 @@ class ClaimController:
             name,
             self._records,
             self._cdi_folder,
-            DeviceHolds(self.hardware.find),
+            DeviceHolds(self.hardware.find, self.hardware.is_same),
             others_run=others_run,
             report=report,
         )

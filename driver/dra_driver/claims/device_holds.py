@@ -7,7 +7,7 @@ pod was deleted by force, or its node was unreachable, while the containers stil
 from __future__ import annotations
 
 import threading
-from collections.abc import Callable, Collection, Mapping, Sequence
+from collections.abc import Callable, Mapping, Sequence
 from dataclasses import dataclass
 from typing import Final
 
@@ -43,11 +43,13 @@ class Hold:
 class DeviceHolds:
     """Tracks in memory which devices are reserved for each claim. Thread-safe.
 
-    ``find`` is asked about devices whose hardware is not in a record.
+    ``find`` is asked about devices whose hardware is not in a record. ``is_same`` returns whether
+    two names stand for one exclusive device.
     """
 
-    def __init__(self, find: FindHardware) -> None:
+    def __init__(self, find: FindHardware, is_same: Callable[[DeviceId, DeviceId], bool]) -> None:
         self._find = find
+        self._is_same = is_same
         self._lock = threading.Lock()
         self._holds: dict[ClaimUID, Hold] = {}
         self._unknown: set[ClaimUID] = set()
@@ -107,15 +109,9 @@ class DeviceHolds:
                 if result.device_id not in hold.hardware and self._find(result.device_id)
             )
 
-    def devices(self) -> Collection[DeviceId]:
-        """Returns the devices of all claims, except those with admin access."""
+    def results(self) -> dict[ClaimUID, Sequence[AllocationResult]]:
         with self._lock:
-            return frozenset(
-                result.device_id
-                for hold in self._holds.values()
-                for result in hold.results or ()
-                if not result.admin_access
-            )
+            return {uid: hold.results or () for uid, hold in self._holds.items()}
 
     def _check_unknown(self, uid: ClaimUID) -> None:
         for unknown in self._unknown - {uid}:
@@ -133,7 +129,7 @@ class DeviceHolds:
         for pool in dict.fromkeys(use.result.pool for use in wanted):
             own = [use for use in wanted if use.result.pool == pool]
             held = [use for hold in others for use in self._uses(hold, pool)]
-            found = exclusivity.conflict(own, held)
+            found = exclusivity.conflict(own, held) or exclusivity.renamed(own, held, self._is_same)
             if found := found or exclusivity.possible_conflict(own, held, discovered=discovered):
                 until = "that claim is" if len(found.holders) == 1 else "those claims are"
                 raise DeviceInUse(

@@ -2,6 +2,7 @@
 
 from __future__ import annotations
 
+import contextlib
 import json
 import threading
 from collections.abc import Iterable, Mapping, Sequence
@@ -16,6 +17,7 @@ from dra_core.claims.exclusivity import Hardware
 from dra_core.errors import DraError
 from dra_core.model.devices import Device, DeviceId
 from dra_core.model.slices import Nodes, Pool, PublishedSlice
+from dra_core.publishing import forms
 from dra_driver.linux import files
 
 #: Seconds that a claim waits for the first answer of ``pools()`` after the driver's start.
@@ -58,6 +60,16 @@ class NodeHardware:
         """Returns what is known without reading a file or waiting."""
         return self._reported.find(device) or self._published[1].find(device)
 
+    def is_same(self, first: DeviceId, second: DeviceId) -> bool:
+        """Returns whether two names stand for hardware that only one claim can use."""
+        reported = self._reported
+        if first.pool != second.pool or (reported.has(first) and reported.has(second)):
+            return False
+        one, other = reported.origin(first), reported.origin(second)
+        if one is None or other is None or one.device.name != other.device.name:
+            return False
+        return one.is_exclusive(first.device, second.device)
+
     def describe(
         self, devices: Sequence[DeviceId], known: Mapping[DeviceId, Hardware]
     ) -> dict[DeviceId, Hardware]:
@@ -81,6 +93,7 @@ class _Pools:
     def __init__(self, pools: Sequence[Pool | PublishedSlice]) -> None:
         self.pools = pools
         self._found: dict[DeviceId, Hardware | None] = {}
+        self._origins: dict[DeviceId, forms.Origin | None] = {}
 
     @cached_property
     def _devices(self) -> dict[tuple[str, str], tuple[Device, Pool | PublishedSlice]]:
@@ -96,6 +109,19 @@ class _Pools:
             found = self._devices.get((wanted.pool, wanted.device))
             self._found[wanted] = _hardware(*found) if found else None
         return self._found[wanted]
+
+    def has(self, wanted: DeviceId) -> bool:
+        return (wanted.pool, wanted.device) in self._devices
+
+    def origin(self, wanted: DeviceId) -> forms.Origin | None:
+        if wanted not in self._origins:
+            found = None
+            for pool in self.pools:
+                if isinstance(pool, Pool) and pool.name == wanted.pool:
+                    with contextlib.suppress(Exception):  # a vendor's, which the publisher reports
+                        found = forms.origins(pool, [wanted.device]).get(wanted.device)
+            self._origins[wanted] = found
+        return self._origins[wanted]
 
 
 def _name(pool: Pool | PublishedSlice) -> str:

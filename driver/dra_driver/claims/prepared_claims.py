@@ -9,7 +9,7 @@ from __future__ import annotations
 
 import contextlib
 import threading
-from collections.abc import Callable, Collection, Iterator
+from collections.abc import Callable, Iterator, Mapping, Sequence
 from dataclasses import dataclass
 from typing import Final
 
@@ -101,9 +101,9 @@ class PreparedClaims:
         with self._lock:
             return self._holds.claims().difference(self._unrecorded)
 
-    def devices(self) -> Collection[DeviceId]:
-        """Returns the devices in use, except those with admin access."""
-        return self._holds.devices()
+    def results(self) -> Mapping[ClaimUID, Sequence[AllocationResult]]:
+        """Returns the devices of each claim."""
+        return self._holds.results()
 
     def devices_of(self, claim: ClaimUID) -> list[DeviceId] | None:
         """Returns the devices prepared for a claim, without admin access; None if unknown."""

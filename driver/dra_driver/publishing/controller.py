@@ -9,17 +9,15 @@ from __future__ import annotations
 import socket
 import threading
 import time
-from collections.abc import Callable, Collection, Sequence
+from collections.abc import Callable, Sequence
 from functools import partial
 from typing import Final
 
 import structlog
 
-from dra_core.model.devices import DeviceId
 from dra_core.model.slices import Pool
 from dra_core.names import NodeName
 from dra_core.publishing import features, node_allocatable
-from dra_driver.claims.claim_client import ClaimClient
 from dra_driver.interfaces import PoolSource
 from dra_driver.process.config import Settings
 from dra_driver.process.event_sender import EventSender
@@ -28,9 +26,10 @@ from dra_driver.publishing.discovery import Discovery
 from dra_driver.publishing.events import EventRecorder
 from dra_driver.publishing.publisher import Publisher
 from dra_driver.publishing.publisher_lock import PublisherLock
-from dra_driver.publishing.retention import DeviceUsage, PublishedRecord, Retention
+from dra_driver.publishing.retention import PublishedRecord, Retention
 from dra_driver.publishing.slice_client import SliceClient, SliceWatch
 from dra_driver.publishing.slice_store import Scope
+from dra_driver.publishing.usage import AllocationClient, DeviceUsage, Prepared
 from dra_service.kube.client import ApiClient
 from dra_service.process.metrics import Registry
 from dra_service.process.probes import CheckResult
@@ -50,7 +49,7 @@ class SliceController:
     """Publishes the driver's pools while ``lock`` is held.
 
     ``identity`` names this publisher in an annotation of its slices; instances that share the lock
-    have the same one. ``prepared`` returns the devices of the claims prepared on the node.
+    have the same one. ``prepared`` returns the results of the claims prepared on the node.
     """
 
     def __init__(
@@ -65,7 +64,7 @@ class SliceController:
         sender: EventSender,
         metrics: Registry,
         identity: str,
-        prepared: Callable[[], Collection[DeviceId]] = frozenset,
+        prepared: Prepared = dict,
         on_pools: Callable[[Sequence[Pool]], None] = lambda _: None,
         record: PublishedRecord | None = None,
     ) -> None:
@@ -74,13 +73,12 @@ class SliceController:
         self._lock = lock
         slices = SliceClient(api, driver, node)
         events = EventRecorder(sender.send, slices.owner)
-        allocated = partial(ClaimClient(api).allocated_devices, driver)
-        usage = DeviceUsage(prepared, allocated, time.monotonic)
+        usage = DeviceUsage(prepared, AllocationClient(api, driver), time.monotonic)
         self._publisher = Publisher(
             driver,
             node,
             slices,
-            Retention(driver, usage, record),
+            Retention(driver, usage, record, time.monotonic),
             PublisherConflicts(
                 identity,
                 socket.gethostname(),

@@ -12,7 +12,7 @@ import structlog
 from dra_core.errors import ApiError, ApiForbidden, ApiInvalid, ApiUnavailable
 from dra_core.model.slices import Pool, PublishedSlice
 from dra_core.names import DeviceName, PoolName
-from dra_core.publishing import planner, steps, taint_times
+from dra_core.publishing import layout, planner, steps, taint_times
 from dra_core.publishing.pool_validator import PoolValidator, ValidatedPool
 from dra_driver.publishing.events import EventRecorder
 from dra_driver.publishing.rate_limits import ConflictBackoff, PoolPacing
@@ -93,6 +93,8 @@ class _PoolMemory:
     minor: int
     times: taint_times.Times | None = None
     changes: tuple[str, ...] = ()
+    #: ``ServerFeatures.round`` when the pool's features were last tried.
+    probed: int = -1
 
 
 @dataclass(slots=True)
@@ -128,7 +130,9 @@ class PoolWriter:
             memory.minor, memory.rejected = minor, RejectedDevices(self._clock)
         self._report_rejected(pool.name, "validation", valid.rejected)
         for _ in range(_ATTEMPTS + len(pool.devices)):
-            draft = self._draft(pool, memory)
+            draft = self._draft(valid, memory)
+            if draft is None:
+                continue
             self._report_rejected(pool.name, "server", draft.rejected)
             self._report_rejected(pool.name, "retention", draft.lost)
             self._metrics.set("devices_withheld", len(draft.withheld), pool=pool.name)
@@ -141,19 +145,42 @@ class PoolWriter:
                 return
         raise ApiInvalid(f"pool {pool.name!r}: the API server keeps rejecting or altering slices")
 
-    def _draft(self, pool: Pool, memory: _PoolMemory) -> steps.Draft:
+    def _draft(self, valid: ValidatedPool, memory: _PoolMemory) -> steps.Draft | None:
+        """Returns what to publish, or None after learning that the server lacks a feature."""
         facts = steps.Facts(
             memory.validator,
             memory.minor,
             self._clock(),
             self._features.unavailable,
             memory.rejected.by_name,
-            self._retention.last(pool.name),
+            self._retention.last(valid.pool.name),
+            valid,
         )
-        draft = steps.run(pool, facts)
-        # Listing claims is expensive, so it is done only if the draft lacks published devices.
-        in_use = self._retention.in_use(draft.pool) if draft.publishable else {}
-        return steps.run(pool, replace(facts, in_use=in_use)) if in_use else draft
+        draft = steps.run(facts)
+        if not draft.publishable:
+            return draft
+        # Listing claims is expensive, so it is done only if the draft lacks published devices, and
+        # only once it is certain that the server would store the draft.
+        missing = self._retention.missing(draft.pool)
+        if missing or memory.probed != self._features.round:
+            if self._lacks_features(draft.pool):
+                return None
+            memory.probed = self._features.round
+        asked: set[DeviceName] = set()
+        while not missing <= asked:  # counting one device may leave out another
+            asked |= missing
+            facts = self._retention.with_usage(facts, asked)
+            asked = {name for name in asked if name in facts.allocations}
+            draft = steps.run(facts)
+            missing = self._retention.missing(draft.pool) & {d.name for d in facts.last.devices}
+        return draft
+
+    def _lacks_features(self, pool: Pool) -> bool:
+        """Try the pool's features also if no write is due: a stored slice keeps disabled fields."""
+        return any(
+            self._features.probe(part.as_slice("", pool, 1, 1), self._writer.dry_run)
+            for part in layout.split_pool(pool.devices, pool.shared_counters)
+        )
 
     def delete_others(self, wanted: Collection[PoolName] = ()) -> None:
         for name in self._memory.keys() - wanted:

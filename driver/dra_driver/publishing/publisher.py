@@ -188,8 +188,9 @@ class Publisher:
             return 0.0
         if isinstance(message, Relisted):
             self._version_known = False  # the API server may have been upgraded
-            changed = self._store.replace(message.scope, message.items)
-            return CORRECTION_DELAY if changed else None
+            self.features.forget()
+            self._store.replace(message.scope, message.items)
+            return CORRECTION_DELAY
         return self._conflict_backoff.delay if self._store.apply(message) else None
 
     def step(self) -> float | None:

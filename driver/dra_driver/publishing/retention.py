@@ -10,127 +10,31 @@ from __future__ import annotations
 
 import json
 import math
-from collections.abc import Callable, Collection, Iterable, Mapping, Sequence
-from dataclasses import replace
+from collections.abc import Callable, Collection, Mapping, Sequence
+from dataclasses import fields, replace
+from operator import attrgetter
 from pathlib import Path
 from typing import Any, Final
 
 import structlog
 
 from dra_core import wire
-from dra_core.errors import ApiError, DraError, StorageError
-from dra_core.model.devices import DeviceId
+from dra_core.errors import DraError, StorageError
+from dra_core.model.devices import Device, DeviceId
 from dra_core.model.slices import Pool, PublishedSlice
+from dra_core.model.taints import Effect
 from dra_core.names import DeviceName, DriverName, NodeName, PoolName
-from dra_core.publishing import retention
+from dra_core.publishing import forms, retention, steps
 from dra_driver.linux import files
+from dra_driver.publishing.usage import DeviceUsage, Results
 
 _log = structlog.get_logger(__name__)
 
-#: Seconds between checks whether claims use removed devices. An unused device is no longer
-#: published, but it is forgotten only after a list of claims that was made at least this many
-#: seconds after its removal: the scheduler may have allocated the device in the meantime.
-CHECK_INTERVAL: Final = 5.0
-#: After listing the claims, the pause until the next list is a multiple of the time that the list
-#: took: one factor while it is unknown whether a removed device is in use, one while it is known.
-_PAUSE_UNKNOWN, _PAUSE_IN_USE = 4.0, 50.0
 _RECORD_VERSION: Final = 1
-
-
-class DeviceUsage:
-    """Checks whether claims still use devices that were removed from their pool. Not thread-safe.
-
-    ``prepared`` returns the devices of the claims that are prepared on this node. ``allocated`` is
-    expensive, because it lists all claims of the cluster. It is called only for removed devices.
-    """
-
-    def __init__(
-        self,
-        prepared: Callable[[], Collection[DeviceId]],
-        allocated: Callable[[], Collection[DeviceId]],
-        clock: Callable[[], float],
-    ) -> None:
-        self._prepared = prepared
-        self._list_allocated = allocated
-        self._clock = clock
-        self._removed: dict[DeviceId, float] = {}  # with the time of their removal
-        self._checked: set[DeviceId] = set()  # since the last start_round()
-        self._allocated: Collection[DeviceId] = ()
-        self._listed = self._next_if_unknown = self._next_if_in_use = -math.inf
-        #: Why claims cannot be listed; empty if they can.
-        self.last_error = ""
-
-    @property
-    def next_check(self) -> float | None:
-        """Returns the seconds until the next check whether claims still use removed devices.
-
-        Returns None if there are no removed devices.
-        """
-        return CHECK_INTERVAL if self._removed else None
-
-    def start_round(self) -> None:
-        self._removed = {d: t for d, t in self._removed.items() if d in self._checked}
-        self._checked = set()
-        if not self._removed:
-            self.last_error = ""
-
-    def in_use(self, devices: Collection[DeviceId]) -> frozenset[DeviceId]:
-        """Returns the devices that claims use. If this is unknown, a device counts as used."""
-        if not devices:
-            return frozenset()
-        now = self._clock()
-        for device in devices:
-            self._removed.setdefault(device, now)
-        self._checked.update(devices)
-        prepared = self._prepared()
-        unprepared = [
-            d
-            for d in devices
-            if d not in prepared and d._replace(pool=PoolName("")) not in prepared
-        ]
-        if unprepared:
-            unknown = any(self._is_unknown(device, now) for device in unprepared)
-            if now >= (self._next_if_unknown if unknown else self._next_if_in_use):
-                self._list_claims()
-        unused = {
-            d for d in unprepared if d not in self._allocated and self._removed[d] <= self._listed
-        }
-        return frozenset(devices) - unused
-
-    def seconds_removed(self, device: DeviceId) -> float:
-        """Returns the seconds since this process noticed that the device was removed."""
-        return self._clock() - self._removed[device]
-
-    def forget_unused(self, device: DeviceId) -> bool:
-        """Stop tracking a removed device, unless the scheduler may still be allocating it.
-
-        Returns whether the device is no longer tracked.
-        """
-        unused = self._listed - self._removed[device] >= CHECK_INTERVAL
-        if unused:
-            del self._removed[device]
-        return unused
-
-    def _is_unknown(self, device: DeviceId, now: float) -> bool:
-        since = self._removed[device]
-        if self._listed < since:
-            return True
-        return device not in self._allocated and self._listed < since + CHECK_INTERVAL <= now
-
-    def _list_claims(self) -> None:
-        began = self._clock()
-        try:
-            self._allocated = self._list_allocated()
-            self._listed = began
-            self.last_error = ""
-        except ApiError as error:
-            self.last_error = str(error)
-        ended = self._clock()
-        duration = ended - began
-        self._next_if_unknown = ended + (
-            CHECK_INTERVAL if self.last_error else _PAUSE_UNKNOWN * duration
-        )
-        self._next_if_in_use = ended + max(CHECK_INTERVAL, _PAUSE_IN_USE * duration)
+#: A key of the file. Without it, the file was not written when a taint was lifted.
+_TAINTS_CURRENT: Final = "taintsCurrent"
+#: Seconds between writes of the file if only attributes have changed.
+_ATTRIBUTES_INTERVAL: Final = 60.0
 
 
 class PublishedRecord:
@@ -152,6 +56,8 @@ class PublishedRecord:
             if content["version"] != _RECORD_VERSION:
                 raise ValueError(f"unknown file version {content['version']!r}")  # noqa: TRY301
             slices = [wire.published_slice(item) for item in content["slices"]]
+            if not content.get(_TAINTS_CURRENT):
+                slices = [replace(s, devices=tuple(map(_not_evicting, s.devices))) for s in slices]
         except FileNotFoundError:
             return []
         except (OSError, DraError, ValueError, LookupError, TypeError) as error:
@@ -163,7 +69,8 @@ class PublishedRecord:
             return []
         return [retention.merge_published(None, [item]) for item in slices]
 
-    def write(self, pools: Sequence[Pool]) -> None:
+    def write(self, pools: Sequence[Pool]) -> bool:
+        """Returns whether the file was written."""
         slices = [
             wire.slice_to_json(
                 PublishedSlice(
@@ -182,31 +89,47 @@ class PublishedRecord:
             )
             for pool in pools
         ]
-        content = json.dumps({"version": _RECORD_VERSION, "slices": slices}).encode()
+        content = {"version": _RECORD_VERSION, _TAINTS_CURRENT: True, "slices": slices}
         try:
-            files.write_atomically(self._path, content, 0o600)
+            files.write_atomically(self._path, json.dumps(content).encode(), 0o600)
         except StorageError as error:
             _log.error("failed to write the file of published devices", error=str(error))
+            return False
+        return True
+
+
+def _not_evicting(device: Device) -> Device:
+    """A taint that may have been lifted is no reason to evict a pod."""
+    taints = tuple(t for t in device.taints if t.known_effect is not Effect.NO_EXECUTE)
+    return replace(device, taints=taints)
 
 
 class Retention:
-    """Finds devices that are still in use but no longer reported by the driver. Not thread-safe."""
+    """Finds devices that are still in use but no longer offered. Not thread-safe."""
 
     def __init__(
-        self, driver: DriverName, usage: DeviceUsage, record: PublishedRecord | None
+        self,
+        driver: DriverName,
+        usage: DeviceUsage,
+        record: PublishedRecord | None,
+        clock: Callable[[], float],
     ) -> None:
         self._driver = driver
         self._record = record
+        self._clock = clock
         self._published: dict[str, PublishedSlice] = {}
         self._last: dict[PoolName, Pool] = {}
-        self._recorded: Mapping[PoolName, Any] | None = None
+        self._loaded = False
+        #: What the file has, or None if it must be written; and when it was written.
+        self._recorded: dict[PoolName, Pool] | None = None
+        self._recorded_at = -math.inf
         self.usage = usage
 
     def remember(self, published: Sequence[PublishedSlice]) -> None:
         """Remember the published devices, so that they can be restored if a slice is deleted."""
-        if self._recorded is None:  # not earlier: another instance may have published until now
+        if not self._loaded:  # not earlier: another instance may have published until now
             self._last = {pool.name: pool for pool in self._record.read()} if self._record else {}
-            self._recorded = _consumption(self._last)
+            self._loaded = True
         changed: dict[PoolName, list[PublishedSlice]] = {}
         for item in published:
             if self._published.get(item.name) is not item:
@@ -214,11 +137,7 @@ class Retention:
         self._published = {item.name: item for item in published}
         for name, slices in changed.items():
             self._last[name] = retention.merge_published(self._last.get(name), slices)
-        file_removed = self._record is not None and not self._record.exists()
-        if file_removed:
-            self._recorded = {}
-        if changed or file_removed:
-            self._save()
+        self._save()
 
     def removed_pools(
         self,
@@ -233,56 +152,79 @@ class Retention:
         """
         self.usage.start_round()
         self.remember(published)
+        # All at once, so that one list of claims answers for all pools.
         removed = {
-            device
+            DeviceId(self._driver, name, device)
             for name in self._last.keys() - invalid
-            for device in self._removed(name, pools.get(name))
+            for device in self._unreported(pools.get(name) or Pool(name, ()))
         }
-        in_use = self.usage.in_use(removed)
-        self._forget(removed - in_use)
-        names = sorted({device.pool for device in in_use} - pools.keys())
+        names = sorted({device.pool for device in self._in_use(removed)} - pools.keys())
         return [replace(self._last[name], devices=(), shared_counters=()) for name in names]
 
     def last(self, name: PoolName) -> Pool:
         return self._last.get(name) or Pool(name, ())
 
-    def in_use(self, pool: Pool) -> dict[DeviceName, float]:
-        """Returns each removed device of ``pool`` still in use, with the seconds since removal."""
-        used = self.usage.in_use(self._removed(pool.name, pool))
-        return {device.device: self.usage.seconds_removed(device) for device in used}
+    def missing(self, pool: Pool) -> set[DeviceName]:
+        """Returns the devices that ``pool`` lacks, but that were published or are prepared."""
+        names = {d.name for d in self.last(pool.name).devices}
+        names |= {d.device for d in self.usage.prepared_devices() if d.pool == pool.name}
+        return names - {d.name for d in pool.devices}
 
-    def _removed(self, name: PoolName, pool: Pool | None) -> set[DeviceId]:
-        names = {d.name for d in self.last(name).devices}
-        names -= {d.name for d in pool.devices} if pool else set()
-        return {DeviceId(self._driver, name, device) for device in names}
+    def with_usage(self, facts: steps.Facts, names: Collection[DeviceName]) -> steps.Facts:
+        """Returns the facts with what is known about the use of these devices."""
+        pool = facts.reported.pool.name
+        used = self._in_use({DeviceId(self._driver, pool, name) for name in names})
+        last = self.last(pool)
+        recent = {d.name: () for d in last.devices if d.name in names}
+        return replace(
+            facts,
+            last=last,
+            in_use={device.device: self.usage.seconds_removed(device) for device in used},
+            allocations=recent | {device.device: results for device, results in used.items()},
+        )
 
-    def _forget(self, devices: Iterable[DeviceId]) -> None:
-        published = {(s.pool, d.name) for s in self._published.values() for d in s.devices}
+    def _unreported(self, pool: Pool) -> set[DeviceName]:
+        names = {d.name for d in self.last(pool.name).devices} - {d.name for d in pool.devices}
+        # Which form a device has is known only when the pool is adapted to the API server.
+        return names - forms.origins(pool, names).keys()
+
+    def _in_use(self, devices: Collection[DeviceId]) -> dict[DeviceId, Results]:
+        """Returns the allocations of the devices that claims use, and forgets the others."""
+        if not devices:
+            return {}
+        slices = self._published.values()
+        published = {DeviceId(self._driver, s.pool, d.name) for s in slices for d in s.devices}
+        used = self.usage.in_use(devices, published)
         names: dict[PoolName, set[DeviceName]] = {}
         for device in devices:
-            # A published device would count as newly removed, and so as used, again and again.
-            if (device.pool, device.device) not in published and self.usage.forget_unused(device):
+            if device not in used and self.usage.forget_unused(device):
                 names.setdefault(device.pool, set()).add(device.device)
-        for pool, forgotten in names.items():
-            self._last[pool] = retention.without_devices(self._last[pool], forgotten)
+        for pool in names.keys() & self._last.keys():
+            self._last[pool] = retention.without_devices(self._last[pool], names[pool])
             if not self._last[pool].devices:
                 del self._last[pool]
-        if names:
-            self._save()
+        self._save()
+        return used
 
     def _save(self) -> None:
-        """Save the published pools to a file, but only after a relevant change.
+        """Keep the file equal to the published pools. Changes of attributes alone may wait."""
+        if self._record is None:
+            return
+        if self._recorded is not None and self._record.exists():
+            if self._recorded == self._last:
+                return
+            recent = self._clock() < self._recorded_at + _ATTRIBUTES_INTERVAL
+            if recent and _essentials(self._recorded) == _essentials(self._last):
+                return
+        written = self._record.write(list(self._last.values()))
+        self._recorded, self._recorded_at = dict(self._last) if written else None, self._clock()
 
-        Relevant are a pool's nodes, its device names and the counters that its devices consume.
-        """
-        consumption = _consumption(self._last)
-        if self._record and consumption != self._recorded:
-            self._record.write(list(self._last.values()))
-        self._recorded = consumption
+
+_essential_fields = attrgetter(*(f.name for f in fields(Device) if f.name != "attributes"))
 
 
-def _consumption(pools: Mapping[PoolName, Pool]) -> Mapping[PoolName, Any]:
+def _essentials(pools: Mapping[PoolName, Pool]) -> Mapping[PoolName, Any]:
     return {
-        name: (pool.nodes, {device.name: device.consumes_counters for device in pool.devices})
+        name: (replace(pool, devices=()), [_essential_fields(d) for d in pool.devices])
         for name, pool in pools.items()
     }

@@ -5,7 +5,7 @@ the first slice that uses a feature is sent as a dry run. If the answer lacks fi
 the feature is unavailable. The pool is then adapted to work without the feature (see the pool's
 ``fallbacks`` and :mod:`dra_core.publishing.features`), because just dropping fields could change
 how a device is allocated. Answers to real writes are checked in the same way. An unavailable
-feature is reported once, and tried again from time to time.
+feature is reported once. All features are tried again from time to time.
 
 Two features make the server reject the slice instead. For attributes with lists, dropping the list
 leaves an attribute without a value, which is invalid. Node-allocatable resources are forbidden for
@@ -53,6 +53,9 @@ class ServerFeatures:
         #: The gates of unavailable features, each with the time at which it is tried again.
         self.unavailable: dict[str, float] = {}
         self.minor: int | None = None
+        #: Counts the times that knowledge has expired, so that features must be tried again.
+        self.round = 0
+        self._round_ends = clock() + RETRY_DROPPED
 
     def reasons(self) -> dict[str, str]:
         """Returns why features are unavailable, by feature gate."""
@@ -68,8 +71,18 @@ class ServerFeatures:
             _log.info("connected to API server", version=f"1.{self.minor}")
 
     def expire(self) -> None:
+        """Forget what is old. A gate can be turned on or off while the driver runs."""
         now = self._clock()
-        self.unavailable = {gate: until for gate, until in self.unavailable.items() if until > now}
+        unavailable = {gate: until for gate, until in self.unavailable.items() if until > now}
+        if now >= self._round_ends:
+            self._available, self._round_ends = set(), now + RETRY_DROPPED
+        elif len(unavailable) == len(self.unavailable):
+            return
+        self.unavailable, self.round = unavailable, self.round + 1
+
+    def forget(self) -> None:
+        """Try all features again, because the API server may have been restarted."""
+        self._available, self.unavailable, self.round = set(), {}, self.round + 1
 
     def probe(self, wanted: PublishedSlice, dry_run: DryRun) -> bool:
         """Returns whether the API server lacks a feature that the slice uses. May send dry runs."""

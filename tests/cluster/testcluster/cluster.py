@@ -12,7 +12,17 @@ from collections.abc import Iterable
 from pathlib import Path
 from typing import Any
 
-from . import control_plane, kubeconfig, network, node_setup, packages, processes, record, teardown
+from . import (
+    control_plane,
+    kubeconfig,
+    network,
+    node_setup,
+    packages,
+    processes,
+    record,
+    teardown,
+    versions,
+)
 from .api import Api
 from .errors import ApiError, ClusterError, StartFailed
 from .node import Node
@@ -148,6 +158,17 @@ class Cluster:
         identity = self.components()[component]
         if identity and processes.stop([identity], grace=0 if kill else 10):
             raise ClusterError(f"{component} (pid {identity.pid}) does not end")
+
+    def restart_control_plane(self, gates: str) -> None:
+        """Restart API server, controller manager and scheduler with other feature gates."""
+        flag = versions.gates_flag(versions.gates(versions.find(self.version), gates))
+        components = [name for name in versions.CONTROL_PLANE if name in self.record.commands]
+        for component in components:
+            self.stop_component(component, kill=True)
+            command = self.record.commands[component]
+            command[:] = [*(a for a in command if not a.startswith("--feature-gates=")), *flag]
+        self.start_component(components[0])
+        self.start_component(*components[1:])
 
     def spawn(self, component: str) -> None:
         """Start a component unless it is running, without waiting for it."""

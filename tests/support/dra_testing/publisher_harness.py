@@ -7,6 +7,7 @@ from collections.abc import Callable, Iterator, Mapping
 from typing import Any
 
 from dra_core.errors import ApiConflict, ApiError, ApiNotFound
+from dra_core.model.claims import AllocationResult, ClaimReference
 from dra_core.model.devices import Device, DeviceId
 from dra_core.model.slices import Pool
 from dra_core.names import DeviceName, DriverName, NodeName, PoolName
@@ -15,9 +16,10 @@ from dra_driver.publishing.conflicts import PublisherConflicts
 from dra_driver.publishing.discovery import Discovery, DiscoveryResult
 from dra_driver.publishing.events import EventRecorder
 from dra_driver.publishing.publisher import Publisher
-from dra_driver.publishing.retention import DeviceUsage, PublishedRecord, Retention
+from dra_driver.publishing.retention import PublishedRecord, Retention
 from dra_driver.publishing.slice_client import Relisted, SliceClient
 from dra_driver.publishing.slice_store import Scope
+from dra_driver.publishing.usage import DeviceUsage
 from dra_service.kube.watch import ListResult, WatchEvent
 
 DRIVER, NODE = DriverName("memory.example.com"), NodeName("n1")
@@ -163,20 +165,34 @@ class PublisherHarness:
         #: Names of devices of prepared claims, and devices of allocated claims.
         self.prepared: set[str] = set()
         self.allocated: set[DeviceId] = set()
-        self.claim_lists = 0
+        #: Further claims by UID, with their allocation results: allocated ones, and prepared ones.
+        self.results: dict[str, list[AllocationResult]] = {}
+        self.prepared_results: dict[str, list[AllocationResult]] = {}
+        self.claim_lists = self.claim_reads = 0
         self.list_seconds = 0.0
         self.claim_error: Exception | None = None
         self.start()
 
-    def _prepared(self) -> set[DeviceId]:
-        return {DeviceId(DRIVER, PoolName(""), DeviceName(name)) for name in self.prepared}
+    def _prepared(self):
+        devices = (DeviceId(DRIVER, PoolName(""), DeviceName(name)) for name in self.prepared)
+        return {str(d): [AllocationResult("r", *d)] for d in devices} | self.prepared_results
 
-    def _allocated(self) -> set[DeviceId]:
+    def _claims(self):
+        claims = {str(d): [AllocationResult("r", *d)] for d in self.allocated} | self.results
+        return {ClaimReference("default", uid, uid): found for uid, found in claims.items()}
+
+    def of_all(self):
         self.claim_lists += 1
         self.now += self.list_seconds
         if self.claim_error:
             raise self.claim_error
-        return set(self.allocated)
+        return self._claims()
+
+    def of(self, claim):
+        self.claim_reads += 1
+        if self.claim_error:
+            raise self.claim_error
+        return self._claims().get(claim, ())
 
     def start(self) -> None:
         def clock() -> float:
@@ -186,14 +202,14 @@ class PublisherHarness:
         events = EventRecorder(
             lambda _, reason, note: self.notes.append(f"{reason}: {note}"), self.api.owner, clock
         )
-        usage = DeviceUsage(self._prepared, self._allocated, clock)
+        usage = DeviceUsage(self._prepared, self, clock)
         self._pools: tuple[Pool, ...] = ()
         self._discovery = Discovery(lambda: self._pools, lambda _: None, rescan=60, clock=clock)
         self.publisher = Publisher(
             DRIVER,
             self.node,
             self.api,
-            Retention(DRIVER, usage, self._record),
+            Retention(DRIVER, usage, self._record, clock),
             PublisherConflicts("identity", "host", "fix", events=events, clock=clock),
             events=events,
             metrics=self.metrics,

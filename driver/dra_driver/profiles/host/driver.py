@@ -13,12 +13,15 @@ from dra_driver import api
 from dra_driver.profiles.host import devices, sets, uevents
 from dra_driver.profiles.host.cdi_specs import CdiSpecs
 from dra_driver.profiles.host.devices import HostDevice
+from dra_driver.profiles.host.history import History
 from dra_driver.profiles.host.machine import Machine
 
 #: Name of the capacity of a device that several claims can use.
 SHARES: Final = "shares"
 #: Domains of the extended resources of generic-device-plugin, now and before its version 0.2.0.
 PLUGIN_DOMAINS: Final = (sets.DOMAIN, "squat.ai")
+#: The file in the driver's folder that says which hardware each name stood for.
+HISTORY: Final = "host-devices.json"
 _SHARING: Final = "DRAConsumableCapacity"
 #: A cluster without that feature gets copies of a shared device: at most one for each pod that a
 #: kubelet runs by default.
@@ -62,9 +65,7 @@ class HostProfile:
         self._sets = sets.parse("")
         self._read_sets()  # the kubelet may call before the first discovery
         self._edits: dict[str, api.ContainerEdits] = {}
-        self._present: frozenset[str] = frozenset()
-        #: Devices that are gone because the configuration has changed: their pods can stay.
-        self._withdrawn: frozenset[str] = frozenset()
+        self._history = History(context.plugin_dir / HISTORY, self._machine, self._specs)
         self._watch = watch
         self._watching = False
 
@@ -72,14 +73,9 @@ class HostProfile:
         if not self._watching:
             self._watching = True
             self._watch(self._context.pools_changed, self._files)
-        before = self._sets
         problems = self._read_sets()
         found = self._find()
-        names = frozenset(device.name for device in found)
-        if self._sets != before:
-            self._withdrawn |= self._present - names
-        self._withdrawn -= names
-        self._present = names
+        problems |= self._history.update(found)
         self._report_changed_edits(found)
         problems = devices.overlaps(devices.offered(found)) | problems
         advertised = self._advertised(found)
@@ -100,6 +96,7 @@ class HostProfile:
                 fallbacks={_SHARING: _copies},
                 evict_after=self._evict_after,
                 problems=problems,
+                current_name=self._current_name,
             )
         ]
 
@@ -149,9 +146,16 @@ class HostProfile:
             if capacity.get(resource, "0") != "0"
         }
 
+    def _original(self, name: str) -> str:
+        """Returns the name of the device that a copy stands for; other names are unchanged."""
+        return name if self._history.knows(name) else _COPY.sub("", name)
+
+    def _current_name(self, name: str) -> str | None:
+        return self._history.current_name(self._original(name))
+
     def _evict_after(self, device: api.Device) -> float | None:
-        if device.name in self._present | self._withdrawn:
-            return None  # not unplugged
+        if not self._history.is_unplugged(self._original(device.name)):
+            return None
         known = {found.name: found.evict_after for found in self._sets.sets}
         return known.get(str(device.attributes.get("set", "")))
 
@@ -181,10 +185,12 @@ class HostProfile:
     def prepare(
         self, claim: api.Claim, results: Sequence[api.AllocationResult]
     ) -> Sequence[api.ContainerEdits]:
-        present = {device.name: device for device in self._find()}
+        found = self._find()
+        present = {device.name: device for device in found}
         edits = []
         for result in results:
-            device = present.get(result.device) or present.get(_COPY.sub("", result.device))
+            name = result.device if result.device in present else self._original(result.device)
+            device = present.get(name) or present.get(self._history.current_name(name, found) or "")
             if device is None:
                 raise api.PreparationFailed(
                     f"device {result.device!r} is not plugged in, or its device set or CDI spec "

@@ -1,0 +1,134 @@
+"""Counts a device once, although claims use it under several names.
+
+A fallback publishes a device under other names while the cluster lacks a feature, for example a
+shared device as exclusive copies. A driver can also rename a device (``Pool.current_name``). Each
+of these is a *form* of the same hardware, but unrelated to the others for the scheduler. When the
+published forms change, claims still use former ones. What they use is taken from the current forms.
+"""
+
+from __future__ import annotations
+
+from collections.abc import Collection, Iterable, Mapping, Sequence
+from dataclasses import dataclass, field, replace
+
+from dra_core.model.claims import AllocationResult
+from dra_core.model.devices import Capacity, Device, RequestPolicy, RequestRange
+from dra_core.model.slices import Pool
+from dra_core.names import DeviceName
+from dra_core.publishing import features
+from dra_core.quantity import Quantity
+
+#: The allocations of each device. None are known if a claim may be getting the device just now.
+Allocations = Mapping[DeviceName, Sequence[AllocationResult]]
+
+
+@dataclass(frozen=True, slots=True)
+class Origin:
+    """A device as the driver reports it, and what its fallbacks publish instead, by name."""
+
+    device: Device
+    replacements: Mapping[DeviceName, Device] = field(default_factory=dict)
+
+    def has_form(self, name: DeviceName) -> bool:
+        return name == self.device.name or name in self.replacements
+
+    def is_exclusive(self, first: DeviceName, second: DeviceName) -> bool:
+        """Returns whether claims for two different forms exclude each other."""
+        parts = first in self.replacements and second in self.replacements
+        return not (parts or self.device.allow_multiple_allocations)
+
+
+def origins(pool: Pool, names: Collection[DeviceName]) -> dict[DeviceName, Origin]:
+    """Returns the reported device that each name stands for. Removed devices are left out."""
+    if not names:
+        return {}
+    every = [
+        Origin(device, {d.name: d for d in features.replacements(pool, device)})
+        for device in pool.devices
+    ]
+    known = {name: h for h in every for name in h.replacements}
+    known |= {h.device.name: h for h in every}
+    found = {n: known.get(n) or known.get(DeviceName(pool.current_name(n) or "")) for n in names}
+    return {name: origin for name, origin in found.items() if origin}
+
+
+def remaining(
+    origin: Origin, current: Sequence[Device], former: Allocations, in_use: Collection[str]
+) -> list[Device]:
+    """Returns the ``current`` forms of a device, less what claims use of its ``former`` ones.
+
+    Devices that are named in ``in_use`` are never left out.
+    """
+    if not origin.device.allow_multiple_allocations:
+        return [device for device in current if device.name in in_use]
+    taken = {name: _taken(origin, name, former) for name in origin.device.capacity}
+    if len(current) == 1 and current[0].allow_multiple_allocations:
+        return _smaller(current[0], taken, used=current[0].name in in_use)
+    sizes = {name: _size(origin, current[0].name, name).nanos for name in taken}
+    surplus = max(
+        (-(-taken[name].nanos // size) for name, size in sizes.items() if size), default=0
+    )
+    free = [device.name for device in reversed(current) if device.name not in in_use]
+    return [device for device in current if device.name not in free[:surplus]]
+
+
+def _taken(origin: Origin, capacity: str, former: Allocations) -> Quantity:
+    total = Quantity.whole(0)
+    for form, results in former.items():
+        size = _size(origin, form, capacity)
+        for amount in [r.consumed_capacity.get(capacity, size) for r in results] or [size]:
+            total = total.add(amount)
+    return total
+
+
+def _size(origin: Origin, form: DeviceName, capacity: str) -> Quantity:
+    """How much of a capacity a copy stands for: its own, or what a claim gets by default."""
+    copy, whole = origin.replacements.get(form), origin.device.capacity[capacity]
+    if copy is not None and capacity in copy.capacity:
+        return copy.capacity[capacity].value
+    default = whole.request_policy.default if whole.request_policy else None
+    return whole.value if default is None else default
+
+
+def _smaller(device: Device, taken: Mapping[str, Quantity], *, used: bool) -> list[Device]:
+    capacities = dict(device.capacity)
+    for name in taken.keys() & capacities.keys():
+        whole = capacities[name]
+        left, least = whole.value.sub(taken[name]), _least(whole.request_policy)
+        if not used and (left < least or left.sign() <= 0):
+            return []
+        capacities[name] = _limited(whole, max(left, least))
+    return [replace(device, capacity=capacities)]
+
+
+def _least(policy: RequestPolicy | None) -> Quantity:
+    """The API server refuses a capacity that is below its default request."""
+    return Quantity.whole(0) if policy is None or policy.default is None else policy.default
+
+
+def _limited(capacity: Capacity, value: Quantity) -> Capacity:
+    policy = capacity.request_policy
+    if policy is not None:
+        values = tuple(v for v in policy.valid_values if not value < v)
+        allowed = policy.valid_range and _limited_range(policy.valid_range, value)
+        policy = replace(policy, valid_values=values, valid_range=allowed)
+    return replace(capacity, value=value, request_policy=policy)
+
+
+def _limited_range(allowed: RequestRange, value: Quantity) -> RequestRange:
+    low, high, step = allowed.minimum, allowed.maximum, allowed.step
+    if low is not None and step is not None and value < low.add(step):
+        return replace(allowed, maximum=low, step=None)
+    return replace(allowed, maximum=None) if high is not None and value < high else allowed
+
+
+def former_form(origin: Origin, name: DeviceName, published: Iterable[Device]) -> Device:
+    """Returns what to publish for a former form: it has the taints that the device has now."""
+    if name == origin.device.name:
+        return origin.device
+    known = origin.replacements.get(name) or next((d for d in published if d.name == name), None)
+    form = known or replace(origin.device, name=name)
+    # A replacement for a cluster without counters must consume them once the cluster has them.
+    whole = not origin.device.allow_multiple_allocations and len(origin.replacements) < 2
+    counters = origin.device.consumes_counters if whole else form.consumes_counters
+    return replace(form, taints=origin.device.taints, consumes_counters=counters)

@@ -1,0 +1,234 @@
+"""Finds out whether claims use devices that are no longer offered.
+
+Listing all claims is the only way to learn that no claim has a device. It is expensive, so it is
+done only when a device goes and after its last claim has gone. In between, the claims that have it
+are known: from the node's records if they are prepared, otherwise by reading just these claims.
+"""
+
+from __future__ import annotations
+
+import math
+from collections.abc import Callable, Collection, Mapping, Sequence
+from dataclasses import dataclass
+from typing import Final
+from urllib.parse import quote
+
+from dra_core import wire
+from dra_core.errors import ApiError, ApiNotFound, ApiUnavailable
+from dra_core.model.claims import AllocationResult, ClaimReference
+from dra_core.model.devices import DeviceId
+from dra_core.names import ClaimUID, DriverName, PoolName
+from dra_core.pools.pool_state import in_use
+from dra_core.quantity import Quantity
+from dra_service.kube.client import JSON, ApiClient
+
+#: Seconds between checks whether claims use removed devices. An unused device is no longer
+#: published, but it is forgotten only after a list of claims that was made at least this many
+#: seconds later: the scheduler may have allocated the device in the meantime.
+CHECK_INTERVAL: Final = 5.0
+#: After asking the API server, the pause is a multiple of the time that it took: one factor while
+#: it is unknown whether a removed device is in use, one while it is known.
+_PAUSE_UNKNOWN, _PAUSE_KNOWN = 4.0, 50.0
+_GROUP: Final = f"/apis/{wire.API_VERSION}"
+
+Results = Sequence[AllocationResult]
+#: Returns the allocation results of the claims that are prepared on this node.
+Prepared = Callable[[], Mapping[ClaimUID, Results]]
+
+
+class AllocationClient:
+    """Reads the allocation results of a driver from the API server. Methods may raise ApiError."""
+
+    def __init__(self, api: ApiClient, driver: DriverName) -> None:
+        self._api = api
+        self._driver = driver
+
+    def of_all(self) -> Mapping[ClaimReference, Results]:
+        found: dict[ClaimReference, Results] = {}
+        for page in self._api.pages(f"{_GROUP}/resourceclaims"):
+            if "items" not in page:
+                raise ApiUnavailable("invalid response when listing ResourceClaims")
+            for item in page["items"] or []:
+                if results := self._results(item):
+                    meta = item["metadata"]
+                    found[ClaimReference(meta["namespace"], meta["name"], meta["uid"])] = results
+        return found
+
+    def of(self, claim: ClaimReference) -> Results:
+        """Returns nothing if the claim is deleted or deallocated."""
+        namespace, name = quote(claim.namespace, safe=""), quote(claim.name, safe="")
+        try:
+            item = self._api.request(
+                "GET", f"{_GROUP}/namespaces/{namespace}/resourceclaims/{name}"
+            )
+        except ApiNotFound:
+            return ()
+        return self._results(item)
+
+    def _results(self, claim: JSON) -> Results:
+        allocation = (claim.get("status") or {}).get("allocation") or {}
+        return [
+            AllocationResult(
+                "",
+                *device,
+                share_id=result.get("shareID"),
+                consumed_capacity={
+                    name: Quantity.from_json(amount)
+                    for name, amount in (result.get("consumedCapacity") or {}).items()
+                },
+            )
+            for device, result in in_use(allocation)
+            if device.driver == self._driver
+        ]
+
+
+@dataclass(slots=True)
+class _Removed:
+    since: float
+    #: When the scheduler could last see the device.
+    published: float
+    #: Whether claims were listed after the removal, and after its last known claim had gone.
+    listed: bool = False
+    confirmed: bool = False
+
+
+class DeviceUsage:
+    """Checks whether claims still use devices that left their pool. Not thread-safe."""
+
+    def __init__(
+        self, prepared: Prepared, allocated: AllocationClient, clock: Callable[[], float]
+    ) -> None:
+        self._prepared = prepared
+        self._api = allocated
+        self._clock = clock
+        self._removed: dict[DeviceId, _Removed] = {}
+        self._checked: set[DeviceId] = set()  # since the last start_round()
+        self._allocated: dict[ClaimReference, Results] = {}
+        self._listed = self._next_if_unknown = self._next_if_known = -math.inf
+        #: Why claims cannot be read; empty if they can.
+        self.last_error = ""
+
+    @property
+    def next_check(self) -> float | None:
+        """Returns the seconds until the next check, or None if there are no removed devices."""
+        return CHECK_INTERVAL if self._removed else None
+
+    def start_round(self) -> None:
+        self._removed = {d: t for d, t in self._removed.items() if d in self._checked}
+        self._checked = set()
+        if not self._removed:
+            self._allocated, self.last_error = {}, ""
+
+    def prepared_devices(self) -> set[DeviceId]:
+        return {r.device_id for rs in self._prepared().values() for r in rs if not r.admin_access}
+
+    def in_use(
+        self, devices: Collection[DeviceId], published: Collection[DeviceId] = ()
+    ) -> dict[DeviceId, Results]:
+        """Returns the allocations of the devices that claims use.
+
+        If that is unknown, a device counts as used, and has no allocations.
+        """
+        if not devices:
+            return {}
+        now = self._clock()
+        for device in devices:
+            state = self._removed.setdefault(device, _Removed(now, now))
+            state.published = now if device in published else state.published
+        self._checked.update(devices)
+        prepared = self._prepared()
+        if now >= self._next_if_known:
+            self._read_again(prepared)
+        found = self._allocations(devices, prepared)
+        if self._must_list(devices, found, now):
+            self._list()
+            found = self._allocations(devices, prepared)
+        for device in found:
+            self._removed[device].confirmed = False
+        return {d: found.get(d, ()) for d in devices if not self._removed[d].confirmed}
+
+    def seconds_removed(self, device: DeviceId) -> float:
+        """Returns the seconds since this process noticed that the device was removed."""
+        return self._clock() - self._removed[device].since
+
+    def forget_unused(self, device: DeviceId) -> bool:
+        """Stop tracking an unused device, unless the scheduler may still be allocating it.
+
+        Returns whether the device is no longer tracked.
+        """
+        settled = self._listed - self._removed[device].published >= CHECK_INTERVAL
+        if settled:
+            del self._removed[device]
+        return settled
+
+    def _allocations(
+        self, devices: Collection[DeviceId], prepared: Mapping[ClaimUID, Results]
+    ) -> dict[DeviceId, Results]:
+        allocated = {claim.uid: results for claim, results in self._allocated.items()}
+        # A prepared claim holds its devices also if it was allocated others since.
+        both = {
+            (uid, r.device_id, r.share_id): r
+            for source in (prepared, allocated)
+            for uid, results in source.items()
+            for r in results
+            if not r.admin_access
+        }
+        found: dict[DeviceId, list[AllocationResult]] = {}
+        for result in both.values():
+            found.setdefault(result.device_id, []).append(result)
+        # A CDI file may name a device without its pool.
+        either = {d: found.get(d) or found.get(d._replace(pool=PoolName(""))) for d in devices}
+        return {device: results for device, results in either.items() if results}
+
+    def _must_list(
+        self, devices: Collection[DeviceId], found: Mapping[DeviceId, Results], now: float
+    ) -> bool:
+        for device in devices:
+            state = self._removed[device]
+            if device in found:  # further shares may be allocated, but not prepared yet
+                unknown = not state.listed and any(r.share_id for r in found[device])
+            else:
+                due = self._listed < state.published + CHECK_INTERVAL <= now
+                unknown = due or not state.confirmed
+            if unknown and now >= self._next_if_unknown:
+                return True
+            if device not in found and now >= self._next_if_known:
+                return True
+        return False
+
+    def _has_removed(self, results: Results) -> bool:
+        return any(result.device_id in self._removed for result in results)
+
+    def _read_again(self, prepared: Collection[ClaimUID]) -> None:
+        """Read the claims that had removed devices in the last list and are not prepared."""
+        known = self._allocated.items()
+        claims = [c for c, results in known if c.uid not in prepared and self._has_removed(results)]
+        if not claims:
+            return
+        began = self._clock()
+        try:
+            for claim in claims:
+                self._allocated[claim] = self._api.of(claim)
+            self.last_error = ""
+        except ApiError as error:
+            self.last_error = str(error)
+        self._pause(began)
+
+    def _list(self) -> None:
+        began = self._clock()
+        try:
+            listed = self._api.of_all().items()
+            self._allocated = {claim: rs for claim, rs in listed if self._has_removed(rs)}
+            self._listed, self.last_error = began, ""
+            for state in self._removed.values():
+                state.listed = state.confirmed = True
+        except ApiError as error:
+            self.last_error = str(error)
+        duration = self._pause(began)
+        pause = max(CHECK_INTERVAL if self.last_error else 0.0, _PAUSE_UNKNOWN * duration)
+        self._next_if_unknown = self._clock() + pause
+
+    def _pause(self, began: float) -> float:
+        duration = self._clock() - began
+        self._next_if_known = self._clock() + max(CHECK_INTERVAL, _PAUSE_KNOWN * duration)
+        return duration
