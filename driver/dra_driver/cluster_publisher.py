@@ -84,7 +84,9 @@ class ClusterPublisher:
             return PublisherLock()
         lease = LeaseClient(api, instance.namespace, instance.lease_name)
         return LeaseLock(
-            LeaderElection(lease, self._identity, self._metrics, time.monotonic, lambda: None)
+            LeaderElection(
+                lease, self._identity, self._metrics.gauge("leading"), time.monotonic, lambda: None
+            )
         )
 
     def _pod(self) -> Mapping[str, str] | None:

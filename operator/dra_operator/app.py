@@ -42,12 +42,13 @@ from dra_operator.explaining.pending_pods import PendingPods
 from dra_operator.maintenance import drain, handlers
 from dra_operator.maintenance.client import MaintenanceClient
 from dra_operator.maintenance.controller import MaintenanceController
-from dra_operator.process import config, metrics
+from dra_operator.process import config
 from dra_operator.process.config import Settings
 from dra_operator.process.error_boundary import ErrorBoundary
 from dra_operator.process.events import KubeEventRecorder
 from dra_operator.process.installation import DeletionRights
 from dra_operator.process.interfaces import Dependencies, Mode
+from dra_operator.process.metrics import Metrics
 from dra_operator.process.resources import CLAIMS, PODS, RULES
 from dra_service.kube.client import ApiClient
 from dra_service.kube.leader_election import LeaderElection, LeaseClient
@@ -105,7 +106,7 @@ class _Operator:
         self._resync_requested = threading.Event()
         self._control = control
         self._last_iteration = time.monotonic()
-        self._metrics = metrics.registry()
+        self._metrics = Metrics()
         self._pool = threads.pool(_THREADS, "attempt")
         self._attacher_pools: dict[DriverName, ThreadPoolExecutor] = {}
         api = self._api = ApiClient.connect(s.kubeconfig, "dragoman-operator")
@@ -113,7 +114,7 @@ class _Operator:
         self._leader_election = LeaderElection(
             LeaseClient(api, s.lease_namespace, s.lease_name),
             s.identity,
-            self._metrics,
+            self._metrics.leading,
             time.monotonic,
             self._wake.set,
         )

@@ -14,7 +14,7 @@ from grafana_foundation_sdk.cog.encoder import JSONEncoder
 from grafana_foundation_sdk.cog.plugins import register_default_plugins
 from grafana_foundation_sdk.models.dashboard import Dashboard
 
-from dra_operator.process import metrics
+from dra_operator.process.metrics import Metrics
 from testcluster import packages
 from testcluster.progress import Progress
 
@@ -36,9 +36,7 @@ CAUSES: dict[str, tuple[str, dict[str, str], int, int]] = {
 def test_every_metric_is_exported() -> None:
     used = re.findall(r"dra_operator_(\w+)", json.dumps([RULES, DASHBOARD]))
     assert {"devices", "devices_in_use", "claims_pending"} <= set(used)
-    registry = metrics.registry()
-    for name in used:
-        registry.set(name, 1)  # an error if the operator has no such metric
+    assert {f"dra_operator_{name}" for name in used} <= Metrics().declared.keys()
 
 
 def test_every_alert_names_a_command_that_tells_more() -> None:

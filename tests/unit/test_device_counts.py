@@ -9,7 +9,7 @@ import tracemalloc
 from typing import Any
 
 from dra_operator.cache.device_counts import SERIES_MAX, DeviceCounts
-from dra_operator.process import metrics
+from dra_operator.process.metrics import Metrics
 
 DRIVER = "gpu.example.com"
 
@@ -36,24 +36,24 @@ def a_claim(number: int) -> dict[str, Any]:
 
 
 def test_time_series_are_limited_and_only_one_instance_has_them() -> None:
-    registry = metrics.registry()
+    registry = Metrics()
     counts, devices = DeviceCounts(registry), SERIES_MAX + 10
     counts.change("slice", a_slice(devices))
     for number in range(devices):
         counts.change(f"claim-{number}", a_claim(number))
     counts.report(export=False)
-    assert registry.text() == ""
+    assert "dra_operator_devices" not in registry.text()
     counts.report(export=True)
     in_use = re.findall(
         r"^dra_operator_devices_in_use{.*} (\d+)\.0$", registry.text(), re.MULTILINE
     )
     assert (len(in_use), sum(map(int, in_use))) == (SERIES_MAX, devices)
     counts.report(export=False)
-    assert registry.text() == ""
+    assert "dra_operator_devices" not in registry.text()
 
 
 def test_the_deletion_of_an_object_can_arrive_after_its_successor() -> None:
-    registry = metrics.registry()
+    registry = Metrics()
     counts = DeviceCounts(registry)
     counts.change("old", a_slice(1))
     counts.change("new", a_slice(2))
@@ -62,12 +62,12 @@ def test_the_deletion_of_an_object_can_arrive_after_its_successor() -> None:
     assert f'dra_operator_devices{{driver="{DRIVER}",state="free"}} 2' in registry.text()
     counts.remove(["new"])
     counts.report(export=True)
-    assert registry.text() == ""
+    assert "dra_operator_devices" not in registry.text()
 
 
 def test_objects_that_are_gone_take_no_memory() -> None:
     """An operator runs for months, and each pod can have claims of its own."""
-    counts = DeviceCounts(metrics.registry())
+    counts = DeviceCounts(Metrics())
 
     def come_and_go(numbers: range) -> int:
         for number in numbers:
@@ -94,7 +94,7 @@ def test_objects_that_are_gone_take_no_memory() -> None:
 
 
 def test_rules_for_other_devices_cost_no_time() -> None:
-    registry = metrics.registry()
+    registry = Metrics()
     counts = DeviceCounts(registry)
     counts.change("slice", a_slice(4_000))
     for number in range(2_000):
@@ -109,7 +109,7 @@ def test_rules_for_other_devices_cost_no_time() -> None:
 
 
 def test_admin_access_leaves_a_device_free() -> None:
-    registry, watching = metrics.registry(), a_claim(1)
+    registry, watching = Metrics(), a_claim(1)
     watching["status"]["allocation"]["devices"]["results"][0]["adminAccess"] = True
     counts = DeviceCounts(registry)
     for uid, item in {"slice": a_slice(3), "using": a_claim(0), "watching": watching}.items():
@@ -130,7 +130,7 @@ def test_devices_that_can_be_allocated_count_as_free() -> None:
     tainted["taints"] = [{"key": "k", "effect": "Later"}]
     counters["metadata"]["name"] = "counters"
     counters["spec"]["sharedCounters"] = [{"name": "card", **memory("1")}]  # less than is in use
-    registry = metrics.registry()
+    registry = Metrics()
     counts = DeviceCounts(registry)
     for item in (devices, counters):
         item["spec"]["pool"]["resourceSliceCount"] = 2

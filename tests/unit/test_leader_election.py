@@ -9,6 +9,8 @@ import structlog.testing
 
 from dra_core.errors import ApiConflict, ApiForbidden, ApiUnavailable
 from dra_service.kube.leader_election import LeaderElection, LeaseClient, LeaseRecord
+from dra_service.process.metrics import MetricSet
+from dra_testing.metric_values import values
 
 
 class Server(LeaseClient):
@@ -37,20 +39,15 @@ class Server(LeaseClient):
 
 class Instance:
     def __init__(self, server: Server, name: str, clock_offset: float) -> None:
-        self.metrics: dict[str, float] = {}
+        self.metrics = MetricSet("")
+        leading = self.metrics.gauge("leading", "")
         self.changes = 0
         self.election = LeaderElection(
-            server, name, self, lambda: server.seconds + clock_offset, self._changed
+            server, name, leading, lambda: server.seconds + clock_offset, self._changed
         )
 
     def _changed(self) -> None:
         self.changes += 1
-
-    def add(self, name: str, amount: float = 1.0, **labels: str) -> None:
-        raise AssertionError((name, amount, labels))
-
-    def set(self, name: str, value: float, **labels: str) -> None:
-        self.metrics["/".join([name, *labels.values()])] = value
 
     @property
     def is_leader(self) -> bool:
@@ -89,7 +86,7 @@ def test_the_first_instance_becomes_and_stays_the_leader(
     assert [a.is_leader, b.is_leader] == [True, False]
     assert (a.changes, b.changes) == (1, 0)
     assert b.election.holder == "a"
-    assert (a.metrics["leading"], b.metrics["leading"]) == (1.0, 0.0)
+    assert (values(a.metrics)["leading"], values(b.metrics)["leading"]) == (1.0, 0.0)
 
 
 def test_a_suspended_leader_loses_leadership_before_another_one_gets_it(

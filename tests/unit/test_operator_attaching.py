@@ -58,8 +58,8 @@ def test_a_device_is_ready_after_it_was_attached_and_verified() -> None:
     calls = len(harness.fabric.calls)
     harness.run(600)
     assert len(harness.fabric.calls) == calls
-    assert harness.metrics["attachments_finished_total"] == 1
-    assert 3.0 <= harness.metrics["attach_seconds_total"] < 5.0
+    assert harness.metrics["attachments_finished_total/fabric.example.com/attached"] == 1
+    assert 3.0 <= harness.metrics["attach_seconds_total/fabric.example.com"] < 5.0
 
 
 def test_an_allocation_without_a_node_fails_without_an_attempt() -> None:
@@ -464,7 +464,7 @@ def test_a_hundred_claims_at_once() -> None:
     harness.run(10)
     for i, uid in enumerate(uids):
         assert harness.server.status(uid, device(f"gpu-{i}"), READY) == "True"
-    assert harness.metrics["attachments fabric.example.com ready"] == 100
+    assert harness.metrics["attachments/fabric.example.com/ready"] == 100
     assert len(harness.server.writes) == 200
 
 

@@ -45,8 +45,10 @@ from dra_operator.eviction.held_rules import HELD
 from dra_operator.eviction.rule_conditions import EvictionProgress, in_progress
 from dra_operator.eviction.stuck_objects import DRIVER_MISSING, STILL_ALLOCATED, STUCK
 from dra_operator.process.interfaces import Dependencies, EvictionRefused, Mode, Subject
+from dra_operator.process.metrics import Metrics
 from dra_operator.process.resources import PODS, RULES, SLICES
 from dra_service.process.backoff import Backoff, RateLimiter
+from dra_testing.metric_values import values
 
 T0 = datetime(2026, 1, 1, 12, 0, tzinfo=UTC)
 DRIVER, POOL = DriverName("a.example.com"), PoolName("p")
@@ -63,7 +65,7 @@ class Harness:
         #: UID of the object and reason.
         self.events: list[tuple[str, str]] = []
         self.notes: list[str] = []
-        self.metrics: dict[str, float] = {}
+        self.exported = Metrics()
         #: Returns the error that a call raises.
         self.errors: dict[str, Callable[[], DraError | None]] = {}
         self.mode: Mode | None = Mode.EVICT
@@ -77,7 +79,7 @@ class Harness:
                 pods=self,
                 taints=self,
                 events=self,
-                metrics=self,
+                metrics=self.exported,
                 clock=self,
                 submit=lambda work: work(),
                 mode=lambda: self.mode,
@@ -118,12 +120,9 @@ class Harness:
         self.events.append((subject.uid, reason))
         self.notes.append(f"{kind} {note}")
 
-    def add(self, name: str, amount: float = 1.0, **labels: str) -> None:
-        key = "/".join([name, *labels.values()])
-        self.metrics[key] = self.metrics.get(key, 0.0) + amount
-
-    def set(self, name: str, value: float, **labels: str) -> None:
-        self.metrics["/".join([name, *labels.values()])] = value
+    @property
+    def metrics(self) -> dict[str, float]:
+        return values(self.exported)
 
     def _request_resync(self) -> None:
         self.resyncs += 1
@@ -818,9 +817,7 @@ def test_the_mode_can_change_at_any_time() -> None:
     harness = tainted("u1", "u2")
     harness.mode = None
     harness.run(10)
-    assert (harness.evicted, harness.metrics.get("evictions_observed_total")) == ([], None), (
-        "undecided"
-    )
+    assert (harness.evicted, harness.metrics["evictions_observed_total"]) == ([], 0), "undecided"
     harness.mode = Mode.OBSERVE
     harness.run(10)
     assert (harness.evicted, harness.metrics["evictions_observed_total"]) == ([], 2.0)

@@ -10,6 +10,8 @@ import structlog.testing
 from dra_core.errors import ApiError, ApiForbidden, ApiNotFound, ApiUnavailable
 from dra_operator.eviction.mode import InTreeEvictorProbe, ModeSelector, find_obstacle
 from dra_operator.process.interfaces import Mode
+from dra_operator.process.metrics import Metrics
+from dra_testing.metric_values import values
 
 
 class Server:
@@ -21,11 +23,11 @@ class Server:
         self.rules: dict[str, float] = {}
         self.created: list[str] = []
         self.errors: dict[str, ApiError] = {}
-        self.metrics: dict[str, float] = {}
+        self.exported = Metrics()
         self.term: int | None = 1
         self.changes = 0
         self.during: Callable[[], None] = lambda: None
-        self.probe = InTreeEvictorProbe(self, self.monotonic, self)
+        self.probe = InTreeEvictorProbe(self, self.monotonic, self.exported)
 
     def selector(self, mode: Mode = Mode.AUTO) -> ModeSelector:
         return ModeSelector(mode, self.probe, lambda: self.term, self.changed)
@@ -66,12 +68,9 @@ class Server:
         self._check("list_names")
         return list(self.rules)
 
-    def add(self, name: str, amount: float = 1.0, **labels: str) -> None:
-        key = "/".join([name, *labels.values()])
-        self.metrics[key] = self.metrics.get(key, 0.0) + amount
-
-    def set(self, name: str, value: float, **labels: str) -> None:
-        self.metrics["/".join([name, *labels.values()])] = value
+    @property
+    def metrics(self) -> dict[str, float]:
+        return values(self.exported)
 
 
 def now(selector: ModeSelector) -> Mode | None:
@@ -100,7 +99,10 @@ def test_a_condition_on_the_first_probe_rule_selects_observe(server: Server, aft
         "auto: observe, because the device taint eviction controller of kube-controller-manager is "
         "running: it set a condition on a DeviceTaintRule that was created as a test"
     )
-    assert server.metrics == {"probes_total/running": 1, "mode/evict": 0, "mode/observe": 1}
+    assert {name for name, value in server.metrics.items() if value} == {
+        "probes_total/running",
+        "mode/observe",
+    }
 
 
 def test_evict_is_selected_after_two_probe_rules_without_a_condition(server: Server) -> None:

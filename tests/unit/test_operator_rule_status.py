@@ -17,6 +17,7 @@ from dra_operator.eviction import rule_conditions
 from dra_operator.eviction.rule_conditions import EvictionProgress
 from dra_operator.eviction.rule_status import IN_TREE, RuleStatusWriter
 from dra_operator.process.interfaces import RuleCondition, Subject
+from dra_operator.process.metrics import Metrics
 
 T0 = datetime(2026, 1, 1, tzinfo=UTC)
 
@@ -44,7 +45,7 @@ class Harness:
         self.in_tree_evictor_is_off = False
         self.invalidations = 0
         self.events: list[tuple[str, str, str, str]] = []
-        self.writer = RuleStatusWriter(self, self, self, self, self, events=self)
+        self.writer = RuleStatusWriter(self, self, self, Metrics(), self, events=self)
 
     def now(self) -> datetime:
         return T0 + timedelta(seconds=self.seconds)
@@ -74,12 +75,6 @@ class Harness:
         assert found.uid == uid
         self.stored[name] = replace(found, condition=condition, manager=self.FIELD_MANAGER)
         self.writes.append((self.seconds, name, condition, force))
-
-    def add(self, name: str, amount: float = 1.0, **labels: str) -> None:
-        assert (name, amount, labels) == ("rule_condition_writes_total", 1.0, {})
-
-    def set(self, name: str, value: float, **labels: str) -> None:
-        raise AssertionError(name, value, labels)
 
     def invalidate(self) -> None:
         self.invalidations += 1

@@ -98,7 +98,7 @@ dra-operator:
     object: Pod
     meaning: >-
       A PodDisruptionBudget does not allow the eviction, or it has failed four times for another reason, such as a
-      webhook.
+      webhook. Also if a new pod would get the same device.
   DeviceTaintEvictionCancelled:
     type: Normal
     object: Pod

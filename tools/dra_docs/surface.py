@@ -43,7 +43,7 @@ _REASON: Final = re.compile(r"([A-Z][a-z]+){2,}")
 _METRIC_TYPES: Final = {
     "add": "counter",
     "set": "gauge",
-    "replace": "gauge",
+    "gauge": "gauge",
     "observe": "histogram",
 }
 
@@ -93,6 +93,13 @@ class Metric:
 
 
 def metrics(program: str) -> list[Metric]:
+    declaring = importlib.import_module(f"{PROGRAMS[program]}.process.metrics")
+    if hasattr(declaring, "Metrics"):
+        return [
+            Metric(name, family.type, labels, family.documentation)
+            for name, (metric, labels) in sorted(declaring.Metrics().declared.items())
+            for family in metric.describe()
+        ]
     modules = source.modules(PROGRAMS[program])
     used = dict(_metric_uses([*modules, *source.modules("dra_service")]))
     found = []
@@ -111,8 +118,6 @@ def _metric_uses(modules: list[source.Module]) -> Iterator[tuple[str, tuple[str,
             if called not in _METRIC_TYPES or "metrics" not in ast.unparse(call.func):
                 continue
             labels = [keyword.arg for keyword in call.keywords if keyword.arg]
-            if called == "replace":
-                labels += ast.literal_eval(module.resolve(call.args[1]))
             for keyword in call.keywords:
                 if isinstance(more := module.resolve(keyword.value), ast.Dict) and not keyword.arg:
                     labels += [ast.literal_eval(key) for key in more.keys if key]

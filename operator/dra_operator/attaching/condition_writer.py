@@ -17,7 +17,7 @@ from dra_core.model.claims import ClaimReference
 from dra_core.model.devices import DeviceId
 from dra_core.model.usage import ClaimInUse
 from dra_operator.attaching.interfaces import ClaimApi
-from dra_operator.process.interfaces import Metrics
+from dra_operator.process.metrics import Metrics
 
 #: Maximum attempts for one write, if other clients keep changing the claim.
 _ATTEMPTS: Final = 4
@@ -44,6 +44,9 @@ class ConditionWriter:
         self._api = api
         self._external = external
         self._metrics = metrics
+        for state in binding.ReportedState if external else ():
+            for result in ("written", "conflict"):
+                metrics.claim_condition_writes_total.labels(state=state.value, result=result)
         self._now = now
 
     def write(
@@ -89,4 +92,6 @@ class ConditionWriter:
         return current if any(r.device_id == device for r in current.results) else None
 
     def _count(self, report: StatusReport, result: str) -> None:
-        self._metrics.add("claim_condition_writes_total", state=report.state.value, result=result)
+        self._metrics.claim_condition_writes_total.labels(
+            state=report.state.value, result=result
+        ).inc()

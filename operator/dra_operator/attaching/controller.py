@@ -36,6 +36,7 @@ from dra_operator.attaching.interfaces import Dependencies, Limits
 from dra_operator.attaching.reconciler import Reconciler, describe
 from dra_operator.attaching.records import NEVER, NOW, AttachmentRecord, AttachmentRecords
 from dra_operator.cache.cluster import CachedObject
+from dra_operator.process.metrics import Metrics
 from dra_operator.process.resources import CLAIMS, RULES
 
 _log = structlog.get_logger(__name__)
@@ -52,6 +53,17 @@ def _state(record: AttachmentRecord) -> str:
     if record.condition_state is ConditionState.PENDING:
         return "pending" if record.failure is None else "failed"
     return "ready" if record.condition_state is ConditionState.READY else "failed"
+
+
+def _export_zeros(metrics: Metrics, driver: DriverName) -> None:
+    metrics.attachments_finished_total.labels(driver=driver, result="attached")
+    metrics.attach_seconds_total.labels(driver=driver)
+    metrics.detached_total.labels(driver=driver)
+    metrics.oldest_pending_seconds.labels(driver=driver)
+    for state in STATES:
+        metrics.attachments.labels(driver=driver, state=state)
+    for result in ("listed", "failed"):
+        metrics.attachment_lists_total.labels(driver=driver, result=result)
 
 
 class AttachmentController:
@@ -90,6 +102,8 @@ class AttachmentController:
         )
         self._list_at = dict.fromkeys(attachers, NOW)
         self._reported_at = NOW
+        for driver in attachers:
+            _export_zeros(metrics, driver)
 
     # -- watched objects
 
@@ -153,7 +167,7 @@ class AttachmentController:
         except Exception as error:  # noqa: BLE001 - an attacher can raise and return anything
             result = "failed"
             _log.warning("failed to list attachments", driver=driver, error=describe(error))
-        self._dependencies.metrics.add("attachment_lists_total", driver=driver, result=result)
+        self._dependencies.metrics.attachment_lists_total.labels(driver=driver, result=result).inc()
         with self._lock:
             self._list_at[driver] = clock.monotonic() + self._limits.list_interval
         self._dependencies.wake()
@@ -194,6 +208,6 @@ class AttachmentController:
                 oldest[driver] = max(oldest[driver], age)
         metrics = self._dependencies.metrics
         for driver, seconds in oldest.items():
-            metrics.set("oldest_pending_seconds", seconds, driver=driver)
+            metrics.oldest_pending_seconds.labels(driver=driver).set(seconds)
             for state in STATES:
-                metrics.set("attachments", count[driver, state], driver=driver, state=state)
+                metrics.attachments.labels(driver=driver, state=state).set(count[driver, state])

@@ -18,7 +18,7 @@ from dra_core.errors import ApiError
 from dra_core.model.devices import DeviceId
 from dra_core.model.taints import DeviceTaintRule
 from dra_operator.attaching.interfaces import Limits, TaintRuleApi
-from dra_operator.process.interfaces import Metrics
+from dra_operator.process.metrics import Metrics
 from dra_service.process.backoff import Backoff
 
 _log = structlog.get_logger(__name__)
@@ -49,6 +49,8 @@ class DeviceTaints:
         #: By UID of a rule: the number of attempts to delete it, and when the next one is due.
         self._deletions: dict[str, tuple[int, datetime]] = {}
         self._logged = False
+        for result in ("tainted", "no rule"):
+            metrics.temporary_taints_total.labels(result=result)
 
     def update(self, rule: DeviceTaintRule) -> None:
         """Track the rule if the operator created it after a failed attachment."""
@@ -93,7 +95,7 @@ class DeviceTaints:
             created, reason = False, f"failed to create a DeviceTaintRule: {error}"
         self._failures[device] = failures
         result = "tainted" if created else "no rule"
-        self._metrics.add("temporary_taints_total", result=result)
+        self._metrics.temporary_taints_total.labels(result=result).inc()
         # The taint alone is not enough: a claim can tolerate it, and old schedulers ignore rules.
         delay = min(seconds, self._max_delay)
         self._delayed[device] = self._now() + timedelta(seconds=delay)
@@ -122,7 +124,7 @@ class DeviceTaints:
                 pause = timedelta(seconds=_DELETION.delay(attempts + 1))
                 self._deletions[uid] = attempts + 1, now + pause
                 found.append((name, uid))
-        self._metrics.set("temporary_taints", float(len(self._rules)))
+        self._metrics.temporary_taints.set(float(len(self._rules)))
         return found
 
     def delete_rule(self, name: str, uid: str) -> None:

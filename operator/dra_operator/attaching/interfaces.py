@@ -15,7 +15,8 @@ from dra_core.model.claims import ClaimReference, DeviceStatus
 from dra_core.model.devices import DeviceId
 from dra_core.model.usage import ClaimInUse
 from dra_core.names import DriverName
-from dra_operator.process.interfaces import Clock, EventRecorder, Metrics, Submit
+from dra_operator.process.interfaces import Clock, EventRecorder, Submit
+from dra_operator.process.metrics import Metrics
 from dra_service.process.backoff import Backoff
 
 

@@ -162,8 +162,8 @@ class Reconciler:
         seconds = 0.0 if started_at is None else self._clock.monotonic() - started_at
         self._taints.reset(record.device)
         driver = record.device.driver
-        self._metrics.add("attachments_finished_total", driver=driver, result="attached")
-        self._metrics.add("attach_seconds_total", seconds, driver=driver)
+        self._metrics.attachments_finished_total.labels(driver=driver, result="attached").inc()
+        self._metrics.attach_seconds_total.labels(driver=driver).inc(seconds)
         _log.info("device attached", **_fields(record), node=target.node, seconds=round(seconds, 3))
         note = f"{record.device} attached to node {target.node} after {seconds:.1f} s"
         self._record_event(record, "Normal", "DeviceAttached", note)
@@ -209,7 +209,7 @@ class Reconciler:
 
     def _record_failure(self, record: AttachmentRecord, failure: StatusReport) -> None:
         driver, reason = record.device.driver, failure.reason
-        self._metrics.add("attachments_finished_total", driver=driver, result=reason)
+        self._metrics.attachments_finished_total.labels(driver=driver, result=reason).inc()
         _log.warning(
             "failed to attach device", **_fields(record), reason=reason, error=failure.message
         )
@@ -244,7 +244,7 @@ class Reconciler:
                 return NOW
             del self._records.records[record.key]
         if record.listed or record.started_at is not None:
-            self._metrics.add("detached_total", driver=record.device.driver)
+            self._metrics.detached_total.labels(driver=record.device.driver).inc()
             _log.info("device detached", **_fields(record))
             self._record_event(record, "Normal", "DeviceDetached", f"{record.device} detached")
         return NEVER

@@ -11,12 +11,13 @@ from collections.abc import Collection, Iterator, Mapping
 from typing import Any, Final
 
 import structlog
+from prometheus_client import Gauge
 
 from dra_core.claims import inventory
 from dra_core.claims.inventory import State
 from dra_core.claims.snapshot import ClusterSnapshot
 from dra_core.wire import JSON, reduced
-from dra_service.process.metrics import Registry
+from dra_operator.process.metrics import Metrics
 
 _log = structlog.get_logger(__name__)
 
@@ -24,13 +25,12 @@ _log = structlog.get_logger(__name__)
 #: in one series, whose label values are not valid as names of namespaces or classes.
 SERIES_MAX: Final = 500
 OTHERS: Final = ("(others)", "(others)")
-_USE: Final = ("namespace", "class")
 #: Kind, namespace and name.
 _Name = tuple[str, str, str]
 
 
 class DeviceCounts:
-    def __init__(self, metrics: Registry) -> None:
+    def __init__(self, metrics: Metrics) -> None:
         self._metrics = metrics
         #: UIDs with the new object, or None if it was deleted.
         self._changes: deque[tuple[str, JSON | None]] = deque()
@@ -41,6 +41,7 @@ class DeviceCounts:
         #: By UID of a pod without a node: its claims.
         self._waiting: dict[str, list[tuple[str, str]]] = {}
         self._exported = False
+        self._series: dict[Gauge, set[tuple[str, str]]] = {}
 
     def change(self, uid: str, data: Mapping[str, Any]) -> None:
         with _ignoring_invalid(uid):
@@ -96,9 +97,17 @@ class DeviceCounts:
     def _export(self, counts: inventory.Counts, pending: Counter[tuple[str, str]]) -> None:
         drivers = {driver for driver, _ in counts.states}
         states = {(d, state.value): counts.states[d, state] for d in drivers for state in State}
-        self._metrics.replace("devices", ("driver", "state"), states)
-        self._metrics.replace("devices_in_use", _USE, _largest(counts.in_use))
-        self._metrics.replace("claims_pending", _USE, _largest(pending))
+        self._replace(self._metrics.devices, states)
+        self._replace(self._metrics.devices_in_use, _largest(counts.in_use))
+        self._replace(self._metrics.claims_pending, _largest(pending))
+
+    def _replace(self, gauge: Gauge, values: Mapping[Any, int]) -> None:
+        """Not with ``clear()``: a scrape would miss time series that stay."""
+        for labels in self._series.get(gauge, set()) - values.keys():
+            gauge.remove(*labels)
+        for labels, value in values.items():
+            gauge.labels(*labels).set(value)
+        self._series[gauge] = set(values)
 
 
 def _waiting_pod(data: Mapping[str, Any]) -> JSON | None:

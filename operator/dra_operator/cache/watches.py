@@ -28,8 +28,8 @@ from dra_operator.cache import handlers
 from dra_operator.cache.discovery import ResourceDiscovery, ServedResources
 from dra_operator.cache.handlers import EventRouter
 from dra_operator.cache.watch_requests import WatchRequests
-from dra_operator.process.interfaces import Metrics
-from dra_operator.process.resources import MAINTENANCES, RULES
+from dra_operator.process.metrics import Metrics
+from dra_operator.process.resources import CLAIMS, MAINTENANCES, PODS, RULES, SLICES
 from dra_service.kube.client import ApiClient
 
 _log = structlog.get_logger(__name__)
@@ -102,6 +102,12 @@ class Watches:
         self._outage, self._outage_at = "", float("-inf")
         self._transports: weakref.WeakSet[asyncio.Transport] = weakref.WeakSet()
         self.status = WatchStatus()
+        for result in ("complete", "incomplete"):
+            metrics.resyncs_total.labels(result=result)
+        for plural in (PODS, CLAIMS, SLICES, RULES):
+            for metric in (metrics.watch_up, metrics.unwatched, metrics.cached_objects):
+                metric.labels(resource=plural)
+            metrics.missed_deletions_total.labels(resource=plural)
 
     def resync(self) -> None:
         """Compare the caches with the API server, because a watch may have missed deletions."""
@@ -121,12 +127,14 @@ class Watches:
             version, since = self.status.expected.get(plural, (newest, time.monotonic()))
             self.status.expected[plural] = min(version, newest), since
             deleted = cached - existing
-            self._metrics.set("cached_objects", float(len(cached)), resource=plural)
+            self._metrics.cached_objects.labels(resource=plural).set(float(len(cached)))
             if deleted:
                 _log.info("deleted objects removed from cache", resource=plural, count=len(deleted))
-                self._metrics.add("missed_deletions_total", float(len(deleted)), resource=plural)
+                self._metrics.missed_deletions_total.labels(resource=plural).inc(
+                    float(len(deleted))
+                )
                 self._router.remove(plural, deleted)
-        self._metrics.add("resyncs_total", result="complete" if complete else "incomplete")
+        self._metrics.resyncs_total.labels(result="complete" if complete else "incomplete").inc()
 
     def stop(self) -> None:
         self._stop.set()
@@ -208,11 +216,11 @@ class Watches:
             if self._reported.get(plural) != reason:
                 effect = _EFFECTS.get(plural, "the operator may miss pods that it should evict")
                 _log.warning("resource not watched", resource=plural, reason=reason, effect=effect)
-            self._metrics.set("unwatched", 1.0, resource=plural)
+            self._metrics.unwatched.labels(resource=plural).set(1.0)
         for plural in served.watched:
             if plural in self._reported:
                 _log.info("resource available", resource=plural)
-            self._metrics.set("unwatched", 0.0, resource=plural)
+            self._metrics.unwatched.labels(resource=plural).set(0.0)
         self._reported = dict(served.unwatched)
 
     async def _watch(self, served: ServedResources) -> None:
@@ -222,7 +230,7 @@ class Watches:
         self._set_down(served, set(served.watched))
         self.status.served = served
         requests = WatchRequests(self._discovery.paths(served))
-        self._metrics.add("watch_starts_total")
+        self._metrics.watch_starts_total.inc()
         resources = [(r.group, r.version, r.plural) for r in served.watched.values()]
         scope: dict[str, Any] = (
             {"namespaces": list(self._namespaces)} if self._namespaces else {"clusterwide": True}
@@ -314,7 +322,7 @@ class Watches:
 
     def _set_down(self, served: ServedResources, down: set[str]) -> None:
         for plural in served.watched:
-            self._metrics.set("watch_up", float(plural not in down), resource=plural)
+            self._metrics.watch_up.labels(resource=plural).set(float(plural not in down))
             if plural not in down:
                 self.status.last_seen[plural] = time.monotonic()
         self.status.down = frozenset(down)

@@ -34,6 +34,7 @@ _NO_TAINT, _NO_POD = 5.0, 30.0
 _REPORT, _REPEAT = 4, 60
 #: The values of ``AttemptResult.result`` that the controller treats differently.
 EVICTED, BLOCKED = "evicted", "blocked"
+RESULTS: Final = (EVICTED, BLOCKED, "failed", "not found", "no taint", "not leading")
 EVICTION: Final = "DeviceTaintEviction"
 EVICTION_BLOCKED: Final = "DeviceTaintEvictionBlocked"
 

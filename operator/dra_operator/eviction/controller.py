@@ -74,6 +74,8 @@ class EvictionController:
         #: By UID of a pod with a tainted device: the last logged reason why it is not evicted.
         self._not_evicted: dict[str, str] = {}
         self._reported_at = float("-inf")
+        for state in EvictionState:
+            dependencies.metrics.evictions.labels(state=state.value)
 
     # -- watched objects
 
@@ -132,13 +134,13 @@ class EvictionController:
             self._not_evicted.pop(uid, None)
         elif self._not_evicted.get(uid) != decision.reason:
             self._not_evicted[uid] = decision.reason
-            self._dependencies.metrics.add("pods_not_evicted_total")
+            self._dependencies.metrics.pods_not_evicted_total.inc()
             _log.info("pod not evicted", pod=str(decision.pod), uid=uid, reason=decision.reason)
 
     def _complete(self, plan: PlannedEviction) -> None:
         self._drop(plan)
         self._terminated.update(plan.rules)
-        self._dependencies.metrics.add("pods_terminated_total")
+        self._dependencies.metrics.pods_terminated_total.inc()
         _log.info("pod terminated", pod=str(plan.pod), uid=plan.uid)
         self._stuck.expect_deallocation(plan.pod)
 
@@ -147,7 +149,7 @@ class EvictionController:
         if decision is None or decision.pod.deleting or plan.state is EvictionState.OBSERVED:
             return
         _log.info("eviction cancelled", pod=str(plan.pod), uid=plan.uid, reason=decision.reason)
-        self._dependencies.metrics.add("evictions_cancelled_total")
+        self._dependencies.metrics.evictions_cancelled_total.inc()
         if self._mode is Mode.EVICT and self._dependencies.may_write():
             note = f"eviction cancelled: {decision.reason}"
             self._dependencies.submit(
@@ -230,15 +232,23 @@ class EvictionController:
             if self._mode is Mode.OBSERVE:
                 self._observe()
             elif self._mode is Mode.EVICT and self._dependencies.may_write():
+                self._export_counters()
                 wait = self._start_due(monotonic)
             self._report(monotonic)
             return min(wait, self._queue.seconds_until_next(now, monotonic))
+
+    def _export_counters(self) -> None:
+        metrics = self._dependencies.metrics
+        if not metrics.is_evictor:
+            metrics.is_evictor = True
+            for result in attempts.RESULTS:
+                metrics.eviction_attempts_total.labels(result=result)
 
     def _observe(self) -> None:
         while plans := list(self._queue.next_due()):
             for plan in plans:
                 plan.state = EvictionState.OBSERVED
-                self._dependencies.metrics.add("evictions_observed_total")
+                self._dependencies.metrics.evictions_observed_total.inc()
                 _log.info(
                     "eviction skipped in mode observe",
                     pod=str(plan.pod),
@@ -283,7 +293,7 @@ class EvictionController:
         self._queue.retry(plan, now + _MAX_PAUSE)
         if not reported:
             _log.warning("pod not evicted", pod=str(plan.pod), uid=plan.uid, reason=plan.advice)
-            self._dependencies.metrics.add("pods_not_evicted_total")
+            self._dependencies.metrics.pods_not_evicted_total.inc()
             note = f"{plan.cause}, but evicting the pod would not help: {plan.advice}"
             record = self._dependencies.events.record
             self._dependencies.submit(
@@ -293,7 +303,7 @@ class EvictionController:
 
     def _attempt(self, plan: PlannedEviction) -> None:
         result = self._attempts.run(plan)
-        self._dependencies.metrics.add("eviction_attempts_total", result=result.result)
+        self._dependencies.metrics.eviction_attempts_total.labels(result=result.result).inc()
         with self._lock:
             if result.result == attempts.EVICTED:
                 plan.state = EvictionState.TERMINATING
@@ -324,4 +334,4 @@ class EvictionController:
         self._stuck.check(evicting=self._mode is Mode.EVICT and self._dependencies.may_write())
         count = Counter(plan.state for plan in self._queue.plans.values())
         for state in EvictionState:
-            self._dependencies.metrics.set("evictions", count[state], state=state.value)
+            self._dependencies.metrics.evictions.labels(state=state.value).set(count[state])

@@ -137,7 +137,7 @@ class HeldRules:
             rule=source.name,
             reason=note,
         )
-        self._dependencies.metrics.add("rules_held_total")
+        self._dependencies.metrics.rules_held_total.inc()
         events = self._dependencies.events
         self._dependencies.submit(lambda: events.record(source, "Warning", HELD, note))
         return True

@@ -19,7 +19,8 @@ from typing import Final
 import structlog
 
 from dra_core.errors import ApiError, ApiForbidden, ApiNotFound
-from dra_operator.process.interfaces import Metrics, Mode, ProbeApi
+from dra_operator.process.interfaces import Mode, ProbeApi
+from dra_operator.process.metrics import Metrics
 
 _log = structlog.get_logger(__name__)
 
@@ -56,6 +57,8 @@ class InTreeEvictorProbe:
         self._probes = probes
         self.monotonic = monotonic
         self.metrics = metrics
+        for result in _RESULTS.values():
+            metrics.probes_total.labels(result=result)
 
     def decide(self, obstacle: str, pause: Pause) -> Decision | None:
         """Detect whether kube-controller-manager evicts pods. Blocks for up to a minute.
@@ -86,7 +89,7 @@ class InTreeEvictorProbe:
             self._delete(name)  # left by an instance that was killed
         for number in range(1, PROBES + 1):
             running = self._probe(pause)
-            self.metrics.add("probes_total", result=_RESULTS[running])
+            self.metrics.probes_total.labels(result=_RESULTS[running]).inc()
             if running is None:
                 return None
             if running:
@@ -177,6 +180,7 @@ class ModeSelector:
         self._valid_until = float("-inf")
         self._invalidated = False
         self._reported: Mode | None = None
+        self._export(self.mode)
 
     @property
     def mode(self) -> Mode | None:
@@ -213,9 +217,12 @@ class ModeSelector:
         mode = self.mode
         if mode is not self._reported:
             self._reported = mode
-            for each in (Mode.EVICT, Mode.OBSERVE):
-                self._probe.metrics.set("mode", float(mode is each), mode=each.value)
+            self._export(mode)
             self._on_change()
+
+    def _export(self, mode: Mode | None) -> None:
+        for each in (Mode.EVICT, Mode.OBSERVE):
+            self._probe.metrics.mode.labels(mode=each.value).set(mode is each)
 
     def _is_due(self, term: int, obstacle: str) -> bool:
         if self._decided is None or self._decided[:2] != (term, obstacle):

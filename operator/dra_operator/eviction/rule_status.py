@@ -32,10 +32,10 @@ from dra_operator.eviction.rule_conditions import EvictionProgress
 from dra_operator.process.interfaces import (
     Clock,
     EventRecorder,
-    Metrics,
     RuleCondition,
     RuleStatusApi,
 )
+from dra_operator.process.metrics import Metrics
 
 _log = structlog.get_logger(__name__)
 
@@ -170,7 +170,7 @@ class RuleStatusWriter:
         at = transition_time(found.condition, wanted.status, self._clock.now())
         wanted = replace(wanted, last_transition_time=at)
         self._status.apply(name, uid, wanted, force=foreign)
-        self._metrics.add("rule_condition_writes_total")
+        self._metrics.rule_condition_writes_total.inc()
 
     def _condition(
         self, rule: DeviceTaintRule, found: RuleCondition, progress: EvictionProgress | None

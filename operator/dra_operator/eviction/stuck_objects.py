@@ -60,11 +60,11 @@ class StuckObjects:
             for pod in self._cluster.overdue_terminations()
             if self._cluster.eviction_groups(pod)
         ]
-        metrics.set("pods_stuck", len(terminating))
+        metrics.pods_stuck.set(len(terminating))
         self._report(STUCK, terminating, _describe_stuck, enabled=evicting)
         if self._pending_limit:
             pending = [pod for pod in self._cluster.pods.values() if self._lacks_driver(pod)]
-            metrics.set("pods_without_driver", len(pending))
+            metrics.pods_without_driver.set(len(pending))
             enabled = self._dependencies.may_write()
             self._report(DRIVER_MISSING, pending, self._describe_missing, enabled=enabled)
 
@@ -139,10 +139,10 @@ class StuckObjects:
                 self._deallocating[uid] = current, since, True
                 note = f"still allocated {now - since:.0f} s after an evicted pod has terminated: "
                 self._warn(current, STILL_ALLOCATED, note + _explain_allocation(current))
-        self._dependencies.metrics.set("claims_to_deallocate", len(self._deallocating))
+        self._dependencies.metrics.claims_to_deallocate.set(len(self._deallocating))
 
     def _record_deallocation(self, claim: ClaimInUse, seconds: float) -> None:
-        self._dependencies.metrics.add("claims_deallocated_total")
+        self._dependencies.metrics.claims_deallocated_total.inc()
         _log.info("claim deallocated", claim=str(claim), uid=claim.uid, seconds=round(seconds, 1))
 
 

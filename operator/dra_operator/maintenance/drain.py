@@ -34,7 +34,8 @@ from dra_operator.cache.cluster import ClusterCache
 from dra_operator.maintenance.client import MaintenanceClient
 from dra_operator.maintenance.selection import Selection, devices_of
 from dra_operator.maintenance.status import MAX_DETAILS, Report, counted, status
-from dra_operator.process.interfaces import Clock, EventRecorder, EvictionRefused, Metrics, PodApi
+from dra_operator.process.interfaces import Clock, EventRecorder, EvictionRefused, PodApi
+from dra_operator.process.metrics import Metrics
 from dra_operator.process.resources import RULES
 
 _log = structlog.get_logger(__name__)

@@ -4,7 +4,7 @@ from __future__ import annotations
 
 import structlog
 
-from dra_operator.process.interfaces import Metrics
+from dra_operator.process.metrics import Metrics
 
 _log = structlog.get_logger(__name__)
 
@@ -23,5 +23,5 @@ class ErrorBoundary:
         if not isinstance(error, Exception):
             return False  # no error, or a request to exit
         _log.error("unexpected error", task=self._task, **self._fields, exc_info=error)
-        self._metrics.add("unexpected_errors_total", task=self._task)
+        self._metrics.unexpected_errors_total.labels(task=self._task).inc()
         return True

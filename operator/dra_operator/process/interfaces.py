@@ -17,6 +17,7 @@ from dra_core.model.claims import ClaimReference
 from dra_core.model.objects import Condition
 from dra_core.model.usage import ClaimInUse, Pod
 from dra_core.pools.taints import TaintSource
+from dra_operator.process.metrics import Metrics
 
 
 class Mode(enum.Enum):
@@ -100,12 +101,6 @@ class RuleStatusApi(Protocol):
 
     def apply(self, name: str, uid: str, condition: Condition, *, force: bool) -> None:
         """Set a rule's condition. Raises ApiConflict if another client owns it, unless forced."""
-
-
-class Metrics(Protocol):
-    def add(self, name: str, amount: float = 1.0, **labels: str) -> None: ...
-
-    def set(self, name: str, value: float, **labels: str) -> None: ...
 
 
 #: Runs a function in another thread; tests run it immediately.

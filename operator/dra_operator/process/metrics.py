@@ -2,47 +2,142 @@
 
 from __future__ import annotations
 
-from typing import Final
+from collections.abc import Iterator
 
-from dra_service.process.metrics import Registry
+from prometheus_client import Metric
 
-_HELP: Final = {
-    "evictions": "Pods with a planned or running eviction, by state.",
-    "eviction_attempts_total": "Attempts to evict a pod, by result.",
-    "evictions_cancelled_total": "Scheduled evictions that were cancelled.",
-    "evictions_observed_total": "Evictions that were due in mode observe.",
-    "pods_terminated_total": "Evicted pods that have terminated.",
-    "pods_stuck": "Evicted pods that have not terminated in time.",
-    "pods_without_driver": "Pending pods whose devices are in no published pool.",
-    "pods_not_evicted_total": "Pods that use a tainted device and are not evicted.",
-    "rules_held_total": "Rules that were held because they would evict too many pods.",
-    "rule_condition_writes_total": "Conditions written to DeviceTaintRules.",
-    "claims_deallocated_total": "Claims of evicted pods that were deallocated.",
-    "claims_to_deallocate": "Claims of evicted pods that are still allocated.",
-    "probes_total": "DeviceTaintRules created as a test in mode auto, by result.",
-    "mode": "1 for the current mode, 0 for the others.",
-    "attachments": "Devices that the operator attaches or detaches, by driver and state.",
-    "attachments_finished_total": "Attachments that succeeded or failed, by driver and result.",
-    "attach_seconds_total": "Seconds from the first attempt until attached, by driver.",
-    "oldest_pending_seconds": "Age of the oldest allocation that waits for its device, by driver.",
-    "detached_total": "Devices detached, by driver.",
-    "claim_condition_writes_total": "Writes of conditions to claims, by state and result.",
-    "attachment_lists_total": "Calls that list the attachments of a fabric, by driver and result.",
-    "temporary_taints": "Devices with a temporary taint after a failed attachment.",
-    "temporary_taints_total": "Attempts to taint a device after a failed attachment, by result.",
-    "devices": "Published devices, by driver and state.",
-    "devices_in_use": "Devices in use, by namespace and class of the claim.",
-    "claims_pending": "Unallocated claims of pending pods, by namespace and class.",
-    "leading": "Whether this instance holds the Lease.",
-    "cached_objects": "Objects in the cache, by resource.",
-    "watch_up": "Whether the watch of a resource works, by resource.",
-    "watch_starts_total": "Starts of the watches.",
-    "unwatched": "1 for a resource that the operator cannot watch, else 0, by resource.",
-    "unexpected_errors_total": "Unexpected errors, by task.",
-    "resyncs_total": "Comparisons of the cache with the API server, by result.",
-    "missed_deletions_total": "Deleted objects that a resync removed from the cache, by resource.",
-}
+from dra_service.process.metrics import MetricSet
 
 
-def registry() -> Registry:
-    return Registry("dra_operator_", _HELP)
+class Metrics(MetricSet):
+    def __init__(self) -> None:
+        super().__init__("dra_operator_")
+        #: Set once this instance may evict pods. Until then the counters of that work are left out.
+        self.is_evictor = False
+        self.evictions = self.gauge(
+            "evictions", "Pods with a planned or running eviction, by state.", "state"
+        )
+        self.eviction_attempts_total = self.counter(
+            "eviction_attempts_total", "Attempts to evict a pod, by result.", "result"
+        )
+        self.evictions_cancelled_total = self.counter(
+            "evictions_cancelled_total", "Scheduled evictions that were cancelled."
+        )
+        self.evictions_observed_total = self.counter(
+            "evictions_observed_total", "Evictions that were due in mode observe."
+        )
+        self.pods_terminated_total = self.counter(
+            "pods_terminated_total", "Evicted pods that have terminated."
+        )
+        self.pods_stuck = self.gauge("pods_stuck", "Evicted pods that have not terminated in time.")
+        self.pods_without_driver = self.gauge(
+            "pods_without_driver", "Pending pods whose devices are in no published pool."
+        )
+        self.pods_not_evicted_total = self.counter(
+            "pods_not_evicted_total", "Pods that use a tainted device and are not evicted."
+        )
+        self.rules_held_total = self.counter(
+            "rules_held_total", "Rules that were held because they would evict too many pods."
+        )
+        self.rule_condition_writes_total = self.counter(
+            "rule_condition_writes_total", "Conditions written to DeviceTaintRules."
+        )
+        self.claims_deallocated_total = self.counter(
+            "claims_deallocated_total", "Claims of evicted pods that were deallocated."
+        )
+        self.claims_to_deallocate = self.gauge(
+            "claims_to_deallocate", "Claims of evicted pods that are still allocated."
+        )
+        self.probes_total = self.counter(
+            "probes_total", "DeviceTaintRules created as a test in mode auto, by result.", "result"
+        )
+        self.mode = self.gauge("mode", "1 for the current mode, 0 for the others.", "mode")
+        self.attachments = self.gauge(
+            "attachments",
+            "Devices that the operator attaches or detaches, by driver and state.",
+            "driver",
+            "state",
+        )
+        self.attachments_finished_total = self.counter(
+            "attachments_finished_total",
+            "Attachments that succeeded or failed, by driver and result.",
+            "driver",
+            "result",
+        )
+        self.attach_seconds_total = self.counter(
+            "attach_seconds_total",
+            "Seconds from the first attempt until attached, by driver.",
+            "driver",
+        )
+        self.oldest_pending_seconds = self.gauge(
+            "oldest_pending_seconds",
+            "Age of the oldest allocation that waits for its device, by driver.",
+            "driver",
+        )
+        self.detached_total = self.counter(
+            "detached_total", "Devices detached, by driver.", "driver"
+        )
+        self.claim_condition_writes_total = self.counter(
+            "claim_condition_writes_total",
+            "Writes of conditions to claims, by state and result.",
+            "state",
+            "result",
+        )
+        self.attachment_lists_total = self.counter(
+            "attachment_lists_total",
+            "Calls that list the attachments of a fabric, by driver and result.",
+            "driver",
+            "result",
+        )
+        self.temporary_taints = self.gauge(
+            "temporary_taints", "Devices with a temporary taint after a failed attachment."
+        )
+        self.temporary_taints_total = self.counter(
+            "temporary_taints_total",
+            "Attempts to taint a device after a failed attachment, by result.",
+            "result",
+        )
+        self.devices = self.gauge(
+            "devices", "Published devices, by driver and state.", "driver", "state"
+        )
+        self.devices_in_use = self.gauge(
+            "devices_in_use",
+            "Devices in use, by namespace and class of the claim.",
+            "namespace",
+            "class",
+        )
+        self.claims_pending = self.gauge(
+            "claims_pending",
+            "Unallocated claims of pending pods, by namespace and class.",
+            "namespace",
+            "class",
+        )
+        self.leading = self.gauge("leading", "Whether this instance holds the Lease.")
+        self.cached_objects = self.gauge(
+            "cached_objects", "Objects in the cache, by resource.", "resource"
+        )
+        self.watch_up = self.gauge(
+            "watch_up", "Whether the watch of a resource works, by resource.", "resource"
+        )
+        self.watch_starts_total = self.counter("watch_starts_total", "Starts of the watches.")
+        self.unwatched = self.gauge(
+            "unwatched",
+            "1 for a resource that the operator cannot watch, else 0, by resource.",
+            "resource",
+        )
+        self.unexpected_errors_total = self.counter(
+            "unexpected_errors_total", "Unexpected errors, by task.", "task"
+        )
+        self.resyncs_total = self.counter(
+            "resyncs_total", "Comparisons of the cache with the API server, by result.", "result"
+        )
+        self.missed_deletions_total = self.counter(
+            "missed_deletions_total",
+            "Deleted objects that a resync removed from the cache, by resource.",
+            "resource",
+        )
+
+    def collect(self) -> Iterator[Metric]:
+        for family in super().collect():
+            if self.is_evictor or family.name != "dra_operator_rule_condition_writes":
+                yield family

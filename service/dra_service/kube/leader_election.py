@@ -10,9 +10,10 @@ from __future__ import annotations
 
 from collections.abc import Callable
 from dataclasses import dataclass
-from typing import Any, Final, Protocol
+from typing import Any, Final
 
 import structlog
+from prometheus_client import Gauge
 
 from dra_core.errors import ApiConflict, ApiError, ApiNotFound
 from dra_service.kube.client import JSON, ApiClient
@@ -89,10 +90,6 @@ def _record(data: JSON) -> LeaseRecord:
     )
 
 
-class Metrics(Protocol):
-    def set(self, name: str, value: float, **labels: str) -> None: ...
-
-
 class LeaderElection:
     """Acquires and renews a Lease. Other threads may only read properties such as ``is_leader``.
 
@@ -103,13 +100,13 @@ class LeaderElection:
         self,
         lease: LeaseClient,
         identity: str,
-        metrics: Metrics,
+        leading: Gauge,
         monotonic: Callable[[], float],
         changed: Callable[[], None],
     ) -> None:
         self._lease = lease
         self._identity = identity
-        self._metrics = metrics
+        self._leading = leading
         self._monotonic = monotonic
         self._changed = changed
         self._seen: LeaseRecord | None = None
@@ -180,7 +177,7 @@ class LeaderElection:
 
     def _report_change(self) -> None:
         is_leader = self.is_leader
-        self._metrics.set("leading", float(is_leader))
+        self._leading.set(is_leader)
         if is_leader is not self._was_leader:
             self._was_leader = is_leader
             _log.info("became leader" if is_leader else "no longer leader", holder=self.holder)

@@ -33,7 +33,9 @@ from dra_operator.api import (
 from dra_operator.attaching.controller import AttachmentController
 from dra_operator.attaching.interfaces import ConditionConflict, CurrentClaim, Dependencies, Limits
 from dra_operator.process.interfaces import Subject
+from dra_operator.process.metrics import Metrics
 from dra_operator.process.resources import CLAIMS, RULES
+from dra_testing.metric_values import values
 
 T0 = datetime(2026, 1, 1, 12, 0, tzinfo=UTC)
 DRIVER = DriverName("fabric.example.com")
@@ -322,7 +324,7 @@ class SimulationHarness:
         self.limits = limits or Limits()
         #: Name of the claim and reason.
         self.events: list[tuple[str, str]] = []
-        self.metrics: dict[str, float] = {}
+        self.exported = Metrics()
         self.leading = True
         self.submitted: deque[Callable[[], None]] = deque()
         self.controller = self._create({DRIVER: self.fabric})
@@ -334,7 +336,7 @@ class SimulationHarness:
             claims=self.server,
             rules=self.server,
             events=self,
-            metrics=self,
+            metrics=self.exported,
             clock=self.clock,
             submit_for=lambda _, work: self.submitted.append(work),
             submit=self.submitted.append,
@@ -392,11 +394,9 @@ class SimulationHarness:
     def record(self, subject: Subject, kind: str, reason: str, note: str) -> None:
         self.events.append((subject.name, reason))
 
-    def add(self, name: str, amount: float = 1.0, **labels: str) -> None:
-        self.metrics[name] = self.metrics.get(name, 0.0) + amount
-
-    def set(self, name: str, value: float, **labels: str) -> None:
-        self.metrics[" ".join((name, *labels.values()))] = value
+    @property
+    def metrics(self) -> dict[str, float]:
+        return values(self.exported)
 
 
 def result(
