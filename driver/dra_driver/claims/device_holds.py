@@ -123,9 +123,6 @@ class DeviceHolds:
 
     def _check(self, uid: ClaimUID, wanted: Sequence[Use], *, discovered: bool) -> None:
         others = [hold for other, hold in self._holds.items() if other != uid]
-        if all(use.hardware and not use.hardware.device.consumes_counters for use in wanted):
-            names = {use.result.device for use in wanted}  # no other device matters
-            others = [h for h in others if any(r.device in names for r in h.results or ())]
         for pool in dict.fromkeys(use.result.pool for use in wanted):
             own = [use for use in wanted if use.result.pool == pool]
             held = [use for hold in others for use in self._uses(hold, pool)]
