@@ -15,7 +15,7 @@ from typing import Any
 
 import pytest
 
-from dra_operator.cache import handlers
+from dra_operator.cache import kopf_settings
 from dra_testing import operator_harness, process_figures
 from dra_testing.audit import Audit
 from dra_testing.load_harness import DRIVER, Harness, Requests
@@ -90,9 +90,11 @@ def test_objects_are_listed_in_pages_within_limits_of_time_and_memory(
         assert time.monotonic() - begun < MOST_TIME
         assert process_figures.peak(operator.pid) < MOST_MEMORY
         found = pages(audit.events(USER, since))
-        assert {limit for _, limit in found} == {"1", str(handlers.PAGE_SIZE)}
+        assert {limit for _, limit in found} == {"1", str(kopf_settings.PAGE_SIZE)}
         for plural, count in (("pods", PODS), ("resourceclaims", PODS), ("resourceslices", SLICES)):
-            assert found[plural, str(handlers.PAGE_SIZE)] == math.ceil(count / handlers.PAGE_SIZE)
+            assert found[plural, str(kopf_settings.PAGE_SIZE)] == math.ceil(
+                count / kopf_settings.PAGE_SIZE
+            )
         rule(cluster, "read", "read-pool-7")
         hit = sum(harness.pool(number) == "read-pool-7" for number in range(PODS))
         left = PODS - hit

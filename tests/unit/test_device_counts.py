@@ -8,10 +8,22 @@ import time
 import tracemalloc
 from typing import Any
 
-from dra_operator.cache.device_counts import SERIES_MAX, DeviceCounts
+from dra_operator.cache.cluster import NO_PODS
+from dra_operator.cache.store import Change
+from dra_operator.controllers import device_counts
+from dra_operator.controllers.device_counts import SERIES_MAX
 from dra_operator.process.metrics import Metrics
 
 DRIVER = "gpu.example.com"
+
+
+class DeviceCounts(device_counts.DeviceCounts):
+    def change(self, uid: str, data: dict[str, Any] | None) -> None:
+        self.changed(Change("", uid, None, NO_PODS, data=data))
+
+    def remove(self, uids: list[str]) -> None:
+        for uid in uids:
+            self.change(uid, None)
 
 
 def an_object(kind: str, name: str, **fields: Any) -> dict[str, Any]:

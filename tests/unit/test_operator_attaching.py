@@ -108,7 +108,8 @@ def test_the_device_is_detached_when_the_claim_is_deallocated_or_gone() -> None:
     harness.run(1)
     assert harness.fabric.items == []
     assert reasons(harness).count("DeviceDetached") == 2
-    assert harness.controller.uids("resourceclaims") == frozenset()
+    harness.run(2)
+    assert not any(n for name, n in harness.metrics.items() if name.startswith("attachments/"))
 
 
 def test_a_device_whose_claim_was_deleted_during_a_restart_is_detached() -> None:

@@ -38,6 +38,7 @@ from dra_core.names import ClaimUID, DeviceName, DriverName, PodUID, PoolName
 from dra_core.wire import reduced
 from dra_core.wire.reduced import CONFIRMED
 from dra_operator.cache.cluster import ClusterCache, RulePreview
+from dra_operator.cache.store import Store
 from dra_operator.eviction.attempts import EVICTION as EVICTED
 from dra_operator.eviction.attempts import EVICTION_BLOCKED as BLOCKED
 from dra_operator.eviction.controller import CANCELLED, EvictionController, Limits
@@ -73,8 +74,9 @@ class Harness:
         self.taint_exists = True
         self.resyncs = 0
         self.woken = False
+        self.store = Store(ClusterCache(self.now), self.exported)
         self.controller = EvictionController(
-            ClusterCache(self.now),
+            self.store,
             Dependencies(
                 pods=self,
                 taints=self,
@@ -132,10 +134,10 @@ class Harness:
 
     def update(self, *items: Any) -> None:
         for item in items:
-            self.controller.update(item)
+            self.store.update(item)
 
     def remove_pods(self, *uids: str) -> None:
-        self.controller.remove(PODS, uids)
+        self.store.remove(PODS, uids)
 
     def run(self, seconds: float) -> None:
         """Run the main loop for this long."""
@@ -250,7 +252,7 @@ def test_deleting_a_rule_in_time_cancels_the_eviction_with_an_event() -> None:
     harness = Harness()
     harness.update(a_pod(), a_claim("u1", toleration=for_seconds(60)), a_rule())
     harness.run(59)
-    harness.controller.remove(RULES, ["r1"])
+    harness.store.remove(RULES, ["r1"])
     harness.run(500)
     assert harness.evicted == []
     assert harness.events == [("u1", CANCELLED)]
@@ -322,7 +324,7 @@ def test_mode_observe_evicts_no_pod_and_writes_no_event() -> None:
     harness = tainted("u1", "u2")
     harness.mode = Mode.OBSERVE
     harness.run(500)
-    harness.controller.remove(RULES, ["r1"])
+    harness.store.remove(RULES, ["r1"])
     harness.run(500)
     assert (harness.calls, harness.events) == ([], [])
     assert harness.metrics["evictions_observed_total"] == 2
@@ -601,7 +603,7 @@ def test_deleting_a_rule_cancels_a_blocked_eviction() -> None:
     harness = tainted("u1")
     harness.errors["evict"] = blocked()
     harness.run(2)
-    harness.controller.remove(RULES, ["r1"])
+    harness.store.remove(RULES, ["r1"])
     del harness.errors["evict"]
     harness.run(100)
     assert harness.times() == [0.0, 1.0]
@@ -750,7 +752,7 @@ def test_a_confirmation_counts_for_the_spec_that_it_was_given_for(
     harness = Harness(hold_share=0.5)
     shared(harness, *(f"u{n}" for n in range(20)))
     for version in history:
-        harness.controller.update(annotated(*version), listed=listed)
+        harness.store.update(annotated(*version), listed=listed)
     harness.run(5)
     assert len(harness.evicted) == 20 * confirmed
 
@@ -786,7 +788,7 @@ def test_a_replacement_that_gets_the_same_device_is_not_evicted(
     assert harness.evicted == ["old-1", "old-2", "bare"]
     assert harness.events.count(("new", BLOCKED)) == 1
     assert advice in harness.controller.progress("r1").advice
-    harness.controller.remove(RULES, ["r1"])
+    harness.store.remove(RULES, ["r1"])
     harness.run(120)
     harness.update(a_rule(since=-3600))
     harness.run(5)
@@ -836,7 +838,7 @@ def test_the_progress_of_a_rule_counts_each_pod_once() -> None:
     assert progress("r1") == progress("r2") == EvictionProgress(terminating=2, namespaces=1)
     harness.remove_pods("u1", "u2")
     assert progress("r1") == progress("r2") == EvictionProgress(terminated=2)
-    harness.controller.remove(RULES, ["r1"])
+    harness.store.remove(RULES, ["r1"])
     assert progress("r1") == EvictionProgress()
 
 
@@ -846,7 +848,7 @@ def test_the_progress_follows_when_rules_are_created_and_deleted() -> None:
     harness.run(1)
     harness.update(a_rule("r2", since=100.0))
     assert harness.controller.progress("r2").pending == 1
-    harness.controller.remove(RULES, ["r2"])
+    harness.store.remove(RULES, ["r2"])
     assert harness.controller.progress("r2").pending == 0
     assert harness.controller.progress("r1").pending == 1
 
@@ -969,7 +971,7 @@ def test_a_pod_without_a_driver_is_reported_once() -> None:
     harness.update(a_slice(), a_claim("u1"), pending())
     harness.run(200)
     assert without_driver(harness) == [], "the pool is published"
-    harness.controller.remove(SLICES, ["s1"])
+    harness.store.remove(SLICES, ["s1"])
     harness.run(400)
     assert without_driver(harness) == ["u1"]
     assert harness.notes[-1] == (

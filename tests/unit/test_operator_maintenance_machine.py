@@ -25,11 +25,12 @@ from dra_core.model.taints import DeviceTaintRule
 from dra_core.model.usage import ClaimInUse, Pod, PodClaim
 from dra_core.names import PodUID
 from dra_core.wire import JSON, reduced
-from dra_operator.cache.cluster import ClusterCache
+from dra_operator.cache.cluster import NO_PODS, ClusterCache
+from dra_operator.cache.store import Change
 from dra_operator.maintenance.controller import MaintenanceController
 from dra_operator.maintenance.drain import Dependencies
 from dra_operator.process.interfaces import EvictionRefused
-from dra_operator.process.resources import CLAIMS, PODS, RULES
+from dra_operator.process.resources import CLAIMS, PODS, RULES, SLICES
 from dra_testing.soak import FACTOR
 
 T0 = datetime(2026, 1, 1, tzinfo=UTC)
@@ -197,7 +198,7 @@ class Machine(RuleBasedStateMachine):
             except Crash:
                 self.restart()
         assert not server.violations
-        assert not self.errors.mock_calls
+        assert not self.errors.unexpected_errors_total.mock_calls
         if healthy and server.maintenance:
             late = server.pods.values() if server.now() >= server.deadline else ()
             overdue = {p.claims[0].name for p in late if p.created and p.created < server.deadline}
@@ -212,7 +213,7 @@ class Machine(RuleBasedStateMachine):
                 self.cache.remove(plural, uid)
             for item in found.values():
                 self.cache.update(item)
-        self.controller.slice_changed("MODIFIED", server.slice())
+        self.controller.slice_changed(Change(SLICES, "s", None, NO_PODS, data=server.slice()))
 
     @rule(
         after=st.integers(0, 12),

@@ -5,35 +5,19 @@ from __future__ import annotations
 import gc
 import json
 import tracemalloc
-from collections.abc import Callable, Collection
+from collections.abc import Callable
 from datetime import UTC, datetime
 from typing import Any
 
 import pytest
 
-from dra_operator.cache.cluster import CachedObject, ClusterCache
-from dra_operator.cache.handlers import EventRouter
+from dra_operator.cache.cluster import ClusterCache
+from dra_operator.cache.store import Store
+from dra_operator.process.metrics import Metrics
 from dra_operator.process.resources import CLAIMS, PODS, SLICES
 from dra_testing.load_harness import DEVICES, claim_status, pod_body, pod_status, slice_body
 
 COUNT = 500
-
-
-class Cache:
-    """A cache without a controller."""
-
-    def __init__(self) -> None:
-        self.cluster = ClusterCache(lambda: datetime(2026, 1, 1, tzinfo=UTC))
-
-    def update(self, item: CachedObject, **_: bool) -> None:
-        self.cluster.update(item)
-
-    def remove(self, plural: str, uids: Collection[str]) -> None:
-        for uid in uids:
-            self.cluster.remove(plural, uid)
-
-    def uids(self, plural: str) -> frozenset[str]:
-        return self.cluster.uids(plural)
 
 
 def an_object(kind: str, number: int, body: dict[str, Any]) -> dict[str, Any]:
@@ -70,18 +54,17 @@ def a_slice(n: int) -> dict[str, Any]:
 def test_the_cache_keeps_only_the_needed_fields(
     plural: str, make: Callable[[int], dict[str, Any]], most: int
 ) -> None:
-    cache = Cache()
-    router = EventRouter(cache)
-    router.handle(plural, None, make(COUNT))
+    store = Store(ClusterCache(lambda: datetime(2026, 1, 1, tzinfo=UTC)), Metrics())
+    store.handle(plural, None, make(COUNT))
     tracemalloc.start()
     try:
         gc.collect()
         before, _ = tracemalloc.get_traced_memory()
         for number in range(COUNT):
-            router.handle(plural, None, make(number))
+            store.handle(plural, None, make(number))
         gc.collect()
         after, _ = tracemalloc.get_traced_memory()
     finally:
         tracemalloc.stop()
-    assert len(cache.uids(plural)) == COUNT + 1
+    assert len(store.uids(plural)) == COUNT + 1
     assert 200 < (after - before) / COUNT < most

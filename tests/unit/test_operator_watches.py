@@ -5,7 +5,7 @@ from __future__ import annotations
 import asyncio
 import threading
 import time
-from collections.abc import Collection
+from datetime import UTC, datetime
 from typing import Any, cast
 from unittest.mock import AsyncMock, Mock
 
@@ -16,38 +16,29 @@ import yarl
 from dra_core.errors import ApiUnavailable
 from dra_core.model.taints import DeviceTaintRule
 from dra_core.model.usage import ClaimInUse, Pod, SliceTaints
-from dra_operator.cache import handlers, watch_requests
+from dra_operator.cache import kopf_settings, watch_requests
 from dra_operator.cache import watches as module
-from dra_operator.cache.cluster import CachedObject
-from dra_operator.cache.handlers import EventRouter
+from dra_operator.cache.cluster import ClusterCache
+from dra_operator.cache.store import Change, Store
 from dra_operator.cache.watch_requests import START_LIMIT
 from dra_operator.cache.watches import Watches
+from dra_operator.process.metrics import Metrics
 from dra_operator.process.resources import CLAIMS, PODS, RULES, SLICES
 from testcluster.polling import wait_for
 
 API = "resource.k8s.io/v1"
 
 
-class Cache:
-    def __init__(self, *claims: str) -> None:
-        self.claims = set(claims)
-        self.items: list[CachedObject] = []
-        self.removed: list[tuple[str, str]] = []
-
-    def update(self, item: CachedObject, **_: bool) -> None:
-        self.items.append(item)
-
-    def remove(self, plural: str, uids: Collection[str]) -> None:
-        self.removed += [(plural, uid) for uid in uids]
-        self.claims -= set(uids)
-
-    def uids(self, plural: str) -> frozenset[str]:
-        return frozenset(self.claims) if plural == CLAIMS else frozenset()
+@pytest.fixture
+def changes() -> list[Change]:
+    return []
 
 
 @pytest.fixture
-def cache() -> Cache:
-    return Cache()
+def store(changes: list[Change]) -> Store:
+    made = Store(ClusterCache(lambda: datetime.now(UTC)), Metrics())
+    made.subscribe("test", changes.append)
+    return made
 
 
 def a_pod(uid: str, claims: bool = True) -> dict[str, Any]:
@@ -59,71 +50,71 @@ def api(kind: str, **body: Any) -> dict[str, Any]:
     return {"apiVersion": API, "kind": kind, "metadata": {"name": "n", "uid": "u"}, **body}
 
 
-def test_each_resource_has_its_own_type(cache: Cache) -> None:
-    router = EventRouter(cache)
+def test_each_resource_has_its_own_type(store: Store, changes: list[Change]) -> None:
     pool = {"name": "p", "generation": 1, "resourceSliceCount": 1}
     taint = {"key": "k", "effect": "None"}
-    router.handle(PODS, None, a_pod("u1"))
-    router.handle(CLAIMS, "ADDED", api("ResourceClaim"))
-    router.handle(SLICES, "MODIFIED", api("ResourceSlice", spec={"driver": "d", "pool": pool}))
-    router.handle(RULES, None, api("DeviceTaintRule", spec={"taint": taint}))
-    assert list(map(type, cache.items)) == [Pod, ClaimInUse, SliceTaints, DeviceTaintRule]
-    assert cache.removed == []
+    store.handle(PODS, None, a_pod("u1"))
+    store.handle(CLAIMS, "ADDED", api("ResourceClaim"))
+    store.handle(SLICES, "MODIFIED", api("ResourceSlice", spec={"driver": "d", "pool": pool}))
+    store.handle(RULES, None, api("DeviceTaintRule", spec={"taint": taint}))
+    assert [type(change.item) for change in changes] == [
+        Pod,
+        ClaimInUse,
+        SliceTaints,
+        DeviceTaintRule,
+    ]
 
 
-def test_deleted_objects_and_pods_without_claims_are_removed(cache: Cache) -> None:
-    router = EventRouter(cache)
-    router.handle(PODS, "ADDED", a_pod("bare", claims=False))
-    router.handle(RULES, "DELETED", api("DeviceTaintRule"))
-    assert cache.items == []
-    assert cache.removed == [(PODS, "bare"), (RULES, "u")]
+def test_subscribers_hear_of_deleted_objects_but_not_of_pods_without_claims(
+    store: Store, changes: list[Change]
+) -> None:
+    store.handle(PODS, "ADDED", a_pod("bare", claims=False))
+    store.handle(RULES, "DELETED", api("DeviceTaintRule"))
+    assert [(change.plural, change.uid, change.item) for change in changes] == [(RULES, "u", None)]
 
 
-def test_invalid_objects_are_ignored(cache: Cache) -> None:
-    EventRouter(cache).handle(SLICES, None, api("ResourceSlice", spec={}))
-    assert (cache.items, cache.removed) == ([], [])
+def test_invalid_objects_are_ignored(store: Store, changes: list[Change]) -> None:
+    store.handle(SLICES, None, api("ResourceSlice", spec={}))
+    assert changes == []
 
 
-def test_a_resource_is_synced_once_all_objects_have_arrived(cache: Cache) -> None:
-    router = EventRouter(cache)
-    assert router.is_synced(RULES, 0)
-    router.handle(PODS, None, a_pod("u1"))
-    router.handle(PODS, None, a_pod("bare", claims=False))
-    router.handle(PODS, "DELETED", a_pod("u1"))
-    assert not router.is_synced(PODS, 2)
-    router.handle(PODS, "MODIFIED", a_pod("bare"))
-    assert not router.is_synced(PODS, 2)
-    router.handle(PODS, "ADDED", a_pod("u3"))
-    assert router.is_synced(PODS, 2)
-    router.handle(PODS, "DELETED", a_pod("u3"))
-    assert router.is_synced(PODS, 2), "it stays synced"
+def test_a_resource_is_synced_once_all_objects_have_arrived(store: Store) -> None:
+    assert store.progress.is_synced(RULES, 0)
+    store.handle(PODS, None, a_pod("u1"))
+    store.handle(PODS, None, a_pod("bare", claims=False))
+    store.handle(PODS, "DELETED", a_pod("u1"))
+    assert not store.progress.is_synced(PODS, 2)
+    store.handle(PODS, "MODIFIED", a_pod("bare"))
+    assert not store.progress.is_synced(PODS, 2)
+    store.handle(PODS, "ADDED", a_pod("u3"))
+    assert store.progress.is_synced(PODS, 2)
+    store.handle(PODS, "DELETED", a_pod("u3"))
+    assert store.progress.is_synced(PODS, 2), "it stays synced"
 
 
-def test_objects_of_an_interrupted_list_are_counted_once(cache: Cache) -> None:
+def test_objects_of_an_interrupted_list_are_counted_once(store: Store) -> None:
     """After a lost connection kopf lists again, from the first page."""
-    router = EventRouter(cache)
     for uid in ("u1", "u2", "u1", "u2"):
-        router.handle(PODS, None, a_pod(uid))
-    assert not router.is_synced(PODS, 3)
-    router.handle(PODS, None, a_pod("u3"))
-    assert router.is_synced(PODS, 3)
+        store.handle(PODS, None, a_pod(uid))
+    assert not store.progress.is_synced(PODS, 3)
+    store.handle(PODS, None, a_pod("u3"))
+    assert store.progress.is_synced(PODS, 3)
 
 
-def test_a_list_that_is_read_again_is_noticed(cache: Cache) -> None:
-    router = EventRouter(cache)
-    router.handle(PODS, None, a_pod("u1"))
-    assert router.is_synced(PODS, 1)
-    assert router.relisted == set()
-    router.handle(PODS, "MODIFIED", a_pod("u1"))
-    assert router.relisted == set()
-    router.handle(PODS, None, a_pod("u1"))
-    assert router.relisted == {PODS}
+def test_a_list_that_is_read_again_is_noticed(store: Store) -> None:
+    store.handle(PODS, None, a_pod("u1"))
+    assert store.progress.is_synced(PODS, 1)
+    assert store.progress.relisted == set()
+    store.handle(PODS, "MODIFIED", a_pod("u1"))
+    assert store.progress.relisted == set()
+    store.handle(PODS, None, a_pod("u1"))
+    assert store.progress.relisted == {PODS}
 
 
 @pytest.mark.parametrize("setting", ["posting", "scanning", "peering", "storages"])
 def test_kopf_writes_nothing_of_its_own(setting: str) -> None:
     """tests/contract shows the effect on a real server."""
-    settings = handlers.settings()
+    settings = kopf_settings.settings()
     body = kopf.Body({"metadata": {"name": "x"}, "spec": {"a": 1}})
     patch, storage = kopf.Patch(), settings.persistence.diffbase_storage
     storage.store(body=body, patch=patch, essence=storage.build(body=body))
@@ -136,25 +127,28 @@ def test_kopf_writes_nothing_of_its_own(setting: str) -> None:
     assert correct[setting]
 
 
-def test_the_newest_version_includes_ignored_objects(cache: Cache) -> None:
-    router = EventRouter(cache)
-    assert router.newest_version(PODS) == 0
+def test_the_newest_version_includes_ignored_objects(store: Store) -> None:
+    assert store.progress.newest_version(PODS) == 0
     for kind, version in ((None, "7"), ("ADDED", "12"), ("MODIFIED", "9")):
         pod = a_pod("u", claims=False)
         pod["metadata"]["resourceVersion"] = version
-        router.handle(PODS, kind, pod)
-    assert router.newest_version(PODS) == 12
-    assert router.newest_version(CLAIMS) == 0
+        store.handle(PODS, kind, pod)
+    assert store.progress.newest_version(PODS) == 12
+    assert store.progress.newest_version(CLAIMS) == 0
 
 
-def test_several_caches_get_the_same_events() -> None:
-    first, second = Cache("a", "b"), Cache("b", "c")
-    router = EventRouter(first, second)
-    assert router.uids(CLAIMS) == {"a", "b", "c"}
-    router.remove(CLAIMS, ["b"])
-    assert (first.claims, second.claims) == ({"a"}, {"c"})
-    router.handle(CLAIMS, None, api("ResourceClaim"))
-    assert len(first.items) == len(second.items) == 1
+def test_subscribers_share_one_change_and_one_that_fails_stops_no_other(
+    store: Store, changes: list[Change]
+) -> None:
+    last: list[Change] = []
+    store.subscribe("broken", Mock(side_effect=KeyError), CLAIMS)
+    store.subscribe("last", last.append, CLAIMS)
+    store.handle(PODS, None, a_pod("u1"))
+    claim = api("ResourceClaim", metadata={"namespace": "ns", "name": "c", "uid": "u"})
+    store.handle(CLAIMS, None, claim)
+    (change,) = last
+    assert change is changes[-1]
+    assert (change.pods, change.listed, store.uids(CLAIMS)) == ({"u1"}, True, {"u"})
 
 
 PATH = "/api/v1/pods"
@@ -229,6 +223,12 @@ class Server:
         return {}
 
 
+def watches_of(server: Server) -> Watches:
+    store = Store(ClusterCache(lambda: datetime.now(UTC)), Metrics())
+    options: dict[str, Any] = {"on_synced": lambda: None, "handlers": None, "memo": {}}
+    return Watches(cast("Any", server), store, Metrics(), namespaces=(), **options)
+
+
 def test_watches_count_as_healthy_while_the_api_server_is_slow(
     monkeypatch: pytest.MonkeyPatch,
 ) -> None:
@@ -238,9 +238,7 @@ def test_watches_count_as_healthy_while_the_api_server_is_slow(
     monkeypatch.setattr(kopf, "operator", run_kopf)
     monkeypatch.setattr(watch_requests.WatchRequests, "not_working", lambda _: set())
     server = Server()
-    watches = Watches(
-        cast("Any", server), EventRouter(), Mock(), namespaces=(), on_synced=lambda: None
-    )
+    watches = watches_of(server)
     thread = threading.Thread(target=watches.run)
     thread.start()
     try:
@@ -256,9 +254,7 @@ def test_watches_count_as_healthy_while_the_api_server_is_slow(
 def test_only_a_discovery_that_fails_is_a_fault(monkeypatch: pytest.MonkeyPatch) -> None:
     monkeypatch.setattr(module, "LIMIT", 0.0)
     server = Server()
-    watches = Watches(
-        cast("Any", server), EventRouter(), Mock(), namespaces=(), on_synced=lambda: None
-    )
+    watches = watches_of(server)
     assert watches.find_fault() == "", "it may take long"
     server.error = ApiUnavailable("connection refused")
     thread = threading.Thread(target=watches.run)

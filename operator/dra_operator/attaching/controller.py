@@ -9,7 +9,7 @@ deleted, the operator detaches the device.
 The operator regularly lists the attachments in the fabric and removes those that no claim needs.
 This includes attachments whose claim was deleted while the operator was not running.
 
-Watches call :meth:`AttachmentController.update` from their threads, and the main loop calls
+The store calls :meth:`AttachmentController.update` from the watches' thread, and the manager calls
 :meth:`AttachmentController.run_due`. Attachers are called in the threads of ``submit_for``, one
 call at a time for each device of a claim. One lock guards all data; it is never held during a call
 to an attacher or the API server.
@@ -107,7 +107,7 @@ class AttachmentController:
 
     # -- watched objects
 
-    def update(self, item: CachedObject, **_: bool) -> None:
+    def update(self, item: CachedObject) -> None:
         with self._lock:
             if isinstance(item, ClaimInUse):
                 if self._records.update(item, self._dependencies.clock.now()):
@@ -123,11 +123,6 @@ class AttachmentController:
                 elif plural == RULES:
                     self._taints.remove(uid)
         self._dependencies.wake()
-
-    def uids(self, plural: str) -> frozenset[str]:
-        with self._lock:
-            by_plural = {CLAIMS: self._records.claim_uids, RULES: self._taints.uids}
-            return by_plural[plural]() if plural in by_plural else frozenset()
 
     # -- work
 

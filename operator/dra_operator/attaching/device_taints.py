@@ -30,7 +30,7 @@ _DELETION: Final = Backoff(10.0, 600.0)
 class DeviceTaints:
     """Temporarily taints devices that failed to attach.
 
-    Hold the controller's lock to call ``update``, ``remove``, ``uids`` or ``expired_rules``.
+    Hold the controller's lock to call ``update``, ``remove`` or ``expired_rules``.
     """
 
     def __init__(
@@ -63,9 +63,6 @@ class DeviceTaints:
     def remove(self, uid: str) -> None:
         self._rules.pop(uid, None)
         self._deletions.pop(uid, None)
-
-    def uids(self) -> frozenset[str]:
-        return frozenset(self._rules)
 
     def reset(self, device: DeviceId) -> None:
         self._failures.pop(device, None)

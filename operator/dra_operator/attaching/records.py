@@ -104,9 +104,6 @@ class AttachmentRecords:
         self._devices_by_claim: dict[str, frozenset[DeviceId]] = {}
         self.records: dict[Key, AttachmentRecord] = {}
 
-    def claim_uids(self) -> frozenset[str]:
-        return frozenset(self._devices_by_claim)
-
     def update(self, claim: ClaimInUse, now: datetime) -> bool:
         """Track the claim's devices that need attaching. Returns whether it has or had any."""
         targets = binding.attach_targets(claim, self._external)

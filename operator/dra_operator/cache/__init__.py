@@ -1,1 +1,1 @@
-"""The objects that the operator watches, in memory."""
+"""The watches, which kopf runs, and the store of the watched objects."""

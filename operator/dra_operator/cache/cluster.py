@@ -3,7 +3,7 @@
 Objects have only the needed fields (:mod:`dra_core.wire.reduced`). Each update returns the UIDs of
 the pods whose eviction may have changed. Objects are stored by UID, since the events of a deleted
 object and of a new one with the same name can arrive in any order. Not thread-safe:
-:class:`~dra_operator.eviction.controller.EvictionController` holds the lock.
+:class:`~dra_operator.cache.store.Store` has the lock.
 """
 
 from __future__ import annotations

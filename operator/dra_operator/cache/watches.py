@@ -14,7 +14,8 @@ import asyncio
 import threading
 import time
 import weakref
-from collections.abc import Callable
+from collections.abc import Callable, Mapping
+from contextvars import ContextVar
 from dataclasses import dataclass, field
 from functools import partial
 from typing import Any, Final
@@ -24,9 +25,9 @@ import kopf
 import structlog
 
 from dra_core.errors import ApiError, ApiUnauthorized, ApiUnavailable
-from dra_operator.cache import handlers
+from dra_operator.cache import kopf_settings
 from dra_operator.cache.discovery import ResourceDiscovery, ServedResources
-from dra_operator.cache.handlers import EventRouter
+from dra_operator.cache.store import Store
 from dra_operator.cache.watch_requests import WatchRequests
 from dra_operator.process.metrics import Metrics
 from dra_operator.process.resources import CLAIMS, MAINTENANCES, PODS, RULES, SLICES
@@ -34,8 +35,8 @@ from dra_service.kube.client import ApiClient
 
 _log = structlog.get_logger(__name__)
 
-#: Seconds between checks of kopf's tasks, between discoveries of served resources, between starts
-#: or logins of kopf, and until kopf is cancelled if it does not stop.
+#: Seconds between checks of kopf's requests, between discoveries of served resources, between
+#: starts or logins of kopf, and until kopf is cancelled if it does not stop.
 _CHECK, _DISCOVERY, _RESTART, _STOP = 1.0, 20.0, 2.0, 15.0
 #: Seconds without a working watch after which ``/healthz`` fails if the API server is available,
 #: and after which the caches count as outdated.
@@ -45,6 +46,18 @@ _EFFECTS: Final = {
     RULES: "only taints in ResourceSlices evict pods",
     MAINTENANCES: "devices are not drained",
 }
+#: Seconds between checks whether a resync is due.
+_RESYNC: Final = 5.0
+#: What this run of kopf is to watch. Its tasks inherit the value.
+_SERVED: Final[ContextVar[ServedResources]] = ContextVar("served")
+
+Handlers = kopf.OperatorRegistry
+
+
+def is_watched(resource: kopf.Resource) -> bool:
+    """A resource selector for kopf: the resources and versions that discovery has chosen."""
+    chosen = _SERVED.get().watched.get(resource.plural)
+    return chosen is not None and chosen.version == resource.version
 
 
 @dataclass(slots=True)
@@ -64,6 +77,11 @@ class WatchStatus:
     synced: bool = False
     last_error: str = "the watches have not started yet"
 
+    @property
+    def unwatched(self) -> Mapping[str, str]:
+        """The reason for each resource that cannot be watched."""
+        return self.served.unwatched if self.served else {}
+
     def path(self, plural: str) -> str | None:
         found = None if self.served is None else self.served.watched.get(plural)
         return None if found is None else found.path()
@@ -72,26 +90,30 @@ class WatchStatus:
 class Watches:
     """Runs the watches. ``on_synced`` is called when all caches are synced for the first time.
 
-    ``register`` adds handlers before each start of kopf.
+    The ``handlers`` find the store and the items of ``memo`` in kopf's ``memo``.
     """
 
     def __init__(
         self,
         api: ApiClient,
-        router: EventRouter,
+        store: Store,
         metrics: Metrics,
         *,
         namespaces: tuple[str, ...],
         on_synced: Callable[[], None],
-        register: Callable[[kopf.OperatorRegistry, ServedResources], None] = lambda *_: None,
+        handlers: Handlers,
+        memo: Mapping[str, object],
     ) -> None:
         self._api = api
         self._discovery = ResourceDiscovery(api, namespaces)
-        self._router = router
+        self._store = store
         self._metrics = metrics
         self._namespaces = namespaces
         self._on_synced = on_synced
-        self._register = register
+        self._handlers = handlers
+        self._memo = memo
+        self._resync_requested = threading.Event()
+        self._resynced_at = time.monotonic()
         self._stop = threading.Event()
         self._logged_in_at = float("-inf")
         self._reported: dict[str, str] = {}
@@ -109,14 +131,27 @@ class Watches:
                 metric.labels(resource=plural)
             metrics.missed_deletions_total.labels(resource=plural)
 
-    def resync(self) -> None:
+    def request_resync(self) -> None:
+        self._resync_requested.set()
+
+    def resync_if_due(self, interval: float) -> float:
+        """Resync on request, after a new list, and every ``interval`` s. Returns a pause in s."""
+        relisted, asked = self._store.progress.relisted, self._resync_requested
+        if asked.is_set() or relisted or time.monotonic() >= self._resynced_at + interval:
+            asked.clear()
+            relisted.clear()
+            self._resync()
+            self._resynced_at = time.monotonic()
+        return _RESYNC
+
+    def _resync(self) -> None:
         """Compare the caches with the API server, because a watch may have missed deletions."""
         if self.status.served is None:
             return
         complete = True
         for plural, resource in self.status.served.watched.items():
             # Read the cache before the list: objects created in between must not count as deleted.
-            cached = self._router.uids(plural)
+            cached = self._store.uids(plural)
             try:
                 existing, newest = self._discovery.list_uids(resource)
             except ApiError as error:
@@ -133,7 +168,7 @@ class Watches:
                 self._metrics.missed_deletions_total.labels(resource=plural).inc(
                     float(len(deleted))
                 )
-                self._router.remove(plural, deleted)
+                self._store.remove(plural, deleted)
         self._metrics.resyncs_total.labels(result="complete" if complete else "incomplete").inc()
 
     def stop(self) -> None:
@@ -206,7 +241,7 @@ class Watches:
 
     def _is_stalled(self, plural: str, now: float) -> bool:
         version, since = self.status.expected.get(plural, (0, now))
-        if self._router.newest_version(plural) >= version:
+        if self._store.progress.newest_version(plural) >= version:
             self.status.expected.pop(plural, None)
             return False
         return now - since > LIMIT
@@ -231,19 +266,19 @@ class Watches:
         self.status.served = served
         requests = WatchRequests(self._discovery.paths(served))
         self._metrics.watch_starts_total.inc()
-        resources = [(r.group, r.version, r.plural) for r in served.watched.values()]
+        _SERVED.set(served)
         scope: dict[str, Any] = (
             {"namespaces": list(self._namespaces)} if self._namespaces else {"clusterwide": True}
         )
         # kopf does not need the identity here. But without one it would look up the user's name,
         # which fails in many containers.
         scope["identity"] = self._api.user_agent
-        registry = handlers.registry(self._router, resources, partial(self._login, requests))
-        self._register(registry, served)
+        create_session = partial(self._create_session, requests)
         operator = asyncio.create_task(
             kopf.operator(
-                registry=registry,
-                settings=handlers.settings(),
+                registry=self._handlers,
+                memo=kopf.Memo(self._memo, store=self._store, create_session=create_session),
+                settings=kopf_settings.settings(),
                 stop_flag=stop,
                 **scope,
             )
@@ -330,14 +365,14 @@ class Watches:
     def _check_synced(self, served: ServedResources) -> None:
         for plural, resource in served.watched.items():
             count = self._discovery.count(resource)
-            if not self._router.is_synced(plural, count):
+            if not self._store.progress.is_synced(plural, count):
                 self.status.last_error = f"not all of the {count} {plural} have been read yet"
                 return
         self.status.synced, self.status.last_error = True, ""
         _log.info("caches synced", resources=sorted(served.watched))
         self._on_synced()
 
-    async def _login(self, requests: WatchRequests) -> kopf.AiohttpSession:
+    async def _create_session(self, requests: WatchRequests) -> kopf.AiohttpSession:
         """Create an HTTP session that rereads the token for each request, since tokens rotate."""
         since = time.monotonic() - self._logged_in_at
         await asyncio.sleep(max(0.0, _RESTART - since))

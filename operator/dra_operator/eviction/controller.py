@@ -4,17 +4,16 @@ An eviction is due when the pod no longer tolerates the taint. It starts as soon
 ``--pods-per-second`` and ``--pool-share`` allow it. Failed attempts (:mod:`.attempts`) are retried
 with exponential backoff.
 
-Watches call :meth:`EvictionController.update` from their threads, the main loop calls
-:meth:`EvictionController.run_due`, and attempts run in the threads of ``submit``. One lock guards
-all data; it is never held during a request to the API server.
+The store reports changes in the thread of the watches, the manager calls
+:meth:`EvictionController.run_due`, and attempts run in the threads of ``submit``. The store's lock
+also guards the planned evictions, so that they always match the store. It is never held during a
+request to the API server.
 """
 
 from __future__ import annotations
 
-import threading
 from collections import Counter
-from collections.abc import Iterable, Iterator
-from contextlib import contextmanager
+from collections.abc import Iterable
 from dataclasses import dataclass
 from typing import Final
 
@@ -22,7 +21,8 @@ import structlog
 
 from dra_core.claims.eviction import EvictionDecision
 from dra_core.model.taints import DeviceTaintRule
-from dra_operator.cache.cluster import CachedObject, ClusterCache, RulePreview
+from dra_operator.cache.cluster import RulePreview
+from dra_operator.cache.store import Change, Store
 from dra_operator.eviction import attempts
 from dra_operator.eviction.attempts import AttemptResult, EvictionAttempts
 from dra_operator.eviction.eviction_queue import EvictionQueue, EvictionState, PlannedEviction
@@ -42,6 +42,7 @@ _log = structlog.get_logger(__name__)
 _NO_ROOM, _REPORT_PERIOD = 1.0, 1.0
 #: Longest pause in seconds after a failed attempt, unless a PodDisruptionBudget was the reason.
 _MAX_PAUSE: Final = 10.0
+NAME: Final = "evictions"
 CANCELLED: Final = "DeviceTaintEvictionCancelled"
 
 
@@ -57,9 +58,9 @@ class Limits:
 
 
 class EvictionController:
-    def __init__(self, cluster: ClusterCache, dependencies: Dependencies, limits: Limits) -> None:
-        self._lock = threading.RLock()
-        self._cluster = cluster
+    def __init__(self, store: Store, dependencies: Dependencies, limits: Limits) -> None:
+        self._lock = store.lock
+        cluster = self._cluster = store.cluster
         self._dependencies = dependencies
         self._rate = RateLimiter(limits.pods_per_second)
         self._shares = PoolShares(cluster, limits.pool_share)
@@ -76,36 +77,21 @@ class EvictionController:
         self._reported_at = float("-inf")
         for state in EvictionState:
             dependencies.metrics.evictions.labels(state=state.value)
+        store.subscribe(NAME, self._changed)
 
     # -- watched objects
 
-    def update(self, item: CachedObject, *, listed: bool = False) -> None:
-        with self._lock:
-            if isinstance(item, DeviceTaintRule):
-                self._held_rules.update(item, listed=listed)
-            self._schedule_all(self._cluster.update(item))
-
-    def remove(self, plural: str, uids: Iterable[str]) -> None:
-        with self._lock:
-            for uid in uids:
-                self._schedule_all(self._cluster.remove(plural, uid))
-                if plural == RULES:
-                    self._terminated.pop(uid, None)
-                    self._held_rules.remove(uid)
-
-    def uids(self, plural: str) -> frozenset[str]:
-        with self._lock:
-            return self._cluster.uids(plural)
-
-    @contextmanager
-    def locked_cache(self) -> Iterator[ClusterCache]:
-        """Lock the cache and yield it to another controller for read-only use."""
-        with self._lock:
-            yield self._cluster
+    def _changed(self, change: Change) -> None:
+        if isinstance(change.item, DeviceTaintRule):
+            self._held_rules.update(change.item, listed=change.listed)
+        self._schedule_all(change.pods)
+        if change.item is None and change.plural == RULES:
+            self._terminated.pop(change.uid, None)
+            self._held_rules.remove(change.uid)
 
     def _schedule_all(self, pods: Iterable[str]) -> None:
         for uid in pods:
-            with ErrorBoundary(self._dependencies.metrics, "evictions", pod_uid=uid):
+            with ErrorBoundary(self._dependencies.metrics, NAME, pod_uid=uid):
                 self._schedule(uid)
 
     def _schedule(self, uid: str) -> None:

@@ -1,22 +1,23 @@
 """Drains the devices of all DeviceMaintenances, with one :class:`~.drain.Drain` for each.
 
-The kopf handlers only queue changes. One thread calls :meth:`MaintenanceController.run_due`.
+The kopf handlers and the store only queue changes. One thread calls ``run_due``.
 """
 
 from __future__ import annotations
 
 from collections import deque
-from collections.abc import Mapping
-from typing import Any
+from typing import Final
 
 import structlog
 
 from dra_core.errors import ApiConflict, ApiError
+from dra_operator.cache.store import Change
 from dra_operator.maintenance.drain import Dependencies, Drain
-from dra_operator.maintenance.selection import devices_of
 from dra_operator.process.error_boundary import ErrorBoundary
 
 _log = structlog.get_logger(__name__)
+
+NAME: Final = "maintenance"
 
 
 class MaintenanceController:
@@ -24,7 +25,7 @@ class MaintenanceController:
         self._dependencies = dependencies
         #: UIDs of maintenances, each with its name, or with None if it was deleted.
         self._changes: deque[tuple[str, str | None]] = deque()
-        self._slices: deque[tuple[str | None, Mapping[str, Any]]] = deque()
+        self._slices: deque[Change] = deque()
         self._names: dict[str, str] = {}
         #: Empty unless this instance is the leader.
         self._drains: dict[str, Drain] = {}
@@ -36,9 +37,9 @@ class MaintenanceController:
         """Forget a deleted DeviceMaintenance. Kubernetes garbage-collects its DeviceTaintRules."""
         self._changes.append((uid, None))
 
-    def slice_changed(self, event: str | None, data: Mapping[str, Any]) -> None:
+    def slice_changed(self, change: Change) -> None:
         if self._drains:
-            self._slices.append((event, data))
+            self._slices.append(change)
 
     def run_due(self) -> None:
         self._apply_changes()
@@ -48,7 +49,7 @@ class MaintenanceController:
                 return
             if uid not in self._drains:
                 self._drains[uid] = Drain(name, uid, self._dependencies)
-            with ErrorBoundary(self._dependencies.metrics, "maintenance", maintenance=name):
+            with ErrorBoundary(self._dependencies.metrics, NAME, maintenance=name):
                 self._step(name, uid)
 
     def _apply_changes(self) -> None:
@@ -60,11 +61,10 @@ class MaintenanceController:
             else:
                 self._names[uid] = name
         for _ in range(len(self._slices)):
-            event, data = self._slices.popleft()
-            devices = () if event == "DELETED" else devices_of(data)
+            change = self._slices.popleft()
             for drain in self._drains.values():
                 if drain.selection:
-                    drain.selection.update(data["metadata"]["uid"], devices)
+                    drain.selection.update(change.uid, change.devices)
 
     def _step(self, name: str, uid: str) -> None:
         try:
@@ -73,3 +73,4 @@ class MaintenanceController:
         except ApiError as error:
             log = _log.debug if isinstance(error, ApiConflict) else _log.warning
             log("failed to reconcile maintenance", maintenance=name, error=str(error))
+            self._dependencies.metrics.controller_errors_total.labels(controller=NAME).inc()

@@ -31,8 +31,9 @@ from dra_core.model.taints import DeviceTaintRule, Effect
 from dra_core.model.usage import Pod
 from dra_core.pools.taints import single_device
 from dra_operator.cache.cluster import ClusterCache
+from dra_operator.cache.store import devices_of
 from dra_operator.maintenance.client import MaintenanceClient
-from dra_operator.maintenance.selection import Selection, devices_of
+from dra_operator.maintenance.selection import Selection
 from dra_operator.maintenance.status import MAX_DETAILS, Report, counted, status
 from dra_operator.process.interfaces import Clock, EventRecorder, EvictionRefused, PodApi
 from dra_operator.process.metrics import Metrics

@@ -6,25 +6,14 @@ attributes and the operator does not cache those.
 
 from __future__ import annotations
 
-from collections.abc import Mapping, Sequence
-from typing import Any
+from collections.abc import Sequence
 
-from dra_core.allocation.devices import Devices, PublishedDevice
+from dra_core.allocation.devices import PublishedDevice
 from dra_core.cel import CelError, compile_selector
 from dra_core.claims.maintenance import Selector
-from dra_core.errors import InvalidObject, InvalidValue
+from dra_core.errors import InvalidValue
 from dra_core.model.devices import DeviceId
 from dra_operator.cache.cluster import ClusterCache
-
-
-def devices_of(data: Mapping[str, Any]) -> Sequence[PublishedDevice]:
-    """Returns the devices of a ResourceSlice; none if it is invalid."""
-    devices = Devices()
-    try:
-        devices.slice_changed("ADDED", dict(data))
-    except InvalidObject:
-        return ()
-    return devices.pools()[0].devices
 
 
 class Selection:

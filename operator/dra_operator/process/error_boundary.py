@@ -10,11 +10,15 @@ _log = structlog.get_logger(__name__)
 
 
 class ErrorBoundary:
-    """A context manager that logs and counts unexpected errors instead of raising them."""
+    """A context manager that logs and counts unexpected errors instead of raising them.
 
-    def __init__(self, metrics: Metrics, task: str, **fields: str) -> None:
+    ``task`` names a part of the controller's work; by default it is the name of the controller.
+    """
+
+    def __init__(self, metrics: Metrics, controller: str, task: str = "", **fields: str) -> None:
         self._metrics = metrics
-        self._task = task
+        self._controller = controller
+        self._task = task or controller
         self._fields = fields
 
     def __enter__(self) -> None: ...
@@ -24,4 +28,5 @@ class ErrorBoundary:
             return False  # no error, or a request to exit
         _log.error("unexpected error", task=self._task, **self._fields, exc_info=error)
         self._metrics.unexpected_errors_total.labels(task=self._task).inc()
+        self._metrics.controller_errors_total.labels(controller=self._controller).inc()
         return True

@@ -119,7 +119,7 @@ class Dependencies:
     mode: Callable[[], Mode | None] = lambda: Mode.EVICT
     #: Returns whether this instance is the leader and is not stopping.
     may_write: Callable[[], bool] = lambda: True
-    #: Makes the main loop call ``run_due`` soon.
+    #: Makes the manager call ``run_due`` soon.
     wake: Callable[[], None] = lambda: None
     #: Requests a comparison of the cache with the API server.
     request_resync: Callable[[], None] = lambda: None

@@ -112,7 +112,9 @@ class Metrics(MetricSet):
             "namespace",
             "class",
         )
-        self.leading = self.gauge("leading", "Whether this instance holds the Lease.")
+        self.leading = self.gauge(
+            "leading", "Whether this instance leads: it holds the Lease, or needs none."
+        )
         self.cached_objects = self.gauge(
             "cached_objects", "Objects in the cache, by resource.", "resource"
         )
@@ -124,6 +126,14 @@ class Metrics(MetricSet):
             "unwatched",
             "1 for a resource that the operator cannot watch, else 0, by resource.",
             "resource",
+        )
+        self.controller_run_seconds = self.histogram(
+            "controller_run_seconds", "Duration of the runs of a controller.", "controller"
+        )
+        self.controller_errors_total = self.counter(
+            "controller_errors_total",
+            "Errors that ended a piece of a controller's work.",
+            "controller",
         )
         self.unexpected_errors_total = self.counter(
             "unexpected_errors_total", "Unexpected errors, by task.", "task"

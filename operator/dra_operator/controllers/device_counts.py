@@ -1,13 +1,14 @@
 """Counts devices for ``/metrics``, using the same code as ``dra devices``.
 
-Watches only queue changes. One thread processes them in :meth:`DeviceCounts.report`.
+The store only queues changes. One thread processes them in :meth:`DeviceCounts.report`.
 """
 
 from __future__ import annotations
 
 import contextlib
+import time
 from collections import Counter, deque
-from collections.abc import Collection, Iterator, Mapping
+from collections.abc import Iterator, Mapping
 from typing import Any, Final
 
 import structlog
@@ -16,17 +17,36 @@ from prometheus_client import Gauge
 from dra_core.claims import inventory
 from dra_core.claims.inventory import State
 from dra_core.claims.snapshot import ClusterSnapshot
+from dra_core.model.usage import Pod
 from dra_core.wire import JSON, reduced
+from dra_operator.cache.store import Change
+from dra_operator.manager import Manager, When
 from dra_operator.process.metrics import Metrics
 
 _log = structlog.get_logger(__name__)
 
+NAME: Final = "device metrics"
 #: A metric has at most this many time series by namespace and class. The smallest are summed up
 #: in one series, whose label values are not valid as names of namespaces or classes.
 SERIES_MAX: Final = 500
 OTHERS: Final = ("(others)", "(others)")
 #: Kind, namespace and name.
 _Name = tuple[str, str, str]
+
+
+def setup(manager: Manager) -> None:
+    if manager.settings.namespaces:
+        return  # devices that other namespaces use would look free
+    counts = DeviceCounts(manager.metrics)
+
+    def report() -> float:
+        """Pauses long enough to use at most 5% of a CPU core."""
+        begun = time.thread_time()
+        counts.report(export=manager.watches.status.synced and manager.may_write())
+        return 1.0 + 19 * (time.thread_time() - begun)
+
+    manager.store.subscribe(NAME, counts.changed)
+    manager.add(NAME, report, When.ALWAYS)
 
 
 class DeviceCounts:
@@ -43,13 +63,15 @@ class DeviceCounts:
         self._exported = False
         self._series: dict[Gauge, set[tuple[str, str]]] = {}
 
-    def change(self, uid: str, data: Mapping[str, Any]) -> None:
-        with _ignoring_invalid(uid):
-            read = _waiting_pod if data["kind"] == "Pod" else reduced.listed
-            self._changes.append((uid, read(data)))
-
-    def remove(self, uids: Collection[str]) -> None:
-        self._changes.extend((uid, None) for uid in uids)
+    def changed(self, change: Change) -> None:
+        item, data = change.item, change.data
+        with _ignoring_invalid(change.uid):
+            if data is None:
+                self._changes.append((change.uid, None))
+            elif isinstance(item, Pod):
+                self._changes.append((change.uid, _waiting_pod(item, data)))
+            else:
+                self._changes.append((change.uid, reduced.listed(data)))
 
     def report(self, *, export: bool) -> None:
         """Process queued changes, then update the metrics, or clear them if ``export`` is false."""
@@ -110,9 +132,8 @@ class DeviceCounts:
         self._series[gauge] = set(values)
 
 
-def _waiting_pod(data: Mapping[str, Any]) -> JSON | None:
+def _waiting_pod(pod: Pod, data: Mapping[str, Any]) -> JSON | None:
     """Returns the pod's claim names if the pod is waiting to be scheduled, otherwise None."""
-    pod = reduced.pod(data)
     if pod.node or pod.deleting or pod.finished or data["spec"].get("schedulingGates"):
         return None
     return {"kind": "Pod", "claims": [(pod.namespace, claim.name) for claim in pod.claims]}

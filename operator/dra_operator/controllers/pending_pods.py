@@ -17,12 +17,12 @@ from dra_core.claims.progress import explain_pod
 from dra_core.claims.snapshot import ClusterSnapshot
 from dra_core.errors import ApiError, DraError
 from dra_core.wire import JSON, reduced
-from dra_operator.process.interfaces import Clock, EventRecorder
+from dra_operator.manager import Manager
 from dra_service.kube import snapshots
-from dra_service.kube.client import ApiClient
 
 _log = structlog.get_logger(__name__)
 
+NAME: Final = "pending pods"
 DEVICES_UNAVAILABLE: Final = "DevicesUnavailable"
 #: How many pods one call explains at most, and after how many seconds a pod is explained again.
 _PODS_MAX, _REPEAT = 20, 3600.0
@@ -33,37 +33,40 @@ _OTHER_REASONS: Final = frozenset(
 )
 
 
-class PendingPods:
-    """Explains pods that are pending for over ``seconds`` in ``namespaces`` (all if empty)."""
+def setup(manager: Manager) -> None:
+    if manager.settings.explain_pending_after:
+        manager.add(NAME, PendingPods(manager).report)
 
-    def __init__(
-        self,
-        api: ApiClient,
-        events: EventRecorder,
-        clock: Clock,
-        namespaces: Sequence[str],
-        seconds: float,
-    ) -> None:
-        self._api = api
-        self._events = events
-        self._clock = clock
-        self._namespaces = namespaces or ("",)
-        self._limit = timedelta(seconds=seconds)
+
+class PendingPods:
+    """Explains pods that have been pending for longer than ``--explain-pending-after``."""
+
+    def __init__(self, manager: Manager) -> None:
+        self._api = manager.api
+        self._events = manager.events("Explain")
+        self._clock = manager.clock
+        # It handles errors itself, since a retry after a second would read the whole cluster.
+        self._errors = manager.metrics.controller_errors_total.labels(controller=NAME)
+        self._namespaces = manager.settings.namespaces or ("",)
+        self._limit = timedelta(seconds=manager.settings.explain_pending_after)
         #: By UID: the monotonic time at which the pod was explained.
         self._explained: dict[str, float] = {}
 
-    def report(self) -> None:
+    def report(self) -> float:
         """Record Events for pending pods. Slices and claims are read only if such pods exist."""
         try:
-            due = self._find_due()
-            if not due:
-                return
-            cluster = ClusterSnapshot(whole=True)
-            cluster.unlisted.add("ResourceClaimTemplate")
-            snapshots.read(self._api, cluster, "", _warn)
+            self._explain_all(self._find_due())
         except ApiError as error:
             _log.warning("failed to explain pending pods", error=str(error))
+            self._errors.inc()
+        return self._limit.total_seconds()
+
+    def _explain_all(self, due: Sequence[JSON]) -> None:
+        if not due:
             return
+        cluster = ClusterSnapshot(whole=True)
+        cluster.unlisted.add("ResourceClaimTemplate")
+        snapshots.read(self._api, cluster, "", _warn)
         for pod in due:
             self._explained[pod["metadata"]["uid"]] = self._clock.monotonic()
             self._explain(pod, cluster)

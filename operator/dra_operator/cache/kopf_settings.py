@@ -1,0 +1,60 @@
+"""Settings with which kopf writes nothing, and reads only the watched resources."""
+
+from __future__ import annotations
+
+from collections.abc import Mapping
+from typing import Any, Final
+
+import kopf
+
+#: Objects per page of a list. Small pages keep few complete objects in memory at a time (ADR 11).
+PAGE_SIZE: Final = 200
+#: A finalizer that no object has: see :func:`settings`.
+FINALIZER: Final = "dragoman.invalid/unused"
+
+
+def settings() -> kopf.OperatorSettings:
+    kopf_settings = kopf.OperatorSettings()
+    kopf_settings.posting.enabled = False
+    kopf_settings.scanning.disabled = True
+    kopf_settings.peering.standalone = True
+    kopf_settings.persistence.diffbase_storage = _ObservedGeneration()
+    kopf_settings.persistence.progress_storage = _NoStorage()
+    # kopf removes its finalizer from objects whose handlers do not need one. With the default name
+    # it would remove the finalizers of all other operators that use kopf.
+    kopf_settings.persistence.finalizer = FINALIZER
+    kopf_settings.watching.chunk_size = PAGE_SIZE
+    kopf_settings.queueing.idle_timeout = 1.0
+    kopf_settings.networking.connect_timeout = 5.0
+    kopf_settings.networking.request_timeout = 120.0
+    kopf_settings.networking.error_backoffs = (1, 1, 2, 3, 5)
+    return kopf_settings
+
+
+class _ObservedGeneration(kopf.DiffBaseStorage):
+    """Makes kopf use ``status.observedGeneration`` to detect new and updated objects."""
+
+    def build(self, *, body: kopf.Body, **_: Any) -> kopf.BodyEssence:
+        return {"spec": {"generation": body["metadata"].get("generation")}}
+
+    def fetch(self, *, body: kopf.Body) -> kopf.BodyEssence | None:
+        status = body.get("status")
+        observed = status.get("observedGeneration") if isinstance(status, Mapping) else None
+        return None if observed is None else {"spec": {"generation": observed}}
+
+    def store(self, **_: Any) -> None: ...
+
+
+class _NoStorage(kopf.ProgressStorage):
+    """Keeps kopf from writing annotations to the watched objects."""
+
+    def fetch(self, **_: Any) -> None: ...
+
+    def store(self, **_: Any) -> None: ...
+
+    def purge(self, **_: Any) -> None: ...
+
+    def touch(self, **_: Any) -> None: ...
+
+    def clear(self, *, essence: kopf.BodyEssence) -> kopf.BodyEssence:
+        return essence

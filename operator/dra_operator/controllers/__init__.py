@@ -1,0 +1,1 @@
+"""A file for each controller, whose ``setup`` adds it to the manager."""

@@ -1,0 +1,48 @@
+"""Attaches devices for the pods that wait for them, and deletes expired temporary taints."""
+
+from __future__ import annotations
+
+from typing import Final
+
+from dra_operator.attaching import attacher_loader, claim_client
+from dra_operator.attaching.controller import AttachmentController
+from dra_operator.attaching.interfaces import Dependencies, Limits
+from dra_operator.cache.store import Change
+from dra_operator.manager import Manager, When
+from dra_operator.process.resources import CLAIMS, RULES
+
+NAME: Final = "attachments"
+#: Threads for each driver, so that a slow attacher delays no other; and to delete expired taints.
+_THREADS, _DELETING_THREADS = 16, 2
+
+
+def setup(manager: Manager) -> None:
+    s, api = manager.settings, manager.api
+    attachers = attacher_loader.load(s.attachers, s.attacher_options)
+    workers = {driver: manager.workers(NAME, "attach", _THREADS) for driver in attachers}
+    controller = AttachmentController(
+        attachers,
+        Dependencies(
+            claims=claim_client.ClaimStatusClient(api, manager.path),
+            rules=claim_client.TaintRuleClient(api, manager.path),
+            events=manager.events("Attach"),
+            metrics=manager.metrics,
+            clock=manager.clock,
+            submit_for=lambda driver, work: workers[driver](work),
+            submit=manager.workers(NAME, "attempt", _DELETING_THREADS),
+            may_write=manager.may_write,
+            wake=manager.waker(NAME),
+        ),
+        Limits(deadline=s.attach_deadline),
+        claim_client.cluster_id(api) if attachers else "",
+        s.namespaces,
+    )
+
+    def changed(change: Change) -> None:
+        if change.item is None:
+            controller.remove(change.plural, [change.uid])
+        else:
+            controller.update(change.item)
+
+    manager.store.subscribe(NAME, changed, RULES, *([CLAIMS] if attachers else []))
+    manager.add(NAME, controller.run_due, When.SYNCED, vital=True)

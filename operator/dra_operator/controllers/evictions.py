@@ -1,0 +1,74 @@
+"""Evicts the pods of tainted devices, and reports it in the conditions of DeviceTaintRules."""
+
+from __future__ import annotations
+
+from typing import Final
+
+from dra_operator.eviction.controller import NAME, EvictionController, Limits
+from dra_operator.eviction.mode import InTreeEvictorProbe, ModeSelector, find_obstacle
+from dra_operator.eviction.pod_client import PodClient
+from dra_operator.eviction.rule_client import ProbeRuleClient, RuleStatusClient
+from dra_operator.eviction.rule_status import RuleStatusWriter
+from dra_operator.eviction.taint_client import TaintClient
+from dra_operator.manager import Manager, When
+from dra_operator.process.installation import DeletionRights
+from dra_operator.process.interfaces import Dependencies, Mode
+from dra_operator.process.resources import RULES
+
+_THREADS: Final = 16
+
+
+def setup(manager: Manager) -> None:
+    s, api, status = manager.settings, manager.api, manager.watches.status
+    mode, events = _setup_mode(manager), manager.events("Evict")
+    dependencies = Dependencies(
+        pods=PodClient(api),
+        taints=TaintClient(api, manager.path),
+        events=events,
+        metrics=manager.metrics,
+        clock=manager.clock,
+        submit=manager.workers(NAME, "attempt", _THREADS),
+        mode=lambda: mode.mode,
+        may_write=manager.may_write,
+        wake=manager.waker(NAME),
+        request_resync=manager.watches.request_resync,
+    )
+    limits = Limits(
+        pods_per_second=s.pods_per_second,
+        pool_share=s.pool_share,
+        hold_share=s.hold_share,
+        delete_after=s.delete_after,
+        report_pending_after=s.report_pending_after,
+    )
+    evictions = EvictionController(manager.store, dependencies, limits)
+    manager.add(NAME, evictions.run_due, When.SYNCED, vital=True)
+
+    client = RuleStatusClient(api, manager.path)
+    writer = RuleStatusWriter(
+        evictions, client, manager.clock, manager.metrics, mode, events=events
+    )
+
+    def write_conditions() -> None:
+        writer.write_due(status.synced and mode.mode is Mode.EVICT and manager.may_write())
+
+    manager.add("rule conditions", write_conditions, When.ALWAYS)
+
+    rights = DeletionRights(api, s.namespaces)
+    manager.details["MissingPermissions"] = lambda: rights.missing or "none"
+    if s.delete_after is not None:
+        manager.add("permissions", rights.report, When.ALWAYS)
+
+
+def _setup_mode(manager: Manager) -> ModeSelector:
+    rules = ProbeRuleClient(manager.api, manager.path)
+    probe = InTreeEvictorProbe(rules, manager.clock.monotonic, manager.metrics)
+    mode = ModeSelector(manager.settings.mode, probe, manager.term, manager.waker(NAME))
+
+    def update() -> None:
+        if served := manager.watches.status.served:
+            obstacle = find_obstacle(served.minor, served.unwatched.get(RULES, ""))
+            mode.update(obstacle, manager.sleep)
+
+    manager.add("mode", update, When.ALWAYS)
+    manager.details["Mode"] = mode.__str__
+    return mode

@@ -1,1 +1,0 @@
-"""Explains in Events why pods are pending."""

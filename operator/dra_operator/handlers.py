@@ -1,0 +1,53 @@
+"""All kopf handlers of the operator. Start reading here, then go on to ``app.py``.
+
+The handlers run on every replica and only pass changes on; the controllers act on them. ``memo``
+has the store, and what controllers have put into ``Manager.memo``.
+
+* ``is_watched`` selects the newest served version of each resource that the operator may watch.
+* Objects of others get only ``kopf.on.event``: kopf's other handlers write annotations and
+  finalizers, and its indexes take quadratic time.
+* Timers, daemons and ``on.delete`` are not used. They need a finalizer, which would block deletions
+  once the operator is uninstalled (ADR 20).
+* Handlers return None, since kopf writes any other result to the object's status.
+"""
+
+from __future__ import annotations
+
+from typing import Any, Final
+
+import kopf
+
+from dra_core.claims.maintenance import GROUP as OWN_GROUP
+from dra_core.wire.versions import GROUP as DRA_GROUP
+from dra_operator.cache.watches import is_watched
+
+#: Not kopf's default registry: the operator can run inside a program that uses kopf, too.
+REGISTRY: Final = kopf.OperatorRegistry()
+
+
+@kopf.on.login(registry=REGISTRY)
+async def log_in(memo: Any, **_: Any) -> kopf.AiohttpSession:
+    """kopf calls this at its start, and after the API server has rejected the credentials."""
+    session: kopf.AiohttpSession = await memo.create_session()
+    return session
+
+
+@kopf.on.event(is_watched, group="", registry=REGISTRY)
+@kopf.on.event(is_watched, group=DRA_GROUP, registry=REGISTRY)
+@kopf.on.event(is_watched, group=OWN_GROUP, registry=REGISTRY)
+async def store_object(event: kopf.RawEvent, resource: kopf.Resource, memo: Any, **_: Any) -> None:
+    """Pods, ResourceClaims, ResourceSlices, DeviceTaintRules and DeviceMaintenances."""
+    memo.store.handle(resource.plural, event["type"], event["object"])
+
+
+@kopf.on.create(is_watched, group=OWN_GROUP, registry=REGISTRY)
+@kopf.on.update(is_watched, group=OWN_GROUP, registry=REGISTRY)
+@kopf.on.resume(is_watched, group=OWN_GROUP, registry=REGISTRY)
+async def start_drain(body: kopf.Body, memo: Any, **_: Any) -> None:
+    memo.maintenances.start(body.metadata["name"], body.metadata["uid"])
+
+
+@kopf.on.event(is_watched, group=OWN_GROUP, registry=REGISTRY)
+async def stop_drain(event: kopf.RawEvent, memo: Any, **_: Any) -> None:
+    if event["type"] == "DELETED":
+        memo.maintenances.stop(event["object"]["metadata"]["uid"])

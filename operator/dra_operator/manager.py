@@ -1,0 +1,278 @@
+"""Runs the controllers: their threads, leadership, errors, metrics and health checks.
+
+A controller is a function that does the work that is due. The manager calls it again and again, in
+a thread of its own. After SIGTERM or SIGINT it lets running work finish and releases the Lease, so
+that another instance can take over immediately.
+"""
+
+from __future__ import annotations
+
+import datetime as dt
+import enum
+import threading
+import time
+from collections import defaultdict
+from collections.abc import Callable
+from concurrent.futures import ThreadPoolExecutor
+from contextlib import ExitStack, suppress
+from dataclasses import dataclass, field
+from functools import partial
+from typing import Final
+
+import structlog
+
+from dra_core.errors import ApiError
+from dra_core.pools.taints import TolerationSemantics
+from dra_operator.cache.cluster import ClusterCache
+from dra_operator.cache.store import Store
+from dra_operator.cache.watches import Handlers, Watches
+from dra_operator.process.config import Settings
+from dra_operator.process.error_boundary import ErrorBoundary
+from dra_operator.process.events import KubeEventRecorder
+from dra_operator.process.interfaces import Submit
+from dra_operator.process.metrics import Metrics
+from dra_operator.process.resources import CLAIMS, PODS
+from dra_service.kube.client import ApiClient
+from dra_service.kube.leader_election import LeaderElection, LeaseClient
+from dra_service.process import program, threads
+from dra_service.process.probes import Check, CheckResult, ProbeServer
+
+_log = structlog.get_logger(__name__)
+
+#: Seconds: the pause of a controller that names none, and after an error.
+_PAUSE: Final = 1.0
+#: Seconds: the longest pause of a vital controller, and how long ago its last run may have begun.
+_VITAL_PAUSE, _STALLED = 2.0, 30.0
+#: Seconds to wait for controllers to stop, and for the watches.
+_STOP, _STOP_WATCHES = 3.0, 20.0
+
+#: Does the work that is due, and returns the seconds until its next call; None means one second.
+Controller = Callable[[], float | None]
+
+
+class When(enum.Enum):
+    """When a controller runs. Unless it is LEADING, it must ask ``may_write`` before it writes."""
+
+    ALWAYS = enum.auto()
+    #: Once the store is synced, on every replica.
+    SYNCED = enum.auto()
+    #: Once the store is synced, on the leader alone.
+    LEADING = enum.auto()
+
+
+@dataclass(slots=True)
+class _Loop:
+    name: str
+    controller: Controller
+    when: When
+    vital: bool
+    begun_at: float = field(default_factory=time.monotonic)
+
+
+class _Clock:
+    def now(self) -> dt.datetime:
+        return dt.datetime.now(dt.UTC)
+
+    def monotonic(self) -> float:
+        return time.monotonic()
+
+
+class Manager:
+    def __init__(self, settings: Settings, control: program.Control, handlers: Handlers) -> None:
+        s = self.settings = settings
+        self._control = control
+        self._stop = threading.Event()
+        self._loops: list[_Loop] = []
+        self._wakes: defaultdict[str, threading.Event] = defaultdict(threading.Event)
+        self._pools: list[ThreadPoolExecutor] = []
+        #: Objects for the kopf handlers, which find them in their ``memo``.
+        self.memo: dict[str, object] = {}
+        #: Lines of ``/readyz`` that are for information, by name.
+        self.details: dict[str, Callable[[], str]] = {}
+        self.clock = _Clock()
+        self.metrics = Metrics()
+        self.api = ApiClient.connect(s.kubeconfig, "dragoman-operator")
+        semantics = TolerationSemantics(s.empty_effect == "matches-all")
+        self.store = Store(ClusterCache(self.clock.now, semantics), self.metrics)
+        self.watches = Watches(
+            self.api,
+            self.store,
+            self.metrics,
+            namespaces=s.namespaces,
+            on_synced=self._wake_all,
+            handlers=handlers,
+            memo=self.memo,
+        )
+        #: Returns the URL path of a watched resource.
+        self.path = self.watches.status.path
+        self.add("resync", partial(self.watches.resync_if_due, s.resync_interval), When.ALWAYS)
+        self._election: LeaderElection | None = None
+        if s.leader_election:
+            lease = LeaseClient(self.api, s.lease_namespace, s.lease_name)
+            self._election = LeaderElection(
+                lease, s.identity, self.metrics.leading, time.monotonic, self._wake_all
+            )
+            self.add("leader election", self._election.renew, When.ALWAYS)
+        else:
+            self.metrics.leading.set(1)
+
+    # -- for controllers
+
+    def add(
+        self, name: str, controller: Controller, when: When = When.LEADING, *, vital: bool = False
+    ) -> None:
+        """Add a controller. A ``vital`` one never blocks: ``/healthz`` fails if it does."""
+        self._loops.append(_Loop(name, controller, when, vital))
+        self.metrics.controller_run_seconds.labels(controller=name)
+        self.metrics.controller_errors_total.labels(controller=name)
+        self.waker(name)
+
+    def waker(self, name: str) -> Callable[[], None]:
+        """Returns a function that ends the pause of a controller, which may be added later."""
+        return self._wakes[name].set
+
+    def workers(self, name: str, task: str, count: int) -> Submit:
+        """Start threads for the blocking work of a controller; returns how to submit work."""
+        pool, boundary = threads.pool(count, task), ErrorBoundary(self.metrics, name, task)
+        self._pools.append(pool)
+
+        def run(work: Callable[[], None]) -> None:
+            with boundary:
+                work()
+
+        def submit(work: Callable[[], None]) -> None:
+            if not self._stop.is_set():
+                with suppress(RuntimeError):  # the pool has just been shut down
+                    pool.submit(run, work)
+
+        return submit
+
+    def events(self, action: str) -> KubeEventRecorder:
+        return KubeEventRecorder(self.api, self.path, self.settings.identity, action)
+
+    def may_write(self) -> bool:
+        """Returns whether this instance leads and is not stopping."""
+        stopping = self._control.stopping or self._stop.is_set()
+        return not stopping and (self._election is None or self._election.is_leader)
+
+    def term(self) -> int | None:
+        """Returns a number that grows each time this instance becomes leader; None if it is not."""
+        return 0 if self._election is None else self._election.term
+
+    def sleep(self, seconds: float) -> bool:
+        """Returns False as soon as the operator stops."""
+        return not self._stop.wait(seconds)
+
+    # -- threads
+
+    def run(self) -> None:
+        """Run until ``control`` says to stop."""
+        s = self.settings
+        with ExitStack() as stack:
+            if s.http_address is not None:
+                checks: dict[str, Check] = {"/healthz": self._health, "/readyz": self._readiness}
+                server = ProbeServer(s.http_address, checks, {"/metrics": self.metrics.text})
+                server.start()
+                stack.callback(server.stop)
+            _log.info(
+                "operator starting", mode=s.mode.value, identity=s.identity, namespaces=s.namespaces
+            )
+            watching = threads.start("watches", self._watch)
+            running = [threads.start(x.name, partial(self._repeat, x)) for x in self._loops]
+            while not self._control.stopping:
+                self._control.wait(_VITAL_PAUSE)
+            self._shut_down(running)
+            watching.join(_STOP_WATCHES)
+        _log.info("operator stopped")
+
+    def _shut_down(self, running: list[threading.Thread]) -> None:
+        self._stop.set()
+        self._wake_all()
+        self.watches.stop()
+        for pool in self._pools:
+            pool.shutdown(wait=True, cancel_futures=True)
+        end = time.monotonic() + _STOP
+        for thread in running:  # a running renewal would acquire the Lease again
+            thread.join(max(0.0, end - time.monotonic()))
+        if self._election:
+            self._election.release()
+
+    def _wake_all(self) -> None:
+        for wake in self._wakes.values():
+            wake.set()
+
+    def _watch(self) -> None:
+        while not self._stop.is_set():
+            with ErrorBoundary(self.metrics, "watches"):
+                self.watches.run()
+            self.sleep(_PAUSE)
+
+    def _repeat(self, loop: _Loop) -> None:
+        wake, boundary = self._wakes[loop.name], ErrorBoundary(self.metrics, loop.name)
+        duration = self.metrics.controller_run_seconds.labels(controller=loop.name)
+        while True:
+            wake.clear()
+            if self._stop.is_set():
+                return
+            loop.begun_at = time.monotonic()
+            if not self._is_due(loop.when):
+                wake.wait(_PAUSE)
+                continue
+            pause = None
+            with boundary:
+                pause = self._call(loop)
+            duration.observe(time.monotonic() - loop.begun_at)
+            if pause is None:
+                self.sleep(_PAUSE)  # it has failed; being woken must not make it spin
+            else:
+                wake.wait(min(pause, _VITAL_PAUSE if loop.vital else threading.TIMEOUT_MAX))
+
+    def _is_due(self, when: When) -> bool:
+        synced = self.watches.status.synced
+        return when is When.ALWAYS or (synced and (when is When.SYNCED or self.may_write()))
+
+    def _call(self, loop: _Loop) -> float | None:
+        """Returns the pause, or None after an error of the API server."""
+        try:
+            pause = loop.controller()
+        except ApiError as error:
+            _log.warning("controller failed", controller=loop.name, error=str(error))
+            self.metrics.controller_errors_total.labels(controller=loop.name).inc()
+            return None
+        return _PAUSE if pause is None else pause
+
+    # -- probes
+
+    def _health(self) -> list[CheckResult]:
+        now = time.monotonic()
+        ages = [(now - loop.begun_at, loop.name) for loop in self._loops if loop.vital]
+        seconds, name = max(ages, default=(0.0, "none"))
+        fault = self.watches.find_fault()
+        return [
+            CheckResult(
+                "MainLoopRunning", seconds < _STALLED, f"last iteration {seconds:.1f} s ago: {name}"
+            ),
+            CheckResult("WatchesHealthy", not fault, fault or self.watches.describe()),
+        ]
+
+    def _readiness(self) -> list[CheckResult]:
+        status = self.watches.status
+        unwatched = status.unwatched
+        required = "; ".join(unwatched[plural] for plural in (PODS, CLAIMS) if plural in unwatched)
+        synced = "caches synced" if status.synced else status.last_error
+        return [
+            CheckResult(
+                "CanListAndWatch", not required, required or "pods and claims can be watched"
+            ),
+            CheckResult("CacheSynced", status.synced, synced),
+            CheckResult("WatchesCurrent", self.watches.is_current(), self.watches.describe()),
+            # The following checks are for information: they never fail.
+            CheckResult("UnwatchedResources", True, "; ".join(unwatched.values()) or "none"),
+            *(CheckResult(name, True, describe()) for name, describe in self.details.items()),
+            CheckResult("Leader", True, self._describe_leader()),
+        ]
+
+    def _describe_leader(self) -> str:
+        if self._election is None or self._election.is_leader:
+            return "this instance"
+        return f"another instance: {self._election.holder or 'none'}"
