@@ -34,7 +34,7 @@ def test_it_applies(mutant):
     file, text = mutated(mutant)
     assert text != (ROOT / file).read_text()
     for test in mutant["tests"]:
-        path, *names = test.partition("[")[0].split("::")
+        path, *names = test.partition("[")[0].removesuffix("::runTest").split("::")
         source = (ROOT / "tests" / path).read_text()
         assert all(re.search(rf"\b{name}\b", source) for name in names), test
 
