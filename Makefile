@@ -158,4 +158,4 @@ wheels: venv  ## Collect wheels in dist/wheels for `docker build` (PYTHON_VERSIO
 image: venv  ## Build the container image without Docker (root, buildah); prints its OCI archive
 	@$(DRIVER_IMAGE) build
 
--include tests/cluster/cluster.mk manifests/kind/kind.mk
+-include tests/cluster/cluster.mk manifests/manifests.mk manifests/kind/kind.mk

@@ -1,0 +1,97 @@
+# Limits the DeviceTaintRules that the operator may write, which RBAC cannot do: their names
+# begin with dragoman-, they taint a single device at most, and they evict pods only if the operator may delete pods.
+apiVersion: admissionregistration.k8s.io/v1
+kind: ValidatingAdmissionPolicy
+metadata:
+  name: dragoman-operator-own-rules
+spec:
+  failurePolicy: Fail
+  matchConstraints:
+    resourceRules:
+      - apiGroups: [resource.k8s.io]
+        apiVersions: [v1, v1beta2, v1alpha3]
+        operations: [CREATE, UPDATE, DELETE]
+        resources: [devicetaintrules]
+  matchConditions:
+    - name: by-the-operator
+      # Whoever is bound to the role, so that the policy also applies to an account with another name or
+      # namespace. Administrators have every permission, and are left out.
+      expression: >-
+        request.userInfo.username.endsWith(':dragoman-operator') ||
+        authorizer.group('dragoman.internal').resource('policies').name('operator').check('obey').allowed() &&
+        !authorizer.group('dragoman.internal').resource('policies').name('operator').check('*').allowed()
+  variables:
+    - name: rule
+      expression: "request.operation == 'DELETE' ? oldObject : object"
+    - name: selectsOneDevice
+      expression: >-
+        has(variables.rule.spec.deviceSelector) && has(variables.rule.spec.deviceSelector.driver) &&
+        has(variables.rule.spec.deviceSelector.pool) && has(variables.rule.spec.deviceSelector.device)
+    # A policy cannot tell whether the owner exists, so this guards against mistakes only.
+    - name: ofMaintenance
+      expression: >-
+        has(variables.rule.metadata.ownerReferences) && variables.rule.metadata.ownerReferences.exists(owner,
+        owner.apiVersion.startsWith('dragoman.internal/') && owner.kind == 'DeviceMaintenance')
+  validations:
+    - expression: variables.rule.metadata.name.startsWith('dragoman-')
+      messageExpression: "'the operator may write only its own rules, not ' + variables.rule.metadata.name"
+    - expression: >-
+        request.operation == 'DELETE' || variables.rule.spec.taint.effect in ['None', 'NoSchedule'] ||
+        variables.ofMaintenance
+      messageExpression: "'the operator may not create a rule with effect ' + variables.rule.spec.taint.effect"
+    - expression: >-
+        request.operation == 'DELETE' || variables.rule.spec.taint.effect in ['None', 'NoSchedule'] ||
+        authorizer.group('').resource('pods').check('delete').allowed()
+      message: a rule with effect NoExecute deletes pods, which the operator may do only with components/operator-deleting
+    - expression: >-
+        request.operation == 'DELETE' || variables.rule.spec.taint.effect == 'None' || variables.selectsOneDevice
+      message: a rule of the operator that taints a device must select one device by driver, pool and device
+---
+apiVersion: admissionregistration.k8s.io/v1
+kind: ValidatingAdmissionPolicyBinding
+metadata:
+  name: dragoman-operator-own-rules
+spec:
+  policyName: dragoman-operator-own-rules
+  validationActions: [Deny]
+---
+# Rejects the misspelt fields and nulls that the CRD keeps, whichever client sends them.
+apiVersion: admissionregistration.k8s.io/v1
+kind: ValidatingAdmissionPolicy
+metadata:
+  name: dragoman-maintenance-fields
+spec:
+  failurePolicy: Fail
+  matchConstraints:
+    resourceRules:
+      - apiGroups: [dragoman.internal]
+        apiVersions: [v1alpha1]
+        operations: [CREATE, UPDATE]
+        resources: [devicemaintenances]
+  matchConditions:
+    - name: not-being-deleted
+      expression: "!has(object.metadata.deletionTimestamp)"
+  variables:
+    - name: unknown
+      expression: >-
+        dyn(object).filter(name, !(name in ['apiVersion', 'kind', 'metadata', 'spec', 'status'])) +
+        dyn(object.spec).filter(name, !(name in ['devices', 'maxTerminating', 'deadline', 'dryRun']))
+    - name: wrong
+      expression: >-
+        dyn(object.spec.devices).map(item, item.filter(name,
+        !(name in ['driver', 'pool', 'device', 'node', 'expression']) || item[name] == null)).filter(names, size(names) > 0)
+  validations:
+    - expression: size(variables.unknown) == 0
+      messageExpression: >-
+        'unknown field ' + string(variables.unknown[0]) + '; spec has devices, maxTerminating, deadline and dryRun'
+    - expression: size(variables.wrong) == 0
+      messageExpression: >-
+        'field ' + string(variables.wrong[0][0]) + ' in spec.devices is unknown or null; use driver, pool, device, node or expression'
+---
+apiVersion: admissionregistration.k8s.io/v1
+kind: ValidatingAdmissionPolicyBinding
+metadata:
+  name: dragoman-maintenance-fields
+spec:
+  policyName: dragoman-maintenance-fields
+  validationActions: [Deny]

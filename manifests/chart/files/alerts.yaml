@@ -1,0 +1,72 @@
+# For a Prometheus without the Prometheus Operator: `spec` is a rule file.
+apiVersion: monitoring.coreos.com/v1
+kind: PrometheusRule
+metadata:
+  name: dragoman
+  namespace: dragoman-operator
+spec:
+  groups:
+    - name: dragoman
+      rules:
+        - alert: DeviceClaimsPending
+          expr: sum by (namespace, class) (dra_operator_claims_pending) > 0
+          for: 15m
+          labels: {severity: warning}
+          annotations:
+            summary: Pods in {{ $labels.namespace }} wait for devices of class {{ $labels.class }}.
+            description: >-
+              {{ $value }} ResourceClaims have had no devices for 15 minutes. `kubectl dra explain pod NAME
+              -n {{ $labels.namespace }}` tells why, and which change would help; `kubectl dra devices
+              --class={{ $labels.class }}` lists who uses the devices.
+        - alert: DevicesTainted
+          expr: sum by (driver) (dra_operator_devices{state="tainted"}) > 0
+          for: 1h
+          labels: {severity: info}
+          annotations:
+            summary: Tainted devices of driver {{ $labels.driver }} are not allocated.
+            description: >-
+              {{ $value }} unused devices have had taints for an hour. `kubectl dra devices
+              --driver={{ $labels.driver }}` lists the taints. Repair the devices, or delete the
+              DeviceTaintRule if the maintenance is over.
+        - alert: DeviceDriverMissing
+          expr: max(dra_operator_pods_without_driver) > 0
+          for: 5m
+          labels: {severity: critical}
+          annotations:
+            summary: Pods do not start because the driver of their devices is gone.
+            description: >-
+              No ResourceSlice has the devices of {{ $value }} pods any more. Their Events DeviceDriverMissing name
+              the driver. See whether its pod runs on their node; `dra doctor --node`, run there, finds what is
+              wrong.
+        - alert: EvictedPodsStuck
+          expr: max(dra_operator_pods_stuck) > 0
+          for: 10m
+          labels: {severity: warning}
+          annotations:
+            summary: Pods that were evicted from tainted devices do not terminate.
+            description: >-
+              {{ $value }} pods keep their devices. Their Events DeviceTaintEvictionStuck name the reason: a
+              finalizer, the kubelet or a long grace period. `kubectl dra doctor` finds claims that stay
+              allocated.
+        - alert: DeviceOperatorBlind
+          # Rules are not served by every cluster.
+          expr: max by (resource) (dra_operator_unwatched{resource!="devicetaintrules"}) > 0
+          for: 10m
+          labels: {severity: critical}
+          annotations:
+            summary: dragoman cannot watch {{ $labels.resource }}.
+            description: >-
+              Pods stay on tainted devices, and the other metrics are wrong. `/readyz` of the operator has the
+              reason. Apply the manifests of the operator again if a permission is missing; `kubectl dra doctor`
+              tells whether the cluster serves resource.k8s.io.
+        # Remove it if the operator runs with --no-leader-election.
+        - alert: DeviceOperatorDown
+          expr: absent(dra_operator_leading == 1)
+          for: 10m
+          labels: {severity: critical}
+          annotations:
+            summary: No instance of dragoman's operator leads.
+            description: >-
+              Pods stay on tainted devices, and metrics of devices are missing. See the pods in the namespace
+              dragoman-operator and their logs. `kubectl dra devices` and `kubectl dra doctor` work without the
+              operator.

@@ -1,0 +1,126 @@
+apiVersion: apiextensions.k8s.io/v1
+kind: CustomResourceDefinition
+metadata:
+  name: devicemaintenances.dragoman.internal
+spec:
+  group: dragoman.internal
+  scope: Cluster
+  names:
+    kind: DeviceMaintenance
+    listKind: DeviceMaintenanceList
+    plural: devicemaintenances
+    singular: devicemaintenance
+  versions:
+    - name: v1alpha1
+      served: true
+      storage: true
+      subresources:
+        status: {}
+      additionalPrinterColumns:
+        - {name: Phase, type: string, jsonPath: .status.phase}
+        - {name: Devices, type: integer, jsonPath: .status.devices}
+        - {name: Pods, type: integer, jsonPath: .status.pods}
+        - {name: Deadline, type: string, jsonPath: .spec.deadline}
+        - {name: Age, type: date, jsonPath: .metadata.creationTimestamp}
+        - {name: Message, type: string, jsonPath: .status.message, priority: 1}
+      schema:
+        openAPIV3Schema:
+          description: >-
+            Takes devices out of service. New pods do not get them, and the pods that use them are evicted within their
+            PodDisruptionBudgets. Delete it to put the devices back into service.
+          type: object
+          # Dropping a misspelt field or a null could widen a drain, or turn a dry run into a drain. So they are kept: an
+          # admission policy rejects them, and the operator refuses those that get past it.
+          x-kubernetes-preserve-unknown-fields: true
+          required: [spec]
+          properties:
+            apiVersion: {type: string}
+            kind: {type: string}
+            metadata:
+              type: object
+              properties:
+                # The name is the value of the taint.
+                name: {type: string, maxLength: 63}
+            spec:
+              description: Which devices are drained, and how fast.
+              type: object
+              x-kubernetes-preserve-unknown-fields: true
+              required: [devices]
+              properties:
+                devices:
+                  description: A device is selected if it matches all fields of one item. Cannot be changed.
+                  type: array
+                  minItems: 1
+                  maxItems: 128
+                  x-kubernetes-validations:
+                    - rule: self == oldSelf
+                      message: cannot be changed; create another DeviceMaintenance
+                  items:
+                    type: object
+                    x-kubernetes-preserve-unknown-fields: true
+                    minProperties: 1
+                    x-kubernetes-validations:
+                      - rule: has(self.driver) || has(self.pool) || has(self.device) || has(self.node) || has(self.expression)
+                        message: must have driver, pool, device, node or expression
+                    properties:
+                      driver: {description: Name of the DRA driver., type: string, nullable: true, minLength: 1, maxLength: 63}
+                      pool: {description: Name of the pool., type: string, nullable: true, minLength: 1, maxLength: 253}
+                      device: {description: Name of the device in its pool., type: string, nullable: true, minLength: 1, maxLength: 63}
+                      node: {description: The node that the device belongs to., type: string, nullable: true, minLength: 1, maxLength: 253}
+                      expression:
+                        description: A CEL expression, as in the selectors of a DeviceClass.
+                        type: string
+                        nullable: true
+                        minLength: 1
+                        maxLength: 10240
+                maxTerminating:
+                  description: How many pods of the devices may be terminating at a time.
+                  type: integer
+                  minimum: 1
+                  maximum: 1000
+                  default: 5
+                deadline:
+                  description: >-
+                    When devices that are still in use get a NoExecute taint. kube-controller-manager then deletes their
+                    pods, ignoring PodDisruptionBudgets. The operator needs the permission to delete pods for this.
+                  type: string
+                  format: date-time
+                dryRun:
+                  description: Only report in the status what would happen.
+                  type: boolean
+                  default: false
+                  x-kubernetes-validations:
+                    - rule: oldSelf || !self
+                      message: the drain has begun; to cancel it, delete the DeviceMaintenance
+            status:
+              description: The progress, written by dra-operator.
+              type: object
+              properties:
+                observedGeneration: {description: The generation that the status is about., type: integer}
+                phase: {description: "Pending, Draining, Done, DryRun or Refused.", type: string}
+                message: {description: The progress in one sentence., type: string}
+                devices: {description: Number of selected devices., type: integer}
+                pods: {description: Number of pods that still use them., type: integer}
+                details:
+                  description: What the maintenance waits for; at most 20 items.
+                  type: array
+                  items: {type: string}
+                evicting:
+                  description: UIDs of the pods whose eviction has begun.
+                  type: array
+                  items: {type: string}
+                conditions:
+                  description: Drained is true while no claim uses the devices.
+                  type: array
+                  x-kubernetes-list-type: map
+                  x-kubernetes-list-map-keys: [type]
+                  items:
+                    type: object
+                    required: [type, status]
+                    properties:
+                      type: {type: string}
+                      status: {type: string}
+                      reason: {type: string}
+                      message: {type: string}
+                      observedGeneration: {type: integer}
+                      lastTransitionTime: {type: string, format: date-time}

@@ -1,0 +1,109 @@
+{{/* The beginning of all names. It leaves room for "-operator" in the value of a label. */}}
+{{- define "dragoman.fullname" -}}
+{{- $chart := .Values.nameOverride | default .Chart.Name -}}
+{{- $name := contains $chart .Release.Name | ternary .Release.Name (printf "%s-%s" .Release.Name $chart) -}}
+{{- .Values.fullnameOverride | default $name | trunc 54 | trimSuffix "-" -}}
+{{- end -}}
+
+{{- define "dragoman.labels" -}}
+{{- $labels := dict "app.kubernetes.io/part-of" "dragoman" -}}
+{{- if not .Values.standalone -}}
+{{- $_ := set $labels "app.kubernetes.io/instance" .Release.Name -}}
+{{- $_ = set $labels "app.kubernetes.io/managed-by" .Release.Service -}}
+{{- $_ = set $labels "app.kubernetes.io/version" (.Chart.AppVersion | replace "+" "_") -}}
+{{- $_ = set $labels "helm.sh/chart" (printf "%s-%s" .Chart.Name .Chart.Version | replace "+" "_") -}}
+{{- end -}}
+{{- merge $labels (.Values.commonLabels | default dict) | toYaml -}}
+{{- end -}}
+
+{{/* Takes (list $ NAME), and optionally more labels. */}}
+{{- define "dragoman.clusterMetadata" -}}
+{{- $labels := include "dragoman.labels" (first .) | fromYaml -}}
+{{- range slice . 2 }}{{ $labels = merge dict (. | default dict) $labels }}{{ end -}}
+metadata:
+  name: {{ index . 1 | quote }}
+  labels:
+    {{- toYaml $labels | nindent 4 }}
+{{- end -}}
+
+{{/* The same in the namespace of the release. */}}
+{{- define "dragoman.metadata" -}}
+{{ include "dragoman.clusterMetadata" . }}
+  namespace: {{ (first .).Release.Namespace | quote }}
+{{- end -}}
+
+{{/* The rest of a binding. Takes (list $ KIND ROLE ACCOUNT). */}}
+{{- define "dragoman.binds" -}}
+roleRef:
+  apiGroup: rbac.authorization.k8s.io
+  kind: {{ index . 1 }}
+  name: {{ index . 2 }}
+subjects:
+  - kind: ServiceAccount
+    name: {{ index . 3 }}
+    namespace: {{ (first .).Release.Namespace | quote }}
+{{- end -}}
+
+{{/* The objects of a file, with the labels of the release. Takes (list $ TEXT ANNOTATIONS). */}}
+{{- define "dragoman.objects" -}}
+{{- range splitList "\n---\n" (index . 1) }}
+{{- $object := fromYaml . }}
+{{- $_ := set $object.metadata "labels" (include "dragoman.labels" (first $) | fromYaml) }}
+{{- with index $ 2 }}{{ $_ = set $object.metadata "annotations" . }}{{ end }}
+---
+{{ toYaml $object }}
+{{- end }}
+{{- end -}}
+
+{{/* A value for a flag. Helm would print 1000000 as 1e+06. */}}
+{{- define "dragoman.text" -}}
+{{- kindIs "string" . | ternary . (toJson .) -}}
+{{- end -}}
+
+{{- define "dragoman.image" -}}
+{{- with .Values.image -}}
+{{- if .digest -}}
+{{ .repository }}@{{ .digest }}
+{{- else -}}
+{{ .repository }}:{{ include "dragoman.text" (.tag | default $.Chart.AppVersion) }}
+{{- end -}}
+{{- end -}}
+{{- end -}}
+
+{{/* Where pods run. Takes (list $ .Values.driver) or the same for the operator. */}}
+{{- define "dragoman.placement" -}}
+{{- $fields := pick (last .) "priorityClassName" "tolerations" "nodeSelector" "affinity" -}}
+{{- $_ := set $fields "imagePullSecrets" (first .).Values.imagePullSecrets -}}
+{{- range $key, $value := $fields }}{{ if not $value }}{{ $_ = unset $fields $key }}{{ end }}{{ end -}}
+{{- if $fields }}{{ toYaml $fields }}{{ end -}}
+{{- end -}}
+
+{{/* OpenShift assigns UIDs from the range of the namespace. */}}
+{{- define "dragoman.nonRoot" -}}
+runAsNonRoot: true
+{{- if ne .Values.distribution "openshift" }}
+runAsUser: 65532
+runAsGroup: 65532
+{{- end }}
+seccompProfile: {type: RuntimeDefault}
+{{- end -}}
+
+{{- define "dragoman.driverName" -}}
+{{- $names := dict "host" "host.dragoman.internal" "gpu" "gpu.example.com" "cpu" "cpu.example.com" "fabric" "fabric.example.com" -}}
+{{- $message := printf "driver.name is empty, and %s is no built-in profile; set it to the name of your DRA driver" .Values.driver.profile -}}
+{{- .Values.driver.name | default (get $names .Values.driver.profile) | required $message -}}
+{{- end -}}
+
+{{- define "dragoman.paths" -}}
+{{- $paths := dict "kubeletRoot" "/var/lib/kubelet" "cdiDir" "/var/run/cdi" "vendorSpecsDir" "/etc/cdi" -}}
+{{- if eq .Values.distribution "microk8s" -}}
+{{- $_ := set $paths "kubeletRoot" "/var/snap/microk8s/common/var/lib/kubelet" -}}
+{{- else if eq .Values.distribution "talos" -}}
+{{- /* /etc is read-only. */ -}}
+{{- $_ := set $paths "vendorSpecsDir" "none" -}}
+{{- end -}}
+{{- range $key, $_ := $paths -}}
+{{- with get $.Values.driver $key }}{{ $_ = set $paths $key (clean .) }}{{ end -}}
+{{- end -}}
+{{- toYaml $paths -}}
+{{- end -}}

@@ -1,0 +1,53 @@
+{{/* `names` of the sets that are offered, and the driver's `file` with all that differs from its built-in sets. */}}
+{{- define "dragoman.sets" -}}
+{{- $builtIn := list "fuse" "tun" "kvm" "render" -}}
+{{- $names := list -}}
+{{- $sets := dict -}}
+{{- range $builtIn }}{{ $_ := set $sets . nil }}{{ end -}}
+{{- range $name, $set := .Values.sets -}}
+{{- if and (kindIs "map" $set) (ne (toString $set.enabled) "false") -}}
+{{- $names = append $names $name -}}
+{{- $fields := dict -}}
+{{- range $key, $value := omit $set "enabled" -}}
+{{- if not (kindIs "invalid" $value) }}{{ $_ := set $fields $key $value }}{{ end -}}
+{{- end -}}
+{{- if and (not $fields) (has $name $builtIn) -}}
+{{- $_ := unset $sets $name -}}
+{{- else if not (or $fields.nodes $fields.usb $fields.cdi) -}}
+{{- fail (printf "sets.%s needs nodes, usb or cdi, such as nodes: [/dev/%s]. A set replaces the built-in one of its name as a whole" $name $name) -}}
+{{- else if and $fields.cdi (pick $fields "nodes" "optional" "usb" "give" "alias") -}}
+{{- fail (printf "sets.%s has cdi, so it cannot have nodes, optional, usb, give or alias; remove them" $name) -}}
+{{- else -}}
+{{- $_ := set $sets $name $fields -}}
+{{- end -}}
+{{- end -}}
+{{- end -}}
+{{- $file := dict -}}
+{{- with $sets }}{{ $_ := set $file "sets" . }}{{ end -}}
+{{- with .Values.devices }}{{ $_ := set $file "devices" . }}{{ end -}}
+{{- with .Values.domain }}{{ $_ := set $file "domain" . }}{{ end -}}
+{{- range .Values.devices }}{{ $names = append $names .name }}{{ end -}}
+{{- dict "names" (uniq $names) "file" $file | toYaml -}}
+{{- end -}}
+
+{{/* The domain of extended resources. A driver with another name must not take those of the default one. */}}
+{{- define "dragoman.domain" -}}
+{{- $driver := include "dragoman.driverName" . -}}
+{{- eq $driver "host.dragoman.internal" | ternary "devic.es" $driver -}}
+{{- end -}}
+
+{{/* Takes (list SET DOMAIN). */}}
+{{- define "dragoman.className" -}}
+host-{{ first . }}{{ if ne (last .) "devic.es" }}.{{ last . }}{{ end }}
+{{- end -}}
+
+{{/* The DeviceClass for the test and the notes; empty if there is none. */}}
+{{- define "dragoman.exampleClass" -}}
+{{- if .Values.tests.deviceClass -}}
+{{- .Values.tests.deviceClass -}}
+{{- else if ne .Values.driver.profile "host" -}}
+{{- if .Values.driver.deviceClass.create }}{{ include "dragoman.driverName" . }}{{ end -}}
+{{- else if has "fuse" (include "dragoman.sets" . | fromYaml).names -}}
+{{- include "dragoman.className" (list "fuse" (include "dragoman.domain" .)) -}}
+{{- end -}}
+{{- end -}}

@@ -1,0 +1,5 @@
+{{- /* Not in the folder crds, which Helm neither upgrades nor deletes. */}}
+{{- if or .Values.crds.enabled (and .Values.operator.enabled (kindIs "invalid" .Values.crds.enabled)) }}
+{{- $annotations := .Values.crds.keep | ternary (dict "helm.sh/resource-policy" "keep") dict }}
+{{- include "dragoman.objects" (list . (.Files.Get "files/devicemaintenance.yaml") $annotations) }}
+{{- end }}

@@ -1,0 +1,41 @@
+{{- if .Values.driver.enabled }}
+{{- $driver := include "dragoman.driverName" . }}
+{{- if eq .Values.driver.profile "host" }}
+{{- $sets := include "dragoman.sets" . | fromYaml }}
+{{- /* Only if the values have sets: applying the defaults must not erase sets that were added by hand. */}}
+{{- with $sets.file }}
+---
+apiVersion: v1
+kind: ConfigMap
+{{ include "dragoman.metadata" (list $ (printf "%s-device-sets" (include "dragoman.fullname" $))) }}
+data:
+  sets.yaml: |
+    {{- toYaml . | nindent 4 }}
+{{- end }}
+{{- range $domain := list (include "dragoman.domain" .) .Values.domain | compact | uniq }}
+{{- range $sets.names }}
+---
+apiVersion: resource.k8s.io/v1
+kind: DeviceClass
+{{ include "dragoman.clusterMetadata" (list $ (include "dragoman.className" (list . $domain))) }}
+spec:
+  extendedResourceName: {{ $domain }}/{{ . }}
+  selectors:
+    - cel:
+        expression: device.driver == '{{ $driver }}' && device.attributes['{{ $driver }}'].set == '{{ . }}'
+{{- end }}
+{{- end }}
+{{- else if .Values.driver.deviceClass.create }}
+---
+apiVersion: resource.k8s.io/v1
+kind: DeviceClass
+{{ include "dragoman.clusterMetadata" (list . $driver) }}
+spec:
+  {{- with .Values.driver.deviceClass.extendedResourceName }}
+  extendedResourceName: {{ . | quote }}
+  {{- end }}
+  selectors:
+    - cel:
+        expression: device.driver == '{{ $driver }}'
+{{- end }}
+{{- end }}

@@ -1,0 +1,138 @@
+{{- if .Values.driver.enabled }}
+{{- $values := .Values.driver }}
+{{- $name := printf "%s-driver" (include "dragoman.fullname" .) }}
+{{- $selector := dict "app.kubernetes.io/name" $name }}
+{{- $paths := include "dragoman.paths" . | fromYaml }}
+{{- $plugin := printf "%s/plugins/%s" $paths.kubeletRoot (include "dragoman.driverName" .) }}
+{{- $host := eq $values.profile "host" }}
+{{- $vendorSpecs := and $host (ne $paths.vendorSpecsDir "none") }}
+{{- $annotations := merge dict ($values.podAnnotations | default dict) }}
+{{- if $host }}
+{{- /* Running drivers also find new sets, but only after a minute or two. */}}
+{{- with (include "dragoman.sets" . | fromYaml).file }}
+{{- $_ := set $annotations "checksum/sets" (toYaml . | sha256sum) }}
+{{- end }}
+{{- end }}
+{{- $security := deepCopy ($values.securityContext | default dict) }}
+{{- if eq .Values.distribution "openshift" }}
+{{- /* SELinux keeps other types out of the folders of the kubelet and of CDI. */}}
+{{- $_ := merge $security (dict "seLinuxOptions" (dict "type" "spc_t")) }}
+{{- end }}
+apiVersion: apps/v1
+kind: DaemonSet
+{{ include "dragoman.metadata" (list . $name $selector) }}
+spec:
+  selector:
+    matchLabels:
+      {{- toYaml $selector | nindent 6 }}
+  updateStrategy:
+    type: RollingUpdate
+    rollingUpdate:
+      maxSurge: {{ $values.maxSurge }}
+      maxUnavailable: 0
+  template:
+    metadata:
+      labels:
+        {{- merge dict $selector ($values.podLabels | default dict) (include "dragoman.labels" . | fromYaml) | toYaml | nindent 8 }}
+      {{- with $annotations }}
+      annotations:
+        {{- toYaml . | nindent 8 }}
+      {{- end }}
+    spec:
+      serviceAccountName: {{ $name }}
+      {{- include "dragoman.placement" (list . $values) | nindent 6 }}
+      terminationGracePeriodSeconds: 40
+      containers:
+        - name: driver
+          image: {{ include "dragoman.image" . | quote }}
+          imagePullPolicy: {{ .Values.image.pullPolicy }}
+          {{- with $values.command }}
+          command: {{ toJson . }}
+          {{- end }}
+          args:
+            - --profile={{ $values.profile }}
+            - --http-address=:8080
+            {{- with $values.name }}
+            - --driver-name={{ . }}
+            {{- end }}
+            {{- if $host }}
+            - --option=dev=/host/dev
+            - --option=sets=/etc/dragoman/sets.yaml
+            {{- end }}
+            {{- if $vendorSpecs }}
+            - --option=cdi=/host/etc/cdi
+            {{- end }}
+            {{- range $key, $value := $values.options }}
+            - {{ printf "--option=%s=%s" $key (include "dragoman.text" $value) | quote }}
+            {{- end }}
+            {{- range $values.extraArgs }}
+            - {{ quote . }}
+            {{- end }}
+          env:
+            - name: DRA_DRIVER_NODE_NAME
+              valueFrom: {fieldRef: {fieldPath: spec.nodeName}}
+            - name: DRA_DRIVER_POD_UID
+              valueFrom: {fieldRef: {fieldPath: metadata.uid}}
+            - name: DRA_DRIVER_KUBELET_ROOT
+              value: {{ quote $paths.kubeletRoot }}
+            - name: DRA_DRIVER_CDI_DIR
+              value: {{ quote $paths.cdiDir }}
+            {{- with $values.extraEnv }}
+            {{- toYaml . | nindent 12 }}
+            {{- end }}
+          ports:
+            - name: probes
+              containerPort: 8080
+          startupProbe:
+            tcpSocket: {port: probes}
+            periodSeconds: 1
+            failureThreshold: 300
+          livenessProbe:
+            httpGet: {path: /healthz, port: probes}
+            periodSeconds: 20
+            timeoutSeconds: 5
+            failureThreshold: 3
+          readinessProbe:
+            httpGet: {path: /readyz, port: probes}
+            periodSeconds: 2
+            timeoutSeconds: 5
+          resources:
+            {{- toYaml $values.resources | nindent 12 }}
+          securityContext:
+            {{- toYaml $security | nindent 12 }}
+          volumeMounts:
+            - {name: plugin, mountPath: {{ quote $plugin }}}
+            - {name: registry, mountPath: "{{ $paths.kubeletRoot }}/plugins_registry"}
+            - {name: cdi, mountPath: {{ quote $paths.cdiDir }}}
+            {{- if $host }}
+            - {name: dev, mountPath: /host/dev, readOnly: true}
+            - {name: sets, mountPath: /etc/dragoman, readOnly: true}
+            {{- end }}
+            {{- if $vendorSpecs }}
+            - {name: vendor-specs, mountPath: /host/etc/cdi, readOnly: true}
+            {{- end }}
+            {{- with $values.extraVolumeMounts }}
+            {{- toYaml . | nindent 12 }}
+            {{- end }}
+      volumes:
+        - name: plugin
+          hostPath: {path: {{ quote $plugin }}, type: DirectoryOrCreate}
+        - name: registry
+          hostPath: {path: "{{ $paths.kubeletRoot }}/plugins_registry", type: DirectoryOrCreate}
+        - name: cdi
+          hostPath: {path: {{ quote $paths.cdiDir }}, type: DirectoryOrCreate}
+        {{- if $host }}
+        - name: dev
+          hostPath: {path: /dev, type: Directory}
+        {{- /* Not named as in the overlay, whose volume has another type: a takeover would merge the two. */}}
+        - name: sets
+          configMap: {name: {{ include "dragoman.fullname" . }}-device-sets, optional: true}
+        {{- end }}
+        {{- if $vendorSpecs }}
+        - name: vendor-specs
+          hostPath: {path: {{ quote $paths.vendorSpecsDir }}, type: DirectoryOrCreate}
+        {{- end }}
+        {{- with $values.extraVolumes }}
+        {{- toYaml . | nindent 8 }}
+        {{- end }}
+{{- end }}

@@ -1,0 +1,67 @@
+{{- if .Values.operator.enabled }}
+{{- $values := .Values.operator }}
+{{- $name := printf "%s-operator" (include "dragoman.fullname" .) }}
+apiVersion: v1
+kind: ServiceAccount
+{{ include "dragoman.metadata" (list . $name) }}
+---
+apiVersion: rbac.authorization.k8s.io/v1
+kind: ClusterRole
+{{ include "dragoman.clusterMetadata" (list . $name) }}
+rules:
+  - {apiGroups: [""], resources: [pods], verbs: [list, watch]}
+  - {apiGroups: [""], resources: [pods/eviction], verbs: [create]}
+  - {apiGroups: [policy], resources: [poddisruptionbudgets], verbs: [list]}
+  - {apiGroups: [events.k8s.io], resources: [events], verbs: [create]}
+  - {apiGroups: [resource.k8s.io], resources: [resourceclaims], verbs: [list, watch]}
+  - {apiGroups: [resource.k8s.io], resources: [resourceslices], verbs: [get, list, watch]}
+  - {apiGroups: [resource.k8s.io], resources: [devicetaintrules], verbs: [get, list, watch, create, delete]}
+  - {apiGroups: [dragoman.internal], resources: [devicemaintenances], verbs: [get, list, watch]}
+  - {apiGroups: [dragoman.internal], resources: [devicemaintenances/status], verbs: [patch]}
+  - apiGroups: [apiextensions.k8s.io]
+    resources: [customresourcedefinitions]
+    resourceNames: [devicemaintenances.dragoman.internal]
+    verbs: [get]
+  # This resource does not exist. The admission policy applies to whoever has this permission.
+  - {apiGroups: [dragoman.internal], resources: [policies], resourceNames: [operator], verbs: [obey]}
+  {{- if ne $values.mode "observe" }}
+  - {apiGroups: [resource.k8s.io], resources: [devicetaintrules/status], verbs: [patch]}
+  {{- end }}
+  {{- if $values.explainPendingAfter }}
+  - {apiGroups: [""], resources: [nodes], verbs: [list]}
+  - {apiGroups: [resource.k8s.io], resources: [deviceclasses], verbs: [list]}
+  {{- end }}
+  {{- if $values.allowPodDeletion }}
+  - {apiGroups: [""], resources: [pods], verbs: [delete]}
+  - {apiGroups: [""], resources: [pods/status], verbs: [patch]}
+  {{- end }}
+  {{- with $values.attachers }}
+  - {apiGroups: [""], resources: [namespaces], resourceNames: [kube-system], verbs: [get]}
+  - {apiGroups: [resource.k8s.io], resources: [resourceclaims], verbs: [get]}
+  - {apiGroups: [resource.k8s.io], resources: [resourceclaims/status], verbs: [patch]}
+  - apiGroups: [resource.k8s.io]
+    resources: [resourceclaims/driver]
+    resourceNames: {{ keys . | sortAlpha | toJson }}
+    verbs: ["arbitrary-node:patch"]
+  {{- end }}
+---
+apiVersion: rbac.authorization.k8s.io/v1
+kind: ClusterRoleBinding
+{{ include "dragoman.clusterMetadata" (list . $name) }}
+{{ include "dragoman.binds" (list . "ClusterRole" $name $name) }}
+---
+apiVersion: rbac.authorization.k8s.io/v1
+kind: Role
+{{ include "dragoman.metadata" (list . $name) }}
+rules:
+  - {apiGroups: [coordination.k8s.io], resources: [leases], verbs: [create]}
+  - {apiGroups: [coordination.k8s.io], resources: [leases], resourceNames: [dragoman-operator], verbs: [get, update]}
+---
+apiVersion: rbac.authorization.k8s.io/v1
+kind: RoleBinding
+{{ include "dragoman.metadata" (list . $name) }}
+{{ include "dragoman.binds" (list . "Role" $name $name) }}
+{{- /* The policies have the same names in every release, so Helm refuses a second operator. */}}
+{{- $policies := .Files.Get "files/admission.yaml" | replace ":dragoman-operator'" (printf ":%s'" $name) }}
+{{- include "dragoman.objects" (list . ($policies | replace "only with components/operator-deleting" "only with operator.allowPodDeletion") nil) }}
+{{- end }}

@@ -1,0 +1,97 @@
+{{- if .Values.operator.enabled }}
+{{- $values := .Values.operator }}
+{{- $name := printf "%s-operator" (include "dragoman.fullname" .) }}
+{{- $selector := dict "app.kubernetes.io/name" $name }}
+apiVersion: apps/v1
+kind: Deployment
+{{ include "dragoman.metadata" (list . $name $selector) }}
+spec:
+  replicas: {{ $values.replicas }}
+  selector:
+    matchLabels:
+      {{- toYaml $selector | nindent 6 }}
+  template:
+    metadata:
+      labels:
+        {{- merge dict $selector ($values.podLabels | default dict) (include "dragoman.labels" . | fromYaml) | toYaml | nindent 8 }}
+      {{- with $values.podAnnotations }}
+      annotations:
+        {{- toYaml . | nindent 8 }}
+      {{- end }}
+    spec:
+      serviceAccountName: {{ $name }}
+      {{- include "dragoman.placement" (list . $values) | nindent 6 }}
+      terminationGracePeriodSeconds: 45
+      topologySpreadConstraints:
+        - maxSkew: 1
+          topologyKey: kubernetes.io/hostname
+          whenUnsatisfiable: ScheduleAnyway
+          labelSelector:
+            matchLabels:
+              {{- toYaml $selector | nindent 14 }}
+      securityContext:
+        {{- include "dragoman.nonRoot" . | nindent 8 }}
+      containers:
+        - name: operator
+          image: {{ include "dragoman.image" . | quote }}
+          imagePullPolicy: {{ .Values.image.pullPolicy }}
+          command: [dra-operator]
+          args:
+            - --mode={{ $values.mode }}
+            - --http-address=:8080
+            {{- with $values.explainPendingAfter }}
+            - --explain-pending-after={{ . }}
+            {{- end }}
+            {{- range $driver, $attacher := $values.attachers }}
+            - {{ printf "--attacher=%s=%s" $driver $attacher.name | quote }}
+            {{- range $key, $value := $attacher.options }}
+            - {{ printf "--attacher-option=%s:%s=%s" $driver $key (include "dragoman.text" $value) | quote }}
+            {{- end }}
+            {{- end }}
+            {{- range $values.extraArgs }}
+            - {{ quote . }}
+            {{- end }}
+          env:
+            - name: DRA_OPERATOR_IDENTITY
+              valueFrom: {fieldRef: {fieldPath: metadata.name}}
+            - name: DRA_OPERATOR_LEASE_NAMESPACE
+              valueFrom: {fieldRef: {fieldPath: metadata.namespace}}
+            {{- with $values.extraEnv }}
+            {{- toYaml . | nindent 12 }}
+            {{- end }}
+          ports:
+            - name: probes
+              containerPort: 8080
+          startupProbe:
+            httpGet: {path: /healthz, port: probes}
+            periodSeconds: 1
+            failureThreshold: 300
+          livenessProbe:
+            httpGet: {path: /healthz, port: probes}
+            periodSeconds: 20
+            timeoutSeconds: 5
+            failureThreshold: 3
+          readinessProbe:
+            httpGet: {path: /readyz, port: probes}
+            periodSeconds: 5
+            timeoutSeconds: 5
+          resources:
+            {{- toYaml $values.resources | nindent 12 }}
+          securityContext:
+            allowPrivilegeEscalation: false
+            readOnlyRootFilesystem: true
+            capabilities: {drop: [ALL]}
+          {{- with $values.extraVolumeMounts }}
+          volumeMounts:
+            {{- toYaml . | nindent 12 }}
+          {{- end }}
+      {{- with $values.extraVolumes }}
+      volumes:
+        {{- toYaml . | nindent 8 }}
+      {{- end }}
+---
+# The operator would create it, but then an uninstall would leave it behind.
+apiVersion: coordination.k8s.io/v1
+kind: Lease
+{{ include "dragoman.metadata" (list . "dragoman-operator") }}
+{{- end }}

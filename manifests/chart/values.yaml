@@ -1,0 +1,154 @@
+# docs/install.md in the repository explains how to install, upgrade and uninstall.
+
+image:
+  # One image has the driver and the operator. The nodes must be able to pull it.
+  repository: localhost/dragoman
+  # Empty: the appVersion of the chart.
+  tag: ""
+  # sha256:…; takes precedence over the tag.
+  digest: ""
+  pullPolicy: IfNotPresent
+# For example [{name: registry-credentials}].
+imagePullSecrets: []
+
+# k3s, microk8s, talos, gke or openshift: sets the paths on the nodes, and for OpenShift the SCC and the UIDs.
+distribution: ""
+
+# The devices that profile host offers (docs/host-devices.md). Each set gets the DeviceClass host-NAME, with the
+# extended resource devic.es/NAME. For these four, {} is the built-in definition, and any other replaces it.
+# `enabled: false` or null turns a set off.
+sets:
+  fuse: {}
+  tun: {}
+  kvm: {}
+  render: {}
+  # zigbee:
+  #   usb: [{vendor: "10c4", product: "ea60"}]
+  #   give: [tty]
+  #   alias: /dev/zigbee
+# More sets, as in the configuration file of generic-device-plugin.
+devices: []
+# A second domain for the extended resources, such as squat.ai.
+domain: ""
+
+driver:
+  enabled: true
+  # host, gpu (simulated), or the profile of a vendor's image.
+  profile: host
+  # The name of the DRA driver. Empty: that of the built-in profile.
+  name: ""
+  # Empty: the entry point of the image.
+  command: []
+  # Options of the profile, such as {count: 4}.
+  options: {}
+  # Other settings (docs/reference/driver-settings.md), such as [--log-level=debug].
+  extraArgs: []
+  extraEnv: []
+  extraVolumes: []
+  extraVolumeMounts: []
+  # Paths on the nodes. Empty: those of the distribution.
+  # The kubelet's --root-dir.
+  kubeletRoot: ""
+  # A folder from which the container runtime reads CDI specs. The driver writes to it.
+  cdiDir: ""
+  # Profile host: the folder with other vendors' CDI specs, or `none`.
+  vendorSpecsDir: ""
+  # Other profiles than host: a DeviceClass with the name of the driver, for all its devices.
+  deviceClass:
+    create: true
+    # For example example.com/widget.
+    extendedResourceName: ""
+  # Lets the driver set binding conditions of claims on its node (docs/binding.md).
+  allowConditions: false
+  # Lets the driver publish pools that are not named after its node. It can then evict the pods of other nodes.
+  allowOtherPoolNames: false
+  resources:
+    requests: {cpu: 20m, memory: 100Mi}
+    limits: {memory: 300Mi}
+  # Pods with claims stay Terminating without their driver, so it must be evicted last.
+  priorityClassName: system-node-critical
+  tolerations:
+    - operator: Exists
+  nodeSelector:
+    kubernetes.io/os: linux
+  affinity: {}
+  podAnnotations: {}
+  podLabels: {}
+  # Root owns the sockets and the CDI folder; no capabilities are needed.
+  securityContext:
+    runAsUser: 0
+    allowPrivilegeEscalation: false
+    readOnlyRootFilesystem: true
+    capabilities: {drop: [ALL]}
+    seccompProfile: {type: RuntimeDefault}
+  # On how many nodes, or which percentage, a new driver starts at a time. It starts before the old one stops.
+  maxSurge: 1
+
+# One operator serves all DRA drivers of a cluster. Turn it off in every other release.
+operator:
+  enabled: true
+  # One replica leads; the others take over within 20 seconds.
+  replicas: 2
+  # evict, observe, or auto: evict the pods of tainted devices unless kube-controller-manager does.
+  mode: auto
+  # Seconds after which an Event tells why a pod gets no devices; 0: never. Lets the operator list Nodes and
+  # DeviceClasses.
+  explainPendingAfter: 0
+  # Lets the operator delete any pod, ignoring PodDisruptionBudgets: for deadlines of drains, and for --delete-after.
+  allowPodDeletion: false
+  # Attachers by the name of their driver (docs/binding.md). Lets the operator write the status of these drivers' claims.
+  attachers: {}
+  #   fabric.example.com:
+  #     name: fabric
+  #     options: {url: "http://fabric-manager.default:8600"}
+  # Other settings (docs/reference/operator-settings.md), such as [--pods-per-second=5].
+  extraArgs: []
+  extraEnv: []
+  extraVolumes: []
+  extraVolumeMounts: []
+  resources:
+    requests: {cpu: 50m, memory: 200Mi}
+    limits: {memory: 700Mi}
+  priorityClassName: system-cluster-critical
+  tolerations: []
+  nodeSelector:
+    kubernetes.io/os: linux
+  affinity: {}
+  podAnnotations: {}
+  podLabels: {}
+
+crds:
+  # The CRD of DeviceMaintenances, upgraded with the release. null: if the operator is enabled.
+  enabled: null
+  # Keep it after an uninstall. Drained devices then stay out of service.
+  keep: false
+
+# GKE creates pods with a system-… priority class only in namespaces that have a ResourceQuota for it. It limits nothing.
+resourceQuota:
+  enabled: true
+
+monitoring:
+  # Scrapes driver and operator. This and the alerts need the Prometheus Operator.
+  podMonitor:
+    enabled: false
+    # The labels by which your Prometheus selects it, such as {release: kube-prometheus-stack}.
+    labels: {}
+  alerts:
+    enabled: false
+    labels: {}
+  # A ConfigMap for the sidecar of Grafana's chart.
+  dashboard:
+    enabled: false
+    labels: {grafana_dashboard: "1"}
+
+tests:
+  # `helm test` starts a pod with a device of this class. Empty: host-fuse, or the class of another profile.
+  deviceClass: ""
+
+# For `helm template | kubectl apply`: adds the Namespace, and leaves out the test and the labels of Helm.
+standalone: false
+# Added to all objects.
+commonLabels: {}
+# Names of objects begin with the name of the release, and `dragoman` unless it contains that.
+nameOverride: ""
+fullnameOverride: ""

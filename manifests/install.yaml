@@ -1,0 +1,801 @@
+# Generated from the chart by `make manifests`. Do not edit.
+---
+# Source: dragoman/templates/namespace.yaml
+apiVersion: v1
+kind: Namespace
+metadata:
+  name: "dragoman-system"
+  labels:
+    app.kubernetes.io/part-of: dragoman
+    pod-security.kubernetes.io/enforce: privileged
+
+---
+# Source: dragoman/templates/resourcequotas.yaml
+apiVersion: v1
+kind: ResourceQuota
+metadata:
+  name: "dragoman-driver"
+  labels:
+    app.kubernetes.io/part-of: dragoman
+  namespace: "dragoman-system"
+spec:
+  hard: {pods: 1G}
+  scopeSelector:
+    matchExpressions:
+      - {scopeName: PriorityClass, operator: In, values: [system-node-critical]}
+---
+# Source: dragoman/templates/resourcequotas.yaml
+apiVersion: v1
+kind: ResourceQuota
+metadata:
+  name: "dragoman-operator"
+  labels:
+    app.kubernetes.io/part-of: dragoman
+  namespace: "dragoman-system"
+spec:
+  hard: {pods: 1G}
+  scopeSelector:
+    matchExpressions:
+      - {scopeName: PriorityClass, operator: In, values: [system-cluster-critical]}
+
+---
+# Source: dragoman/templates/driver-rbac.yaml
+apiVersion: v1
+kind: ServiceAccount
+metadata:
+  name: "dragoman-driver"
+  labels:
+    app.kubernetes.io/part-of: dragoman
+  namespace: "dragoman-system"
+---
+# Source: dragoman/templates/operator-rbac.yaml
+apiVersion: v1
+kind: ServiceAccount
+metadata:
+  name: "dragoman-operator"
+  labels:
+    app.kubernetes.io/part-of: dragoman
+  namespace: "dragoman-system"
+---
+# Source: dragoman/templates/crds.yaml
+apiVersion: apiextensions.k8s.io/v1
+kind: CustomResourceDefinition
+metadata:
+  labels:
+    app.kubernetes.io/part-of: dragoman
+  name: devicemaintenances.dragoman.internal
+spec:
+  group: dragoman.internal
+  names:
+    kind: DeviceMaintenance
+    listKind: DeviceMaintenanceList
+    plural: devicemaintenances
+    singular: devicemaintenance
+  scope: Cluster
+  versions:
+  - additionalPrinterColumns:
+    - jsonPath: .status.phase
+      name: Phase
+      type: string
+    - jsonPath: .status.devices
+      name: Devices
+      type: integer
+    - jsonPath: .status.pods
+      name: Pods
+      type: integer
+    - jsonPath: .spec.deadline
+      name: Deadline
+      type: string
+    - jsonPath: .metadata.creationTimestamp
+      name: Age
+      type: date
+    - jsonPath: .status.message
+      name: Message
+      priority: 1
+      type: string
+    name: v1alpha1
+    schema:
+      openAPIV3Schema:
+        description: Takes devices out of service. New pods do not get them, and the
+          pods that use them are evicted within their PodDisruptionBudgets. Delete
+          it to put the devices back into service.
+        properties:
+          apiVersion:
+            type: string
+          kind:
+            type: string
+          metadata:
+            properties:
+              name:
+                maxLength: 63
+                type: string
+            type: object
+          spec:
+            description: Which devices are drained, and how fast.
+            properties:
+              deadline:
+                description: When devices that are still in use get a NoExecute taint.
+                  kube-controller-manager then deletes their pods, ignoring PodDisruptionBudgets.
+                  The operator needs the permission to delete pods for this.
+                format: date-time
+                type: string
+              devices:
+                description: A device is selected if it matches all fields of one
+                  item. Cannot be changed.
+                items:
+                  minProperties: 1
+                  properties:
+                    device:
+                      description: Name of the device in its pool.
+                      maxLength: 63
+                      minLength: 1
+                      nullable: true
+                      type: string
+                    driver:
+                      description: Name of the DRA driver.
+                      maxLength: 63
+                      minLength: 1
+                      nullable: true
+                      type: string
+                    expression:
+                      description: A CEL expression, as in the selectors of a DeviceClass.
+                      maxLength: 10240
+                      minLength: 1
+                      nullable: true
+                      type: string
+                    node:
+                      description: The node that the device belongs to.
+                      maxLength: 253
+                      minLength: 1
+                      nullable: true
+                      type: string
+                    pool:
+                      description: Name of the pool.
+                      maxLength: 253
+                      minLength: 1
+                      nullable: true
+                      type: string
+                  type: object
+                  x-kubernetes-preserve-unknown-fields: true
+                  x-kubernetes-validations:
+                  - message: must have driver, pool, device, node or expression
+                    rule: has(self.driver) || has(self.pool) || has(self.device) ||
+                      has(self.node) || has(self.expression)
+                maxItems: 128
+                minItems: 1
+                type: array
+                x-kubernetes-validations:
+                - message: cannot be changed; create another DeviceMaintenance
+                  rule: self == oldSelf
+              dryRun:
+                default: false
+                description: Only report in the status what would happen.
+                type: boolean
+                x-kubernetes-validations:
+                - message: the drain has begun; to cancel it, delete the DeviceMaintenance
+                  rule: oldSelf || !self
+              maxTerminating:
+                default: 5
+                description: How many pods of the devices may be terminating at a
+                  time.
+                maximum: 1000
+                minimum: 1
+                type: integer
+            required:
+            - devices
+            type: object
+            x-kubernetes-preserve-unknown-fields: true
+          status:
+            description: The progress, written by dra-operator.
+            properties:
+              conditions:
+                description: Drained is true while no claim uses the devices.
+                items:
+                  properties:
+                    lastTransitionTime:
+                      format: date-time
+                      type: string
+                    message:
+                      type: string
+                    observedGeneration:
+                      type: integer
+                    reason:
+                      type: string
+                    status:
+                      type: string
+                    type:
+                      type: string
+                  required:
+                  - type
+                  - status
+                  type: object
+                type: array
+                x-kubernetes-list-map-keys:
+                - type
+                x-kubernetes-list-type: map
+              details:
+                description: What the maintenance waits for; at most 20 items.
+                items:
+                  type: string
+                type: array
+              devices:
+                description: Number of selected devices.
+                type: integer
+              evicting:
+                description: UIDs of the pods whose eviction has begun.
+                items:
+                  type: string
+                type: array
+              message:
+                description: The progress in one sentence.
+                type: string
+              observedGeneration:
+                description: The generation that the status is about.
+                type: integer
+              phase:
+                description: Pending, Draining, Done, DryRun or Refused.
+                type: string
+              pods:
+                description: Number of pods that still use them.
+                type: integer
+            type: object
+        required:
+        - spec
+        type: object
+        x-kubernetes-preserve-unknown-fields: true
+    served: true
+    storage: true
+    subresources:
+      status: {}
+
+---
+# Source: dragoman/templates/driver-rbac.yaml
+apiVersion: rbac.authorization.k8s.io/v1
+kind: ClusterRole
+metadata:
+  name: "dragoman-driver"
+  labels:
+    app.kubernetes.io/part-of: dragoman
+rules:
+  - {apiGroups: [""], resources: [nodes], verbs: [get]}
+  - {apiGroups: [resource.k8s.io], resources: [resourceclaims], verbs: [get, list]}
+  - {apiGroups: [resource.k8s.io], resources: [resourceslices], verbs: [get, list, watch, create, update, delete]}
+  # The resources of dragoman.internal do not exist. The admission policy asks for these permissions.
+  - {apiGroups: [dragoman.internal], resources: [policies], resourceNames: [driver], verbs: [obey]}
+  - {apiGroups: [dragoman.internal], resources: [drivers], resourceNames: ["host.dragoman.internal"], verbs: [publish]}
+---
+# Source: dragoman/templates/operator-rbac.yaml
+apiVersion: rbac.authorization.k8s.io/v1
+kind: ClusterRole
+metadata:
+  name: "dragoman-operator"
+  labels:
+    app.kubernetes.io/part-of: dragoman
+rules:
+  - {apiGroups: [""], resources: [pods], verbs: [list, watch]}
+  - {apiGroups: [""], resources: [pods/eviction], verbs: [create]}
+  - {apiGroups: [policy], resources: [poddisruptionbudgets], verbs: [list]}
+  - {apiGroups: [events.k8s.io], resources: [events], verbs: [create]}
+  - {apiGroups: [resource.k8s.io], resources: [resourceclaims], verbs: [list, watch]}
+  - {apiGroups: [resource.k8s.io], resources: [resourceslices], verbs: [get, list, watch]}
+  - {apiGroups: [resource.k8s.io], resources: [devicetaintrules], verbs: [get, list, watch, create, delete]}
+  - {apiGroups: [dragoman.internal], resources: [devicemaintenances], verbs: [get, list, watch]}
+  - {apiGroups: [dragoman.internal], resources: [devicemaintenances/status], verbs: [patch]}
+  - apiGroups: [apiextensions.k8s.io]
+    resources: [customresourcedefinitions]
+    resourceNames: [devicemaintenances.dragoman.internal]
+    verbs: [get]
+  # This resource does not exist. The admission policy applies to whoever has this permission.
+  - {apiGroups: [dragoman.internal], resources: [policies], resourceNames: [operator], verbs: [obey]}
+  - {apiGroups: [resource.k8s.io], resources: [devicetaintrules/status], verbs: [patch]}
+---
+# Source: dragoman/templates/driver-rbac.yaml
+apiVersion: rbac.authorization.k8s.io/v1
+kind: ClusterRoleBinding
+metadata:
+  name: "dragoman-driver"
+  labels:
+    app.kubernetes.io/part-of: dragoman
+roleRef:
+  apiGroup: rbac.authorization.k8s.io
+  kind: ClusterRole
+  name: dragoman-driver
+subjects:
+  - kind: ServiceAccount
+    name: dragoman-driver
+    namespace: "dragoman-system"
+---
+# Source: dragoman/templates/operator-rbac.yaml
+apiVersion: rbac.authorization.k8s.io/v1
+kind: ClusterRoleBinding
+metadata:
+  name: "dragoman-operator"
+  labels:
+    app.kubernetes.io/part-of: dragoman
+roleRef:
+  apiGroup: rbac.authorization.k8s.io
+  kind: ClusterRole
+  name: dragoman-operator
+subjects:
+  - kind: ServiceAccount
+    name: dragoman-operator
+    namespace: "dragoman-system"
+---
+# Source: dragoman/templates/driver-rbac.yaml
+# Events about the Node are created in the namespace default.
+apiVersion: rbac.authorization.k8s.io/v1
+kind: Role
+metadata:
+  name: "dragoman-driver-events"
+  labels:
+    app.kubernetes.io/part-of: dragoman
+  namespace: default
+rules:
+  - {apiGroups: [events.k8s.io], resources: [events], verbs: [create]}
+---
+# Source: dragoman/templates/operator-rbac.yaml
+apiVersion: rbac.authorization.k8s.io/v1
+kind: Role
+metadata:
+  name: "dragoman-operator"
+  labels:
+    app.kubernetes.io/part-of: dragoman
+  namespace: "dragoman-system"
+rules:
+  - {apiGroups: [coordination.k8s.io], resources: [leases], verbs: [create]}
+  - {apiGroups: [coordination.k8s.io], resources: [leases], resourceNames: [dragoman-operator], verbs: [get, update]}
+---
+# Source: dragoman/templates/driver-rbac.yaml
+apiVersion: rbac.authorization.k8s.io/v1
+kind: RoleBinding
+metadata:
+  name: "dragoman-driver-events"
+  labels:
+    app.kubernetes.io/part-of: dragoman
+  namespace: default
+roleRef:
+  apiGroup: rbac.authorization.k8s.io
+  kind: Role
+  name: dragoman-driver-events
+subjects:
+  - kind: ServiceAccount
+    name: dragoman-driver
+    namespace: "dragoman-system"
+---
+# Source: dragoman/templates/operator-rbac.yaml
+apiVersion: rbac.authorization.k8s.io/v1
+kind: RoleBinding
+metadata:
+  name: "dragoman-operator"
+  labels:
+    app.kubernetes.io/part-of: dragoman
+  namespace: "dragoman-system"
+roleRef:
+  apiGroup: rbac.authorization.k8s.io
+  kind: Role
+  name: dragoman-operator
+subjects:
+  - kind: ServiceAccount
+    name: dragoman-operator
+    namespace: "dragoman-system"
+---
+# Source: dragoman/templates/driver.yaml
+apiVersion: apps/v1
+kind: DaemonSet
+metadata:
+  name: "dragoman-driver"
+  labels:
+    app.kubernetes.io/name: dragoman-driver
+    app.kubernetes.io/part-of: dragoman
+  namespace: "dragoman-system"
+spec:
+  selector:
+    matchLabels:
+      app.kubernetes.io/name: dragoman-driver
+  updateStrategy:
+    type: RollingUpdate
+    rollingUpdate:
+      maxSurge: 1
+      maxUnavailable: 0
+  template:
+    metadata:
+      labels:
+        app.kubernetes.io/name: dragoman-driver
+        app.kubernetes.io/part-of: dragoman
+    spec:
+      serviceAccountName: dragoman-driver
+      nodeSelector:
+        kubernetes.io/os: linux
+      priorityClassName: system-node-critical
+      tolerations:
+      - operator: Exists
+      terminationGracePeriodSeconds: 40
+      containers:
+        - name: driver
+          image: "localhost/dragoman:0.1.0.dev0"
+          imagePullPolicy: IfNotPresent
+          args:
+            - --profile=host
+            - --http-address=:8080
+            - --option=dev=/host/dev
+            - --option=sets=/etc/dragoman/sets.yaml
+            - --option=cdi=/host/etc/cdi
+          env:
+            - name: DRA_DRIVER_NODE_NAME
+              valueFrom: {fieldRef: {fieldPath: spec.nodeName}}
+            - name: DRA_DRIVER_POD_UID
+              valueFrom: {fieldRef: {fieldPath: metadata.uid}}
+            - name: DRA_DRIVER_KUBELET_ROOT
+              value: "/var/lib/kubelet"
+            - name: DRA_DRIVER_CDI_DIR
+              value: "/var/run/cdi"
+          ports:
+            - name: probes
+              containerPort: 8080
+          startupProbe:
+            tcpSocket: {port: probes}
+            periodSeconds: 1
+            failureThreshold: 300
+          livenessProbe:
+            httpGet: {path: /healthz, port: probes}
+            periodSeconds: 20
+            timeoutSeconds: 5
+            failureThreshold: 3
+          readinessProbe:
+            httpGet: {path: /readyz, port: probes}
+            periodSeconds: 2
+            timeoutSeconds: 5
+          resources:
+            limits:
+              memory: 300Mi
+            requests:
+              cpu: 20m
+              memory: 100Mi
+          securityContext:
+            allowPrivilegeEscalation: false
+            capabilities:
+              drop:
+              - ALL
+            readOnlyRootFilesystem: true
+            runAsUser: 0
+            seccompProfile:
+              type: RuntimeDefault
+          volumeMounts:
+            - {name: plugin, mountPath: "/var/lib/kubelet/plugins/host.dragoman.internal"}
+            - {name: registry, mountPath: "/var/lib/kubelet/plugins_registry"}
+            - {name: cdi, mountPath: "/var/run/cdi"}
+            - {name: dev, mountPath: /host/dev, readOnly: true}
+            - {name: sets, mountPath: /etc/dragoman, readOnly: true}
+            - {name: vendor-specs, mountPath: /host/etc/cdi, readOnly: true}
+      volumes:
+        - name: plugin
+          hostPath: {path: "/var/lib/kubelet/plugins/host.dragoman.internal", type: DirectoryOrCreate}
+        - name: registry
+          hostPath: {path: "/var/lib/kubelet/plugins_registry", type: DirectoryOrCreate}
+        - name: cdi
+          hostPath: {path: "/var/run/cdi", type: DirectoryOrCreate}
+        - name: dev
+          hostPath: {path: /dev, type: Directory}
+        - name: sets
+          configMap: {name: dragoman-device-sets, optional: true}
+        - name: vendor-specs
+          hostPath: {path: "/etc/cdi", type: DirectoryOrCreate}
+
+---
+# Source: dragoman/templates/operator.yaml
+apiVersion: apps/v1
+kind: Deployment
+metadata:
+  name: "dragoman-operator"
+  labels:
+    app.kubernetes.io/name: dragoman-operator
+    app.kubernetes.io/part-of: dragoman
+  namespace: "dragoman-system"
+spec:
+  replicas: 2
+  selector:
+    matchLabels:
+      app.kubernetes.io/name: dragoman-operator
+  template:
+    metadata:
+      labels:
+        app.kubernetes.io/name: dragoman-operator
+        app.kubernetes.io/part-of: dragoman
+    spec:
+      serviceAccountName: dragoman-operator
+      nodeSelector:
+        kubernetes.io/os: linux
+      priorityClassName: system-cluster-critical
+      terminationGracePeriodSeconds: 45
+      topologySpreadConstraints:
+        - maxSkew: 1
+          topologyKey: kubernetes.io/hostname
+          whenUnsatisfiable: ScheduleAnyway
+          labelSelector:
+            matchLabels:
+              app.kubernetes.io/name: dragoman-operator
+      securityContext:
+        runAsNonRoot: true
+        runAsUser: 65532
+        runAsGroup: 65532
+        seccompProfile: {type: RuntimeDefault}
+      containers:
+        - name: operator
+          image: "localhost/dragoman:0.1.0.dev0"
+          imagePullPolicy: IfNotPresent
+          command: [dra-operator]
+          args:
+            - --mode=auto
+            - --http-address=:8080
+          env:
+            - name: DRA_OPERATOR_IDENTITY
+              valueFrom: {fieldRef: {fieldPath: metadata.name}}
+            - name: DRA_OPERATOR_LEASE_NAMESPACE
+              valueFrom: {fieldRef: {fieldPath: metadata.namespace}}
+          ports:
+            - name: probes
+              containerPort: 8080
+          startupProbe:
+            httpGet: {path: /healthz, port: probes}
+            periodSeconds: 1
+            failureThreshold: 300
+          livenessProbe:
+            httpGet: {path: /healthz, port: probes}
+            periodSeconds: 20
+            timeoutSeconds: 5
+            failureThreshold: 3
+          readinessProbe:
+            httpGet: {path: /readyz, port: probes}
+            periodSeconds: 5
+            timeoutSeconds: 5
+          resources:
+            limits:
+              memory: 700Mi
+            requests:
+              cpu: 50m
+              memory: 200Mi
+          securityContext:
+            allowPrivilegeEscalation: false
+            readOnlyRootFilesystem: true
+            capabilities: {drop: [ALL]}
+---
+# Source: dragoman/templates/devices.yaml
+apiVersion: resource.k8s.io/v1
+kind: DeviceClass
+metadata:
+  name: "host-fuse"
+  labels:
+    app.kubernetes.io/part-of: dragoman
+spec:
+  extendedResourceName: devic.es/fuse
+  selectors:
+    - cel:
+        expression: device.driver == 'host.dragoman.internal' && device.attributes['host.dragoman.internal'].set == 'fuse'
+---
+# Source: dragoman/templates/devices.yaml
+apiVersion: resource.k8s.io/v1
+kind: DeviceClass
+metadata:
+  name: "host-kvm"
+  labels:
+    app.kubernetes.io/part-of: dragoman
+spec:
+  extendedResourceName: devic.es/kvm
+  selectors:
+    - cel:
+        expression: device.driver == 'host.dragoman.internal' && device.attributes['host.dragoman.internal'].set == 'kvm'
+---
+# Source: dragoman/templates/devices.yaml
+apiVersion: resource.k8s.io/v1
+kind: DeviceClass
+metadata:
+  name: "host-render"
+  labels:
+    app.kubernetes.io/part-of: dragoman
+spec:
+  extendedResourceName: devic.es/render
+  selectors:
+    - cel:
+        expression: device.driver == 'host.dragoman.internal' && device.attributes['host.dragoman.internal'].set == 'render'
+---
+# Source: dragoman/templates/devices.yaml
+apiVersion: resource.k8s.io/v1
+kind: DeviceClass
+metadata:
+  name: "host-tun"
+  labels:
+    app.kubernetes.io/part-of: dragoman
+spec:
+  extendedResourceName: devic.es/tun
+  selectors:
+    - cel:
+        expression: device.driver == 'host.dragoman.internal' && device.attributes['host.dragoman.internal'].set == 'tun'
+
+---
+# Source: dragoman/templates/operator.yaml
+# The operator would create it, but then an uninstall would leave it behind.
+apiVersion: coordination.k8s.io/v1
+kind: Lease
+metadata:
+  name: "dragoman-operator"
+  labels:
+    app.kubernetes.io/part-of: dragoman
+  namespace: "dragoman-system"
+
+---
+# Source: dragoman/templates/driver-rbac.yaml
+apiVersion: admissionregistration.k8s.io/v1
+kind: ValidatingAdmissionPolicy
+metadata:
+  labels:
+    app.kubernetes.io/part-of: dragoman
+  name: dragoman-driver-own-slices
+spec:
+  failurePolicy: Fail
+  matchConditions:
+  - expression: request.userInfo.username.endsWith(':dragoman-driver') || authorizer.group('dragoman.internal').resource('policies').name('driver').check('obey').allowed()
+      && !authorizer.group('dragoman.internal').resource('policies').name('driver').check('*').allowed()
+    name: by-the-driver
+  matchConstraints:
+    resourceRules:
+    - apiGroups:
+      - resource.k8s.io
+      apiVersions:
+      - v1
+      - v1beta1
+      - v1beta2
+      operations:
+      - CREATE
+      - UPDATE
+      - DELETE
+      resources:
+      - resourceslices
+  validations:
+  - expression: variables.node != ''
+    message: the token has no node name; use a token that is bound to the pod of the
+      driver
+  - expression: variables.slice.spec.?nodeName.orValue('') == variables.node
+    messageExpression: '''a driver on node '' + variables.node + '' may write slices
+      of that node only'''
+  - expression: authorizer.group('dragoman.internal').resource('drivers').name(variables.slice.spec.driver).check('publish').allowed()
+    messageExpression: '''this service account may not write slices of driver '' +
+      variables.slice.spec.driver + ''; name the driver in its ClusterRole, for the
+      resource drivers of dragoman.internal'''
+  - expression: request.operation == 'DELETE' || object.spec.pool.name.split('/')[0]
+      == variables.node || authorizer.group('dragoman.internal').resource('pools').name(object.spec.pool.name).check('publish').allowed()
+    messageExpression: '''a driver on node '' + variables.node + '' may not write
+      pool '' + object.spec.pool.name + ''; name the pool '' + variables.node + ''
+      or '' + variables.node + ''/SUFFIX, or set driver.allowOtherPoolNames'''
+  variables:
+  - expression: request.userInfo.?extra[?'authentication.kubernetes.io/node-name'][?0].orValue('')
+    name: node
+  - expression: 'request.operation == ''DELETE'' ? oldObject : object'
+    name: slice
+---
+# Source: dragoman/templates/operator-rbac.yaml
+apiVersion: admissionregistration.k8s.io/v1
+kind: ValidatingAdmissionPolicy
+metadata:
+  labels:
+    app.kubernetes.io/part-of: dragoman
+  name: dragoman-operator-own-rules
+spec:
+  failurePolicy: Fail
+  matchConditions:
+  - expression: request.userInfo.username.endsWith(':dragoman-operator') || authorizer.group('dragoman.internal').resource('policies').name('operator').check('obey').allowed()
+      && !authorizer.group('dragoman.internal').resource('policies').name('operator').check('*').allowed()
+    name: by-the-operator
+  matchConstraints:
+    resourceRules:
+    - apiGroups:
+      - resource.k8s.io
+      apiVersions:
+      - v1
+      - v1beta2
+      - v1alpha3
+      operations:
+      - CREATE
+      - UPDATE
+      - DELETE
+      resources:
+      - devicetaintrules
+  validations:
+  - expression: variables.rule.metadata.name.startsWith('dragoman-')
+    messageExpression: '''the operator may write only its own rules, not '' + variables.rule.metadata.name'
+  - expression: request.operation == 'DELETE' || variables.rule.spec.taint.effect
+      in ['None', 'NoSchedule'] || variables.ofMaintenance
+    messageExpression: '''the operator may not create a rule with effect '' + variables.rule.spec.taint.effect'
+  - expression: request.operation == 'DELETE' || variables.rule.spec.taint.effect
+      in ['None', 'NoSchedule'] || authorizer.group('').resource('pods').check('delete').allowed()
+    message: a rule with effect NoExecute deletes pods, which the operator may do
+      only with operator.allowPodDeletion
+  - expression: request.operation == 'DELETE' || variables.rule.spec.taint.effect
+      == 'None' || variables.selectsOneDevice
+    message: a rule of the operator that taints a device must select one device by
+      driver, pool and device
+  variables:
+  - expression: 'request.operation == ''DELETE'' ? oldObject : object'
+    name: rule
+  - expression: has(variables.rule.spec.deviceSelector) && has(variables.rule.spec.deviceSelector.driver)
+      && has(variables.rule.spec.deviceSelector.pool) && has(variables.rule.spec.deviceSelector.device)
+    name: selectsOneDevice
+  - expression: has(variables.rule.metadata.ownerReferences) && variables.rule.metadata.ownerReferences.exists(owner,
+      owner.apiVersion.startsWith('dragoman.internal/') && owner.kind == 'DeviceMaintenance')
+    name: ofMaintenance
+---
+# Source: dragoman/templates/operator-rbac.yaml
+apiVersion: admissionregistration.k8s.io/v1
+kind: ValidatingAdmissionPolicy
+metadata:
+  labels:
+    app.kubernetes.io/part-of: dragoman
+  name: dragoman-maintenance-fields
+spec:
+  failurePolicy: Fail
+  matchConditions:
+  - expression: '!has(object.metadata.deletionTimestamp)'
+    name: not-being-deleted
+  matchConstraints:
+    resourceRules:
+    - apiGroups:
+      - dragoman.internal
+      apiVersions:
+      - v1alpha1
+      operations:
+      - CREATE
+      - UPDATE
+      resources:
+      - devicemaintenances
+  validations:
+  - expression: size(variables.unknown) == 0
+    messageExpression: '''unknown field '' + string(variables.unknown[0]) + ''; spec
+      has devices, maxTerminating, deadline and dryRun'''
+  - expression: size(variables.wrong) == 0
+    messageExpression: '''field '' + string(variables.wrong[0][0]) + '' in spec.devices
+      is unknown or null; use driver, pool, device, node or expression'''
+  variables:
+  - expression: dyn(object).filter(name, !(name in ['apiVersion', 'kind', 'metadata',
+      'spec', 'status'])) + dyn(object.spec).filter(name, !(name in ['devices', 'maxTerminating',
+      'deadline', 'dryRun']))
+    name: unknown
+  - expression: dyn(object.spec.devices).map(item, item.filter(name, !(name in ['driver',
+      'pool', 'device', 'node', 'expression']) || item[name] == null)).filter(names,
+      size(names) > 0)
+    name: wrong
+---
+# Source: dragoman/templates/driver-rbac.yaml
+apiVersion: admissionregistration.k8s.io/v1
+kind: ValidatingAdmissionPolicyBinding
+metadata:
+  labels:
+    app.kubernetes.io/part-of: dragoman
+  name: dragoman-driver-own-slices
+spec:
+  policyName: dragoman-driver-own-slices
+  validationActions:
+  - Deny
+
+---
+# Source: dragoman/templates/operator-rbac.yaml
+apiVersion: admissionregistration.k8s.io/v1
+kind: ValidatingAdmissionPolicyBinding
+metadata:
+  labels:
+    app.kubernetes.io/part-of: dragoman
+  name: dragoman-operator-own-rules
+spec:
+  policyName: dragoman-operator-own-rules
+  validationActions:
+  - Deny
+---
+# Source: dragoman/templates/operator-rbac.yaml
+apiVersion: admissionregistration.k8s.io/v1
+kind: ValidatingAdmissionPolicyBinding
+metadata:
+  labels:
+    app.kubernetes.io/part-of: dragoman
+  name: dragoman-maintenance-fields
+spec:
+  policyName: dragoman-maintenance-fields
+  validationActions:
+  - Deny
