@@ -41,9 +41,9 @@ venv: $(VENV)/.installed  ## Make the virtual environment with pinned, hashed pa
 requirements: venv  ## Pin requirements/*.txt anew from pyproject.toml and requirements/*.in
 	@$(PY) -m pip install --quiet --disable-pip-version-check uv
 	@for out in dev docs image; do \
-	  if [ $$out = dev ]; then sources="--extra all pyproject.toml requirements/dev.in"; \
+	  if [ $$out = dev ]; then sources="pyproject.toml requirements/dev.in"; \
 	  elif [ $$out = docs ]; then sources=requirements/docs.in; \
-	  else sources="--extra driver --extra operator pyproject.toml requirements/image.in -c requirements/dev.txt"; fi; \
+	  else sources="pyproject.toml requirements/image.in -c requirements/dev.txt"; fi; \
 	  $(VENV)/bin/uv pip compile -q --upgrade --universal --python-version 3.11 --generate-hashes \
 	    --no-emit-index-url --no-header $$sources -o requirements/$$out.txt; done
 

@@ -11,7 +11,7 @@ def main() -> int:
     except ModuleNotFoundError as error:
         sys.stderr.write(
             f"dra-driver: the package {error.name!r} is missing; "
-            "install the extra: pip install 'dragoman[driver]'\n"
+            "install it with: pip install 'dragoman[driver]'\n"
         )
         return 2
     return run()

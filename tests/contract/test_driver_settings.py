@@ -343,7 +343,7 @@ def test_without_its_extra_the_program_names_the_package_to_install() -> None:
     assert done.stdout == ""
     pattern = (
         r"dra-driver: the package '\w+' is missing; "
-        r"install the extra: pip install 'dragoman\[driver\]'\n"
+        r"install it with: pip install 'dragoman\[driver\]'\n"
     )
     assert re.fullmatch(pattern, done.stderr), done.stderr
 
