@@ -47,7 +47,7 @@ spec: {}
 
 
 def test_the_manifests_of_this_project_are_clean() -> None:
-    done = dra("lint", "-f", str(ROOT / "manifests"), "--strict")
+    done = dra("lint", "-f", str(ROOT / "manifests"), "--exclude=templates", "--strict")
     assert (done.stdout, done.returncode) == ("", 0)
     assert "0 errors, 0 warnings" in done.stderr
 

@@ -199,7 +199,7 @@ def _codes(kind: type[enum.Enum], group: str = "") -> Iterator[Code]:
 
 def custom_resources() -> list[dict[str, Any]]:
     """Returns the CustomResourceDefinitions in ``manifests``."""
-    texts = (path.read_text() for path in sorted((ROOT / "manifests").rglob("*.yaml")))
+    texts = (path.read_text() for path in sorted(ROOT.glob("manifests/components/*/*.yaml")))
     kind = "CustomResourceDefinition"
     documents = (d for text in texts if f"\nkind: {kind}" in text for d in yaml.safe_load_all(text))
     return [document for document in documents if document["kind"] == kind]
