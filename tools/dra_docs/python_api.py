@@ -3,6 +3,7 @@
 from __future__ import annotations
 
 import ast
+import copy
 import enum
 import importlib
 import inspect
@@ -51,7 +52,7 @@ def _definition(name: str, public: Mapping[str, Any]) -> str:
     value = public[name]
     module, node = source.definition(value)
     if isinstance(node, ast.FunctionDef):
-        return blocks(f"### `{name}`", _function(name, node))
+        return blocks(f"### `{name}`", _function(name, module, node))
     bases = [base.__name__ for base in value.__mro__[1:] if base in public.values()][:1]
     if issubclass(value, enum.Enum):
         members = [n for n in node.body if isinstance(n, ast.Assign)]
@@ -64,7 +65,7 @@ def _definition(name: str, public: Mapping[str, Any]) -> str:
         docstring(ast.get_docstring(node)),
         f"Extends {code(*bases)}." if bases else "",
         fields,
-        *(_function(f"{name}.{m.name}".removesuffix(".__init__"), m) for m in _methods(node)),
+        *(_function(f"{name}.{method.name}", module, method) for method in _methods(node)),
     )
 
 
@@ -86,12 +87,15 @@ def _methods(node: ast.ClassDef) -> Iterator[ast.FunctionDef]:
             yield method
 
 
-def _function(name: str, node: ast.FunctionDef) -> str:
+def _function(name: str, module: source.Module, node: ast.FunctionDef) -> str:
+    name = name.removesuffix(".__init__")
     returns = ast.unparse(node.returns) if node.returns else "None"
     if any(ast.unparse(decorator).endswith("property") for decorator in node.decorator_list):
         signature = f"{name}: {returns}"
     else:
-        arguments = re.sub(r"^(self|cls)(, |$)", "", ast.unparse(node.args))
+        written = copy.copy(node.args)  # with the defaults as in the source: 0o644, not 420
+        written.defaults = [ast.Name(module.text(default)) for default in node.args.defaults]
+        arguments = re.sub(r"^(self|cls)(, |$)", "", ast.unparse(written))
         arguments = re.sub(r"(?<=[\w\]])=", " = ", arguments)
         signature = f"{name}({arguments})" + ("" if node.name == "__init__" else f" -> {returns}")
         if len(signature) > 90:
