@@ -191,6 +191,7 @@ class _KubeletPlugin:
             identity=files.machine_identity(node.plugin_dir),
             on_pools=claims.hardware.set_pools,
             prepared=claims.prepared.results,
+            held=claims.prepared.hardware,
             record=PublishedRecord(node.plugin_dir / "published.json", s.driver_name, node.name),
         )
         stack.callback(controller.stop)

@@ -14,6 +14,7 @@ import pytest
 from dra_cli import app
 from dra_testing.driver_harness import VENDOR, Result
 from dra_testing.prepared_claims import Node, rewrite
+from dra_testing.slices import slices_of
 from testcluster.polling import wait_for
 
 pytestmark = pytest.mark.sandbox
@@ -31,6 +32,12 @@ CARD = "--option=card=yes"
 
 def share(device, number):
     return Result(device, VENDOR, share=f"{number}0000000-0000-0000-0000-000000000000")
+
+
+def published(node):
+    specs = [item["spec"] for item in slices_of(node.cluster, VENDOR)]
+    own = [spec for spec in specs if spec["pool"]["name"] == node.harness.node]
+    return {device["name"]: device for spec in own for device in spec.get("devices", ())}
 
 
 def as_first_records(path):
@@ -90,13 +97,32 @@ def test_the_record_keeps_the_counters_of_a_partition_that_is_no_longer_reported
     driver = node.start(CARD)
     assert node.prepare(held) == ""
     driver.kill()
-    assert not (node.harness.plugin_dir / "published.json").exists()
+    (node.harness.plugin_dir / "published.json").unlink(missing_ok=True)
     (node.harness.folder / "hidden").write_text("part-half-0")
 
     node.start(CARD)
 
     assert held[2] in node.prepare(node.claim("part-whole"))
     assert node.prepare(node.claim("part-half-1")) == ""
+
+
+def test_a_partition_that_only_a_record_knows_is_published_as_removed(node):
+    """So that the scheduler counts what it consumes."""
+    held = node.claim("part-half-0")
+    driver = node.start(CARD)
+    assert node.prepare(held) == ""
+    driver.kill()
+    (node.harness.folder / "hidden").write_text("part-half-0")
+    node.register()
+
+    node.start(CARD, "--on-stop=withdraw")
+
+    device = wait_for("the partition is published", lambda: published(node)["part-half-0"])
+    assert [taint["key"] for taint in device["taints"]] == [f"{VENDOR}/removed"]
+    assert device["consumesCounters"][0]["counters"] == {"slots": {"value": "2"}}
+    node.claims.delete(held[1])
+    assert node.unprepare(held) == ""
+    wait_for("it is gone", lambda: {"part-half-0", "plain-0"} & {*published(node)} == {"plain-0"})
 
 
 def test_unknown_counters_count_as_taken(node):
@@ -140,7 +166,8 @@ def test_dra_state_reports_claims_that_overrun_a_counter(node, capsys, counters_
         node.register()
     driver = node.start(CARD)
     if counters_in == "published.json":
-        wait_for("the file", (node.harness.plugin_dir / "published.json").exists)
+        file = node.harness.plugin_dir / "published.json"
+        wait_for("the file", lambda: file.exists() and "part-whole" in file.read_text())
     assert node.prepare(whole) == ""
     kept = {p: p.read_bytes() for p in (node.harness.record(whole[2]), *node.harness.cdi.iterdir())}
     assert [node.unprepare(whole), node.prepare(half), node.prepare(plain)] == ["", "", ""]

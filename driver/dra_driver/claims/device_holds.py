@@ -113,6 +113,16 @@ class DeviceHolds:
         with self._lock:
             return {uid: hold.results or () for uid, hold in self._holds.items()}
 
+    def hardware(self) -> dict[DeviceId, Hardware]:
+        """Returns what the records say about the devices in use, without admin access."""
+        with self._lock:
+            return {
+                result.device_id: found
+                for hold in self._holds.values()
+                for result in hold.results or ()
+                if not result.admin_access and (found := hold.hardware.get(result.device_id))
+            }
+
     def _check_unknown(self, uid: ClaimUID) -> None:
         for unknown in self._unknown - {uid}:
             raise DeviceInUse(

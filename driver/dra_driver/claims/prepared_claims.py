@@ -16,6 +16,7 @@ from typing import Final
 import structlog
 
 from dra_core.claims import cdi
+from dra_core.claims.exclusivity import Hardware
 from dra_core.claims.records import ClaimRecord
 from dra_core.errors import InvalidObject
 from dra_core.model.claims import AllocationResult, ClaimReference
@@ -104,6 +105,10 @@ class PreparedClaims:
     def results(self) -> Mapping[ClaimUID, Sequence[AllocationResult]]:
         """Returns the devices of each claim."""
         return self._holds.results()
+
+    def hardware(self) -> Mapping[DeviceId, Hardware]:
+        """Returns the devices in use as they were when their claims were prepared."""
+        return self._holds.hardware()
 
     def devices_of(self, claim: ClaimUID) -> list[DeviceId] | None:
         """Returns the devices prepared for a claim, without admin access; None if unknown."""

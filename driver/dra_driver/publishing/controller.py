@@ -26,7 +26,7 @@ from dra_driver.publishing.discovery import Discovery
 from dra_driver.publishing.events import EventRecorder
 from dra_driver.publishing.publisher import Publisher
 from dra_driver.publishing.publisher_lock import PublisherLock
-from dra_driver.publishing.retention import PublishedRecord, Retention
+from dra_driver.publishing.retention import Held, PublishedRecord, Retention
 from dra_driver.publishing.slice_client import SliceClient, SliceWatch
 from dra_driver.publishing.slice_store import Scope
 from dra_driver.publishing.usage import AllocationClient, DeviceUsage, Prepared
@@ -65,6 +65,7 @@ class SliceController:
         metrics: Registry,
         identity: str,
         prepared: Prepared = dict,
+        held: Held = dict,
         on_pools: Callable[[Sequence[Pool]], None] = lambda _: None,
         record: PublishedRecord | None = None,
     ) -> None:
@@ -78,7 +79,7 @@ class SliceController:
             driver,
             node,
             slices,
-            Retention(driver, usage, record, time.monotonic),
+            Retention(driver, usage, record, time.monotonic, held),
             PublisherConflicts(
                 identity,
                 socket.gethostname(),

@@ -19,6 +19,7 @@ from typing import Any, Final
 import structlog
 
 from dra_core import wire
+from dra_core.claims.exclusivity import Hardware
 from dra_core.errors import DraError, StorageError
 from dra_core.model.devices import Device, DeviceId
 from dra_core.model.slices import Pool, PublishedSlice
@@ -35,6 +36,9 @@ _RECORD_VERSION: Final = 1
 _TAINTS_CURRENT: Final = "taintsCurrent"
 #: Seconds between writes of the file if only attributes have changed.
 _ATTRIBUTES_INTERVAL: Final = 60.0
+
+#: Returns the devices of prepared claims, as their records describe them.
+Held = Callable[[], Mapping[DeviceId, Hardware]]
 
 
 class PublishedRecord:
@@ -113,9 +117,11 @@ class Retention:
         usage: DeviceUsage,
         record: PublishedRecord | None,
         clock: Callable[[], float],
+        held: Held = dict,
     ) -> None:
         self._driver = driver
         self._record = record
+        self._held = held
         self._clock = clock
         self._published: dict[str, PublishedSlice] = {}
         self._last: dict[PoolName, Pool] = {}
@@ -152,6 +158,7 @@ class Retention:
         """
         self.usage.start_round()
         self.remember(published)
+        self._remember_held()
         # All at once, so that one list of claims answers for all pools.
         removed = {
             DeviceId(self._driver, name, device)
@@ -160,6 +167,22 @@ class Retention:
         }
         names = sorted({device.pool for device in self._in_use(removed)} - pools.keys())
         return [replace(self._last[name], devices=(), shared_counters=()) for name in names]
+
+    def _remember_held(self) -> None:
+        """Add the devices that only the records of claims know, if file and slices were lost."""
+        held = self._held()
+        pools = {device.pool for device in held}
+        known = {(pool, device.name) for pool in pools for device in self.last(pool).devices}
+        for device, hardware in held.items():
+            if (device.pool, device.device) not in known:
+                last = self._last.get(device.pool) or Pool(device.pool, (), nodes=hardware.nodes)
+                # What was published since takes precedence.
+                newer = PublishedSlice("", last.name, 1, 1, last.devices, last.shared_counters)
+                older = Pool(last.name, (hardware.device,), hardware.counter_sets)
+                both = retention.merge_published(older, [newer])
+                self._last[device.pool] = replace(
+                    last, devices=both.devices, shared_counters=both.shared_counters
+                )
 
     def last(self, name: PoolName) -> Pool:
         return self._last.get(name) or Pool(name, ())
