@@ -37,10 +37,11 @@ from dra_driver.interfaces import Context, Driver, Profile
 from dra_driver.kubelet import services, sockets
 from dra_driver.kubelet.unix_server import UnixServer
 from dra_driver.linux import files
-from dra_driver.process import config, metrics
+from dra_driver.process import config
 from dra_driver.process.config import ClusterSettings, NodeSettings, Profiles, Settings
 from dra_driver.process.event_sender import EventSender
 from dra_driver.process.lifetime import Lifetime
+from dra_driver.process.metrics import Metrics
 from dra_driver.publishing.controller import SliceController
 from dra_driver.publishing.publisher_lock import NodeLock
 from dra_driver.publishing.retention import PublishedRecord
@@ -92,7 +93,8 @@ class _KubeletPlugin:
         self._settings = settings
         self._node = node
         self._lifetime = lifetime
-        self._metrics = metrics.registry()
+        self._metrics = Metrics()
+        self._metrics.leave_out(self._metrics.leading)
         self._edits_changed = threading.Event()
 
     def run(self) -> int:
@@ -116,6 +118,7 @@ class _KubeletPlugin:
             edits_changed=self._edits_changed,
             others_run=partial(sockets.others_run, own),
             report=partial(events.send, subject),
+            metrics=self._metrics,
         )
         with ExitStack() as stack:
             lock = sockets.SocketLock(own)
@@ -212,9 +215,7 @@ class _KubeletPlugin:
             registry.repair()
 
         checks = _Checks(node, service, registry, controller, registration, claims)
-        self._lifetime.serve_probes(
-            stack, self._metrics, claims.metrics, alive=checks.alive, ready=checks.ready
-        )
+        self._lifetime.serve_probes(stack, self._metrics, alive=checks.alive, ready=checks.ready)
         _log.info(
             "serving",
             driver=s.driver_name,

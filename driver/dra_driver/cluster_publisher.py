@@ -15,10 +15,10 @@ from contextlib import ExitStack
 import structlog
 
 from dra_driver.interfaces import Context
-from dra_driver.process import metrics
 from dra_driver.process.config import ClusterSettings, Settings
 from dra_driver.process.event_sender import EventSender
 from dra_driver.process.lifetime import Lifetime
+from dra_driver.process.metrics import Metrics
 from dra_driver.publishing.controller import SliceController
 from dra_driver.publishing.publisher_lock import LeaseLock, PublisherLock
 from dra_service.kube.client import ApiClient
@@ -34,7 +34,8 @@ class ClusterPublisher:
         self._instance = instance
         self._lifetime = lifetime
         self._identity = instance.identity or f"{socket.gethostname()}_{os.urandom(4).hex()}"
-        self._metrics = metrics.registry()
+        self._metrics = metrics = Metrics()
+        metrics.leave_out(metrics.claim_operation_seconds, metrics.orphaned_claims)
 
     def run(self) -> int:
         s, lifetime = self._settings, self._lifetime
@@ -81,11 +82,12 @@ class ClusterPublisher:
     def _lock(self, api: ApiClient) -> PublisherLock:
         instance = self._instance
         if instance.lease_name is None or instance.namespace is None:
+            self._metrics.leave_out(self._metrics.leading)
             return PublisherLock()
         lease = LeaseClient(api, instance.namespace, instance.lease_name)
         return LeaseLock(
             LeaderElection(
-                lease, self._identity, self._metrics.gauge("leading"), time.monotonic, lambda: None
+                lease, self._identity, self._metrics.leading, time.monotonic, lambda: None
             )
         )
 

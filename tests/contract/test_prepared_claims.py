@@ -81,8 +81,7 @@ def test_claims_share_a_device_by_admin_access_and_shares(node: Node) -> None:
 
 def test_shares_do_not_consume_more_than_the_device_has(node: Node) -> None:
     """The shared device has 2Gi of memory, and each share consumes 1Gi."""
-    driver = node.start("--option=shared=2Gi", "--http-address=127.0.0.1:0", "--log-level=debug")
-    wait_for("the pools are known", lambda: "discoveries_total" in driver.get("/metrics")[1])
+    node.start("--option=shared=2Gi")
     claims = [
         node.claim(Result("shared", VENDOR, share=f"{n}0000000-0000-0000-0000-000000000000"))
         for n in range(3)

@@ -170,9 +170,7 @@ def thread(name: str, work: Any) -> threading.Thread:
 
 def test_a_lease_is_held_until_the_end_and_then_released() -> None:
     lease, now = Lease(), [100.0]
-    election = LeaderElection(
-        lease, "me", metrics.registry().gauge("leading"), lambda: now[0], lambda: None
-    )
+    election = LeaderElection(lease, "me", metrics.Metrics().leading, lambda: now[0], lambda: None)
     lock = LeaseLock(election)
     assert not lock.is_held()
     lock.start(thread)
@@ -190,7 +188,7 @@ def test_a_stop_does_not_wait_for_a_lease_that_cannot_be_read() -> None:
     lease = Lease()
     lease.error = True
     lock = LeaseLock(
-        LeaderElection(lease, "me", metrics.registry().gauge("leading"), lambda: 0.0, lambda: None)
+        LeaderElection(lease, "me", metrics.Metrics().leading, lambda: 0.0, lambda: None)
     )
     lock.stop()
     lock.wait_until_known()

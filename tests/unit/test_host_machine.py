@@ -122,7 +122,7 @@ class Instance:
             Retention(DRIVER, usage, record, clock),
             PublisherConflicts("identity", "host", "fix", events=events, clock=clock),
             events=events,
-            metrics=metrics.registry(),
+            metrics=metrics.Metrics(),
             changed_at=self.discovery.changed_at,
             holds_lock=lambda: node.instances[0] is self,
             clock=clock,

@@ -40,12 +40,6 @@ _EVENTS: Final = Path(__file__).with_name("events.yaml")
 #: The functions through which driver and operator send Events.
 _SENDS_EVENT: Final = re.compile(r"_?(record(_all|_event)?|warn_\w+|report)")
 _REASON: Final = re.compile(r"([A-Z][a-z]+){2,}")
-_METRIC_TYPES: Final = {
-    "add": "counter",
-    "set": "gauge",
-    "gauge": "gauge",
-    "observe": "histogram",
-}
 
 
 def commands() -> Iterator[click.Context]:
@@ -94,34 +88,11 @@ class Metric:
 
 def metrics(program: str) -> list[Metric]:
     declaring = importlib.import_module(f"{PROGRAMS[program]}.process.metrics")
-    if hasattr(declaring, "Metrics"):
-        return [
-            Metric(name, family.type, labels, family.documentation)
-            for name, (metric, labels) in sorted(declaring.Metrics().declared.items())
-            for family in metric.describe()
-        ]
-    modules = source.modules(PROGRAMS[program])
-    used = dict(_metric_uses([*modules, *source.modules("dra_service")]))
-    found = []
-    for module in modules:
-        for called, call in module.calls():
-            if called == "Registry":
-                prefix, texts = (ast.literal_eval(module.resolve(a)) for a in call.args)
-                found += [Metric(prefix + name, *used[name], text) for name, text in texts.items()]
-    return sorted(found, key=lambda metric: metric.name)
-
-
-def _metric_uses(modules: list[source.Module]) -> Iterator[tuple[str, tuple[str, tuple[str, ...]]]]:
-    """A metric gets its type and labels from the calls that record its values."""
-    for module in modules:
-        for called, call in module.calls():
-            if called not in _METRIC_TYPES or "metrics" not in ast.unparse(call.func):
-                continue
-            labels = [keyword.arg for keyword in call.keywords if keyword.arg]
-            for keyword in call.keywords:
-                if isinstance(more := module.resolve(keyword.value), ast.Dict) and not keyword.arg:
-                    labels += [ast.literal_eval(key) for key in more.keys if key]
-            yield ast.literal_eval(call.args[0]), (_METRIC_TYPES[called], tuple(labels))
+    return [
+        Metric(name, family.type, labels, family.documentation)
+        for name, (metric, labels) in sorted(declaring.Metrics().declared.items())
+        for family in metric.describe()
+    ]
 
 
 @dataclass(frozen=True)

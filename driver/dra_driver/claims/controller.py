@@ -22,12 +22,7 @@ from dra_driver.claims.recovery import Recovery
 from dra_driver.claims.repairs import Repairs
 from dra_driver.interfaces import Driver
 from dra_driver.linux import files
-from dra_service.process.metrics import Registry
-
-_METRICS = {
-    "claim_operation_seconds": "Time to prepare or unprepare a claim, by operation and result.",
-    "orphaned_claims": "Prepared claims that are deleted or deallocated.",
-}
+from dra_driver.process.metrics import Metrics
 
 
 class ClaimController:
@@ -52,8 +47,8 @@ class ClaimController:
         edits_changed: threading.Event,
         others_run: Callable[[], bool],
         report: Callable[[str, str], None],
+        metrics: Metrics,
     ) -> None:
-        self.metrics = Registry("dra_driver_", _METRICS)
         self.driver = driver
         self.hardware = NodeHardware(folder)
         self._folder = folder
@@ -68,7 +63,7 @@ class ClaimController:
             others_run=others_run,
             report=report,
         )
-        operations = ClaimOperations(timeout, self.metrics)
+        operations = ClaimOperations(timeout, metrics)
         self.preparer = Preparer(
             name,
             driver,
@@ -90,7 +85,7 @@ class ClaimController:
             operations=operations,
         )
         self._recovery = Recovery(repairs, self.prepared, self.hardware, claims, edits_changed)
-        self.orphans = Orphans(repairs, self.prepared, orphans, self.metrics)
+        self.orphans = Orphans(repairs, self.prepared, orphans, metrics)
 
     def open(self) -> None:
         """Load the prepared claims from disk. Raises StorageError if a folder is unusable."""

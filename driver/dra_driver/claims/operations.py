@@ -26,7 +26,7 @@ import structlog
 from dra_core.errors import ApiError, DeviceInUse, DraError, InvalidObject
 from dra_core.model.claims import ClaimReference
 from dra_core.names import ClaimUID
-from dra_service.process.metrics import Registry
+from dra_driver.process.metrics import Metrics
 
 _log = structlog.get_logger(__name__)
 
@@ -63,7 +63,7 @@ class ClaimOperations:
     ``limit`` is the time in seconds that an operation may take before the kubelet gets an error.
     """
 
-    def __init__(self, limit: float, metrics: Registry) -> None:
+    def __init__(self, limit: float, metrics: Metrics) -> None:
         self._metrics = metrics
         self._limit = limit
         self._queue = _Queue()
@@ -124,8 +124,8 @@ class ClaimOperations:
             finally:
                 self._running.discard(future)
             seconds = time.monotonic() - operation.began
-            labels = {"operation": name, "result": "failed" if future.exception() else "done"}
-            self._metrics.observe("claim_operation_seconds", seconds, **labels)
+            outcome = "failed" if future.exception() else "done"
+            self._metrics.claim_operation_seconds.labels(name, outcome).observe(seconds)
 
         def start(operation: _Operation[T]) -> None:
             try:

@@ -17,7 +17,7 @@ from dra_core.model.claims import ClaimReference
 from dra_driver.claims.prepared_claims import PreparedClaims
 from dra_driver.claims.recovery import INTERVAL
 from dra_driver.claims.repairs import Repairs
-from dra_service.process.metrics import Registry
+from dra_driver.process.metrics import Metrics
 
 _log = structlog.get_logger(__name__)
 
@@ -42,7 +42,7 @@ class Orphans:
         repairs: Repairs,
         prepared: PreparedClaims,
         policy: OrphanPolicy,
-        metrics: Registry,
+        metrics: Metrics,
     ) -> None:
         self._repairs = repairs
         self._prepared = prepared
@@ -82,7 +82,7 @@ class Orphans:
         claims |= {record.claim.reference: record for record in records}
         found = {c for c, record in claims.items() if self._repairs.is_orphan(c, record)}
         confirmed, self._suspected = found & self._suspected, found
-        self._metrics.set("orphaned_claims", len(confirmed))
+        self._metrics.orphaned_claims.set(len(confirmed))
         for claim in confirmed:
             self._prepared.report_orphan(claim, unprepare=self._policy.unprepare)
             if self._policy.unprepare:

@@ -14,8 +14,8 @@ from dra_core.errors import InvalidValue
 from dra_driver.interfaces import Context, PoolSource
 from dra_driver.process import config
 from dra_driver.process.config import Profiles, Settings
+from dra_driver.process.metrics import Metrics
 from dra_service.process import threads
-from dra_service.process.metrics import Registry
 from dra_service.process.probes import Check, ProbeServer
 from dra_service.process.program import Control
 
@@ -84,12 +84,12 @@ class Lifetime:
         return threads.start(name, run)
 
     def serve_probes(
-        self, stack: ExitStack, *metrics: Registry, alive: Check, ready: Check
+        self, stack: ExitStack, metrics: Metrics, *, alive: Check, ready: Check
     ) -> None:
         if self._settings.http_address is None:
             return
         checks = {"/healthz": alive, "/readyz": ready}
-        pages = {"/metrics": lambda: "".join(registry.text() for registry in metrics)}
+        pages = {"/metrics": metrics.text}
         server = ProbeServer(self._settings.http_address, checks, pages)
         server.start()
         stack.callback(server.stop)

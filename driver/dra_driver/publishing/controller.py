@@ -21,6 +21,7 @@ from dra_core.publishing import features, node_allocatable
 from dra_driver.interfaces import PoolSource
 from dra_driver.process.config import Settings
 from dra_driver.process.event_sender import EventSender
+from dra_driver.process.metrics import Metrics
 from dra_driver.publishing.conflicts import PublisherConflicts
 from dra_driver.publishing.discovery import Discovery
 from dra_driver.publishing.events import EventRecorder
@@ -31,7 +32,6 @@ from dra_driver.publishing.slice_client import SliceClient, SliceWatch
 from dra_driver.publishing.slice_store import Scope
 from dra_driver.publishing.usage import AllocationClient, DeviceUsage, Prepared
 from dra_service.kube.client import ApiClient
-from dra_service.process.metrics import Registry
 from dra_service.process.probes import CheckResult
 
 _log = structlog.get_logger(__name__)
@@ -62,7 +62,7 @@ class SliceController:
         lock: PublisherLock,
         thread: Callable[[str, Callable[[], None]], threading.Thread],
         sender: EventSender,
-        metrics: Registry,
+        metrics: Metrics,
         identity: str,
         prepared: Prepared = dict,
         held: Held = dict,

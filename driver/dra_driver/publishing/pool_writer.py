@@ -14,13 +14,13 @@ from dra_core.model.slices import Pool, PublishedSlice
 from dra_core.names import DeviceName, PoolName
 from dra_core.publishing import layout, planner, steps, taint_times
 from dra_core.publishing.pool_validator import PoolValidator, ValidatedPool
+from dra_driver.process.metrics import Metrics
 from dra_driver.publishing.events import EventRecorder
 from dra_driver.publishing.rate_limits import ConflictBackoff, PoolPacing
 from dra_driver.publishing.retention import Retention
 from dra_driver.publishing.server_features import ServerFeatures
 from dra_driver.publishing.slice_store import SliceStore
 from dra_driver.publishing.slice_writer import SliceWriter
-from dra_service.process.metrics import Registry
 
 _log = structlog.get_logger(__name__)
 
@@ -110,7 +110,7 @@ class PoolWriter:
     _features: ServerFeatures
     _pacing: PoolPacing
     _conflict_backoff: ConflictBackoff
-    _metrics: Registry
+    _metrics: Metrics
     _events: EventRecorder
     _clock: Callable[[], float]
     strict: bool
@@ -135,11 +135,11 @@ class PoolWriter:
                 continue
             self._report_rejected(pool.name, "server", draft.rejected)
             self._report_rejected(pool.name, "retention", draft.lost)
-            self._metrics.set("devices_withheld", len(draft.withheld), pool=pool.name)
+            self._metrics.devices_withheld.labels(pool.name).set(len(draft.withheld))
             if not draft.publishable:
                 memory.times = None
                 self._delete(lambda name: name == pool.name)
-                self._metrics.set("pool_devices", 0, pool=pool.name)
+                self._metrics.pool_devices.labels(pool.name).set(0)
             if not draft.publishable or self._write_pool(draft.pool):
                 self._report_published(draft, valid.rejected)
                 return
@@ -188,7 +188,7 @@ class PoolWriter:
             for by in ("validation", "server", "retention"):
                 self._report_rejected(name, by, {})
             self._report_devices(_RETAINED, name, name, {})
-            self._metrics.forget(pool=name)
+            self._metrics.forget_pool(name)
         self._delete(lambda name: name not in wanted)
 
     def _delete(self, unwanted: Callable[[PoolName], bool]) -> None:
@@ -227,8 +227,8 @@ class PoolWriter:
         self._generations[pool.name] = plan.generation
         mine = (s for s in self.published() if s.pool == pool.name)
         self._memory[pool.name].times = taint_times.times(d for s in mine for d in s.devices)
-        self._metrics.set("pool_devices", len(pool.devices), pool=pool.name)
-        self._metrics.set("pool_generation", plan.generation, pool=pool.name)
+        self._metrics.pool_devices.labels(pool.name).set(len(pool.devices))
+        self._metrics.pool_generation.labels(pool.name).set(plan.generation)
         if writes:
             self._conflict_backoff.record_write()
             self._pacing.end(pool.name)
@@ -298,7 +298,7 @@ class PoolWriter:
 
     def _report_rejected(self, pool: str, by: str, reasons: Mapping[str, str]) -> None:
         self._report_devices(_REJECTED, pool, f"{pool} {by}", reasons)
-        self._metrics.set("devices_rejected", len(reasons), pool=pool, by=by)
+        self._metrics.devices_rejected.labels(pool, by).set(len(reasons))
 
     def _report_devices(
         self, problem: tuple[str, str, str], pool: str, group: str, reasons: Mapping[str, str]

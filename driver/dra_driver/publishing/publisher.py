@@ -22,6 +22,7 @@ from dra_core.errors import DraError
 from dra_core.model.slices import Nodes
 from dra_core.names import DriverName, NodeName, PoolName
 from dra_core.publishing.pool_validator import NEWEST, ValidatedPool
+from dra_driver.process.metrics import Metrics
 from dra_driver.publishing.conflicts import PoolNames, PublisherConflicts
 from dra_driver.publishing.discovery import DesiredPools, DiscoveryResult
 from dra_driver.publishing.events import EventRecorder
@@ -43,7 +44,6 @@ from dra_driver.publishing.slice_store import Scope, SliceStore
 from dra_driver.publishing.slice_writer import SliceWriter
 from dra_service.kube.watch import WatchEvent
 from dra_service.process.backoff import TokenBucket
-from dra_service.process.metrics import Registry
 
 _log = structlog.get_logger(__name__)
 
@@ -74,7 +74,7 @@ class Publisher:
         conflicts: PublisherConflicts,
         *,
         events: EventRecorder,
-        metrics: Registry,
+        metrics: Metrics,
         changed_at: Callable[[str], float],
         strict: bool = False,
         holds_lock: Callable[[], bool] = lambda: True,
@@ -183,7 +183,7 @@ class Publisher:
     def _handle(self, message: Message) -> float | None:
         if isinstance(message, DiscoveryResult):
             if not self._withdrawing:
-                self._metrics.add("discoveries_total", result="failed" if message.error else "done")
+                self._metrics.discoveries_total.labels("failed" if message.error else "done").inc()
                 self._desired.update(message, self.features.minor or NEWEST.minor)
             return 0.0
         if isinstance(message, Relisted):
@@ -296,7 +296,7 @@ class Publisher:
                 self._retries.reset(name)  # a half-written pool must not wait for long
         self._retention.remember(self._pools.published())
         self._retries.retain(tasks)
-        self._metrics.set("features_unavailable", len(self.features.reasons()))
+        self._metrics.features_unavailable.set(len(self.features.reasons()))
         if errors:
             return self._report_failure(errors, delay)
         if delay < math.inf:
@@ -307,7 +307,7 @@ class Publisher:
     def _report_failure(self, errors: Mapping[str, Exception], delay: float = math.inf) -> float:
         texts = [_describe(error) for error in errors.values()]
         self._last_error = f"failed to publish: {'; '.join(texts)}"
-        self._metrics.add("failures_total")
+        self._metrics.failures_total.inc()
         wait = self._retries.record_failures(errors, delay)
         _log.warning("failed to publish", errors=texts, retry_seconds=round(wait, 2))
         return wait

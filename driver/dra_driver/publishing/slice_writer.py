@@ -25,12 +25,12 @@ from dra_core.model.slices import PublishedSlice
 from dra_core.names import DriverName, NodeName, PoolName
 from dra_core.publishing import planner, taint_times
 from dra_core.wire import dropped_fields
+from dra_driver.process.metrics import Metrics
 from dra_driver.publishing.conflicts import MARK, PublisherConflicts
 from dra_driver.publishing.events import EventRecorder
 from dra_driver.publishing.rate_limits import NotPublishing
 from dra_driver.publishing.slice_client import SliceClient
 from dra_driver.publishing.slice_store import SliceStore, owners
-from dra_service.process.metrics import Registry
 
 #: Metadata that others may set and an update must keep.
 _KEPT_METADATA: Final = ("labels", "annotations", "finalizers")
@@ -59,7 +59,7 @@ class SliceWriter:
         *,
         holds_lock: Callable[[], bool],
         throttle: Callable[[], object],
-        metrics: Registry,
+        metrics: Metrics,
         events: EventRecorder,
         conflicts: PublisherConflicts,
     ) -> None:
@@ -106,7 +106,7 @@ class SliceWriter:
         self._throttle()
         if not self._holds_lock():
             raise NotPublishing
-        self._metrics.add("writes_total", verb=verb)
+        self._metrics.writes_total.labels(verb).inc()
 
     @contextmanager
     def _writing(self) -> Iterator[None]:

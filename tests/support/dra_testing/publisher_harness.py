@@ -198,7 +198,7 @@ class PublisherHarness:
         def clock() -> float:
             return self.now
 
-        self.metrics = metrics.registry()
+        self.metrics = metrics.Metrics()
         events = EventRecorder(
             lambda _, reason, note: self.notes.append(f"{reason}: {note}"), self.api.owner, clock
         )
