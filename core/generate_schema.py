@@ -21,6 +21,8 @@ CORRECTIONS: dict[str, Table] = {
     "DeviceAttribute": {
         name: {"pointer": True} for name in ("ints", "bools", "strings", "versions")
     },
+    # Before 1.38 this was the type Counter.
+    "CounterRequirement": {"value": {"since": 0, "optional_since": 38}},
     "TemplateMeta": {
         name: {"pointer": True} for name in ("ownerReferences", "finalizers", "managedFields")
     },
@@ -82,7 +84,7 @@ def arguments(field: Table) -> Iterator[str]:
         yield "Presence.POINTER" if field.get("omit") else "Presence.NULLABLE"
     elif not field.get("omit"):
         yield "Presence.ALWAYS"
-    for fact in ("default", "since", "until", "gate"):
+    for fact in ("default", "since", "until", "gate", "optional_since"):
         if field.get(fact):
             yield f"{fact}={field[fact]!r}"
 

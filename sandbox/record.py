@@ -15,6 +15,7 @@ from __future__ import annotations
 import io
 import json
 import lzma
+import os
 import re
 import subprocess
 import tarfile
@@ -25,7 +26,9 @@ from typing import Any
 
 import yaml
 
-VERSIONS = {37: "37.2", 36: "36.3", 35: "35.12", 34: "34.4"}
+VERSIONS = {38: "38.0-rc.0", 37: "37.2", 36: "36.3", 35: "35.12", 34: "34.4"}
+#: Go does not download a module that needs a newer Go.
+TOOLCHAIN = {"GOTOOLCHAIN": "go1.27.3+auto"}
 #: The versions that the sandbox can simulate.
 SIMULATED = (37, 36)
 RECORDED = Path(__file__).parents[1] / "core/recorded"
@@ -67,7 +70,7 @@ def module(name: str, version: str) -> Path:
     with tempfile.TemporaryDirectory() as folder:
         output = subprocess.run(
             ["go", "mod", "download", "-json", f"k8s.io/{name}@v{version}"],
-            cwd=folder, check=True, stdout=subprocess.PIPE,
+            cwd=folder, check=True, stdout=subprocess.PIPE, env=os.environ | TOOLCHAIN,
         ).stdout  # fmt: skip
     return Path(json.loads(output)["Dir"])
 

@@ -26,6 +26,7 @@ from dra_core.quantity import Quantity
 from dra_driver.publishing.discovery import DiscoveryResult
 from dra_driver.publishing.pool_writer import RETRY_INTERVAL
 from dra_driver.publishing.usage import CHECK_INTERVAL
+from dra_service.kube.watch import WatchEvent
 from dra_testing.publisher_harness import PublisherHarness, copied, device, pool
 
 
@@ -297,7 +298,7 @@ def test_a_pool_that_needs_an_unavailable_feature_is_withheld(harness: Publisher
 
 
 @pytest.mark.parametrize(
-    ("error", "minor"), [(ApiForbidden("no"), 37), (ApiUnavailable("?"), None)]
+    ("error", "minor"), [(ApiForbidden("no"), 38), (ApiUnavailable("?"), None)]
 )
 def test_the_newest_version_is_assumed_only_if_reading_it_is_forbidden(
     harness: PublisherHarness, error: ApiError, minor: int | None, monkeypatch: pytest.MonkeyPatch
@@ -382,3 +383,30 @@ def test_removed_devices_in_use_keep_their_counters(harness: PublisherHarness) -
     assert harness.api.names("a") == ["part-1"]
     specs = [item["spec"] for item in harness.api.items.values()]
     assert [s["name"] for spec in specs for s in spec.get("sharedCounters", ())] == ["gpu-1"]
+
+
+def test_node_resources_follow_what_a_restarted_kubelet_declares(harness: PublisherHarness) -> None:
+    def refuse(body: Any) -> None:
+        if "nodeAllocatableResources" in body["spec"]["devices"][0]:
+            raise ApiForbidden("the node does not declare the feature")
+
+    def restart_kubelet() -> float | None:
+        _, item = harness.api.items.popitem()
+        harness.publisher.handle(WatchEvent("DELETED", item))
+        return harness.publisher.step()
+
+    def mapped() -> bool:
+        return "nodeAllocatableResources" in harness.api.devices("a")[0]
+
+    accept, harness.api.check = harness.api.check, refuse
+    need = NodeAllocatable(AllocatableMapping(device_multiplier=Quantity.parse("1")))
+    harness.publish(pool("a", device("x", node_allocatable={"cpu": need})))
+    wait = restart_kubelet()
+    assert not mapped()
+    assert wait == 1
+    harness.api.check, harness.now = accept, harness.now + wait
+    assert harness.publisher.step() is None
+    assert mapped()
+    harness.api.check = refuse
+    restart_kubelet()
+    assert not mapped()

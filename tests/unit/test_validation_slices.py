@@ -802,6 +802,8 @@ def test_each_gate_drops_its_fields_unless_they_are_in_use(field: str, gate: str
         "requestPolicy": {"default": "1"},
         "nodeAllocatableResources": {"cpu": {"overhead": {"perPod": "1"}}},
         "nodeAllocatableResourceMappings": {"cpu": {"allocationMultiplier": "2"}},
+        "valueFrom": {"capacityName": "c"},
+        "consumptionPolicy": {"default": "1"},
         "bools": [True],
         "ints": [1],
         "strings": ["a"],
@@ -833,6 +835,10 @@ def _with(field: str, value: Any) -> JSON:
         spec[name] = value
     elif len(steps) == 1:
         target[name] = value
+    elif steps[0] == "sharedCounters[]":
+        spec["sharedCounters"] = [{"name": "s", "counters": {"c": {"value": "1", name: value}}}]
+    elif steps[-1] == "counters[]":
+        target["consumesCounters"] = [consumption(counters={"c": {name: value}})]
     elif steps[1] == "consumesCounters[]":
         target["consumesCounters"] = [consumption(**{name: value})]
     else:

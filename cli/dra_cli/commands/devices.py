@@ -109,7 +109,7 @@ def devices(
     snapshot = changes.WatchedSnapshot() if watch else ClusterSnapshot(whole=not files)
     try:
         if files:
-            cluster.read_files(files, snapshot)
+            cluster.read_files(files, snapshot, notice)
         else:
             client, default = cluster.connect(connection)
             snapshots.read_devices(client, snapshot, namespace or default, notice)

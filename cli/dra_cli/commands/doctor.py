@@ -91,7 +91,7 @@ def doctor(
         found = _node(kubelet_root, cdi, containerd)
     elif files:
         snapshot = ClusterSnapshot(whole=False)
-        cluster.read_files(files, snapshot)
+        cluster.read_files(files, snapshot, notices.append)
         found = _examined(snapshot, min_age, notices)
     else:
         server, found = _server(connection, min_age, notices)

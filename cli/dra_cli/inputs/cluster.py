@@ -134,19 +134,21 @@ def valid(source: str) -> Iterator[None]:
         ) from error
 
 
-def read_files(files: Sequence[str], cluster: ClusterSnapshot) -> None:
+def read_files(files: Sequence[str], cluster: ClusterSnapshot, notice: Notice) -> None:
     """Adds all Kubernetes objects in the files to ``cluster``. Raises InvalidValue."""
     for name in files:
         for document in load(name, limits=CLUSTER):
             with valid(document.source):
                 cluster.add([dict(document.data)])
+    for text in cluster.devices.uncertain():
+        notice(text)
 
 
 def from_files(
     files: Sequence[str], subject: Subject, cluster: ClusterSnapshot, notice: Notice
 ) -> JSON:
     """Loads the files into ``cluster`` and returns the pod or claim. Raises InvalidValue."""
-    read_files(files, cluster)
+    read_files(files, cluster, notice)
     found = cluster.find(subject.kind, subject.namespace, subject.name)
     if found is None:
         known = ", ".join("/".join(key) for key in cluster.objects.get(subject.kind, {})) or "none"

@@ -9,7 +9,7 @@ import click
 
 from dra_core.allocation.gates import DEFAULT_OFF
 from dra_core.errors import InvalidValue
-from dra_core.schema.servers import GATES, Server, server
+from dra_core.schema.servers import DEFAULT_MINOR, GATES, Server, nearest, newer_notice, server
 
 _VERSIONS: Final = tuple(f"1.{minor}" for minor in sorted(GATES))
 
@@ -17,7 +17,7 @@ _VERSIONS: Final = tuple(f"1.{minor}" for minor in sorted(GATES))
 def server_options(command: Callable[..., int]) -> Callable[..., int]:
     version = click.option(
         "--kubernetes-version",
-        default=_VERSIONS[-1],
+        default=f"1.{DEFAULT_MINOR}",
         show_default=True,
         metavar="VERSION",
         help=f"Version of the API server: {', '.join(_VERSIONS)}.",
@@ -31,21 +31,30 @@ def server_options(command: Callable[..., int]) -> Callable[..., int]:
     return version(gates(command))
 
 
-def gates_off(gates: str) -> frozenset[str]:
+def gates_off(gates: str, minor: int = DEFAULT_MINOR) -> frozenset[str]:
     """Parses ``--feature-gates`` and returns the scheduler's feature gates that are disabled.
 
     Raises InvalidValue for an unknown feature gate.
     """
-    known = target_server(_VERSIONS[-1], gates).gates
-    return DEFAULT_OFF - known.keys() | {gate for gate, on in known.items() if not on}
+    known = _parsed(gates)
+    server(_VERSIONS[-1], dict.fromkeys(known, True))  # older versions can have them off
+    defaults = {gate for gate in DEFAULT_OFF if not Server(nearest(minor)).has(gate)}
+    return frozenset(defaults - known.keys()) | {gate for gate, on in known.items() if not on}
 
 
 def target_server(version: str, gates: str) -> Server:
     """Parses ``--kubernetes-version`` and ``--feature-gates``. Raises InvalidValue if invalid."""
+    found = server(version, _parsed(gates))
+    if notice := newer_notice(int(version.split(".")[1])):
+        click.echo(f"dra: {notice}", err=True)
+    return found
+
+
+def _parsed(gates: str) -> dict[str, bool]:
     known = {}
     for part in filter(None, (p.strip() for p in gates.split(","))):
         name, _, value = part.partition("=")
         if value.lower() not in ("true", "false"):
             raise InvalidValue(f"--feature-gates {part!r} is not NAME=true or NAME=false")
         known[name] = value.lower() == "true"
-    return server(version, known)
+    return known

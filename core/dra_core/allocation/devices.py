@@ -266,6 +266,15 @@ class Devices:
     def pools(self) -> list[PublishedPool]:
         return [self.pool(pool) for pool in sorted(self._slices)]
 
+    def uncertain(self) -> Iterator[str]:
+        """Yields a message if pools use fields that affect allocation, but are not evaluated."""
+        if pools := sorted({p for p, s in self._slices.items() if any(map(_varies, s.values()))}):
+            yield (
+                f"{len(pools)} pool(s), e.g. {'/'.join(pools[0])}, have counters with valueFrom or "
+                "consumptionPolicy (DRASharedConsumableCapacity), which dra does not evaluate: "
+                "devices that seem free may lack counters"
+            )
+
     def find(self, device: DeviceId) -> PublishedDevice | None:
         if not self._slices.get(device[:2]):
             return None
@@ -303,6 +312,17 @@ class Devices:
             if devices := tuple(item for item in whole.devices if item.is_available_on(node)):
                 found.append(PublishedPool(pool, devices, whole.problems, whole.slices))
         return sorted(found, key=lambda item: item.order)
+
+
+def _varies(item: ResourceSlice) -> bool:
+    sets = [s.counters for s in item.spec.shared_counters]
+    sets += [c.counters for device in item.spec.devices for c in device.consumes_counters]
+    return any(
+        name in counter.unknown
+        for counters in sets
+        for counter in counters.values()
+        for name in ("valueFrom", "consumptionPolicy")
+    )
 
 
 def _consumed(result: JSON) -> Counter[str] | None:

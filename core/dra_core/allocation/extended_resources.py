@@ -34,6 +34,9 @@ def request_mappings(pod: JSON, classes: Mapping[str, DeviceClass]) -> list[tupl
                 "allocationMode": "ExactCount",
                 "count": count,
             }
+            fixed = device_class.spec.unknown.get("extendedResourceRequest") or {}
+            if fixed.get("capacity"):
+                exactly["capacity"] = fixed["capacity"]
             mapping = {
                 "containerName": container["name"],
                 "resourceName": resource,

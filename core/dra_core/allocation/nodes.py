@@ -132,8 +132,12 @@ def requests(pod: JSON) -> Amounts:
     for container in pod["spec"]["containers"]:
         for name, amount in container_requests(container).items():
             total[name] += amount.nanos
-    of_devices = (pod.get("status") or {}).get("nodeAllocatableResourceClaimStatuses") or []
-    for claim in of_devices:
+    status = pod.get("status") or {}
+    for extra in status.get("extraNodeAllocatableResources") or []:
+        if not extra.get("containerName"):  # the total of the pod
+            for name, text in (extra.get("requests") or {}).items():
+                total[name] += Quantity.from_json(text).nanos
+    for claim in status.get("nodeAllocatableResourceClaimStatuses") or []:  # before 1.38
         for entry in [*(claim.get("mapping") or []), *(claim.get("overhead") or [])]:
             once = (entry.get("quantity"), entry.get("perPod"))
             total[entry["name"]] += sum(Quantity.from_json(amount).nanos for amount in once)

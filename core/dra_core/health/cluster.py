@@ -58,7 +58,7 @@ def examine_api(server: ApiFacts) -> Iterator[Finding]:
         known = ", ".join(server.versions) or "no version"
         text = f"serves {known} of resource.k8s.io, not v1"
         yield Finding(Code.API_VERSION, "API server", text)
-    defaults = GATES.get(server.minor, {})
+    defaults = GATES.get(min(server.minor, max(GATES)), {})
     for gate, on in (server.gates or {}).items():
         if not on and defaults.get(gate) and gate in (*gated_fields(), "DRADeviceTaintRules"):
             fields = ", ".join(dropped_fields(server).get(gate, ())) or "none"

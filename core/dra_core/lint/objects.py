@@ -18,7 +18,7 @@ from dra_core.model.requests import DeviceClaim, DeviceClass, ExactRequest
 from dra_core.model.slices import ResourceSlice
 from dra_core.model.taints import DeviceTaint, DeviceTaintRule, DeviceToleration, Effect
 from dra_core.pools.pool_state import pool_states
-from dra_core.pools.taints import tolerates
+from dra_core.pools.taints import selection, tolerates
 from dra_core.wire import AnyObject
 
 
@@ -92,11 +92,12 @@ def _rule(rule: DeviceTaintRule) -> Iterator[_Finding]:
     selector = rule.spec.selector
     if selector is None or rule.spec.taint.known_effect is not Effect.NO_EXECUTE:
         return
-    if (selector.driver, selector.pool, selector.device) == (None, None, None):
+    if selection(rule.spec) == (None, None, None):
+        why = "has all: true" if selector.all else "is empty"
         yield _Finding(
             Code.TAINTS_EVERY_DEVICE,
             "spec.deviceSelector",
-            "is empty, so NoExecute evicts all pods with devices; set driver, pool or device",
+            f"{why}, so NoExecute evicts all pods with devices; set driver, pool or device",
         )
 
 

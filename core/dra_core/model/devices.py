@@ -86,6 +86,11 @@ class Capacity:
 
 @dataclass(frozen=True, slots=True)
 class Counter:
+    """An amount of a shared counter.
+
+    If a device consumes what a claim requests (``valueFrom`` in ``unknown``), ``value`` is 0.
+    """
+
     value: Quantity
     unknown: Mapping[str, Any] = empty_map()
 

@@ -58,6 +58,8 @@ class DeviceTaintSelector:
     pool: str | None = None
     device: str | None = None
     unknown: Mapping[str, Any] = empty_map()
+    #: Kubernetes 1.38: true says explicitly what an empty selector means.
+    all: bool | None = None
 
 
 @dataclass(frozen=True, slots=True)

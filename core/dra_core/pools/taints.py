@@ -133,10 +133,10 @@ def selection(spec: RuleSpec) -> Selection | None:
     """Returns the driver, pool and device that a DeviceTaintRule selects; None matches any.
 
     Returns None instead of a tuple if the rule selects no device, because it has no
-    ``deviceSelector`` or has unknown fields.
+    ``deviceSelector``, has unknown fields, or has ``all: false``, which no API server accepts.
     """
     selector = spec.selector
-    if selector is None or selector.unknown or spec.unknown:
+    if selector is None or selector.unknown or spec.unknown or selector.all is False:
         return None
     return selector.driver, selector.pool, selector.device
 

@@ -2,6 +2,7 @@
 
 from __future__ import annotations
 
+import re
 from collections.abc import Mapping
 from dataclasses import dataclass, field
 from types import MappingProxyType
@@ -15,13 +16,30 @@ GATES: Final[Mapping[int, Mapping[str, bool]]] = {
     minor: {gate: state != "off" for gate, state in states.items()}
     for minor, states in GATE_STATES.items()
 }
+#: The minor version that is assumed if none is given: the newest release.
+DEFAULT_MINOR: Final = 37
+
+
+def nearest(minor: int) -> int:
+    """Returns the known minor version whose rules are used for a server of this version."""
+    return min(max(minor, min(GATES)), max(GATES))
+
+
+def newer_notice(minor: int) -> str:
+    """Returns a notice if the version is newer than all known ones, otherwise ""."""
+    if minor <= max(GATES):
+        return ""
+    return (
+        f"Kubernetes 1.{minor} is newer than this release knows, and is treated as "
+        f"1.{max(GATES)}; update dragoman"
+    )
 
 
 @dataclass(frozen=True, slots=True)
 class Server:
     """The Kubernetes minor version of an API server, and the feature gates that are set on it."""
 
-    minor: int = max(GATES)
+    minor: int = DEFAULT_MINOR
     gates: Mapping[str, bool] = field(default_factory=lambda: MappingProxyType({}))
 
     def has(self, gate: str) -> bool:
@@ -46,13 +64,15 @@ class Server:
 def server(version: str, gates: Mapping[str, bool] | None = None) -> Server:
     """Returns the API server of a Kubernetes version such as ``1.37``, with these feature gates.
 
-    Raises InvalidValue if the version or a feature gate is not supported.
+    A newer version is treated as the newest known one. Raises InvalidValue if the version or a
+    feature gate is not supported.
     """
     parts = version.removeprefix("v").split(".")
     known = ", ".join(f"1.{minor}" for minor in GATES)
-    if len(parts) < 2 or parts[0] != "1" or not parts[1].isdigit() or int(parts[1]) not in GATES:
+    minor = int(parts[1]) if re.fullmatch(r"1\.[0-9]{1,4}", ".".join(parts[:2])) else 0
+    if minor < min(GATES):
         raise InvalidValue(f"Kubernetes version {version!r} is not supported; use one of: {known}")
-    minor = int(parts[1])
+    minor = nearest(minor)
     for gate, on in (gates or {}).items():
         if GATE_STATES[minor].get(gate) == "locked" and not on:
             raise InvalidValue(f"feature gate {gate!r} cannot be off in Kubernetes 1.{minor}")

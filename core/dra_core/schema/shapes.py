@@ -42,6 +42,8 @@ class Field:
     until: int = 99
     #: The feature gate that the field needs, or several joined by " + ".
     gate: str = ""
+    #: Older minor versions store an empty value if the client has not set the field.
+    optional_since: int = 0
 
     def exists_in(self, minor: int) -> bool:
         return self.since <= minor <= self.until

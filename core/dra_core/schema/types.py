@@ -79,12 +79,16 @@ DEVICE_CAPACITY = Struct({
     "value": Field(Leaf.QUANTITY, Presence.ALWAYS),
     "requestPolicy": Field(CAPACITY_REQUEST_POLICY, Presence.POINTER, gate="DRAConsumableCapacity"),
 })
-COUNTER = Struct({
-    "value": Field(Leaf.QUANTITY, Presence.ALWAYS),
+COUNTER_VALUE_FROM = Struct({
+    "capacityName": Field(Leaf.STRING, Presence.ALWAYS, since=38),
+})
+COUNTER_REQUIREMENT = Struct({
+    "value": Field(Leaf.QUANTITY, Presence.POINTER, optional_since=38),
+    "valueFrom": Field(COUNTER_VALUE_FROM, Presence.POINTER, since=38, gate="DRASharedConsumableCapacity"),
 })
 DEVICE_COUNTER_CONSUMPTION = Struct({
     "counterSet": Field(Leaf.STRING, Presence.ALWAYS),
-    "counters": Field(MapOf(COUNTER)),
+    "counters": Field(MapOf(COUNTER_REQUIREMENT)),
     "compatibilityGroups": Field(ListOf(Leaf.STRING), since=37, gate="DRADeviceCompatibilityGroups"),
 })
 DEVICE_TAINT = Struct({
@@ -125,6 +129,10 @@ DEVICE = Struct({
     "allowMultipleAllocations": Field(Leaf.BOOLEAN, Presence.POINTER, gate="DRAConsumableCapacity"),
     "nodeAllocatableResources": Field(MapOf(NODE_ALLOCATABLE_RESOURCE), since=37, gate="DRANodeAllocatableResources"),
     "nodeAllocatableResourceMappings": Field(MapOf(NODE_ALLOCATABLE_RESOURCE_MAPPING), since=36, until=36, gate="DRANodeAllocatableResources"),
+})
+COUNTER = Struct({
+    "value": Field(Leaf.QUANTITY, Presence.ALWAYS),
+    "consumptionPolicy": Field(CAPACITY_REQUEST_POLICY, Presence.POINTER, since=38, gate="DRASharedConsumableCapacity"),
 })
 COUNTER_SET = Struct({
     "name": Field(Leaf.STRING, Presence.ALWAYS),
@@ -211,6 +219,10 @@ DEVICE_CLAIM = Struct({
 RESOURCE_CLAIM_SPEC = Struct({
     "devices": Field(DEVICE_CLAIM, Presence.ALWAYS),
 })
+COUNTER_SET_CONSUMPTION = Struct({
+    "counterSet": Field(Leaf.STRING, Presence.ALWAYS, since=38),
+    "counters": Field(MapOf(Leaf.QUANTITY), Presence.ALWAYS, since=38),
+})
 DEVICE_REQUEST_ALLOCATION_RESULT = Struct({
     "request": Field(Leaf.STRING, Presence.ALWAYS),
     "driver": Field(Leaf.STRING, Presence.ALWAYS),
@@ -223,6 +235,7 @@ DEVICE_REQUEST_ALLOCATION_RESULT = Struct({
     "shareID": Field(Leaf.STRING, Presence.POINTER, gate="DRAConsumableCapacity"),
     "consumedCapacity": Field(MapOf(Leaf.QUANTITY), gate="DRAConsumableCapacity"),
     "skipNodeOperations": Field(ListOf(Leaf.STRING), since=37, gate="DRAOptionalNodeOperations"),
+    "consumedCounters": Field(ListOf(COUNTER_SET_CONSUMPTION), since=38, gate="DRASharedConsumableCapacity"),
 })
 DEVICE_ALLOCATION_CONFIGURATION = Struct({
     "source": Field(Leaf.STRING, Presence.ALWAYS),
@@ -302,10 +315,14 @@ RESOURCE_CLAIM_TEMPLATE = Struct({
 DEVICE_CLASS_CONFIGURATION = Struct({
     "opaque": Field(OPAQUE_DEVICE_CONFIGURATION, Presence.POINTER),
 })
+EXTENDED_RESOURCE_REQUEST = Struct({
+    "capacity": Field(CAPACITY_REQUIREMENTS, Presence.POINTER, since=38),
+})
 DEVICE_CLASS_SPEC = Struct({
     "selectors": Field(ListOf(DEVICE_SELECTOR)),
     "config": Field(ListOf(DEVICE_CLASS_CONFIGURATION)),
     "extendedResourceName": Field(Leaf.STRING, Presence.POINTER, gate="DRAExtendedResource"),
+    "extendedResourceRequest": Field(EXTENDED_RESOURCE_REQUEST, Presence.POINTER, since=38, gate="DRAExtendedResourceCapacity"),
 })
 DEVICE_CLASS = Struct({
     "spec": Field(DEVICE_CLASS_SPEC, Presence.ALWAYS),
@@ -314,6 +331,7 @@ DEVICE_TAINT_SELECTOR = Struct({
     "driver": Field(Leaf.STRING, Presence.POINTER),
     "pool": Field(Leaf.STRING, Presence.POINTER),
     "device": Field(Leaf.STRING, Presence.POINTER),
+    "all": Field(Leaf.BOOLEAN, Presence.POINTER, since=38),
     "deviceClassName": Field(Leaf.STRING, Presence.POINTER, until=34),
     "selectors": Field(ListOf(DEVICE_SELECTOR), until=34),
 })
@@ -343,6 +361,7 @@ API_VERSIONS = {
     35: {"ResourceSlice": ["v1", "v1beta2", "v1beta1"], "ResourceClaim": ["v1", "v1beta2", "v1beta1"], "ResourceClaimTemplate": ["v1", "v1beta2", "v1beta1"], "DeviceClass": ["v1", "v1beta2", "v1beta1"], "DeviceTaintRule": ["v1alpha3"]},
     36: {"ResourceSlice": ["v1", "v1beta2", "v1beta1"], "ResourceClaim": ["v1", "v1beta2", "v1beta1"], "ResourceClaimTemplate": ["v1", "v1beta2", "v1beta1"], "DeviceClass": ["v1", "v1beta2", "v1beta1"], "DeviceTaintRule": ["v1beta2", "v1alpha3"]},
     37: {"ResourceSlice": ["v1", "v1beta2", "v1beta1"], "ResourceClaim": ["v1", "v1beta2", "v1beta1"], "ResourceClaimTemplate": ["v1", "v1beta2", "v1beta1"], "DeviceClass": ["v1", "v1beta2", "v1beta1"], "DeviceTaintRule": ["v1", "v1beta2", "v1alpha3"]},
+    38: {"ResourceSlice": ["v1", "v1beta2"], "ResourceClaim": ["v1", "v1beta2"], "ResourceClaimTemplate": ["v1", "v1beta2"], "DeviceClass": ["v1", "v1beta2"], "DeviceTaintRule": ["v1", "v1beta2", "v1alpha3"]},
 }
 #: By minor version: whether each gate is on or off by default, or locked to on.
 GATE_STATES = {
@@ -350,4 +369,5 @@ GATE_STATES = {
     35: {"DRAAdminAccess": "on", "DRAConsumableCapacity": "off", "DRADeviceBindingConditions": "off", "DRADeviceTaintRules": "off", "DRADeviceTaints": "off", "DRAExtendedResource": "off", "DRAPartitionableDevices": "off", "DRAPrioritizedList": "on", "DRAResourceClaimDeviceStatus": "on", "DRASchedulerFilterTimeout": "on"},
     36: {"DRAAdminAccess": "locked", "DRAConsumableCapacity": "on", "DRADeviceBindingConditions": "on", "DRADeviceTaintRules": "off", "DRADeviceTaints": "on", "DRAExtendedResource": "on", "DRAListTypeAttributes": "off", "DRANodeAllocatableResources": "off", "DRAPartitionableDevices": "on", "DRAPrioritizedList": "on", "DRAResourceClaimDeviceStatus": "on", "DRAResourceClaimGranularStatusAuthorization": "on", "DRAResourcePoolStatus": "off", "DRASchedulerFilterTimeout": "on", "DRAWorkloadResourceClaims": "off"},
     37: {"DRAAdminAccess": "locked", "DRAConsumableCapacity": "on", "DRADerivedAttributes": "off", "DRADeviceBindingConditions": "on", "DRADeviceCompatibilityGroups": "off", "DRADeviceTaintRules": "on", "DRADeviceTaints": "on", "DRAExtendedResource": "locked", "DRAFractionalCapacityRange": "off", "DRAListTypeAttributes": "off", "DRANodeAllocatableResources": "off", "DRAOptionalNodeOperations": "off", "DRAPartitionableDevices": "on", "DRAPartitionableDevicesType": "off", "DRAPrioritizedList": "locked", "DRAResourceClaimDeviceStatus": "locked", "DRAResourceClaimGranularStatusAuthorization": "on", "DRAResourcePoolStatus": "off", "DRASchedulerFilterTimeout": "on", "DRAWorkloadResourceClaims": "off"},
+    38: {"DRAAdminAccess": "locked", "DRAConsumableCapacity": "on", "DRADerivedAttributes": "off", "DRADeviceBindingConditions": "locked", "DRADeviceCompatibilityGroups": "off", "DRADeviceTaintRules": "locked", "DRADeviceTaints": "locked", "DRAExtendedResource": "locked", "DRAExtendedResourceCapacity": "off", "DRAFractionalCapacityRange": "on", "DRAListTypeAttributes": "on", "DRANodeAllocatableResources": "off", "DRAOptionalNodeOperations": "on", "DRAPartitionableDevices": "locked", "DRAPartitionableDevicesType": "off", "DRAPreemption": "off", "DRAPrioritizedList": "locked", "DRAResourceClaimDeviceStatus": "locked", "DRAResourceClaimGranularStatusAuthorization": "on", "DRAResourcePoolStatus": "off", "DRASchedulerFilterTimeout": "on", "DRASharedConsumableCapacity": "off", "DRAWorkloadResourceClaims": "off"},
 }

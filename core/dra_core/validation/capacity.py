@@ -32,19 +32,19 @@ _EXPONENTS: Final = {"n": -9, "u": -6, "m": -3, "k": 3, "M": 6, "G": 9, "T": 12,
 
 
 def capacity(value: JSON, path: Path, *, shared: bool, server: Server) -> Problems:
-    policy = value.get("requestPolicy")
-    if policy is None:
+    given = value.get("requestPolicy")
+    if given is None:
         return
     where = path.child("requestPolicy")
     if shared:
-        yield from _policy(Quantity.parse(value["value"]), policy, where, server)
+        yield from policy(Quantity.parse(value["value"]), given, where, server)
     else:
         detail = "needs allowMultipleAllocations on the device: set it or remove the policy"
         yield forbidden(where, detail)
 
 
-def _policy(total: Quantity, policy: JSON, path: Path, server: Server) -> Problems:
-    values, limits, default = (policy.get(k) for k in ("validValues", "validRange", "default"))
+def policy(total: Quantity, given: JSON, path: Path, server: Server) -> Problems:
+    values, limits, default = (given.get(k) for k in ("validValues", "validRange", "default"))
     if values and limits is not None:
         yield forbidden(path, "has both validValues and validRange: remove one")
     elif values or limits is not None:
@@ -73,6 +73,7 @@ def _values(
     seen: set[object] = set()
     for i, value in enumerate(values):
         key: object = _decimal_text(texts[i]) if exact else _units(value, _NANO)
+        key = value.nanos if exact and server.minor >= 38 else key
         if value > total:
             yield invalid(path.index(i), texts[i], f"is more than the capacity ({total})")
         if key in seen:

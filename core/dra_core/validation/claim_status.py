@@ -17,6 +17,7 @@ from dra_core.validation import (
     metadata,
     names,
     requests,
+    version_138,
 )
 from dra_core.validation.node_selectors import node_selector
 from dra_core.validation.problems import (
@@ -186,6 +187,8 @@ def _result(result: Object, path: Path, known: requests.References, server: Serv
     if server.minor >= 37:
         tolerations = result.get("tolerations", ())
         yield from check_items(tolerations, path.child("tolerations"), requests.toleration)
+    if version_138.applies(server):
+        yield from version_138.result(result, path)
     if "shareID" in result:
         yield from names.share_id(result["shareID"], path.child("shareID"))
     operations = result.get("skipNodeOperations", ())

@@ -8,7 +8,7 @@ from typing import Any, Final
 from dra_core import formats
 from dra_core.schema import types
 from dra_core.schema.servers import Server
-from dra_core.validation import configurations, gates, metadata, version_134
+from dra_core.validation import configurations, gates, metadata, version_134, version_138
 from dra_core.validation.problems import Path, Problem, Problems, check_items, invalid, unique
 
 KIND: Final = "DeviceClass"
@@ -77,6 +77,9 @@ def _spec(
         lambda config, path: configurations.opaque(config, path, trusted=trusted_config),
         CONFIG_MAX,
     )
+    if "extendedResourceRequest" in spec:
+        at = _SPEC.child("extendedResourceRequest")
+        yield from version_138.requested(spec["extendedResourceRequest"], at)
     name = spec.get("extendedResourceName")
     if name is not None and not is_extended_resource(name):
         rule = "is not a valid extended resource: use '<domain>/<name>' outside of kubernetes.io"

@@ -71,6 +71,8 @@ class Reader:
         result: JSON = {}
         for name, field in shape.fields.items():
             given = value.get(name)
+            if given is None and self.minor < field.optional_since:
+                given = _zero(field.shape)
             if given is None and field.presence is Presence.POINTER:
                 continue  # only to save time: most optional fields are not set
             if field.since <= self.minor <= field.until:

@@ -10,7 +10,14 @@ from typing import Any, Final
 
 from dra_core import formats
 from dra_core.schema.servers import Server
-from dra_core.validation import configurations, device_parts, expressions, names, version_134
+from dra_core.validation import (
+    configurations,
+    device_parts,
+    expressions,
+    names,
+    version_134,
+    version_138,
+)
 from dra_core.validation.expressions import DerivedCost
 from dra_core.validation.problems import (
     Path,
@@ -141,6 +148,8 @@ def _exact(exact: Item, path: Path, context: _Context, name: str) -> Problems:
     yield from check_items(tolerations, at, toleration)
     if version_134.applies(context.server):
         yield from check_items(tolerations, at, version_134.effect)
+    if version_138.applies(context.server):
+        yield from version_138.requested(exact, path)
 
 
 def _count(path: Path, mode: str, count: int) -> Problems:
@@ -185,6 +194,8 @@ def _constraint(constraint: Item, path: Path, known: References, server: Server)
     for name in ("matchAttribute", "distinctAttribute"):
         if name in constraint:
             yield from names.fully_qualified_name(constraint[name], path.child(name))
+            if version_138.applies(server):
+                yield from version_138.one_slash([constraint[name]], path.child(name))
             return
     choice = "needs matchAttribute or distinctAttribute"
     if server.has("DRAConsumableCapacity"):

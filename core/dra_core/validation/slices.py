@@ -20,6 +20,7 @@ from dra_core.validation import (
     names,
     node_selectors,
     version_134,
+    version_138,
 )
 from dra_core.validation.problems import (
     Path,
@@ -92,7 +93,10 @@ def _spec(spec: JSON, old: JSON | None, server: Server) -> Problems:
         detail = "cannot be set together: put them into separate slices"
         yield invalid(_SPEC, ["sharedCounters", "devices"], detail)
     sets = spec.get("sharedCounters", [])
-    yield from counters.counter_sets(sets, _SPEC.child("sharedCounters"))
+    if not version_138.applies(server) or _changed("sharedCounters", spec, old, server):
+        yield from counters.counter_sets(sets, _SPEC.child("sharedCounters"))
+        if version_138.applies(server):
+            yield from version_138.counter_sets(sets, _SPEC.child("sharedCounters"), server)
     yield from _partition_type(spec)
     skipped = spec.get("skipNodeOperations", [])
     yield from device_parts.paired_operations(skipped, _SPEC.child("skipNodeOperations"))
@@ -100,6 +104,11 @@ def _spec(spec: JSON, old: JSON | None, server: Server) -> Problems:
 
 def _devices(spec: JSON, old: JSON | None, server: Server) -> Problems:
     items, path = spec.get("devices", []), _SPEC.child("devices")
+    if version_138.applies(server):
+        # It accepts an unchanged list as it is, and otherwise validates all devices like new ones.
+        if not any(_changed(f, spec, old, server) for f in ("devices", "perDeviceNodeSelection")):
+            return
+        old = None
     advanced = any(map(_is_advanced, items)) and not version_134.applies(server)
     limit = MAX_ADVANCED_DEVICES if advanced else MAX_DEVICES
     if len(items) > limit:
@@ -113,6 +122,13 @@ def _devices(spec: JSON, old: JSON | None, server: Server) -> Problems:
     for i, device in enumerate(items):
         known, at = before.get(device["name"]), path.index(i)
         yield from devices.device(device, known, at, per_device=per_device, server=server)
+        if version_138.applies(server):
+            yield from version_138.device(device, at)
+
+
+def _changed(field: str, spec: JSON, old: JSON | None, server: Server) -> bool:
+    shape = types.RESOURCE_SLICE_SPEC.fields[field].shape
+    return old is None or not gates.equal(shape, old.get(field), spec.get(field), server)
 
 
 def _is_advanced(device: JSON) -> bool:
@@ -149,8 +165,7 @@ def _declared_spec(spec: JSON, old: JSON | None, server: Server) -> Problems:
         return
 
     def changed(field: str) -> bool:
-        shape = types.RESOURCE_SLICE_SPEC.fields[field].shape
-        return old is None or not gates.equal(shape, old.get(field), spec.get(field), server)
+        return _changed(field, spec, old, server)
 
     if changed("devices"):
         for i, device in enumerate(spec.get("devices", [])):
@@ -162,6 +177,8 @@ def _declared_spec(spec: JSON, old: JSON | None, server: Server) -> Problems:
     if name is not None and (old is None or old.get("partitionTypeAttribute") != name):
         if server.has("DRAPartitionableDevicesType"):
             yield from names.lower_case_qualified_name(name, where)
+            if version_138.applies(server):
+                yield from version_138.one_slash([name], where)
         else:
             detail = "cannot be changed while feature gate DRAPartitionableDevicesType is off"
             yield forbidden(where, f"{detail}: keep the old value or remove it")

@@ -6,7 +6,15 @@ from collections.abc import Mapping
 from typing import Any, Final
 
 from dra_core.schema.servers import Server
-from dra_core.validation import configurations, device_parts, gates, metadata, names, version_134
+from dra_core.validation import (
+    configurations,
+    device_parts,
+    gates,
+    metadata,
+    names,
+    version_134,
+    version_138,
+)
 from dra_core.validation.problems import Path, Problem, Problems, invalid, unique
 
 KIND: Final = "DeviceTaintRule"
@@ -71,6 +79,7 @@ def _without_version(new: Object) -> list[Problem]:
 def _spec(spec: Object, old: Object | None, server: Server) -> Problems:
     selector, at = spec.get("deviceSelector", {}), _SPEC.child("deviceSelector")
     yield from device_parts.identity(selector, at)
+    yield from version_138.selector(selector, at)
     if version_134.applies(server):
         if "deviceClassName" in selector:
             yield from names.class_name(selector["deviceClassName"], at.child("deviceClassName"))

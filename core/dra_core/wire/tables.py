@@ -15,7 +15,7 @@ from types import NoneType
 from typing import Any, Final, get_args, get_type_hints
 
 from dra_core.model import claims, objects, requests, slices, taints
-from dra_core.model.devices import AttributeValue, Device, RawAttribute, Version
+from dra_core.model.devices import AttributeValue, Counter, Device, RawAttribute, Version
 from dra_core.model.nodes import NodeSelector
 from dra_core.schema import shapes, types
 from dra_core.schema.shapes import Leaf
@@ -97,6 +97,22 @@ class _Selector:
         return {"cel": {"expression": value.expression, **cel}, **others}
 
 
+class _Requirement:
+    """Converts what a device consumes of a counter: a ``value``, or else a ``valueFrom``."""
+
+    def read(self, data: object, where: str) -> Counter:
+        if isinstance(data, OBJECT) and data.get("valueFrom") and data.get("value") is None:
+            data = {**data, "value": 0}
+        return _COUNTER.read(data, where)
+
+    def write(self, value: Counter) -> JSON:
+        data = _COUNTER.write(value)
+        if data.get("valueFrom") and not value.value.nanos:
+            del data["value"]
+        return data
+
+
+_COUNTER: Final = Record(Counter, (Field("value", "value", QUANTITY, required=True),))
 _CEL: Final = Record(
     requests.DeviceSelector, (Field("expression", "expression", STRING, required=True),)
 )
@@ -108,6 +124,7 @@ _CODECS: Final[Mapping[shapes.Shape, Codec[Any]]] = {
     Leaf.TIME: TIME,
     Leaf.QUANTITY: QUANTITY,
     Leaf.JSON: ANYTHING,
+    types.COUNTER_REQUIREMENT: _Requirement(),
     types.DEVICE_ATTRIBUTE: ATTRIBUTE,
     types.DEVICE_SELECTOR: _Selector(),
 }

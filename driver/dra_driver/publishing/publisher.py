@@ -191,7 +191,11 @@ class Publisher:
             self.features.forget()
             self._store.replace(message.scope, message.items)
             return CORRECTION_DELAY
-        return self._conflict_backoff.delay if self._store.apply(message) else None
+        if not self._store.apply(message):
+            return None
+        if message.kind == "DELETED":
+            self.features.forget_node()
+        return self._conflict_backoff.delay
 
     def step(self) -> float | None:
         """Write the difference between the driver's pools and the slices in the cluster.
@@ -257,7 +261,10 @@ class Publisher:
         wait = self._run(tasks | {_DELETE_OTHERS: partial(self._pools.delete_others, names)})
         if wait is not None:
             return wait
-        return self._retention.usage.next_check if self._names.confirm() else 0.0
+        if not self._names.confirm():
+            return 0.0
+        waits = (self._retention.usage.next_check, self.features.next_retry())
+        return min((seconds for seconds in waits if seconds is not None), default=None)
 
     def _with_removed_pools(self, valid: _Pools) -> _Pools:
         pools, invalid = {name: v.pool for name, v in valid.items()}, self._desired.never_valid

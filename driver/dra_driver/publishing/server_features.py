@@ -9,7 +9,7 @@ feature is reported once. All features are tried again from time to time.
 
 Two features make the server reject the slice instead. For attributes with lists, dropping the list
 leaves an attribute without a value, which is invalid. Node-allocatable resources are forbidden for
-Nodes that do not declare the feature (1.37, admission plugin NodeDeclaredFeatureValidator). If the
+Nodes that do not declare the feature (admission plugin NodeDeclaredFeatureValidator). If the
 server rejects a slice that uses these features, dry runs without them show which one is the cause.
 """
 
@@ -25,6 +25,7 @@ from dra_core.errors import ApiForbidden, ApiInvalid, ApiNotFound
 from dra_core.model.slices import PublishedSlice
 from dra_core.publishing import features
 from dra_core.publishing.pool_validator import NEWEST
+from dra_core.schema.servers import newer_notice
 from dra_driver.publishing.events import EventRecorder
 
 _log = structlog.get_logger(__name__)
@@ -32,6 +33,7 @@ _log = structlog.get_logger(__name__)
 #: Seconds until an unavailable feature is tried again: if the server dropped its fields, and if the
 #: server rejected the slice.
 RETRY_DROPPED, RETRY_REJECTED = 600.0, 60.0
+_RETRY_SOON: Final = 1.0
 #: Features that may make a server reject a slice. Each dry run leaves out those of one line.
 _MAY_BE_REJECTED: Final = (
     (features.LISTS,),
@@ -53,6 +55,7 @@ class ServerFeatures:
         #: The gates of unavailable features, each with the time at which it is tried again.
         self.unavailable: dict[str, float] = {}
         self.minor: int | None = None
+        self._retry_rejected = RETRY_REJECTED
         #: Counts the times that knowledge has expired, so that features must be tried again.
         self.round = 0
         self._round_ends = clock() + RETRY_DROPPED
@@ -69,6 +72,8 @@ class ServerFeatures:
             self.minor = NEWEST.minor  # dry runs detect the fields that the server lacks
         if self.minor != before:
             _log.info("connected to API server", version=f"1.{self.minor}")
+            if notice := newer_notice(self.minor):
+                _log.warning("unknown version of Kubernetes", detail=notice)
 
     def expire(self) -> None:
         """Forget what is old. A gate can be turned on or off while the driver runs."""
@@ -83,6 +88,23 @@ class ServerFeatures:
     def forget(self) -> None:
         """Try all features again, because the API server may have been restarted."""
         self._available, self.unavailable, self.round = set(), {}, self.round + 1
+
+    def forget_node(self) -> None:
+        """Try node-allocatable resources again, because the kubelet may have been restarted.
+
+        A kubelet deletes all slices when it starts, and updates its declared features at about the
+        same time. So the next attempts come soon.
+        """
+        gate = features.NODE_ALLOCATABLE
+        if gate in self._available or gate in self.unavailable:
+            self._available.discard(gate)
+            self.unavailable = {g: until for g, until in self.unavailable.items() if g != gate}
+            self._retry_rejected, self.round = _RETRY_SOON, self.round + 1
+
+    def next_retry(self) -> float | None:
+        """Returns the seconds until node-allocatable resources are tried again, if they are."""
+        until = self.unavailable.get(features.NODE_ALLOCATABLE)
+        return None if until is None else max(0.0, until - self._clock())
 
     def probe(self, wanted: PublishedSlice, dry_run: DryRun) -> bool:
         """Returns whether the API server lacks a feature that the slice uses. May send dry runs."""
@@ -107,7 +129,8 @@ class ServerFeatures:
             except (ApiInvalid, ApiForbidden):
                 continue
             for gate in gates:
-                self._set_unavailable(gate, f"rejected: {reason}", RETRY_REJECTED)
+                self._set_unavailable(gate, f"rejected: {reason}", self._retry_rejected)
+            self._retry_rejected = min(2 * self._retry_rejected, RETRY_REJECTED)
             self.compare(stripped, stored)
             return True
         return False  # rejected for another reason, which the real write will report

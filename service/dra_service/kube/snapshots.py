@@ -71,6 +71,8 @@ def read_devices(
     cluster.add(list_objects(client, f"{RESOURCES}/deviceclasses", "DeviceClass"))
     cluster.add(taint_rules(client, notice))
     cluster.add(_claims(client, namespace, notice))
+    for text in cluster.devices.uncertain():
+        notice(text)
 
 
 def read_if_allowed(

@@ -1,0 +1,147 @@
+"""What is new in Kubernetes 1.38: in files that ``dra`` reads, and on its API server."""
+
+from __future__ import annotations
+
+import json
+import subprocess
+import sys
+
+import pytest
+
+from dra_core import wire
+from dra_core.allocation.nodes import requests
+from dra_core.schema.servers import server
+from dra_core.validation.objects import validate_create
+from dra_testing.pods import claim, device_class, pod, request
+
+DRIVER = "gpu.example.com"
+ALPHA = {"DRASharedConsumableCapacity": True, "DRAExtendedResourceCapacity": True}
+FROM_REQUEST = {"valueFrom": {"capacityName": "memory"}}
+POLICY = {"default": "1", "validRange": {"min": "1"}}
+
+
+def made(kind, name, **spec):
+    return {"apiVersion": wire.API_VERSION, "kind": kind, "metadata": {"name": name}, "spec": spec}
+
+
+def rule(**selector):
+    taint = {"key": "example.com/bad", "effect": "NoExecute"}
+    return made("DeviceTaintRule", "r", deviceSelector=selector, taint=taint)
+
+
+def a_slice(name="s", count=1, **spec):
+    pool = {"name": "p", "generation": 1, "resourceSliceCount": count}
+    return made("ResourceSlice", name, driver=DRIVER, nodeName="n", pool=pool, **spec)
+
+
+def with_device(**fields):
+    return a_slice(devices=[{"name": "d", **fields}])
+
+
+def consuming(counter):
+    consumed = [{"counterSet": "c", "counters": {"memory": counter}}]
+    return a_slice(count=2, devices=[{"name": "d", "consumesCounters": consumed}])
+
+
+def counters(**counter):
+    return a_slice("counters", 2, sharedCounters=[{"name": "c", "counters": {"memory": counter}}])
+
+
+def extended(**amounts):
+    found = device_class(DRIVER, DRIVER)
+    found["spec"]["extendedResourceName"] = "example.com/gpu"
+    found["spec"]["extendedResourceRequest"] = {"capacity": {"requests": amounts}}
+    return found
+
+
+def wanting(amounts):
+    found = claim("c", request("r", capacity={"requests": amounts}))
+    found["metadata"]["namespace"] = "default"
+    return found
+
+
+def dra(*arguments, objects):
+    done = subprocess.run(
+        [sys.executable, "-m", "dra_cli", *arguments, "-f", "-"],
+        input=json.dumps({"apiVersion": "v1", "kind": "List", "items": objects}),
+        capture_output=True,
+        text=True,
+        check=False,
+    )
+    assert "Traceback" not in done.stderr
+    return done.stdout + done.stderr
+
+
+VALID = {
+    "all": rule(all=True),
+    "valueFrom": consuming(FROM_REQUEST),
+    "consumptionPolicy": counters(value="8", consumptionPolicy=POLICY),
+    "extendedResourceRequest": extended(memory="1Gi"),
+    "18 digits": with_device(attributes={"v": {"version": f"1.0.{'9' * 18}+{'9' * 20}"}}),
+}
+INVALID = {
+    "all is false": rule(all=False),
+    "all and driver": rule(all=True, driver=DRIVER),
+    "value and valueFrom": consuming({"value": "1", **FROM_REQUEST}),
+    "neither": consuming({}),
+    "no capacity": consuming({"valueFrom": {}}),
+    "negative consumption": consuming({"value": "-1"}),
+    "negative counter": counters(value="-1"),
+    "policy without default": counters(value="8", consumptionPolicy={"validValues": ["1"]}),
+    "name in a class": extended(**{"not-a-name": "1"}),
+    "negative request": wanting({"memory": "-1"}),
+    "name in a request": wanting({"not-a-name": "1"}),
+    "33 requests": wanting({f"c{n}": "1" for n in range(33)}),
+    "two slashes": with_device(attributes={"a/b/c": {"int": 1}}),
+    "19 digits": with_device(attributes={"v": {"version": f"1.0.0-{'9' * 19}"}}),
+}
+
+
+def causes(obj):
+    return {(p.field, p.type.value) for p in validate_create(obj, server("1.38", ALPHA))}
+
+
+def test_the_new_rules():
+    assert [name for name, obj in (VALID | INVALID).items() if causes(obj)] == list(INVALID)
+
+
+@pytest.mark.parametrize("name", VALID)
+def test_new_fields_round_trip(name):
+    assert wire.write(wire.read(VALID[name])) == VALID[name]
+
+
+def test_a_rule_for_all_devices_taints_them():
+    devices = a_slice(devices=[{"name": "a"}, {"name": "b"}])
+    objects = [devices, device_class(DRIVER, DRIVER), claim("c", request("r")), rule(all=True)]
+    assert "taints all 2 devices" in dra("doctor", objects=objects)
+    assert "NoExecute of DeviceTaintRule r" in dra("explain", "claim/c", objects=objects)
+    assert "has all: true" in dra("lint", "--kubernetes-version=1.38", objects=[rule(all=True)])
+    assert "exists in Kubernetes 1.38, but not in 1.37" in dra("lint", objects=[rule(all=True)])
+
+
+@pytest.mark.parametrize("command", ["devices", "doctor", "explain claim/c"])
+def test_the_tools_say_what_they_do_not_evaluate(command):
+    objects = [counters(value="8"), device_class(DRIVER, DRIVER), claim("c", request("r"))]
+    notice = "DRASharedConsumableCapacity"
+    assert notice in dra(*command.split(), objects=[*objects, consuming(FROM_REQUEST)])
+    assert notice not in dra(*command.split(), objects=[*objects, consuming({"value": "1"})])
+
+
+def test_an_extended_resource_requests_the_capacity_of_its_class():
+    wanted = pod("p", {}, {"a": []})
+    wanted["spec"]["containers"][0]["resources"] = {"limits": {"example.com/gpu": "1"}}
+    objects = [wanted, with_device(capacity={"memory": {"value": "1Gi"}})]
+    assert "does not fit" in dra("explain", "pod/p", objects=[*objects, extended(memory="2Gi")])
+    assert "has devices" in dra("explain", "pod/p", objects=[*objects, extended(memory="1Gi")])
+
+
+def test_node_resources_of_a_pod_count_once():
+    extra = [{"containerName": name, "requests": {"cpu": "2"}} for name in ("", "a")]
+    running = pod("p", {}, {"a": []}) | {"status": {"extraNodeAllocatableResources": extra}}
+    assert requests(running)["cpu"] == 2 * 10**9
+
+
+def test_a_newer_version_is_treated_as_the_newest_known():
+    printed = dra("lint", "--kubernetes-version=1.45", objects=[rule(all=True)])
+    assert "Kubernetes 1.45 is newer than this release knows" in printed
+    assert "checked for Kubernetes 1.38: 0 errors" in printed
