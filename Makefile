@@ -40,9 +40,10 @@ venv: $(VENV)/.installed  ## Make the virtual environment with pinned, hashed pa
 .PHONY: requirements
 requirements: venv  ## Pin requirements/*.txt anew from pyproject.toml and requirements/*.in
 	@$(PY) -m pip install --quiet --disable-pip-version-check uv
-	@for out in dev docs image; do \
+	@for out in dev docs build image; do \
 	  if [ $$out = dev ]; then sources="pyproject.toml requirements/dev.in"; \
 	  elif [ $$out = docs ]; then sources=requirements/docs.in; \
+	  elif [ $$out = build ]; then sources="requirements/build.in -c requirements/dev.txt"; \
 	  else sources="pyproject.toml requirements/image.in -c requirements/dev.txt"; fi; \
 	  $(VENV)/bin/uv pip compile -q --upgrade --universal --python-version 3.11 --generate-hashes \
 	    --no-emit-index-url --no-header $$sources -o requirements/$$out.txt; done
@@ -126,7 +127,7 @@ protos: venv  ## Generate protos/dra_protos anew
 
 .PHONY: clean
 clean:  ## Remove what make made in this folder (the build cache outside stays)
-	@rm -rf $(VENV) dist build .mypy_cache .ruff_cache .pytest_cache .import_linter_cache
+	@rm -rf $(VENV) dist build requirements/wheels .mypy_cache .ruff_cache .pytest_cache .import_linter_cache
 	@find . -name __pycache__ -prune -exec rm -rf {} +
 
 # -- documentation ---------------------------------------------------------------------------------
@@ -152,7 +153,7 @@ docs: build/docs-venv/.installed  ## Build the documentation as a site with sear
 DRIVER_IMAGE := PYTHONPATH=tools $(PY) -m dra_image
 
 .PHONY: wheels image
-wheels: venv  ## Collect wheels in dist/wheels for `docker build` (PYTHON_VERSION=3.13, ARCH=x86_64)
+wheels: venv  ## Download wheels for a `docker build` without a network (PYTHON_VERSION=3.13, ARCH=x86_64)
 	@$(DRIVER_IMAGE) wheels $(if $(PYTHON_VERSION),--python $(PYTHON_VERSION)) $(if $(ARCH),--arch $(ARCH))
 
 image: venv  ## Build the container image without Docker (root, buildah); prints its OCI archive

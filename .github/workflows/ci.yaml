@@ -42,4 +42,4 @@ jobs:
           image="ghcr.io/${GITHUB_REPOSITORY,,}:$GITHUB_REF_NAME"
           docker tag localhost/dragoman:dev "$image"
           docker push "$image"
-      - run: gh release create "$GITHUB_REF_NAME" --generate-notes dist/wheels/dragoman-*.whl
+      - run: gh release create "$GITHUB_REF_NAME" --generate-notes

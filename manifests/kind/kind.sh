@@ -33,8 +33,6 @@ exists() { kind get clusters 2>/dev/null | grep -qxF -- "$cluster"; }
 
 up() {
   need docker kind kubectl
-  compgen -G "dist/wheels/dragoman-*.whl" >/dev/null ||
-    { echo "kind.sh: dist/wheels is empty; run: make wheels" >&2; exit 2; }
   say "image $image"
   docker build --tag "$image" .
   if exists; then

@@ -119,9 +119,6 @@ class FakePrograms:
         (self._tree / "manifests" / "kind").mkdir(parents=True)
         (self._tree / "manifests" / "kind" / "kind.sh").write_bytes(SCRIPT.read_bytes())
         (self._tree / "manifests" / "examples" / "two-pods").mkdir(parents=True)
-        self.wheels = self._tree / "dist" / "wheels"
-        self.wheels.mkdir(parents=True)
-        (self.wheels / "dragoman-1-py3-none-any.whl").touch()
         for tool in TOOLS:
             found = next(p for d in ("/usr/bin", "/bin") if (p := Path(d) / tool).exists())
             (self._bin / tool).symlink_to(found)
@@ -233,14 +230,11 @@ def test_a_missing_program_is_an_error_with_status_2(
     assert programs.calls() == []
 
 
-def test_a_missing_engine_wheel_or_cluster_is_an_error_with_status_2(
+def test_a_missing_engine_or_cluster_is_an_error_with_status_2(
     programs: FakePrograms,
 ) -> None:
     done = programs.run("demo")
     assert (done.returncode, "cluster dragoman does not exist" in done.stderr) == (2, True)
-    next(programs.wheels.iterdir()).unlink()
-    done = programs.run("up")
-    assert (done.returncode, "run: make wheels" in done.stderr) == (2, True)
     programs.add("docker", "exit 1")
     done = programs.run("up")
     assert (done.returncode, "engine is not running" in done.stderr) == (2, True)

@@ -17,7 +17,7 @@ def main() -> int:
     commands = parser.add_subparsers(required=True, metavar="COMMAND")
     one = commands.add_parser("build", help="build the image; print its OCI archive")
     one.set_defaults(run=lambda _: archive.ensure_image())
-    one = commands.add_parser("wheels", help="collect wheels for docker build")
+    one = commands.add_parser("wheels", help="collect wheels for a build without a network")
     one.add_argument("--python", default=wheels.default_python(), metavar="X.Y")
     one.add_argument("--arch", default=architecture(), choices=["x86_64", "aarch64"])
     one.set_defaults(run=_wheels)
@@ -37,7 +37,7 @@ def main() -> int:
 
 
 def _wheels(given: argparse.Namespace) -> str:
-    folder = ROOT / "dist" / "wheels"
+    folder = ROOT / "requirements" / "wheels"
     wheels.collect_wheels(folder, given.python, given.arch)
     return f"{folder}: {len(list(folder.glob('*.whl')))} wheels"
 

@@ -28,12 +28,12 @@ from dra_image.steps import (
     say,
     search_path,
 )
-from dra_image.wheels import collect_wheels
+from dra_image.wheels import LISTS, collect_wheels
 
 IMAGE = "localhost/dragoman:dev"
 
 SUITE, SUITE_PYTHON = "bookworm", "3.11"
-_CONTEXT = ("Dockerfile", ".dockerignore", "requirements/pip.txt", "requirements/image.txt")
+_CONTEXT = ("Dockerfile", ".dockerignore", "pyproject.toml", "README.md", "LICENSE", *LISTS)
 _INCLUDED = ("python3",)
 _TRIMMED = (
     "dev/*",
@@ -96,7 +96,7 @@ def _key() -> str:
 def _inputs() -> list[Path]:
     project = tomllib.loads((ROOT / "pyproject.toml").read_text())
     sources = project["tool"]["hatch"]["build"]["targets"]["wheel"]["packages"]
-    found = [ROOT / name for name in (*_CONTEXT, "pyproject.toml", "README.md", "LICENSE")]
+    found = [ROOT / name for name in _CONTEXT]
     for source in sources:
         found += [p for p in (ROOT / source).rglob("*") if p.is_file() and p.suffix != ".pyc"]
     return sorted(found)
@@ -132,10 +132,11 @@ def _build(archive: Path) -> None:
         work = Path(temporary)
         base = _base(work)
         context = work / "context"
-        for name in _CONTEXT:
-            (context / name).parent.mkdir(parents=True, exist_ok=True)
-            shutil.copy(ROOT / name, context / name)
-        collect_wheels(context / "dist" / "wheels", SUITE_PYTHON, architecture())
+        for file in _inputs():
+            copy = context / file.relative_to(ROOT)
+            copy.parent.mkdir(parents=True, exist_ok=True)
+            shutil.copy(file, copy)
+        collect_wheels(context / "requirements" / "wheels", SUITE_PYTHON, architecture())
         buildah = _Buildah(work)
         buildah(
             *("build", "--file", str(context / "Dockerfile"), "--tag", IMAGE),

@@ -1,4 +1,4 @@
-"""Collects the wheels that the Dockerfile installs: ours and those of requirements/image.txt."""
+"""Collects the wheels that the Dockerfile installs, for a builder without a network."""
 
 from __future__ import annotations
 
@@ -10,18 +10,15 @@ from pathlib import Path
 
 from dra_image.steps import ROOT, BuildFailed, cache, digest, remove, run
 
+LISTS = ("requirements/image.txt", "requirements/build.txt", "requirements/pip.txt")
 _GLIBC = range(17, 37)  # minor versions that Debian bookworm's 2.36 can run
 
 
 def collect_wheels(folder: Path, python: str, arch: str) -> None:
-    """Replace the contents of ``folder`` by the wheels of dragoman and its dependencies."""
+    """Replace the contents of ``folder`` by the wheels of :data:`LISTS`."""
     collected = _dependencies(python, arch)
     remove([folder])
-    folder.mkdir(parents=True)
-    for wheel in collected.iterdir():
-        shutil.copy(wheel, folder)
-    build = [sys.executable, "-m", "hatchling", "build", "--target=wheel", f"--directory={folder}"]
-    run(build, "wheels: our own")
+    shutil.copytree(collected, folder)
 
 
 def default_python() -> str:
@@ -34,8 +31,8 @@ def default_python() -> str:
 
 
 def _dependencies(python: str, arch: str) -> Path:
-    """The folder with the wheels of requirements/image.txt and pip, downloaded if need be."""
-    lists = [ROOT / "requirements" / "image.txt", ROOT / "requirements" / "pip.txt"]
+    """The folder with the wheels in the cache, downloaded if need be."""
+    lists = [ROOT / name for name in LISTS]
     key = digest([python, arch, *(file.read_bytes() for file in lists)])
     folder = cache() / "wheels" / f"{python}-{arch}-{key}"
     if folder.exists():

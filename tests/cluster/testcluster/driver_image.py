@@ -31,6 +31,11 @@ def pack_debian(included: Sequence[str], work: Path) -> Path:
     return _tool("debian", str(work), *included)
 
 
+def collect_wheels() -> None:
+    """Prepares the checkout for a Docker engine that has no network and our Debian as its base."""
+    _tool("wheels", f"--python={SUITE_PYTHON}")
+
+
 def default_base() -> str:
     """The Dockerfile's default base image."""
     return re.findall(r"^ARG BASE_IMAGE=(\S+)", (ROOT / "Dockerfile").read_text(), re.MULTILINE)[0]

@@ -25,6 +25,7 @@ def variables(name: str, progress: Progress) -> Iterator[dict[str, str]]:
         yield {"KIND_CLUSTER": name, "PATH": f"{programs}:{packages.search_path()}"}
         return
     images = kind_images.ensure(progress)
+    driver_image.collect_wheels()
     with docker_engine.running(name, progress) as engine:
         with progress.step("kind: loading its images"):
             engine("docker", "load", f"--input={images}")
@@ -41,7 +42,6 @@ def variables(name: str, progress: Progress) -> Iterator[dict[str, str]]:
             "KIND_IMAGE": kind_images.NODE_IMAGE,
             "KUBECONFIG": str(engine.run / "kubeconfig" / "kind"),
             "KUBECACHEDIR": str(engine.run / "kubectl-cache"),
-            "PYTHON_VERSION": driver_image.SUITE_PYTHON,
         }
 
 
