@@ -49,7 +49,21 @@ patches:
               - name: vendor-specs
                 hostPath: {path: /etc/cdi, type: DirectoryOrCreate}
               - name: device-sets
-                configMap: {name: dragoman-device-sets, optional: true}
+                projected:
+                  # A later source takes precedence.
+                  sources:
+                    - configMap: {name: device-sets-of-the-cluster, optional: true}
+                    - configMap: {name: dragoman-device-sets-overlay, optional: true}
+  # See device-sets.yaml. Patches still find the first ConfigMap by its old name, and the second not by its new one.
+  - target: {kind: ConfigMap, name: dragoman-device-sets}
+    options: {allowNameChange: true}
+    patch: |-
+      - {op: replace, path: /metadata/name, value: dragoman-device-sets-overlay}
+  - target: {kind: ConfigMap, name: device-sets-of-the-cluster}
+    options: {allowNameChange: true, allowKindChange: true}
+    patch: |-
+      - {op: replace, path: /metadata/name, value: dragoman-device-sets}
+      - {op: replace, path: /kind, value: Reference}
 labels:
   - pairs:
       app.kubernetes.io/part-of: dragoman

@@ -1,0 +1,11 @@
+# GKE creates pods with this priority class only in namespaces that have a quota for it. It limits nothing.
+apiVersion: v1
+kind: ResourceQuota
+metadata:
+  name: dragoman-cluster-publisher
+  namespace: dragoman-publisher
+spec:
+  hard: {pods: 1G}
+  scopeSelector:
+    matchExpressions:
+      - {scopeName: PriorityClass, operator: In, values: [system-cluster-critical]}
