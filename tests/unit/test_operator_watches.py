@@ -251,6 +251,32 @@ def test_watches_count_as_healthy_while_the_api_server_is_slow(
         thread.join()
 
 
+def test_a_missing_watch_is_a_fault_only_while_the_api_server_answers(
+    monkeypatch: pytest.MonkeyPatch,
+) -> None:
+    async def run_kopf(stop_flag: asyncio.Event, **_: object) -> None:
+        await stop_flag.wait()
+
+    monkeypatch.setattr(kopf, "operator", run_kopf)
+    for name in ("LIMIT", "_DISCOVERY", "_RESTART", "_CHECK"):
+        monkeypatch.setattr(module, name, 0.01)
+    server = Server()
+    server.released.set()
+    watches = watches_of(server)
+    thread = threading.Thread(target=watches.run)
+    thread.start()
+    try:
+        wait_for("it is a fault", lambda: "not watched" in watches.find_fault())
+        server.error = ApiUnavailable("connection refused")
+        wait_for("it is no fault", lambda: not watches.find_fault())
+        assert watches.describe().startswith("the API server is unavailable: connection refused")
+        server.error = None
+        wait_for("it is a fault again", lambda: "not watched" in watches.find_fault())
+    finally:
+        watches.stop()
+        thread.join()
+
+
 def test_only_a_discovery_that_fails_is_a_fault(monkeypatch: pytest.MonkeyPatch) -> None:
     monkeypatch.setattr(module, "LIMIT", 0.0)
     server = Server()

@@ -202,7 +202,7 @@ class Watches:
         since = self._unauthorized_since
         if since is not None and now - since > LIMIT:
             return f"the API server has rejected the credentials for more than {LIMIT:g} s"
-        if now - self._outage_at <= LIMIT:
+        if self._outage or now - self._outage_at <= LIMIT:
             return ""
         faults = {
             "resources not watched": self._not_watched_for(LIMIT),
