@@ -13,6 +13,7 @@ from collections.abc import Sequence
 
 import click
 
+from dra_cli.inputs.connection import connection_error, without_booleans
 from dra_core import __version__
 from dra_core.errors import DraError
 
@@ -33,12 +34,14 @@ _MODULES = {
     "state": "state",
     "undrain": "drain",
 }
+#: Commands that run drivers, or lock their files.
+_NOT_ON = {"darwin": ("demo", "sandbox"), "win32": ("demo", "sandbox", "state")}
 
 
 def main(arguments: Sequence[str] | None = None) -> int:
     try:
         result = cli.main(
-            list(sys.argv[1:] if arguments is None else arguments),
+            without_booleans(sys.argv[1:] if arguments is None else arguments),
             prog_name=PROGRAM,
             standalone_mode=False,
         )
@@ -47,7 +50,7 @@ def main(arguments: Sequence[str] | None = None) -> int:
     except click.ClickException as error:
         return _print_error(error.format_message())
     except DraError as error:
-        return _print_error(str(error))
+        return _print_error(connection_error(error))
     except OSError as error:
         if error.errno != errno.ENOSPC:
             raise
@@ -87,11 +90,14 @@ class _Commands(click.Group):
     context_settings={"help_option_names": ["-h", "--help"], "max_content_width": 100},
 )
 @click.version_option(package_name="dragoman", prog_name=PROGRAM)
-def cli() -> None:
+@click.pass_context
+def cli(context: click.Context) -> None:
     """Check and try Dynamic Resource Allocation (DRA) for Kubernetes.
 
     Shell completion: eval "$(_DRA_COMPLETE=bash_source dra)", or zsh_source, fish_source.
     """
+    if (name := context.invoked_subcommand) in _NOT_ON.get(sys.platform, ()):
+        raise click.ClickException(f"dra {name} needs Linux; run it in a container or in WSL")
 
 
 @cli.command()

@@ -113,20 +113,32 @@ def service_socket_name(pod_uid: PodUID | None, max_length: int) -> str:
 
 
 def registration_socket_name(driver: DriverName, pod_uid: PodUID | None, max_length: int) -> str:
-    """Returns the file name of the socket through which the kubelet discovers the driver."""
-    return _socket_name(driver, pod_uid, "-reg.sock", max_length)
+    """Returns the file name of the socket through which the kubelet discovers the driver.
+
+    Hashes replace the pod UID, and then the driver's name, if it would exceed ``max_length``.
+    """
+    name = _socket_name(driver, pod_uid, "-reg.sock", max_length)
+    if len(name) <= max_length:
+        return name
+    return _socket_name(_short(driver), pod_uid, "-reg.sock", max_length)
+
+
+def _short(driver: DriverName) -> str:
+    return f"dra-{_digest(driver, 8)}"
 
 
 def _socket_name(prefix: str, pod_uid: PodUID | None, suffix: str, max_length: int) -> str:
     if not pod_uid:
         return f"{prefix}{suffix}"
-    name = f"{prefix}-{pod_uid}{suffix}"
-    return name if len(name) <= max_length else f"{prefix}-{_digest(pod_uid, 12)}{suffix}"
+    options = [
+        f"{prefix}-{p}{suffix}" for p in (pod_uid, _digest(pod_uid, 12), _digest(pod_uid, 8))
+    ]
+    return next((name for name in options if len(name) <= max_length), options[-1])
 
 
 def is_registration_socket(driver: DriverName, name: str) -> bool:
-    pod = re.fullmatch(re.escape(driver) + r"(-(?P<pod>[0-9a-f-]{12,36}))?-reg\.sock", name)
-    return pod is not None
+    prefix = f"({re.escape(driver)}|{_short(driver)})"
+    return re.fullmatch(prefix + r"(-[0-9a-f-]{8,36})?-reg\.sock", name) is not None
 
 
 def slice_name(index: int, owner: str, driver: DriverName, pool: PoolName, attempt: int = 0) -> str:

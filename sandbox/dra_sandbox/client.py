@@ -72,16 +72,12 @@ class AsyncApiClient:
 
     @classmethod
     def from_kubeconfig(cls, path: Path) -> Self:
-        from dra_service.kube import credentials  # noqa: PLC0415 (0.5 s, 40 MB)
+        from dra_service.kube.client import ApiClient  # noqa: PLC0415 (0.5 s, 40 MB)
 
-        found = credentials.configuration(path)
-        tls = None
-        if found.host.startswith("https:"):
-            tls = ssl.create_default_context(cafile=found.ssl_ca_cert)
-            if found.cert_file:
-                tls.load_cert_chain(found.cert_file, found.key_file)
-        token = found.get_api_key_with_prefix("BearerToken", "authorization")
-        return cls(found.host, tls=tls, authorization=token)
+        found = ApiClient.connect(path).credentials
+        return cls(
+            found.url, tls=found.tls(), authorization=dict(found.headers()).get("Authorization")
+        )
 
     async def __aenter__(self) -> Self:
         return self

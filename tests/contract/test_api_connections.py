@@ -1,7 +1,8 @@
-"""Errors of requests without an answer."""
+"""Errors of requests without an answer, and watches through proxies."""
 
 from __future__ import annotations
 
+import json
 import socket
 import threading
 from pathlib import Path
@@ -10,6 +11,8 @@ import pytest
 
 from dra_core.errors import ApiUnavailable, ApiUnreachable
 from dra_service.kube.client import ApiClient
+from dra_testing import proxies
+from dra_testing.operator_harness import Operator
 from testcluster import kubeconfig
 
 
@@ -33,3 +36,17 @@ def test_a_lost_connection_is_only_unavailable(tmp_path: Path) -> None:
             api.request("POST", "/x", None, {})
         hang_up.join()
     assert not isinstance(caught.value, ApiUnreachable)
+
+
+@pytest.mark.parametrize("scheme", ["socks5", "http"])
+def test_the_operator_watches_through_a_proxy_with_a_server_name(control_plane, tmp_path, scheme):
+    content = json.loads(control_plane.kubeconfig.read_text())
+    cluster = content["clusters"][0]["cluster"]
+    with proxies.proxy() as proxy:
+        cluster["server"] = cluster["server"].replace("127.0.0.1", "api.invalid")
+        cluster |= {"proxy-url": f"{scheme}://{proxy.address}", "tls-server-name": "kubernetes"}
+        (tmp_path / "config").write_text(json.dumps(content))
+        flags = ("--mode=observe", "--no-leader-election")
+        with Operator(None, tmp_path / "log", *flags, account=tmp_path / "config") as operator:
+            operator.wait_synced()
+            assert operator.stop() == 0

@@ -142,8 +142,9 @@ def test_two_claims_with_the_same_device_are_reported(node: Node, run: Run) -> N
 
 def test_a_copy_under_another_name_needs_the_name_of_the_driver(node: Node, run: Run) -> None:
     """Otherwise repair would write each CDI device into a second file, which runtimes refuse."""
-    node.start()
+    driver = node.start()
     assert node.prepare(node.claim("plain-0")) == ""
+    driver.stop()
     before = contents(node)
     status, (error,) = run("repair", "--yes", "--driver-name=backup")
     assert status == 2

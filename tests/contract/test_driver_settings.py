@@ -164,7 +164,11 @@ WRONG: dict[str, Wrong] = {
     ),
     "no kubeconfig anywhere": Wrong(environment={"HOME": "<tmp>"}, without=["--kubeconfig"]),
     "in a pod without a token": Wrong(
-        environment={"KUBERNETES_SERVICE_HOST": "127.0.0.1", "KUBERNETES_SERVICE_PORT": "1"},
+        environment={
+            "KUBERNETES_SERVICE_HOST": "127.0.0.1",
+            "KUBERNETES_SERVICE_PORT": "1",
+            "HOME": "<tmp>",
+        },
         without=["--kubeconfig"],
     ),
     "kubelet root below a file": Wrong(["--kubelet-root=<tmp>/file/k"], files={"file": b""}),

@@ -12,7 +12,6 @@ import pytest
 import yaml
 
 from dra_core.errors import InvalidValue
-from dra_service.kube import credentials
 from dra_service.kube.client import ApiClient
 from dra_testing.driver_process import DriverProcess
 from dra_testing.fault_proxy import JsonHandler
@@ -63,7 +62,7 @@ def listed(server, tmp_path, monkeypatch):
         "unset": config("unset", "unset") | {"current-context": ""},
         "selects-b": {"current-context": "b"},
         "token-file": {"users": config("", "a", tokenFile="token")["users"]},
-        "plugin": {"users": config("", "a", exec=plugin)["users"]},
+        "plugin": {"users": config("", "a", exec=plugin | {"interactiveMode": "Never"})["users"]},
         "nulls": dict.fromkeys(config("", "")),
         "broken": {"clusters": "a"},
         "empty": None,
@@ -107,9 +106,10 @@ def listed(server, tmp_path, monkeypatch):
 )
 def test_the_first_file_wins(server, listed, *, names, context, cluster, token):
     listed(names)
-    ApiClient.connect(None, context=context).request("GET", "/version")
+    client = ApiClient.connect(None, context=context)
+    client.request("GET", "/version")
     assert server.seen == [(cluster, token)]
-    assert credentials.namespace(None, context) == cluster
+    assert client.credentials.target.namespace == cluster
 
 
 @pytest.mark.parametrize(

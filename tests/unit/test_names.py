@@ -2,11 +2,14 @@
 
 from __future__ import annotations
 
+from pathlib import Path
+
 import pytest
 
 from dra_core import names
 from dra_core.errors import InvalidName
 from dra_core.names import DriverName, PodUID, PoolName
+from dra_driver.kubelet import sockets
 
 DRIVER = DriverName("gpu.example.com")
 POD = PodUID("0f3d8a5e-1111-2222-3333-444455556666")
@@ -90,3 +93,19 @@ def test_slice_names_differ_by_pool_and_attempt() -> None:
     assert one != names.slice_name(0, "n", DRIVER, PoolName("b"))
     assert one != names.slice_name(0, "n", DRIVER, PoolName("a"), attempt=1)
     assert names.slice_index("node-1-x") is None
+
+
+@pytest.mark.parametrize(
+    ("root", "length"),
+    [("/var/lib/kubelet", 63), ("/var/snap/microk8s/common/var/lib/kubelet", 39)],
+)
+def test_the_sockets_of_a_driver_with_a_long_name_fit(root, length):
+    driver, other = ("d" * (length - 1) + last for last in "12")
+    made = [
+        sockets.paths(Path(root, "plugins", name), Path(root, "plugins_registry"), name, pod)
+        for name in (driver, other)
+        for pod in (POD, POD[::-1])
+    ]
+    assert len({found.registration for found in made}) == len({f.service for f in made}) == 4
+    own = [names.is_registration_socket(driver, found.registration.name) for found in made]
+    assert own == [True, True, False, False]

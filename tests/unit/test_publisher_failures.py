@@ -4,7 +4,6 @@ from __future__ import annotations
 
 from typing import Any
 
-import kubernetes.client
 import pytest
 
 from dra_core.errors import ApiConflict, ApiForbidden, ApiInvalid, ApiUnavailable
@@ -117,7 +116,7 @@ class Conflicting(ApiClient):
     """Answers everything with 409."""
 
     def __init__(self) -> None:
-        super().__init__(kubernetes.client.Configuration())
+        """Needs no connection."""
 
     def request(self, *_: object, **__: object) -> dict[str, Any]:
         raise ApiConflict("try again")

@@ -15,7 +15,6 @@ from typing import Any, Final
 from dra_docs import ROOT
 from dra_docs.sessions import Shell, Step, shell
 from dra_sandbox.sandbox import Sandbox
-from dra_service.kube import credentials
 from dra_service.kube.client import ApiClient
 
 _FOLDER: Final = ROOT / "docs" / "images"
@@ -56,7 +55,7 @@ def _session(sandbox: Sandbox, terminal: Shell) -> Iterator[str]:
     sandbox.run("operator", "dra_operator", "--mode=evict", "--no-leader-election")
     terminal.run(f"export KUBECONFIG={sandbox.kubeconfig}")
     terminal.follow(Step("", "dra devices", "…4 devices…"))
-    api = ApiClient(credentials.configuration(sandbox.kubeconfig))
+    api = ApiClient.connect(sandbox.kubeconfig)
     selectors = [{"cel": {"expression": f"device.driver == '{_DRIVER}'"}}]
     _create(api, "/apis/resource.k8s.io/v1/deviceclasses", _DRIVER, {"selectors": selectors})
     for name, memory in (("train-0", "80Gi"), ("infer-0", "40Gi")):

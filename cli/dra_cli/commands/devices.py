@@ -9,6 +9,7 @@ from typing import IO, NoReturn
 import click
 
 from dra_cli.inputs import changes, cluster
+from dra_cli.inputs.connection import connect, connection_error
 from dra_cli.outputs import device_lists, device_map
 from dra_cli.outputs.device_changes import DeviceChanges
 from dra_core.cel import CelError
@@ -111,7 +112,7 @@ def devices(
         if files:
             cluster.read_files(files, snapshot, notice)
         else:
-            client, default = cluster.connect(connection)
+            client, default = connect(connection)
             snapshots.read_devices(client, snapshot, namespace or default, notice)
             if isinstance(snapshot, changes.WatchedSnapshot):
                 selectors = _selectors(class_name, snapshot)
@@ -121,7 +122,7 @@ def devices(
         with cluster.valid("the cluster"):
             found = [device for device in list_devices(snapshot) if listed(device)]
     except DraError as error:
-        notice(str(error))
+        notice(connection_error(error))
         return 1
     if page is not None:
         page.write(device_map.page(found, datetime.now(UTC)))

@@ -11,6 +11,7 @@ from typing import Final
 import click
 
 from dra_cli.inputs import api_facts, cluster, node_folders
+from dra_cli.inputs.connection import connect
 from dra_cli.outputs import health
 from dra_core.claims.snapshot import ClusterSnapshot
 from dra_core.errors import InvalidValue
@@ -126,7 +127,7 @@ def _examined(snapshot: ClusterSnapshot, min_age: int, notices: list[str]) -> li
 def _server(
     connection: dict[str, object], min_age: int, notices: list[str]
 ) -> tuple[ApiFacts, list[Finding]]:
-    client, namespace = cluster.connect(connection)
+    client, namespace = connect(connection)
     server = api_facts.read(client, notices.append)
     found = list(checks.examine_api(server))
     if "v1" not in server.versions:

@@ -15,7 +15,8 @@ from typing import TYPE_CHECKING, Final
 
 import click
 
-from dra_cli.inputs import cluster, drained_pods
+from dra_cli.inputs import drained_pods
+from dra_cli.inputs.connection import connect, connection_error, server_options
 from dra_core import times
 from dra_core.claims.maintenance import GROUP, KIND, PATH, TAINT_KEY, Maintenance, Phase, Selector
 from dra_core.claims.snapshot import ClusterSnapshot
@@ -34,7 +35,7 @@ _UNITS: Final = {"h": 3600, "m": 60, "s": 1}
 #: Annotation with the seconds of ``--deadline``, which tells a repeated command from a changed one.
 _DURATION: Final = f"{GROUP}/deadline-seconds"
 #: Without one of these flags a command does more, or does it in another cluster or as another user.
-_NOT_EMPTY: Final = ("node", "driver", "name", "context", "user")
+_NOT_EMPTY: Final = ("node", "driver", "name")
 
 
 def _seconds(_context: click.Context, _option: click.Parameter, text: str | None) -> int | None:
@@ -50,7 +51,7 @@ def _device_options(command: Callable[..., int]) -> Callable[..., int]:
     node = click.option("--node", default="", help="Only devices of this node.")
     driver = click.option("--driver", default="", help="Only devices of this driver.")
     name = click.option("--name", help="Name of the DeviceMaintenance.")
-    return devices(node(driver(name(cluster.server_options(command)))))
+    return devices(node(driver(name(server_options(command)))))
 
 
 @click.command()
@@ -175,8 +176,8 @@ def _refuse_empty_flags() -> None:
 
 
 def _connect(options: Mapping[str, object]) -> ApiClient:
-    client, _ = cluster.connect(options)
-    click.echo(f"Using context {cluster.context_name(options)} ({client.url})")
+    client, _ = connect(options)
+    click.echo(f"Using context {client.credentials.target.context or '(none)'} ({client.url})")
     return client
 
 
@@ -194,7 +195,7 @@ def _api_errors() -> Iterator[None]:
     try:
         yield
     except ApiError as error:
-        _warn(str(error))
+        _warn(connection_error(error))
         raise click.exceptions.Exit(1) from error
 
 

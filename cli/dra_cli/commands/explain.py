@@ -10,6 +10,7 @@ import click
 
 from dra_cli.inputs import cluster
 from dra_cli.inputs.cluster import Subject
+from dra_cli.inputs.connection import connect, connection_error
 from dra_cli.inputs.servers import gates_off
 from dra_cli.outputs import explanations
 from dra_core.claims.progress import explain_claim, explain_pod
@@ -32,7 +33,7 @@ def _kinds(_context: click.Context, _: click.Parameter, incomplete: str) -> list
 def _names(context: click.Context, _: click.Parameter, incomplete: str) -> list[str]:
     given = context.params
     try:
-        client, default = cluster.connect(given)
+        client, default = connect(given)
         kind = _KINDS[given["what"].lower()]
         found = cluster.names(client, kind, given.get("namespace") or default)
     except (DraError, LookupError):
@@ -99,14 +100,14 @@ def explain(
             subject = Subject(_KINDS[kind.lower()], namespace or "default", name)
             found = cluster.from_files(files, subject, snapshot, notice)
         else:
-            client, default = cluster.connect(connection)
+            client, default = connect(connection)
             subject = Subject(_KINDS[kind.lower()], namespace or default, name)
             found = cluster.from_server(client, subject, snapshot, notice)
         with cluster.valid(str(subject)):
             explained = (explain_pod if subject.kind == "Pod" else explain_claim)(found, snapshot)
             lines = [*explanations.lines(explained), *explanations.how_to_apply(explained, found)]
     except DraError as error:
-        notice(str(error))
+        notice(connection_error(error))
         return 1
     if output == "json":
         click.echo(json.dumps(explanations.to_json(explained), indent=2))

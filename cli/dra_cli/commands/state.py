@@ -1,17 +1,23 @@
-"""``dra state``: inspects and repairs the records of prepared claims on a node."""
+"""``dra state``: inspects and repairs the records of prepared claims on a node.
+
+The driver's modules are imported late: they need Linux, and ``dra --help`` imports this one.
+"""
+# ruff: noqa: PLC0415
 
 from __future__ import annotations
 
 from collections.abc import Callable, Sequence
 from pathlib import Path
-from typing import Any
+from typing import TYPE_CHECKING, Any
 
 import click
 
 from dra_core import names
 from dra_core.errors import InvalidValue
 from dra_core.names import ClaimUID
-from dra_driver.claims.inspection import REPAIRS, ClaimFiles, Inspection, State
+
+if TYPE_CHECKING:
+    from dra_driver.claims.inspection import ClaimFiles, Inspection
 
 _Command = Callable[..., Any]
 
@@ -60,6 +66,8 @@ def verify(*, folder: Path, cdi_dir: Path, driver_name: str | None) -> int:
 
     Exit status: 1 if there is a problem.
     """
+    from dra_driver.claims.inspection import State
+
     claims = _open(folder, cdi_dir, driver_name).claims()
     problems = [claim for claim in claims if claim.state is not State.PREPARED]
     for claim in problems:
@@ -86,6 +94,8 @@ def repair(
 
     Changes nothing without --yes. You do not need to stop the driver.
     """
+    from dra_driver.claims.inspection import REPAIRS
+
     inspection = _open(folder, cdi_dir, driver_name)
     known = {claim.uid: claim for claim in inspection.claims()}
     for uid in forgotten:
@@ -104,6 +114,8 @@ def repair(
 
 
 def _open(folder: Path, cdi_dir: Path, driver_name: str | None) -> Inspection:
+    from dra_driver.claims.inspection import Inspection
+
     name = names.check_driver_name(driver_name or folder.resolve().name)
     inspection = Inspection(name, folder, cdi_dir)
     if not ((folder / "claims").is_dir() or inspection.claims()):

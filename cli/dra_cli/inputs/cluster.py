@@ -3,14 +3,14 @@
 from __future__ import annotations
 
 import contextlib
-from collections.abc import Callable, Iterator, Mapping, Sequence
+from collections.abc import Callable, Iterator, Sequence
 from dataclasses import dataclass
-from pathlib import Path
-from typing import TYPE_CHECKING, Any, Final
+from typing import TYPE_CHECKING, Final
 
 import click
 from click.shell_completion import CompletionItem
 
+from dra_cli.inputs.connection import server_options
 from dra_cli.inputs.documents import CLUSTER, load
 from dra_core.claims.snapshot import ClusterSnapshot
 from dra_core.errors import ApiNotFound, InvalidObject, InvalidValue
@@ -58,40 +58,6 @@ def source_options(command: Callable[..., int]) -> Callable[..., int]:
     return files(server_options(command))
 
 
-def server_options(command: Callable[..., int]) -> Callable[..., int]:
-    path = click.Path(path_type=Path)
-    kubeconfig = click.option("--kubeconfig", type=path, help="Default: $KUBECONFIG.")
-    context = click.option("--context", help="Context of the kubeconfig. Default: the current one.")
-    user = click.option("--as", "user", metavar="USER", help="User to impersonate.")
-    groups = click.option(
-        "--as-group", "groups", multiple=True, metavar="GROUP", help="Group of that user."
-    )
-    return kubeconfig(context(user(groups(command))))
-
-
-def connect(options: Mapping[str, Any]) -> tuple[ApiClient, str]:
-    """Returns an API client and the namespace of the kubeconfig context. Raises InvalidValue.
-
-    ``options`` has the values of ``--kubeconfig``, ``--context``, ``--as`` and ``--as-group``.
-    """
-    # Imported here because it takes half a second, and other commands need no cluster.
-    from dra_service.kube import credentials  # noqa: PLC0415
-    from dra_service.kube.client import ApiClient  # noqa: PLC0415
-
-    kubeconfig, context, user = map(options.get, ("kubeconfig", "context", "user"))
-    client = ApiClient.connect(kubeconfig, "dra", context)
-    client.impersonate(user, options.get("groups") or ())
-    client.logs_warnings = False  # dra sets up no logging: they would go to standard output
-    return client, credentials.namespace(kubeconfig, context)
-
-
-def context_name(options: Mapping[str, Any]) -> str:
-    """Returns the kubeconfig context that :func:`connect` uses."""
-    from dra_service.kube import credentials  # noqa: PLC0415
-
-    return credentials.context_name(options.get("kubeconfig"), options.get("context"))
-
-
 def from_server(
     client: ApiClient, subject: Subject, cluster: ClusterSnapshot, notice: Notice
 ) -> JSON:
@@ -99,6 +65,7 @@ def from_server(
     try:
         found = client.request("GET", f"{_path(subject.kind, subject.namespace)}/{subject.name}")
     except ApiNotFound as error:
+        client.request("GET", f"{RESOURCES}/deviceclasses", {"limit": "1"})  # has it DRA at all?
         raise ApiNotFound(f"{subject} does not exist") from error
     snapshots.read(client, cluster, subject.namespace, notice)
     for template, kind, missing in _OPTIONAL:

@@ -4,7 +4,6 @@ from __future__ import annotations
 
 import contextlib
 import errno
-import fcntl
 import hashlib
 import os
 import random
@@ -12,6 +11,9 @@ import stat
 from pathlib import Path
 
 from dra_core.errors import StorageError
+
+with contextlib.suppress(ImportError):  # on Windows, `dra host classes` imports the profile
+    import fcntl
 
 #: Container runtimes ignore CDI files with this suffix.
 TEMPORARY_SUFFIX = ".tmp"

@@ -20,13 +20,13 @@ from dataclasses import dataclass, field
 from functools import partial
 from typing import Any, Final
 
-import aiohttp
 import kopf
 import structlog
 
 from dra_core.errors import ApiError, ApiUnauthorized, ApiUnavailable
 from dra_operator.cache import kopf_settings
 from dra_operator.cache.discovery import ResourceDiscovery, ServedResources
+from dra_operator.cache.session import create_session
 from dra_operator.cache.store import Store
 from dra_operator.cache.watch_requests import WatchRequests
 from dra_operator.process.metrics import Metrics
@@ -373,41 +373,9 @@ class Watches:
         self._on_synced()
 
     async def _create_session(self, requests: WatchRequests) -> kopf.AiohttpSession:
-        """Create an HTTP session that rereads the token for each request, since tokens rotate."""
+        """kopf calls this at its start, and after the API server has rejected the credentials."""
         since = time.monotonic() - self._logged_in_at
         await asyncio.sleep(max(0.0, _RESTART - since))
         self._logged_in_at = time.monotonic()
-
-        async def authorize(
-            request: aiohttp.ClientRequest, handler: aiohttp.ClientHandlerType
-        ) -> aiohttp.ClientResponse:
-            try:
-                token = self._api.authorization()
-            except ApiError as error:
-                raise aiohttp.ClientConnectionError(str(error)) from error
-            if token:
-                request.headers["Authorization"] = token
-            return await handler(request)
-
-        session = aiohttp.ClientSession(
-            connector=_Connector(self._transports, limit=0, ssl=self._api.tls()),
-            headers={"User-Agent": self._api.user_agent},
-            middlewares=(requests, authorize),
-        )
+        session = create_session(self._api, self._transports, requests)
         return kopf.AiohttpSession(server=self._api.url, aiohttp_session=session)
-
-
-class _Connector(aiohttp.TCPConnector):
-    """Collects the HTTP connections that kopf opens, so that they can be closed when it stops."""
-
-    def __init__(self, transports: weakref.WeakSet[asyncio.Transport], **options: Any) -> None:
-        super().__init__(**options)
-        self._opened = transports
-
-    async def connect(
-        self, req: aiohttp.ClientRequest, traces: list[Any], timeout: aiohttp.ClientTimeout
-    ) -> aiohttp.connector.Connection:
-        connection = await super().connect(req, traces, timeout)
-        if connection.transport is not None:
-            self._opened.add(connection.transport)
-        return connection

@@ -1,7 +1,7 @@
 """A client of the Kubernetes API that exchanges JSON data.
 
-It uses the ``kubernetes`` package for credentials only: the models of that package would drop
-fields that are newer than the package.
+It uses the connections of the ``kubernetes`` package, but not its models: they would drop fields
+that are newer than the package.
 """
 
 from __future__ import annotations
@@ -11,19 +11,21 @@ import json
 import socket
 import ssl
 import time
-from collections.abc import Iterator, Mapping, Sequence
+import warnings
+from collections.abc import Iterator, Mapping
 from pathlib import Path
 from typing import Any, Final, Self
-from urllib.parse import urlencode
+from urllib.parse import unquote, urlencode, urlsplit
 
 import kubernetes.client
 import kubernetes.client.rest
 import structlog
 import urllib3
 
-from dra_core.errors import ApiError, ApiUnauthorized, ApiUnavailable, ApiUnreachable, InvalidValue
-from dra_service.kube import credentials
+from dra_core.errors import ApiError, ApiUnauthorized, ApiUnavailable, ApiUnreachable
 from dra_service.kube.api_errors import api_error
+from dra_service.kube.credentials import Credentials
+from dra_service.kube.kubeconfig import Flags, resolve
 
 _log = structlog.get_logger(__name__)
 
@@ -45,74 +47,40 @@ _PAGE: Final = 500
 _NOT_CONNECTED: Final = (
     urllib3.exceptions.NewConnectionError,
     urllib3.exceptions.ConnectTimeoutError,
+    urllib3.exceptions.ProxyError,
 )
+#: A dead connection is noticed after 25 seconds. macOS calls the first option TCP_KEEPALIVE.
+_KEEP_ALIVE: Final = {"TCP_KEEPIDLE": 10, "TCP_KEEPALIVE": 10, "TCP_KEEPINTVL": 5, "TCP_KEEPCNT": 3}
 
 
 class ApiClient:
     """A thread-safe Kubernetes API client. Failed requests raise a subclass of ApiError."""
 
-    def __init__(
-        self, configuration: kubernetes.client.Configuration, user_agent: str = "dragoman"
-    ) -> None:
-        configuration.socket_options = [
-            *urllib3.connection.HTTPConnection.default_socket_options,
-            (socket.SOL_SOCKET, socket.SO_KEEPALIVE, 1),
-            (socket.IPPROTO_TCP, socket.TCP_KEEPIDLE, 10),
-            (socket.IPPROTO_TCP, socket.TCP_KEEPINTVL, 5),
-            (socket.IPPROTO_TCP, socket.TCP_KEEPCNT, 3),
-        ]
-        configuration.connection_pool_maxsize = _CONNECTIONS
-        self._configuration = configuration
+    def __init__(self, credentials: Credentials, user_agent: str = "dragoman") -> None:
+        self.credentials = credentials
+        self.url = credentials.url
         self.user_agent = user_agent
         self.logs_warnings = True
-        self._impersonation: list[tuple[str, str]] = []
-        self._http: urllib3.PoolManager = kubernetes.client.rest.RESTClientObject(
-            configuration
-        ).pool_manager
+        #: Seconds for a complete response.
+        self.timeout = _ANSWER
+        #: How often a request is repeated if the server asks for that. Controllers have their own
+        #: schedules, and must not wait here.
+        self.retries = 0
+        self._pool: tuple[ssl.SSLContext, urllib3.PoolManager] | None = None
 
     @classmethod
     def connect(
         cls, kubeconfig: Path | None, user_agent: str = "dragoman", context: str | None = None
     ) -> Self:
         """Create a client, but send no request. Raises InvalidValue for unusable credentials."""
-        configuration = credentials.configuration(kubeconfig, context)
-        try:
-            return cls(configuration, user_agent)
-        except Exception as error:  # e.g. for an invalid certificate
-            raise credentials.unusable(kubeconfig, error) from error
+        names = {} if context is None else {"context": context}
+        return cls(Credentials(resolve(Flags(kubeconfig, names))), user_agent)
 
-    def impersonate(self, user: str | None, groups: Sequence[str]) -> None:
-        """Send further requests as another user, like ``kubectl --as`` and ``--as-group``."""
-        if groups and not user:
-            raise InvalidValue("--as-group needs --as with the name of a user")
-        named = [("User", user), *(("Group", group) for group in groups)] if user else []
-        # Headers are sent as Latin-1, and the API server reads them as UTF-8.
-        self._impersonation = [(f"Impersonate-{k}", v.encode().decode("latin-1")) for k, v in named]
-
-    @property
-    def url(self) -> str:
-        host: str = self._configuration.host
-        return host
-
-    def tls(self) -> ssl.SSLContext:
-        c = self._configuration
-        context = ssl.create_default_context(cafile=c.ssl_ca_cert)
-        if c.cert_file:
-            context.load_cert_chain(c.cert_file, c.key_file)
-        if not c.verify_ssl:
-            context.check_hostname = False
-            context.verify_mode = ssl.CERT_NONE
-        return context
-
-    def authorization(self) -> str | None:
-        """Returns the value of the HTTP header ``Authorization``, or None if there is no token."""
-        try:
-            token: str | None = self._configuration.get_api_key_with_prefix(
-                "BearerToken", "authorization"
-            )
-        except Exception as error:  # the package may raise anything
-            raise ApiUnauthorized(f"cannot read credentials: {error}") from error
-        return token
+    def _http(self) -> urllib3.PoolManager:
+        tls, known = self.credentials.tls(), self._pool
+        if known is None or known[0] is not tls:
+            known = self._pool = tls, _pool(self.credentials, tls)
+        return known[1]
 
     def request(
         self,
@@ -126,17 +94,17 @@ class ApiClient:
     ) -> JSON:
         what = f"{method} {path}"
         with self.open(
-            method, path, query, body, content=content, accept=accept, silence=_ANSWER
+            method, path, query, body, content=content, accept=accept, silence=self.timeout
         ) as response:
-            whole = _content(what, response)
+            whole = _content(what, response, self.timeout)
         for warning in response.headers.getlist("Warning") if self.logs_warnings else ():
             _log.warning("API server warning", path=path, warning=warning)
         return json_object(what, whole)
 
     def text(self, path: str) -> bytes:
         """Returns a document that is not JSON, such as ``/metrics``."""
-        with self.open("GET", path, accept="text/plain", silence=_ANSWER) as response:
-            return _content(f"GET {path}", response)
+        with self.open("GET", path, accept="text/plain", silence=self.timeout) as response:
+            return _content(f"GET {path}", response, self.timeout)
 
     def minor_version(self) -> int:
         found = self.request("GET", "/version")
@@ -175,42 +143,104 @@ class ApiClient:
 
         Reading the body times out if the server sends nothing for ``silence`` seconds.
         """
-        headers = urllib3.HTTPHeaderDict(self._impersonation)
-        headers.update({"Accept": accept, "User-Agent": self.user_agent})
-        if body is not None:
-            headers["Content-Type"] = content
-        if token := self.authorization():
-            headers["Authorization"] = token
         what = f"{method} {path}"
+        url = self.url + path + ("?" + urlencode(query) if query else "")
+        data = None if body is None else json.dumps(body).encode()
+        fixed = {"Accept": accept, "User-Agent": self.user_agent}
+        fixed |= {} if body is None else {"Content-Type": content}
+        retries, renewed = self.retries, False
+        while True:
+            headers = urllib3.HTTPHeaderDict([*self.credentials.headers(), *fixed.items()])
+            response = self._send(what, method, url, data, headers=headers, silence=silence)
+            if response.status < 300:
+                return response
+            with response:
+                error = _error(what, response)
+            if isinstance(error, ApiUnauthorized) and not renewed:
+                renewed = self.credentials.renew(headers.get("Authorization", ""))
+                if renewed:
+                    continue
+            if not (isinstance(error, ApiUnavailable) and retries):
+                raise error
+            if not response.headers.get("Retry-After", "").isdecimal():
+                raise error
+            retries -= 1
+            time.sleep(min(error.retry_after, self.timeout))
+
+    def _send(
+        self,
+        what: str,
+        method: str,
+        url: str,
+        body: bytes | None,
+        *,
+        headers: urllib3.HTTPHeaderDict,
+        silence: float,
+    ) -> urllib3.BaseHTTPResponse:
+        timeout = urllib3.Timeout(connect=min(_CONNECT, silence), read=silence)
         try:
-            response = self._http.request(
+            return self._http().request(
                 method,
-                self.url + path + ("?" + urlencode(query) if query else ""),
-                body=None if body is None else json.dumps(body).encode(),
+                url,
+                body=body,
                 headers=headers,
                 preload_content=False,
                 retries=False,
-                timeout=urllib3.Timeout(connect=_CONNECT, read=silence),
+                timeout=timeout,
             )
-        except _NOT_CONNECTED as error:
-            raise ApiUnreachable(f"{what}: no answer: {error}") from error
         except (urllib3.exceptions.HTTPError, OSError) as error:
-            raise ApiUnavailable(f"{what}: no answer: {error}") from error
-        if response.status >= 300:
-            with response:
-                raise _error(what, response)
-        return response
+            kind = ApiUnreachable if isinstance(error, _NOT_CONNECTED) else ApiUnavailable
+            proxy = urlsplit(self.credentials.proxy).netloc.rpartition("@")[2]
+            way = f"{self.url} through the proxy {proxy}" if proxy else self.url
+            raise kind(f"{what}: no answer from {way}: {_cause(error)}") from error
 
 
-def _content(what: str, response: urllib3.BaseHTTPResponse) -> bytes:
-    """Returns the response body. Raises ApiUnavailable if reading takes more than 20 seconds."""
-    until = time.monotonic() + _ANSWER
+def _pool(credentials: Credentials, tls: ssl.SSLContext) -> urllib3.PoolManager:
+    made: Any = kubernetes.client.Configuration()
+    made.host, made.no_proxy = credentials.url, ""
+    made.verify_ssl, made.tls_server_name = credentials.verifies, credentials.server_name or None
+    # As with kubectl, the proxy looks up the name of the server.
+    made.proxy = credentials.proxy.replace("socks5://", "socks5h://") or None
+    proxy = urlsplit(credentials.proxy)
+    if proxy.username and proxy.scheme != "socks5":
+        pair = unquote(f"{proxy.username}:{proxy.password or ''}")
+        made.proxy_headers = urllib3.make_headers(proxy_basic_auth=pair)
+    made.connection_pool_maxsize = _CONNECTIONS
+    known = {getattr(socket, n): value for n, value in _KEEP_ALIVE.items() if hasattr(socket, n)}
+    made.socket_options = [
+        *urllib3.connection.HTTPConnection.default_socket_options,
+        (socket.SOL_SOCKET, socket.SO_KEEPALIVE, 1),
+        *((socket.IPPROTO_TCP, option, value) for option, value in known.items()),
+    ]
+    if not credentials.verifies:
+        warnings.simplefilter("ignore", urllib3.exceptions.InsecureRequestWarning)
+    pool: urllib3.PoolManager = kubernetes.client.rest.RESTClientObject(made).pool_manager
+    pool.connection_pool_kw["ssl_context"] = tls
+    return pool
+
+
+def _cause(error: BaseException) -> str:
+    """Returns the first cause of an error, without the wrappers of urllib3."""
+    wrapped = next((item for item in error.args if isinstance(item, Exception)), None)
+    if inner := error.__cause__ or wrapped:
+        return _cause(inner)
+    if isinstance(error, ssl.SSLCertVerificationError):
+        return (
+            f"its certificate is not trusted ({error.verify_message}); check certificate-authority "
+            "and tls-server-name in the kubeconfig"
+        )
+    return (error.strerror if isinstance(error, OSError) else "") or str(error)
+
+
+def _content(what: str, response: urllib3.BaseHTTPResponse, seconds: float) -> bytes:
+    """Returns the response body. Raises ApiUnavailable if reading takes more than ``seconds``."""
+    until = time.monotonic() + seconds
     parts = []
     try:
         for part in response.stream(2**16):
             parts.append(part)
             if time.monotonic() > until:
-                raise ApiUnavailable(f"{what}: no complete answer within {_ANSWER:g} s")
+                raise ApiUnavailable(f"{what}: no complete answer within {seconds:g} s")
     except (urllib3.exceptions.HTTPError, OSError) as error:
         raise ApiUnavailable(f"{what}: connection lost: {error}") from error
     return b"".join(parts)

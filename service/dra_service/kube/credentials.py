@@ -1,82 +1,304 @@
-"""Loads credentials for the Kubernetes API with the ``kubernetes`` package.
+"""What each request needs to reach an API server as kubectl does: URL, proxy, TLS and headers.
 
-This module adds what the package lacks: it reads renewed token files, and explains errors.
+All programs take these from here, for plain requests and for kopf's watches.
 """
 
 from __future__ import annotations
 
+import base64
+import ipaddress
 import os
+import ssl
+import tempfile
+import threading
+from collections.abc import Callable, Iterator
 from pathlib import Path
-from typing import Final
+from typing import Any, Final
+from urllib.parse import quote, urlsplit
 
 import kubernetes.client
 import kubernetes.config
 
-from dra_core.errors import InvalidValue
-from dra_service.kube.kubeconfig import load, refusal
+from dra_core.errors import ApiUnauthorized
+from dra_service.kube.exec_plugin import ExecPlugin
+from dra_service.kube.kubeconfig import Entry, Target, refusal
 
-_POD_NAMESPACE: Final = Path("/var/run/secrets/kubernetes.io/serviceaccount/namespace")
+Headers = list[tuple[str, str]]
+
+_PROXIES: Final = ("http", "https", "socks5")
 
 
-def configuration(
-    kubeconfig: Path | None, context: str | None = None
-) -> kubernetes.client.Configuration:
-    """Load credentials from the first source that is available, or raise InvalidValue.
+class Credentials:
+    """The connection to one cluster. Thread-safe. Raises InvalidValue for an unusable target.
 
-    The sources are ``kubeconfig``, ``$KUBECONFIG``, the pod's service account, and
-    ``~/.kube/config``. If ``context`` is None, the kubeconfig's current context is used.
+    The methods raise ApiUnauthorized if credentials cannot be renewed.
     """
-    made = kubernetes.client.Configuration()
-    merged = None if context is None and _is_in_pod(kubeconfig) else load(kubeconfig)
-    try:
-        if merged is None:
-            kubernetes.config.load_incluster_config(made)  # type: ignore[no-untyped-call]
-        else:
-            user = merged.entries["user"].get(merged.context(context).get("user", ""), {})
-            kubernetes.config.load_kube_config_from_dict(  # type: ignore[no-untyped-call]
-                merged.as_file(), context, client_configuration=made, persist_config=False
+
+    def __init__(self, target: Target) -> None:
+        self.target = target
+        self._lock = threading.Lock()
+        self._tls: tuple[tuple[bytes, bytes], ssl.SSLContext] | None = None
+        self._plugin: ExecPlugin | None = None
+        self._provider: Callable[[], str] | None = None
+        try:
+            self._configure(target.cluster, target.user)
+        except OSError as error:
+            why = f"{error.filename}: {error.strerror}" if error.filename else _tls_problem(error)
+            raise refusal(target.source, why) from error
+        except ValueError as error:
+            raise refusal(target.source, str(error)) from error
+        except (LookupError, TypeError, AttributeError) as error:
+            why = f"a field of the cluster or user is missing or has the wrong type ({error})"
+            raise refusal(target.source, why) from error
+
+    def _configure(self, cluster: Entry, user: Entry) -> None:
+        self._authority = _content(cluster, "certificate-authority")
+        self.verifies = not _is_true(cluster, "insecure-skip-tls-verify")
+        if self._authority and not self.verifies:
+            raise ValueError("it has both a certificate authority and insecure-skip-tls-verify")
+        self.url = _url(str(cluster["server"]))
+        #: The name that the server's certificate must have, if it is not that in the URL.
+        self.server_name = str(cluster.get("tls-server-name") or "")
+        self.proxy = _proxy(self.url, str(cluster.get("proxy-url") or ""))
+        self._impersonation = list(_impersonation(user))
+        secure = self.url.startswith("https:")
+        # Without TLS, a secret must not leave this machine.
+        self._user = user = user if secure or (_is_loopback(self.url) and not self.proxy) else {}
+        self._certificate = _certificate(user)
+        if user.get("token") and (user.get("username") or user.get("password")):
+            raise ValueError("the user has both a token and a username or password")
+        if user.get("exec") and user.get("auth-provider"):
+            raise ValueError("the user has both exec and auth-provider")
+        static = self._token_of_kubeconfig() or user.get("username") or self._certificate[0]
+        if user.get("exec"):
+            plugin = ExecPlugin(user["exec"], cluster, base64.b64encode(self._authority).decode())
+            self._plugin = None if static else plugin
+        elif user.get("auth-provider") and not static:
+            self._provider = _provider(self.url, user)
+        self._tls = self._certificate, self._context(*self._certificate)
+
+    def headers(self) -> Headers:
+        authorization = self._authorization()
+        return [
+            *self._impersonation,
+            *([("Authorization", authorization)] if authorization else []),
+        ]
+
+    def renew(self, rejected: str) -> bool:
+        """Call this with the header ``Authorization`` after a 401. Returns whether to try again."""
+        if self._plugin is not None:
+            self._plugin.forget(rejected.removeprefix("Bearer "))
+            return True
+        try:
+            before, self._certificate = self._certificate, _certificate(self._user)
+        except (OSError, ValueError):
+            return False
+        return before != self._certificate or rejected != self._authorization()
+
+    def tls(self) -> ssl.SSLContext:
+        """Returns the same object until the client certificate changes."""
+        found = self._plugin.credential() if self._plugin else None
+        pair = (found.certificate, found.key) if found else self._certificate
+        with self._lock:
+            if self._tls is None or self._tls[0] != pair:
+                try:
+                    self._tls = pair, self._context(*pair)
+                except OSError as error:
+                    raise ApiUnauthorized(_tls_problem(error)) from error
+            return self._tls[1]
+
+    def _authorization(self) -> str:
+        user = self._user
+        try:
+            if self._plugin is not None:
+                token = self._plugin.credential().token
+            else:
+                token = self._provider() if self._provider else self._token_of_kubeconfig()
+        except (OSError, ValueError) as error:
+            raise ApiUnauthorized(f"cannot read credentials: {error}") from error
+        if not (token.isascii() and token.isprintable()):  # or an error would show the token
+            raise ApiUnauthorized(
+                "the token contains a line break or a character that is not ASCII"
             )
-            if user.get("tokenFile"):
-                _follow_token_file(made, Path(user["tokenFile"]))
-    except Exception as error:  # the package raises OSError, YAML, SSL and errors of its own
-        raise unusable(kubeconfig, error) from error
-    return made
+        if token or not user.get("username"):
+            return token and f"Bearer {token}"
+        pair = f"{user['username']}:{user.get('password') or ''}"
+        return f"Basic {base64.b64encode(pair.encode()).decode()}"
 
-
-def _is_in_pod(kubeconfig: Path | None) -> bool:
-    """Whether the program runs in a pod and no kubeconfig was specified."""
-    in_pod = "KUBERNETES_SERVICE_HOST" in os.environ
-    return kubeconfig is None and not os.environ.get("KUBECONFIG") and in_pod
-
-
-def namespace(kubeconfig: Path | None, context: str | None = None) -> str:
-    """Returns the default namespace for requests. Call :func:`configuration` first."""
-    if context is None and _is_in_pod(kubeconfig):
-        return _POD_NAMESPACE.read_text().strip() if _POD_NAMESPACE.exists() else "default"
-    return load(kubeconfig).context(context).get("namespace") or "default"
-
-
-def context_name(kubeconfig: Path | None, context: str | None = None) -> str:
-    """Returns the name of the context in use. Call :func:`configuration` first."""
-    if context is None and _is_in_pod(kubeconfig):
-        return "in-cluster"
-    return context or load(kubeconfig).current_context
-
-
-def unusable(kubeconfig: Path | None, error: Exception) -> InvalidValue:
-    where = kubeconfig or os.environ.get("KUBECONFIG") or "the default location"
-    lines = str(error).strip().splitlines() or [type(error).__name__]
-    return refusal(where, lines[0])
-
-
-def _follow_token_file(made: kubernetes.client.Configuration, path: Path) -> None:
-    """Reread the kubeconfig's ``tokenFile`` for each request, because tokens are renewed."""
-
-    def refresh(current: kubernetes.client.Configuration) -> None:
-        token = path.read_text().strip()
+    def _token_of_kubeconfig(self) -> str:
+        """The file is read for each request, because tokens are renewed."""
+        token, file = str(self._user.get("token") or ""), self._user.get("tokenFile")
+        if not file:
+            return token
+        try:
+            token = Path(file).read_text().strip() or token
+        except OSError:
+            if not token:
+                raise
         if not token:
-            raise ValueError(f"the token file {path} is empty")
-        current.api_key["BearerToken"] = f"Bearer {token}"
+            raise ValueError(f"the token file {file} is empty")
+        return token
 
-    # The package declares no type for this hook.
-    made.refresh_api_key_hook = refresh  # type: ignore[assignment]
+    def _context(self, certificate: bytes, key: bytes) -> ssl.SSLContext:
+        context = _NamedContext(ssl.PROTOCOL_TLS_CLIENT)
+        context.names = {urlsplit(self.url).hostname: self.server_name} if self.server_name else {}
+        # As in Go: any certificate of the bundle is trusted, also one without the extensions that
+        # VERIFY_X509_STRICT demands, and the common name is not a host name.
+        context.verify_flags |= ssl.VERIFY_X509_PARTIAL_CHAIN
+        context.hostname_checks_common_name = False
+        if not self.verifies:
+            context.check_hostname, context.verify_mode = False, ssl.CERT_NONE
+        elif self._authority:
+            context.load_verify_locations(cadata=self._authority.decode("ascii", "ignore"))
+        elif self.url.startswith("https:"):
+            context.load_default_certs()
+        if certificate:
+            with tempfile.TemporaryDirectory() as folder:  # ssl reads keys only from files
+                (file := Path(folder, "client.pem")).write_bytes(certificate + b"\n" + key)
+                context.load_cert_chain(file, password=lambda: b"")
+        return context
+
+
+class _NamedContext(ssl.SSLContext):
+    """Gives asyncio the ``tls-server-name``, which connectors for proxies do not pass on."""
+
+    names: dict[Any, str]
+
+    def wrap_bio(
+        self,
+        incoming: ssl.MemoryBIO,
+        outgoing: ssl.MemoryBIO,
+        server_side: bool = False,
+        server_hostname: str | bytes | None = None,
+        session: ssl.SSLSession | None = None,
+    ) -> ssl.SSLObject:
+        name = self.names.get(server_hostname, server_hostname)
+        return super().wrap_bio(incoming, outgoing, server_side, name, session)
+
+
+def _tls_problem(error: OSError) -> str:
+    return f"a certificate or key is not valid PEM, or they do not match ({error})"
+
+
+def _is_true(entry: Entry, name: str) -> bool:
+    if not isinstance(value := entry.get(name) or False, bool):
+        raise ValueError(f"{name} is {value!r}, and must be true or false")  # noqa: TRY004
+    return value
+
+
+def _content(entry: Entry, name: str) -> bytes:
+    file, data = entry.get(name), entry.get(f"{name}-data")
+    if file and data:
+        raise ValueError(f"it has both {name} and {name}-data")
+    try:
+        embedded = base64.b64decode("".join(str(data or "").split()), validate=True)
+    except ValueError as error:
+        raise ValueError(f"{name}-data is not base64") from error
+    return Path(file).read_bytes() if file else embedded
+
+
+def _certificate(user: Entry) -> tuple[bytes, bytes]:
+    if not (certificate := _content(user, "client-certificate")):
+        return b"", b""
+    if not (key := _content(user, "client-key")):
+        raise ValueError("the user has a client certificate, but no client-key")
+    return certificate, key
+
+
+def _url(server: str) -> str:
+    # kubectl ignores the certificates of a server without a scheme, and uses plain HTTP.
+    parts = urlsplit(server if "://" in server else f"http://{server}")
+    if parts.scheme not in ("http", "https") or not parts.hostname or parts.port == 0:
+        raise ValueError(f"server {server!r} is not a URL such as https://HOST:PORT")
+    return f"{parts.scheme}://{parts.netloc.rpartition('@')[2]}{parts.path.rstrip('/')}"
+
+
+def _impersonation(user: Entry) -> Iterator[tuple[str, str]]:
+    named = [
+        *(("Uid", uid) for uid in filter(None, [user.get("as-uid")])),
+        *(("Group", group) for group in user.get("as-groups") or ()),
+        *(
+            (f"Extra-{quote(key, safe='')}", value)
+            for key, values in (user.get("as-user-extra") or {}).items()
+            for value in values
+        ),
+    ]
+    if user.get("as"):
+        named.insert(0, ("User", user["as"]))
+    elif named:
+        raise ValueError("--as-group needs --as with the name of a user, as do a UID and extras")
+    for name, value in named:
+        # Headers are sent as Latin-1, and the API server reads them as UTF-8.
+        yield f"Impersonate-{name}", str(value).encode().decode("latin-1")
+
+
+def _provider(url: str, user: Entry) -> Callable[[], str]:
+    """``auth-provider: oidc``, whose token the ``kubernetes`` package renews."""
+    name = user["auth-provider"].get("name")
+    if name != "oidc":
+        raise ValueError(f"auth-provider {name!r} has been removed from kubectl; use exec instead")
+    content = {
+        "current-context": "c",
+        "contexts": [{"name": "c", "context": {"cluster": "c", "user": "u"}}],
+        "clusters": [{"name": "c", "cluster": {"server": url}}],
+        "users": [{"name": "u", "user": {"auth-provider": user["auth-provider"]}}],
+    }
+
+    def token() -> str:
+        made = kubernetes.client.Configuration()
+        try:
+            kubernetes.config.load_kube_config_from_dict(  # type: ignore[no-untyped-call]
+                content, client_configuration=made, persist_config=False
+            )
+        except Exception as error:  # the package raises errors of several libraries
+            raise ValueError(f"cannot renew the OIDC token: {type(error).__name__}") from error
+        if not (found := made.api_key.get("BearerToken") or made.api_key.get("authorization")):
+            raise ValueError("the OIDC token is missing or has expired; log in again")
+        return str(found).removeprefix("Bearer ")
+
+    return token
+
+
+def _proxy(url: str, given: str) -> str:
+    """Returns the URL of the proxy, or "". The environment is read as Go reads it."""
+    scheme = url.partition(":")[0]
+    if not given and not _is_loopback(url) and not _is_excluded(url, _variable("no_proxy")):
+        given = _variable(f"{scheme}_proxy")
+        given = given if "://" in given or not given else f"http://{given}"
+        given = given.replace("socks5h://", "socks5://")
+    if given and not (urlsplit(given).scheme in _PROXIES and urlsplit(given).hostname):
+        raise ValueError(f"the URL of the proxy must begin with one of {', '.join(_PROXIES)}")
+    return given
+
+
+def _variable(name: str) -> str:
+    return os.environ.get(name.upper()) or os.environ.get(name, "")
+
+
+def _address(host: str) -> ipaddress.IPv4Address | ipaddress.IPv6Address | None:
+    try:
+        return ipaddress.ip_address(host)
+    except ValueError:
+        return None
+
+
+def _is_loopback(url: str) -> bool:
+    host = urlsplit(url).hostname or ""
+    address = _address(host)
+    return address.is_loopback if address else host == "localhost"
+
+
+def _is_excluded(url: str, no_proxy: str) -> bool:
+    parts = urlsplit(url)
+    host, port = parts.hostname or "", parts.port or (443 if parts.scheme == "https" else 80)
+    address = _address(host)
+    for item in filter(None, (item.strip().lower() for item in no_proxy.split(","))):
+        try:
+            if address is not None and address in ipaddress.ip_network(item, strict=False):
+                return True
+        except ValueError:
+            pass
+        name = item.removesuffix(f":{port}").removeprefix("*").strip("[]")
+        if item == "*" or host == name or (name and host.endswith("." + name.removeprefix("."))):
+            return True
+    return False

@@ -73,7 +73,7 @@ def add_old_name(command: click.Command, old: str, new: str) -> None:
 
 
 def _common_flags() -> list[click.Parameter]:
-    credentials = "Credentials.  [default: $KUBECONFIG, the pod's service account, ~/.kube/config]"
+    credentials = "Credentials.  [default: $KUBECONFIG, ~/.kube/config, the pod's service account]"
     probes = "Serve /healthz, /readyz and /metrics, e.g. at :8080.  [default: off]"
     return [
         flag(

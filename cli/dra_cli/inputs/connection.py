@@ -1,0 +1,136 @@
+"""kubectl's flags for the connection to a cluster, and advice when a request fails."""
+
+from __future__ import annotations
+
+import re
+from collections.abc import Callable, Mapping, Sequence
+from pathlib import Path
+from typing import TYPE_CHECKING, Any, Final
+
+import click
+
+from dra_core.errors import (
+    ApiForbidden,
+    ApiNotFound,
+    ApiUnauthorized,
+    ApiUnreachable,
+    DraError,
+    InvalidValue,
+)
+
+if TYPE_CHECKING:
+    from dra_service.kube.client import ApiClient
+
+#: As often as kubectl repeats a request that the server has asked it to repeat.
+_RETRIES: Final = 10
+#: Seconds that stand for "no limit".
+_NO_LIMIT: Final = 86400.0
+_UNITS: Final = {"ms": 0.001, "s": 1.0, "m": 60.0, "h": 3600.0}
+#: By flag: what it sets (the name of an entry, or a field of the cluster or user), and its help.
+_FLAGS: Final = {
+    "context": ("names", "NAME", "Context of the kubeconfig. Default: the current one."),
+    "cluster": ("names", "NAME", "Cluster of the kubeconfig."),
+    "user": ("names", "NAME", "User of the kubeconfig."),
+    "server": ("cluster", "URL", "Address of the API server."),
+    "certificate-authority": ("cluster", "FILE", "Certificate of the cluster's authority."),
+    "insecure-skip-tls-verify": ("cluster", "", "Do not check the server's certificate."),
+    "tls-server-name": ("cluster", "NAME", "Name that the server's certificate must have."),
+    "proxy-url": ("cluster", "URL", "Proxy: http, https or socks5."),
+    "token": ("user", "TOKEN", "Bearer token."),
+    "client-certificate": ("user", "FILE", "Client certificate."),
+    "client-key": ("user", "FILE", "Key of the client certificate."),
+    "username": ("user", "NAME", "User for basic authentication."),
+    "password": ("user", "TEXT", "Password for basic authentication."),
+    "as": ("user", "USER", "User to impersonate."),
+    "as-group": ("user", "GROUP", "Group of that user. Can be repeated."),
+    "as-uid": ("user", "UID", "UID of that user."),
+    "as-user-extra": ("user", "KEY=VALUE", "Extra field of that user. Can be repeated."),
+}
+
+
+def server_options(command: Callable[..., int]) -> Callable[..., int]:
+    """Adds the flags. The command gets them as keyword arguments, for :func:`connect`."""
+    timeout = "Time for one request, such as 5s or 2m; 0 is no limit. Default: 20s."
+    command = click.option("--request-timeout", metavar="TIME", help=timeout)(command)
+    for name, (_, metavar, text) in reversed(_FLAGS.items()):
+        options: dict[str, Any] = {"metavar": metavar, "multiple": text.endswith("repeated.")}
+        options = options if metavar else {"is_flag": True}
+        short = ["-s"] if name == "server" else []
+        command = click.option(*short, f"--{name}", _parameter(name), help=text, **options)(command)
+    path = click.Path(path_type=Path)
+    return click.option("--kubeconfig", type=path, help="Default: $KUBECONFIG.")(command)
+
+
+def connect(options: Mapping[str, Any]) -> tuple[ApiClient, str]:
+    """Returns an API client and the namespace of the kubeconfig context. Raises InvalidValue."""
+    # Imported here because it takes half a second, and other commands need no cluster.
+    from dra_service.kube.client import ApiClient  # noqa: PLC0415
+    from dra_service.kube.credentials import Credentials  # noqa: PLC0415
+    from dra_service.kube.kubeconfig import Flags, resolve  # noqa: PLC0415
+
+    given: dict[str, dict[str, Any]] = {"names": {}, "cluster": {}, "user": {}}
+    for name, (kind, _, _) in _FLAGS.items():
+        value = options.get(_parameter(name))
+        if value == "":  # an unset variable must not select another cluster, or more rights
+            raise InvalidValue(f"--{name} is empty; give it a value, or leave it out")
+        if value:
+            key = "as-groups" if name == "as-group" else name
+            given[kind][key] = _extras(value) if name == "as-user-extra" else value
+    target = resolve(Flags(options.get("kubeconfig"), **given))
+    client = ApiClient(Credentials(target), "dra")
+    client.logs_warnings = False  # dra sets up no logging: they would go to standard output
+    client.retries = _RETRIES
+    if (timeout := options.get("request_timeout")) is not None:
+        client.timeout = _seconds(timeout) or _NO_LIMIT
+    return client, target.namespace
+
+
+def without_booleans(arguments: Sequence[str]) -> list[str]:
+    """kubectl also accepts a value for a switch, which click does not."""
+    flag = "--insecure-skip-tls-verify"
+    return [flag if a == f"{flag}=true" else a for a in arguments if a != f"{flag}=false"]
+
+
+def connection_error(error: DraError) -> str:
+    """Returns the text of an error, and after a failed request the next step."""
+    return f"{error}{_advice(error)}"
+
+
+def _advice(error: DraError) -> str:
+    text = str(error)
+    if isinstance(error, ApiForbidden) and ": 403: " in text and "impersonate" not in text:
+        if "devicemaintenances" in text:
+            return "; ask an administrator for a role with this permission (docs/maintenance.md)"
+        return "; ask an administrator for the role dra-explain (manifests/overlays/explain)"
+    if isinstance(error, ApiUnauthorized) and ": 401: " in text:
+        return "; the cluster has rejected your credentials: log in again, or check --context"
+    if isinstance(error, ApiNotFound) and re.match(r"GET /apis/resource.k8s.io/v1/\w+: 404", text):
+        return (
+            "; the cluster does not serve resource.k8s.io/v1, which needs Kubernetes 1.34 or "
+            "newer: check its version, and --context"
+        )
+    if isinstance(error, ApiUnreachable):
+        return "; check that the cluster runs, and --context"
+    return ""
+
+
+def _parameter(flag: str) -> str:
+    return f"flag_{flag.replace('-', '_')}"
+
+
+def _extras(given: tuple[str, ...]) -> dict[str, list[str]]:
+    extras: dict[str, list[str]] = {}
+    for text in given:
+        key, equals, value = text.partition("=")
+        if not (key and equals):
+            raise InvalidValue(f"--as-user-extra {text!r} is not valid: expected KEY=VALUE")
+        extras.setdefault(key, []).append(value)
+    return extras
+
+
+def _seconds(text: str) -> float:
+    part = r"(\d+(?:\.\d+)?)(ms|s|m|h)"
+    whole = f"{text}s" if text.isdecimal() else text
+    if not re.fullmatch(f"(?:{part})+", whole):
+        raise InvalidValue(f"--request-timeout {text!r} is not valid: expected e.g. 5s or 2m")
+    return min(sum(float(n) * _UNITS[unit] for n, unit in re.findall(part, whole)), _NO_LIMIT)
