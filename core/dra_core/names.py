@@ -141,6 +141,12 @@ def is_registration_socket(driver: DriverName, name: str) -> bool:
     return re.fullmatch(prefix + r"(-[0-9a-f-]{8,36})?-reg\.sock", name) is not None
 
 
+def original_name(device: DeviceName) -> DeviceName:
+    """Returns ``fuse`` for ``fuse-share-3``: a copy, on a cluster that cannot share devices."""
+    name, found, number = device.rpartition("-share-")
+    return DeviceName(name) if found and name and number.isdecimal() else device
+
+
 def slice_name(index: int, owner: str, driver: DriverName, pool: PoolName, attempt: int = 0) -> str:
     """Returns the name of the ``index``-th slice of a pool.
 

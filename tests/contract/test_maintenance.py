@@ -542,8 +542,14 @@ def test_without_rules_no_pod_is_evicted(pytestconfig: pytest.Config, tmp_path: 
         admin = Admin(cluster)
         pods = admin.deploy(1)
         printed = admin.dra("drain", "--node=node-1", status=1)
-        assert "Refused: no pod is evicted" in printed
-        assert "DRADeviceTaintRules=true" in printed
+        assert "1.36 needs --runtime-config=resource.k8s.io/v1beta2=true" in printed
+        path = "/apis/dragoman.internal/v1alpha1/devicemaintenances"
+        assert cluster.api("GET", path)["items"] == []
+        kind = {"apiVersion": "dragoman.internal/v1alpha1", "kind": "DeviceMaintenance"}
+        spec = {"devices": [{"node": "node-1"}]}
+        cluster.api("POST", path, {**kind, "metadata": {"name": "applied"}, "spec": spec})
+        status = wait_for("a status", lambda: cluster.api("GET", f"{path}/applied").get("status"))
+        assert (status["phase"], "no pod is evicted" in status["message"]) == ("Refused", True)
         assert admin.running_on("node-1") == pods
 
 

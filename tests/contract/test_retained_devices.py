@@ -292,7 +292,10 @@ def test_without_taints_a_removed_device_in_use_stays(
     allocate(claims, "d-1")
     harness.set_pools(devices("d-0"))
     harness.wait_for("d-0", "d-1")
-    assert harness.published()["d-1"] == {"name": "d-1"}
+    assert harness.published()["d-1"] == {
+        "name": "d-1",
+        "attributes": {"dragoman.internal/removed": {"bool": True}},
+    }
 
 
 def test_the_scheduler_counts_what_a_removed_device_consumes(

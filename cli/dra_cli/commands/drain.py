@@ -18,12 +18,23 @@ import click
 from dra_cli.inputs import drained_pods
 from dra_cli.inputs.connection import connect, connection_error, server_options
 from dra_core import times
-from dra_core.claims.maintenance import GROUP, KIND, PATH, TAINT_KEY, Maintenance, Phase, Selector
+from dra_core.claims.maintenance import (
+    GROUP,
+    KIND,
+    PATH,
+    TAINT_KEY,
+    Maintenance,
+    Phase,
+    Selector,
+    how_to_enable_rules,
+)
 from dra_core.claims.snapshot import ClusterSnapshot
 from dra_core.errors import ApiConflict, ApiError, ApiNotFound, ApiUnavailable, InvalidValue
 from dra_core.model.devices import DeviceId
+from dra_core.names import original_name
 from dra_core.pools.taints import single_device
 from dra_core.wire import JSON
+from dra_core.wire.versions import VERSIONS
 from dra_service.kube import snapshots
 
 if TYPE_CHECKING:
@@ -105,6 +116,7 @@ def drain(
         raise click.UsageError("specify a DEVICE, --node or --driver")
     client = _connect(connection)
     with _api_errors():
+        _require_rules(client)
         existing = _maintenances(client)  # fails if the operator is not installed
         known = _known(_read_devices(client))
         selectors = _selectors(devices, node, driver, known)
@@ -203,6 +215,21 @@ def _warn(text: str) -> None:
     click.echo(f"dra: {text}", err=True)
 
 
+def _require_rules(client: ApiClient) -> None:
+    """Without DeviceTaintRules the operator would refuse, and the object would stay."""
+    for version in VERSIONS["DeviceTaintRule"]:
+        with contextlib.suppress(ApiNotFound):
+            served = client.request("GET", f"/apis/resource.k8s.io/{version}")
+            if any(item["name"] == "devicetaintrules" for item in served.get("resources") or ()):
+                return
+    minor = client.minor_version()
+    raise ApiNotFound(
+        f"nothing was changed: this cluster has no DeviceTaintRules, so new pods would get the "
+        f"same devices; {how_to_enable_rules(minor)}. Without them, empty the whole node with "
+        "kubectl drain"
+    )
+
+
 def _maintenances(client: ApiClient) -> list[Maintenance]:
     try:
         return [Maintenance.read(item) for page in client.pages(PATH) for item in page["items"]]
@@ -256,7 +283,14 @@ def _selectors(
     """Converts device names to selectors. Raises InvalidValue for an unknown or ambiguous name."""
     found: set[DeviceId] = set()
     for name in names:
-        matches = [d for d in _within(known, node, driver) if f"/{d}".endswith(f"/{name}")]
+        # The table of dra devices shows a device and its copies under one name.
+        forms = {
+            device: shown
+            for device in _within(known, node, driver)
+            for shown in (device, device._replace(device=original_name(device.device)))
+            if f"/{shown}".endswith(f"/{name}")
+        }
+        matches = sorted(set(forms.values()))
         if not matches:
             where = f" on node {node}" * bool(node) + f" of driver {driver}" * bool(driver)
             raise InvalidValue(f"there is no device {name!r}{where}; see dra devices")
@@ -265,7 +299,7 @@ def _selectors(
                 f"{len(matches)} devices are named {name!r}; add --node, or use a full name such "
                 f"as {matches[0]}"
             )
-        found.update(matches)
+        found.update(forms)
     return [Selector(*device) for device in sorted(found)] or [Selector(driver, node=node)]
 
 

@@ -8,6 +8,7 @@ from typing import TYPE_CHECKING, Final
 from dra_core import times
 from dra_core.errors import ApiError, ApiNotFound
 from dra_core.health.view import ApiFacts
+from dra_core.schema.servers import Server, nearest
 from dra_core.wire.versions import GROUP
 from dra_service.kube.snapshots import Notice
 
@@ -29,6 +30,13 @@ def read(client: ApiClient, notice: Notice) -> ApiFacts:
     return ApiFacts(
         client.minor_version(), versions, _gates(client, notice), _clocks(client, notice)
     )
+
+
+def is_off(client: ApiClient, gate: str) -> bool:
+    """Returns whether a gate is off. Without the right to read metrics, goes by its default."""
+    if gate in (gates := _gates(client, lambda _: None) or {}):
+        return not gates[gate]
+    return not Server(nearest(client.minor_version())).has(gate)
 
 
 def _clocks(client: ApiClient, notice: Notice) -> dict[str, float]:

@@ -10,8 +10,10 @@ from typing import TYPE_CHECKING, Final
 import click
 from click.shell_completion import CompletionItem
 
+from dra_cli.inputs import api_facts
 from dra_cli.inputs.connection import server_options
 from dra_cli.inputs.documents import CLUSTER, load
+from dra_core.allocation.nodes import requests
 from dra_core.claims.snapshot import ClusterSnapshot
 from dra_core.errors import ApiNotFound, InvalidObject, InvalidValue
 from dra_service.kube import snapshots
@@ -20,6 +22,7 @@ from dra_service.kube.snapshots import CORE, JSON, RESOURCES, Notice
 if TYPE_CHECKING:
     from dra_service.kube.client import ApiClient
 
+_EXTENDED: Final = "DRAExtendedResource"
 #: What to read besides the objects that decide about devices: URL path, kind, and what the
 #: explanation lacks if the user may not read it. ``{}`` is the namespace.
 _OPTIONAL: Final = (
@@ -68,6 +71,9 @@ def from_server(
         client.request("GET", f"{RESOURCES}/deviceclasses", {"limit": "1"})  # has it DRA at all?
         raise ApiNotFound(f"{subject} does not exist") from error
     snapshots.read(client, cluster, subject.namespace, notice)
+    if subject.kind == "Pod" and any("/" in name for name in requests(found)):
+        stored = any(item.spec.extended_resource_name for item in cluster.classes.values())
+        cluster.drops_extended_resources = not stored and api_facts.is_off(client, _EXTENDED)
     for template, kind, missing in _OPTIONAL:
         if kind == "Pod" and subject.kind == "Pod":
             continue

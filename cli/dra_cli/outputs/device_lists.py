@@ -9,7 +9,7 @@ from collections import Counter
 from collections.abc import Iterator, Sequence
 from typing import Any
 
-from dra_core.claims.inventory import ListedDevice, State
+from dra_core.claims.inventory import ListedDevice, State, without_copies
 from dra_core.model.devices import AttributeValue
 
 JSON = dict[str, Any]
@@ -19,6 +19,7 @@ def lines(found: Sequence[ListedDevice], attributes: Sequence[str], output: str)
     if output == "json":
         yield json.dumps(to_json(found), indent=2)
         return
+    found = found if output == "csv" else without_copies(found)
     rows = [header(attributes, output)]
     rows += [row(device, attributes, wide=output != "text") for device in found]
     if output == "csv":

@@ -2,8 +2,11 @@
 
 from __future__ import annotations
 
+import textwrap
 from collections.abc import Iterator, Mapping
 from typing import Any
+
+import yaml
 
 from dra_core.allocation.reasons import Code, Finding
 
@@ -28,6 +31,18 @@ def how_to_apply(finding: Finding, subject: Mapping[str, Any]) -> Iterator[str]:
         if (template := objects.get(claim)) is not None:
             name = f"ResourceClaimTemplate {template}" if template else f"ResourceClaim {claim}"
             yield f"changes were only simulated; to apply one, recreate {name} and the pod"
+    for detail in finding.details:
+        if detail.code is Code.EXTENDED_RESOURCE_DROPPED and "template" in detail.facts:
+            yield from _claim_instead(detail.facts)
+
+
+def _claim_instead(facts: Mapping[str, Any]) -> Iterator[str]:
+    name = facts["template"]["metadata"]["name"]
+    yield "\napply this template:\n"
+    yield textwrap.indent(yaml.safe_dump(facts["template"], sort_keys=False), "    ")
+    yield f"and in the pod, replace {facts['resource']} by the claim:\n"
+    yield f"    resourceClaims: [{{name: {name}, resourceClaimTemplateName: {name}}}]  # in spec"
+    yield f"    resources: {{claims: [{{name: {name}}}]}}  # in the container"
 
 
 def _changed_claims(finding: Finding) -> Iterator[object]:

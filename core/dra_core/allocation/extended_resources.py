@@ -2,11 +2,14 @@
 
 from __future__ import annotations
 
+import json
+import re
 from collections.abc import Iterable, Mapping
 from typing import Final
 
-from dra_core import times
+from dra_core import times, wire
 from dra_core.allocation.nodes import container_requests
+from dra_core.allocation.reasons import Code, Finding
 from dra_core.model.requests import DeviceClass
 from dra_core.wire import JSON
 
@@ -44,6 +47,58 @@ def request_mappings(pod: JSON, classes: Mapping[str, DeviceClass]) -> list[tupl
             }
             found.append(({"name": name, "exactly": exactly}, mapping))
     return found
+
+
+def dropped_name(
+    resource: str, pod: JSON, classes: Mapping[str, DeviceClass], *, drops: bool
+) -> Finding | None:
+    """Explains a resource without a class, if the API server ``drops`` the field or once did.
+
+    If it still does, ``facts`` has the ResourceClaimTemplate to use instead.
+    """
+    applied = [name for name, item in classes.items() if _applied_name(item) == resource]
+    short = resource.rpartition("/")[2]
+    names = (short, f"host-{short}", f"{short}.{resource.partition('/')[0]}")
+    alike = [n for n in names if n in classes and not classes[n].spec.extended_resource_name]
+    found = next(iter([*applied, *alike]), "")
+    if not drops:
+        text = (
+            f"DeviceClass {found} lacks extendedResourceName {resource}; a cluster before 1.36 "
+            "drops that field, so apply or upgrade the class again"
+        )
+        facts = {"resource": resource, "class": found}
+        return Finding(Code.EXTENDED_RESOURCE_DROPPED, text, facts) if found else None
+    advice = f"class {found}" if found else "the class of these devices (kubectl get deviceclasses)"
+    text = (
+        f"no device plugin offers {resource}, and this cluster drops extendedResourceName of "
+        f"DeviceClasses (feature gate DRAExtendedResource); use a ResourceClaim with {advice}"
+    )
+    label = re.sub(r"[^a-z0-9]+", "-", short.lower()).strip("-")
+    containers = [*(pod["spec"].get("initContainers") or []), *pod["spec"]["containers"]]
+    amounts = [container_requests(container).get(resource) for container in containers]
+    count = max((amount.value() for amount in amounts if amount is not None), default=1)
+    request = {"name": label, "exactly": {"deviceClassName": found or "CLASS", "count": count}}
+    template = {
+        "apiVersion": "resource.k8s.io/v1",
+        "kind": "ResourceClaimTemplate",
+        "metadata": {"name": label, "namespace": pod["metadata"].get("namespace") or "default"},
+        "spec": {"spec": {"devices": {"requests": [request]}}},
+    }
+    return Finding(
+        Code.EXTENDED_RESOURCE_DROPPED,
+        text,
+        {"resource": resource, "class": found, "template": template},
+    )
+
+
+def _applied_name(item: DeviceClass) -> object:
+    """The field as ``kubectl apply`` has sent it."""
+    annotations = wire.write(item)["metadata"].get("annotations") or {}
+    try:
+        sent = json.loads(annotations["kubectl.kubernetes.io/last-applied-configuration"])
+        return sent["spec"]["extendedResourceName"]
+    except (ValueError, LookupError, TypeError):
+        return None
 
 
 def _backing(resource: str, classes: Iterable[DeviceClass]) -> DeviceClass | None:

@@ -4,16 +4,17 @@ from __future__ import annotations
 
 import enum
 from collections import Counter
-from collections.abc import Iterator
-from dataclasses import dataclass
+from collections.abc import Iterator, Mapping, Sequence
+from dataclasses import dataclass, replace
 
 from dra_core.allocation.capacity import of_nanos
 from dra_core.allocation.counters import counter_shortage, incompatible
 from dra_core.allocation.devices import Devices, PublishedDevice, PublishedPool
 from dra_core.claims import maintenance
 from dra_core.claims.snapshot import ClusterSnapshot
+from dra_core.model.devices import REMOVED_ATTRIBUTE
 from dra_core.model.taints import Effect
-from dra_core.names import DriverName
+from dra_core.names import DriverName, original_name
 from dra_core.wire import JSON
 
 
@@ -48,6 +49,41 @@ def list_devices(cluster: ClusterSnapshot) -> Iterator[ListedDevice]:
     for pool in cluster.devices.pools():
         for published in pool.devices:
             yield _listed(published, pool, cluster)
+
+
+def without_copies(found: Sequence[ListedDevice]) -> list[ListedDevice]:
+    """Returns one entry for a device and its copies, which stand for its shares."""
+    groups: dict[tuple[str, ...], list[ListedDevice]] = {}
+    for item in found:
+        driver, pool, name = item.published.id
+        groups.setdefault((driver, pool, original_name(name)), []).append(item)
+    return [entry for group in groups.values() for entry in _folded(group)]
+
+
+def _folded(group: Sequence[ListedDevice]) -> Sequence[ListedDevice]:
+    first = group[0].published
+    name = original_name(first.id.device)
+    copies = [item for item in group if item.published.id.device != name]
+    hardware = [_without_mark(item.published.device.attributes) for item in group]
+    if not copies or any(attributes != hardware[0] for attributes in hardware):
+        return group
+    claims, pods, notes = (
+        tuple(dict.fromkeys(text for item in group for text in getattr(item, part)))
+        for part in ("claims", "pods", "notes")
+    )
+    free = sum(item.state is State.FREE for item in copies)
+    has_room = any(item.state in (State.FREE, State.SHARED) for item in group)
+    if has_room:
+        state = State.SHARED if claims else State.FREE
+    else:
+        state = State.USED if claims else group[0].state
+    published = replace(first, id=first.id._replace(device=name))
+    notes = (f"{free} of {len(copies)} copies free", *notes)
+    return [ListedDevice(published, state, claims, pods, notes)]
+
+
+def _without_mark(attributes: Mapping[str, object]) -> dict[str, object]:
+    return {name: value for name, value in attributes.items() if name != REMOVED_ATTRIBUTE}
 
 
 @dataclass(frozen=True, slots=True)
@@ -102,6 +138,8 @@ def _listed(
         for taint, _ in devices.taints_of(published)
         if taint.known_effect is not Effect.NONE
     )
+    if published.device.attributes.get(REMOVED_ATTRIBUTE) is True:
+        taints = ("removed from its node, but the cluster has no device taints", *taints)
     if claims:
         left = _capacity_left(published, devices)
         shared = devices.has_shares(published) and all(amount for _, amount in left)

@@ -252,3 +252,18 @@ def _reason_returned(group: Group, since: datetime) -> str:
         return ""
     joined = len(group.pods) > 1 or any(outlasts(claim, late[0]) for claim in group.claims)
     return JOINED_CLAIM if joined else TAINT_IGNORED
+
+
+def how_to_enable_rules(minor: int) -> str:
+    """Says which flags make a cluster of this version serve DeviceTaintRules."""
+    version, gates = {
+        34: ("v1alpha3", "DRADeviceTaints=true"),
+        35: ("v1alpha3", "DRADeviceTaints=true,DRADeviceTaintRules=true"),
+        36: ("v1beta2", "DRADeviceTaintRules=true"),
+    }.get(minor, ("", ""))
+    if not version:
+        return "they are on by default since Kubernetes 1.37"
+    return (
+        f"Kubernetes 1.{minor} needs --runtime-config=resource.k8s.io/{version}=true on "
+        f"kube-apiserver, and --feature-gates={gates} on all components of the control plane"
+    )

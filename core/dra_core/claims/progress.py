@@ -13,7 +13,7 @@ from dataclasses import replace
 from typing import Final
 
 from dra_core.allocation.explanation import explain_claims
-from dra_core.allocation.extended_resources import request_mappings
+from dra_core.allocation.extended_resources import dropped_name, request_mappings
 from dra_core.allocation.node_resources import replaces_requests
 from dra_core.allocation.nodes import (
     allocatable_of,
@@ -181,6 +181,11 @@ def _unknown_resources(pod: JSON, cluster: ClusterSnapshot) -> Iterator[Finding]
     known.update(*map(allocatable_of, cluster.nodes()))
     known.update(item.spec.extended_resource_name or "" for item in cluster.classes.values())
     for name in sorted(name for name in requests(pod).keys() - known if "/" in name):
+        if found := dropped_name(
+            name, pod, cluster.classes, drops=cluster.drops_extended_resources
+        ):
+            yield found
+            continue
         near = difflib.get_close_matches(name, known, 1, cutoff=0.85)
         hint = f"did you mean {near[0]}?" if near else "create such a class"
         text = f"no DeviceClass has extendedResourceName {name}, and no device plugin offers it"

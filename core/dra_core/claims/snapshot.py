@@ -31,6 +31,8 @@ class ClusterSnapshot:
         self.objects: dict[str, dict[Key, JSON]] = {}
         #: Kinds that the user may not list: an object that is missing here may exist.
         self.unlisted: set[str] = set()
+        #: Whether the API server is known to drop ``extendedResourceName`` of DeviceClasses.
+        self.drops_extended_resources = False
 
     def add(self, items: Iterable[JSON]) -> None:
         """Adds objects to the snapshot. Raises InvalidObject if a required field is missing."""

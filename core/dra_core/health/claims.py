@@ -9,6 +9,7 @@ from dra_core.errors import listed
 from dra_core.health.findings import Code, Finding
 from dra_core.health.view import View, writes
 from dra_core.model.claims import AllocationResult
+from dra_core.model.devices import REMOVED_ATTRIBUTE
 from dra_core.model.taints import Effect
 from dra_core.pools.pool_state import in_use
 from dra_core.pools.taints import tolerates
@@ -57,6 +58,17 @@ def gone(view: View) -> Iterator[Finding]:
     for (driver, name), devices in found.items():
         text = f"devices in use are not published any more: {listed(devices)}"
         yield Finding(Code.DEVICE_GONE, f"pool {name} of driver {driver}", text)
+
+
+def removed(view: View) -> Iterator[Finding]:
+    marked = {d.id for d in view.devices() if d.device.attributes.get(REMOVED_ATTRIBUTE) is True}
+    found: dict[tuple[str, str], list[str]] = defaultdict(list)
+    for result, claim in _allocated(view) if marked else ():
+        if result.device_id in marked:
+            found[result.driver, result.pool].append(f"{result.device} of claim {claim}")
+    for (driver, pool), devices in found.items():
+        text = f"devices in use were removed, and no taint can evict their pods: {listed(devices)}"
+        yield Finding(Code.DEVICE_REMOVED, f"pool {pool} of driver {driver}", text)
 
 
 def tainted(view: View) -> Iterator[Finding]:

@@ -34,6 +34,7 @@ CHECKS: Final = (
     Check(published.taint_rules, "DeviceTaintRules"),
     Check(claims.unused, "claims that no pod uses", ("Pod",)),
     Check(claims.gone, "devices in use that are not published"),
+    Check(claims.removed, "removed devices in use"),
     Check(claims.tainted, "tainted devices in use"),
     Check(claims.preparation, "pods whose devices cannot be prepared", ("Pod", "Event")),
 )

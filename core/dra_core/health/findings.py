@@ -59,6 +59,8 @@ class Code(enum.StrEnum):
     CLAIM_DELETED = "claim-deleted"
     #: A claim has a device that is not published any more; often its driver does not run.
     DEVICE_GONE = "device-gone"
+    #: A claim has a device that was unplugged, and the cluster has no taints to evict its pods.
+    DEVICE_REMOVED = "device-removed"
     #: A claim has a device with a taint that it does not tolerate.
     TAINTED_IN_USE = "tainted-in-use"
     #: A pod waits on its node, because the driver cannot prepare its devices.
@@ -106,6 +108,7 @@ _ADVICE: Final[Mapping[Code, tuple[Severity, str]]] = {
     Code.CLAIM_UNUSED: (_WARNING, "see the log of kube-controller-manager, or delete the claim"),
     Code.CLAIM_DELETED: (_WARNING, "delete the pods that use the claim, or check its finalizers"),
     Code.DEVICE_GONE: (_ERROR, "start the driver or check its log; pods need it to terminate"),
+    Code.DEVICE_REMOVED: (_ERROR, "plug the device in again, or delete its pods"),
     Code.TAINTED_IN_USE: (_WARNING, "move the pods to other devices, or remove the taint"),
     Code.PREPARE_FAILED: (_ERROR, "see the log of the driver on that node"),
     Code.KUBELET_FOLDER: (_ERROR, "start the kubelet, or name its folder with --kubelet-root"),

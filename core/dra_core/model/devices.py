@@ -5,13 +5,16 @@ from __future__ import annotations
 from collections.abc import Mapping
 from dataclasses import dataclass, fields
 from operator import attrgetter
-from typing import Any, NamedTuple
+from typing import Any, Final, NamedTuple
 
 from dra_core.model.nodes import NodeSelector
 from dra_core.model.objects import empty_map
 from dra_core.model.taints import DeviceTaint
 from dra_core.names import DeviceName, DriverName, PoolName
 from dra_core.quantity import Quantity
+
+#: Marks a removed device that stays published for its claims, if the cluster has no device taints.
+REMOVED_ATTRIBUTE: Final = "dragoman.internal/removed"
 
 
 class DeviceId(NamedTuple):

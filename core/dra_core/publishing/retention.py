@@ -10,13 +10,13 @@ from collections.abc import Collection, Iterable, Mapping, Sequence
 from dataclasses import replace
 from typing import Final
 
-from dra_core.model.devices import Device
+from dra_core.model.devices import REMOVED_ATTRIBUTE, Device
 from dra_core.model.nodes import NodeSelector
 from dra_core.model.slices import CounterSet, Nodes, Pool, PublishedSlice
 from dra_core.model.taints import DeviceTaint, Effect
 from dra_core.names import DeviceName, DriverName, NodeName
 from dra_core.publishing.taint_repair import strongest
-from dra_core.validation.devices import TAINTS_MAX
+from dra_core.validation.devices import ATTRIBUTES_AND_CAPACITIES_MAX, TAINTS_MAX
 
 #: Part of the taint's key, ``<driver>/removed``. Also the partition type of devices without one.
 REMOVED: Final = "removed"
@@ -82,6 +82,14 @@ def removed_taint(driver: DriverName, seconds: float, grace: float | None) -> De
     evicted = grace is not None and seconds >= grace
     effect = Effect.NO_EXECUTE if evicted else Effect.NO_SCHEDULE
     return DeviceTaint(f"{driver}/{REMOVED}", effect.value)
+
+
+def marked(device: Device, *, removed: bool) -> Device:
+    """Sets or clears the attribute that stands for the taint, if the device has room for it."""
+    attributes = {k: v for k, v in device.attributes.items() if k != REMOVED_ATTRIBUTE}
+    if removed and len(attributes) + len(device.capacity) < ATTRIBUTES_AND_CAPACITIES_MAX:
+        attributes[REMOVED_ATTRIBUTE] = True
+    return replace(device, attributes=attributes)
 
 
 def replaced_taint(driver: DriverName) -> DeviceTaint:

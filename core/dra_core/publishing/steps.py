@@ -165,11 +165,13 @@ def _retained_forms(draft: Draft, facts: Facts) -> list[tuple[Device, DeviceTain
         else:
             taints, grace = device.taints, reported.pool.evict_after(device)
         taint = retention.removed_taint(driver, facts.in_use[name], grace)
-        found.append((replace(device, taints=taints), taint))
+        marked = retention.marked(device, removed=features.TAINTS in facts.missing_gates)
+        found.append((replace(marked, taints=taints), taint))
     for name in draft.replaced:
         # A copy is counted exactly while it is published, so another claim may get it.
         counted = name in origins[name].replacements
         form = forms.former_form(origins[name], name, facts.last.devices)
+        form = retention.marked(form, removed=False)
         found.append((form, None if counted else retention.replaced_taint(driver)))
     return found
 

@@ -49,9 +49,8 @@ _RETRY, _RETRY_MAX = 2.0, 30.0
 #: Seconds between steps while nothing changes.
 _IDLE: Final = 60.0
 _ENABLE_RULES: Final = (
-    "without a taint, new pods would get the same devices. Kubernetes 1.36 needs "
-    "--runtime-config=resource.k8s.io/v1beta2=true on kube-apiserver, and "
-    "--feature-gates=DRADeviceTaintRules=true on all components of the control plane"
+    "without a taint, new pods would get the same devices. Before Kubernetes 1.37, "
+    "DeviceTaintRules need --runtime-config and --feature-gates; dra drain names their values"
 )
 _NOT_ENFORCED: Final = "the deadline is not enforced"
 _REFILLED: Final = (
