@@ -155,3 +155,20 @@ def test_a_server_too_slow_for_the_lease_is_reported(
     assert [(log["event"], log["seconds"]) for log in logs] == [
         ("not acting as leader because updating the lease took too long", 12)
     ]
+
+
+def test_a_lease_keeps_the_labels_and_annotations_by_which_helm_owns_it() -> None:
+    metadata = {"resourceVersion": "1", "labels": {"a": "b"}, "annotations": {"c": "d"}}
+
+    class Api:
+        def __init__(self):
+            self.stored = {"metadata": metadata}
+
+        def request(self, method, path, query=None, body=None):
+            self.stored = body or self.stored
+            return self.stored
+
+    api = Api()
+    client = LeaseClient(api, "default", "lease")
+    client.write("b", client.write("a", client.read(), 15), 15)
+    assert metadata.items() <= api.stored["metadata"].items()

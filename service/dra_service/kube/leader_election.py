@@ -9,7 +9,7 @@ it is no longer the leader.
 from __future__ import annotations
 
 from collections.abc import Callable
-from dataclasses import dataclass
+from dataclasses import dataclass, field
 from typing import Any, Final
 
 import structlog
@@ -38,6 +38,8 @@ class LeaseRecord:
     version: str
     transitions: int = 0
     acquired: str = ""
+    #: Written back, since Helm recognizes its objects by labels and annotations.
+    metadata: JSON = field(default_factory=dict, compare=False)
 
 
 class LeaseClient:
@@ -75,7 +77,7 @@ class LeaseClient:
         body = {**_TYPE, "metadata": metadata, "spec": spec}
         if last is None:
             return _record(self._api.request("POST", self._path, None, body))
-        metadata["resourceVersion"] = last.version
+        body["metadata"] = {**last.metadata, **metadata, "resourceVersion": last.version}
         return _record(self._api.request("PUT", f"{self._path}/{self._name}", None, body))
 
 
@@ -87,6 +89,7 @@ def _record(data: JSON) -> LeaseRecord:
         version=data["metadata"]["resourceVersion"],
         transitions=spec.get("leaseTransitions") or 0,
         acquired=spec.get("acquireTime") or "",
+        metadata=data["metadata"],
     )
 
 
