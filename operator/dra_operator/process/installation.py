@@ -18,7 +18,9 @@ _REVIEWS: Final = "/apis/authorization.k8s.io/v1/selfsubjectaccessreviews"
 _CRD: Final = f"{maintenance.PLURAL}.{maintenance.GROUP}"
 #: Seconds for which an answer about permissions is cached.
 _RECHECK: Final = 10.0
-DELETING_HINT: Final = "install manifests/components/operator-deleting"
+DELETING_HINT: Final = (
+    "set operator.allowPodDeletion in the chart, or install manifests/components/operator-deleting"
+)
 
 
 def is_allowed(api: ApiClient, **attributes: str) -> bool:
