@@ -47,18 +47,26 @@ def pages() -> dict[str, str]:
 
 
 def _commands() -> str:
+    def rows(context: click.Context) -> list[list[str]]:
+        return [[_flag(flag, context), *_meaning(flag)] for flag in surface.flags(context)]
+
+    header = ["Flag", "Default", "Meaning"]
+    commands = {context: rows(context) for context in surface.commands()}
+    connecting = [c for c in commands if any("--context" in f.opts for f in surface.flags(c))]
+    shared = [row for row in rows(connecting[0]) if all(row in commands[c] for c in connecting)]
     parts = ["`dra` and `kubectl dra` are the same program. Each command has `--help`."]
-    for context in surface.commands():
+    for context, own in commands.items():
         path = context.command_path.split()
-        usage = " ".join([*path, *context.command.collect_usage_pieces(context)])
-        rows = [[_flag(flag, context), *_meaning(flag)] for flag in surface.flags(context)]
+        connects = context in connecting
         parts += [
             f"{'#' * max(2, len(path))} {' '.join(path)}",
-            fence(usage),
+            fence(" ".join([*path, *context.command.collect_usage_pieces(context)])),
             help_text(context.command.help),
-            table(["Flag", "Default", "Meaning"], rows),
+            table(header, [row for row in own if not (connects and row in shared)]),
+            "It also has the [connection flags](#connection-flags)." if connects else "",
         ]
-    return blocks(*parts)
+    intro = "The commands that read a cluster [connect as kubectl does](../connection.md)."
+    return blocks(*parts, "## Connection flags", intro, table(header, shared))
 
 
 def _flag(flag: click.Option, context: click.Context) -> str:
