@@ -17,7 +17,7 @@ from typing import Any, Final
 
 import kopf
 
-from dra_core.claims.maintenance import GROUP as OWN_GROUP
+from dra_core.control.maintenance import GROUP as OWN_GROUP
 from dra_core.wire.versions import GROUP as DRA_GROUP
 from dra_operator.cache.watches import is_watched
 

@@ -19,7 +19,7 @@ from typing import Any
 import pytest
 import yaml
 
-from dra_core.claims.maintenance import KIND, PATH, TAINT_KEY, Maintenance
+from dra_core.control.maintenance import KIND, PATH, TAINT_KEY, Maintenance
 from dra_core.model.devices import DeviceId
 from dra_core.model.taints import Effect
 from dra_sandbox.sandbox import Sandbox

@@ -15,8 +15,8 @@ from typing import Any
 
 import pytest
 
-from dra_core.claims import binding
-from dra_core.claims.binding import ReportedState, StatusReport
+from dra_core.control import binding
+from dra_core.control.binding import ReportedState, StatusReport
 from dra_core.errors import ApiConflict, ApiInvalid, ApiNotFound
 from dra_core.model.claims import ClaimReference
 from dra_core.names import ClaimUID, DriverName

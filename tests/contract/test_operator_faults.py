@@ -20,7 +20,7 @@ import pytest
 import yaml
 
 from dra_core import wire
-from dra_core.claims.temporary_taints import TemporaryTaint, taint_rule
+from dra_core.control.temporary_taints import TemporaryTaint, taint_rule
 from dra_core.model.devices import DeviceId
 from dra_core.names import DeviceName, DriverName, PoolName
 from dra_operator.attaching.claim_client import TaintRuleClient

@@ -9,7 +9,7 @@ from pathlib import Path
 
 import pytest
 
-from dra_core.claims import maintenance
+from dra_core.control import maintenance
 from dra_testing import operator_harness
 from dra_testing.embedded_api import kubelet, serve
 from testcluster import build, kubeconfig

@@ -8,15 +8,15 @@ from datetime import UTC, datetime, timedelta
 import pytest
 
 from dra_core import wire
-from dra_core.claims import binding
-from dra_core.claims.binding import (
+from dra_core.control import binding
+from dra_core.control.binding import (
     Action,
     AttachTarget,
     ConditionState,
     ReportedState,
     StatusReport,
 )
-from dra_core.claims.temporary_taints import TemporaryTaint, taint_rule, temporary_taint
+from dra_core.control.temporary_taints import TemporaryTaint, taint_rule, temporary_taint
 from dra_core.errors import InvalidValue
 from dra_core.model.claims import (
     Allocation,

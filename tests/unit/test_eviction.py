@@ -8,7 +8,7 @@ from datetime import UTC, datetime, timedelta
 
 import pytest
 
-from dra_core.claims.eviction import combine, decide
+from dra_core.control.eviction import combine, decide
 from dra_core.model.claims import AllocationResult, Consumer
 from dra_core.model.devices import DeviceId
 from dra_core.model.taints import DeviceTaint, DeviceToleration

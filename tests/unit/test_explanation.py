@@ -12,8 +12,8 @@ import pytest
 from dra_cli.inputs.cluster import Subject, from_files
 from dra_cli.inputs.documents import MANIFESTS
 from dra_core.allocation.reasons import Code, Finding
-from dra_core.claims.progress import explain_claim, explain_pod
-from dra_core.claims.snapshot import ClusterSnapshot
+from dra_core.cluster.progress import explain_claim, explain_pod
+from dra_core.cluster.snapshot import ClusterSnapshot
 from dra_service.kube import snapshots
 
 DRIVER = "gpu.example.com"

@@ -11,7 +11,7 @@ import pytest
 import structlog.testing
 
 from dra_core import times
-from dra_core.claims.eviction import Cause
+from dra_core.control.eviction import Cause
 from dra_core.errors import (
     ApiConflict,
     ApiError,

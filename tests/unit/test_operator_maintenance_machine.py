@@ -19,7 +19,7 @@ from hypothesis import Phase, settings
 from hypothesis import strategies as st
 from hypothesis.stateful import RuleBasedStateMachine, initialize, rule
 
-from dra_core.claims.maintenance import Maintenance, Selector
+from dra_core.control.maintenance import Maintenance, Selector
 from dra_core.errors import ApiConflict, ApiNotFound, ApiUnavailable
 from dra_core.model.taints import DeviceTaintRule
 from dra_core.model.usage import ClaimInUse, Pod, PodClaim

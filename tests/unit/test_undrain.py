@@ -9,7 +9,7 @@ import pytest
 
 from dra_cli import app
 from dra_cli.commands import drain
-from dra_core.claims.maintenance import PATH, TAINT_KEY
+from dra_core.control.maintenance import PATH, TAINT_KEY
 from dra_core.model.devices import DeviceId
 from dra_service.kube.credentials import Credentials
 from dra_service.kube.kubeconfig import Target

@@ -20,7 +20,7 @@ import yaml
 
 from dra_cli.app import cli
 from dra_core.allocation import reasons
-from dra_core.health import findings
+from dra_core.doctor import findings
 from dra_core.lint import codes as lint_codes
 from dra_core.validation.problems import ErrorType
 from dra_docs import ROOT, source

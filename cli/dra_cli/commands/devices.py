@@ -13,8 +13,8 @@ from dra_cli.inputs.connection import connect, connection_error
 from dra_cli.outputs import device_lists, device_map
 from dra_cli.outputs.device_changes import DeviceChanges
 from dra_core.cel import CelError
-from dra_core.claims.inventory import ListedDevice, list_devices
-from dra_core.claims.snapshot import ClusterSnapshot
+from dra_core.cluster.inventory import ListedDevice, list_devices
+from dra_core.cluster.snapshot import ClusterSnapshot
 from dra_core.errors import DraError, InvalidValue
 from dra_service.kube import snapshots
 

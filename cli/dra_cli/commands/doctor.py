@@ -12,13 +12,13 @@ import click
 
 from dra_cli.inputs import api_facts, cluster, node_folders
 from dra_cli.inputs.connection import connect
-from dra_cli.outputs import health
-from dra_core.claims.snapshot import ClusterSnapshot
+from dra_cli.outputs import doctor_reports
+from dra_core.cluster.snapshot import ClusterSnapshot
 from dra_core.errors import InvalidValue
-from dra_core.health import cluster as checks
-from dra_core.health import node as node_checks
-from dra_core.health.findings import Finding, Severity
-from dra_core.health.view import ApiFacts, View
+from dra_core.doctor import cluster as checks
+from dra_core.doctor import node as node_checks
+from dra_core.doctor.findings import Finding, Severity
+from dra_core.doctor.view import ApiFacts, View
 from dra_service.kube import snapshots
 
 #: Seconds after which the cluster is read again. Only findings that persist are reported.
@@ -97,11 +97,11 @@ def doctor(
     else:
         server, found = _server(connection, min_age, notices)
     if output == "json":
-        click.echo(health.to_json(found, server, notices))
+        click.echo(doctor_reports.to_json(found, server, notices))
     else:
         for notice in notices:
             click.echo(f"dra: {notice}", err=True)
-        for line in health.lines(found, server):
+        for line in doctor_reports.lines(found, server):
             click.echo(line)
     return int(any(finding.severity is Severity.ERROR for finding in found))
 

@@ -13,8 +13,8 @@ from dra_cli.inputs.cluster import Subject
 from dra_cli.inputs.connection import connect, connection_error
 from dra_cli.inputs.servers import gates_off
 from dra_cli.outputs import explanations
-from dra_core.claims.progress import explain_claim, explain_pod
-from dra_core.claims.snapshot import ClusterSnapshot
+from dra_core.cluster.progress import explain_claim, explain_pod
+from dra_core.cluster.snapshot import ClusterSnapshot
 from dra_core.errors import DraError
 
 _KINDS: Final = {

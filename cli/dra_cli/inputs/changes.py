@@ -9,7 +9,7 @@ from collections.abc import Iterable, Iterator, Sequence
 from queue import SimpleQueue
 from typing import TYPE_CHECKING, Final
 
-from dra_core.claims.snapshot import ClusterSnapshot
+from dra_core.cluster.snapshot import ClusterSnapshot
 from dra_core.errors import ApiError, ApiForbidden, ApiNotFound
 from dra_core.wire import JSON
 from dra_core.wire.versions import GROUP, VERSIONS

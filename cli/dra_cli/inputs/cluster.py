@@ -14,7 +14,7 @@ from dra_cli.inputs import api_facts
 from dra_cli.inputs.connection import server_options
 from dra_cli.inputs.documents import CLUSTER, load
 from dra_core.allocation.nodes import requests
-from dra_core.claims.snapshot import ClusterSnapshot
+from dra_core.cluster.snapshot import ClusterSnapshot
 from dra_core.errors import ApiNotFound, InvalidObject, InvalidValue
 from dra_service.kube import snapshots
 from dra_service.kube.snapshots import CORE, JSON, RESOURCES, Notice

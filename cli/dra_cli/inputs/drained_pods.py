@@ -5,7 +5,7 @@ from __future__ import annotations
 from collections.abc import Collection
 from typing import TYPE_CHECKING, Final
 
-from dra_core.claims import eviction
+from dra_core.control import eviction
 from dra_core.errors import ApiForbidden
 from dra_core.model.devices import DeviceId
 from dra_core.model.usage import Pod

@@ -14,7 +14,7 @@ from typing import Any, Final, TypeVar
 import yaml
 
 from dra_core.errors import InvalidObject, InvalidValue
-from dra_core.health.node import KUBELET_SOCKET, Containerd, Folder, NodeFolders
+from dra_core.doctor.node import KUBELET_SOCKET, Containerd, Folder, NodeFolders
 
 T = TypeVar("T")
 

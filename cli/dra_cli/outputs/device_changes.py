@@ -6,7 +6,7 @@ import json
 from collections.abc import Callable, Iterable, Iterator, Sequence
 
 from dra_cli.outputs import device_lists
-from dra_core.claims.inventory import ListedDevice
+from dra_core.cluster.inventory import ListedDevice
 from dra_core.model.devices import DeviceId
 
 #: The state shown for a device that is no longer published.

@@ -9,7 +9,7 @@ from collections import Counter
 from collections.abc import Iterator, Sequence
 from typing import Any
 
-from dra_core.claims.inventory import ListedDevice, State, without_copies
+from dra_core.cluster.inventory import ListedDevice, State, without_copies
 from dra_core.model.devices import AttributeValue
 
 JSON = dict[str, Any]

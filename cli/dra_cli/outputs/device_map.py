@@ -11,7 +11,7 @@ from importlib import resources
 from string import Template
 
 from dra_cli.outputs.device_lists import to_json
-from dra_core.claims.inventory import ListedDevice
+from dra_core.cluster.inventory import ListedDevice
 
 
 def page(found: Sequence[ListedDevice], now: datetime) -> str:

@@ -1,1 +1,1 @@
-"""The logic for claims: binding conditions, evictions, CDI files, and why a pod is pending."""
+"""Claims on a node: their records, CDI files and parameters, and which exclude each other."""

@@ -8,7 +8,7 @@ from typing import Final
 
 import structlog
 
-from dra_core.claims import binding
+from dra_core.control import binding
 from dra_core.errors import ApiConflict
 from dra_core.model.devices import DeviceId
 from dra_core.model.objects import Condition

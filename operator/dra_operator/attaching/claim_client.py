@@ -8,7 +8,7 @@ from urllib.parse import quote
 import structlog
 
 from dra_core import wire
-from dra_core.claims.temporary_taints import TemporaryTaint, taint_rule
+from dra_core.control.temporary_taints import TemporaryTaint, taint_rule
 from dra_core.errors import ApiConflict, ApiError, ApiNotFound
 from dra_core.model.claims import ClaimReference, DeviceStatus
 from dra_core.model.devices import DeviceId

@@ -10,8 +10,8 @@ from collections.abc import Callable
 from datetime import datetime
 from typing import Final
 
-from dra_core.claims import binding
-from dra_core.claims.binding import AttachTarget, ConditionState, ExternalConditions, StatusReport
+from dra_core.control import binding
+from dra_core.control.binding import AttachTarget, ConditionState, ExternalConditions, StatusReport
 from dra_core.errors import ApiConflict, ApiNotFound
 from dra_core.model.claims import ClaimReference
 from dra_core.model.devices import DeviceId

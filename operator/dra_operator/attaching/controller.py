@@ -25,7 +25,7 @@ from typing import Final
 
 import structlog
 
-from dra_core.claims.binding import AttachTarget, ConditionState, ExternalConditions
+from dra_core.control.binding import AttachTarget, ConditionState, ExternalConditions
 from dra_core.model.taints import DeviceTaintRule
 from dra_core.model.usage import ClaimInUse
 from dra_core.names import DriverName

@@ -13,7 +13,7 @@ from typing import Final
 
 import structlog
 
-from dra_core.claims.temporary_taints import TemporaryTaint, temporary_taint
+from dra_core.control.temporary_taints import TemporaryTaint, temporary_taint
 from dra_core.errors import ApiError
 from dra_core.model.devices import DeviceId
 from dra_core.model.taints import DeviceTaintRule

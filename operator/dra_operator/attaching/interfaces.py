@@ -9,7 +9,7 @@ from collections.abc import Callable, Sequence
 from dataclasses import dataclass, field
 from typing import Protocol
 
-from dra_core.claims.temporary_taints import TemporaryTaint
+from dra_core.control.temporary_taints import TemporaryTaint
 from dra_core.errors import ApiError
 from dra_core.model.claims import ClaimReference, DeviceStatus
 from dra_core.model.devices import DeviceId

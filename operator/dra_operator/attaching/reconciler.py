@@ -14,8 +14,8 @@ from typing import Final
 
 import structlog
 
-from dra_core.claims import binding
-from dra_core.claims.binding import Action, AttachTarget, ReportedState, StatusReport
+from dra_core.control import binding
+from dra_core.control.binding import Action, AttachTarget, ReportedState, StatusReport
 from dra_core.errors import ApiError, ApiForbidden, DraError
 from dra_core.names import DriverName
 from dra_operator.api import Attacher, AttachFailed

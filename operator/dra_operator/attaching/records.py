@@ -11,8 +11,8 @@ from dataclasses import dataclass, field
 from datetime import datetime
 from typing import Final
 
-from dra_core.claims import binding
-from dra_core.claims.binding import AttachTarget, ConditionState, StatusReport
+from dra_core.control import binding
+from dra_core.control.binding import AttachTarget, ConditionState, StatusReport
 from dra_core.model.claims import ClaimReference, DeviceStatus
 from dra_core.model.devices import DeviceId
 from dra_core.model.usage import ClaimInUse

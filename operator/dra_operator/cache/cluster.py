@@ -13,9 +13,9 @@ from dataclasses import dataclass, replace
 from datetime import datetime, timedelta
 from typing import Final, TypeVar
 
-from dra_core.claims import eviction
-from dra_core.claims.eviction import EvictionDecision
-from dra_core.claims.maintenance import Use
+from dra_core.control import eviction
+from dra_core.control.eviction import EvictionDecision
+from dra_core.control.maintenance import Use
 from dra_core.model.devices import DeviceId
 from dra_core.model.taints import DeviceTaintRule, Effect
 from dra_core.model.usage import ClaimInUse, Pod, SliceTaints

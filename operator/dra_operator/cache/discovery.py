@@ -6,7 +6,7 @@ from collections.abc import Mapping
 from dataclasses import dataclass, field
 from typing import Any, Final
 
-from dra_core.claims import maintenance
+from dra_core.control import maintenance
 from dra_core.errors import ApiNotFound
 from dra_core.wire.versions import GROUP, VERSIONS
 from dra_operator.process import installation

@@ -14,9 +14,9 @@ from typing import Any, Final
 import structlog
 from prometheus_client import Gauge
 
-from dra_core.claims import inventory
-from dra_core.claims.inventory import State
-from dra_core.claims.snapshot import ClusterSnapshot
+from dra_core.cluster import inventory
+from dra_core.cluster.inventory import State
+from dra_core.cluster.snapshot import ClusterSnapshot
 from dra_core.model.usage import Pod
 from dra_core.wire import JSON, reduced
 from dra_operator.cache.store import Change

@@ -13,8 +13,8 @@ import structlog
 
 from dra_core import times
 from dra_core.allocation.reasons import Code, Finding
-from dra_core.claims.progress import explain_pod
-from dra_core.claims.snapshot import ClusterSnapshot
+from dra_core.cluster.progress import explain_pod
+from dra_core.cluster.snapshot import ClusterSnapshot
 from dra_core.errors import ApiError, DraError
 from dra_core.wire import JSON, reduced
 from dra_operator.manager import Manager

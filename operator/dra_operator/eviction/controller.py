@@ -19,7 +19,7 @@ from typing import Final
 
 import structlog
 
-from dra_core.claims.eviction import EvictionDecision
+from dra_core.control.eviction import EvictionDecision
 from dra_core.model.taints import DeviceTaintRule
 from dra_operator.cache.cluster import RulePreview
 from dra_operator.cache.store import Change, Store

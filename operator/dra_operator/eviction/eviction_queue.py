@@ -10,7 +10,7 @@ from dataclasses import dataclass, field
 from datetime import datetime
 from typing import Final
 
-from dra_core.claims.eviction import Cause
+from dra_core.control.eviction import Cause
 from dra_core.errors import DraError
 from dra_core.model.usage import Pod
 from dra_core.pools.taints import TaintSource

@@ -10,8 +10,8 @@ from datetime import datetime
 from typing import Final
 
 from dra_core import times
-from dra_core.claims import eviction
-from dra_core.claims.eviction import Cause
+from dra_core.control import eviction
+from dra_core.control.eviction import Cause
 from dra_core.model.devices import DeviceId
 from dra_core.model.usage import Pod
 from dra_core.pools.taints import EffectiveTaint

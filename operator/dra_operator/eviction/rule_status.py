@@ -20,8 +20,8 @@ from typing import Final, Protocol
 
 import structlog
 
-from dra_core.claims import temporary_taints
-from dra_core.claims.binding import transition_time
+from dra_core.control import temporary_taints
+from dra_core.control.binding import transition_time
 from dra_core.errors import ApiConflict, ApiForbidden, ApiNotFound, DraError
 from dra_core.model.objects import Condition
 from dra_core.model.taints import DeviceTaintRule, Effect

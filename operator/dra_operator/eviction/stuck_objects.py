@@ -16,7 +16,7 @@ from typing import Final
 
 import structlog
 
-from dra_core.claims.eviction import termination_seconds
+from dra_core.control.eviction import termination_seconds
 from dra_core.model.usage import ClaimInUse, Pod
 from dra_operator.cache.cluster import ClusterCache, Pool
 from dra_operator.process.interfaces import Dependencies

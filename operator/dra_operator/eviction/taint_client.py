@@ -13,7 +13,7 @@ from functools import partial
 from typing import Any, Final, Generic, TypeVar
 from urllib.parse import quote
 
-from dra_core.claims.eviction import Cause
+from dra_core.control.eviction import Cause
 from dra_core.errors import ApiNotFound
 from dra_core.model.devices import DeviceId
 from dra_core.model.taints import DeviceTaintRule

@@ -5,7 +5,7 @@ from __future__ import annotations
 import contextlib
 from collections.abc import Iterator, Sequence
 
-from dra_core.claims.maintenance import PATH, Maintenance, Selector
+from dra_core.control.maintenance import PATH, Maintenance, Selector
 from dra_core.errors import ApiConflict, ApiNotFound
 from dra_core.model.usage import Pod
 from dra_operator.process.resources import RULES, SLICES, PathResolver, api_version, collection

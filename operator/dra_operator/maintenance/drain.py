@@ -15,8 +15,8 @@ from typing import Final
 
 import structlog
 
-from dra_core.claims.eviction import SCHEDULER_DELAY
-from dra_core.claims.maintenance import (
+from dra_core.control.eviction import SCHEDULER_DELAY
+from dra_core.control.maintenance import (
     MAX_SELECTED,
     Group,
     Maintenance,

@@ -10,7 +10,7 @@ from collections.abc import Sequence
 
 from dra_core.allocation.devices import PublishedDevice
 from dra_core.cel import CelError, compile_selector
-from dra_core.claims.maintenance import Selector
+from dra_core.control.maintenance import Selector
 from dra_core.errors import InvalidValue
 from dra_core.model.devices import DeviceId
 from dra_operator.cache.cluster import ClusterCache

@@ -7,7 +7,7 @@ from dataclasses import dataclass
 from datetime import datetime
 from typing import Final
 
-from dra_core.claims.maintenance import Maintenance, Phase
+from dra_core.control.maintenance import Maintenance, Phase
 from dra_core.wire import JSON
 from dra_service.kube.events import truncate
 

@@ -8,7 +8,7 @@ from typing import Final
 
 import structlog
 
-from dra_core.claims import maintenance
+from dra_core.control import maintenance
 from dra_core.errors import ApiError, ApiForbidden, ApiNotFound
 from dra_service.kube.client import JSON, ApiClient
 

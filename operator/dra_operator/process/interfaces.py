@@ -11,7 +11,7 @@ from dataclasses import dataclass
 from datetime import datetime
 from typing import ClassVar, Protocol
 
-from dra_core.claims.eviction import Cause
+from dra_core.control.eviction import Cause
 from dra_core.errors import ApiUnavailable
 from dra_core.model.claims import ClaimReference
 from dra_core.model.objects import Condition

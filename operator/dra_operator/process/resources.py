@@ -5,7 +5,7 @@ from __future__ import annotations
 from collections.abc import Callable
 from typing import Final
 
-from dra_core.claims import maintenance
+from dra_core.control import maintenance
 from dra_core.errors import ApiNotFound
 
 PODS: Final = "pods"

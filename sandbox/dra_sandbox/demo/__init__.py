@@ -13,7 +13,7 @@ from collections.abc import Collection
 from pathlib import Path
 from typing import Final
 
-from dra_core.claims import maintenance
+from dra_core.control import maintenance
 from dra_sandbox.demo.cluster import Cluster
 from dra_sandbox.demo.steps import StepFailed, StepPrinter
 from dra_sandbox.sandbox import COMPONENTS as SANDBOX_COMPONENTS

@@ -10,7 +10,7 @@ import asyncio
 from datetime import UTC, datetime, timedelta
 from typing import Final
 
-from dra_core.claims.binding import binding_state
+from dra_core.control.binding import binding_state
 from dra_core.errors import ApiConflict, ApiUnavailable, DraError
 from dra_core.model.claims import AllocationResult, Claim
 from dra_core.wire import claim_from_json

@@ -5,7 +5,7 @@ from __future__ import annotations
 from collections.abc import Callable
 from typing import Final
 
-from dra_core.claims.snapshot import ClusterSnapshot
+from dra_core.cluster.snapshot import ClusterSnapshot
 from dra_sandbox.client import JSON, Informers
 from dra_sandbox.scheduler.nodes import Usage
 

@@ -5,7 +5,7 @@ from __future__ import annotations
 from collections.abc import Callable, Iterator, Mapping
 from typing import TYPE_CHECKING, Any, Final
 
-from dra_core.claims.snapshot import ClusterSnapshot
+from dra_core.cluster.snapshot import ClusterSnapshot
 from dra_core.errors import ApiForbidden, ApiNotFound
 from dra_core.wire.reduced import has_claims
 from dra_core.wire.versions import GROUP, VERSIONS

@@ -14,7 +14,7 @@ from collections.abc import Callable, Iterable, Mapping, Sequence
 from dataclasses import dataclass, field, replace
 from datetime import UTC, datetime, timedelta
 
-from dra_core.claims.temporary_taints import TemporaryTaint, taint_rule
+from dra_core.control.temporary_taints import TemporaryTaint, taint_rule
 from dra_core.errors import ApiConflict, ApiForbidden, ApiInvalid, ApiNotFound, ApiUnavailable
 from dra_core.model.claims import AllocationResult, ClaimReference, DeviceStatus
 from dra_core.model.devices import DeviceId

@@ -9,7 +9,7 @@ from typing import Any
 
 from dra_core import times
 from dra_core.allocation.devices import PublishedDevice
-from dra_core.claims.snapshot import ClusterSnapshot
+from dra_core.cluster.snapshot import ClusterSnapshot
 from dra_core.model.objects import empty_map
 
 

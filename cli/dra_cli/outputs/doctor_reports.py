@@ -7,9 +7,9 @@ from collections import Counter
 from collections.abc import Iterator, Sequence
 from typing import Any, Final
 
-from dra_core.health.cluster import dropped_fields
-from dra_core.health.findings import Finding, Severity
-from dra_core.health.view import ApiFacts
+from dra_core.doctor.cluster import dropped_fields
+from dra_core.doctor.findings import Finding, Severity
+from dra_core.doctor.view import ApiFacts
 
 #: Maximum number of findings with the same code in the text output.
 _MOST: Final = 10

@@ -6,9 +6,9 @@ from collections.abc import Callable, Iterator
 from dataclasses import dataclass
 from typing import Final
 
-from dra_core.health import claims, published
-from dra_core.health.findings import Code, Finding
-from dra_core.health.view import ApiFacts, View
+from dra_core.doctor import claims, published
+from dra_core.doctor.findings import Code, Finding
+from dra_core.doctor.view import ApiFacts, View
 from dra_core.schema.servers import GATES
 from dra_core.validation.gates import gated_fields
 

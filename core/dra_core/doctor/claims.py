@@ -6,8 +6,8 @@ from collections import defaultdict
 from collections.abc import Iterator
 
 from dra_core.errors import listed
-from dra_core.health.findings import Code, Finding
-from dra_core.health.view import View, writes
+from dra_core.doctor.findings import Code, Finding
+from dra_core.doctor.view import View, writes
 from dra_core.model.claims import AllocationResult
 from dra_core.model.devices import REMOVED_ATTRIBUTE
 from dra_core.model.taints import Effect

@@ -1,0 +1,1 @@
+"""What the operator decides: evictions, drains, binding conditions, temporary taints."""
