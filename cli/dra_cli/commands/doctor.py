@@ -14,11 +14,11 @@ from dra_cli.inputs import api_facts, cluster, node_folders
 from dra_cli.inputs.connection import connect
 from dra_cli.outputs import doctor_reports
 from dra_core.cluster.snapshot import ClusterSnapshot
-from dra_core.errors import InvalidValue
 from dra_core.doctor import cluster as checks
 from dra_core.doctor import node as node_checks
 from dra_core.doctor.findings import Finding, Severity
 from dra_core.doctor.view import ApiFacts, View
+from dra_core.errors import InvalidValue
 from dra_service.kube import snapshots
 
 #: Seconds after which the cluster is read again. Only findings that persist are reported.

@@ -18,6 +18,7 @@ import click
 from dra_cli.inputs import drained_pods
 from dra_cli.inputs.connection import connect, connection_error, server_options
 from dra_core import times
+from dra_core.cluster.snapshot import ClusterSnapshot
 from dra_core.control.maintenance import (
     GROUP,
     KIND,
@@ -28,7 +29,6 @@ from dra_core.control.maintenance import (
     Selector,
     how_to_enable_rules,
 )
-from dra_core.cluster.snapshot import ClusterSnapshot
 from dra_core.errors import ApiConflict, ApiError, ApiNotFound, ApiUnavailable, InvalidValue
 from dra_core.model.devices import DeviceId
 from dra_core.names import original_name

@@ -13,8 +13,8 @@ from typing import Any, Final, TypeVar
 
 import yaml
 
-from dra_core.errors import InvalidObject, InvalidValue
 from dra_core.doctor.node import KUBELET_SOCKET, Containerd, Folder, NodeFolders
+from dra_core.errors import InvalidObject, InvalidValue
 
 T = TypeVar("T")
 

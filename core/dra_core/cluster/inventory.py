@@ -10,8 +10,8 @@ from dataclasses import dataclass, replace
 from dra_core.allocation.capacity import of_nanos
 from dra_core.allocation.counters import counter_shortage, incompatible
 from dra_core.allocation.devices import Devices, PublishedDevice, PublishedPool
-from dra_core.control import maintenance
 from dra_core.cluster.snapshot import ClusterSnapshot
+from dra_core.control import maintenance
 from dra_core.model.devices import REMOVED_ATTRIBUTE
 from dra_core.model.taints import Effect
 from dra_core.names import DriverName, original_name

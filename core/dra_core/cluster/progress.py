@@ -25,8 +25,8 @@ from dra_core.allocation.nodes import (
 )
 from dra_core.allocation.places import Places
 from dra_core.allocation.reasons import Code, Finding, Unschedulable
-from dra_core.control.binding import binding_state
 from dra_core.cluster.snapshot import ClusterSnapshot
+from dra_core.control.binding import binding_state
 from dra_core.model.claims import PODS_MAX, AllocationResult, Claim
 from dra_core.wire import JSON, claim_from_json, to_v1
 

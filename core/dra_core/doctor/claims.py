@@ -5,9 +5,9 @@ from __future__ import annotations
 from collections import defaultdict
 from collections.abc import Iterator
 
-from dra_core.errors import listed
 from dra_core.doctor.findings import Code, Finding
 from dra_core.doctor.view import View, writes
+from dra_core.errors import listed
 from dra_core.model.claims import AllocationResult
 from dra_core.model.devices import REMOVED_ATTRIBUTE
 from dra_core.model.taints import Effect

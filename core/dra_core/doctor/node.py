@@ -10,8 +10,8 @@ from typing import Any, Final
 
 from dra_core import names
 from dra_core.claims import records
-from dra_core.errors import DraError, InvalidObject, listed
 from dra_core.doctor.findings import Code, Finding
+from dra_core.errors import DraError, InvalidObject, listed
 
 #: The kubelet serves sockets of this name for device plugins and for monitoring.
 KUBELET_SOCKET: Final = "kubelet.sock"

@@ -9,9 +9,9 @@ from typing import Final
 from dra_core.allocation.devices import PublishedDevice
 from dra_core.allocation.nodes import allocatable_of
 from dra_core.cel import CelError
-from dra_core.errors import listed
 from dra_core.doctor.findings import Code, Finding
 from dra_core.doctor.view import View, writes
+from dra_core.errors import listed
 from dra_core.model.requests import DeviceClass
 from dra_core.model.taints import Effect
 from dra_core.quantity import Quantity
