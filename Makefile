@@ -159,4 +159,15 @@ wheels: venv  ## Download wheels for a `docker build` without a network (PYTHON_
 image: venv  ## Build the container image without Docker (root, buildah); prints its OCI archive
 	@$(DRIVER_IMAGE) build
 
+# -- installation and release ----------------------------------------------------------------------
+.PHONY: install dist workflows
+install:  ## Build the image, push it to REGISTRY=…, install the chart in the current cluster (docker, helm)
+	@tools/install.sh
+
+dist: venv  ## Make the files of a release in dist: wheel, sdist, chart, install.yaml, SBOM, checksums (helm)
+	@PYTHONPATH=tools $(PY) -m dra_dist --helm="$(HELM)" --registry="$(REGISTRY)" --tag="$(TAG)"
+
+workflows:  ## Check .github/workflows with actionlint (Go)
+	@go run github.com/rhysd/actionlint/cmd/actionlint@v1.7.12 .github/workflows/*.yaml
+
 -include tests/cluster/cluster.mk manifests/manifests.mk manifests/kind/kind.mk

@@ -1,0 +1,6 @@
+# Actions are pinned by commit; this proposes their updates.
+version: 2
+updates:
+  - package-ecosystem: github-actions
+    directory: /
+    schedule: {interval: monthly}

@@ -1,0 +1,59 @@
+#!/usr/bin/env bash
+# `make install`: builds the image for the nodes of the current cluster, pushes it, and installs or upgrades the chart.
+# docs/install.md has the settings, which come from the environment. Runs with the bash 3.2 of macOS, too.
+set -euo pipefail
+cd "$(dirname "$0")/.."
+
+fail() { echo "make install: $*" >&2; exit 2; }
+say() { printf '\n== %s\n' "$*"; }
+
+registry=${REGISTRY:-}
+registry=${registry%/}
+[ -n "$registry" ] ||
+  fail "REGISTRY is missing; name one from which the nodes can pull: make install REGISTRY=registry.example.com/team"
+pattern='^[A-Za-z0-9.-]+(:[0-9]+)?(/[a-z0-9._-]+)*$'
+[[ $registry =~ $pattern ]] ||
+  fail "REGISTRY=$registry is not HOST[:PORT][/PATH], with a path in lower case and without https:// or a tag"
+tool=${CONTAINER_TOOL:-docker}
+helm=${HELM:-helm}
+for program in "$tool" "$helm" kubectl; do
+  command -v "$program" >/dev/null || fail "$program not found in PATH"
+done
+
+# Read once: the build takes minutes, in which the current context may change.
+context=${CONTEXT:-${HELM_KUBECONTEXT:-}}
+[ -n "$context" ] || context=$(kubectl config current-context) || fail "no current context; set CONTEXT"
+architectures=$(kubectl --context "$context" get nodes --selector kubernetes.io/os=linux \
+  --output 'jsonpath={range .items[*]}linux/{.status.nodeInfo.architecture}{"\n"}{end}') ||
+  fail "cannot list the nodes of context $context"
+platforms=${PLATFORMS:-$(sort -u <<<"$architectures" | paste -sd, -)}
+[ -n "$platforms" ] || fail "context $context has no Linux node; name the platforms: PLATFORMS=linux/amd64"
+
+version=$(sed -n 's/^__version__ = "\(.*\)"/\1/p' core/dra_core/__init__.py)
+# A new tag each time, or the nodes would keep the image that they have.
+tag=$version-$(date -u +%Y%m%d%H%M%S)
+image=$registry/dragoman:$tag
+read -ra more <<<"${BUILD_ARGS:-}"
+build=(--platform "$platforms" --build-arg "VERSION=$version" ${more[@]+"${more[@]}"})
+read -ra more <<<"${HELM_ARGS:-}"
+# Without --reset-then-reuse-values an upgrade would drop the values of the release, and so its device sets.
+# A digest among those would take precedence over the new tag.
+upgrade=("$helm" upgrade --install dragoman manifests/chart --kube-context "$context"
+  --namespace dragoman-system --create-namespace --reset-then-reuse-values --wait
+  --set-string "image.repository=$registry/dragoman,image.tag=$tag,image.digest=" ${more[@]+"${more[@]}"})
+# Wrong values and a cluster that is too old show before the build.
+"${upgrade[@]}" --dry-run=server >/dev/null
+
+say "image $image for $platforms"
+if [[ $platforms != *,* ]]; then
+  "$tool" build "${build[@]}" --tag "$image" .
+  "$tool" push "$image"
+elif [[ $tool == *docker ]]; then
+  "$tool" buildx build "${build[@]}" --tag "$image" --push .
+else
+  "$tool" build "${build[@]}" --manifest "$image" .
+  "$tool" manifest push --all "$image" "docker://$image"
+fi
+
+say "chart in context $context"
+"${upgrade[@]}"
