@@ -11,9 +11,12 @@ PAGES = [
     "README.md",
     *(f"docs/{n}.md" for n in ("getting-started", "write-a-driver", "lint", "cel")),
 ]
+#: Their commands push an image and change a real cluster.
+NOT_RUN = {"Install in a cluster"}
 
 
 def follow(steps, folder, programs=None):
+    steps = [step for step in steps if step.section not in NOT_RUN]
     assert steps
     with sessions.shell(folder, programs) as shell:
         for step in steps:
@@ -42,7 +45,7 @@ def test_all_sections_with_kubectl(page, short_path):
     follow(list(sessions.steps(ROOT / page)), short_path, {"kubectl": kubectl})
 
 
-@pytest.mark.parametrize("text", ["$ echo a\nb", "$ echo a; echo b\na", "$ false"])
+@pytest.mark.parametrize("text", ["$ echo a\nb", "$ echo a; echo b\na", "$ false", "$ make help"])
 def test_a_page_that_shows_another_result_fails(text, short_path):
     page = short_path / "page.md"
     page.write_text(f"```console\n{text}\n```\n")

@@ -33,7 +33,11 @@ _PATIENCE: Final = 60.0
 #: The environment exists and is in use, so make leaves it alone. Tests cannot run all tests.
 _MAKE: Final = """
 make() {
-  case "$1" in test*) set -- --dry-run "$@" ;; esac
+  case "$1" in
+    venv|demo) ;;
+    test) set -- --dry-run "$@" ;;
+    *) echo "make $1 is not run for a page: it may change more than the sandbox"; return 1 ;;
+  esac
   command make --no-print-directory -C "$ROOT" VENV="$VENV" -o "$VENV/.installed" "$@"
 }
 """
