@@ -361,6 +361,17 @@ def test_mistakes_are_rejected(cluster: Cluster, spec: JSON, field: str) -> None
     assert field in [cause["field"] for cause in reply.body["details"]["causes"]]
 
 
+#: ``kubectl apply`` drops a null before it sends a new object, except from this annotation.
+APPLIED_NULL = {
+    "name": "m",
+    "annotations": {
+        "kubectl.kubernetes.io/last-applied-configuration": (
+            '{"spec":{"devices":[{"driver":"a.io","node":null}]}}'
+        )
+    },
+}
+
+
 @pytest.mark.sandbox
 @pytest.mark.parametrize(
     ("mistake", "named"),
@@ -368,6 +379,7 @@ def test_mistakes_are_rejected(cluster: Cluster, spec: JSON, field: str) -> None
         ({"spec": {"devices": [{"driver": "a.io", "nodeName": "a"}]}}, "nodeName"),
         ({"spec": {"devices": [{"node": "a"}, {"node": "b", "devcie": "c"}]}}, "devcie"),
         ({"spec": {"devices": [{"driver": "a.io", "node": None}]}}, "node"),
+        ({"metadata": APPLIED_NULL, "spec": {"devices": [{"driver": "a.io"}]}}, "null"),
         ({"spec": {"devices": [{"driver": "a.io"}], "dryrun": True}}, "dryrun"),
         ({"spec": {"devices": [{"driver": "a.io"}]}, "dryRun": True}, "dryRun"),
     ],
@@ -481,6 +493,12 @@ def test_a_deadline_spares_a_claim_that_new_pods_would_join(admin: Admin) -> Non
     admin.wait_status("m", "the deadline is not enforced", "scale the workload to zero")
     assert len(admin.tainted()) == GPUS, "NoSchedule alone"
     assert admin.running_on("node-1") == pods
+
+
+def test_kubectl_apply_cannot_drop_a_null(admin: Admin) -> None:
+    item = {**KIND, "metadata": {"name": "m"}, "spec": {"devices": [{"driver": "a", "node": None}]}}
+    printed = admin.cluster.kubectl("apply", "-f", "-", input=json.dumps(item), check=False)
+    assert "a field of spec.devices is null" in printed
 
 
 def test_no_change_puts_devices_back_into_service(admin: Admin) -> None:

@@ -4,6 +4,7 @@ from __future__ import annotations
 
 import enum
 import hashlib
+import re
 from collections.abc import Collection, Iterable, Iterator, Mapping, Sequence
 from dataclasses import dataclass, fields
 from datetime import datetime
@@ -69,11 +70,20 @@ class Selector:
 _SELECTOR_FIELDS: Final = tuple(item.name for item in fields(Selector))
 
 
+#: ``kubectl apply`` drops nulls from a new object, but not from this annotation.
+_APPLIED: Final = "kubectl.kubernetes.io/last-applied-configuration"
+_APPLIED_NULL: Final = re.compile(f'"({"|".join(_SELECTOR_FIELDS)})":null')
+
+
 def _mistakes(data: Mapping[str, Any]) -> Iterator[str]:
     """Yields a message for each field that is unknown, and for each selector field that is null.
 
     The API server keeps such fields: without them a DeviceMaintenance could drain too much.
     """
+    applied = (data["metadata"].get("annotations") or {}).get(_APPLIED, "")
+    begun = (data.get("status") or {}).get("phase") not in (None, Phase.REFUSED.value)
+    if not begun and (null := _APPLIED_NULL.search(applied)):
+        yield f"{null[1]} in spec.devices was null; create the object again, with a value"
     parts = [("", data, _FIELDS), ("spec.", data["spec"], _SPEC_FIELDS)]
     selectors = enumerate(data["spec"]["devices"])
     parts += [(f"spec.devices[{n}].", item, _SELECTOR_FIELDS) for n, item in selectors]
