@@ -59,7 +59,6 @@ spec:
               Pods stay on tainted devices, and the other metrics are wrong. `/readyz` of the operator has the
               reason. Apply the manifests of the operator again if a permission is missing; `kubectl dra doctor`
               tells whether the cluster serves resource.k8s.io.
-        # Remove it if the operator runs with --no-leader-election.
         - alert: DeviceOperatorDown
           expr: absent(dra_operator_leading == 1)
           for: 10m
