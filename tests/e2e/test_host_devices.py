@@ -1,23 +1,25 @@
-"""Devices of the host in pods on a real node, with the driver of ``overlays/default``."""
+"""Devices of the host in pods on a real node, with the driver of the Helm chart."""
 
 from __future__ import annotations
 
 import fcntl
 import itertools
 import os
-import subprocess
-import sys
+import re
 from collections.abc import Iterator
 from pathlib import Path
 from typing import Any
 
 import pytest
+import yaml
 
 from dra_testing.pods import Namespace, claim, pod, request
 from dra_testing.soak import FACTOR
-from testcluster import installation
+from testcluster import helm
 from testcluster.cluster import Cluster
 from testcluster.driver_image import IMAGE, ensure_driver_image
+from testcluster.fixtures import running
+from testcluster.installation import NAMESPACE
 from testcluster.polling import wait_for
 
 pytestmark = pytest.mark.node
@@ -64,24 +66,19 @@ def plug(*, present: bool) -> None:
 
 
 @pytest.fixture(scope="module")
-def cluster(cluster_node: Cluster, tmp_path_factory: pytest.TempPathFactory) -> Iterator[Cluster]:
-    cluster_node.require_node().import_image(ensure_driver_image())
-    plug(present=True)
-    try:
-        installation.apply(cluster_node, SETS)
-        installation.wait_ready(cluster_node)
-        sets = tmp_path_factory.mktemp("host") / "sets.yaml"
-        sets.write_text(SETS)
-        command = [sys.executable, "-m", "dra_cli", "host", "classes", "-f", str(sets)]
-        classes = subprocess.run(command, capture_output=True, text=True, check=True).stdout
-        cluster_node.kubectl("apply", "-f", "-", input=classes)
-        yield cluster_node
-        cluster_node.kubectl("delete", "deviceclass", "host-stick")
-        installation.delete(cluster_node, SETS)
-        cluster_node.kubectl("delete", "resourceslices", "--all")
-    finally:
-        if Path(f"/dev/loop{LOOP}").exists():
-            plug(present=False)
+def cluster(pytestconfig: pytest.Config) -> Iterator[Cluster]:
+    """A cluster of its own: Helm refuses objects that other tests have applied."""
+    with running(pytestconfig, node=True) as made:
+        made.require_node().import_image(ensure_driver_image())
+        plug(present=True)
+        try:
+            helm.install(made, "--wait")
+            helm.run(made, "test", "dragoman")
+            helm.install(made, "--wait", **yaml.safe_load(SETS))
+            yield made
+        finally:
+            if Path(f"/dev/loop{LOOP}").exists():
+                plug(present=False)
 
 
 @pytest.fixture
@@ -200,3 +197,17 @@ def test_pods_keep_their_devices_when_the_node_reboots(
         for name, path in paths.items():
             assert "rw-rw-rw-" in namespace.sh(name, "a", f"ls -l {path}")
             assert namespace.get("pod", name)["metadata"]["uid"] == uids[name]
+
+
+def test_an_uninstall_leaves_nothing_in_the_api(cluster: Cluster) -> None:
+    assert cluster.kubectl_json("-n", NAMESPACE, "get", "lease/dragoman-operator")["spec"]
+    helm.run(cluster, "uninstall", "dragoman")
+    kinds = cluster.kubectl("api-resources", "--verbs=list", "-o", "name").split()
+    kinds = [k for k in kinds if not k.startswith(("events", "devicemaintenances", "namespaces"))]
+
+    def is_clean() -> bool:
+        found = cluster.kubectl("get", ",".join(kinds), "--all-namespaces", "-o", "name").split()
+        assert not [name for name in found if re.search("dragoman|^device|^resource", name)]
+        return True
+
+    wait_for("all is gone", is_clean, 120.0)

@@ -85,6 +85,7 @@ TARGETS["kind"] = Target(
     tools=True,
     takes="about 1 minute after kube-1.37",
 )
+TARGETS["helm"] = Target("helm", tools=True, takes="about 3 minutes after kube-1.37")
 
 
 def key(target: Target, go_version: str) -> str:
@@ -296,7 +297,7 @@ def _reason(messages: list[str]) -> str:
 def names(word: str) -> Iterator[str]:
     """The targets for ``word``: a name, ``default`` (no older Kubernetes) or ``all``."""
     if word in {"default", "all"}:
-        first = ("tools", versions.find(versions.DEFAULT).module, "kind")
+        first = ("tools", versions.find(versions.DEFAULT).module, "kind", "helm")
         yield from first if word == "default" else dict.fromkeys((*first, *reversed(TARGETS)))
     else:
         yield find(word).name

@@ -23,13 +23,13 @@ OPERATOR = "dragoman-operator"
 ROLLOUT = ("-n", NAMESPACE, "rollout", "status", f"daemonset/{DAEMONSET}", "--timeout=90s")
 
 
-def overlay(cluster: Cluster, device_sets: str | None = None) -> Path:
+def overlay(cluster: Cluster, *, host: bool = False) -> Path:
     """A kustomization of the driver for the paths of this node.
 
-    With ``device_sets`` the driver offers devices of the host, as in ``overlays/default``.
+    With ``host`` the driver offers devices of the host, as in ``overlays/default``.
     """
     node = cluster.require_node()
-    folder = cluster.run / ("overlay" if device_sets is None else "overlay-host")
+    folder = cluster.run / ("overlay-host" if host else "overlay")
     folder.mkdir(exist_ok=True)
     paths = {
         "apiVersion": "v1",
@@ -41,18 +41,12 @@ def overlay(cluster: Cluster, device_sets: str | None = None) -> Path:
         },
     }
     (folder / "paths.yaml").write_text(json.dumps(paths))
-    data = {"op": "replace", "path": "/data/sets.yaml", "value": device_sets}
-    patch = {
-        "target": {"kind": "ConfigMap", "name": "dragoman-device-sets"},
-        "patch": json.dumps([data]),
-    }
-    components = ["paths"] if device_sets is None else ["host", "paths"]
+    components = ["host", "paths"] if host else ["paths"]
     _kustomization(
         folder,
         resources=[_relative(MANIFESTS / "base", folder), "paths.yaml"],
         components=[_relative(MANIFESTS / "components" / name, folder) for name in components],
         images=[_image("dragoman", IMAGE)],
-        patches=[] if device_sets is None else [patch],
     )
     return folder
 
@@ -103,15 +97,15 @@ def _image(name: str, reference: str) -> dict[str, str]:
     return {"name": name, "newName": repository, "newTag": tag}
 
 
-def apply(cluster: Cluster, device_sets: str | None = None) -> str:
+def apply(cluster: Cluster) -> str:
     """``kubectl apply -k``; returns its output."""
-    return cluster.kubectl("apply", "-k", str(overlay(cluster, device_sets)))
+    return cluster.kubectl("apply", "-k", str(overlay(cluster)))
 
 
-def delete(cluster: Cluster, device_sets: str | None = None) -> str:
+def delete(cluster: Cluster) -> str:
     """``kubectl delete -k``, waits until all objects are deleted; returns its output."""
     options = ("--wait=true", "--ignore-not-found=true")
-    return cluster.kubectl("delete", "-k", str(overlay(cluster, device_sets)), *options)
+    return cluster.kubectl("delete", "-k", str(overlay(cluster)), *options)
 
 
 def wait_ready(cluster: Cluster) -> None:

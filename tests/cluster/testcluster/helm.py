@@ -1,0 +1,55 @@
+"""Runs Helm: the pinned one of ``go/helm``, or the program that ``HELM`` names."""
+
+from __future__ import annotations
+
+import json
+import os
+import subprocess
+from collections.abc import Mapping
+from typing import Any
+
+from . import build
+from .cluster import Cluster
+from .driver_image import IMAGE
+from .errors import ClusterError
+from .installation import MANIFESTS, NAMESPACE
+from .progress import Progress
+
+CHART = str(MANIFESTS / "chart")
+
+
+def program() -> str:
+    return os.environ.get("HELM") or str(build.ensure("helm", Progress()) / "helm")
+
+
+def run(cluster: Cluster | None, *arguments: str, values: Mapping[str, Any] | None = None) -> str:
+    """The output of ``helm ARGUMENTS``; raises :class:`ClusterError` with its messages."""
+    environment = {"KUBECONFIG": os.devnull, "HELM_NAMESPACE": NAMESPACE}
+    if cluster:
+        environment["KUBECONFIG"] = str(cluster.kubeconfig)
+        environment["KUBECACHEDIR"] = str(cluster.run / "kubectl-cache")
+    done = subprocess.run(
+        [program(), *arguments, *(["--values=-"] if values else [])],
+        env=os.environ | environment,
+        input=json.dumps(values),
+        capture_output=True,
+        text=True,
+        check=False,
+    )
+    if done.returncode:
+        raise ClusterError(f"helm {' '.join(arguments)}: {done.stdout}{done.stderr}")
+    return done.stdout
+
+
+def install(cluster: Cluster, *flags: str, release: str = "dragoman", **values: Any) -> str:
+    """Install or upgrade the chart, with the test image and the paths of the cluster's node."""
+    repository, _, tag = IMAGE.rpartition(":")
+    settings = {"image.repository": repository, "image.tag": tag}
+    if node := cluster.node:
+        settings |= {
+            "driver.kubeletRoot": str(node.kubelet_root),
+            "driver.cdiDir": str(node.cdi_dir),
+        }
+    command = ("upgrade", "--install", "--create-namespace", release, CHART)
+    sets = (f"--set={key}={value}" for key, value in settings.items())
+    return run(cluster, *command, *sets, *flags, values=values)

@@ -1,0 +1,120 @@
+"""From overlay and image of 143b76f to today's, back, and on to Helm, under pods with devices."""
+
+import itertools
+import json
+import os
+import subprocess
+import sys
+import warnings
+from pathlib import Path
+
+import pytest
+import yaml
+
+from dra_testing.pods import Namespace, pod, request, template
+from testcluster import helm, installation, paths
+from testcluster.driver_image import IMAGE, ensure_driver_image
+from testcluster.fixtures import running
+from testcluster.installation import NAMESPACE, REPOSITORY
+from testcluster.polling import wait_for
+
+pytestmark = [pytest.mark.node, pytest.mark.versions, pytest.mark.timeout(1800)]
+
+RELEASE = "143b76f"
+OLD_IMAGE = f"localhost/dragoman:{RELEASE}"
+OLD_OVERLAY = REPOSITORY / "tests" / "data" / "releases" / RELEASE / "manifests" / "default.yaml"
+SETS = "sets: {zero: {nodes: [/dev/zero], alias: /dev/mine, shares: 10}, kvm: null}"
+
+
+def old_image(folder):
+    """The archive that the release's own tool builds; today's in a clone without that commit."""
+    source = subprocess.run(
+        ["git", "archive", RELEASE], cwd=REPOSITORY, capture_output=True, check=False
+    )
+    if source.returncode:
+        warnings.warn(f"no commit {RELEASE}: its overlay runs with today's image", stacklevel=1)
+        return ensure_driver_image()
+    subprocess.run(["tar", "-x"], cwd=folder, input=source.stdout, check=True)
+    # A cache of its own, since the tool removes what it finds outdated.
+    cache = paths.cache() / "releases" / RELEASE
+    (cache / "images").mkdir(parents=True, exist_ok=True)
+    for base in paths.cache().glob("images/base-*.tar"):
+        if not (link := cache / "images" / base.name).exists():
+            link.hardlink_to(base)
+    variables = {"PYTHONPATH": str(folder / "tests" / "cluster"), "DRAGOMAN_CACHE": str(cache)}
+    command = [sys.executable, "-m", "testcluster.driver_image", "build"]
+    return Path(subprocess.check_output(command, env=os.environ | variables, text=True).strip())
+
+
+@pytest.fixture
+def cluster(pytestconfig, tmp_path):
+    new, old = ensure_driver_image(), old_image(tmp_path)
+    with running(pytestconfig, node=True) as made:
+        made.node.import_image(old)
+        made.node.ctr("images", "tag", IMAGE, OLD_IMAGE)
+        made.node.import_image(new)
+        yield made
+
+
+def test_pods_keep_their_devices(cluster):
+    def apply_old():
+        text = OLD_OVERLAY.read_text().replace(IMAGE, OLD_IMAGE)
+        text = text.replace("/var/lib/kubelet", str(cluster.node.kubelet_root))
+        text = text.replace("/var/run/cdi", str(cluster.node.cdi_dir))
+        cluster.kubectl("apply", "-f", "-", input=text)
+        # That overlay erases the sets, so its users apply them afterwards.
+        metadata = {"name": "dragoman-device-sets", "namespace": NAMESPACE}
+        body = {"apiVersion": "v1", "kind": "ConfigMap", "metadata": metadata}
+        cluster.kubectl("apply", "-f", "-", input=json.dumps({**body, "data": {"sets.yaml": SETS}}))
+
+    def apply_new():
+        cluster.kubectl("apply", "-k", str(installation.overlay(cluster, host=True)))
+
+    def take_over():
+        helm.install(cluster, "--take-ownership", "--force-conflicts", **yaml.safe_load(SETS))
+
+    namespace, numbers = Namespace(cluster, "users"), itertools.count()
+    containers = {}
+
+    def start_pod():
+        name = f"user-{next(numbers)}"
+        namespace.apply(pod(name, {"c": {"resourceClaimTemplateName": "both"}}, {"a": ["c"]}))
+        (found,) = namespace.running(name, timeout=150.0)
+        containers[name] = found["status"]["containerStatuses"][0]["containerID"]
+
+    def check(image):
+        installation.wait_ready(cluster)
+
+        def is_alone():
+            selector = "--selector=app.kubernetes.io/name=dragoman-driver"
+            found = cluster.kubectl_json("-n", NAMESPACE, "get", "pods", selector)["items"]
+            return [p["spec"]["containers"][0]["image"] for p in found] == [image]
+
+        wait_for("the former driver has stopped", is_alone, 90.0)
+        start_pod()
+        for name, container in containers.items():
+            (status,) = namespace.get("pod", name)["status"]["containerStatuses"]
+            assert (status["containerID"], status["restartCount"]) == (container, 0)
+            assert namespace.sh(name, "a", "true </dev/fuse </dev/mine && echo open") == "open\n"
+
+    apply_old()
+    selector = {"cel": {"expression": "device.attributes['host.dragoman.internal'].set == 'zero'"}}
+    cluster.api(
+        "POST",
+        "/apis/resource.k8s.io/v1/deviceclasses",
+        {"metadata": {"name": "host-zero"}, "spec": {"selectors": [selector]}},
+    )
+    namespace.apply(template("both", request("a", "host-fuse"), request("b", "host-zero")))
+    check(OLD_IMAGE)
+    start_pod()
+    for step, image in ((apply_new, IMAGE), (apply_old, OLD_IMAGE), (take_over, IMAGE)):
+        step()
+        start_pod()  # during the rollout
+        check(image)
+        earlier = list(containers)[-3]
+        namespace.delete("pod", earlier)  # one version unprepares what the other has prepared
+        del containers[earlier]
+    namespace.delete("pod", *containers)
+    assert not list(cluster.node.cdi_dir.iterdir())
+    reasons = {event["reason"] for event in namespace.get("events")["items"]}
+    assert "FailedPrepareDynamicResources" not in reasons
