@@ -164,7 +164,7 @@ def test_a_lease_keeps_the_labels_and_annotations_by_which_helm_owns_it() -> Non
         def __init__(self):
             self.stored = {"metadata": metadata}
 
-        def request(self, method, path, query=None, body=None):
+        def request(self, _method, _path, _query=None, body=None):
             self.stored = body or self.stored
             return self.stored
 
