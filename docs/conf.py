@@ -51,7 +51,7 @@ def adapt(_, name, source):
             text += toctree(section.partition("\n")[0], section, "docs/")
     elif name == "docs/adr/README":
         text += toctree("", text, "")
-    elif name.startswith(("manifests/", "tests/")):
+    elif not name.startswith("docs/"):
         text = f"---\norphan: true\n---\n{text}"
     source[0] = text
 
