@@ -23,6 +23,7 @@ spec:
   scopeSelector:
     matchExpressions:
       - {scopeName: PriorityClass, operator: In, values: [system-node-critical]}
+
 ---
 # Source: dragoman/templates/resourcequotas.yaml
 apiVersion: v1
@@ -47,6 +48,7 @@ metadata:
   labels:
     app.kubernetes.io/part-of: dragoman
   namespace: "dragoman-system"
+
 ---
 # Source: dragoman/templates/operator-rbac.yaml
 apiVersion: v1
@@ -56,6 +58,7 @@ metadata:
   labels:
     app.kubernetes.io/part-of: dragoman
   namespace: "dragoman-system"
+
 ---
 # Source: dragoman/templates/crds.yaml
 apiVersion: apiextensions.k8s.io/v1
@@ -263,6 +266,7 @@ rules:
   # The resources of dragoman.internal do not exist. The admission policy asks for these permissions.
   - {apiGroups: [dragoman.internal], resources: [policies], resourceNames: [driver], verbs: [obey]}
   - {apiGroups: [dragoman.internal], resources: [drivers], resourceNames: ["host.dragoman.internal"], verbs: [publish]}
+
 ---
 # Source: dragoman/templates/operator-rbac.yaml
 apiVersion: rbac.authorization.k8s.io/v1
@@ -288,6 +292,7 @@ rules:
   # This resource does not exist. The admission policy applies to whoever has this permission.
   - {apiGroups: [dragoman.internal], resources: [policies], resourceNames: [operator], verbs: [obey]}
   - {apiGroups: [resource.k8s.io], resources: [devicetaintrules/status], verbs: [patch]}
+
 ---
 # Source: dragoman/templates/driver-rbac.yaml
 apiVersion: rbac.authorization.k8s.io/v1
@@ -304,6 +309,7 @@ subjects:
   - kind: ServiceAccount
     name: dragoman-driver
     namespace: "dragoman-system"
+
 ---
 # Source: dragoman/templates/operator-rbac.yaml
 apiVersion: rbac.authorization.k8s.io/v1
@@ -320,6 +326,7 @@ subjects:
   - kind: ServiceAccount
     name: dragoman-operator
     namespace: "dragoman-system"
+
 ---
 # Source: dragoman/templates/driver-rbac.yaml
 # Events about the Node are created in the namespace default.
@@ -332,6 +339,7 @@ metadata:
   namespace: default
 rules:
   - {apiGroups: [events.k8s.io], resources: [events], verbs: [create]}
+
 ---
 # Source: dragoman/templates/operator-rbac.yaml
 apiVersion: rbac.authorization.k8s.io/v1
@@ -344,6 +352,7 @@ metadata:
 rules:
   - {apiGroups: [coordination.k8s.io], resources: [leases], verbs: [create]}
   - {apiGroups: [coordination.k8s.io], resources: [leases], resourceNames: [dragoman-operator], verbs: [get, update]}
+
 ---
 # Source: dragoman/templates/driver-rbac.yaml
 apiVersion: rbac.authorization.k8s.io/v1
@@ -361,6 +370,7 @@ subjects:
   - kind: ServiceAccount
     name: dragoman-driver
     namespace: "dragoman-system"
+
 ---
 # Source: dragoman/templates/operator-rbac.yaml
 apiVersion: rbac.authorization.k8s.io/v1
@@ -378,6 +388,7 @@ subjects:
   - kind: ServiceAccount
     name: dragoman-operator
     namespace: "dragoman-system"
+
 ---
 # Source: dragoman/templates/driver.yaml
 apiVersion: apps/v1
@@ -558,6 +569,7 @@ spec:
             allowPrivilegeEscalation: false
             readOnlyRootFilesystem: true
             capabilities: {drop: [ALL]}
+
 ---
 # Source: dragoman/templates/devices.yaml
 apiVersion: resource.k8s.io/v1
@@ -571,6 +583,7 @@ spec:
   selectors:
     - cel:
         expression: device.driver == 'host.dragoman.internal' && device.attributes['host.dragoman.internal'].set == 'fuse'
+
 ---
 # Source: dragoman/templates/devices.yaml
 apiVersion: resource.k8s.io/v1
@@ -584,6 +597,7 @@ spec:
   selectors:
     - cel:
         expression: device.driver == 'host.dragoman.internal' && device.attributes['host.dragoman.internal'].set == 'kvm'
+
 ---
 # Source: dragoman/templates/devices.yaml
 apiVersion: resource.k8s.io/v1
@@ -597,6 +611,7 @@ spec:
   selectors:
     - cel:
         expression: device.driver == 'host.dragoman.internal' && device.attributes['host.dragoman.internal'].set == 'render'
+
 ---
 # Source: dragoman/templates/devices.yaml
 apiVersion: resource.k8s.io/v1
@@ -671,6 +686,7 @@ spec:
     name: node
   - expression: 'request.operation == ''DELETE'' ? oldObject : object'
     name: slice
+
 ---
 # Source: dragoman/templates/operator-rbac.yaml
 apiVersion: admissionregistration.k8s.io/v1
@@ -722,6 +738,7 @@ spec:
   - expression: has(variables.rule.metadata.ownerReferences) && variables.rule.metadata.ownerReferences.exists(owner,
       owner.apiVersion.startsWith('dragoman.internal/') && owner.kind == 'DeviceMaintenance')
     name: ofMaintenance
+
 ---
 # Source: dragoman/templates/operator-rbac.yaml
 apiVersion: admissionregistration.k8s.io/v1
@@ -750,6 +767,10 @@ spec:
   - expression: size(variables.unknown) == 0
     messageExpression: '''unknown field '' + string(variables.unknown[0]) + ''; spec
       has devices, maxTerminating, deadline and dryRun'''
+  - expression: request.operation != 'CREATE' || !object.metadata.?annotations[?'kubectl.kubernetes.io/last-applied-configuration'].orValue('')
+      .matches('"(driver|pool|device|node|expression)":null')
+    message: a field of spec.devices is null; give it a value, or leave it out to
+      select all
   - expression: size(variables.wrong) == 0
     messageExpression: '''field '' + string(variables.wrong[0][0]) + '' in spec.devices
       is unknown or null; use driver, pool, device, node or expression'''
@@ -762,6 +783,7 @@ spec:
       'pool', 'device', 'node', 'expression']) || item[name] == null)).filter(names,
       size(names) > 0)
     name: wrong
+
 ---
 # Source: dragoman/templates/driver-rbac.yaml
 apiVersion: admissionregistration.k8s.io/v1
@@ -787,6 +809,7 @@ spec:
   policyName: dragoman-operator-own-rules
   validationActions:
   - Deny
+
 ---
 # Source: dragoman/templates/operator-rbac.yaml
 apiVersion: admissionregistration.k8s.io/v1

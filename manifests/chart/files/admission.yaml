@@ -84,6 +84,12 @@ spec:
     - expression: size(variables.unknown) == 0
       messageExpression: >-
         'unknown field ' + string(variables.unknown[0]) + '; spec has devices, maxTerminating, deadline and dryRun'
+    # kubectl apply drops nulls from a new object, but not from its annotation.
+    - expression: >-
+        request.operation != 'CREATE' ||
+        !object.metadata.?annotations[?'kubectl.kubernetes.io/last-applied-configuration'].orValue('')
+        .matches('"(driver|pool|device|node|expression)":null')
+      message: a field of spec.devices is null; give it a value, or leave it out to select all
     - expression: size(variables.wrong) == 0
       messageExpression: >-
         'field ' + string(variables.wrong[0][0]) + ' in spec.devices is unknown or null; use driver, pool, device, node or expression'
