@@ -6,7 +6,7 @@ export KIND_CLUSTER KIND_IMAGE EXAMPLE
 
 .PHONY: kind-up kind-demo kind-down
 
-kind-up:  ## kind: create a cluster and install the driver with simulated GPUs (KIND_IMAGE=…)
+kind-up:  ## kind: create a cluster and install the chart with simulated GPUs (KIND_IMAGE=…)
 	@manifests/kind/kind.sh up
 
 kind-demo: kind-up  ## kind: also run an example and print the logs of its pods (EXAMPLE=two-pods)

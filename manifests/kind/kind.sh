@@ -32,7 +32,7 @@ kube() { kubectl --context "kind-$cluster" "$@"; }
 exists() { kind get clusters 2>/dev/null | grep -qxF -- "$cluster"; }
 
 up() {
-  need docker kind kubectl
+  need docker kind kubectl helm
   say "image $image"
   docker build --tag "$image" .
   if exists; then
@@ -44,12 +44,13 @@ up() {
   fi
   say "load image $image"
   kind load docker-image "$image" --name "$cluster"
-  say "install driver"
+  say "install driver and operator"
   local installed
   installed=$(kube -n dragoman-system get daemonset/dragoman-driver --ignore-not-found -o name)
-  kube apply -k manifests/overlays/kind
+  helm --kube-context "kind-$cluster" upgrade --install dragoman manifests/chart -n dragoman-system --create-namespace \
+    --set driver.profile=gpu --set-string "image.repository=${image%:*},image.tag=${image##*:}"
   # The pods of an earlier run may use an older image of the same name.
-  [ -z "$installed" ] || kube -n dragoman-system rollout restart daemonset/dragoman-driver
+  [ -z "$installed" ] || kube -n dragoman-system rollout restart daemonset/dragoman-driver deployment/dragoman-operator
   kube -n dragoman-system rollout status daemonset/dragoman-driver --timeout=180s
 }
 
@@ -72,7 +73,7 @@ demo() {
   done
 }
 
-check() { need docker kind kubectl; }
+check() { need docker kind kubectl helm; }
 
 down() {
   need docker kind

@@ -22,7 +22,6 @@ ROOT = Path(__file__).resolve().parents[2]
 CONFIG = ROOT / "manifests" / "kind" / "cluster.yaml"
 SCRIPT = ROOT / "manifests" / "kind" / "kind.sh"
 GO_PROGRAM = Path(__file__).resolve().parent / "go" / "kind"
-OVERLAY = ROOT / "manifests" / "overlays" / "kind"
 # The only other programs in PATH.
 TOOLS = ("bash", "dirname", "grep")
 
@@ -148,6 +147,7 @@ def programs(tmp_path: Path) -> FakePrograms:
     made = FakePrograms(tmp_path)
     made.add("docker")
     made.add("kind")
+    made.add("helm")
     made.add("kubectl", 'case "$*" in *"get pods -o name") echo pod/pod-1;; esac')
     return made
 
@@ -164,7 +164,11 @@ def test_up_builds_loads_and_installs_in_this_order(programs: FakePrograms) -> N
         "kind create cluster --name dragoman --config manifests/kind/cluster.yaml --wait 120s",
         "kind load docker-image localhost/dragoman:dev --name dragoman",
         f"{kube} -n dragoman-system get {daemonset} --ignore-not-found -o name",
-        f"{kube} apply -k manifests/overlays/kind",
+        (
+            "helm --kube-context kind-dragoman upgrade --install dragoman manifests/chart "
+            "-n dragoman-system --create-namespace --set driver.profile=gpu "
+            "--set-string image.repository=localhost/dragoman,image.tag=dev"
+        ),
         f"{kube} -n dragoman-system rollout status {daemonset} --timeout=180s",
     ]
 
@@ -172,9 +176,9 @@ def test_up_builds_loads_and_installs_in_this_order(programs: FakePrograms) -> N
 def test_only_a_driver_that_was_installed_before_is_restarted(programs: FakePrograms) -> None:
     programs.add("kubectl", 'case "$*" in *" get daemonset"*) echo daemonset.apps/x;; esac')
     assert programs.run("up").returncode == 0
-    apply, restart = programs.calls()[-3:-1]
-    assert apply.endswith("apply -k manifests/overlays/kind")
-    assert restart.endswith("-n dragoman-system rollout restart daemonset/dragoman-driver")
+    install, restart = programs.calls()[-3:-1]
+    assert install.startswith("helm")
+    assert restart.endswith("restart daemonset/dragoman-driver deployment/dragoman-operator")
 
 
 def test_an_existing_cluster_is_kept_and_the_node_image_can_be_set(programs: FakePrograms) -> None:
@@ -240,7 +244,3 @@ def test_a_missing_engine_or_cluster_is_an_error_with_status_2(
     assert (done.returncode, "engine is not running" in done.stderr) == (2, True)
     assert programs.calls() == ["docker info"]
     assert programs.run("sideways").returncode == 2
-
-
-def test_the_overlay_that_is_installed_exists() -> None:
-    assert (OVERLAY / "kustomization.yaml").exists()

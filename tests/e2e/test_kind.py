@@ -23,6 +23,7 @@ from testcluster.progress import Progress
 pytestmark = [pytest.mark.node, pytest.mark.timeout(1800)]
 
 GPUS = 8
+HOST = "host.dragoman.internal"
 CONTROL_PLANE = "node-role.kubernetes.io/control-plane"
 
 
@@ -168,9 +169,8 @@ def test_a_claim_moves_to_the_other_node(cluster: Kind, workload: Workload) -> N
 
 def test_pods_of_tainted_devices_move_to_the_other_node(cluster: Kind, workload: Workload) -> None:
     """With the operator beside the device taint eviction controller of kind's control plane."""
-    cluster.kubectl("apply", "-k", "manifests/overlays/operator")
     rollout = ("rollout", "status", f"deployment/{OPERATOR}", "--timeout=120s")
-    cluster.kubectl("-n", OPERATOR, *rollout)
+    cluster.kubectl("-n", NAMESPACE, *rollout)
     before = workload.pod()
     taint = {"key": "example.com/bad", "effect": "NoExecute"}
     selector = {"driver": "gpu.example.com", "pool": before.pool}
@@ -185,6 +185,28 @@ def test_pods_of_tainted_devices_move_to_the_other_node(cluster: Kind, workload:
     after = workload.pod()
     cluster.kubectl("delete", "devicetaintrule", "whole-node")
     assert {before.pool, after.pool} == cluster.nodes
+
+
+def test_a_second_release_gives_pods_devices_of_the_host(cluster: Kind) -> None:
+    def helm(*arguments: str) -> None:
+        cluster.run("helm", f"--kube-context=kind-{cluster.name}", "-n", NAMESPACE, *arguments)
+
+    def published() -> set[str]:
+        items = cluster.kubectl_json("get", "resourceslices")["items"]
+        return {device["name"] for item in items for device in item["spec"]["devices"]}
+
+    settings = "--set=image.tag=dev,operator.enabled=false"
+    helm("install", "host", "manifests/chart", settings)
+    try:
+        helm("test", "host")
+        zero = '--set-json=sets.zero={"nodes": ["/dev/zero"]}'
+        helm("upgrade", "host", "manifests/chart", settings, zero)
+        wait_for("the new set is published", lambda: "zero" in published(), 120.0)
+    finally:
+        helm("uninstall", "host", "--wait", "--cascade=foreground")
+        # The kubelets would do this after 30 seconds.
+        cluster.kubectl("delete", "resourceslices", f"--field-selector=spec.driver={HOST}")
+    assert cluster.kubectl("get", "deviceclasses", "-o", "name").count("\n") == 1
 
 
 def test_a_rollout_affects_no_pod_on_either_node(cluster: Kind, workload: Workload) -> None:

@@ -6,8 +6,9 @@ import re
 import subprocess
 from collections.abc import Iterator
 from contextlib import contextmanager
+from pathlib import Path
 
-from . import build, docker_engine, driver_image, kind_images, packages
+from . import build, docker_engine, driver_image, helm, kind_images, packages
 from .progress import Progress
 
 CONFIGURATION = driver_image.ROOT / "manifests" / "kind" / "cluster.yaml"
@@ -21,6 +22,7 @@ def variables(name: str, progress: Progress) -> Iterator[dict[str, str]]:
     Docker engine runs until the end of the block, with a node image from our builds.
     """
     programs = f"{build.ensure('kind', progress)}:{build.ensure('kube-1.37', progress)}"
+    programs += f":{Path(helm.program()).parent}"
     if _installed():
         yield {"KIND_CLUSTER": name, "PATH": f"{programs}:{packages.search_path()}"}
         return
@@ -29,15 +31,15 @@ def variables(name: str, progress: Progress) -> Iterator[dict[str, str]]:
     with docker_engine.running(name, progress) as engine:
         with progress.step("kind: loading its images"):
             engine("docker", "load", f"--input={images}")
-        kubectl = engine.run / "bin" / "kubectl"
-        kubectl.parent.mkdir()
+        wrappers = engine.run / "bin"
+        wrappers.mkdir()
         inside = " ".join(engine.inside)
-        program = build.result("kube-1.37") / "kubectl"
-        kubectl.write_text(f'#!/bin/sh\nexec {inside} {program} "$@"\n')
-        kubectl.chmod(0o755)
+        for program in (build.result("kube-1.37") / "kubectl", Path(helm.program())):
+            (wrappers / program.name).write_text(f'#!/bin/sh\nexec {inside} {program} "$@"\n')
+            (wrappers / program.name).chmod(0o755)
         yield {
             **engine.environment,
-            "PATH": f"{kubectl.parent}:{programs}:{engine.environment['PATH']}",
+            "PATH": f"{wrappers}:{programs}:{engine.environment['PATH']}",
             "KIND_CLUSTER": name,
             "KIND_IMAGE": kind_images.NODE_IMAGE,
             "KUBECONFIG": str(engine.run / "kubeconfig" / "kind"),
