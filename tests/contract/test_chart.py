@@ -2,6 +2,7 @@
 
 import json
 import os
+import shutil
 import subprocess
 import sys
 from pathlib import Path
@@ -317,12 +318,18 @@ def test_releases_live_side_by_side_and_leave_nothing(cluster):
     assert after == before
 
 
-@pytest.mark.parametrize("version", ["1.34.4"])
-def test_the_notes_show_a_claim_where_limits_do_not_work(make_control_plane, version):
-    without = ("kube-controller-manager", "kube-scheduler")
-    notes = helm.install(make_control_plane(version=version, gates="none", without=without))
-    assert "deviceClassName: host-fuse" in notes
-    assert "limits: {" not in notes
+def test_the_notes_show_a_claim_where_limits_do_not_work(tmp_path):
+    """`helm template` prints no notes, so a copy of the chart has them as a template."""
+    chart = shutil.copytree(helm.CHART, tmp_path / "chart")
+    (chart / "templates" / "NOTES.txt").rename(chart / "notes")
+    (chart / "templates" / "notes.yaml").write_text(
+        'text: {{ tpl (.Files.Get "notes") . | quote }}'
+    )
+    for version, limits in (("1.34.3-gke.100", False), ("1.36.1+k3s1", True)):
+        flags = (f"--kube-version={version}", "--show-only=templates/notes.yaml")
+        notes = helm.run(None, "template", str(chart), *flags)
+        assert ("limits: {devic.es/fuse: 1}" in notes) == limits
+        assert ("deviceClassName: host-fuse" in notes) != limits
 
 
 def file_of_sets(found):
