@@ -761,6 +761,9 @@ class Server:
         self.objects = objects
         self.pods_of: list[Any] = []
 
+    def minor_version(self) -> int:
+        return 37
+
     def pages(self, path: str, query: Any = None) -> Iterator[Any]:
         if path == "/api/v1/pods":
             self.pods_of.append(query)

@@ -103,6 +103,7 @@ def explain(
             client, default = connect(connection)
             subject = Subject(_KINDS[kind.lower()], namespace or default, name)
             found = cluster.from_server(client, subject, snapshot, notice)
+            snapshot.devices.gates_off = gates_off(feature_gates, snapshot.minor)
         with cluster.valid(str(subject)):
             explained = (explain_pod if subject.kind == "Pod" else explain_claim)(found, snapshot)
             lines = [*explanations.lines(explained), *explanations.how_to_apply(explained, found)]

@@ -7,9 +7,9 @@ from typing import Final
 
 import click
 
-from dra_core.allocation.gates import DEFAULT_OFF
+from dra_core.allocation.gates import default_off
 from dra_core.errors import InvalidValue
-from dra_core.schema.servers import DEFAULT_MINOR, GATES, Server, nearest, newer_notice, server
+from dra_core.schema.servers import DEFAULT_MINOR, GATES, Server, newer_notice, server
 
 _VERSIONS: Final = tuple(f"1.{minor}" for minor in sorted(GATES))
 
@@ -38,8 +38,7 @@ def gates_off(gates: str, minor: int = DEFAULT_MINOR) -> frozenset[str]:
     """
     known = _parsed(gates)
     server(_VERSIONS[-1], dict.fromkeys(known, True))  # older versions can have them off
-    defaults = {gate for gate in DEFAULT_OFF if not Server(nearest(minor)).has(gate)}
-    return frozenset(defaults - known.keys()) | {gate for gate, on in known.items() if not on}
+    return default_off(minor) - known.keys() | {gate for gate, on in known.items() if not on}
 
 
 def target_server(version: str, gates: str) -> Server:

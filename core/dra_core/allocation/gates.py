@@ -9,6 +9,7 @@ from dra_core.allocation.reasons import Code, Reason, Unschedulable
 from dra_core.model.devices import Device
 from dra_core.model.requests import ExactRequest
 from dra_core.model.slices import SliceSpec
+from dra_core.schema.servers import Server, nearest
 
 BINDING: Final = "DRADeviceBindingConditions"
 COMPATIBILITY: Final = "DRADeviceCompatibilityGroups"
@@ -21,6 +22,11 @@ PARTITIONS: Final = "DRAPartitionableDevices"
 #: The gates that are off if nothing else is known. An API server drops the fields of other gates
 #: while these are off, so a field that an object has is taken as a sign that its gate is on.
 DEFAULT_OFF: Final = frozenset({FRACTIONS})
+
+
+def default_off(minor: int) -> frozenset[str]:
+    """Returns those gates of :data:`DEFAULT_OFF` that this version does not enable by default."""
+    return frozenset(gate for gate in DEFAULT_OFF if not Server(nearest(minor)).has(gate))
 
 
 #: The problem of a pool whose slices a scheduler without the gate ignores.

@@ -10,6 +10,7 @@ from dra_core.allocation.devices import Devices
 from dra_core.allocation.gates import DEFAULT_OFF
 from dra_core.allocation.nodes import Amounts, requests, unknown_node
 from dra_core.model.requests import DeviceClass
+from dra_core.schema.servers import DEFAULT_MINOR
 from dra_core.wire import JSON
 
 #: Namespace and name.
@@ -26,6 +27,8 @@ class ClusterSnapshot:
 
     def __init__(self, *, whole: bool, gates_off: frozenset[str] = DEFAULT_OFF) -> None:
         self.whole = whole
+        #: The minor version of Kubernetes; files do not tell it.
+        self.minor = DEFAULT_MINOR
         self.devices = Devices(gates_off)
         self.classes: dict[str, DeviceClass] = {}
         self.objects: dict[str, dict[Key, JSON]] = {}

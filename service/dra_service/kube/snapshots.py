@@ -2,11 +2,14 @@
 
 from __future__ import annotations
 
+import contextlib
 from collections.abc import Callable, Iterator, Mapping
 from typing import TYPE_CHECKING, Any, Final
 
+from dra_core.allocation.gates import DEFAULT_OFF, default_off
 from dra_core.cluster.snapshot import ClusterSnapshot
 from dra_core.errors import ApiForbidden, ApiNotFound
+from dra_core.schema.servers import newer_notice
 from dra_core.wire.reduced import has_claims
 from dra_core.wire.versions import GROUP, VERSIONS
 
@@ -71,7 +74,10 @@ def read_devices(
     cluster.add(list_objects(client, f"{RESOURCES}/deviceclasses", "DeviceClass"))
     cluster.add(taint_rules(client, notice))
     cluster.add(_claims(client, namespace, notice))
-    for text in cluster.devices.uncertain():
+    with contextlib.suppress(ApiForbidden, ApiNotFound):
+        cluster.minor = client.minor_version()
+        cluster.devices.gates_off -= DEFAULT_OFF - default_off(cluster.minor)
+    for text in filter(None, (newer_notice(cluster.minor), *cluster.devices.uncertain())):
         notice(text)
 
 
