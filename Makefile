@@ -84,12 +84,31 @@ test-kubernetes: venv  ## What needs real Kubernetes, on 1.37 (root, Go; cold: b
 	@$(TESTCLUSTER) build default
 	@$(PYTEST) -n $(or $(WORKERS),2) --suite=kubernetes tests
 
+STORIES := tests/e2e/test_versions.py
+
 .PHONY: test-versions
-test-versions: venv  ## Kubernetes 1.34 to 1.36, and the tests of the sandbox again on real control planes
+test-versions: venv  ## Kubernetes 1.34 to 1.38 (VERSION=1.35, upgrade or control-planes: only that; root, Go)
+ifneq ($(VERSION),control-planes)
+	@$(PYTEST) -v --suite=versions \
+	  '$(STORIES)$(if $(VERSION),::$(if $(filter upgrade,$(VERSION)),test_upgrade,test_story[$(VERSION)]))'
+endif
+ifeq ($(filter-out control-planes,$(VERSION)),)
 	@$(TESTCLUSTER) build all
-	@$(PYTEST) -n $(or $(WORKERS),2) --suite=versions tests
+	@$(PYTEST) -n $(or $(WORKERS),2) --suite=versions --ignore=$(STORIES) tests
 	@DRAGOMAN_OLDER=1 DRAGOMAN_SOAK=7 $(PYTEST) -n $(or $(WORKERS),2) --suite=versions --timeout=3000 \
 	  $(foreach kind,slice claim cel,tests/contract/test_$(kind)_verdicts.py)
+endif
+
+LOWEST := build/lowest-venv
+
+# The lowest version of each dependency in pyproject.toml; the tools of the tests stay as they are pinned.
+.PHONY: test-lowest
+test-lowest:  ## The tests of `make test` with the lowest dependencies that pyproject.toml allows (PYTHON=python3.13)
+	@rm -rf $(LOWEST)
+	@$(MAKE) --no-print-directory venv VENV=$(LOWEST)
+	@sed -n '/^dependencies = /,/^]/s/^ *"\([^>]*\)>=\([^,"]*\).*/\1==\2/p' pyproject.toml | tee $(LOWEST)/lowest.txt
+	@$(LOWEST)/bin/python -m pip install --quiet --disable-pip-version-check --no-compile -r $(LOWEST)/lowest.txt
+	@$(MAKE) --no-print-directory test-sandbox VENV=$(LOWEST)
 
 .PHONY: soak
 soak: venv  ## Long random runs and mutants (K=words of pytest -k, FACTOR=20 times the usual cases)

@@ -1,7 +1,7 @@
 # Test clusters; included by the Makefile, which sets PY (the Python of the venv).
 #
 #   NAME=main      name of the cluster           NODE=1        with a real node (root)
-#   VERSION=1.37.2 or 1.36.3                     GATES=A=true,B=false, all or none
+#   VERSION=1.34 to 1.38                         GATES=A=true,B=false, all or none
 #   ALL=1          all clusters                  ARGS="get pods -A"
 
 TESTCLUSTER := PYTHONPATH=tests/cluster $(PY) -m testcluster

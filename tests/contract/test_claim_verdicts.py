@@ -44,9 +44,11 @@ KEPT = ("metadata.name", "metadata.generateName", "spec")
 #: All gates that can be turned off.
 GATES_OFF = {
     **dict.fromkeys(
-        versions.OLDER,
+        versions.OTHERS,
         "none,DRAAdminAccess=false,DRAPrioritizedList=false,DRAResourceClaimDeviceStatus=false",
     ),
+    "1.38.0-rc.0": "none,DRAConsumableCapacity=false,DRAFractionalCapacityRange=false,"
+    "DRAListTypeAttributes=false,DRAOptionalNodeOperations=false",
     "1.37.2": "none,DRAConsumableCapacity=false,DRADeviceBindingConditions=false,"
     "DRADeviceTaints=false,DRADeviceTaintRules=false,DRAPartitionableDevices=false",
     "1.36.3": "none,DRAConsumableCapacity=false,DRADeviceBindingConditions=false,"

@@ -5,14 +5,18 @@ from __future__ import annotations
 import json
 import subprocess
 import sys
+from unittest.mock import Mock
 
 import pytest
 
 from dra_core import wire
 from dra_core.allocation.nodes import requests
+from dra_core.cluster.snapshot import ClusterSnapshot
 from dra_core.schema.servers import server
 from dra_core.validation.objects import validate_create
+from dra_service.kube import snapshots
 from dra_testing.pods import claim, device_class, pod, request
+from dra_testing.verdicts import path_of
 
 DRIVER = "gpu.example.com"
 ALPHA = {"DRASharedConsumableCapacity": True, "DRAExtendedResourceCapacity": True}
@@ -105,6 +109,20 @@ def test_the_new_rules():
     assert [name for name, obj in (VALID | INVALID).items() if causes(obj)] == list(INVALID)
 
 
+@pytest.mark.versions
+def test_the_api_server_has_the_same_rules(make_control_plane):
+    cluster = make_control_plane(
+        version="1.38", without=("kube-scheduler", "kube-controller-manager")
+    )
+    theirs = {}
+    for name, obj in (VALID | INVALID).items():
+        path = path_of(obj).removesuffix(f"/{obj['metadata']['name']}")
+        answer = cluster.client.call("POST", path, obj, dryRun="All", fieldValidation="Strict")
+        found = answer.body["details"]["causes"] if answer.code != 201 else []
+        theirs[name] = {(cause["field"], cause["reason"]) for cause in found}
+    assert theirs == {name: causes(obj) for name, obj in (VALID | INVALID).items()}
+
+
 @pytest.mark.parametrize("name", VALID)
 def test_new_fields_round_trip(name):
     assert wire.write(wire.read(VALID[name])) == VALID[name]
@@ -145,3 +163,12 @@ def test_a_newer_version_is_treated_as_the_newest_known():
     printed = dra("lint", "--kubernetes-version=1.45", objects=[rule(all=True)])
     assert "Kubernetes 1.45 is newer than this release knows" in printed
     assert "checked for Kubernetes 1.38: 0 errors" in printed
+
+
+@pytest.mark.parametrize(("minor", "count"), [(38, 0), (39, 1)])
+def test_reading_a_newer_cluster_gives_a_notice(minor, count):
+    client, notices = Mock(pages=lambda *_: [], minor_version=lambda: minor), []
+    cluster = ClusterSnapshot(whole=True)
+    snapshots.read_devices(client, cluster, "default", notices.append)
+    assert "DRAFractionalCapacityRange" not in cluster.devices.gates_off
+    assert ["treated as 1.38" in text for text in notices] == [True] * count

@@ -68,7 +68,7 @@ ADMISSION = re.compile(r"is forbidden: (node|device) \"|failed to create node se
 
 @pytest.fixture(scope="module", params=SERVERS)
 def api(request: pytest.FixtureRequest) -> Iterator[ApiServer]:
-    version, gates = request.param.split("-")
+    version, gates = request.param.rsplit("-", 1)
     if gates == "on":
         name = {"1.37.2": "control_plane", "1.36.3": "control_plane_136"}[version]
         with (

@@ -2,9 +2,7 @@
 
 from __future__ import annotations
 
-import fcntl
 import itertools
-import os
 import re
 from collections.abc import Iterator
 from pathlib import Path
@@ -13,6 +11,7 @@ from typing import Any
 import pytest
 import yaml
 
+from dra_testing.loop_device import LOOP, plug
 from dra_testing.pods import Namespace, claim, pod, request
 from dra_testing.soak import FACTOR
 from testcluster import helm
@@ -25,8 +24,6 @@ from testcluster.polling import wait_for
 pytestmark = pytest.mark.node
 
 _numbers = itertools.count(1)
-#: A loop device that nobody else on this machine uses. Plugging it in and out makes real uevents.
-LOOP = 1000 + os.getpid() % 100_000
 SETS = f"""
 sets:
   kvm: {{nodes: [/dev/kvm], shares: 2}}
@@ -53,16 +50,6 @@ fcntl.ioctl(tun, 0x400454CA, struct.pack("16sH22x", b"tun7", 1))
 opcode = struct.unpack_from("I", os.read(fuse, 8192), 4)[0]
 print(uid, opcode, "tun7" in open("/proc/self/net/dev").read())
 """
-
-
-def plug(*, present: bool) -> None:
-    """Create or remove the loop device."""
-    add, remove = 0x4C80, 0x4C81  # linux/loop.h
-    control = os.open("/dev/loop-control", os.O_RDWR)
-    try:
-        fcntl.ioctl(control, add if present else remove, LOOP)
-    finally:
-        os.close(control)
 
 
 @pytest.fixture(scope="module")

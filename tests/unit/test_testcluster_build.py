@@ -58,7 +58,7 @@ def test_the_version_is_stamped(tmp_path: Path) -> None:
 
 
 def test_all_means_each_target_of_the_ordinary_tests_once() -> None:
-    assert list(build.names("default")) == ["tools", "kube-1.37", "kind"]
+    assert list(build.names("default")) == ["tools", "kube-1.37", "kind", "helm"]
     assert sorted(build.names("all")) == sorted(build.TARGETS)
 
 

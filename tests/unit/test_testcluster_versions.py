@@ -115,7 +115,6 @@ def test_components_can_be_left_out_and_given_more_flags() -> None:
     [
         (Options("a", without=("etcd",)), "etcd is required"),
         (Options("a", flags={"etcdd": ("--x",)}), "unknown component etcdd"),
-        (Options("a", version="1.36", node=True), "1.36.3 does not support a node"),
         (Options("A b"), "cluster name 'A b'"),
         (Options("a" * 17), "1 to 16 characters"),
     ],

@@ -49,7 +49,7 @@ class Target:
 
 
 def _kubernetes_stamps(version: versions.Version) -> tuple[str, ...]:
-    major, minor, _ = version.number.split(".")
+    major, minor, _ = version.number.split(".", 2)
     return tuple(
         f"{package}.{key}={value}"
         for package in ("k8s.io/component-base/version", "k8s.io/client-go/pkg/version")
@@ -63,8 +63,7 @@ def _kubernetes_stamps(version: versions.Version) -> tuple[str, ...]:
 
 def _kubernetes(version: versions.Version) -> Target:
     links = tuple((component, "kube") for component in version.components)
-    # Without optimization a server that few tests use is built much sooner.
-    flags = ("-gcflags=all=-N -l -dwarf=false",) if version.number in versions.OLDER else ()
+    flags = ("-gcflags=all=-N -l -dwarf=false",) if version.number in versions.OTHERS else ()
     return Target(version.module, _kubernetes_stamps(version), links, flags=flags)
 
 
@@ -111,7 +110,13 @@ def digest(parts: Iterable[bytes | str]) -> str:
 
 
 _FLAGS = ("-mod=readonly", "-buildvcs=false", "-trimpath")
-_ENVIRONMENT = {"CGO_ENABLED": "0", "GOTOOLCHAIN": "local", "GOFLAGS": "", "GOWORK": "off"}
+_ENVIRONMENT = {"CGO_ENABLED": "0", "GOFLAGS": "", "GOWORK": "off"}
+
+
+def _environment(target: Target) -> dict[str, str]:
+    """The installed Go builds a module, unless go.mod names a toolchain, which Go downloads."""
+    named = re.search(r"^toolchain (\S+)$", (target.source / "go.mod").read_text(), re.MULTILINE)
+    return os.environ | _ENVIRONMENT | {"GOTOOLCHAIN": named[1] if named else "local"}
 
 
 def command(target: Target, output: Path) -> list[str]:
@@ -227,7 +232,7 @@ def _go(target: Target, *arguments: str) -> subprocess.CompletedProcess[str]:
     return subprocess.run(
         ["go", *arguments],
         cwd=target.source,
-        env=os.environ | _ENVIRONMENT,
+        env=_environment(target),
         capture_output=True,
         text=True,
         check=False,
@@ -267,7 +272,7 @@ def _go_build(target: Target, output: Path, compiled: list[str], messages: list[
     with subprocess.Popen(
         command(target, output),
         cwd=target.source,
-        env=os.environ | _ENVIRONMENT,
+        env=_environment(target),
         stdin=subprocess.DEVNULL,
         stdout=subprocess.DEVNULL,
         stderr=subprocess.PIPE,

@@ -6,7 +6,7 @@ import shutil
 from pathlib import Path
 from typing import TYPE_CHECKING
 
-from . import cgroups, network, processes, teardown
+from . import cgroups, network, node_setup, processes, teardown
 from .errors import ApiError, ClusterError
 from .polling import wait_for
 
@@ -56,9 +56,14 @@ class Node:
         uids = [{pod["metadata"]["uid"] for pod in pods} for pods in (wanted, known)]
         return uids[0] <= uids[1]
 
-    def restart_kubelet(self) -> None:
-        """Stop and start the kubelet, which then reads prepared claims from its checkpoint."""
+    def restart_kubelet(self, *, gates: str | None = None) -> None:
+        """Stop and start the kubelet, which then reads prepared claims from its checkpoint.
+
+        With ``gates`` it gets other feature gates.
+        """
         self.stop_kubelet()
+        if gates is not None:
+            node_setup.set_gates(self._cluster.record, gates)
         self.start_kubelet()
 
     def reboot(self) -> None:

@@ -89,6 +89,12 @@ def absent_host_folders() -> list[str]:
     return [folder for folder in HOST_FOLDERS if not Path(folder).exists()]
 
 
+def set_gates(record: Record, gates: str) -> None:
+    """Change the feature gates for the next start of the kubelet."""
+    chosen = versions.gates(versions.find(record.options.version), gates)
+    _write(record.layout.config / "kubelet.json", _kubelet(record) | {"featureGates": chosen})
+
+
 def _write(path: Path, content: Any) -> None:
     path.parent.mkdir(mode=0o700, exist_ok=True)
     path.write_text(json.dumps(content, indent=2) + "\n")
@@ -154,7 +160,8 @@ def _pod_network(record: Record) -> dict[str, Any]:
 
 def _kubelet(record: Record) -> dict[str, Any]:
     layout = record.layout
-    gates = versions.gates(versions.find(record.options.version), record.options.gates)
+    version = versions.find(record.options.version)
+    gates = versions.gates(version, record.options.gates)
     disks = ("nodefs.available", "nodefs.inodesFree", "imagefs.available", "imagefs.inodesFree")
     thresholds = ("memory.available", *disks)
     return {
@@ -194,7 +201,8 @@ def _kubelet(record: Record) -> dict[str, Any]:
         "syncFrequency": "5s",
         "nodeStatusUpdateFrequency": "2s",
         "nodeStatusReportFrequency": "10s",
-        "crashLoopBackOff": {"maxContainerRestartPeriod": "2s"},
+        # 1.34 has this behind a gate that is off.
+        "crashLoopBackOff": {"maxContainerRestartPeriod": "2s"} if version.minor > 34 else {},
         # Nothing is evicted and no image collected, however full the machine is.
         "evictionHard": dict.fromkeys(thresholds, "0%"),
         "imageGCHighThresholdPercent": 100,

@@ -57,8 +57,6 @@ class Options:
         for component in self.flags:
             if component not in REQUIRED + OPTIONAL + NODE:
                 raise ClusterError(f"flags for unknown component {component}")
-        if self.node and "kubelet" not in version.components:
-            raise ClusterError(f"{version.number} does not support a node")
         return dataclasses.replace(self, version=version.number)
 
 

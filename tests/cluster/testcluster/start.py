@@ -6,6 +6,7 @@ are removed by ``down``, or by the next start of a cluster with the same name.
 
 from __future__ import annotations
 
+import dataclasses
 from collections.abc import Callable
 from contextlib import AbstractContextManager
 
@@ -67,6 +68,27 @@ def up(options: Options, progress: Progress, *, owner: int | None = None) -> Clu
                 _clear(options.name, progress)
                 raise
         raise AssertionError("not reached")
+
+
+def upgrade(cluster: Cluster, version: str, progress: Progress) -> None:
+    """Restart one component after the other in a newer version, the API server first."""
+    content = cluster.record
+    content.options = dataclasses.replace(content.options, version=version).checked()
+    content.binaries = provide(content.options, progress)
+    cluster.version = content.options.version
+    for component in (name for name in versions.COMPONENTS if name in content.commands):
+        with progress.step(f"cluster {cluster.name}: {component} {cluster.version}"):
+            cluster.stop_component(component)
+            content.commands[component] = [
+                content.program(component)
+                if word.endswith(f"/{component}") and "=" not in word
+                else word
+                for word in content.commands[component]
+            ]
+            content.save()
+            cluster.start_component(component)
+    if cluster.node:
+        cluster.node.start_kubelet()
 
 
 def down(name: str, progress: Progress) -> None:

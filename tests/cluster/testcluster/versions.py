@@ -10,6 +10,7 @@ from dataclasses import dataclass
 from .errors import ClusterError
 
 CONTROL_PLANE = ("kube-apiserver", "kube-controller-manager", "kube-scheduler")
+COMPONENTS = (*CONTROL_PLANE, "kube-proxy", "kubelet")
 
 # Feature gates of DRA that are disabled by default, and the gates that they depend on.
 _GATES_134 = (
@@ -45,6 +46,18 @@ _GATES_137 = (
     "PodLevelResources",
     "ResourceHealthStatus",
 )
+_GATES_138 = (
+    "DRADerivedAttributes",
+    "DRADeviceCompatibilityGroups",
+    "DRAExtendedResourceCapacity",
+    # Beta, but disabled unless --min-compatibility-version is 1.38.
+    "DRANodeAllocatableResources",
+    "DRAPartitionableDevicesType",
+    "DRAResourcePoolStatus",
+    "DRASharedConsumableCapacity",
+    "DRAWorkloadResourceClaims",
+    "GenericWorkload",
+)
 
 
 @dataclass(frozen=True)
@@ -67,17 +80,16 @@ class Version:
 
 
 DEFAULT = "1.37.2"
-#: Of these only the API server is built.
-OLDER = ("1.34.4", "1.35.12")
+#: Few tests use these, so they are built without optimization, which takes less time.
+OTHERS = ("1.34.4", "1.35.12", "1.38.0-rc.0")
 VERSIONS = {
     version.number: version
     for version in (
-        Version("1.34.4", "kube-1.34", ("kube-apiserver",), _GATES_134),
-        Version("1.35.12", "kube-1.35", ("kube-apiserver",), _GATES_135),
-        Version("1.36.3", "kube-1.36", CONTROL_PLANE, _GATES_136),
-        Version(
-            "1.37.2", "kube-1.37", (*CONTROL_PLANE, "kube-proxy", "kubelet", "kubectl"), _GATES_137
-        ),
+        Version("1.34.4", "kube-1.34", COMPONENTS, _GATES_134),
+        Version("1.35.12", "kube-1.35", COMPONENTS, _GATES_135),
+        Version("1.36.3", "kube-1.36", COMPONENTS, _GATES_136),
+        Version("1.37.2", "kube-1.37", (*COMPONENTS, "kubectl"), _GATES_137),
+        Version("1.38.0-rc.0", "kube-1.38", COMPONENTS, _GATES_138),
     )
 }
 
@@ -89,7 +101,7 @@ def find(number: str) -> Version:
     """
     wanted = number.removeprefix("v")
     for version in VERSIONS.values():
-        if wanted in {version.number, version.number.rpartition(".")[0]}:
+        if wanted in {version.number, f"1.{version.minor}"}:
             return version
     raise ClusterError(f"no Kubernetes {number} here: choose from {', '.join(VERSIONS)}")
 

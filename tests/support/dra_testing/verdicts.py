@@ -47,10 +47,10 @@ KINDS = {
 #: The ``status`` where the server closed the connection without an answer, as it does after a
 #: panic in its own rules.
 PANIC = 0
-#: ``make test-versions`` compares with 1.34 and 1.35. Their errors name other fields at times,
+#: ``make test-versions`` compares with 1.34, 1.35, 1.38. Their errors name other fields at times,
 #: so only acceptance and the stored object count.
 OLDER = bool(os.environ.get("DRAGOMAN_OLDER"))
-VERSIONS = versions.OLDER if OLDER else ("1.37.2", "1.36.3")
+VERSIONS = versions.OTHERS if OLDER else ("1.37.2", "1.36.3")
 #: A UID for stored objects: an update needs one, which one does not matter.
 UID = "6c1c8dd4-7f0e-4a6c-9c51-000000000001"
 
@@ -176,7 +176,9 @@ class ApiServer:
 @contextlib.contextmanager
 def nodes(cluster: Cluster, *names: str) -> Iterator[None]:
     """Nodes that support nodeAllocatableResources, which admission of 1.37 requires."""
-    status = {"declaredFeatures": ["DRANodeAllocatableResources"]}
+    status = {
+        "declaredFeatures": ["DRAExtraNodeAllocatableResources", "DRANodeAllocatableResources"]
+    }
     for name in names:
         cluster.api("POST", "/api/v1/nodes", {"metadata": {"name": name}, "status": status})
     try:

@@ -1,10 +1,11 @@
-// One binary for the control plane of an older Kubernetes.
+// One binary for the control plane and the node of a test cluster.
 //
-// The name it is started under (a symbolic link) picks the component. No kubelet, kube-proxy or
-// kubectl: an older server is here to serve the older shapes of the API, not to run pods.
+// The name it is started under (a symbolic link) picks the component. The command line client is
+// that of the default version.
 package main
 
 import (
+	"context"
 	"fmt"
 	"os"
 	"path/filepath"
@@ -16,7 +17,9 @@ import (
 	_ "k8s.io/component-base/metrics/prometheus/version"
 	apiserver "k8s.io/kubernetes/cmd/kube-apiserver/app"
 	controllers "k8s.io/kubernetes/cmd/kube-controller-manager/app"
+	proxy "k8s.io/kubernetes/cmd/kube-proxy/app"
 	scheduler "k8s.io/kubernetes/cmd/kube-scheduler/app"
+	kubelet "k8s.io/kubernetes/cmd/kubelet/app"
 )
 
 var components = map[string]func() *cobra.Command{
@@ -24,6 +27,8 @@ var components = map[string]func() *cobra.Command{
 	"kube-controller-manager": controllers.NewControllerManagerCommand,
 	// Takes plugin options; a nil among them would crash it, so none is given.
 	"kube-scheduler": func() *cobra.Command { return scheduler.NewSchedulerCommand() },
+	"kube-proxy":     proxy.NewProxyCommand,
+	"kubelet":        func() *cobra.Command { return kubelet.NewKubeletCommand(context.Background()) },
 }
 
 func main() {

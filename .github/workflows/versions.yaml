@@ -1,0 +1,28 @@
+# Tests the oldest and newest Kubernetes, Python and dependencies that dragoman supports.
+name: Versions
+on:
+  schedule: [{cron: "41 2 * * *"}]
+  workflow_dispatch:
+permissions: {contents: read}
+jobs:
+  kubernetes:
+    strategy:
+      fail-fast: false
+      matrix: {version: ["1.34", "1.35", "1.36", "1.37", "1.38", upgrade, control-planes]}
+    runs-on: ubuntu-24.04
+    timeout-minutes: 180
+    steps:
+      - uses: actions/checkout@3d3c42e5aac5ba805825da76410c181273ba90b1 # v7.0.1
+        with: {persist-credentials: false}
+      - run: sudo env "PATH=$PATH" make test-versions VERSION=${{ matrix.version }}
+  python:
+    strategy:
+      fail-fast: false
+      # The oldest Python, and that of the image.
+      matrix: {python: ["3.11", "3.13"], target: [test-sandbox, test-lowest]}
+    runs-on: ubuntu-24.04
+    timeout-minutes: 30
+    steps:
+      - uses: actions/checkout@3d3c42e5aac5ba805825da76410c181273ba90b1 # v7.0.1
+        with: {persist-credentials: false}
+      - run: make ${{ matrix.target }} PYTHON="$(echo "$RUNNER_TOOL_CACHE"/Python/${{ matrix.python }}.*/x64/bin/python)"

@@ -1,0 +1,296 @@
+"""One story for each version of Kubernetes, and an upgrade: default gates, a real kubelet.
+
+docs/kubernetes-versions.md has a row for each step.
+"""
+
+from __future__ import annotations
+
+import contextlib
+import json
+import subprocess
+import sys
+from collections.abc import Iterator
+from pathlib import Path
+
+import pytest
+
+from dra_testing import pod_cgroups
+from dra_testing.driver_process import DriverProcess
+from dra_testing.loop_device import LOOP, plug
+from dra_testing.pods import Namespace, claim, device_class, pod, request
+from testcluster import fixtures, installation, start, versions
+from testcluster.driver_image import ensure_driver_image
+from testcluster.installation import OPERATOR
+from testcluster.polling import wait_for
+from testcluster.progress import Progress
+
+pytestmark = [pytest.mark.node, pytest.mark.versions, pytest.mark.timeout(3600)]
+
+LONG = 180.0
+GPU, CPU, HOST = "gpu.example.com", "cpu.example.com", "host.dragoman.internal"
+SETS = f"sets: {{stick: {{nodes: [/dev/loop{LOOP}], unplugged: {{evictAfter: 1s}}}}}}"
+NODE_RESOURCES = "DRANodeAllocatableResources"
+
+
+class Story:
+    def __init__(self, cluster, folder):
+        self.cluster, self.folder, self.node = cluster, folder, cluster.require_node()
+        self.minor = versions.find(cluster.version).minor
+        self.pods = Namespace(cluster, "story")
+
+    def dra(self, *arguments, status=0):
+        command = [sys.executable, "-m", "dra_cli", *arguments]
+        command += [] if arguments[0] == "host" else [f"--kubeconfig={self.cluster.kubeconfig}"]
+        done = subprocess.run(command, capture_output=True, text=True, check=False, timeout=LONG)
+        assert done.returncode == status, done.stdout + done.stderr
+        return done.stdout + done.stderr
+
+    def install(self, sets=None):
+        self.cluster.kubectl(
+            "apply", "-k", str(installation.overlay(self.cluster, host=bool(sets)))
+        )
+        if sets:
+            path = f"/api/v1/namespaces/{installation.NAMESPACE}/configmaps/dragoman-device-sets"
+            self.cluster.api("PATCH", path, {"data": {"sets.yaml": sets}})
+            (file := self.folder / "sets.yaml").write_text(sets)
+            classes = self.dra("host", "classes", "-f", str(file))
+            self.cluster.kubectl("apply", "-f", "-", input=classes)
+        installation.wait_ready(self.cluster)
+
+    def install_operator(self):
+        self.cluster.kubectl(
+            "apply", "-k", str(installation.operator_overlay(self.cluster, "evict"))
+        )
+        rollout = ("rollout", "status", f"deployment/{OPERATOR}", "--timeout=110s")
+        self.cluster.kubectl("-n", OPERATOR, *rollout)
+
+    @contextlib.contextmanager
+    def second_driver(self, profile, *options):
+        """A driver beside the installed one, whose account may publish for no other."""
+        arguments = [
+            f"--profile={profile}",
+            f"--node-name={self.node.name}",
+            f"--kubeconfig={self.cluster.kubeconfig}",
+            f"--kubelet-root={self.node.kubelet_root}",
+            f"--cdi-dir={self.node.cdi_dir}",
+        ]
+        driver = DriverProcess([*arguments, *options], self.folder / f"{profile}.log")
+        try:
+            driver.wait_for("pool published", timeout=LONG)
+            name = f"{profile}.example.com"
+            self.cluster.kubectl("apply", "-f", "-", input=json.dumps(device_class(name, name)))
+            yield
+        finally:
+            driver.finish()
+
+    def create(self, name, class_name, limits=None, **exactly):
+        """A pod with a claim of the same name."""
+        wanted = pod(name, {"it": {"resourceClaimName": name}}, {"a": ["it"]})
+        wanted["spec"]["containers"][0]["resources"]["limits"] = limits or {}
+        self.pods.apply(claim(name, request("it", class_name, **exactly)), wanted)
+
+    def run(self, name, class_name, **options):
+        self.create(name, class_name, **options)
+        return self.pods.running(name, timeout=LONG)[0]
+
+    def create_without_claim(self, name, resource):
+        wanted = pod(name, {}, {"a": []})
+        wanted["spec"]["containers"][0]["resources"] = {"limits": {resource: 1}}
+        self.pods.apply(wanted)
+
+    def container(self, name):
+        """The ID of the pod's container, which must never have been restarted."""
+        found = self.pods.get("pod", name)
+        (status,) = found["status"]["containerStatuses"]
+        assert "deletionTimestamp" not in found["metadata"]
+        assert (list(status["state"]), status["restartCount"]) == (["running"], 0)
+        return status["containerID"]
+
+    def opens(self, name, path):
+        return self.pods.sh(name, "a", f"exec 3<{path} && echo opened").strip() == "opened"
+
+    def wait_gone(self, name):
+        def gone():
+            return name not in [item["metadata"]["name"] for item in self.pods.get("pods")["items"]]
+
+        wait_for(f"pod {name} is gone", gone, LONG)
+
+    def published(self, driver):
+        slices = self.cluster.kubectl_json("get", "resourceslices")["items"]
+        specs = [item["spec"] for item in slices if item["spec"]["driver"] == driver]
+        return [device for spec in specs for device in spec.get("devices", [])]
+
+
+@contextlib.contextmanager
+def told(config, folder, version) -> Iterator[Story]:
+    """A cluster with default gates and APIs. Only the operator evicts pods of tainted devices."""
+    image = ensure_driver_image()
+    with fixtures.running(
+        config,
+        version=version,
+        node=True,
+        gates="none",
+        controllers="*,-device-taint-eviction-controller",
+        flags={"kube-apiserver": ("--runtime-config=api/beta=false,api/alpha=false",)},
+    ) as cluster:
+        cluster.require_node().import_image(image)
+        plug(present=True)
+        try:
+            yield Story(cluster, folder)
+        finally:
+            if Path(f"/dev/loop{LOOP}").exists():
+                plug(present=False)
+
+
+def kubelet_version(story):
+    node = story.cluster.api("GET", f"/api/v1/nodes/{story.node.name}")
+    return node["status"]["nodeInfo"]["kubeletVersion"]
+
+
+@pytest.mark.parametrize("version", [f"1.{v.minor}" for v in versions.VERSIONS.values()])
+def test_story(pytestconfig, tmp_path, version):
+    with told(pytestconfig, tmp_path, version) as story:
+        assert kubelet_version(story).startswith(f"v{version}.")
+        story.install()
+        story.install_operator()
+        story.run("gpu", GPU)
+        assert story.pods.environment("gpu", "a")
+        rolling_update(story)
+        tools(story)
+        drain(story)
+        if story.minor >= 38:
+            rule_for_all_devices(story)
+        story.cluster.kubectl("-n", "story", "delete", "pods,resourceclaims", "--all")
+        story.install(SETS)
+        host_devices(story)
+        unplugging(story)
+        if story.minor >= 36:
+            node_resources(story)
+
+
+def rolling_update(story):
+    before = story.container("gpu")
+    daemon_set = f"daemonset/{installation.DAEMONSET}"
+    story.cluster.kubectl("-n", installation.NAMESPACE, "rollout", "restart", daemon_set)
+    installation.wait_ready(story.cluster)
+    story.run("after-update", GPU)
+    assert story.container("gpu") == before
+
+
+def tools(story):
+    story.create("pending", GPU, count=7)
+    assert "6 of 8 devices fit" in story.dra("explain", "pod/pending", "-n", "story")
+    assert "nodeName" not in story.pods.get("pod", "pending")["spec"]
+    story.pods.delete("pod,resourceclaim", "pending")
+    (device,) = story.pods.allocated("gpu")
+    (line,) = (line for line in story.dra("devices").splitlines() if device in line.split())
+    assert {"used", "story/gpu"} <= set(line.split())
+    report = json.loads(story.dra("doctor", "-o", "json"))
+    assert report["server"]["kubernetes"] == f"1.{story.minor}"
+    assert [item for item in report["findings"] if item["severity"] != "info"] == []
+
+
+def drain(story):
+    target = f"{story.node.name}/{story.pods.allocated('gpu')[0]}"
+    if story.minor >= 37:
+        assert "Done: 1 device drained" in story.dra("drain", target)
+        story.wait_gone("gpu")
+        story.dra("undrain", target)
+    else:
+        assert "DeviceTaintRule" in story.dra("drain", target, status=1)
+        assert story.container("gpu")
+        assert story.cluster.kubectl_json("get", "devicemaintenances")["items"] == []
+    assert story.container("after-update")
+
+
+def rule_for_all_devices(story):
+    taint = {"key": "example.com/all", "effect": "NoExecute"}
+    rule = {
+        "metadata": {"name": "all", "annotations": {"dragoman/confirmed": "1"}},
+        "spec": {"deviceSelector": {"all": True}, "taint": taint},
+    }
+    story.cluster.api("POST", "/apis/resource.k8s.io/v1/devicetaintrules", rule)
+    story.wait_gone("after-update")
+    assert "taints all 8 devices" in story.dra("doctor")
+    story.cluster.kubectl("delete", "devicetaintrule", "all")
+
+
+def host_devices(story):
+    story.run("fuse", "host-fuse")
+    assert story.opens("fuse", "/dev/fuse")
+    story.create_without_claim("old", "devic.es/fuse")
+    if story.minor >= 36:
+        story.pods.running("old", timeout=LONG)
+        assert story.opens("old", "/dev/fuse")
+    else:
+        assert "deviceClassName: host-fuse" in story.dra("explain", "pod/old", "-n", "story")
+        assert "copies free" in story.dra("devices")
+    story.pods.delete("pod", "old")
+
+
+def unplugging(story):
+    story.run("stick", "host-stick")
+    plug(present=False)
+    if story.minor >= 36:
+        story.wait_gone("stick")
+    else:
+        wait_for("it is marked", lambda: "removed from its node" in story.dra("devices"), LONG)
+        assert "no taint can evict" in story.dra("doctor", status=1)
+        assert story.container("stick")
+    assert story.container("fuse")
+
+
+def node_resources(story):
+    """The gate is turned on as in an upgrade: in the control plane first."""
+    field = "nodeAllocatableResources" if story.minor >= 37 else "nodeAllocatableResourceMappings"
+
+    def mapped():
+        return [field in device for device in story.published(CPU)]
+
+    story.cluster.restart_control_plane(f"none,{NODE_RESOURCES}=true")
+    with story.second_driver("cpu", "--option=topology=2x1"):
+        assert mapped() == [story.minor == 36] * 2, "from 1.37 on the node must declare it"
+        story.node.restart_kubelet(gates=f"none,{NODE_RESOURCES}=true")
+        wait_for("the mapping is published", lambda: mapped() == [True, True], LONG)
+        limits = {"cpu": "100m", "memory": "32Mi"}
+        found = story.run("cpu", CPU, limits=limits, capacity={"requests": {"cpus": "1"}})
+        status = "extraNodeAllocatableResources"
+        assert found["status"][
+            status if story.minor >= 38 else "nodeAllocatableResourceClaimStatuses"
+        ]
+        if story.minor >= 37:
+            assert pod_cgroups.of_pod(found).cpu == 110_000
+            story.node.restart_kubelet(gates="none")
+            wait_for("the devices are back without it", lambda: mapped() == [False, False], LONG)
+
+
+def test_upgrade(pytestconfig, tmp_path):
+    """Control plane and kubelet go from 1.35 to 1.36 under pods, without a drain."""
+    with told(pytestconfig, tmp_path, "1.35") as story, story.second_driver("gpu"):
+        story.install(SETS)
+        story.install_operator()
+        classes = {"gpu": GPU, "fuse": "host-fuse", "fuse-2": "host-fuse", "stick": "host-stick"}
+        for name, class_name in classes.items():
+            story.run(name, class_name)
+        before = {name: story.container(name) for name in classes}
+
+        start.upgrade(story.cluster, "1.36", Progress())
+        wait_for("the node has 1.36", lambda: kubelet_version(story).startswith("v1.36."), LONG)
+
+        def shared():
+            return any(d.get("allowMultipleAllocations") for d in story.published(HOST))
+
+        wait_for("the driver uses consumable capacity", shared, LONG)
+        story.run("new-gpu", GPU)
+        assert story.pods.allocated("new-gpu") != story.pods.allocated("gpu")
+        story.install(SETS)  # 1.35 has dropped extendedResourceName from the classes
+        story.create_without_claim("old", "devic.es/fuse")
+        story.pods.running("old", timeout=LONG)
+        assert {name: story.container(name) for name in classes} == before
+        assert all(story.opens(name, "/dev/fuse") for name in ("fuse", "fuse-2", "old"))
+        story.dra("doctor")
+
+        plug(present=False)
+        story.wait_gone("stick")
+        story.cluster.kubectl("-n", "story", "delete", "pods", "--all")
+        wait_for("no CDI file is left", lambda: not list(story.node.cdi_dir.iterdir()), LONG)
