@@ -50,8 +50,10 @@ class Story:
             "apply", "-k", str(installation.overlay(self.cluster, host=bool(sets)))
         )
         if sets:
-            path = f"/api/v1/namespaces/{installation.NAMESPACE}/configmaps/dragoman-device-sets"
-            self.cluster.api("PATCH", path, {"data": {"sets.yaml": sets}})
+            metadata = {"namespace": installation.NAMESPACE, "name": "dragoman-device-sets"}
+            kind = {"apiVersion": "v1", "kind": "ConfigMap"}
+            content = kind | {"metadata": metadata, "data": {"sets.yaml": sets}}
+            self.cluster.kubectl("apply", "-f", "-", input=json.dumps(content))
             (file := self.folder / "sets.yaml").write_text(sets)
             classes = self.dra("host", "classes", "-f", str(file))
             self.cluster.kubectl("apply", "-f", "-", input=classes)
