@@ -31,7 +31,7 @@ def a_class(color):
     head = {"apiVersion": "resource.k8s.io/v1", "kind": "DeviceClass", "metadata": {"name": "a"}}
     return head | {"spec": {"color": color}}
 
-servers = server("1.37"), server("1.38"), server("1.38", {"DRAColors": True})
+servers = server("1.38"), server("1.39"), server("1.39", {"DRAColors": True})
 json.dump([
     wire.write(wire.read(a_class("red")))["spec"],
     [gates.drop_disabled("DeviceClass", a_class("red"), None, s)["spec"] for s in servers],
@@ -49,11 +49,11 @@ def test_the_generated_files_are_up_to_date() -> None:
 
 def test_a_field_of_a_new_release_needs_only_its_document(tmp_path: Path) -> None:
     core = shutil.copytree(ROOT / "core", tmp_path / "core")
-    document = yaml.safe_load((core / "recorded/1.37.yaml").read_text())
+    document = yaml.safe_load((core / "recorded/1.38.yaml").read_text())
     document["gates"]["DRAColors"] = "off"
     color = {"type": "string", "omit": "empty", "gate": "DRAColors"}
     document["types"]["DeviceClassSpec"]["color"] = color
-    (core / "recorded/1.38.yaml").write_text(yaml.safe_dump(document))
+    (core / "recorded/1.39.yaml").write_text(yaml.safe_dump(document))
     subprocess.run([sys.executable, core / "generate_schema.py"], check=True)
 
     environment = os.environ | {"PYTHONPATH": f"{core}:{ROOT / 'tests/support'}"}
@@ -61,7 +61,7 @@ def test_a_field_of_a_new_release_needs_only_its_document(tmp_path: Path) -> Non
         {"color": "red"},
         [{}, {}, {"color": "red"}],
         ["spec.color: must be a string, not the number 1"],
-        ["| `spec` | `color` | DRAColors | no | no | no | no | off |"],
+        ["| `spec` | `color` | DRAColors | no | no | no | no | no | off |"],
     ]
 
 
@@ -75,7 +75,14 @@ def without_attribute(shape: Any, codec: Any, path: str) -> Iterator[str]:
             yield from without_attribute(field.shape, codecs[name], at) if name in codecs else [at]
 
 
-def test_the_dataclasses_have_all_fields_but_two_that_1_35_removed() -> None:
+def test_the_dataclasses_have_all_fields_but_removed_and_alpha_ones() -> None:
+    """1.35 has removed two. The alpha fields of 1.38 are kept as unknown ones."""
     found = [f for k, s in types.KINDS.items() for f in without_attribute(s, tables.OBJECTS[k], k)]
     selector = "DeviceTaintRule.spec.deviceSelector"
-    assert found == [f"{selector}.deviceClassName", f"{selector}.selectors"]
+    assert set(found) == {
+        "ResourceSlice.spec.sharedCounters.counters.consumptionPolicy",
+        "ResourceClaim.status.allocation.devices.results.consumedCounters",
+        "DeviceClass.spec.extendedResourceRequest",
+        f"{selector}.deviceClassName",
+        f"{selector}.selectors",
+    }

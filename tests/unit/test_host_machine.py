@@ -105,6 +105,7 @@ class Instance:
             edits_changed=threading.Event(),
             others_run=lambda: len(node.instances) > 1,
             report=lambda *_: None,
+            metrics=metrics.Metrics(),
         )
         self.claims.open()
         self.discovery = Discovery(
@@ -119,7 +120,7 @@ class Instance:
             DRIVER,
             NODE,
             node.slices,
-            Retention(DRIVER, usage, record, clock),
+            Retention(DRIVER, usage, record, clock, self.claims.prepared.hardware),
             PublisherConflicts("identity", "host", "fix", events=events, clock=clock),
             events=events,
             metrics=metrics.Metrics(),
