@@ -205,6 +205,7 @@ def test_a_claim_can_have_devices_of_two_drivers(
             harness.slice(1)
             harness.slice(1, OTHER)
             harness.pod("a", DRIVER, OTHER)
+            harness.wait_allocated("a")
             wait_for("the pod is bound", lambda: harness.node("a"), timeout=60)
             for driver in both:
                 assert harness.conditions("a", driver) == {READY: ("True", "Attached")}

@@ -8,6 +8,7 @@ from __future__ import annotations
 import contextlib
 import json
 import sys
+import time
 from pathlib import Path
 from typing import Any
 
@@ -125,6 +126,19 @@ class AttachingHarness(NamespaceHarness):
         if node:
             spec["nodeSelector"] = {"kubernetes.io/hostname": node}
         self.cluster.api("POST", self._pods, {"metadata": {"name": name}, "spec": spec})
+
+    def wait_allocated(self, claim: str) -> None:
+        """For up to 5 s the scheduler keeps the device of a pod that was deleted while it waited.
+
+        It retries other pods only after a change, so this makes one.
+        """
+
+        def allocated() -> bool:
+            change = {"metadata": {"annotations": {"tried": str(time.monotonic())}}}
+            self.cluster.api("PATCH", f"{GROUP}/resourceslices/pool-{DRIVER}", change)
+            return bool(self.devices(claim))
+
+        wait_for("the claim is allocated", allocated, timeout=30)
 
     def node(self, pod: str) -> str:
         """Empty until the pod is bound."""
