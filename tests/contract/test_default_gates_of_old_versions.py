@@ -36,6 +36,7 @@ class Cluster:
             api.ok("POST", f"{GROUP}/deviceclasses", item)
 
     def dra(self, *arguments, connected=True):
+        self._capsys.readouterr()  # what the start of the cluster has printed
         status = app.main([*arguments, *[f"--kubeconfig={self.kubeconfig}"] * connected])
         return status, "".join(self._capsys.readouterr())
 
