@@ -711,7 +711,7 @@ BAD: dict[str, tuple[bytes, str]] = {
     ),
     "a deep device with an escape": (
         b'{"expression":"tru\\u0065","device":{"x":' + b"[" * 900 + b"]" * 900 + b"}}",
-        "too deeply nested",
+        "too deeply nested" if sys.version_info < (3, 12) else "match",  # C has its own limit
     ),
     "a deep attribute": (
         b'{"expression":"true","device":{"attributes":{"a":'

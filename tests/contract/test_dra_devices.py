@@ -124,7 +124,7 @@ def test_warnings_of_the_server_stay_out_of_the_output(
 ) -> None:
     with contextlib.closing(FaultProxy(control_plane.kubeconfig, tmp_path)) as proxy:
         headers = {"Warning": '299 - "deprecated"'}
-        rule = proxy.add(lambda _: True, status=200, headers=headers)
+        rule = proxy.add(lambda call: call.path != "/version", status=200, headers=headers)
         output = run(control_plane, f"--kubeconfig={proxy.kubeconfig}", "-o", "json")
     assert rule.used
     assert json.loads(output)["devices"] == []

@@ -45,6 +45,9 @@ class SlowCollector:
         self.stuck = stuck
         self.now = 0.0
 
+    def minor_version(self) -> int:
+        return 37
+
     def monotonic(self) -> float:
         return self.now
 

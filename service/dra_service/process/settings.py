@@ -138,7 +138,10 @@ def _read_file(path: Path) -> Any:
         return yaml.safe_load(content) or {}
     except OSError as error:
         raise InvalidValue(f"cannot read the settings file {path}: {error.strerror}") from error
-    except (yaml.YAMLError, RecursionError) as error:
+    except RecursionError as error:
+        why = "it is nested too deeply"
+        raise InvalidValue(f"settings file {path} is not valid YAML: {why}") from error
+    except yaml.YAMLError as error:
         reason = " ".join(str(error).split())[:200]
         raise InvalidValue(f"settings file {path} is not valid YAML: {reason}") from error
 
