@@ -19,7 +19,8 @@ The framework (dragoman) registers the driver with the kubelet, publishes Resour
 claims and writes CDI files. Devices that belong to no node are published by a separate instance,
 started with ``--no-node``. There ``context.node`` is None, and the framework calls only ``pools``.
 
-Threads: the framework calls ``pools`` from one thread. It calls ``prepare`` and ``unprepare`` from
+Threads: the framework calls ``pools`` from one thread, and ``health`` (:class:`HealthSource`, which
+is optional) from another. It calls ``prepare`` and ``unprepare`` from
 many threads, for several claims at the same time, but makes only one call at a time for each claim.
 The driver must run external programs with :func:`run_command`. It must not fork in any other way
 (``os.fork``, ``multiprocessing``): the framework serves gRPC in the same process, so the child
@@ -48,6 +49,7 @@ from dra_core.model.devices import (
     RequestRange,
     Version,
 )
+from dra_core.model.health import Health
 from dra_core.model.nodes import NodeSelector, NodeSelectorRequirement, NodeSelectorTerm
 from dra_core.model.slices import CounterSet, Fallback, Nodes, Pool
 from dra_core.model.taints import DeviceTaint
@@ -59,6 +61,7 @@ from dra_driver.interfaces import (
     BindingConditionUpdate,
     Context,
     Driver,
+    HealthSource,
     Option,
     PoolSource,
     Profile,
@@ -90,6 +93,8 @@ __all__ = [
     "Driver",
     "DriverName",
     "Fallback",
+    "Health",
+    "HealthSource",
     "Hook",
     "InvalidValue",
     "Mount",

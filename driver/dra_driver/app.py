@@ -17,7 +17,7 @@ import os
 import sys
 import threading
 import time
-from collections.abc import Mapping, Sequence
+from collections.abc import Callable, Mapping, Sequence
 from contextlib import ExitStack
 from dataclasses import dataclass
 from functools import partial
@@ -33,8 +33,10 @@ from dra_driver.claims.conditions import BindingConditions
 from dra_driver.claims.controller import ClaimController
 from dra_driver.claims.orphans import OrphanPolicy
 from dra_driver.cluster_publisher import ClusterPublisher
-from dra_driver.interfaces import Context, Driver, Profile
-from dra_driver.kubelet import services, sockets
+from dra_driver.health.faults import Faults
+from dra_driver.health.monitor import HealthMonitor
+from dra_driver.interfaces import Context, Driver, HealthSource, Profile
+from dra_driver.kubelet import health, services, sockets
 from dra_driver.kubelet.unix_server import UnixServer
 from dra_driver.linux import files
 from dra_driver.process import config
@@ -96,6 +98,7 @@ class _KubeletPlugin:
         self._metrics = Metrics()
         self._metrics.leave_out(self._metrics.leading)
         self._edits_changed = threading.Event()
+        self._health: HealthMonitor | None = None
 
     def run(self) -> int:
         s, node = self._settings, self._node
@@ -106,6 +109,7 @@ class _KubeletPlugin:
         events = EventSender(api, s.driver_name, s.pod_uid or node.name)
         # The kubelet, too, uses the name of the Node as the UID in its Events.
         subject = {"apiVersion": "v1", "kind": "Node", "name": node.name, "uid": node.name}
+        report = partial(events.send, subject)
         claims = ClaimController(
             s.driver_name,
             driver,
@@ -117,7 +121,7 @@ class _KubeletPlugin:
             orphans=OrphanPolicy(node.orphan_interval, node.on_orphan == "unprepare"),
             edits_changed=self._edits_changed,
             others_run=partial(sockets.others_run, own),
-            report=partial(events.send, subject),
+            report=report,
             metrics=self._metrics,
         )
         with ExitStack() as stack:
@@ -128,6 +132,7 @@ class _KubeletPlugin:
             stale = [path for path in (own.service, own.registration) if sockets.remove_stale(path)]
             for path in (*stale, *sockets.remove_stale_of_others(own, s.driver_name)):
                 _log.info("stale socket removed", socket=str(path))
+            self._health = self._create_monitor(claims, report)
             self._serve(stack, lock, api, claims, events=events)
         return self._lifetime.end()
 
@@ -146,6 +151,7 @@ class _KubeletPlugin:
             cdi_folder=self._node.cdi_dir,
             node_capacity=lambda: _capacity(api, self._node.name),
             set_binding_condition=conditions.set,
+            health_changed=self._check_health,
         )
         driver = self._lifetime.create_driver(context)
         if not isinstance(driver, Driver):
@@ -159,6 +165,27 @@ class _KubeletPlugin:
             )
         return driver
 
+    def _create_monitor(
+        self, claims: ClaimController, report: Callable[[str, str], None]
+    ) -> HealthMonitor | None:
+        driver, node = claims.driver, self._node
+        if not (isinstance(driver, HealthSource) and callable(driver.health)):
+            return None
+        return HealthMonitor(
+            self._settings.driver_name,
+            driver,
+            Faults(node.plugin_dir / "health.json", node.health_recovery),
+            interval=node.health_interval,
+            prepared=lambda: [r.device_id for of in claims.prepared.results().values() for r in of],
+            pools_changed=self._lifetime.refresh,
+            report=report,
+            metrics=self._metrics,
+        )
+
+    def _check_health(self) -> None:
+        if self._health:
+            self._health.refresh()
+
     def _serve(
         self,
         stack: ExitStack,
@@ -170,9 +197,11 @@ class _KubeletPlugin:
     ) -> None:
         s, node, own = self._settings, self._node, lock.sockets
         stack.callback(self._end_claims, claims)
+        monitor = self._health
+        streams = health.health_services(monitor.watch) if monitor else []
         service = UnixServer(
             own.service,
-            services.dra_services(claims.preparer),
+            [*services.dra_services(claims.preparer), *streams],
             workers=services.THREADS,
             grace=_SERVICE_GRACE,
             prepare=lock.acquire,
@@ -181,11 +210,14 @@ class _KubeletPlugin:
         service.start()
         events.start()
         claims.start(self._lifetime.thread)
+        if monitor:
+            stack.callback(monitor.stop)  # before the service, which waits for open streams
+            self._lifetime.thread("health", monitor.run)
 
         controller = SliceController(
             s,
             node.name,
-            claims.driver,
+            monitor or claims.driver,
             api,
             lock=NodeLock(node.plugin_dir / "publisher.lock"),
             thread=self._lifetime.thread,
@@ -201,7 +233,9 @@ class _KubeletPlugin:
         self._lifetime.refresh_pools = controller.refresh
         controller.start()
 
-        registration = services.Registration(s.driver_name, own.service)
+        registration = services.Registration(
+            s.driver_name, own.service, health.VERSIONS if monitor else ()
+        )
         registry = UnixServer(
             own.registration, [registration.register], workers=4, grace=_REGISTRATION_GRACE
         )

@@ -13,6 +13,7 @@ from typing import Protocol, runtime_checkable
 from dra_core.claims.container_edits import ContainerEdits
 from dra_core.errors import InvalidValue
 from dra_core.model.claims import AllocationResult, Claim, ClaimReference
+from dra_core.model.health import Health
 from dra_core.model.slices import Pool
 from dra_core.names import DeviceName, DriverName, NodeName, PoolName
 from dra_driver import deprecated
@@ -81,6 +82,9 @@ class Context:
     #: this status. Raises ClaimGone, ApiError, and InvalidValue if the device is not allocated to
     #: the claim or does not have this condition.
     set_binding_condition: Callable[[BindingConditionUpdate], bool] = lambda _: False
+    #: The driver may call this when it learns of a fault or a recovery. The framework then calls
+    #: ``health`` at once, instead of after ``--health-interval``.
+    health_changed: Callable[[], None] = lambda: None
 
     @property
     def node_name(self) -> NodeName:
@@ -133,6 +137,18 @@ class Driver(PoolSource, Protocol):
 
     def unprepare(self, claim: ClaimReference) -> None:
         """Undo ``prepare``. The driver must not raise an error if the claim is not prepared."""
+
+
+@runtime_checkable
+class HealthSource(PoolSource, Protocol):
+    """A :class:`Driver` that also knows whether its devices work."""
+
+    def health(self) -> Mapping[str, Health] | Mapping[tuple[str, str], Health]:
+        """Return the health of each device: by its name, or by the names of pool and device.
+
+        A device that is left out is Unknown, and so are all while this method fails or hangs. A
+        device that a claim still uses may be named even if ``pools`` no longer has it.
+        """
 
 
 class Profile(Protocol):

@@ -40,6 +40,8 @@ FLAGS = {
     "--claim-timeout",
     "--on-orphan",
     "--orphan-interval",
+    "--health-interval",
+    "--health-recovery",
     "--config",
     "--driver-name",
     "--generations",

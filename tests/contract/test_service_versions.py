@@ -46,8 +46,10 @@ def harness(short_path: Path, server: SilentServer) -> DriverHarness:
 
 
 @pytest.fixture
-def driver(harness: DriverHarness, server: SilentServer, tmp_path: Path) -> Iterator[DriverProcess]:
-    with DriverProcess(harness.arguments("--log-level=debug"), tmp_path / "driver.log") as process:
+def driver(harness, server, tmp_path, request) -> Iterator[DriverProcess]:
+    profile = f"--profile={getattr(request, 'param', 'gpu')}"
+    arguments = harness.arguments("--log-level=debug", profile, f"--driver-name={harness.driver}")
+    with DriverProcess(arguments, tmp_path / "driver.log") as process:
         process.wait_for("serving")
         yield process
         server.close()  # who waits for an answer ends now, and the driver with them
@@ -66,14 +68,26 @@ def test_the_driver_announces_its_versions_newest_first(
     assert info.type == "DRAPlugin"
     assert info.name == "gpu.example.com"
     assert info.endpoint == str(harness.service())
-    assert list(info.supported_versions) == ["v1.DRAPlugin", "v1beta1.DRAPlugin"]
+    assert list(info.supported_versions) == [
+        "v1.DRAPlugin",
+        "v1beta1.DRAPlugin",
+        "v1.DRAResourceHealth",
+        "v1alpha1.DRAResourceHealth",
+    ]
 
 
 def test_all_announced_versions_are_served(harness: DriverHarness, driver: DriverProcess) -> None:
     kubelet = harness.kubelet()
     for name in kubelet.info().supported_versions:
         version, _, service = name.partition(".")
-        assert service == "DRAPlugin"
+        if service == "DRAResourceHealth":
+            messages, stubs = HEALTH[version]
+            with channel(harness.service()) as opened:
+                watch = stubs.DRAResourceHealthStub(opened).NodeWatchResources
+                responses = watch(messages.NodeWatchResourcesRequest(), timeout=20.0)
+                devices = next(r.devices for r in responses if r.devices)
+            assert [item.health for item in devices] == [messages.HEALTHY] * 8
+            continue
         answers = kubelet.unprepare(("default", "claim", "some-uid"), version=version)
         assert {uid: answer.error for uid, answer in answers.items()} == {"some-uid": ""}
         # The API server does not answer within the timeout of the kubelet.
@@ -83,9 +97,14 @@ def test_all_announced_versions_are_served(harness: DriverHarness, driver: Drive
 
 
 @pytest.mark.parametrize("version", HEALTH)
-def test_calls_of_the_health_service_are_rejected_without_log_messages(
+@pytest.mark.parametrize("driver", ["cpu"], indirect=True)
+def test_without_health_checks_calls_of_the_service_are_rejected_without_log_messages(
     harness: DriverHarness, driver: DriverProcess, version: str
 ) -> None:
+    assert list(harness.kubelet().info().supported_versions) == [
+        "v1.DRAPlugin",
+        "v1beta1.DRAPlugin",
+    ]
     messages, stubs = HEALTH[version]
     before = len(loud(driver))
     with channel(harness.service()) as opened:

@@ -8,6 +8,10 @@ dra-driver:
     type: Warning
     object: Node
     meaning: The record of a [prepared claim](../claims.md#files) was damaged and is being replaced.
+  DeviceUnhealthy:
+    type: Warning
+    object: Node
+    meaning: The driver's `health()` has begun to report a device as [unhealthy](../health.md).
   DevicesRejected:
     type: Warning
     object: Node

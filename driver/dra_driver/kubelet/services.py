@@ -4,7 +4,7 @@ from __future__ import annotations
 
 import contextlib
 import threading
-from collections.abc import Iterator
+from collections.abc import Iterator, Sequence
 from pathlib import Path
 from types import ModuleType
 from typing import Any, Final
@@ -38,12 +38,12 @@ THREADS, _WAITING, _SHORT = 128, 112, 5.0
 
 
 class Registration(pluginregistration_v1_pb2_grpc.RegistrationServicer):
-    def __init__(self, driver: DriverName, endpoint: Path) -> None:
+    def __init__(self, driver: DriverName, endpoint: Path, more: Sequence[str] = ()) -> None:
         self._info = pluginregistration_v1_pb2.PluginInfo(
             type="DRAPlugin",
             name=driver,
             endpoint=str(endpoint),
-            supported_versions=list(VERSIONS),
+            supported_versions=[*VERSIONS, *more],
         )
         self.registered = threading.Event()
 

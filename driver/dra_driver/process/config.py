@@ -37,6 +37,8 @@ _ON_NODE: Final = (
     "claim_timeout",
     "on_orphan",
     "orphan_interval",
+    "health_interval",
+    "health_recovery",
 )
 _WITHOUT_NODE: Final = ("leader_election", "lease_namespace", "lease_name", "identity")
 #: Error messages say where an invalid setting comes from, unless it is a flag.
@@ -60,6 +62,8 @@ class NodeSettings:
     claim_timeout: float
     on_orphan: str
     orphan_interval: float
+    health_interval: float
+    health_recovery: float
 
 
 @dataclass(frozen=True, slots=True)

@@ -47,6 +47,19 @@ def _on_node() -> list[click.Parameter]:
             "Interval between checks for orphaned claims. --on-orphan applies when two "
             "consecutive checks find the same claim.",
         ),
+        number(
+            "--health-interval",
+            10.0,
+            (0.1, 3600.0),
+            "Interval between health checks, if the profile has them.",
+        ),
+        number(
+            "--health-recovery",
+            60.0,
+            (0.0, 86400.0),
+            "How long a device must be healthy before its taint is lifted. The time doubles with "
+            "each fault that follows within an hour of a recovery.",
+        ),
         click.Option(
             ["--pod-uid"],
             help="UID of this pod. Sockets get unique names, so that two instances can run at the "
@@ -62,7 +75,7 @@ def _without_node() -> list[click.Parameter]:
             ["--no-node"],
             is_flag=True,
             help="Only publish devices that belong to no node, once for the whole cluster. Not "
-            "with --node-name, --kubelet-root, --cdi-dir, and the flags about claims.",
+            "with --node-name, --kubelet-root, --cdi-dir, and the flags about claims and health.",
         ),
         flag(
             "--leader-election/--no-leader-election",

@@ -24,6 +24,9 @@ class Metrics(MetricSet):
         self.orphaned_claims = self.gauge(
             "orphaned_claims", "Prepared claims that are deleted or deallocated."
         )
+        self.device_health = self.gauge(
+            "device_health", "Devices by state of health, if the profile reports it.", "state"
+        )
         self.leading = self.gauge(
             "publisher_leading",
             "1 if this instance holds the Lease, otherwise 0; only with --no-node.",

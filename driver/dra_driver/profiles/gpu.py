@@ -2,15 +2,19 @@
 
 Each GPU has a device file in ``/dev``, but no kernel driver. Opening the file always fails: the
 error is ENXIO if the container may access the device, and EPERM if it may not.
+
+A GPU fails when a file with its name is put into the folder ``gpu-faults`` of the driver, and
+recovers when the file is removed. The text of the file is the message of the fault.
 """
 
 from __future__ import annotations
 
+import contextlib
 import json
 import uuid
 from collections.abc import Mapping, Sequence
 from pathlib import Path
-from typing import ClassVar, Final
+from typing import Any, ClassVar, Final, cast
 
 from dra_driver import api
 
@@ -19,6 +23,7 @@ from dra_driver import api
 _MAJOR: Final = 120
 _COUNT_MAX: Final = 10_000
 _RUNTIME_DIR: Final = "gpu-runtime"
+_FAULTS_DIR: Final = "gpu-faults"
 _FAILED: Final = api.DeviceTaint("gpu.example.com/failed", "NoExecute")
 
 
@@ -48,6 +53,13 @@ def _indices(text: str) -> frozenset[int]:
     return frozenset(map(int, parts))
 
 
+def _fault(effect: str, message: str = "") -> api.Health:
+    try:
+        return api.Health("Unhealthy", message, cast("Any", effect or None), "simulated")
+    except api.InvalidValue as error:
+        raise ValueError("expected NoSchedule, NoExecute, None, or nothing") from error
+
+
 class GpuProfile:
     """Publishes the devices ``gpu-0``, ``gpu-1`` and so on, in a pool named after the Node."""
 
@@ -65,6 +77,12 @@ class GpuProfile:
             "",
             "indices of GPUs with the taint gpu.example.com/failed:NoExecute",
             _indices,
+        ),
+        api.Option(
+            "fault-effect",
+            "NoSchedule",
+            f"effect of the taint of a GPU with a file in {_FAULTS_DIR}; empty for no taint",
+            _fault,
         ),
     )
 
@@ -89,6 +107,18 @@ class GpuProfile:
             capacity={"memory": api.Capacity.of(options["memory"])},
             taints=(_FAILED,) if index in _indices(options["failed"]) else (),
         )
+
+    def health(self) -> Mapping[str, api.Health]:
+        options = self._context.options()
+        healthy = api.Health("Healthy")
+        found = {f"gpu-{index}": healthy for index in range(_count(options["count"]))}
+        for index in _indices(options["failed"]):
+            found[f"gpu-{index}"] = api.Health("Unhealthy", "named in the option 'failed'")
+        for path in (self._context.plugin_dir / _FAULTS_DIR).glob("gpu-*"):
+            with contextlib.suppress(FileNotFoundError):
+                text = path.read_text(errors="replace").strip() if path.is_file() else ""
+                found[path.name] = _fault(options["fault-effect"], text or "simulated fault")
+        return found
 
     def _uuid(self, index: int) -> uuid.UUID:
         return uuid.uuid5(uuid.NAMESPACE_DNS, f"gpu-{index}.{self._node}")

@@ -14,6 +14,7 @@ import structlog
 from dra_core.errors import ApiError, ApiNotFound
 from dra_sandbox.client import JSON, STRATEGIC_PATCH, AsyncApiClient, now
 from dra_sandbox.kubelet.claims import Claims
+from dra_sandbox.kubelet.health import HealthCache
 from dra_sandbox.kubelet.plugins import Plugins
 from dra_sandbox.kubelet.pods import Pods
 
@@ -40,8 +41,9 @@ class Kubelet:
     def __init__(self, api: AsyncApiClient, name: str, registry: Path, cdi: Path) -> None:
         self._api = api
         self._name = name
-        self._plugins = Plugins(registry, self._registration_changed)
-        self._pods = Pods(api, name, Claims(api, self._plugins), (*_CDI_FOLDERS, cdi))
+        health = HealthCache()
+        self._plugins = Plugins(registry, self._registration_changed, health)
+        self._pods = Pods(api, name, Claims(api, self._plugins), (*_CDI_FOLDERS, cdi), health)
         self._deletions: dict[str, asyncio.Task[None]] = {}
         self.logs = self._pods.logs
 

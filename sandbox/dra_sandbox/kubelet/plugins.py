@@ -22,6 +22,7 @@ from dra_protos import (
     pluginregistration_v1_pb2_grpc,
 )
 from dra_sandbox.client import JSON
+from dra_sandbox.kubelet.health import HealthCache
 
 _log = structlog.get_logger(__name__)
 
@@ -38,6 +39,8 @@ _SERVICES: Final[Mapping[str, tuple[Any, Any]]] = {
 class PreparedDevice:
     requests: frozenset[str]
     cdi_ids: tuple[str, ...]
+    #: Driver, pool and device.
+    id: tuple[str, str, str]
 
 
 @dataclass(slots=True)
@@ -48,6 +51,8 @@ class _Plugin:
     channel: grpc.aio.Channel
     #: Inode and ctime of the registration socket.
     identity: tuple[int, int]
+    #: Reads the health of its devices.
+    watching: asyncio.Task[None]
 
 
 class Plugins:
@@ -56,7 +61,10 @@ class Plugins:
     The callback ``changed`` gets a driver's name and True on registration, False on unregistration.
     """
 
-    def __init__(self, registry: Path, changed: Callable[[str, bool], None]) -> None:
+    def __init__(
+        self, registry: Path, changed: Callable[[str, bool], None], health: HealthCache
+    ) -> None:
+        self._health = health
         self._registry = registry
         self._changed = changed
         self._plugins: dict[Path, _Plugin] = {}
@@ -69,6 +77,7 @@ class Plugins:
                 await asyncio.sleep(_SCAN_INTERVAL)
         finally:
             for plugin in self._plugins.values():
+                plugin.watching.cancel()
                 await plugin.channel.close()
 
     async def _scan(self) -> None:
@@ -76,6 +85,7 @@ class Plugins:
         for path, plugin in list(self._plugins.items()):
             if found.get(path) != plugin.identity:
                 del self._plugins[path]
+                plugin.watching.cancel()
                 _log.info("driver unregistered", driver=plugin.name, socket=str(path))
                 if self._find(plugin.name) is None:
                     self._changed(plugin.name, False)
@@ -113,7 +123,12 @@ class Plugins:
             return
         generated, stub_type = _SERVICES[version]
         service = grpc.aio.insecure_channel(f"unix:{info.endpoint}")
-        self._plugins[path] = _Plugin(info.name, generated, stub_type(service), service, identity)
+        watching = asyncio.create_task(
+            self._health.watch(info.name, service, info.supported_versions)
+        )
+        self._plugins[path] = _Plugin(
+            info.name, generated, stub_type(service), service, identity, watching
+        )
         _log.info("driver registered", driver=info.name, service=version)
         self._changed(info.name, True)
 
@@ -126,7 +141,11 @@ class Plugins:
         """Call NodePrepareResources. Raises PreparationFailed with the driver's error."""
         prepared = await self._call(driver, "NodePrepareResources", claim)
         return tuple(
-            PreparedDevice(frozenset(device.request_names), tuple(device.cdi_device_ids))
+            PreparedDevice(
+                frozenset(device.request_names),
+                tuple(device.cdi_device_ids),
+                (driver, device.pool_name, device.device_name),
+            )
             for device in prepared.devices
         )
 

@@ -4,7 +4,7 @@ from __future__ import annotations
 
 import asyncio
 import contextlib
-from collections.abc import Sequence
+from collections.abc import Mapping, Sequence
 from pathlib import Path
 from typing import Final
 
@@ -23,6 +23,8 @@ from dra_sandbox.client import (
 from dra_sandbox.events import record_event
 from dra_sandbox.kubelet import cdi
 from dra_sandbox.kubelet.claims import Claims, cdi_ids
+from dra_sandbox.kubelet.health import HealthCache
+from dra_sandbox.kubelet.plugins import PreparedDevice
 from dra_sandbox.objects import PODS, is_deleting, is_finished
 
 _log = structlog.get_logger(__name__)
@@ -33,12 +35,25 @@ _FAILED: Final = "FailedPrepareDynamicResources"
 
 #: The text of container logs by namespace, pod and container.
 Logs = dict[tuple[str, str, str], str]
+#: By the name of a claim in the pod.
+Devices = Mapping[str, Sequence[PreparedDevice]]
+#: No command runs, so annotations say how a pod ends: with which code, after how many seconds.
+_EXIT_CODE, _EXIT_AFTER = (
+    "sandbox.dragoman.internal/exit-code",
+    "sandbox.dragoman.internal/exit-after",
+)
 
 
 class Pods:
     def __init__(
-        self, api: AsyncApiClient, node: str, claims: Claims, cdi_folders: Sequence[Path]
+        self,
+        api: AsyncApiClient,
+        node: str,
+        claims: Claims,
+        cdi_folders: Sequence[Path],
+        health: HealthCache,
     ) -> None:
+        self._health = health
         self._api = api
         self._node = node
         self._claims = claims
@@ -63,11 +78,61 @@ class Pods:
                 task.cancel()
             self._tasks[uid] = self._group.create_task(self._end(pod, task), name="end")
         elif task is None and not is_finished(pod):
-            self._tasks[uid] = self._group.create_task(self._start(pod), name="start")
+            self._tasks[uid] = self._group.create_task(self._run(pod), name="start")
         if kind == "DELETED":
             self._tasks.pop(uid, None)
 
-    async def _start(self, pod: JSON) -> None:
+    async def _run(self, pod: JSON) -> None:
+        devices, status = await self._start(pod)
+        if ending := _ending(pod):
+            await asyncio.sleep(ending[1])
+            await self._unprepare(pod)
+            await self._set_status(pod, _finished(status, ending[0]))
+            return
+        reported = status["containerStatuses"]
+        while any(devices.values()):
+            changed = self._health.next_change()
+            statuses = [
+                item | {"allocatedResourcesStatus": found} if found else item
+                for item, spec in zip(
+                    status["containerStatuses"], pod["spec"]["containers"], strict=True
+                )
+                for found in [self._health_of(spec, devices)]
+            ]
+            if statuses != reported:
+                await self._set_status(pod, {"containerStatuses": statuses})
+                reported = statuses
+            await changed.wait()
+
+    def _health_of(self, container: JSON, devices: Devices) -> list[JSON]:
+        found = []
+        for claim in (container.get("resources") or {}).get("claims") or []:
+            name, request = claim["name"], claim.get("request")
+            resources = {
+                resource: {"resourceID": resource, **self._health.of(*device.id)}
+                for device in reversed(devices.get(name, ()))
+                if not (request and device.requests) or request in device.requests
+                for resource in [next(iter(device.cdi_ids), "/".join(device.id))]
+            }
+            if resources:
+                called = f"claim:{name}/{request}" if request else f"claim:{name}"
+                found.append({"name": called, "resources": [*reversed(resources.values())]})
+        return found
+
+    async def _set_status(self, pod: JSON, status: JSON) -> None:
+        patch = {"metadata": {"uid": pod["metadata"]["uid"]}, "status": status}
+        while True:
+            try:
+                with contextlib.suppress(ApiNotFound, ApiConflict):  # deleted or replaced
+                    await self._informer.patch(pod, patch, STRATEGIC_PATCH)
+            except ApiError as error:
+                _log.warning("failed to update pod", pod=pod["metadata"]["name"], error=str(error))
+                await asyncio.sleep(_RETRY)
+            else:
+                return
+
+    async def _start(self, pod: JSON) -> tuple[Devices, JSON]:
+        """Returns the devices of the pod, and its status."""
         reported = ""
         while True:
             pod = self._informer.objects.get(key(pod), pod)
@@ -77,14 +142,14 @@ class Pods:
                     lines = cdi.edits(self._cdi, cdi_ids(pod, container, devices))
                     self.logs[*key(pod), container["name"]] = _log_text(lines)
                 same = {"metadata": {"uid": pod["metadata"]["uid"]}}
-                patch = same | {"status": _running(pod, self._node)}
-                await self._informer.patch(pod, patch, STRATEGIC_PATCH)
+                status = _running(pod, self._node)
+                await self._informer.patch(pod, same | {"status": status}, STRATEGIC_PATCH)
             except ApiNotFound as error:
                 problem = str(error)
             except DraError as error:
                 problem = f"Failed to prepare dynamic resources: {error}"
             else:
-                return
+                return devices, status
             if problem != reported:
                 reported = problem
                 await record_event(self._api, pod, "Warning", _FAILED, problem, component="kubelet")
@@ -94,6 +159,12 @@ class Pods:
         """Wait for the pod's startup task to end, then unprepare its claims and delete the pod."""
         if starting is not None:
             await asyncio.wait({starting})
+        await self._unprepare(pod)
+        for container in pod["spec"]["containers"]:
+            self.logs.pop((*key(pod), container["name"]), None)
+        await self._delete(pod)
+
+    async def _unprepare(self, pod: JSON) -> None:
         metadata = pod["metadata"]
         while True:
             try:
@@ -102,9 +173,6 @@ class Pods:
             except DraError as error:
                 _log.warning("failed to unprepare claims", pod=metadata["name"], error=str(error))
                 await asyncio.sleep(_RETRY)
-        for container in pod["spec"]["containers"]:
-            self.logs.pop((*key(pod), container["name"]), None)
-        await self._delete(pod)
 
     async def _delete(self, pod: JSON) -> None:
         options = {"gracePeriodSeconds": 0, "preconditions": {"uid": pod["metadata"]["uid"]}}
@@ -122,6 +190,28 @@ class Pods:
 def _log_text(lines: list[str]) -> str:
     text = "\n".join(lines) or "(none)"
     return f"Simulated container: its command does not run. CDI devices would add:\n{text}\n"
+
+
+def _ending(pod: JSON) -> tuple[int, int] | None:
+    annotations = pod["metadata"].get("annotations") or {}
+    try:
+        return int(annotations[_EXIT_CODE]), int(annotations.get(_EXIT_AFTER, 0))
+    except (KeyError, ValueError):
+        return None
+
+
+def _finished(running: JSON, code: int) -> JSON:
+    time = now()
+    ended = {"exitCode": code, "reason": "Error" if code else "Completed", "finishedAt": time}
+    stopped = {"ready": False, "started": False, "state": {"terminated": ended}}
+    return {
+        "phase": "Failed" if code else "Succeeded",
+        "conditions": [
+            {"type": kind, "status": "False", "lastTransitionTime": time}
+            for kind in ("ContainersReady", "Ready")
+        ],
+        "containerStatuses": [item | stopped for item in running["containerStatuses"]],
+    }
 
 
 def _running(pod: JSON, node: str) -> JSON:

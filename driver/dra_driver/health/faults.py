@@ -1,0 +1,131 @@
+"""Decides which devices are tainted as unhealthy, and keeps that in a file across restarts.
+
+A fault taints at once. The taint is lifted after the device has been healthy without a break for
+the recovery time. That time doubles with each fault that follows within an hour of a recovery.
+"""
+
+from __future__ import annotations
+
+import json
+from collections.abc import Collection, Mapping
+from dataclasses import dataclass
+from pathlib import Path
+from typing import Final
+
+import structlog
+
+from dra_core.errors import DraError, StorageError
+from dra_core.model.health import EFFECTS, HEALTHY, UNHEALTHY, Health
+from dra_driver.linux import files
+
+_log = structlog.get_logger(__name__)
+
+_VERSION: Final = 1
+#: Seconds for which a recovered or vanished device is remembered.
+_MEMORY: Final = 3600.0
+_DOUBLINGS_MAX: Final = 6
+
+#: Pool and device.
+Key = tuple[str, str]
+
+
+@dataclass(slots=True)
+class _Fault:
+    #: What the taint is made of; None once it is lifted.
+    cause: Health | None
+    relapses: int = 0
+    #: When the device was last tainted and published. Times are monotonic, and not stored.
+    seen_at: float | None = None
+    healthy_since: float | None = None
+
+
+class Faults:
+    """Not thread-safe. Errors of the file are logged, not raised."""
+
+    def __init__(self, path: Path, recovery: float) -> None:
+        self._path = path
+        self._recovery = recovery
+        self._faults = self._read()
+        self._written = self._content()
+
+    def tainted(self) -> dict[Key, Health]:
+        return {key: fault.cause for key, fault in self._faults.items() if fault.cause}
+
+    def update(self, devices: Collection[Key], reports: Mapping[Key, Health], now: float) -> None:
+        """``devices`` are all that the driver has. One without a report keeps its taint."""
+        for key, health in reports.items():
+            if health.state == UNHEALTHY and health.effect:
+                self._fail(key, health)
+        for key, fault in list(self._faults.items()):
+            if fault.seen_at is None or (fault.cause and key in devices):
+                fault.seen_at = now
+            if key not in reports or reports[key].state != HEALTHY:
+                fault.healthy_since = None
+            elif fault.healthy_since is None:
+                fault.healthy_since = now
+            needed = self._recovery * 2 ** min(fault.relapses, _DOUBLINGS_MAX)
+            if fault.cause and fault.healthy_since is not None:
+                if now >= fault.healthy_since + needed:
+                    fault.cause = None
+                    _log.info("device recovered, taint lifted", pool=key[0], device=key[1])
+            elif now >= fault.seen_at + _MEMORY:
+                del self._faults[key]
+        self._write()
+
+    def interrupt(self) -> None:
+        """Nothing is known of the time since the last report, so recoveries begin anew."""
+        for fault in self._faults.values():
+            fault.healthy_since = None
+
+    def _fail(self, key: Key, health: Health) -> None:
+        """A taint changes only for a stronger one: a change restarts ``tolerationSeconds``."""
+        fault = self._faults.setdefault(key, _Fault(None, relapses=-1))
+        if fault.cause is None:
+            fault.relapses += 1
+        elif EFFECTS.index(str(health.effect)) <= EFFECTS.index(str(fault.cause.effect)):
+            return
+        fault.cause = health
+        _log.warning("device tainted", pool=key[0], device=key[1], effect=health.effect)
+
+    def _content(self) -> bytes:
+        faults = [
+            {"pool": pool, "device": device, "relapses": fault.relapses}
+            | ({"effect": fault.cause.effect, "value": fault.cause.value} if fault.cause else {})
+            for (pool, device), fault in self._faults.items()
+        ]
+        return json.dumps({"version": _VERSION, "faults": faults}).encode()
+
+    def _write(self) -> None:
+        content = self._content()
+        if content == self._written and (not self._faults or self._path.exists()):
+            return
+        try:
+            files.write_atomically(self._path, content, 0o600)
+        except StorageError as error:
+            _log.error("failed to write the file of unhealthy devices", error=str(error))
+        else:
+            self._written = content
+
+    def _read(self) -> dict[Key, _Fault]:
+        try:
+            content = json.loads(files.read_regular(self._path))
+            if content["version"] != _VERSION:
+                raise ValueError(f"unknown file version {content['version']!r}")  # noqa: TRY301
+            return {
+                (str(item["pool"]), str(item["device"])): _Fault(
+                    Health(UNHEALTHY, "", item["effect"], item["value"])
+                    if item.get("effect")
+                    else None,
+                    int(item["relapses"]),
+                )
+                for item in content["faults"]
+            }
+        except FileNotFoundError:
+            return {}
+        except (OSError, DraError, ValueError, LookupError, TypeError, AttributeError) as error:
+            _log.error(
+                "failed to read the file of unhealthy devices",
+                path=str(self._path),
+                error=str(error),
+            )
+            return {}

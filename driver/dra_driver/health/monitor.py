@@ -1,0 +1,207 @@
+"""Calls the vendor's ``health()`` in a thread of its own, for the kubelet and the publisher."""
+
+from __future__ import annotations
+
+import threading
+import time
+from collections.abc import Callable, Iterable, Iterator, Mapping, Sequence
+from dataclasses import replace
+from typing import Any, Final
+
+import structlog
+
+from dra_core.errors import DraError, InvalidValue
+from dra_core.model.devices import Device, DeviceId
+from dra_core.model.health import HEALTHY, UNHEALTHY, UNKNOWN, Health
+from dra_core.model.slices import Pool
+from dra_core.model.taints import DeviceTaint
+from dra_core.names import DeviceName, DriverName
+from dra_core.publishing import forms
+from dra_driver.health.faults import Faults, Key
+from dra_driver.interfaces import HealthSource
+from dra_driver.process.metrics import Metrics
+
+_log = structlog.get_logger(__name__)
+
+#: Seconds between messages to the kubelet at most. It forgets a state after 30 seconds.
+_REPEAT: Final = 10.0
+#: Seconds that the first calls of ``pools()`` and ``health()`` wait for each other.
+_START: Final = 3.0
+#: Seconds between two calls at least.
+_MIN_INTERVAL: Final = 0.1
+_NOT_REPORTED: Final = Health(UNKNOWN, "the driver does not report the health of this device")
+
+
+class HealthMonitor:
+    """Stands between the driver and the publisher, and adds taints to the driver's pools.
+
+    ``prepared`` returns the devices of prepared claims, which the pools may no longer have.
+    """
+
+    def __init__(
+        self,
+        name: DriverName,
+        driver: HealthSource,
+        faults: Faults,
+        *,
+        interval: float,
+        prepared: Callable[[], Iterable[DeviceId]],
+        pools_changed: Callable[[], None],
+        report: Callable[[str, str], None],
+        metrics: Metrics,
+    ) -> None:
+        self._taint_key = f"{name.lower()}/unhealthy"
+        self._driver = driver
+        self._faults = faults
+        self._interval = interval
+        #: Seconds after which a call counts as hanging.
+        self._patience = min(max(2 * interval, 2.0), 20.0)
+        self._prepared = prepared
+        self._pools_changed = pools_changed
+        self._report = report
+        self._metrics = metrics
+        self._pools: Sequence[Pool] = ()
+        self._tainted = faults.tainted()
+        self._has_pools, self._has_health = threading.Event(), threading.Event()
+        self._wake, self._stopping = threading.Event(), threading.Event()
+        self._changed = threading.Condition()
+        self._states: Mapping[Key, Health] = {}
+        self._began: float | None = None
+        self._error = ""
+
+    def pools(self) -> Sequence[Pool]:
+        """Returns the driver's pools with taints. Not even the first ones offer a broken device."""
+        try:
+            self._pools = list(self._driver.pools())
+        finally:
+            first = not self._has_pools.is_set()
+            self._has_pools.set()
+        if first:
+            self._has_health.wait(_START)
+        else:
+            self.refresh()
+        tainted = self._tainted
+        return [self._with_taints(pool, tainted) for pool in self._pools]
+
+    def _with_taints(self, pool: Pool, tainted: Mapping[Key, Health]) -> Pool:
+        def changed(device: Device) -> Device:
+            cause = tainted.get((pool.name, device.name))
+            if cause is None or any(taint.key == self._taint_key for taint in device.taints):
+                return device
+            taint = DeviceTaint(self._taint_key, str(cause.effect), cause.value)
+            return replace(device, taints=(*device.taints, taint))
+
+        if not tainted or tainted.keys().isdisjoint(_keys([pool])):
+            return pool
+        return replace(pool, devices=tuple(map(changed, pool.devices)))
+
+    def refresh(self) -> None:
+        """Ask the driver soon. Any thread may call this."""
+        self._wake.set()
+
+    def stop(self) -> None:
+        self._stopping.set()
+        self._wake.set()
+        with self._changed:
+            self._changed.notify_all()
+
+    def run(self) -> None:
+        self._has_pools.wait(_START)
+        while not self._stopping.is_set():
+            self._wake.clear()
+            self._check()
+            self._has_health.set()
+            if self._wake.wait(self._interval):
+                self._stopping.wait(_MIN_INTERVAL)
+
+    def watch(self, is_active: Callable[[], bool]) -> Iterator[Mapping[Key, Health]]:
+        """Yields the health of all devices: now, after each change, and again in time."""
+        while is_active() and not self._stopping.is_set():
+            states = self._states
+            yield self._current()
+            with self._changed:
+                if states is self._states and not self._stopping.is_set():
+                    self._changed.wait(min(_REPEAT, self._patience / 2))
+
+    def _current(self) -> Mapping[Key, Health]:
+        began = self._began
+        if began is None or time.monotonic() < began + self._patience:
+            return self._states
+        hanging = Health(UNKNOWN, f"the driver's health check takes over {self._patience:g} s")
+        return dict.fromkeys(self._states or self._keys(), hanging)
+
+    def _keys(self) -> list[Key]:
+        return list(dict.fromkeys([*_keys(self._pools), *(d[1:] for d in self._prepared())]))
+
+    def _check(self) -> None:
+        self._began = began = time.monotonic()
+        states = self._ask()
+        now, self._began = time.monotonic(), None
+        if now > began + self._patience:
+            self._faults.interrupt()
+        self._faults.update(set(_keys(self._pools)), states, now)
+        if (tainted := self._faults.tainted()) != self._tainted:
+            self._tainted = tainted
+            self._pools_changed()
+        if states != self._states or now > began + self._patience:
+            self._announce(states)
+            with self._changed:
+                self._states = states
+                self._changed.notify_all()
+
+    def _ask(self) -> dict[Key, Health]:
+        try:
+            states = self._resolve(self._driver.health())
+        # A vendor's code must not end the checks, neither by SystemExit nor by CancelledError.
+        except BaseException as error:  # noqa: BLE001
+            known = isinstance(error, DraError)
+            text = str(error) if known else f"{type(error).__name__}, see the driver's log"
+            if text != self._error:
+                _log.error("health check failed", error=text, exc_info=not known)
+            self._error = text
+            return dict.fromkeys(self._keys(), Health(UNKNOWN, f"health check failed: {text}"))
+        self._error = ""
+        return states
+
+    def _resolve(self, answer: object) -> dict[Key, Health]:
+        """Returns the health of each device, also under the names that its fallbacks give it."""
+        if not isinstance(answer, Mapping):
+            raise InvalidValue(
+                f"health() must return a dict of device names and Health, not {answer!r:.40}"
+            )
+        given = dict(answer)
+
+        def find(pool: str, name: str) -> Health | None:
+            found = given.get((pool, name), given.get(name))
+            if found is None or isinstance(found, Health):
+                return found
+            return Health(UNKNOWN, f"health() must return Health objects, not {found!r:.40}")
+
+        states = {key: find(*key) for key in self._keys()}
+        for pool in filter(lambda pool: isinstance(pool, Pool), self._pools):
+            others = [DeviceName(n) for (p, n), h in states.items() if p == pool.name and not h]
+            for name, origin in forms.origins(pool, others).items():
+                states[pool.name, name] = find(pool.name, origin.device.name)
+        return {key: health or _NOT_REPORTED for key, health in states.items()}
+
+    def _announce(self, states: Mapping[Key, Health]) -> None:
+        for (pool, device), health in states.items():
+            before = self._states.get((pool, device))
+            if health.state == UNHEALTHY and (before is None or before.state != UNHEALTHY):
+                _log.warning("device unhealthy", pool=pool, device=device, reason=health.message)
+                note = f"device {pool}/{device} is unhealthy: {health.message or 'no reason given'}"
+                self._report("DeviceUnhealthy", note)
+        for state in (HEALTHY, UNHEALTHY, UNKNOWN):
+            count = sum(health.state == state for health in states.values())
+            self._metrics.device_health.labels(state).set(count)
+
+
+def _keys(pools: Iterable[Any]) -> list[Key]:
+    """Leaves out what is no pool or device; the publisher reports that."""
+    return [
+        (str(pool.name), str(device.name))
+        for pool in pools
+        if isinstance(getattr(pool, "devices", None), Sequence)
+        for device in pool.devices
+        if hasattr(device, "name")
+    ]

@@ -1,0 +1,79 @@
+"""When the taint of an unhealthy device comes and goes."""
+
+import itertools
+
+import pytest
+
+from dra_driver.api import Health, InvalidValue
+from dra_driver.health.faults import Faults
+
+GPU = ("node", "gpu-0")
+GOOD, UNKNOWN = Health("Healthy"), Health("Unknown")
+BAD = Health("Unhealthy", "hot", "NoSchedule", "xid-48")
+
+
+def history(faults, reports):
+    """Whether the device is tainted after each report; they come every 10 s."""
+    found = []
+    for number, report in enumerate(reports):
+        faults.update({GPU}, {GPU: report}, 10.0 * number)
+        found.append(GPU in faults.tainted())
+    return found
+
+
+@pytest.fixture
+def faults(tmp_path):
+    return Faults(tmp_path / "health.json", 20.0)
+
+
+def test_the_taint_comes_at_once_and_goes_after_an_unbroken_recovery(faults):
+    reports = [GOOD, BAD, GOOD, GOOD, UNKNOWN, GOOD, GOOD, GOOD]
+    assert history(faults, reports) == [False, *[True] * 6, False]
+
+
+def test_without_an_effect_nothing_is_tainted_and_no_file_is_written(faults, tmp_path):
+    assert history(faults, [Health("Unhealthy"), Health("Healthy", effect="NoExecute")]) == [0, 0]
+    assert not list(tmp_path.iterdir())
+
+
+def test_a_flapping_device_stays_tainted_also_if_the_driver_restarts_in_between(tmp_path):
+    tainted = []
+    for _ in range(20):
+        tainted += history(Faults(tmp_path / "health.json", 20.0), [BAD, *[GOOD] * 6])
+    assert [state for state, _ in itertools.groupby(tainted)] == [True, False, True, False, True]
+
+
+def test_a_taint_changes_only_for_a_stronger_one(faults):
+    worse = Health("Unhealthy", "dead", "NoExecute", "xid-79")
+    history(faults, [BAD, Health("Unhealthy", "", "NoSchedule", "other")])
+    assert faults.tainted() == {GPU: BAD}
+    history(faults, [worse, BAD])
+    assert faults.tainted() == {GPU: worse}
+
+
+def test_a_vanished_device_is_forgotten_after_an_hour_and_an_unreported_one_never(faults):
+    other = ("node", "gpu-1")
+    faults.update({GPU, other}, {GPU: BAD, other: BAD}, 0.0)
+    faults.update({other}, {}, 3000.0)
+    assert faults.tainted().keys() == {GPU, other}
+    faults.update({other}, {}, 4000.0)
+    assert faults.tainted().keys() == {other}
+
+
+@pytest.mark.parametrize("text", ["", "[]", '{"version": 2}', '{"version": 1, "faults": [7]}'])
+def test_a_damaged_file_does_not_stop_the_checks(tmp_path, text):
+    (tmp_path / "health.json").write_text(text)
+    assert history(Faults(tmp_path / "health.json", 20.0), [GOOD, BAD]) == [False, True]
+
+
+@pytest.mark.parametrize(
+    ("fields", "named"),
+    [
+        (("ok",), "'ok'"),
+        (("Unhealthy", "", "Evict"), "'Evict'"),
+        (("Unhealthy", "", None, "a b"), "'a b'"),
+    ],
+)
+def test_a_wrong_value_is_named(fields, named):
+    with pytest.raises(InvalidValue, match=named):
+        Health(*fields)
