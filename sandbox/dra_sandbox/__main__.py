@@ -16,6 +16,7 @@ from pathlib import Path
 import yaml
 
 from dra_core.errors import ApiConflict
+from dra_core.schema.servers import Server
 from dra_sandbox import controllers, scheduler
 from dra_sandbox.apiserver import ApiServer
 from dra_sandbox.client import AsyncApiClient
@@ -29,6 +30,8 @@ def main(arguments: Sequence[str] | None = None) -> int:
     parser = argparse.ArgumentParser(prog="python -m dra_sandbox")
     parser.add_argument("folder", type=Path)
     parser.add_argument("--version", choices=("1.36", "1.37"), default="1.37")
+    parser.add_argument("--feature-gates", type=json.loads, default={}, metavar="JSON")
+    parser.add_argument("--evict", action="store_true", help="delete pods of tainted devices")
     parser.add_argument("--port", type=int, default=0, help="API server's port; 0: any free port")
     parser.add_argument("--node", action="append", default=[], metavar="NAME")
     parser.add_argument("--without", action="append", default=[], choices=COMPONENTS)
@@ -40,6 +43,7 @@ def main(arguments: Sequence[str] | None = None) -> int:
     )
     parser.add_argument("--until-end-of-input", action="store_true", help="stop when stdin closes")
     options = parser.parse_args(arguments)
+    options.server = Server(int(options.version.partition(".")[2]), options.feature_gates)
     logs.configure("info", "text")
     try:
         asyncio.run(_serve(options))
@@ -59,7 +63,7 @@ async def _serve(options: argparse.Namespace) -> None:
         loop.add_reader(sys.stdin.fileno(), lambda: None if os.read(0, 1) else stop.set())
     async with contextlib.AsyncExitStack() as stack:
         if options.kubeconfig is None:
-            server = ApiServer(minor=int(options.version.partition(".")[2]))
+            server = ApiServer(options.server.minor, options.server.gates)
             url = await server.start(port=options.port)
             stack.push_async_callback(server.close)
             api = await stack.enter_async_context(AsyncApiClient(url))
@@ -97,14 +101,14 @@ async def _start_components(
 ) -> list[asyncio.Task[None]]:
     running = []
     if "controllers" not in options.without:
-        running.append(asyncio.create_task(controllers.run(api)))
+        running.append(asyncio.create_task(controllers.run(api, evict=options.evict)))
     if "scheduler" not in options.without:
         running.append(asyncio.create_task(scheduler.run(api)))
     if "kubelet" not in options.without:
         kubelets = []
         for name in options.node:
             folders = NodeFolders.create(options.folder / name)
-            kubelets.append(Kubelet(api, name, folders.registry, folders.cdi))
+            kubelets.append(Kubelet(api, name, folders.registry, folders.cdi, options.server))
         all_logs = [kubelet.logs for kubelet in kubelets]
         port = await stack.enter_async_context(log_server(all_logs, options.kubelet_certificate))
         running += [asyncio.create_task(kubelet.run(port)) for kubelet in kubelets]

@@ -26,6 +26,7 @@ from typing import Final, Self
 
 from dra_core import names
 from dra_core.errors import DraError, InvalidValue
+from dra_core.schema import servers
 from dra_sandbox import processes
 
 #: The components of a sandbox besides its API server.
@@ -86,6 +87,8 @@ class Sandbox:
         *,
         nodes: Sequence[str] = ("node-1", "node-2"),
         version: str = "1.37",
+        feature_gates: Mapping[str, bool] | None = None,
+        evict: bool = False,
         without: Sequence[str] = (),
         keep: bool = False,
         port: int = 0,
@@ -96,6 +99,10 @@ class Sandbox:
 
         The sandbox stops when this process ends, unless ``keep`` is true. To leave out some of the
         :data:`COMPONENTS`, name them in ``without``.
+
+        ``feature_gates`` are those of DRA that differ from the defaults of the version. With
+        ``evict``, pods on devices with a NoExecute taint are deleted, as kube-controller-manager
+        does it. Leave it off if the operator is to evict them.
 
         With ``kubeconfig``, the sandbox uses the API server of an existing cluster. That server
         fetches container logs over HTTPS, so the kubelets then need ``kubelet_certificate``, a PEM
@@ -111,6 +118,7 @@ class Sandbox:
                 "pip install 'dragoman[sandbox]'"
             )
         nodes = [names.check_node_name(node) for node in nodes]
+        gates = servers.server(version, feature_gates).gates
         folder = folder_of(name)
         _create_private(folder)
         if _MAIN in processes.running(folder):
@@ -122,6 +130,7 @@ class Sandbox:
         command = [sys.executable, "-m", "dra_sandbox", str(folder), "--version", version]
         command += [f"--port={port}", *(f"--node={node}" for node in nodes)]
         command += [f"--without={component}" for component in without]
+        command += [f"--feature-gates={json.dumps(gates)}", *(["--evict"] if evict else [])]
         files = {"kubeconfig": kubeconfig, "kubelet-certificate": kubelet_certificate}
         command += [f"--{option}={path}" for option, path in files.items() if path is not None]
         command += [] if keep else ["--until-end-of-input"]

@@ -7,6 +7,7 @@ from typing import TYPE_CHECKING
 
 import click
 
+from dra_cli.inputs.servers import target_server
 from dra_core.errors import InvalidValue
 
 if TYPE_CHECKING:
@@ -41,8 +42,21 @@ def sandbox() -> None:
     show_default=True,
     help="Version of the Kubernetes API.",
 )
+@click.option(
+    "--feature-gates",
+    default="",
+    metavar="NAME=true,…",
+    help="Feature gates of DRA that differ from their defaults.",
+)
+@click.option(
+    "--evict",
+    is_flag=True,
+    help="Delete pods whose device has a NoExecute taint, as kube-controller-manager does.",
+)
 @click.option("--port", default=0, help="Port of the API server.  [default: a free port]")
-def up(name: str, nodes: tuple[str, ...], version: str, port: int) -> None:
+def up(
+    *, name: str, nodes: tuple[str, ...], version: str, feature_gates: str, evict: bool, port: int
+) -> None:
     """Start a sandbox.
 
     This prints environment variables for kubectl and dra-driver. To set them in the current shell:
@@ -51,7 +65,10 @@ def up(name: str, nodes: tuple[str, ...], version: str, port: int) -> None:
     from dra_sandbox.sandbox import Sandbox  # noqa: PLC0415 - its imports are slow
 
     nodes = nodes or ("node-1", "node-2")
-    started = Sandbox.start(name, nodes=nodes, version=version, port=port, keep=True)
+    gates = target_server(version, feature_gates).gates
+    started = Sandbox.start(
+        name, nodes=nodes, version=version, feature_gates=gates, evict=evict, port=port, keep=True
+    )
     _print_settings(started)
 
 

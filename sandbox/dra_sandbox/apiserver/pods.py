@@ -5,6 +5,7 @@ from __future__ import annotations
 from collections.abc import Iterator
 from typing import Any, Final
 
+from dra_core.schema.servers import Server
 from dra_core.validation.problems import Path, Problem, forbidden, required
 from dra_sandbox.apiserver import statuses
 from dra_sandbox.apiserver.defaults import now
@@ -120,6 +121,13 @@ def keep_status(status: JSON, before: JSON) -> None:
         generation = known.pop(0) if known else None
         if generation:
             condition.setdefault("observedGeneration", generation)
+
+
+def drop_disabled(new: JSON, old: JSON | None, server: Server) -> None:
+    """Drop the node resources in a status if their feature gate is off, unless the pod has some."""
+    field = "nodeAllocatableResourceClaimStatuses"
+    if not server.has("DRANodeAllocatableResources") and not (old and old["status"].get(field)):
+        new.get("status", {}).pop(field, None)
 
 
 def problems(new: JSON, old: JSON | None) -> Iterator[Problem]:

@@ -36,6 +36,7 @@ def validated(
             problems = [p for p in problems if not p.field.startswith("metadata.finalizers[")]
         if resource.kind == "Pod":
             problems += pods.problems(new, old)
+            pods.drop_disabled(new, old, server)
         if resource.group_resource == custom_resources.DEFINITIONS:
             problems += custom_resources.definition_problems(new)
         if resource.custom:

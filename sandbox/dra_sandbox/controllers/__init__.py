@@ -4,9 +4,11 @@ from __future__ import annotations
 
 import asyncio
 
+from dra_sandbox import discovery
 from dra_sandbox.client import AsyncApiClient, Informers
 from dra_sandbox.controllers.claim_templates import ClaimTemplates
 from dra_sandbox.controllers.deployments import Deployments
+from dra_sandbox.controllers.device_taints import DeviceTaints
 from dra_sandbox.controllers.disruption import Disruption
 from dra_sandbox.controllers.garbage import GarbageCollector
 from dra_sandbox.controllers.namespaces import Namespaces
@@ -18,10 +20,11 @@ from dra_sandbox.controllers.unsupported import Unsupported
 __all__ = ["run"]
 
 
-async def run(api: AsyncApiClient) -> None:
+async def run(api: AsyncApiClient, *, evict: bool = False) -> None:
+    """Run until cancelled. With ``evict``, also delete the pods of tainted devices."""
     informers = Informers(api)
     controllers = [
-        make(api, informers)
+        make(api, informers).run
         for make in (
             ClaimTemplates,
             Reservations,
@@ -33,9 +36,14 @@ async def run(api: AsyncApiClient) -> None:
             Unsupported,
         )
     ]
+    if evict:
+        found = await discovery.wait_for_resources(api)
+        served = (item.path for item in found if item.name == "devicetaintrules")
+        rules = next(served, "/apis/resource.k8s.io/v1/devicetaintrules")
+        controllers.append(DeviceTaints(api, informers, rules).run)
     async with asyncio.TaskGroup() as group:
         group.create_task(informers.run())
         group.create_task(GarbageCollector(api).run())
         await informers.synced()
         for controller in controllers:
-            group.create_task(controller.run())
+            group.create_task(controller())

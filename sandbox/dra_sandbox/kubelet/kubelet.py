@@ -12,6 +12,7 @@ from typing import Final
 import structlog
 
 from dra_core.errors import ApiError, ApiNotFound
+from dra_core.schema.servers import Server
 from dra_sandbox.client import JSON, STRATEGIC_PATCH, AsyncApiClient, now
 from dra_sandbox.kubelet.claims import Claims
 from dra_sandbox.kubelet.health import HealthCache
@@ -29,6 +30,8 @@ _CDI_FOLDERS: Final = (Path("/etc/cdi"), Path("/var/run/cdi"))
 _SLICES: Final = "/apis/resource.k8s.io/v1/resourceslices"
 _LEASES: Final = "/apis/coordination.k8s.io/v1/namespaces/kube-node-lease/leases"
 _APPLY: Final = "application/apply-patch+yaml"
+#: Feature gates that a kubelet lists in ``status.declaredFeatures`` if they are on.
+_DECLARED: Final = ("DRANodeAllocatableResources", "DRAOptionalNodeOperations")
 _ARCHITECTURES: Final = {"x86_64": "amd64", "aarch64": "arm64"}
 
 
@@ -38,7 +41,10 @@ class Kubelet:
     Drivers put registration sockets into the folder ``registry``, and CDI files into ``cdi``.
     """
 
-    def __init__(self, api: AsyncApiClient, name: str, registry: Path, cdi: Path) -> None:
+    def __init__(
+        self, api: AsyncApiClient, name: str, registry: Path, cdi: Path, server: Server
+    ) -> None:
+        self._features = [gate for gate in _DECLARED if server.has(gate)]
         self._api = api
         self._name = name
         health = HealthCache()
@@ -83,7 +89,7 @@ class Kubelet:
         while True:
             try:
                 await self._create_node()
-                status = _node_status(self._name, port)
+                status = _node_status(self._name, port, self._features)
                 await self._api.request("PATCH", path, status, content=STRATEGIC_PATCH)
                 await self._renew_lease()
             except ApiError as error:
@@ -121,13 +127,14 @@ def _architecture() -> str:
     return _ARCHITECTURES.get(platform.machine(), platform.machine())
 
 
-def _node_status(name: str, port: int) -> JSON:
+def _node_status(name: str, port: int, features: list[str]) -> JSON:
     time = now()
     capacity = {"cpu": str(os.cpu_count() or 1), "memory": "8Gi", "pods": "1000"}
     return {
         "status": {
             "capacity": capacity,
             "allocatable": capacity,
+            "declaredFeatures": features,
             "addresses": [
                 {"type": "InternalIP", "address": "127.0.0.1"},
                 {"type": "Hostname", "address": name},
