@@ -7,16 +7,17 @@ from __future__ import annotations
 
 import hashlib
 import re
-from typing import Final, NewType
+from typing import Final, NewType, TypeAlias
 
 from dra_core import formats
 from dra_core.errors import InvalidName, shorten
 
-NodeName = NewType("NodeName", str)
-DriverName = NewType("DriverName", str)
-PoolName = NewType("PoolName", str)
-DeviceName = NewType("DeviceName", str)
-ClaimUID = NewType("ClaimUID", str)
+# Vendors pass plain strings for these.
+NodeName: TypeAlias = str
+DriverName: TypeAlias = str
+PoolName: TypeAlias = str
+DeviceName: TypeAlias = str
+ClaimUID: TypeAlias = str
 PodUID = NewType("PodUID", str)
 
 #: Bytes of ``sockaddr_un.sun_path`` on Linux, without the terminating NUL.

@@ -65,9 +65,9 @@ _MAX_BITS: Final = (10**_MAX_DIGITS).bit_length()
 
 
 @total_ordering
-@dataclass(frozen=True, slots=True, eq=False)
+@dataclass(frozen=True, slots=True, eq=False, init=False)
 class Quantity:
-    """An exact amount, e.g. ``80Gi``; create it with ``parse``, ``whole`` or ``of_milli``."""
+    """An exact amount: ``Quantity("80Gi")`` or ``Quantity(8)``. Raises InvalidValue if invalid."""
 
     unscaled: int
     exponent: int = 0
@@ -76,6 +76,25 @@ class Quantity:
     fast: bool = True
     #: The text that ``str`` returns, or "" for the canonical text.
     written: str = ""
+
+    def __init__(
+        self,
+        unscaled: int | str,
+        exponent: int = 0,
+        format: Format = Format.DECIMAL_SI,  # noqa: A002 - the name of the field
+        fast: bool = True,
+        written: str = "",
+    ) -> None:
+        if not isinstance(unscaled, int):
+            read = Quantity.from_json(unscaled)
+            unscaled, exponent, fast = read.unscaled, read.exponent, read.fast
+            format, written = read.format, read.written  # noqa: A001
+        assign = object.__setattr__
+        assign(self, "unscaled", unscaled)
+        assign(self, "exponent", exponent)
+        assign(self, "format", format)
+        assign(self, "fast", fast)
+        assign(self, "written", written)
 
     @classmethod
     @lru_cache(maxsize=256)  # most devices of a driver have the same capacities

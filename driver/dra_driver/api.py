@@ -34,8 +34,10 @@ from typing import TYPE_CHECKING
 
 from dra_core.claims.configuration import configuration
 from dra_core.claims.container_edits import ContainerEdits, DeviceNode, Hook, Mount
+from dra_core.claims.device_details import PreparedDevice
+from dra_core.claims.parameter_shapes import Parameter
 from dra_core.errors import DraError, InvalidValue, PreparationFailed, UnknownDevice
-from dra_core.model.claims import AllocationResult, Claim, ClaimReference
+from dra_core.model.claims import AllocationResult, Claim, ClaimReference, NetworkData
 from dra_core.model.devices import (
     AllocatableMapping,
     AllocatableOverhead,
@@ -98,6 +100,7 @@ __all__ = [
     "Hook",
     "InvalidValue",
     "Mount",
+    "NetworkData",
     "NodeAllocatable",
     "NodeName",
     "NodeSelector",
@@ -106,10 +109,12 @@ __all__ = [
     "Nodes",
     "NumaNode",
     "Option",
+    "Parameter",
     "Pool",
     "PoolName",
     "PoolSource",
     "PreparationFailed",
+    "PreparedDevice",
     "Profile",
     "Quantity",
     "RequestPolicy",
@@ -130,12 +135,18 @@ if not TYPE_CHECKING:  # type checkers would accept any name
 
 
 def main(
-    arguments: Sequence[str] | None = None, profiles: Mapping[str, Profile] | None = None
+    arguments: Sequence[str] | None = None,
+    profiles: Mapping[str, Profile] | None = None,
+    *,
+    name: str = "dra-driver",
+    version: str = "",
 ) -> int:
     """Run ``dra-driver`` until it stops; returns the exit status.
 
-    ``profiles`` are the vendor's drivers, by the name that users give to ``--profile``.
+    ``profiles`` are the vendor's drivers, by the name that users give to ``--profile``. ``name``
+    and ``version`` are those of the vendor's program, for ``--help``, ``--version`` and the log.
+    What the driver logs with :mod:`logging` or structlog appears in the log of the framework.
     """
     from dra_driver import app  # noqa: PLC0415 - importing this module must not import gRPC
 
-    return app.main(arguments, profiles)
+    return app.main(arguments, profiles, name=name, version=version)

@@ -61,7 +61,11 @@ _AFTER_WITHDRAWING: Final = 3.0
 
 
 def main(
-    arguments: Sequence[str] | None = None, profiles: Mapping[str, Profile] | None = None
+    arguments: Sequence[str] | None = None,
+    profiles: Mapping[str, Profile] | None = None,
+    *,
+    name: str = config.PROGRAM,
+    version: str = "",
 ) -> int:
     """Run the driver until it stops; returns the exit status.
 
@@ -69,7 +73,7 @@ def main(
     use. 1: any other error.
     """
     os.umask(os.umask(0o077) | 0o022)  # whoever may write a socket or a CDI file gets any device
-    known = Profiles(profiles)
+    known = Profiles(profiles, name, version)
     given = list(sys.argv[1:] if arguments is None else arguments)
 
     def start(control: program.Control) -> int:
@@ -78,16 +82,20 @@ def main(
         if not isinstance(settings, Settings):
             return settings
         logs.configure(settings.log_level, cast("logs.LogFormat", settings.log_format))
+        logs.forward_vendor_logs(settings.log_level)
         return run(settings, Lifetime(settings, known, given, control))
 
-    return program.main(config.PROGRAM, start, reloads=True)
+    return program.main(name, start, reloads=True)
 
 
 def run(settings: Settings, lifetime: Lifetime) -> int:
     """Run the driver until it stops. Handles no signals, so any thread can call this function."""
-    if isinstance(settings.instance, ClusterSettings):
-        return ClusterPublisher(settings, settings.instance, lifetime).run()
-    return _KubeletPlugin(settings, settings.instance, lifetime).run()
+    try:
+        if isinstance(settings.instance, ClusterSettings):
+            return ClusterPublisher(settings, settings.instance, lifetime).run()
+        return _KubeletPlugin(settings, settings.instance, lifetime).run()
+    finally:
+        lifetime.shut_down()
 
 
 class _KubeletPlugin:
@@ -120,6 +128,8 @@ class _KubeletPlugin:
             timeout=node.claim_timeout,
             orphans=OrphanPolicy(node.orphan_interval, node.on_orphan == "unprepare"),
             edits_changed=self._edits_changed,
+            config=config.declared_config(self._lifetime.profile),
+            boot_id=files.boot_id(node.boot_id_file),
             others_run=partial(sockets.others_run, own),
             report=report,
             metrics=self._metrics,
@@ -255,6 +265,7 @@ class _KubeletPlugin:
             driver=s.driver_name,
             node=node.name,
             profile=s.profile,
+            version=self._lifetime.version,
             socket=str(own.service),
             registration=str(own.registration),
         )

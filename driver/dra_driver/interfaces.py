@@ -5,18 +5,23 @@ Vendors import these names from :mod:`dra_driver.api`.
 
 from __future__ import annotations
 
+import threading
 from collections.abc import Callable, Mapping, Sequence
-from dataclasses import dataclass
+from dataclasses import dataclass, field
 from pathlib import Path
-from typing import Protocol, runtime_checkable
+from typing import TYPE_CHECKING, Protocol, runtime_checkable
 
 from dra_core.claims.container_edits import ContainerEdits
+from dra_core.claims.device_details import PreparedDevice
 from dra_core.errors import InvalidValue
 from dra_core.model.claims import AllocationResult, Claim, ClaimReference
 from dra_core.model.health import Health
 from dra_core.model.slices import Pool
 from dra_core.names import DeviceName, DriverName, NodeName, PoolName
 from dra_driver import deprecated
+
+if TYPE_CHECKING:
+    from prometheus_client import CollectorRegistry
 
 
 @dataclass(frozen=True, slots=True)
@@ -49,6 +54,16 @@ class BindingConditionUpdate:
     met: bool
     reason: str
     message: str = ""
+
+
+def _registry() -> CollectorRegistry:
+    from prometheus_client import CollectorRegistry  # noqa: PLC0415 - `dra` imports profiles, too
+
+    return CollectorRegistry()
+
+
+def _start_thread(name: str, work: Callable[[], object]) -> None:
+    threading.Thread(target=work, name=name, daemon=True).start()
 
 
 @deprecated.context_members
@@ -85,6 +100,16 @@ class Context:
     #: The driver may call this when it learns of a fault or a recovery. The framework then calls
     #: ``health`` at once, instead of after ``--health-interval``.
     health_changed: Callable[[], None] = lambda: None
+    #: Runs a function in a thread with this name, e.g. to watch the devices. It should return when
+    #: ``stopping`` is set. If it raises an exception, the driver exits with status 1.
+    start_thread: Callable[[str, Callable[[], object]], None] = _start_thread
+    #: Set when the driver stops, after the last call of ``prepare`` and ``unprepare``.
+    stopping: threading.Event = field(default_factory=threading.Event)
+    #: Registers a function to call when the driver stops, after its threads have ended; the last
+    #: one first. Together they have 5 seconds. Pods keep their devices, so release none.
+    at_shutdown: Callable[[Callable[[], object]], None] = lambda _: None
+    #: Metrics in this registry of prometheus-client are served at ``/metrics``.
+    metrics: CollectorRegistry = field(default_factory=_registry)
 
     @property
     def node_name(self) -> NodeName:
@@ -126,8 +151,10 @@ class Driver(PoolSource, Protocol):
 
     def prepare(
         self, claim: Claim, results: Sequence[AllocationResult]
-    ) -> Sequence[ContainerEdits]:
+    ) -> Sequence[ContainerEdits | PreparedDevice]:
         """Prepare the devices in ``results``; return the container edits of each, in order.
+
+        To add data for the claim's status or for a metadata file, return a :class:`PreparedDevice`.
 
         The framework may call this method again for a claim that is already prepared, for example
         after a reboot. If the driver cannot prepare a device, it must raise an exception. The owner
@@ -136,7 +163,12 @@ class Driver(PoolSource, Protocol):
         """
 
     def unprepare(self, claim: ClaimReference) -> None:
-        """Undo ``prepare``. The driver must not raise an error if the claim is not prepared."""
+        """Undo ``prepare``. The driver must not raise an error if the claim is not prepared.
+
+        If the method has another parameter named ``results``, it gets the results that ``prepare``
+        got. They are empty if the claim is not prepared. If the claim's record was lost, they have
+        at most the names of the devices.
+        """
 
 
 @runtime_checkable
@@ -152,7 +184,12 @@ class HealthSource(PoolSource, Protocol):
 
 
 class Profile(Protocol):
-    """Describes and creates a driver that ``--profile`` selects. Usually the driver's class."""
+    """Describes and creates a driver that ``--profile`` selects. Usually the driver's class.
+
+    It can also have the constant ``CONFIG``: the type of its parameters, as for
+    :func:`configuration`. The framework checks the type at the start, and the parameters of each
+    claim before ``prepare``. ``--admission-policy`` and ``dra lint`` check them by this type, too.
+    """
 
     @property
     def OPTIONS(self) -> Sequence[Option]: ...  # noqa: N802 - a constant of the class

@@ -33,7 +33,7 @@ domain: ""
 
 driver:
   enabled: true
-  # host, gpu (simulated), or the profile of a vendor's image.
+  # host; gpu, net or cpu (simulated); or the profile of a vendor's image.
   profile: host
   # The name of the DRA driver. Empty: that of the built-in profile.
   name: ""
@@ -60,6 +60,8 @@ driver:
     extendedResourceName: ""
   # Lets the driver set binding conditions of claims on its node (docs/binding.md).
   allowConditions: false
+  # Lets the driver write data about prepared devices into the status of claims on its node (docs/claims.md).
+  allowDeviceStatus: false
   # Lets the driver publish pools that are not named after its node. It can then evict the pods of other nodes.
   allowOtherPoolNames: false
   resources:

@@ -21,6 +21,7 @@ from dra_core.errors import DeviceInUse
 from dra_core.names import ClaimUID, DriverName
 from dra_driver.claims.cdi_folder import CdiFolder
 from dra_driver.claims.device_holds import DeviceHolds
+from dra_driver.claims.metadata_folder import MetadataFolder
 from dra_driver.claims.prepared_claims import PreparedClaims
 from dra_driver.claims.record_folder import RecordFolder
 from dra_driver.profiles.host.cdi_specs import CdiSpecs
@@ -86,6 +87,7 @@ class Disk:
             RecordFolder(claims),
             CdiFolder(cdi_folder, DRIVER),
             DeviceHolds(lambda _: None, lambda *_: False),
+            metadata=MetadataFolder(Path("/nonexistent")),
             others_run=lambda: False,
             report=lambda *_: None,
         )

@@ -36,6 +36,8 @@ Start = Callable[..., DriverProcess]
 ROOT = Path(__file__).resolve().parents[2]
 GOLDEN = ROOT / "tests" / "data" / "driver" / "refusals.json"
 FLAGS = {
+    "--admission-policy",
+    "--boot-id-file",
     "--cdi-dir",
     "--claim-timeout",
     "--on-orphan",
@@ -401,8 +403,9 @@ def test_help_has_every_flag_and_every_option_of_every_profile(flag: str) -> Non
 def test_help_of_a_vendors_program_has_the_vendors_profiles() -> None:
     done = run_to_end(["--help"], VENDOR_PROGRAM["environment"], VENDOR_PROGRAM["program"])
     assert done.returncode == 0
-    for part in ("Profile vendor (for tests)", "Profile plain", "colour=red", "Profile gpu"):
+    for part in ("Profile vendor (for tests)", "Profile plain", "colour=red"):
         assert part in done.stdout
+    assert "Profile gpu" not in done.stdout
 
 
 def vendor_program(statement: str) -> tuple[str, ...]:

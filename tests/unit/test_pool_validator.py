@@ -63,7 +63,7 @@ def consuming(counter_set: str, counter: str) -> dict[str, Any]:
         (named("b", taints=(DeviceTaint("k", "Evict"),)), "taints[0].effect: 'Evict' "),
         (named("b", binding_conditions=("a",)), "bindingFailureConditions: "),
         (named("b", all_nodes=True), "perDeviceNodeSelection"),
-        (named("b", taints="k"), "cannot be written as JSON"),
+        (named("b", taints="k"), "must be of type tuple"),
         (named("Bad_"), "name: 'Bad_' "),
         (named("b", **consuming("other", "slots")), "counter set 'other', which the pool does"),
         (named("b", **consuming("set", "cores")), "counter 'cores', which counter set 'set'"),

@@ -8,6 +8,10 @@ dra-driver:
     type: Warning
     object: Node
     meaning: The record of a [prepared claim](../claims.md#files) was damaged and is being replaced.
+  DeviceStatusFailed:
+    type: Warning
+    object: Node
+    meaning: The API server refuses [the data of a prepared device](../claims.md#data-about-prepared-devices) in the status of its claim, usually for lack of a permission.
   DeviceUnhealthy:
     type: Warning
     object: Node

@@ -9,7 +9,7 @@ import importlib
 import inspect
 import re
 from collections.abc import Iterator, Mapping
-from typing import Any, NewType
+from typing import Any
 
 from dra_docs import source, surface
 from dra_docs.markdown import blocks, code, docstring, fence, table
@@ -35,7 +35,7 @@ def page(module_name: str) -> str:
 def _section(value: Any) -> str:
     if inspect.isfunction(value):
         return "Functions"
-    if not inspect.isclass(value):
+    if not inspect.isclass(value) or value is str:
         return ""
     if issubclass(value, Exception):
         return "Exceptions"
@@ -43,8 +43,8 @@ def _section(value: Any) -> str:
 
 
 def _alias(value: Any) -> str:
-    if isinstance(value, NewType):
-        return str(value.__supertype__.__name__)
+    if value is str:
+        return "str"
     return re.sub(r"(\w+\.)+(?=\w)", "", str(value))
 
 

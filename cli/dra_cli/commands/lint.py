@@ -10,6 +10,7 @@ import click
 from dra_cli.inputs.documents import load
 from dra_cli.inputs.servers import server_options, target_server
 from dra_cli.outputs.lint_reports import FORMATS, Report, placed
+from dra_core.claims.parameter_shapes import Shape, shape_of
 from dra_core.errors import InvalidValue
 from dra_core.lint.findings import find, is_dra_object
 
@@ -30,6 +31,14 @@ from dra_core.lint.findings import find, is_dra_object
     metavar="PATTERN",
     help="Ignore files and folders in a DIR: 'templates', 'charts/*/ci'. Can be repeated.",
 )
+@click.option(
+    "--profile",
+    "profiles",
+    multiple=True,
+    metavar="PROFILE[=DRIVER]",
+    help="Check opaque parameters as this installed driver does: a profile, or MODULE:CLASS. "
+    "Can be repeated.",
+)
 @server_options
 @click.option(
     "-o",
@@ -45,6 +54,7 @@ def lint(
     paths: Sequence[str],
     files: Sequence[str],
     exclude: Sequence[str],
+    profiles: Sequence[str],
     kubernetes_version: str,
     feature_gates: str,
     output: str,
@@ -64,6 +74,9 @@ def lint(
     In pods and workloads, only the fields for claims and the names of fields in metadata are
     checked. Other objects are skipped.
 
+    Opaque parameters are checked if the files include the output of the driver's
+    --admission-policy, or with --profile.
+
     If a claim uses adminAccess, include its Namespace in the files. The Namespace must have the
     label resource.kubernetes.io/admin-access=true.
 
@@ -74,6 +87,7 @@ def lint(
     if not names:
         raise click.UsageError("specify a file or folder, or - for standard input")
     server = target_server(kubernetes_version, feature_gates)
+    shapes = dict(map(_parameters, profiles))
     unreadable: list[str] = []
 
     def note(error: InvalidValue) -> None:
@@ -81,7 +95,7 @@ def lint(
         click.echo(f"dra: {error}", err=True)
 
     documents = [document for name in names for document in load(name, note, exclude)]
-    found = find([document.data for document in documents], server, time.monotonic)
+    found = find([document.data for document in documents], server, time.monotonic, shapes)
     findings = [placed(finding, documents) for finding in found]
     checked = sum(is_dra_object(document.data) for document in documents)
     report = Report(server, findings, checked, len(documents) - checked, unreadable)
@@ -91,3 +105,11 @@ def lint(
         click.echo(report.summary, err=True)
     failing = {"error", "warning"} if strict else {"error"}
     return 2 if unreadable else int(any(finding.level in failing for finding in findings))
+
+
+def _parameters(given: str) -> tuple[str, Shape]:
+    from dra_driver.process.config import Profiles, config_of  # noqa: PLC0415 - slow, rarely needed
+
+    name, _, driver = given.partition("=")
+    profile = Profiles().get(name)
+    return driver or profile.DRIVER_NAME, shape_of(config_of(name, profile))

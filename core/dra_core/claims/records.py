@@ -14,6 +14,7 @@ from dataclasses import dataclass, replace
 from typing import Any, Final
 
 from dra_core import wire
+from dra_core.claims.device_details import NO_DETAILS, Details
 from dra_core.claims.exclusivity import Hardware
 from dra_core.errors import InvalidObject
 from dra_core.model.claims import Claim
@@ -35,6 +36,7 @@ class ClaimRecord:
     document, which is empty until the claim is prepared. ``hardware`` says what the claim's devices
     consume, as far as that is known. A record is ``unconfirmed`` while no container can have its
     devices, after a reboot for example, and the API server has not said whether the claim exists.
+    ``details`` are what ``prepare`` has returned for the claim's status and metadata files.
     """
 
     claim: Claim
@@ -43,6 +45,7 @@ class ClaimRecord:
     unknown: Mapping[str, Any] = empty_map()
     hardware: Mapping[DeviceId, Hardware] = empty_map()
     unconfirmed: bool = False
+    details: Details = NO_DETAILS
 
 
 def new(claim: Claim, boot_id: str, old: ClaimRecord | None = None) -> ClaimRecord:
@@ -70,6 +73,9 @@ def encode(record: ClaimRecord) -> bytes:
         ]
     if record.unconfirmed:
         data["unconfirmed"] = True
+    if record.details.generation:
+        details = {"devices": record.details.devices, "generation": record.details.generation}
+        data["details"] = {**details, "of": _preparation(record.boot_id, record.cdi)}
     body = json.dumps(data, separators=(",", ":")).encode()
     header = json.dumps({"version": VERSION, "sha256": hashlib.sha256(body).hexdigest()})
     return header.encode() + b"\n" + body + b"\n"
@@ -95,7 +101,9 @@ def decode(content: bytes) -> ClaimRecord:
     try:
         data = json.loads(body)
         listed = [(item, hardware_from_json(item)) for item in data.pop("hardware", None) or ()]
+        details = _details(data.pop("details", None), data.get("bootID") or "", data.get("cdi"))
         return ClaimRecord(
+            details=details,
             claim=wire.claim_from_json(data.pop("claim")),
             boot_id=data.pop("bootID", None) or "",
             cdi=data.pop("cdi", None) or {},
@@ -105,6 +113,18 @@ def decode(content: bytes) -> ClaimRecord:
         )
     except (ValueError, KeyError, TypeError, AttributeError) as error:
         raise InvalidObject(f"the content of the claim record is not valid: {error!r}") from error
+
+
+def _preparation(boot_id: str, cdi: Mapping[str, Any] | None) -> str:
+    return hashlib.sha256(json.dumps([boot_id, dict(cdi or {})]).encode()).hexdigest()[:16]
+
+
+def _details(data: JSON | None, boot_id: str, cdi: JSON | None) -> Details:
+    """A release that knows no details keeps the old ones when it prepares the claim again."""
+    if not data:
+        return NO_DETAILS
+    current = data["of"] == _preparation(boot_id, cdi)
+    return Details(tuple(map(dict, data["devices"] if current else ())), int(data["generation"]))
 
 
 def hardware_to_json(hardware: Hardware) -> JSON:

@@ -11,6 +11,9 @@ class Code(enum.StrEnum):
     UNKNOWN_FIELD = "UnknownField"
     #: A value has the wrong type, or the server does not serve this kind in this `apiVersion`.
     UNDECODABLE = "Undecodable"
+    #: The driver refuses these opaque parameters. Needs its admission policy among the files, or
+    #: `--profile`.
+    INVALID_PARAMETERS = "InvalidParameters"
     # Warnings about any object
     #: The API server drops the field, because its feature gate is off.
     DROPPED_FIELD = "dropped-field"

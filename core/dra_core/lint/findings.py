@@ -9,8 +9,10 @@ from typing import Any, Final
 
 from dra_core import wire
 from dra_core.cel import Deadline
-from dra_core.errors import InvalidObject
-from dra_core.lint import device_selectors
+from dra_core.claims import parameter_policy
+from dra_core.claims.parameter_shapes import Shape
+from dra_core.errors import InvalidObject, InvalidValue
+from dra_core.lint import device_selectors, parameters
 from dra_core.lint import objects as rules
 from dra_core.lint import pods as pod_lint
 from dra_core.lint.codes import Code
@@ -56,10 +58,17 @@ def is_dra_object(data: Mapping[str, Any]) -> bool:
 
 
 def find(
-    data: Sequence[Mapping[str, Any]], target: Server, clock: Callable[[], float]
+    data: Sequence[Mapping[str, Any]],
+    target: Server,
+    clock: Callable[[], float],
+    shapes: Mapping[str, Shape] | None = None,
 ) -> list[Finding]:
-    """``clock`` returns seconds, and limits the time for evaluating selectors."""
-    findings: list[Finding] = []
+    """``clock`` returns seconds, and limits the time for evaluating selectors.
+
+    ``shapes`` describe the parameters of drivers, as do their admission policies in ``data``.
+    """
+    findings, described = _policies(data)
+    described |= shapes or {}
     values: list[wire.AnyObject] = []
     admin = frozenset(_admin_namespaces(data))
     for index, obj in enumerate(data):
@@ -67,11 +76,28 @@ def find(
         findings += found
         if value is not None:
             values.append(value)
+            findings += [
+                Finding("error", index, _name(obj), field, Code.INVALID_PARAMETERS, message)
+                for field, message in parameters.problems(value, described)
+            ]
     indices = {_name(obj): index for index, obj in enumerate(data)}
     return findings + [
         Finding("warning", indices.get(w.subject), w.subject, w.field, w.code, w.message)
         for w in _warnings(data, values, clock)
     ]
+
+
+def _policies(data: Sequence[Mapping[str, Any]]) -> tuple[list[Finding], dict[str, Shape]]:
+    findings, shapes = [], {}
+    for index, obj in enumerate(data):
+        try:
+            if found := parameter_policy.described_by(obj):
+                shapes[found[0]] = found[1]
+        except InvalidValue as error:
+            field = f"metadata.annotations[{parameter_policy.ANNOTATION}]"
+            message = f"{error}; generate the policy again"
+            findings.append(Finding("error", index, _name(obj), field, Code.UNDECODABLE, message))
+    return findings, shapes
 
 
 def _warnings(

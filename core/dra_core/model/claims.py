@@ -94,6 +94,8 @@ class Consumer:
 
 @dataclass(frozen=True, slots=True)
 class NetworkData:
+    """The network interface of a device. ``ips`` have a prefix length: ``10.9.8.7/24``."""
+
     interface_name: str = ""
     ips: tuple[str, ...] = ()
     hardware_address: str = ""

@@ -83,8 +83,8 @@ class Capacity:
     unknown: Mapping[str, Any] = empty_map()
 
     @classmethod
-    def of(cls, text: str) -> Capacity:
-        return cls(Quantity.parse(text))
+    def of(cls, text: str | int) -> Capacity:
+        return cls(Quantity.parse(str(text)))
 
 
 @dataclass(frozen=True, slots=True)
@@ -96,6 +96,10 @@ class Counter:
 
     value: Quantity
     unknown: Mapping[str, Any] = empty_map()
+
+    @classmethod
+    def of(cls, text: str | int) -> Counter:
+        return cls(Quantity.parse(str(text)))
 
 
 @dataclass(frozen=True, slots=True)

@@ -15,6 +15,7 @@ from typing import Any, Final
 from dra_core import names, wire
 from dra_core.errors import InvalidValue
 from dra_core.model.devices import AttributeValue, Capacity, Device, RawAttribute, Version
+from dra_core.model.field_types import wrong_type
 from dra_core.model.slices import Nodes, Pool
 from dra_core.model.taints import DeviceTaint
 from dra_core.names import DriverName, NodeName
@@ -157,7 +158,8 @@ class PoolValidator:
         except InvalidValue as error:
             return str(error).replace("spec.devices[0].", "")
         except (AttributeError, KeyError, TypeError) as error:
-            return f"cannot be written as JSON: {type(error).__name__}: {error}"
+            failure = f"cannot be written as JSON: {type(error).__name__}: {error}"
+            return wrong_type(device) or failure
 
     def _problems(self, pool: Pool, content: SliceContent) -> list[Problem]:
         published = content.as_slice("00000-check", pool, generation=1, count=1)

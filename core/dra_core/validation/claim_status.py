@@ -118,6 +118,11 @@ def _device(device: Object, path: Path, server: Server) -> Problems:
     if "shareID" in device:
         yield from names.share_id(device["shareID"], path.child("shareID"))
     yield from configurations.conditions(device["conditions"], path.child("conditions"), server)
+    yield from device_data(device, path)
+
+
+def device_data(device: Object, path: Path) -> Problems:
+    """Validates ``data`` and ``networkData`` of an item of ``status.devices``."""
     if "data" in device:
         limit = configurations.DOCUMENT_MAX
         yield from configurations.document(device["data"], path.child("data"), limit)

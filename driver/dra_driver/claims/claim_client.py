@@ -1,4 +1,4 @@
-"""Reads ResourceClaims, and writes the conditions in their ``status.devices``."""
+"""Reads ResourceClaims, and writes conditions and data in their ``status.devices``."""
 
 from __future__ import annotations
 
@@ -61,6 +61,28 @@ class ClaimClient:
         reference, version = claim.reference, claim.metadata.resource_version
         body = wire.device_conditions_patch(reference, version, entries, "v1")
         conditions.apply(self._api, _path(reference), body, "driver", owner)
+
+    def apply_data(self, claim: Claim, owner: Sequence[str], entries: Sequence[JSON]) -> bool:
+        """Replace the data that ``owner``, a driver and its node, has in ``status.devices``.
+
+        Returns False if the status had nothing to change.
+        """
+        name = conditions.manager("driver", owner)
+        managers = claim.metadata.unknown.get("managedFields") or ()
+        has_written = any(item.get("manager") == name for item in managers)
+        present = [
+            {key: value for key, value in device.items() if key != "conditions"}
+            for device in (wire.write(claim).get("status") or {}).get("devices") or ()
+            if device["driver"] == owner[0] and (device.get("data") or device.get("networkData"))
+        ]
+        same = len(present) == len(entries) and all(entry in present for entry in entries)
+        if same or not (entries or has_written):
+            return False
+        reference, version = claim.reference, claim.metadata.resource_version
+        body = wire.device_conditions_patch(reference, version, (), "v1")
+        body["status"] = {"devices": list(entries)} if entries else {}
+        conditions.apply(self._api, _path(reference), body, "driver", owner, force=True)
+        return True
 
 
 def _reference(metadata: JSON) -> ClaimReference:

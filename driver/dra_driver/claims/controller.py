@@ -12,6 +12,8 @@ from dra_driver.claims.cdi_folder import CdiFolder
 from dra_driver.claims.claim_client import ClaimClient
 from dra_driver.claims.claim_locks import ClaimLocks
 from dra_driver.claims.device_holds import DeviceHolds
+from dra_driver.claims.device_statuses import DeviceStatuses
+from dra_driver.claims.metadata_folder import MetadataFolder
 from dra_driver.claims.node_hardware import NodeHardware
 from dra_driver.claims.operations import ClaimOperations
 from dra_driver.claims.orphans import OrphanPolicy, Orphans
@@ -20,6 +22,7 @@ from dra_driver.claims.preparer import Preparer
 from dra_driver.claims.record_folder import RecordFolder
 from dra_driver.claims.recovery import Recovery
 from dra_driver.claims.repairs import Repairs
+from dra_driver.claims.vendor_calls import VendorCalls
 from dra_driver.interfaces import Driver
 from dra_driver.linux import files
 from dra_driver.process.metrics import Metrics
@@ -31,6 +34,7 @@ class ClaimController:
     ``folder`` is the driver's folder on the node. ``timeout`` limits each operation, in seconds.
     ``others_run`` returns whether another driver instance runs on the node. ``report`` records an
     Event. The driver sets ``edits_changed`` when the container edits of claims are outdated.
+    ``config`` is the type of the driver's parameters. ``boot_id`` replaces that of the machine.
     """
 
     def __init__(
@@ -48,6 +52,8 @@ class ClaimController:
         others_run: Callable[[], bool],
         report: Callable[[str, str], None],
         metrics: Metrics,
+        config: object = None,
+        boot_id: str | None = None,
     ) -> None:
         self.driver = driver
         self.hardware = NodeHardware(folder)
@@ -55,24 +61,28 @@ class ClaimController:
         self._cdi_folder = CdiFolder(cdi_folder, name)
         self._records = RecordFolder(folder / "claims")
         self._locks = ClaimLocks(folder / "claims" / "locks")
+        self._metadata = MetadataFolder(folder / "dra-device-metadata")
         self.prepared = PreparedClaims(
             name,
             self._records,
             self._cdi_folder,
             DeviceHolds(self.hardware.find, self.hardware.is_same),
+            metadata=self._metadata,
             others_run=others_run,
             report=report,
         )
         operations = ClaimOperations(timeout, metrics)
+        self._statuses = DeviceStatuses(name, node, claims, self.prepared, report)
         self.preparer = Preparer(
             name,
-            driver,
+            VendorCalls(name, driver, config, self._metadata),
             claims,
             node=node,
             prepared=self.prepared,
             hardware=self.hardware,
             locks=self._locks,
-            boot_id=files.boot_id(),
+            boot_id=files.boot_id() if boot_id is None else boot_id,
+            statuses=self._statuses,
             operations=operations,
         )
         self._repairs = repairs = Repairs(
@@ -95,6 +105,7 @@ class ClaimController:
         self._locks.open()
         self.hardware.read_published()
         self.prepared.load()
+        self._metadata.remove_others(self.prepared.is_known)
         self._repairs.open(folder_is_new=is_new)
 
     def start(self, thread: Callable[[str, Callable[[], None]], threading.Thread]) -> None:
@@ -108,4 +119,5 @@ class ClaimController:
         """Reject new calls. Returns whether running calls finished within ``grace`` seconds."""
         self._recovery.stop()
         self.orphans.stop()
+        self._statuses.stop()
         return self.preparer.close(grace)

@@ -15,7 +15,7 @@ from typing import Final
 
 import structlog
 
-from dra_core.claims import cdi
+from dra_core.claims import cdi, device_details
 from dra_core.claims.exclusivity import Hardware
 from dra_core.claims.records import ClaimRecord
 from dra_core.errors import InvalidObject
@@ -24,6 +24,7 @@ from dra_core.model.devices import DeviceId
 from dra_core.names import ClaimUID, DriverName
 from dra_driver.claims.cdi_folder import CdiFolder
 from dra_driver.claims.device_holds import DeviceHolds, Hold
+from dra_driver.claims.metadata_folder import MetadataFolder
 from dra_driver.claims.record_folder import RecordFolder
 
 _log = structlog.get_logger(__name__)
@@ -54,6 +55,7 @@ class PreparedClaims:
         cdi_folder: CdiFolder,
         holds: DeviceHolds,
         *,
+        metadata: MetadataFolder,
         others_run: Callable[[], bool],
         report: Callable[[str, str], None],
     ) -> None:
@@ -61,6 +63,7 @@ class PreparedClaims:
         self._records = records
         self._cdi_folder = cdi_folder
         self._holds = holds
+        self._metadata = metadata
         self._others_run = others_run
         self._report = report
         self._loading = threading.Lock()
@@ -116,6 +119,13 @@ class PreparedClaims:
         if hold is None or hold.results is None or claim in self._presumed:
             return None
         return [result.device_id for result in hold.results if not result.admin_access]
+
+    def results_of(self, claim: ClaimUID) -> Sequence[AllocationResult]:
+        """Returns all that is known about the devices that were prepared for a claim."""
+        if record := self.read(claim):
+            return record.claim.results_of(self._driver)
+        hold = self._hold_without_record(claim) or self._holds.get(claim)
+        return (hold.results if hold and claim not in self._presumed else None) or ()
 
     def is_known(self, claim: ClaimUID) -> bool:
         return self._records.has(claim) or self._cdi_folder.has(claim)
@@ -237,7 +247,7 @@ class PreparedClaims:
 
     def complete(self, record: ClaimRecord) -> None:
         """Mark a claim as prepared: write its CDI file and its record."""
-        self._cdi_folder.write(record.claim.reference.uid, record.cdi)
+        self.restore_cdi_file(record)
         self.update(record)
 
     def update(self, record: ClaimRecord) -> None:
@@ -266,6 +276,11 @@ class PreparedClaims:
         )
 
     def restore_cdi_file(self, record: ClaimRecord) -> None:
+        """Write the claim's CDI file, and the metadata files that it mounts."""
+        if record.details.devices:
+            claim, results = record.claim, record.claim.results_of(self._driver)
+            files = device_details.metadata_files(claim, results, record.details)
+            self._metadata.write(claim.reference.uid, files)
         self._cdi_folder.write(record.claim.reference.uid, record.cdi)
 
     def remove_cdi_file(self, claim: ClaimUID) -> None:
@@ -278,6 +293,7 @@ class PreparedClaims:
     def remove(self, claim: ClaimUID) -> None:
         with self._change(claim):
             self._cdi_folder.remove(claim)
+            self._metadata.remove(claim)
             self._records.remove(claim)
             self._holds.release(claim)
             self._presumed.discard(claim)

@@ -22,21 +22,22 @@ import structlog
 from dra_core import names
 from dra_core.allocation import nodes
 from dra_core.claims import cdi, exclusivity, records
+from dra_core.claims.device_details import NO_DETAILS, Details
 from dra_core.claims.records import ClaimRecord
 from dra_core.errors import (
     ApiUnauthorized,
     ApiUnavailable,
     ClaimNotAllocated,
-    PreparationFailed,
 )
 from dra_core.model.claims import AllocationResult, Claim, ClaimReference
 from dra_core.names import ClaimUID, DriverName, NodeName
 from dra_driver.claims.claim_client import ClaimClient
 from dra_driver.claims.claim_locks import ClaimLocks
+from dra_driver.claims.device_statuses import DeviceStatuses
 from dra_driver.claims.node_hardware import NodeHardware
 from dra_driver.claims.operations import Check, ClaimOperations, ClaimResult, IsActive
 from dra_driver.claims.prepared_claims import PreparedClaims
-from dra_driver.interfaces import Driver
+from dra_driver.claims.vendor_calls import VendorCalls
 
 _log = structlog.get_logger(__name__)
 
@@ -66,7 +67,7 @@ class Preparer:
     def __init__(
         self,
         name: DriverName,
-        driver: Driver,
+        driver: VendorCalls,
         claims: ClaimClient,
         *,
         node: NodeName,
@@ -75,9 +76,9 @@ class Preparer:
         locks: ClaimLocks,
         boot_id: str,
         operations: ClaimOperations,
+        statuses: DeviceStatuses,
     ) -> None:
         self._name = name
-        self._kind = cdi.cdi_kind(name)
         self._driver = driver
         self._claims = claims
         self._prepared = prepared
@@ -90,6 +91,9 @@ class Preparer:
         self._remembering = threading.Lock()
         self._outdated: set[ClaimUID] = set()
         self._operations = operations
+        self._statuses = statuses
+        #: The claims that may have data in their status.
+        self._with_status: set[ClaimUID] = set()
 
     def prepare(
         self, claims: Sequence[ClaimReference], timeout: float, is_active: IsActive
@@ -174,7 +178,7 @@ class Preparer:
             self._unprepared.pop(reference.uid, None)
         self._outdated.discard(reference.uid)
         try:
-            return self._call_driver(record, results)
+            return self._call_driver(record, old.details if old else NO_DETAILS)
         except BaseException:
             if is_new:
                 self._undo_failed(reference)
@@ -195,6 +199,7 @@ class Preparer:
         if record != old:
             self._prepared.update(record)
         self._prepared.restore_cdi_file(record)
+        self._update_status(record)
         return self._answer(record)
 
     def has_allocation(self, record: ClaimRecord, claim: Claim) -> bool:
@@ -213,20 +218,16 @@ class Preparer:
             for held in self._prepared.devices_of(claim.reference.uid) or ()
         )
 
-    def _call_driver(self, record: ClaimRecord, results: Sequence[AllocationResult]) -> Prepared:
-        uid = record.claim.reference.uid
-        edits = self._driver.prepare(record.claim, results)
-        if len(edits) != len(results):
-            raise PreparationFailed(
-                f"prepare() of driver {self._name!r} returned {len(edits)} items for "
-                f"{len(results)} allocated devices; this is an error in the driver"
-            )
-        named = [cdi.device_name(uid, index, result) for index, result in enumerate(results)]
-        annotations = dict(zip(named, map(cdi.device_annotation, results), strict=True))
-        document = cdi.document(self._kind, list(zip(named, edits, strict=True)), annotations)
-        finished = replace(record, cdi=document)
+    def _call_driver(self, record: ClaimRecord, before: Details) -> Prepared:
+        finished = self._driver.prepare(record, before)
         self._prepared.complete(finished)
+        self._update_status(finished)
         return self._answer(finished)
+
+    def _update_status(self, record: ClaimRecord) -> None:
+        if record.details.has_status or record.details.generation > 1:  # it may have had one
+            self._with_status.add(record.claim.reference.uid)
+            self._statuses.update(record.claim.reference)
 
     def _answer(self, record: ClaimRecord) -> Prepared:
         results = record.claim.results_of(self._name)
@@ -244,8 +245,12 @@ class Preparer:
 
     def undo(self, reference: ClaimReference) -> None:
         self._prepared.mark_unprepared(reference.uid)
-        self._driver.unprepare(reference)
+        self._driver.unprepare(reference, lambda: self._prepared.results_of(reference.uid))
         self._prepared.remove(reference.uid)
+        if reference.uid in self._with_status:
+            self._with_status.discard(reference.uid)
+            if reference.name:  # otherwise the claim is deleted
+                self._statuses.update(reference)
         self._remember_unprepared(reference.uid)
 
     def _remember_unprepared(self, claim: ClaimUID) -> None:

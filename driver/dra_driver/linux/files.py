@@ -18,6 +18,8 @@ with contextlib.suppress(ImportError):  # on Windows, `dra host classes` imports
 #: Container runtimes ignore CDI files with this suffix.
 TEMPORARY_SUFFIX = ".tmp"
 
+BOOT_ID = Path("/proc/sys/kernel/random/boot_id")
+
 #: Changes whenever a file is written or replaced.
 Stamp = tuple[int, int, int]
 
@@ -126,10 +128,10 @@ def sync_folder(folder: str | Path) -> None:
         os.close(descriptor)
 
 
-def boot_id() -> str:
+def boot_id(file: Path = BOOT_ID) -> str:
     """Returns an ID that changes with each boot of the machine, or "" if it cannot be read."""
     try:
-        return Path("/proc/sys/kernel/random/boot_id").read_text().strip()
+        return file.read_text().strip()
     except OSError:
         return ""
 

@@ -8,16 +8,19 @@ from __future__ import annotations
 
 import importlib.metadata
 import os
+import re
 from collections.abc import Mapping, Sequence
 from dataclasses import dataclass
 from functools import partial
 from pathlib import Path
-from typing import Any, Final, cast
+from typing import Any, Final, cast, get_origin
 
 import click
+import yaml
 from click.core import ParameterSource
 
 from dra_core import names
+from dra_core.claims import parameter_policy, parameter_shapes
 from dra_core.errors import DraError, InvalidValue
 from dra_core.names import DriverName, NodeName, PodUID
 from dra_driver.interfaces import Profile
@@ -37,6 +40,7 @@ _ON_NODE: Final = (
     "claim_timeout",
     "on_orphan",
     "orphan_interval",
+    "boot_id_file",
     "health_interval",
     "health_recovery",
 )
@@ -62,6 +66,7 @@ class NodeSettings:
     claim_timeout: float
     on_orphan: str
     orphan_interval: float
+    boot_id_file: Path
     health_interval: float
     health_recovery: float
 
@@ -128,10 +133,17 @@ class _Help(click.Command):
 
 
 class Profiles:
-    """The drivers that ``--profile`` can select, from ``main()`` and from installed packages."""
+    """The drivers that ``--profile`` can select, from ``main()`` and from installed packages.
 
-    def __init__(self, given: Mapping[str, Profile] | None = None) -> None:
+    ``program`` and ``version`` are those of the vendor's program.
+    """
+
+    def __init__(
+        self, given: Mapping[str, Profile] | None = None, program: str = PROGRAM, version: str = ""
+    ) -> None:
         self._given = dict(given or {})
+        self.program = program
+        self.version = version
 
     @property
     def default(self) -> str | None:
@@ -139,8 +151,8 @@ class Profiles:
         return next(iter(self._given), "gpu") if len(self._given) <= 1 else None
 
     def names(self) -> list[str]:
-        installed = {e.name for e in importlib.metadata.entry_points(group=ENTRY_POINTS)}
-        return sorted(installed | set(self._given))
+        """Returns the profiles to show to users: a vendor's program shows only its own."""
+        return sorted(self._given or importlib.metadata.entry_points(group=ENTRY_POINTS).names)
 
     def get(self, name: str) -> Profile:
         """Load a profile. Raises InvalidValue if it is unknown, incomplete or fails to import."""
@@ -150,12 +162,20 @@ class Profiles:
                 raise InvalidValue(
                     f"profile {name!r} has no {constant}; add {constant} = {example!r} to its class"
                 )
+        if (config := declared_config(profile)) is not None:
+            try:
+                parameter_shapes.shape_of(config)
+            except InvalidValue as error:
+                raise InvalidValue(f"CONFIG of profile {name!r} is not valid: {error}") from error
         return profile
 
     def _load(self, name: str) -> Profile:
         if name in self._given:
             return self._given[name]
-        for entry in importlib.metadata.entry_points(group=ENTRY_POINTS, name=name):
+        found = list(importlib.metadata.entry_points(group=ENTRY_POINTS, name=name))
+        if re.fullmatch(r"[\w.]+:[\w.]+", name):
+            found.append(importlib.metadata.EntryPoint(name, name, ENTRY_POINTS))
+        for entry in found:
             try:
                 return cast("Profile", entry.load())
             except Exception as error:  # a vendor's package may raise anything
@@ -173,14 +193,14 @@ def parse(arguments: Sequence[str], profiles: Profiles) -> Settings | int:
     """
     command = _Help(
         profiles,
-        name=PROGRAM,
+        name=profiles.program,
         params=flags.parameters(profiles.default),
         callback=partial(_settings, profiles),
         help="Kubelet plugin for Dynamic Resource Allocation: publishes the devices of a node as "
         "ResourceSlices and prepares ResourceClaims. With --no-node it only publishes devices, for "
         "the whole cluster.",
     )
-    result = settings.parsed(command, arguments, PROGRAM)
+    result = settings.parsed(command, arguments, PROGRAM, profiles.version)
     return result if isinstance(result, Settings) else int(result or 0)
 
 
@@ -192,12 +212,16 @@ def _settings(
     pod_uid: str | None,
     option: Sequence[str],
     no_node: bool,
+    admission_policy: bool,
     **others: Any,
-) -> Settings:
+) -> Settings | int:
     if profile is None:
         raise InvalidValue(f"--profile is missing; use one of: {', '.join(profiles.names())}")
     chosen = profiles.get(profile)
     driver = names.check_driver_name(driver_name or chosen.DRIVER_NAME)
+    if admission_policy:
+        click.echo(_admission_policy(profile, chosen, driver), nl=False)
+        return 0
     on_node = {name: others.pop(name) for name in _ON_NODE}
     without_node = {name: others.pop(name) for name in _WITHOUT_NODE}
     _check_combination(no_node=no_node)
@@ -214,6 +238,27 @@ def _settings(
         options=options,
         **others,
     )
+
+
+def declared_config(profile: Profile) -> object:
+    """Returns ``CONFIG`` if it is a type. Older drivers may use the name for a path, say."""
+    config = getattr(profile, "CONFIG", None)
+    return config if isinstance(config, type) or get_origin(config) else None
+
+
+def config_of(name: str, profile: Profile) -> object:
+    """Returns the type of a profile's parameters. Raises InvalidValue if it declares none."""
+    config = declared_config(profile)
+    if config is None:
+        raise InvalidValue(
+            f"profile {name!r} declares no parameters; set CONFIG in its class to their dataclass"
+        )
+    return config
+
+
+def _admission_policy(name: str, profile: Profile, driver: DriverName) -> str:
+    objects = parameter_policy.policy(driver, parameter_shapes.shape_of(config_of(name, profile)))
+    return yaml.safe_dump_all(objects, sort_keys=False, allow_unicode=True, width=100)
 
 
 def _check_combination(*, no_node: bool) -> None:

@@ -4,13 +4,22 @@ from __future__ import annotations
 
 import click
 
+from dra_driver.linux.files import BOOT_ID
 from dra_service.process.settings import PATH, choice, flag, number
 
 
 def parameters(profile: str | None) -> list[click.Parameter]:
     return [
-        flag("--profile", profile, "Driver to run. The profiles are listed below."),
+        flag("--profile", profile, "Driver to run: one of the profiles below, or MODULE:CLASS."),
         click.Option(["--driver-name"], help="Name of the driver.  [default: set by the profile]"),
+        click.Option(
+            ["--admission-policy"],
+            is_flag=True,
+            is_eager=True,  # like --help, it is no key of the settings file
+            allow_from_autoenv=False,
+            help="Print a ValidatingAdmissionPolicy that refuses wrong parameters for this driver, "
+            "and exit.",
+        ),
         *_on_node(),
         *_without_node(),
         *_publishing(),
@@ -59,6 +68,12 @@ def _on_node() -> list[click.Parameter]:
             (0.0, 86400.0),
             "How long a device must be healthy before its taint is lifted. The time doubles with "
             "each fault that follows within an hour of a recovery.",
+        ),
+        flag(
+            "--boot-id-file",
+            str(BOOT_ID),
+            "File whose content changes with each boot. The sandbox sets it to simulate reboots.",
+            type=PATH,
         ),
         click.Option(
             ["--pod-uid"],

@@ -3,14 +3,17 @@
 from __future__ import annotations
 
 import threading
+import time
 from collections.abc import Callable, Mapping, Sequence
 from contextlib import ExitStack
 from dataclasses import replace
 from typing import Final
 
 import structlog
+from prometheus_client import generate_latest
 
-from dra_core.errors import InvalidValue
+from dra_core import __version__
+from dra_core.errors import InvalidValue, ThreadLimitReached
 from dra_driver.interfaces import Context, PoolSource
 from dra_driver.process import config
 from dra_driver.process.config import Profiles, Settings
@@ -23,6 +26,8 @@ _log = structlog.get_logger(__name__)
 
 #: Seconds between checks that the driver's sockets still exist.
 _REPAIR_INTERVAL: Final = 2.0
+#: Seconds for the vendor's threads to end, and then for its functions of ``at_shutdown``.
+_THREAD_GRACE, _SHUTDOWN_GRACE = 2.0, 5.0
 
 
 class Lifetime:
@@ -40,10 +45,20 @@ class Lifetime:
         self.failed = False
         #: Called when the driver's pools may have changed.
         self.refresh_pools: Callable[[], None] = lambda: None
+        self.profile = profiles.get(settings.profile)
+        self.version = profiles.version or __version__
+        self._context: Context | None = None
+        self._vendor_threads: list[threading.Thread] = []
+        self._at_shutdown: list[Callable[[], object]] = []
 
     def create_driver(self, context: Context) -> PoolSource:
+        self._context = replace(
+            context,
+            start_thread=lambda name, work: self._vendor_threads.append(self.thread(name, work)),
+            at_shutdown=self._at_shutdown.append,
+        )
         with self.control.interruptible():
-            driver = self._profiles.get(self._settings.profile)(context)
+            driver = self.profile(self._context)
         if not hasattr(driver, "pools"):
             raise InvalidValue(f"profile {self._settings.profile!r} has no method pools(); add one")
         return driver
@@ -66,11 +81,39 @@ class Lifetime:
                 self._reload_options()
                 self.refresh()
 
+    def shut_down(self) -> None:
+        """End the vendor's threads, and call its functions for the shutdown, once."""
+        if self._context is None or self._context.stopping.is_set():
+            return
+        self._context.stopping.set()
+        began = time.monotonic()
+        for thread in self._vendor_threads:
+            thread.join(max(0.0, began + _THREAD_GRACE - time.monotonic()))
+        if not self._at_shutdown:
+            return
+        try:
+            calls = threads.start("shutdown", self._call_at_shutdown)
+        except ThreadLimitReached:
+            self._call_at_shutdown()
+            return
+        calls.join(_SHUTDOWN_GRACE)
+        if calls.is_alive():
+            self.control.threads_left = True
+            _log.warning("stopping although a function of at_shutdown() is still running")
+
+    def _call_at_shutdown(self) -> None:
+        for function in reversed(self._at_shutdown):
+            try:
+                function()
+            except Exception:  # noqa: BLE001 - the other functions must run
+                _log.exception("function of at_shutdown() failed")
+
     def end(self) -> int:
+        self.shut_down()
         _log.info("driver stopped", driver=self._settings.driver_name)
         return 1 if self.failed else 0
 
-    def thread(self, name: str, work: Callable[[], None]) -> threading.Thread:
+    def thread(self, name: str, work: Callable[[], object]) -> threading.Thread:
         """Start a thread. If ``work`` raises an exception, the process ends with exit status 1."""
 
         def run() -> None:
@@ -89,10 +132,17 @@ class Lifetime:
         if self._settings.http_address is None:
             return
         checks = {"/healthz": alive, "/readyz": ready}
-        pages = {"/metrics": metrics.text}
+        pages = {"/metrics": lambda: metrics.text() + self._vendor_metrics()}
         server = ProbeServer(self._settings.http_address, checks, pages)
         server.start()
         stack.callback(server.stop)
+
+    def _vendor_metrics(self) -> str:
+        try:
+            return generate_latest(self._context.metrics).decode() if self._context else ""
+        except Exception:  # noqa: BLE001 - the metrics of the framework must stay
+            _log.exception("failed to collect the driver's own metrics")
+            return ""
 
     def _reload_options(self) -> None:
         try:

@@ -16,6 +16,7 @@ from typing import Final
 import structlog
 
 from dra_core.errors import DraError, InvalidValue
+from dra_core.model.field_types import wrong_type
 from dra_core.model.slices import Pool
 from dra_core.names import DriverName, NodeName, PoolName
 from dra_core.publishing import copies
@@ -120,7 +121,7 @@ class Discovery:
                     changed_at[name] = self.changed_at(name) if same else self._clock()
                     pools.append(copy)
                 except Exception as error:  # noqa: BLE001 - other pools must be published
-                    errors[name] = f"pool {name!r} is not valid: {type(error).__name__}: {error}"
+                    errors[name] = _not_valid(pool, error)
         except DraError as error:
             _log.error("discovery failed", error=str(error))
             return DiscoveryResult(error=f"discovery failed: {error}")
@@ -183,4 +184,9 @@ class DesiredPools:
         except InvalidValue as error:
             return str(error)
         except Exception as error:  # noqa: BLE001 - a vendor's pool must not end publishing
-            return f"pool {str(pool.name)!r} is not valid: {type(error).__name__}: {error}"
+            return _not_valid(pool, error)
+
+
+def _not_valid(pool: Pool, error: Exception) -> str:
+    problem = wrong_type(pool) or f"{type(error).__name__}: {error}"
+    return f"pool {str(pool.name)!r} is not valid: {problem}"

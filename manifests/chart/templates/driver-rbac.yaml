@@ -18,7 +18,7 @@ rules:
   {{- if .Values.driver.allowOtherPoolNames }}
   - {apiGroups: [dragoman.internal], resources: [pools], verbs: [publish]}
   {{- end }}
-  {{- if .Values.driver.allowConditions }}
+  {{- if or .Values.driver.allowConditions .Values.driver.allowDeviceStatus }}
   - {apiGroups: [resource.k8s.io], resources: [resourceclaims/status], verbs: [patch]}
   - apiGroups: [resource.k8s.io]
     resources: [resourceclaims/driver]

@@ -9,15 +9,26 @@ from dra_core.errors import ApiForbidden, ApiInvalid
 from dra_service.kube.client import APPLY, JSON, ApiClient
 
 
-def apply(api: ApiClient, path: str, patch: JSON, program: str, owner: Sequence[str]) -> JSON:
+def manager(program: str, owner: Sequence[str]) -> str:
+    return f"dragoman-{program}-{hashlib.sha256('/'.join(owner).encode()).hexdigest()[:16]}"
+
+
+def apply(
+    api: ApiClient,
+    path: str,
+    patch: JSON,
+    program: str,
+    owner: Sequence[str],
+    *,
+    force: bool = False,
+) -> JSON:
     """Patch the status of a claim with server-side apply.
 
     The name of the field manager is derived from ``owner``, e.g. from a device name. A patch for
     one owner thus keeps the conditions of other owners. Raises ApiConflict if the claim has
-    changed, or if another field manager owns the condition.
+    changed, or if another field manager owns the condition and ``force`` is not set.
     """
-    digest = hashlib.sha256("/".join(owner).encode()).hexdigest()[:16]
-    query = {"fieldManager": f"dragoman-{program}-{digest}", "force": "false"}
+    query = {"fieldManager": manager(program, owner), "force": str(force).lower()}
     try:
         return api.request("PATCH", f"{path}/status", query, patch, content=APPLY)
     except ApiInvalid as error:

@@ -82,6 +82,37 @@ class _Bridge(logging.Handler):
         log.log(level, record.getMessage(), exc_info=record.exc_info or None)
 
 
+class _VendorBridge(logging.Handler):
+    """Passes the log records of a vendor's code to structlog."""
+
+    def emit(self, record: logging.LogRecord) -> None:
+        # These log retries that we report ourselves, and at level debug the content of requests.
+        if record.name.partition(".")[0] in (
+            "grpc",
+            "kubernetes",
+            "oauthlib",
+            "requests_oauthlib",
+            "urllib3",
+        ):
+            return
+        level = max((n for n in LEVELS.values() if n <= record.levelno), default=logging.DEBUG)
+        try:
+            message = record.getMessage()
+        except Exception:  # noqa: BLE001 - as in logging, a wrong format must not fail the caller
+            message = str(record.msg)
+        structlog.get_logger().log(
+            level, message, logger=record.name, exc_info=record.exc_info or None
+        )
+
+
+def forward_vendor_logs(level: str) -> None:
+    """Show what is logged with :mod:`logging`, unless the program has configured that itself."""
+    root = logging.getLogger()
+    if not root.handlers:
+        root.setLevel(LEVELS[level])
+        root.addHandler(_VendorBridge())
+
+
 def forward_library_logs(*names: str) -> None:
     for name in names:
         logger = logging.getLogger(name)

@@ -86,11 +86,14 @@ def _common_flags() -> list[click.Parameter]:
     ]
 
 
-def parsed(command: click.Command, arguments: Sequence[str], program: str) -> Any:
+def parsed(
+    command: click.Command, arguments: Sequence[str], program: str, version: str = ""
+) -> Any:
     """Parse ``arguments``, after adding the flags that all programs share to ``command``.
 
     Returns the result of the command's function. For ``--help`` and ``--version``, returns the exit
-    status instead.
+    status instead. ``program`` is the prefix of variables; a vendor's program has its own name in
+    ``command``, and its own ``version``.
     """
     command.params += _common_flags()
     for parameter in command.params:
@@ -98,20 +101,25 @@ def parsed(command: click.Command, arguments: Sequence[str], program: str) -> An
         key = parameter.opts[0].removeprefix("--")
         if key.replace("-", "_") != parameter.name and not parameter.envvar:
             parameter.envvar = f"{program}_{key}".replace("-", "_").upper()
-    click.version_option(package_name="dragoman", prog_name=program, allow_from_autoenv=False)(
-        command
-    )
+    name = command.name or program
+    own = f"{version.replace('%', '%%')} (dragoman %(version)s)" if version else "%(version)s"
+    click.version_option(
+        package_name="dragoman",
+        prog_name=name,
+        message=f"%(prog)s, version {own}",
+        allow_from_autoenv=False,
+    )(command)
     try:
         return command.main(
             list(arguments),
-            prog_name=program,
+            prog_name=name,
             standalone_mode=False,
             auto_envvar_prefix=program,
             help_option_names=["-h", "--help"],
             max_content_width=100,
         )
     except click.UsageError as error:
-        hint = f"(see {program} --help)"
+        hint = f"(see {name} --help)"
         raise InvalidValue(f"{error.format_message().rstrip('.')} {hint}") from error
 
 

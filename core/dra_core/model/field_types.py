@@ -1,0 +1,46 @@
+"""Finds a field whose value has the wrong type in what a vendor's code has returned.
+
+Dataclasses check nothing, and checking would be slow. So this runs only after a value has failed.
+"""
+
+from __future__ import annotations
+
+import dataclasses
+import reprlib
+import types
+import typing
+from collections.abc import Iterator, Mapping, Sequence
+from typing import Any, Final
+
+_HOW: Final = {
+    "Capacity": "Capacity.of('80Gi')",
+    "Counter": "Counter.of(4)",
+    "Quantity": "Quantity('4Gi')",
+    "str": "str(…)",
+}
+
+
+def wrong_type(value: object) -> str:
+    """Describes the first field below a dataclass that has the wrong type; "" if there is none."""
+    return next(_problems(value, type(value), ""), "")
+
+
+def _problems(value: Any, kind: Any, path: str) -> Iterator[str]:
+    origin, arguments = typing.get_origin(kind), typing.get_args(kind)
+    if origin in (types.UnionType, typing.Union):
+        found = [next(_problems(value, member, path), "") for member in arguments]
+        yield from found[:1] if all(found) else ()
+    elif origin in (tuple, Sequence) and isinstance(value, tuple | list):
+        for index, item in enumerate(value):
+            yield from _problems(item, arguments[0], f"{path}[{index}]")
+    elif origin is Mapping and isinstance(value, Mapping):
+        for key, item in value.items():
+            yield from _problems(key, arguments[0], f"a key of {path}")
+            yield from _problems(item, arguments[1], f"{path}[{key!r}]")
+    elif kind is not Any and not isinstance(value, origin or kind):
+        name = (origin or kind).__name__
+        how = f"; use {_HOW[name]}" if name in _HOW else ""
+        yield f"{path} is {reprlib.repr(value)}, but must be of type {name}{how}"
+    elif dataclasses.is_dataclass(value):
+        for name, hint in typing.get_type_hints(type(value)).items():
+            yield from _problems(getattr(value, name), hint, f"{path}.{name}".lstrip("."))

@@ -1,0 +1,120 @@
+"""Writes the data that ``prepare`` returns into ``status.devices`` of claims.
+
+This happens in the background, from the records: a pod does not wait for it, and it is repeated
+after an error or a restart.
+"""
+
+from __future__ import annotations
+
+import threading
+import time
+from collections.abc import Callable
+from typing import Final
+
+import structlog
+
+from dra_core.claims import device_details
+from dra_core.errors import ApiForbidden, ApiInvalid, ClaimGone, DraError, ThreadLimitReached
+from dra_core.model.claims import ClaimReference
+from dra_core.names import DriverName, NodeName
+from dra_driver.claims.claim_client import ClaimClient
+from dra_driver.claims.prepared_claims import PreparedClaims
+from dra_service.process import threads
+from dra_service.process.backoff import Backoff
+
+_log = structlog.get_logger(__name__)
+
+_RETRIES: Final = Backoff(0.2, 60.0)
+
+
+class DeviceStatuses:
+    """Thread-safe. Its thread runs only while there is something to write."""
+
+    def __init__(
+        self,
+        driver: DriverName,
+        node: NodeName,
+        claims: ClaimClient,
+        prepared: PreparedClaims,
+        report: Callable[[str, str], None],
+    ) -> None:
+        self._driver = driver
+        self._node = node
+        self._claims = claims
+        self._prepared = prepared
+        self._report = report
+        #: Guards the fields below.
+        self._changed = threading.Condition()
+        #: When each claim is due, and how often it has failed.
+        self._due: dict[ClaimReference, tuple[float, int]] = {}
+        self._running = False
+        self._stopping = False
+        self._reported = False
+
+    def update(self, claim: ClaimReference) -> None:
+        """Bring the claim's status in line with its record, soon. No record means no data."""
+        with self._changed:
+            self._due[claim] = 0.0, 0
+            self._changed.notify()
+            if not self._running:
+                try:
+                    threads.start("device-status", self._run)
+                    self._running = True
+                except ThreadLimitReached as error:  # the next claim tries again
+                    _log.warning("failed to write device status", error=str(error))
+
+    def stop(self) -> None:
+        with self._changed:
+            self._stopping = True
+            self._changed.notify()
+
+    def _run(self) -> None:
+        while found := self._next():
+            claim, failures = found
+            try:
+                self._write(claim)
+            except ClaimGone:
+                continue
+            except Exception as error:  # noqa: BLE001 - other claims must get their status
+                self._failed(claim, failures + 1, error)
+
+    def _next(self) -> tuple[ClaimReference, int] | None:
+        with self._changed:
+            while self._due and not self._stopping:
+                claim = min(self._due, key=self._due.__getitem__)
+                wait = self._due[claim][0] - time.monotonic()
+                if wait <= 0:
+                    return claim, self._due.pop(claim)[1]
+                self._changed.wait(wait)
+            self._running = False
+            return None
+
+    def _write(self, reference: ClaimReference) -> None:
+        claim = self._claims.read(reference)
+        record, results = self._prepared.read(reference.uid), claim.results_of(self._driver)
+        current = (
+            record is not None and record.cdi and record.claim.results_of(self._driver) == results
+        )
+        entries = (
+            device_details.status_entries(results, record.details) if record and current else []
+        )
+        if self._claims.apply_data(claim, (self._driver, self._node), entries):
+            _log.info("device status written", claim=str(reference), devices=len(entries))
+            self._reported = False
+
+    def _failed(self, claim: ClaimReference, failures: int, error: Exception) -> None:
+        text = str(error) if isinstance(error, DraError) else repr(error)
+        if failures & (failures - 1) == 0:  # ever more rarely
+            _log.warning("failed to write device status", claim=str(claim), error=text)
+        if isinstance(error, ApiForbidden | ApiInvalid) and not self._reported:
+            self._reported = True
+            advice = (
+                "; set driver.allowDeviceStatus in the chart, or add components/driver-conditions"
+            )
+            self._report(
+                "DeviceStatusFailed",
+                f"cannot write status.devices of claim {claim}"
+                f"{advice if isinstance(error, ApiForbidden) else ''}: {text}",
+            )
+        with self._changed:
+            self._due.setdefault(claim, (time.monotonic() + _RETRIES.delay(failures), failures))

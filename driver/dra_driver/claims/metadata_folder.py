@@ -1,0 +1,62 @@
+"""The device metadata files of claims, which containers get as read-only mounts."""
+
+from __future__ import annotations
+
+import contextlib
+import os
+import shutil
+from collections.abc import Callable, Mapping
+from pathlib import Path
+
+from dra_core.errors import StorageError
+from dra_core.names import ClaimUID
+from dra_driver.linux import files
+
+
+class MetadataFolder:
+    """Has a file ``UID/REQUEST/metadata.json`` for each request. Methods may raise StorageError.
+
+    The name of a claim would not do: a new claim can have it while the old one is still prepared.
+    """
+
+    def __init__(self, folder: Path) -> None:
+        self._folder = folder
+
+    def path(self, claim: ClaimUID, request: str) -> str:
+        return f"{self._folder}/{claim}/{request}/metadata.json"
+
+    def write(self, claim: ClaimUID, contents: Mapping[str, bytes]) -> None:
+        """The files are not synced to disk, because they can be restored from the record."""
+        for request, content in contents.items():
+            path = self.path(claim, request)
+            try:
+                _update(path, content)
+            except FileNotFoundError:
+                files.write_atomically(path, content, durable=False)
+            except OSError as error:
+                raise StorageError(f"cannot write {path}: {error.strerror}") from error
+
+    def remove(self, claim: ClaimUID) -> None:
+        path = f"{self._folder}/{claim}"
+        try:
+            if os.path.lexists(path):
+                shutil.rmtree(path)
+        except OSError as error:
+            raise StorageError(f"cannot remove {path}: {error.strerror}") from error
+
+    def remove_others(self, is_known: Callable[[ClaimUID], bool]) -> None:
+        """Remove the files of claims that an older release or ``dra state`` has unprepared."""
+        with contextlib.suppress(OSError, StorageError):
+            for name in os.listdir(self._folder):
+                if not is_known(name):
+                    self.remove(name)
+
+
+def _update(path: str, content: bytes) -> None:
+    """Change a file in place: running containers have mounted its inode, and miss a new one."""
+    if files.read_regular(path) != content:
+        with open(path, "r+b") as file:
+            file.write(content)
+            file.truncate()
+    if os.stat(path).st_mode & 0o777 != 0o644:
+        os.chmod(path, 0o644)

@@ -1,0 +1,115 @@
+"""Calls the vendor's ``prepare`` and ``unprepare``, and checks what they get and return."""
+
+from __future__ import annotations
+
+import contextlib
+import inspect
+from collections.abc import Callable, Sequence
+from dataclasses import replace
+from typing import Any
+
+from dra_core.claims import cdi, device_details
+from dra_core.claims.configuration import configuration
+from dra_core.claims.container_edits import ContainerEdits, Mount
+from dra_core.claims.device_details import Details, PreparedDevice
+from dra_core.claims.records import ClaimRecord
+from dra_core.errors import PreparationFailed
+from dra_core.model.claims import AllocationResult, ClaimReference
+from dra_core.model.field_types import wrong_type
+from dra_core.names import ClaimUID, DriverName
+from dra_core.validation.claim_status import device_data
+from dra_core.validation.problems import Path
+from dra_core.wire import JSON
+from dra_driver.claims.metadata_folder import MetadataFolder
+from dra_driver.interfaces import Driver
+
+
+class VendorCalls:
+    """``config`` is the type of the driver's parameters, or None if it declares none."""
+
+    def __init__(
+        self, name: DriverName, driver: Driver, config: object, metadata: MetadataFolder
+    ) -> None:
+        self._name = name
+        self._kind = cdi.cdi_kind(name)
+        self._driver = driver
+        self._config = config
+        self._metadata = metadata
+        self._wants_results = False
+        with contextlib.suppress(TypeError, ValueError):  # a function in C may have no signature
+            self._wants_results = "results" in inspect.signature(driver.unprepare).parameters
+
+    def prepare(self, record: ClaimRecord, before: Details) -> ClaimRecord:
+        """Returns the record with its CDI document and details. It had the details ``before``."""
+        results = record.claim.results_of(self._name)
+        for result in results if self._config is not None else ():
+            configuration(record.claim, result, self._config)
+        returned: object = self._driver.prepare(record.claim, results)
+        devices = self._devices(returned, len(results))
+        try:
+            details = tuple(map(self._details, results, devices))
+            document = self._document(record, results, devices)
+        except (AttributeError, TypeError, ValueError) as error:
+            problem = next(filter(None, map(wrong_type, devices)), str(error))
+            raise self._mistake(f"an invalid item: {problem}") from error
+        details = details if any(details) else ()
+        found = Details(details, before.generation + (details != before.devices))
+        return replace(record, cdi=document, details=found)
+
+    def _devices(self, returned: Any, count: int) -> list[PreparedDevice]:
+        if not hasattr(returned, "__len__"):
+            raise self._mistake(f"{type(returned).__name__} instead of a list")
+        if len(returned) != count:
+            raise self._mistake(f"{len(returned)} items for {count} allocated devices")
+        for item in returned:
+            if not isinstance(item, ContainerEdits | PreparedDevice):
+                raise self._mistake(f"{type(item).__name__} instead of ContainerEdits")
+        return [PreparedDevice(i) if isinstance(i, ContainerEdits) else i for i in returned]
+
+    def _details(self, result: AllocationResult, device: PreparedDevice) -> JSON:
+        if device.data is None and device.network is None and device.metadata is None:
+            return {}
+        if problem := wrong_type(replace(device, edits=ContainerEdits())):
+            raise self._mistake(f"an invalid item: {problem}")
+        details = device_details.to_json(device)
+        for found in device_data(details, Path(result.device)):
+            raise self._mistake(f"an invalid item: {found}")
+        return details
+
+    def _document(
+        self,
+        record: ClaimRecord,
+        results: Sequence[AllocationResult],
+        devices: Sequence[PreparedDevice],
+    ) -> JSON:
+        uid: ClaimUID = record.claim.reference.uid
+        pairs = list(zip(results, devices, strict=True))
+        described = {result.main_request for result, d in pairs if d.metadata is not None}
+        named, annotations = [], {}
+        for index, (result, device) in enumerate(pairs):
+            name, edits, request = (
+                cdi.device_name(uid, index, result),
+                device.edits,
+                result.main_request,
+            )
+            if request in described:
+                inside = device_details.container_path(record.claim, self._name, request)
+                mount = Mount(self._metadata.path(uid, request), inside)
+                edits = replace(edits, mounts=(*edits.mounts, mount))
+            named.append((name, edits))
+            annotations[name] = cdi.device_annotation(result)
+        return cdi.document(self._kind, named, annotations)
+
+    def _mistake(self, what: str) -> PreparationFailed:
+        return PreparationFailed(
+            f"prepare() of driver {self._name!r} returned {what}; this is an error in the driver"
+        )
+
+    def unprepare(
+        self, claim: ClaimReference, results: Callable[[], Sequence[AllocationResult]]
+    ) -> None:
+        call: Callable[..., None] = self._driver.unprepare
+        if self._wants_results:
+            call(claim, results=results())
+        else:
+            call(claim)
