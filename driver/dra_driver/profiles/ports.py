@@ -10,16 +10,10 @@ from collections.abc import Sequence
 from typing import ClassVar, Final
 
 from dra_driver import api
+from dra_driver.profiles import simulation
 
 _COUNT_MAX: Final = 10_000
 _ZONE: Final = "topology.kubernetes.io/zone"
-
-
-def _count(text: str) -> int:
-    count = int(text) if text.isascii() and text.isdigit() else -1
-    if not 0 <= count <= _COUNT_MAX:
-        raise ValueError(f"expected a whole number from 0 to {_COUNT_MAX}")
-    return count
 
 
 def _zones(text: str) -> tuple[str, ...]:
@@ -37,7 +31,12 @@ class PortsProfile:
     SUMMARY: ClassVar[str] = "simulated network ports, published with --no-node"
     DRIVER_NAME: ClassVar[str] = "ports.example.com"
     OPTIONS: ClassVar[Sequence[api.Option]] = (
-        api.Option("count", "8", f"number of ports in each pool, 0 to {_COUNT_MAX}", _count),
+        api.Option(
+            "count",
+            "8",
+            f"number of ports in each pool, 0 to {_COUNT_MAX}",
+            simulation.number(_COUNT_MAX),
+        ),
         api.Option(
             "zones",
             "",
@@ -55,7 +54,7 @@ class PortsProfile:
         options = self._context.options()
         ports = tuple(
             api.Device(api.DeviceName(f"port-{n}"), {"index": n})
-            for n in range(_count(options["count"]))
+            for n in range(int(options["count"]))
         )
         zones = _zones(options["zones"])
         if not zones:

@@ -1,0 +1,138 @@
+"""Profile ``net``: simulated network cards whose bandwidth many claims share.
+
+Each share gets an interface with addresses, which appears in the status of its claim. Containers
+get variables that describe it, but no real interface.
+"""
+
+from __future__ import annotations
+
+import hashlib
+import ipaddress
+import re
+import uuid
+from collections.abc import Mapping, Sequence
+from dataclasses import dataclass
+from typing import Annotated, ClassVar, Final, Literal
+
+from dra_driver import api
+from dra_driver.profiles import simulation
+
+_BANDWIDTH: Final = api.Capacity(
+    api.Quantity("100G"),
+    api.RequestPolicy(
+        default=api.Quantity("1G"),
+        valid_range=api.RequestRange(
+            api.Quantity("100M"), api.Quantity("100G"), api.Quantity("1M")
+        ),
+    ),
+)
+#: Each share takes one virtual function.
+_FUNCTIONS: Final = api.Capacity(
+    api.Quantity(100), api.RequestPolicy(api.Quantity(1), valid_values=(api.Quantity(1),))
+)
+#: The kernel counts a burst in bytes, with 32 bits.
+_Bits = Annotated[int, api.Parameter(minimum=0, maximum=8 * (2**32 - 1) - 1)]
+
+
+@dataclass(frozen=True)
+class Burst:
+    """Bits that may exceed the bandwidth at a time. 0 stands for the default of the system."""
+
+    ingress_burst: _Bits = 0
+    egress_burst: _Bits = 0
+
+
+@dataclass(frozen=True)
+class NetConfig:
+    api_version: Literal["net.resource.example.com/v1alpha1"] = "net.resource.example.com/v1alpha1"
+    kind: Literal["NetConfig"] = "NetConfig"
+    burst: Annotated[Burst | None, api.Parameter("bwBurst")] = None
+
+
+class NetProfile:
+    """Publishes the devices ``nic-0``, ``nic-1`` and so on, in a pool named after the Node."""
+
+    SUMMARY: ClassVar[str] = "simulated network cards with shared bandwidth"
+    DRIVER_NAME: ClassVar[str] = "net.example.com"
+    CONFIG: ClassVar[type] = NetConfig
+    OPTIONS: ClassVar[Sequence[api.Option]] = (
+        api.Option("count", "4", "number of cards, 0 to 10000", simulation.number(10_000)),
+        simulation.NUMA,
+        api.Option("status", "yes", "yes: claims get network data in their status", simulation.yes),
+        simulation.METADATA,
+        simulation.VARIABLES,
+    )
+
+    def __init__(self, context: api.Context) -> None:
+        self._context = context
+        self._node = context.node_name
+
+    def pools(self) -> Sequence[api.Pool]:
+        options = self._context.options()
+        bandwidth = {"ingressBandwidth": _BANDWIDTH, "egressBandwidth": _BANDWIDTH}
+        devices = tuple(
+            api.Device(
+                f"nic-{index}",
+                self._attributes(index, options),
+                {"vfs": _FUNCTIONS, **bandwidth},
+                allow_multiple_allocations=True,
+            )
+            for index in range(int(options["count"]))
+        )
+        return [api.Pool(self._node, devices)]
+
+    def _attributes(self, index: int, options: Mapping[str, str]) -> dict[str, api.AttributeValue]:
+        place = simulation.place(index, options)
+        if place:  # as vendors who know no standard attribute would say it
+            place["slot"] = f"numa{place[simulation.NUMA_NODE]}/slot{index}"
+        return {
+            "uuid": f"NIC-{uuid.uuid5(uuid.NAMESPACE_DNS, f'nic-{index}.{self._node}')}",
+            "model": "SIM-NIC",
+            "driverVersion": api.Version("1.0.0"),
+            "index": index,
+            **place,
+        }
+
+    def prepare(
+        self, claim: api.Claim, results: Sequence[api.AllocationResult]
+    ) -> Sequence[api.PreparedDevice]:
+        return [self._prepare(claim, result, self._context.options()) for result in results]
+
+    def unprepare(self, claim: api.ClaimReference) -> None:
+        """Does nothing, because ``prepare`` changes no device."""
+
+    def _prepare(
+        self, claim: api.Claim, result: api.AllocationResult, options: Mapping[str, str]
+    ) -> api.PreparedDevice:
+        match = re.fullmatch(r"nic-([0-9]+)", result.device)
+        if not match or int(match[1]) >= int(options["count"]) or result.pool != self._node:
+            raise api.UnknownDevice(
+                f"pool {result.pool!r} has no device {result.device!r} (this driver has "
+                f"{options['count']} cards in pool {self._node!r}); delete the pod to get another "
+                "device allocated"
+            )
+        index, burst = int(match[1]), api.configuration(claim, result, NetConfig).burst or Burst()
+        amounts = {"INGRESS_BURST": burst.ingress_burst, "EGRESS_BURST": burst.egress_burst}
+        for way in ("ingress", "egress"):
+            if (rate := simulation.consumed(result, f"{way}Bandwidth")) is not None:
+                amounts[f"{way.upper()}_RATE"] = rate.nanos // 10**9
+        env = {f"NET_DEVICE_{index}_{name}": str(bits) for name, bits in amounts.items() if bits}
+        if not simulation.like_example_driver(options):
+            env[f"NET_DEVICE_{index}"] = result.device
+        env |= simulation.claim_variables("NET", self._context, claim, result)
+        connected = simulation.yes(options["status"]) and not result.admin_access
+        described = simulation.yes(options["metadata"])
+        return api.PreparedDevice(
+            api.ContainerEdits(env=env),
+            network=_interface(index, result.share_id or claim.reference.uid)
+            if connected
+            else None,
+            metadata=self._attributes(index, options) if described else None,
+        )
+
+
+def _interface(index: int, share: str) -> api.NetworkData:
+    """The addresses follow from the share, so they are the same after a reboot."""
+    digest = hashlib.sha256(f"{index}/{share}".encode()).digest()
+    address = ipaddress.IPv6Address(b"\xfd\0\0\0\0\0" + index.to_bytes(2) + digest[:8])
+    return api.NetworkData(f"net{index}", (f"{address}/64",), (b"\x02" + digest[:5]).hex(":"))

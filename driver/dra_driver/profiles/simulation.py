@@ -1,0 +1,85 @@
+"""What the profiles with simulated devices share: options, topology, environment variables."""
+
+from __future__ import annotations
+
+from collections.abc import Callable, Mapping
+from typing import Final
+
+from dra_driver import api
+
+NUMA_NODE: Final = "resource.kubernetes.io/numaNode"
+PCIE_ROOT: Final = "resource.kubernetes.io/pcieRoot"
+
+
+def number(maximum: int) -> Callable[[str], int]:
+    def read(text: str) -> int:
+        if not (text.isascii() and text.isdigit() and len(text) < 10 and int(text) <= maximum):
+            raise ValueError(f"expected a whole number from 0 to {maximum}")
+        return int(text)
+
+    return read
+
+
+def yes(text: str) -> bool:
+    # A YAML file turns yes and no into booleans.
+    if text.lower() not in ("yes", "no", "true", "false"):
+        raise ValueError("expected yes or no")
+    return text.lower() in ("yes", "true")
+
+
+def _variables(text: str) -> None:
+    if text not in ("default", "example-driver"):
+        raise ValueError("expected default or example-driver")
+
+
+NUMA: Final = api.Option(
+    "numa",
+    "0",
+    "number of NUMA nodes, each with a PCIe root, for the attributes numaNode and pcieRoot",
+    number(16),
+)
+METADATA: Final = api.Option("metadata", "no", "yes: containers get a device metadata file", yes)
+VARIABLES: Final = api.Option(
+    "variables",
+    "default",
+    "example-driver: containers get the variables of kubernetes-sigs/dra-example-driver",
+    _variables,
+)
+
+
+def pcie_root(node: int) -> str:
+    return f"pci{node // 16:04x}:{node % 16 * 16:02x}"
+
+
+def place(index: int, options: Mapping[str, str]) -> dict[str, api.AttributeValue]:
+    """Returns the standard attributes of one of ``count`` devices, spread over ``numa`` nodes."""
+    if not (nodes := int(options["numa"])):
+        return {}
+    node = index * nodes // int(options["count"])
+    return {NUMA_NODE: node, PCIE_ROOT: pcie_root(node)}
+
+
+def like_example_driver(options: Mapping[str, str]) -> bool:
+    return options["variables"] == "example-driver"
+
+
+def claim_variables(
+    prefix: str, context: api.Context, claim: api.Claim, result: api.AllocationResult
+) -> dict[str, str]:
+    """Returns the variables that do not depend on the kind of device."""
+    if not like_example_driver(context.options()):
+        return {"DRA_ADMIN_ACCESS": "true"} if result.admin_access else {}
+    device = result.device.upper().replace("-", "_")
+    return {
+        "KUBERNETES_NODE_NAME": context.node_name,
+        "DRA_RESOURCE_DRIVER_NAME": context.driver_name,
+        "DRA_ADMIN_ACCESS": str(any(r.admin_access for r in claim.results or ())).lower(),
+        f"{prefix}_DEVICE_{device}_RESOURCE_CLAIM": claim.reference.uid,
+    }
+
+
+def consumed(result: api.AllocationResult, capacity: str) -> api.Quantity | None:
+    """Returns what a share has of a capacity, whose name may have the driver's domain."""
+    name = capacity.removeprefix(f"{result.driver}/")
+    found = result.consumed_capacity
+    return found.get(name, found.get(f"{result.driver}/{name}"))
