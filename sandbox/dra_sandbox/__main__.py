@@ -108,7 +108,7 @@ async def _start_components(
         kubelets = []
         for name in options.node:
             folders = NodeFolders.create(options.folder / name)
-            kubelets.append(Kubelet(api, name, folders.registry, folders.cdi, options.server))
+            kubelets.append(Kubelet(api, name, folders, options.server))
         all_logs = [kubelet.logs for kubelet in kubelets]
         port = await stack.enter_async_context(log_server(all_logs, options.kubelet_certificate))
         running += [asyncio.create_task(kubelet.run(port)) for kubelet in kubelets]

@@ -34,11 +34,12 @@ def launch(
     *,
     environment: Mapping[str, str] | None = None,
     stdin: int | IO[bytes] = subprocess.DEVNULL,
+    append: bool = False,
 ) -> subprocess.Popen[bytes]:
     """Start ``command`` with output to ``NAME.log``. Raises InvalidValue if it already runs."""
     with (folder / f"{name}.pid").open("a") as pid_file:
         _lock(pid_file, name)
-        with log(folder, name).open("wb") as output:
+        with log(folder, name).open("ab" if append else "wb") as output:
             process = subprocess.Popen(
                 command,
                 stdin=stdin,

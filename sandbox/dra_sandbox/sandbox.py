@@ -4,13 +4,15 @@
 
     with Sandbox.start("mine", nodes=("node-1",)) as sandbox:
         sandbox.run_driver("node-1", "gpu", options={"count": "4"})
-        subprocess.run(["kubectl", "--kubeconfig", sandbox.kubeconfig, "get", "resourceslices"])
+        sandbox.apply("pod.yaml")
+        print(sandbox.container("user").env)
 """
 
 from __future__ import annotations
 
 import contextlib
 import importlib.util
+import inspect
 import json
 import os
 import shutil
@@ -25,9 +27,14 @@ from pathlib import Path
 from typing import Final, Self
 
 from dra_core import names
-from dra_core.errors import DraError, InvalidValue
+from dra_core.errors import InvalidValue
 from dra_core.schema import servers
-from dra_sandbox import processes
+from dra_sandbox import containers, node_folders, processes
+from dra_sandbox.cluster import Cluster, SandboxFailed
+from dra_sandbox.containers import Container
+from dra_sandbox.node_folders import NodeFolders
+
+__all__ = ["Cluster", "Container", "NodeFolders", "Sandbox", "SandboxFailed"]
 
 #: The components of a sandbox besides its API server.
 COMPONENTS: Final = ("controllers", "kubelet", "scheduler")
@@ -40,36 +47,17 @@ _POLL: Final = 0.02
 _PACKAGES: Final = ("aiohttp", "grpc", "kopf")
 
 
-class SandboxFailed(DraError):
-    pass
+@dataclass(slots=True)
+class _Driver:
+    node: str
+    command: list[str]
+    environment: dict[str, str]
+    #: None while it is stopped on purpose.
+    process: subprocess.Popen[bytes] | None = None
 
 
 @dataclass(frozen=True, slots=True)
-class NodeFolders:
-    #: Values for ``--kubelet-root`` and ``--cdi-dir`` of ``dra-driver``.
-    kubelet_root: Path
-    cdi: Path
-
-    @classmethod
-    def create(cls, folder: Path) -> NodeFolders:
-        folders = cls(folder / "kubelet", folder / "cdi")
-        for path in (folders.registry, folders.plugins, folders.cdi):
-            path.mkdir(parents=True, exist_ok=True)
-        return folders
-
-    @property
-    def registry(self) -> Path:
-        """The folder in which drivers create their registration sockets."""
-        return self.kubelet_root / "plugins_registry"
-
-    @property
-    def plugins(self) -> Path:
-        """The folder in which drivers create their DRAPlugin sockets."""
-        return self.kubelet_root / "plugins"
-
-
-@dataclass(frozen=True, slots=True)
-class Sandbox:
+class Sandbox(Cluster):
     """A running sandbox. It stops at the end of a ``with`` block."""
 
     folder: Path
@@ -79,6 +67,7 @@ class Sandbox:
     #: Keeps the sandbox's standard input open. If this program ends, the sandbox stops, too.
     _process: subprocess.Popen[bytes] | None = field(default=None, repr=False)
     _children: list[subprocess.Popen[bytes]] = field(default_factory=list, repr=False)
+    _drivers: dict[str, _Driver] = field(default_factory=dict, repr=False)
 
     @classmethod
     def start(
@@ -178,21 +167,107 @@ class Sandbox:
     def run_driver(
         self,
         node: str,
-        profile: str,
+        profile: str | type | Path,
         options: Mapping[str, str] | None = None,
         config: Path | None = None,
+        *,
+        arguments: Sequence[str] = (),
     ) -> subprocess.Popen[bytes]:
+        """Start a driver on a node, in its own process. ``arguments`` are more of its flags.
+
+        ``profile`` is the driver's class, the name of an installed profile, or the path of a script
+        that calls ``api.main``. Its log has the name ``PROFILE-driver-NODE``.
+        """
+        if self.nodes and node not in self.nodes:
+            raise InvalidValue(f"the sandbox has no node {node!r}; use {', '.join(self.nodes)}")
+        name, program, environment = _program(profile)
         folders = self.node(node)
-        return self.run(
-            f"{profile}-driver-{node}",
-            "dra_driver",
-            f"--profile={profile}",
+        command = [
+            *program,
             f"--node-name={node}",
             f"--kubelet-root={folders.kubelet_root}",
             f"--cdi-dir={folders.cdi}",
+            f"--boot-id-file={folders.boot_id}",
             *(f"--option={key}={value}" for key, value in (options or {}).items()),
             *([] if config is None else [f"--config={config}"]),
+            *arguments,
+        ]
+        return self._start_driver(f"{name}-driver-{node}", _Driver(node, command, environment))
+
+    def _start_driver(self, name: str, driver: _Driver) -> subprocess.Popen[bytes]:
+        environment = {**driver.environment, "KUBECONFIG": str(self.kubeconfig)}
+        driver.process = processes.launch(
+            self.folder, name, driver.command, environment=environment, append=name in self._drivers
         )
+        self._drivers[name] = driver
+        self._children.append(driver.process)
+        return driver.process
+
+    def stop_driver(self, node: str, *, kill: bool = False) -> None:
+        """Stop the drivers that :meth:`run_driver` started on a node; with ``kill``, crash them."""
+        for name, driver in self._drivers.items():
+            if driver.node == node and driver.process:
+                if kill:
+                    driver.process.kill()
+                processes.stop(self.folder, [name])
+                driver.process.wait()
+                driver.process = None
+
+    def restart_driver(self, node: str, *, kill: bool = False) -> None:
+        """Stop the drivers of a node if they run, start them again, and wait until they serve."""
+        drivers = {name: driver for name, driver in self._drivers.items() if driver.node == node}
+        if not drivers:
+            raise InvalidValue(f"run_driver() has started no driver on node {node!r}")
+        self.stop_driver(node, kill=kill)
+        self._start_again(node)
+
+    def _start_again(self, node: str) -> None:
+        drivers = {name: driver for name, driver in self._drivers.items() if driver.node == node}
+        registry = self.node(node).registry
+        stale = _sockets(registry)
+        for name, driver in drivers.items():
+            self._start_driver(name, driver)
+        what = f"the drivers of {node} serve"
+        self.wait(what, lambda: len(_sockets(registry) - stale) >= len(drivers))
+
+    def reboot(self, node: str) -> None:
+        """Simulate a power failure: a node's drivers and containers end, and its CDI files vanish.
+
+        Returns when the drivers serve again. The pods then restart, see :meth:`wait_for_pod`.
+        """
+        self.wait(f"node {node} exists", lambda: self._boot_id(node))
+        self.stop_driver(node, kill=True)
+        folders = self.node(node)
+        shutil.rmtree(folders.cdi)
+        folders.cdi.mkdir()
+        boot_id = node_folders.boot(folders)
+        self.wait(f"node {node} has rebooted", lambda: self._boot_id(node) == boot_id)
+        self._start_again(node)
+
+    def _boot_id(self, node: str) -> str:
+        if node not in self.nodes:
+            raise InvalidValue(f"the sandbox has no node {node!r}; use {', '.join(self.nodes)}")
+        found = (item for item in self.objects("Node") if item["metadata"]["name"] == node)
+        return str(next(found, {}).get("status", {}).get("nodeInfo", {}).get("bootID", ""))
+
+    def container(
+        self, pod: str, name: str = "", namespace: str = "default", timeout: float = 60
+    ) -> Container:
+        """Wait for a pod, and return what a container of it got; without ``name``, the first."""
+        found = self.wait_for_pod(pod, namespace, timeout)
+        listed = containers.read(
+            self.node(found["spec"]["nodeName"]).pods, found["metadata"]["uid"]
+        )
+        if name and name not in listed:
+            raise InvalidValue(f"pod {pod} has no container {name!r}; use {', '.join(listed)}")
+        return listed[name or next(iter(listed))]
+
+    def _problem(self) -> str:
+        for name, driver in self._drivers.items():
+            if driver.process and (driver.process.poll() or 0) > 0:
+                output = processes.last_lines(self.folder, name)
+                return f"{name} has exited with status {driver.process.returncode}: {output}"
+        return ""
 
     def programs(self) -> dict[str, int]:
         return _programs(self.folder)
@@ -219,6 +294,40 @@ class Sandbox:
 
     def __exit__(self, *_: object) -> None:
         self.stop()
+
+
+def _program(profile: str | type | Path) -> tuple[str, list[str], dict[str, str]]:
+    """Returns a short name of a driver, the command that runs it, and its variables."""
+    module = [sys.executable, "-m", "dra_driver"]
+    if isinstance(profile, Path) or (isinstance(profile, str) and profile.endswith(".py")):
+        return Path(profile).stem, [sys.executable, str(Path(profile).absolute())], {}
+    if isinstance(profile, str):
+        return profile.rpartition(":")[2], [*module, f"--profile={profile}"], {}
+    if "<locals>" in profile.__qualname__:
+        raise InvalidValue(
+            f"another process cannot import the class {profile.__qualname__}; define it at the "
+            "top level of a module"
+        )
+    # pytest can import a file under a name that no other process would find.
+    file = Path(inspect.getfile(profile)).absolute()
+    path = file.parent if file.stem == "__init__" else file.with_suffix("")
+    parts = tuple(profile.__module__.split("."))
+    parts = parts if path.parts[-len(parts) :] == parts else (path.name,)
+    folders = [*sys.path, str(path.parents[len(parts) - 1])]
+    found = f"--profile={'.'.join(parts)}:{profile.__qualname__}"
+    return (
+        profile.__name__,
+        [*module, found],
+        {"PYTHONPATH": os.pathsep.join(filter(None, folders))},
+    )
+
+
+def _sockets(folder: Path) -> set[tuple[str, int]]:
+    found = set()
+    for path in folder.glob("*.sock"):
+        with contextlib.suppress(FileNotFoundError):
+            found.add((path.name, path.lstat().st_ctime_ns))
+    return found
 
 
 def remove(folder: Path) -> None:

@@ -39,7 +39,7 @@ def pages() -> dict[str, str]:
         "custom-resources.md": ("Custom resources", _custom_resources()),
     }
     for module in surface.API_MODULES:
-        name = f"{module.partition('.')[0].removeprefix('dra_')}-api.md"
+        name = f"{module.removeprefix('dra_').removesuffix('.api').rpartition('.')[2]}-api.md"
         found[name] = f"Python: `{module}`", python_api.page(module)
     return {
         name: blocks(f"# {title}", _NOTICE, text) + "\n" for name, (title, text) in found.items()

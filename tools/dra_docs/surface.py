@@ -34,7 +34,8 @@ PROGRAMS: Final = {"dra-driver": "dra_driver", "dra-operator": "dra_operator"}
 API_MODULES: Final = {
     "dra_driver.api": (),
     "dra_operator.api": (),
-    "dra_sandbox.sandbox": ("NodeFolders", "Sandbox", "SandboxFailed"),
+    "dra_sandbox.sandbox": (),
+    "dra_sandbox.conformance": ("Conformance",),
 }
 _EVENTS: Final = Path(__file__).with_name("events.yaml")
 #: The functions through which driver and operator send Events.

@@ -18,13 +18,13 @@ _READERS: Final[Mapping[str, Callable[[bytes], Any]]] = {
 }
 
 
-def edits(folders: Sequence[Path], ids: Iterable[str]) -> list[str]:
-    """Describe how the CDI devices in ``ids`` would modify a container, one line per change.
+def edits(folders: Sequence[Path], ids: Iterable[str]) -> list[Mapping[str, Any]]:
+    """Returns the ``containerEdits`` of the CDI devices in ``ids``, and those of their specs.
 
     If several folders define a device, the last one wins. Raises InvalidValue if none does.
     """
     specs = [spec for folder in folders for spec in _specs(folder)]
-    lines: list[str] = []
+    changes: list[Mapping[str, Any]] = []
     used: list[Mapping[str, Any]] = []
     for wanted in ids:
         kind, _, name = wanted.partition("=")
@@ -40,9 +40,14 @@ def edits(folders: Sequence[Path], ids: Iterable[str]) -> list[str]:
         spec, device = found[-1]
         if spec not in used:
             used.append(spec)
-            lines += _lines(spec.get("containerEdits") or {})
-        lines += _lines(device.get("containerEdits") or {})
-    return lines
+            changes.append(spec.get("containerEdits") or {})
+        changes.append(device.get("containerEdits") or {})
+    return changes
+
+
+def describe(changes: Iterable[Mapping[str, Any]]) -> list[str]:
+    """Returns a line for each change to a container."""
+    return list(dict.fromkeys(line for found in changes for line in _lines(found)))
 
 
 def _specs(folder: Path) -> Iterator[Mapping[str, Any]]:

@@ -45,11 +45,16 @@ class Claims:
             known = self._prepared.setdefault(claim["metadata"]["uid"], _Prepared(claim))
             known.pods.add(uid)  # before the lock, so that a running unprepare() keeps the entry
             async with known.lock:
-                for driver in _drivers(claim):
+                for driver in _drivers(claim, "NodePrepareResources"):
                     if driver not in known.devices:
                         known.devices[driver] = await self._plugins.prepare(driver, claim)
             devices[name] = tuple(d for prepared in known.devices.values() for d in prepared)
         return devices
+
+    def forget_devices(self) -> None:
+        """After a reboot each claim must be prepared again. It must still be unprepared later."""
+        for known in self._prepared.values():
+            known.devices.clear()
 
     async def unprepare(self, pod_uid: str) -> None:
         """Unprepare the claims that only this pod uses. After PreparationFailed, call it again."""
@@ -58,7 +63,7 @@ class Claims:
                 continue
             async with known.lock:
                 if known.pods == {pod_uid}:
-                    for driver in _drivers(known.claim):
+                    for driver in _drivers(known.claim, "NodeUnprepareResources"):
                         await self._plugins.unprepare(driver, known.claim)
                         known.devices.pop(driver, None)
                 known.pods.discard(pod_uid)
@@ -115,7 +120,10 @@ def cdi_ids(
     yield from dict.fromkeys(ids)
 
 
-def _drivers(claim: JSON) -> list[str]:
+def _drivers(claim: JSON, operation: str) -> list[str]:
+    """Returns the drivers of a claim, except those whose devices all skip the operation."""
     allocation = (claim.get("status") or {}).get("allocation") or {}
     results = (allocation.get("devices") or {}).get("results") or []
-    return sorted({result["driver"] for result in results})
+    return sorted(
+        {r["driver"] for r in results if not {"*", operation} & {*r.get("skipNodeOperations", ())}}
+    )

@@ -3,6 +3,7 @@
 from __future__ import annotations
 
 import asyncio
+import contextlib
 import os
 import platform
 from datetime import UTC, datetime
@@ -18,6 +19,7 @@ from dra_sandbox.kubelet.claims import Claims
 from dra_sandbox.kubelet.health import HealthCache
 from dra_sandbox.kubelet.plugins import Plugins
 from dra_sandbox.kubelet.pods import Pods
+from dra_sandbox.node_folders import NodeFolders
 
 _log = structlog.get_logger(__name__)
 
@@ -36,20 +38,27 @@ _ARCHITECTURES: Final = {"x86_64": "amd64", "aarch64": "arm64"}
 
 
 class Kubelet:
-    """Runs the pods of a node.
-
-    Drivers put registration sockets into the folder ``registry``, and CDI files into ``cdi``.
-    """
+    """Runs the pods of a node. The node is rebooted when its boot ID changes."""
 
     def __init__(
-        self, api: AsyncApiClient, name: str, registry: Path, cdi: Path, server: Server
+        self, api: AsyncApiClient, name: str, folders: NodeFolders, server: Server
     ) -> None:
         self._features = [gate for gate in _DECLARED if server.has(gate)]
         self._api = api
         self._name = name
         health = HealthCache()
-        self._plugins = Plugins(registry, self._registration_changed, health)
-        self._pods = Pods(api, name, Claims(api, self._plugins), (*_CDI_FOLDERS, cdi), health)
+        self._plugins = Plugins(folders.registry, self._registration_changed, health)
+        self._pods = Pods(
+            api,
+            name,
+            Claims(api, self._plugins),
+            (*_CDI_FOLDERS, folders.cdi),
+            health,
+            folder=folders.pods,
+        )
+        self._boot_file = folders.boot_id
+        self._boot_id = folders.boot_id.read_text()
+        self._heartbeat = asyncio.Event()
         self._deletions: dict[str, asyncio.Task[None]] = {}
         self.logs = self._pods.logs
 
@@ -59,6 +68,16 @@ class Kubelet:
             group.create_task(self._send_heartbeats(port))
             group.create_task(self._plugins.run())
             group.create_task(self._pods.run())
+            group.create_task(self._watch_boots())
+
+    async def _watch_boots(self) -> None:
+        while True:
+            await asyncio.sleep(0.1)
+            with contextlib.suppress(FileNotFoundError):  # the sandbox is being removed
+                if (boot_id := self._boot_file.read_text()) != self._boot_id:
+                    await self._pods.reboot()
+                    self._boot_id = boot_id
+                    self._heartbeat.set()
 
     def _registration_changed(self, driver: str, registered: bool) -> None:
         deletion = self._deletions.pop(driver, None)
@@ -87,16 +106,18 @@ class Kubelet:
     async def _send_heartbeats(self, port: int) -> None:
         path = f"/api/v1/nodes/{self._name}/status"
         while True:
+            self._heartbeat.clear()
             try:
                 await self._create_node()
-                status = _node_status(self._name, port, self._features)
+                status = _node_status(self._name, port, self._features, self._boot_id)
                 await self._api.request("PATCH", path, status, content=STRATEGIC_PATCH)
                 await self._renew_lease()
             except ApiError as error:
                 _log.warning("failed to update node, will retry", node=self._name, error=str(error))
                 await asyncio.sleep(1.0)
                 continue
-            await asyncio.sleep(_HEARTBEAT)
+            with contextlib.suppress(TimeoutError):
+                await asyncio.wait_for(self._heartbeat.wait(), _HEARTBEAT)
 
     async def _create_node(self) -> None:
         labels = {
@@ -127,7 +148,7 @@ def _architecture() -> str:
     return _ARCHITECTURES.get(platform.machine(), platform.machine())
 
 
-def _node_status(name: str, port: int, features: list[str]) -> JSON:
+def _node_status(name: str, port: int, features: list[str], boot_id: str) -> JSON:
     time = now()
     capacity = {"cpu": str(os.cpu_count() or 1), "memory": "8Gi", "pods": "1000"}
     return {
@@ -142,7 +163,7 @@ def _node_status(name: str, port: int, features: list[str]) -> JSON:
             "daemonEndpoints": {"kubeletEndpoint": {"Port": port}},
             "nodeInfo": {
                 "architecture": _architecture(),
-                "bootID": "",
+                "bootID": boot_id,
                 "containerRuntimeVersion": "sandbox://1",
                 "kernelVersion": platform.release(),
                 "kubeProxyVersion": "",

@@ -11,6 +11,7 @@ from typing import Final
 import structlog
 
 from dra_core.errors import ApiConflict, ApiError, ApiNotFound, DraError
+from dra_sandbox import containers
 from dra_sandbox.client import (
     JSON,
     STRATEGIC_PATCH,
@@ -52,7 +53,10 @@ class Pods:
         claims: Claims,
         cdi_folders: Sequence[Path],
         health: HealthCache,
+        *,
+        folder: Path,
     ) -> None:
+        self._folder = folder
         self._health = health
         self._api = api
         self._node = node
@@ -81,6 +85,23 @@ class Pods:
             self._tasks[uid] = self._group.create_task(self._run(pod), name="start")
         if kind == "DELETED":
             self._tasks.pop(uid, None)
+
+    async def reboot(self) -> None:
+        """End all containers, and start those of the pods that have not finished again."""
+        pods = [
+            (pod, task)
+            for pod in self._informer.objects.values()
+            if (task := self._tasks.get(pod["metadata"]["uid"])) and task.get_name() == "start"
+            if not is_finished(pod)
+        ]
+        for _, task in pods:
+            task.cancel()
+        await asyncio.gather(*(task for _, task in pods), return_exceptions=True)
+        self._claims.forget_devices()
+        for pod, task in pods:
+            await self._set_status(pod, _restarting(pod))
+            if self._tasks.get(uid := pod["metadata"]["uid"]) is task:  # it was not deleted
+                self._tasks[uid] = self._group.create_task(self._run(pod), name="start")
 
     async def _run(self, pod: JSON) -> None:
         devices, status = await self._start(pod)
@@ -138,9 +159,13 @@ class Pods:
             pod = self._informer.objects.get(key(pod), pod)
             try:
                 devices = await self._claims.prepare(pod)
-                for container in pod["spec"]["containers"]:
-                    lines = cdi.edits(self._cdi, cdi_ids(pod, container, devices))
-                    self.logs[*key(pod), container["name"]] = _log_text(lines)
+                edits = {
+                    container["name"]: cdi.edits(self._cdi, cdi_ids(pod, container, devices))
+                    for container in _containers(pod)
+                }
+                containers.write(self._folder, pod["metadata"]["uid"], edits)
+                for name, changes in edits.items():
+                    self.logs[*key(pod), name] = _log_text(cdi.describe(changes))
                 same = {"metadata": {"uid": pod["metadata"]["uid"]}}
                 status = _running(pod, self._node)
                 await self._informer.patch(pod, same | {"status": status}, STRATEGIC_PATCH)
@@ -160,8 +185,9 @@ class Pods:
         if starting is not None:
             await asyncio.wait({starting})
         await self._unprepare(pod)
-        for container in pod["spec"]["containers"]:
+        for container in _containers(pod):
             self.logs.pop((*key(pod), container["name"]), None)
+        containers.remove(self._folder, pod["metadata"]["uid"])
         await self._delete(pod)
 
     async def _unprepare(self, pod: JSON) -> None:
@@ -185,6 +211,25 @@ class Pods:
                 await asyncio.sleep(_RETRY)
             else:
                 return
+
+
+def _containers(pod: JSON) -> list[JSON]:
+    return [*pod["spec"]["containers"], *(pod["spec"].get("initContainers") or ())]
+
+
+def _restarting(pod: JSON) -> JSON:
+    waiting = {"ready": False, "started": False, "state": {"waiting": {"reason": "Unknown"}}}
+    statuses = pod["status"].get("containerStatuses") or []
+    return {
+        "conditions": [
+            {"type": kind, "status": "False", "lastTransitionTime": now()}
+            for kind in ("ContainersReady", "Ready")
+        ],
+        "containerStatuses": [
+            item | waiting | {"restartCount": item["restartCount"] + item["ready"]}
+            for item in statuses
+        ],
+    }
 
 
 def _log_text(lines: list[str]) -> str:
@@ -217,6 +262,27 @@ def _finished(running: JSON, code: int) -> JSON:
 def _running(pod: JSON, node: str) -> JSON:
     time = now()
     true = ("PodReadyToStartContainers", "Initialized", "ContainersReady", "Ready")
+    before = (pod.get("status") or {}).get("containerStatuses") or ()
+    restarts = {item["name"]: item["restartCount"] for item in before}
+
+    def status(container: JSON) -> JSON:
+        return {
+            "name": container["name"],
+            "image": container.get("image", ""),
+            "imageID": "",
+            "containerID": f"sandbox://{node}/{pod['metadata']['uid']}/{container['name']}",
+            "ready": True,
+            "started": True,
+            "restartCount": restarts.get(container["name"], 0),
+            "state": {"running": {"startedAt": time}},
+        }
+
+    ended = {"exitCode": 0, "reason": "Completed", "startedAt": time, "finishedAt": time}
+    completed = {"started": False, "state": {"terminated": ended}}
+    first = [
+        status(container) | ({} if container.get("restartPolicy") == "Always" else completed)
+        for container in pod["spec"].get("initContainers") or ()
+    ]
     return {
         "phase": "Running",
         "startTime": time,
@@ -226,17 +292,6 @@ def _running(pod: JSON, node: str) -> JSON:
         "conditions": [
             {"type": kind, "status": "True", "lastTransitionTime": time} for kind in true
         ],
-        "containerStatuses": [
-            {
-                "name": container["name"],
-                "image": container.get("image", ""),
-                "imageID": "",
-                "containerID": f"sandbox://{node}/{pod['metadata']['uid']}/{container['name']}",
-                "ready": True,
-                "started": True,
-                "restartCount": 0,
-                "state": {"running": {"startedAt": time}},
-            }
-            for container in pod["spec"]["containers"]
-        ],
+        "containerStatuses": [status(container) for container in pod["spec"]["containers"]],
+        **({"initContainerStatuses": first} if first else {}),
     }

@@ -1,0 +1,202 @@
+"""What a test does with the API server: apply YAML, read objects, wait for pods."""
+
+from __future__ import annotations
+
+import contextlib
+import time
+from collections.abc import Callable, Iterator, Mapping
+from functools import lru_cache
+from pathlib import Path
+from typing import TYPE_CHECKING, Any, Final, TypeVar
+
+import yaml
+
+from dra_core.errors import ApiNotFound, DraError, InvalidValue
+
+if TYPE_CHECKING:
+    from dra_service.kube.client import ApiClient
+
+T = TypeVar("T")
+JSON = dict[str, Any]
+
+_POLL: Final = 0.05
+_APPLY: Final = "application/apply-patch+yaml"
+#: Where kinds are looked up first. Discovery of all groups would take many requests.
+_USUAL: Final = ("v1", "resource.k8s.io/v1", "apps/v1")
+
+
+class SandboxFailed(DraError):
+    """The sandbox or one of its programs did not start, or a state was not reached in time."""
+
+
+class Cluster:
+    """Reads and writes the objects of a cluster. If the API server refuses, DraError is raised."""
+
+    @property
+    def kubeconfig(self) -> Path:
+        raise NotImplementedError
+
+    def apply(
+        self, *sources: str | Path | Mapping[str, Any], namespace: str = "default"
+    ) -> list[JSON]:
+        """Create or update objects, as ``kubectl apply --server-side`` does, and return them.
+
+        A source is YAML text, an object, or the path of a file or of a folder with YAML files.
+        """
+        applied = []
+        for item in (found for source in sources for found in _objects(source)):
+            metadata = item["metadata"]
+            where = metadata.get("namespace") or namespace
+            path = f"{self._path(item['kind'], where, item['apiVersion'])}/{metadata['name']}"
+            query = {"fieldManager": "test", "force": "true", "fieldValidation": "Strict"}
+            applied.append(self._api.request("PATCH", path, query, item, content=_APPLY))
+        return applied
+
+    def get(self, kind: str, name: str, namespace: str = "default") -> JSON:
+        """Returns an object. ``kind`` is as for kubectl: ``Pod``, ``resourceclaims``."""
+        return self._api.request("GET", f"{self._path(kind, namespace)}/{name}")
+
+    def objects(self, kind: str, namespace: str = "default") -> list[JSON]:
+        pages = self._api.pages(self._path(kind, namespace))
+        return [item for page in pages for item in page["items"] or ()]
+
+    def delete(self, kind: str, name: str, namespace: str = "default", timeout: float = 60) -> None:
+        """Delete an object if it exists, and wait until it is gone. A pod is unprepared then."""
+        path = f"{self._path(kind, namespace)}/{name}"
+        with contextlib.suppress(ApiNotFound):
+            uid = self._api.request("GET", path)["metadata"]["uid"]
+            self._api.request("DELETE", path)
+            self.wait(
+                f"{kind} {namespace}/{name} is gone",
+                lambda: self._api.request("GET", path)["metadata"]["uid"] != uid,
+                timeout,
+            )
+
+    def events(self, name: str, namespace: str = "default") -> list[str]:
+        """Returns the Events about an object, such as a pod or a node, as ``reason: message``."""
+        return [
+            f"{event.get('reason')}: {event.get('message') or event.get('note')}"
+            for event in self._events(namespace)
+            if (event.get("involvedObject") or event.get("regarding") or {}).get("name") == name
+        ]
+
+    def _events(self, namespace: str) -> list[JSON]:
+        found: dict[str, JSON] = {}
+        for root in ("/apis/events.k8s.io/v1", "/api/v1"):
+            for page in self._api.pages(f"{root}/namespaces/{namespace}/events"):
+                found |= {event["metadata"]["uid"]: event for event in page["items"] or ()}
+        return list(found.values())
+
+    def logs(self, pod: str, container: str = "", namespace: str = "default") -> str:
+        path = f"{self._path('Pod', namespace)}/{pod}/log"
+        query = {"container": container} if container else {}
+        with self._api.open("GET", path, query, accept="*/*", silence=20.0) as response:
+            return response.read().decode()
+
+    def wait(self, what: str, check: Callable[[], T | None], timeout: float = 60) -> T:
+        """Call ``check`` until it returns a true value, and return that.
+
+        Raises SandboxFailed after ``timeout`` seconds, or at once if a driver has exited.
+        """
+        end = time.monotonic() + timeout
+        while not (found := check()):
+            if problem := self._problem():
+                raise SandboxFailed(f"waited until {what}, but {problem}")
+            if time.monotonic() > end:
+                raise SandboxFailed(f"waited {timeout:g} s in vain until {what}")
+            time.sleep(_POLL)
+        return found
+
+    def _problem(self) -> str:
+        return ""
+
+    def wait_for_pod(self, name: str, namespace: str = "default", timeout: float = 60) -> JSON:
+        """Wait until a pod is ready, and return it. If it fails, the error has the pod's Events."""
+
+        def ready() -> JSON | None:
+            pod = self.get("Pod", name, namespace)
+            conditions = pod["status"].get("conditions") or ()
+            met = any((c["type"], c["status"]) == ("Ready", "True") for c in conditions)
+            return pod if met or pod["status"].get("phase") == "Succeeded" else None
+
+        try:
+            return self.wait(f"pod {namespace}/{name} is ready", ready, timeout)
+        except SandboxFailed as error:
+            raise SandboxFailed("\n".join([str(error), *self.events(name, namespace)])) from None
+
+    def claim_of(self, pod: str, claim: str = "", namespace: str = "default") -> JSON:
+        """Returns a ResourceClaim of a scheduled pod, by its name in the pod; or its first one."""
+        found = self.get("Pod", pod, namespace)
+        status = found["status"]
+        listed = [
+            *found["spec"].get("resourceClaims", ()),
+            *status.get("resourceClaimStatuses", ()),
+        ]
+        names = {item["name"]: item.get("resourceClaimName") for item in listed}
+        names[""] = next(iter(names.values()), None) or status.get(
+            "extendedResourceClaimStatus", {}
+        ).get("resourceClaimName")
+        if not (name := names.get(claim)):
+            raise InvalidValue(f"pod {namespace}/{pod} has no claim {claim}".rstrip())
+        return self.get("ResourceClaim", name, namespace)
+
+    @property
+    def _api(self) -> ApiClient:
+        return _client(self.kubeconfig, self.kubeconfig.read_bytes())
+
+    def _path(self, kind: str, namespace: str, version: str = "") -> str:
+        for served in [version] if version else self._versions():
+            root = f"/apis/{served}" if "/" in served else f"/api/{served}"
+            for item in _resources(self._api, root):
+                names = item["kind"].lower(), item["name"], *item.get("shortNames", ())
+                if kind.lower() in names and "/" not in item["name"]:
+                    scope = f"/namespaces/{namespace}" if item["namespaced"] else ""
+                    return f"{root}{scope}/{item['name']}"
+        raise InvalidValue(f"the API server has no kind {kind!r}{version and f' in {version}'}")
+
+    def _versions(self) -> Iterator[str]:
+        yield from _USUAL
+        for group in self._api.request("GET", "/apis")["groups"]:
+            yield from (version["groupVersion"] for version in group["versions"])
+
+
+@lru_cache(maxsize=8)
+def _client(kubeconfig: Path, _content: bytes) -> ApiClient:
+    from dra_service.kube.client import ApiClient  # noqa: PLC0415 (0.5 s, 40 MB)
+
+    return ApiClient.connect(kubeconfig)
+
+
+def _resources(api: ApiClient, root: str) -> list[JSON]:
+    try:
+        if root.partition("/")[2].partition("/")[2] in _USUAL:
+            return _built_in(api, root)
+        return list(api.request("GET", root)["resources"])
+    except ApiNotFound:
+        return []
+
+
+@lru_cache(maxsize=32)
+def _built_in(api: ApiClient, root: str) -> list[JSON]:
+    return list(api.request("GET", root)["resources"])
+
+
+def _objects(source: str | Path | Mapping[str, Any]) -> Iterator[JSON]:
+    documents: list[Any]
+    if isinstance(source, Mapping):
+        documents = [dict(source)]
+    elif isinstance(source, str) and ("\n" in source or source.startswith("{")):
+        documents = list(yaml.safe_load_all(source))
+    else:
+        path = Path(source)
+        files = sorted([*path.glob("*.yaml"), *path.glob("*.yml")]) if path.is_dir() else [path]
+        texts = [file.read_text() for file in files if file.stem != "kustomization"]
+        documents = [item for text in texts for item in yaml.safe_load_all(text)]
+    for item in filter(None, documents):
+        fields = item if isinstance(item, dict) else {}
+        if fields.get("kind") == "List":
+            yield from (found for part in fields.get("items") or () for found in _objects(part))
+        elif {"apiVersion", "kind"} <= fields.keys() and (item.get("metadata") or {}).get("name"):
+            yield item
+        else:
+            raise InvalidValue(f"{str(item)[:80]} needs apiVersion, kind and metadata.name")

@@ -1,0 +1,61 @@
+"""What simulated containers got from their devices. The kubelet writes it, and tests read it."""
+
+from __future__ import annotations
+
+import json
+from collections.abc import Mapping, Sequence
+from dataclasses import dataclass
+from pathlib import Path, PurePosixPath
+from typing import Any
+
+#: The ``containerEdits`` of the CDI devices of a container, in order.
+Edits = Sequence[Mapping[str, Any]]
+
+
+@dataclass(frozen=True, slots=True)
+class Container:
+    """What a container got from its devices."""
+
+    env: Mapping[str, str]
+    #: The CDI descriptions of device nodes, by their paths in the container.
+    devices: Mapping[str, Mapping[str, Any]]
+    #: Paths on the host, by their paths in the container.
+    mounts: Mapping[str, Path]
+    hooks: Sequence[Mapping[str, Any]]
+    groups: Sequence[int]
+
+    def read_text(self, path: str) -> str:
+        """Returns the content of a mounted file, by its path in the container."""
+        for inside in sorted(self.mounts, reverse=True):
+            if PurePosixPath(path).is_relative_to(inside):
+                return (self.mounts[inside] / PurePosixPath(path).relative_to(inside)).read_text()
+        raise FileNotFoundError(f"{path} is in none of the mounts {sorted(self.mounts)}")
+
+
+def container(edits: Edits) -> Container:
+    def listed(name: str) -> list[Any]:
+        return [item for found in edits for item in found.get(name) or ()]
+
+    return Container(
+        env=dict(variable.partition("=")[::2] for variable in listed("env")),
+        devices={node["path"]: node for node in listed("deviceNodes")},
+        mounts={mount["containerPath"]: Path(mount["hostPath"]) for mount in listed("mounts")},
+        hooks=listed("hooks"),
+        groups=listed("additionalGids"),
+    )
+
+
+def write(folder: Path, pod_uid: str, containers: Mapping[str, Edits]) -> None:
+    folder.mkdir(exist_ok=True)
+    temporary = folder / f"{pod_uid}.tmp"
+    temporary.write_text(json.dumps(containers))
+    temporary.replace(folder / f"{pod_uid}.json")
+
+
+def read(folder: Path, pod_uid: str) -> dict[str, Container]:
+    found = json.loads((folder / f"{pod_uid}.json").read_bytes())
+    return {name: container(edits) for name, edits in found.items()}
+
+
+def remove(folder: Path, pod_uid: str) -> None:
+    (folder / f"{pod_uid}.json").unlink(missing_ok=True)

@@ -1,0 +1,62 @@
+"""A pytest plugin with the fixture ``dra_sandbox``. pytest loads it if dragoman is installed."""
+
+from __future__ import annotations
+
+import contextlib
+import uuid
+from collections.abc import Generator, Iterator
+from typing import TYPE_CHECKING, Any
+
+import pytest
+
+if TYPE_CHECKING:
+    from dra_sandbox.sandbox import Sandbox
+
+pytest.register_assert_rewrite("dra_sandbox.conformance")
+
+_RUNNING = pytest.StashKey[list["Sandbox"]]()
+
+
+def pytest_configure(config: pytest.Config) -> None:
+    config.stash[_RUNNING] = []
+    config.addinivalue_line(
+        "markers",
+        "dra_sandbox(**arguments): arguments of Sandbox.start for the fixture dra_sandbox, such as "
+        "nodes, feature_gates and evict",
+    )
+
+
+@contextlib.contextmanager
+def running(request: pytest.FixtureRequest, **defaults: Any) -> Iterator[Sandbox]:
+    """Runs a sandbox for a fixture. Its logs are shown with each test that fails meanwhile."""
+    from dra_sandbox.sandbox import Sandbox  # noqa: PLC0415 - every run of pytest loads this module
+
+    arguments = {"nodes": ["node-1"], **defaults}
+    for marker in reversed(list(request.node.iter_markers("dra_sandbox"))):
+        arguments |= marker.kwargs
+    sandboxes = request.config.stash.setdefault(_RUNNING, [])
+    with Sandbox.start(f"t{uuid.uuid4().hex[:8]}", **arguments) as sandbox:
+        sandboxes.append(sandbox)
+        try:
+            yield sandbox
+        finally:
+            sandboxes.remove(sandbox)
+
+
+@pytest.fixture
+def dra_sandbox(request: pytest.FixtureRequest) -> Iterator[Sandbox]:
+    """A new sandbox with the node ``node-1``. The marker ``dra_sandbox`` changes its settings."""
+    with running(request) as sandbox:
+        yield sandbox
+
+
+@pytest.hookimpl(wrapper=True)
+def pytest_runtest_makereport(
+    item: pytest.Item,
+) -> Generator[None, pytest.TestReport, pytest.TestReport]:
+    report = yield
+    for sandbox in item.config.stash[_RUNNING] if report.failed else ():
+        for path in sorted(sandbox.folder.glob("*.log")):
+            lines = sandbox.log(path.stem).splitlines()[-40:]
+            report.sections.append((f"Log of {path.stem}", "\n".join(lines)))
+    return report
