@@ -36,7 +36,7 @@ from dra_driver.cluster_publisher import ClusterPublisher
 from dra_driver.health.faults import Faults
 from dra_driver.health.monitor import HealthMonitor
 from dra_driver.interfaces import Context, Driver, HealthSource, Profile
-from dra_driver.kubelet import health, services, sockets
+from dra_driver.kubelet import health, pod_resources, services, sockets
 from dra_driver.kubelet.unix_server import UnixServer
 from dra_driver.linux import files
 from dra_driver.process import config
@@ -162,6 +162,9 @@ class _KubeletPlugin:
             node_capacity=lambda: _capacity(api, self._node.name),
             set_binding_condition=conditions.set,
             health_changed=self._check_health,
+            device_plugin_users=partial(
+                pod_resources.device_plugin_users, self._node.pod_resources_dir
+            ),
         )
         driver = self._lifetime.create_driver(context)
         if not isinstance(driver, Driver):

@@ -110,6 +110,9 @@ class Context:
     at_shutdown: Callable[[Callable[[], object]], None] = lambda _: None
     #: Metrics in this registry of prometheus-client are served at ``/metrics``.
     metrics: CollectorRegistry = field(default_factory=_registry)
+    #: Returns the pods (``namespace/name``) that have devices of device plugins, by extended
+    #: resource. None if the kubelet's folder ``pod-resources`` is not mounted; raises DraError.
+    device_plugin_users: Callable[[], Mapping[str, Sequence[str]] | None] = lambda: None
 
     @property
     def node_name(self) -> NodeName:

@@ -14,5 +14,6 @@ modules                    gRPC service (and the name it is advertised by)
                            (``v1beta1.DRAPlugin``)
 ``dra_health_v1``          ``v1.DRAResourceHealth`` (the same)
 ``dra_health_v1alpha1``    ``v1alpha1.DRAResourceHealth`` (the same)
+``podresources_v1``        ``v1.PodResourcesLister`` (served by the kubelet)
 =========================  =======================================================
 """

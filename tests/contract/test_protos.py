@@ -107,10 +107,15 @@ def test_descriptor_is_that_of_the_kubelet(module: str) -> None:
     assert differences(ours(module), theirs(PACKAGES[module])) == []
 
 
+def test_the_part_of_pod_resources_is_that_of_the_kubelet() -> None:
+    found = differences(ours("podresources_v1"), theirs("podresources"))
+    assert [line for line in found if line.startswith("-")] == []
+
+
 def test_every_proto_file_is_compared() -> None:
-    assert {path.stem for path in STUBS.glob("*.proto")} == PACKAGES.keys()
+    assert {path.stem for path in STUBS.glob("*.proto")} == {*PACKAGES, "podresources_v1"}
     golden = json.loads(GOLDEN.read_text(encoding="utf-8"))
-    assert golden["files"].keys() == set(PACKAGES.values())
+    assert golden["files"].keys() == {*PACKAGES.values(), "podresources"}
     assert golden["kubelet"] == f"v{KUBELET}"
 
 
@@ -279,7 +284,7 @@ def test_a_tool_of_another_version_is_named_with_the_way_to_install() -> None:
 
 def test_all_stubs_live_in_one_process_without_a_warning() -> None:
     modules = sorted(path.stem for path in STUBS.glob("*_pb2*.py"))
-    assert len(modules) == 2 * len(PACKAGES)
+    assert len(modules) == 2 * len(list(STUBS.glob("*.proto")))
     program = "".join(f"import dra_protos.{module}\n" for module in modules)
     result = subprocess.run(
         [sys.executable, "-W", "error", "-c", program],

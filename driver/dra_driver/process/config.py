@@ -63,6 +63,7 @@ class NodeSettings:
     cdi_dir: Path
     plugin_dir: Path
     registry_dir: Path
+    pod_resources_dir: Path
     claim_timeout: float
     on_orphan: str
     orphan_interval: float
@@ -294,6 +295,7 @@ def _node(
         _absolute("cdi-dir", cdi_dir),
         root / "plugins" / driver,
         root / "plugins_registry",
+        root / "pod-resources",
         **others,
     )
 

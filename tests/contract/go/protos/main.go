@@ -19,6 +19,7 @@ import (
 	drav1 "k8s.io/kubelet/pkg/apis/dra/v1"
 	drav1beta1 "k8s.io/kubelet/pkg/apis/dra/v1beta1"
 	registrationv1 "k8s.io/kubelet/pkg/apis/pluginregistration/v1"
+	podresourcesv1 "k8s.io/kubelet/pkg/apis/podresources/v1"
 )
 
 type output struct {
@@ -69,6 +70,12 @@ func run() error {
 		}
 		result.Files[string(file.Package())] = value
 	}
+	// Its package has the same name as that of the health service.
+	pods, err := plain(podresourcesv1.File_staging_src_k8s_io_kubelet_pkg_apis_podresources_v1_api_proto)
+	if err != nil {
+		return fmt.Errorf("podresources: %w", err)
+	}
+	result.Files["podresources"] = pods
 	encoder := json.NewEncoder(os.Stdout)
 	encoder.SetIndent("", " ")
 	return encoder.Encode(result)
