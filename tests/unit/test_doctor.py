@@ -59,6 +59,13 @@ def test_a_rule_that_taints_all_devices() -> None:
     assert found(resource_slice(OLD), device, everything) == expected
 
 
+def test_a_rule_for_a_shared_device_misses_its_copies() -> None:
+    copies = resource_slice(OLD)
+    copies["spec"]["devices"] = [{"name": "fuse-share-1"}]
+    (finding,) = examine(view(copies, rule("one", "NoExecute", device="fuse")))
+    assert "misses copies such as fuse-share-1" in finding.text
+
+
 def test_an_old_server_and_a_feature_gate_that_was_turned_off() -> None:
     (old,) = examine_api(ApiFacts(33, ("v1beta2", "v1beta1"), {"DRADeviceTaints": False}))
     assert (old.code, "v1beta2" in old.text) == (Code.API_VERSION, True)

@@ -71,6 +71,7 @@ def from_server(
         client.request("GET", f"{RESOURCES}/deviceclasses", {"limit": "1"})  # has it DRA at all?
         raise ApiNotFound(f"{subject} does not exist") from error
     snapshots.read(client, cluster, subject.namespace, notice)
+    snapshots.read_beside_blocked(client, cluster, [found])
     if subject.kind == "Pod" and any("/" in name for name in requests(found)):
         stored = any(item.spec.extended_resource_name for item in cluster.classes.values())
         cluster.drops_extended_resources = not stored and api_facts.is_off(client, _EXTENDED)

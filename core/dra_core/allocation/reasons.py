@@ -173,6 +173,9 @@ class Code(enum.StrEnum):
     #: The driver could not prepare the devices on the node.
     #: Fix: see the message and the driver's log.
     PREPARE_FAILED = "prepare-failed"
+    #: The kubelet still takes an extended resource for one of a device plugin that was removed.
+    #: Fix: delete the pods that got it from the plugin.
+    FORMER_PLUGIN = "former-plugin"
     #: No node can run the pod, whatever its devices.
     #: Fix: change the pod's `nodeSelector`, affinity or tolerations.
     NO_NODE = "no-node"

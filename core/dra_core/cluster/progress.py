@@ -25,6 +25,7 @@ from dra_core.allocation.nodes import (
 )
 from dra_core.allocation.places import Places
 from dra_core.allocation.reasons import Code, Finding, Unschedulable
+from dra_core.cluster.former_plugins import blocked_by_former_plugin
 from dra_core.cluster.snapshot import ClusterSnapshot
 from dra_core.control.binding import binding_state
 from dra_core.model.claims import PODS_MAX, AllocationResult, Claim
@@ -70,6 +71,9 @@ def _on_node(name: str, pod: JSON, cluster: ClusterSnapshot) -> Finding:
     node = pod["spec"]["nodeName"]
     claims = [c for c in _claims(pod, cluster) if isinstance(c, Claim) and c.results is not None]
     devices = tuple(map(_allocated, claims))
+    if blocked := blocked_by_former_plugin(pod, cluster):
+        text = f"{name} cannot start a container: {blocked}"
+        return Finding(Code.FORMER_PLUGIN, text, {"node": node}, devices)
     if (pod.get("status") or {}).get("phase") == "Running":
         return Finding(Code.POD_RUNNING, f"{name} runs on {node}", {"node": node}, devices)
     if obstacles := tuple(_not_scheduled(pod, cluster)):

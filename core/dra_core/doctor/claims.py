@@ -5,6 +5,7 @@ from __future__ import annotations
 from collections import defaultdict
 from collections.abc import Iterator
 
+from dra_core.cluster.former_plugins import blocked_by_former_plugin
 from dra_core.doctor.findings import Code, Finding
 from dra_core.doctor.view import View, writes
 from dra_core.errors import listed
@@ -110,6 +111,12 @@ def preparation(view: View) -> Iterator[Finding]:
             where = f"its devices are not prepared on {pod['spec'].get('nodeName')}"
             text = f"{where}: {event.get('message')}"
             yield Finding(Code.PREPARE_FAILED, f"Pod {namespace}/{name}", text)
+
+
+def former_plugins(view: View) -> Iterator[Finding]:
+    for key, pod in view.cluster.objects.get("Pod", {}).items():
+        if blocked := blocked_by_former_plugin(pod, view.cluster):
+            yield Finding(Code.FORMER_PLUGIN, f"Pod {'/'.join(key)}", blocked)
 
 
 def _is_about(event: JSON, pod: JSON) -> bool:

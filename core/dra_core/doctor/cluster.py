@@ -37,6 +37,7 @@ CHECKS: Final = (
     Check(claims.removed, "removed devices in use"),
     Check(claims.tainted, "tainted devices in use"),
     Check(claims.preparation, "pods whose devices cannot be prepared", ("Pod", "Event")),
+    Check(claims.former_plugins, "pods that a removed device plugin blocks", ("Pod",)),
 )
 
 

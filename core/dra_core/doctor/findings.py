@@ -65,6 +65,9 @@ class Code(enum.StrEnum):
     TAINTED_IN_USE = "tainted-in-use"
     #: A pod waits on its node, because the driver cannot prepare its devices.
     PREPARE_FAILED = "prepare-failed"
+    #: A container cannot start, because the kubelet still takes its extended resource for one of a
+    #: device plugin that was removed.
+    FORMER_PLUGIN = "former-plugin"
     # A node
     #: Drivers cannot register: the kubelet's folder is missing or not writable.
     KUBELET_FOLDER = "kubelet-folder"
@@ -111,6 +114,7 @@ _ADVICE: Final[Mapping[Code, tuple[Severity, str]]] = {
     Code.DEVICE_REMOVED: (_ERROR, "plug the device in again, or delete its pods"),
     Code.TAINTED_IN_USE: (_WARNING, "move the pods to other devices, or remove the taint"),
     Code.PREPARE_FAILED: (_ERROR, "see the log of the driver on that node"),
+    Code.FORMER_PLUGIN: (_ERROR, "delete the pods that got the resource from the plugin"),
     Code.KUBELET_FOLDER: (_ERROR, "start the kubelet, or name its folder with --kubelet-root"),
     Code.KUBELET_STOPPED: (_ERROR, "start the kubelet: systemctl status kubelet"),
     Code.SOCKET_STALE: (_WARNING, "restart the driver; if it was uninstalled, delete the socket"),

@@ -14,6 +14,7 @@ from dra_core.doctor.view import View, writes
 from dra_core.errors import listed
 from dra_core.model.requests import DeviceClass
 from dra_core.model.taints import Effect
+from dra_core.names import original_name
 from dra_core.quantity import Quantity
 
 _PCI_ADDRESS: Final = "resource.kubernetes.io/pciBusID"
@@ -136,7 +137,11 @@ def taint_rules(view: View) -> Iterator[Finding]:
     for name, rule in rules.by_key.items():
         subject, taint = f"DeviceTaintRule {name}", rule.spec.taint
         if not selected[name]:
-            yield Finding(Code.RULE_WITHOUT_DEVICES, subject, "selects no published device")
+            text = "selects no published device"
+            originals = ((d, d._replace(device=original_name(d.device))) for d in devices)
+            if copy := next((d for d, whole in originals if name in rules.selecting(whole)), None):
+                text += f"; it misses copies such as {copy.device}, which dra drain selects"
+            yield Finding(Code.RULE_WITHOUT_DEVICES, subject, text)
         elif 1 < len(devices) == selected[name] and taint.known_effect is not Effect.NONE:
             text = f"taints all {len(devices)} devices of the cluster with {taint.effect}"
             yield Finding(Code.RULE_FOR_ALL_DEVICES, subject, text)

@@ -3,10 +3,11 @@
 from __future__ import annotations
 
 import contextlib
-from collections.abc import Callable, Iterator, Mapping
+from collections.abc import Callable, Iterable, Iterator, Mapping
 from typing import TYPE_CHECKING, Any, Final
 
 from dra_core.allocation.gates import DEFAULT_OFF, default_off
+from dra_core.cluster.former_plugins import blocked_resource
 from dra_core.cluster.snapshot import ClusterSnapshot
 from dra_core.errors import ApiForbidden, ApiNotFound
 from dra_core.schema.servers import newer_notice
@@ -57,10 +58,19 @@ def read_all(client: ApiClient, cluster: ClusterSnapshot, namespace: str, notice
         path = f"{CORE}/{kind.lower()}s"
         read_if_allowed(client, cluster, path, kind, lambda _: None, missing="", **options)
 
-    read_kind("Pod", query=running, wanted=has_claims)
+    read_kind("Pod", query=running, wanted=lambda pod: has_claims(pod) or blocked_resource(pod))
+    read_beside_blocked(client, cluster, cluster.objects.get("Pod", {}).values())
     read_kind("Event", query=failed)
     read_devices(client, cluster, namespace, notice)
     read_kind("Node")
+
+
+def read_beside_blocked(client: ApiClient, cluster: ClusterSnapshot, pods: Iterable[JSON]) -> None:
+    """Load the pods of each node on which a removed device plugin blocks one of ``pods``."""
+    for node in sorted({pod["spec"]["nodeName"] for pod in pods if blocked_resource(pod)})[:_NODES]:
+        with contextlib.suppress(ApiForbidden):
+            query = {"fieldSelector": f"spec.nodeName={node}"}
+            cluster.add(list_objects(client, f"{CORE}/pods", "Pod", query))
 
 
 def read_devices(
