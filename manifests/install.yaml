@@ -476,6 +476,7 @@ spec:
             - {name: registry, mountPath: "/var/lib/kubelet/plugins_registry"}
             - {name: cdi, mountPath: "/var/run/cdi"}
             - {name: dev, mountPath: /host/dev, readOnly: true}
+            - {name: plugin-users, mountPath: "/var/lib/kubelet/pod-resources", readOnly: true}
             - {name: sets, mountPath: /etc/dragoman, readOnly: true}
             - {name: vendor-specs, mountPath: /host/etc/cdi, readOnly: true}
       volumes:
@@ -487,6 +488,8 @@ spec:
           hostPath: {path: "/var/run/cdi", type: DirectoryOrCreate}
         - name: dev
           hostPath: {path: /dev, type: Directory}
+        - name: plugin-users
+          hostPath: {path: "/var/lib/kubelet/pod-resources", type: DirectoryOrCreate}
         - name: sets
           configMap: {name: dragoman-device-sets, optional: true}
         - name: vendor-specs

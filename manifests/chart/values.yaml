@@ -15,8 +15,8 @@ imagePullSecrets: []
 distribution: ""
 
 # The devices that profile host offers (docs/host-devices.md). Each set gets the DeviceClass host-NAME, with the
-# extended resource devic.es/NAME. For these four, {} is the built-in definition, and any other replaces it.
-# `enabled: false` or null turns a set off.
+# extended resource devic.es/NAME or its resourceName. For these four, {} is the built-in definition, and any other
+# replaces it. `enabled: false` or null turns a set off.
 sets:
   fuse: {}
   tun: {}

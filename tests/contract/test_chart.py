@@ -192,10 +192,20 @@ def test_rights_follow_the_options():
             "devices": [
                 {"name": "fuse", "groups": [{"count": 10, "paths": [{"path": "/dev/fuse"}]}]},
                 {"name": "stick", "groups": [{"usb": [{"vendor": "0x403", "product": "6001"}]}]},
+                "name: text\ngroups: [{count: 65535, paths: [{path: /dev/a, mountPath: /a}]}]",
             ],
         },
+        {
+            "domain": "squat.ai",
+            "sets": {
+                "rocm": {"nodes": ["/dev/dri/renderD*"], "with": ["/dev/kfd"]},
+                "board": {"together": ["/dev/i2c-1"], "resourceName": "smarter-devices/i2c_1"},
+                "card": {"pci": [{"vendor": "10de", "device": "1eb8", "driver": "vfio-pci"}]},
+                "sonoff-zigbee-dongle-plus-e": {"usb": [{"model": "Sonoff*"}], "give": ["hidraw"]},
+            },
+        },
     ],
-    ids=["default", "sets", "none", "generic-device-plugin"],
+    ids=["default", "sets", "none", "generic-device-plugin", "all-kinds"],
 )
 def test_a_file_of_sets_means_the_same_as_values(tmp_path, file):
     path = tmp_path / "sets.yaml"
@@ -222,6 +232,9 @@ def test_a_file_of_sets_means_the_same_as_values(tmp_path, file):
         ({"sets": {"a": {"nodes": ["/etc/shadow"]}}}, "sets/a/nodes/0"),
         ({"sets": {"kvm": {"shares": 2}}}, "sets.kvm needs nodes, usb or cdi"),
         ({"sets": {"a": {"cdi": "a.com/b=*", "alias": "/dev/a"}}}, "sets.a has cdi"),
+        ({"sets": {"a": {"usb": [{}]}}}, "sets/a/usb/0"),
+        ({"devices": [{"name": "a", "groups": [{"usb": [{"vendor": "10c4"}]}]}]}, "product"),
+        ({"sets": {"a": {"nodes": ["/dev/a"], "resourceName": "devic.es/tun"}}}, "of set tun"),
         ({"driver": {"profile": "widgets"}}, "driver.name is empty"),
     ],
 )

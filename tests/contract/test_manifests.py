@@ -162,6 +162,7 @@ def test_the_driver_reads_devices_and_cdi_specs_of_the_host(control_plane: Clust
         "cdi": "/host/etc/cdi",
     }
     assert all(mounts[path] for path in ("/host/dev", "/etc/dragoman", "/host/etc/cdi"))
+    assert mounts["/var/lib/kubelet/pod-resources"]
 
 
 def allowed(items: list[dict[str, Any]], role: str) -> set[str]:

@@ -4,7 +4,6 @@ from __future__ import annotations
 
 import json
 from collections.abc import Sequence
-from dataclasses import dataclass, field
 from pathlib import Path
 from typing import Any
 
@@ -13,76 +12,16 @@ import yaml
 
 from dra_core import wire
 from dra_core.errors import PreparationFailed
-from dra_core.model.claims import AllocationResult, Claim
 from dra_core.model.devices import Device
-from dra_core.model.slices import Pool
-from dra_core.names import DeviceName, DriverName, NodeName, PoolName
+from dra_core.names import DeviceName
 from dra_core.publishing import features
 from dra_core.publishing.pool_validator import PoolValidator
 from dra_driver import api
-from dra_driver.profiles.host import HostProfile, sets
+from dra_driver.profiles.host import sets
+from dra_testing.host_driver import DRIVER, NODE, Host
 from dra_testing.host_tree import HostTree
 
-DRIVER, NODE = DriverName(HostProfile.DRIVER_NAME), NodeName("n1")
 MISC = "/devices/virtual/misc"
-
-
-@dataclass
-class Host:
-    """A machine with a driver; ``capacity`` is what device plugins advertise on its Node."""
-
-    tree: HostTree
-    config: Path
-    capacity: dict[str, str] = field(default_factory=dict)
-    renewals: int = 0
-
-    @property
-    def cdi(self) -> Path:
-        return self.config.parent / "cdi"
-
-    def __post_init__(self) -> None:
-        self.start_driver()
-
-    def start_driver(self) -> None:
-        options = {
-            "sets": str(self.config),
-            "dev": str(self.tree.dev),
-            "sysfs": str(self.tree.sys),
-            "cdi": str(self.cdi),
-        }
-        context = api.Context(
-            DRIVER,
-            NODE,
-            self.config.parent,
-            lambda: options,
-            edits_changed=self._renew,
-            cdi_folder=self.cdi.with_name("cdi-of-runtime"),
-            node_capacity=lambda: self.capacity,
-        )
-        self.profile = HostProfile(context, self.tree.machine, watch=lambda *_: None)
-
-    def _renew(self) -> None:
-        self.renewals += 1
-
-    def pool(self) -> Pool:
-        (pool,) = self.profile.pools()
-        found = PoolValidator(DRIVER, NODE).validate(pool)
-        assert not found.rejected
-        return found.pool
-
-    def names(self) -> list[str]:
-        return [device.name for device in self.pool().devices]
-
-    def prepared(self, device: str) -> api.ContainerEdits:
-        result = AllocationResult("r", DRIVER, PoolName(NODE), DeviceName(device))
-        (edits,) = self.profile.prepare(_claim(), [result])
-        return edits
-
-
-def _claim() -> Claim:
-    return wire.claim_from_json(
-        {"metadata": {"name": "c", "namespace": "d", "uid": "u"}, "spec": {"devices": {}}}
-    )
 
 
 @pytest.fixture
@@ -174,9 +113,10 @@ def test_a_device_of_two_sets_is_reported_unless_both_share_it(host: Host) -> No
         " mounts: {nodes: [/dev/fuse], shares: 2}}"
     )
     assert host.pool().problems == {
-        "set root": "/dev/sda is also in set disks, so two pods can get it at the same time; "
+        "set disks": "/dev/sda is also in set root, so disks-sda is withheld; "
         "remove it from one of the sets"
     }
+    assert host.names() == ["fuse", "kvm", "root", "mounts"]
 
 
 def test_an_exclusive_device_that_a_device_plugin_offers_is_withheld(host: Host) -> None:

@@ -1,16 +1,25 @@
-"""``dra host``: previews the devices that the driver's ``host`` profile would publish."""
+"""``dra host``: previews the devices of the driver's ``host`` profile, and helps to set it up."""
 
 from __future__ import annotations
 
 from collections.abc import Mapping, Sequence
 from pathlib import Path
-from typing import Any, Final
+from typing import IO, Any, Final
 
 import click
 import yaml
 
+from dra_core.errors import InvalidValue
 from dra_core.names import check_dns_subdomain
-from dra_driver.profiles.host import HostProfile, devices, sets
+from dra_driver.profiles.host import (
+    HostProfile,
+    containers,
+    convert,
+    devices,
+    history,
+    offers,
+    sets,
+)
 from dra_driver.profiles.host.cdi_specs import CdiSpecs
 from dra_driver.profiles.host.machine import Machine
 
@@ -42,17 +51,29 @@ def host() -> None:
     show_default=True,
     help="Folder with CDI specs to read. Can be repeated.",
 )
-def list_devices(*, file: Path | None, dev: Path, sysfs: Path, folders: Sequence[Path]) -> int:
+@click.option(
+    "--plugin-dir",
+    type=click.Path(path_type=Path),
+    default=f"/var/lib/kubelet/plugins/{HostProfile.DRIVER_NAME}",
+    show_default=True,
+    help="The driver's folder. If it can be read, devices have the names that they have there.",
+)
+def list_devices(
+    *, file: Path | None, dev: Path, sysfs: Path, folders: Sequence[Path], plugin_dir: Path
+) -> int:
     """List the devices of this machine that the driver would publish.
 
     Exit status: 1 if part of the configuration or a CDI spec has an error. The devices that the
-    error does not affect are still listed.
+    error does not affect are still listed. A set that finds nothing is named, but is no error.
     """
     found, specs = sets.read(file), CdiSpecs(folders)
     rows = [("DEVICE", "SHARES", "NODES", "MODEL")]
-    offered = devices.offered(devices.find(Machine(dev, sysfs), found.sets, specs))
-    for device in offered:
-        paths = dict.fromkeys([*(node.path for node in device.nodes), *device.names])
+    machine = Machine(dev, sysfs)
+    known = history.History(plugin_dir / history.FILE, machine, specs).known()
+    present = devices.find(machine, found.sets, specs, known)
+    offer = offers.offer(present)
+    for device in offer.devices:
+        paths = containers.paths(device, found.sets)
         shares = device.origin.shares
         model = device.hardware.model or device.hardware.driver
         rows.append((device.name, str(shares or "unlimited"), device.cdi or " ".join(paths), model))
@@ -60,7 +81,10 @@ def list_devices(*, file: Path | None, dev: Path, sysfs: Path, folders: Sequence
     for row in rows:
         line = "  ".join(text.ljust(width) for text, width in zip(row, widths, strict=True))
         click.echo(line.rstrip())
-    problems = {**devices.overlaps(offered), **found.problems}
+    for name, text in offers.without_devices(machine, found.sets, present).items():
+        click.echo(f"{name}: {text}", err=True)
+    _print_problems(offer.notes | containers.shared_paths(offer.devices, found.sets))
+    problems = {**offer.problems, **found.problems}
     return _print_problems({**problems, **(specs.problems() if found.use_cdi else {})})
 
 
@@ -77,17 +101,53 @@ def classes(*, file: Path | None, domains: Sequence[str]) -> int:
     """Print a DeviceClass for each configured set of host devices.
 
     Pipe the output to kubectl apply -f -. A pod can use a class in a ResourceClaim, or request the
-    extended resource DOMAIN/SET in the limits of a container (Kubernetes 1.36 and newer).
+    extended resource DOMAIN/SET, or the set's resourceName, in the limits of a container
+    (Kubernetes 1.36 and newer).
     """
     found = sets.read(file)
-    names = dict.fromkeys(item.name for item in found.sets)
+    names = {item.name: item.resource_name for item in found.sets if item.resource_name}
     wanted = dict.fromkeys([sets.DOMAIN, found.domain, *domains])
-    printed = [_device_class(n, check_dns_subdomain("domain", d)) for d in wanted for n in names]
+    printed = [
+        _device_class(name, check_dns_subdomain("domain", domain), names.get(name, ""))
+        for domain in wanted
+        for name in dict.fromkeys(item.name for item in found.sets)
+        if domain == sets.DOMAIN or name not in names
+    ]
     click.echo(yaml.safe_dump_all(printed, sort_keys=False, width=1000), nl=False)
     return _print_problems(found.problems)
 
 
-def _device_class(name: str, domain: str) -> dict[str, Any]:
+@host.command("convert")
+@click.argument("file", type=click.File(encoding="utf-8"))
+@click.option(
+    "--dev",
+    type=_FOLDER,
+    help="Device folder of a node, in which to look up the patterns of smarter-device-manager. "
+    "Default: assume the numbers 0 to 3.",
+)
+def convert_file(*, file: IO[str], dev: Path | None) -> int:
+    """Print device sets for the configuration of a device plugin.
+
+    FILE, or - for standard input, configures generic-device-plugin, smarter-device-manager, akri
+    (udev rules) or KubeVirt (permitted host devices). It can be the tool's own file, Helm values,
+    or manifests such as a DaemonSet and its ConfigMap. The output serves as values of the chart
+    and as sets.yaml. Pods keep their resource names.
+
+    Comments in the output, repeated on standard error, say what differs or was left out.
+
+    Exit status: 1 if something was left out, 2 if the file has no such configuration.
+    """
+    try:
+        result = convert.convert(file.read(), dev)
+    except UnicodeError as error:
+        raise InvalidValue(f"cannot read {file.name}: {error}") from error
+    click.echo(result.text(), nl=False)
+    for line in result.remarks():
+        click.echo(f"dra: {line}", err=True)
+    return 1 if result.left_out else 0
+
+
+def _device_class(name: str, domain: str, resource: str) -> dict[str, Any]:
     class_name = f"host-{name}" if domain == sets.DOMAIN else f"host-{name}.{domain}"
     driver = HostProfile.DRIVER_NAME
     selector = f"device.driver == '{driver}' && device.attributes['{driver}'].set == '{name}'"
@@ -96,7 +156,7 @@ def _device_class(name: str, domain: str) -> dict[str, Any]:
         "kind": "DeviceClass",
         "metadata": {"name": class_name},
         "spec": {
-            "extendedResourceName": f"{domain}/{name}",
+            "extendedResourceName": resource or f"{domain}/{name}",
             "selectors": [{"cel": {"expression": selector}}],
         },
     }

@@ -1,8 +1,9 @@
-{{/* `names` of the sets that are offered, and the driver's `file` with all that differs from its built-in sets. */}}
+{{/* `names` of the sets that are offered, their own `resources`, and the driver's `file` with all that differs from its built-in sets. */}}
 {{- define "dragoman.sets" -}}
 {{- $builtIn := list "fuse" "tun" "kvm" "render" -}}
 {{- $names := list -}}
 {{- $sets := dict -}}
+{{- $resources := dict -}}
 {{- range $builtIn }}{{ $_ := set $sets . nil }}{{ end -}}
 {{- range $name, $set := .Values.sets -}}
 {{- if and (kindIs "map" $set) (ne (toString $set.enabled) "false") -}}
@@ -13,12 +14,18 @@
 {{- end -}}
 {{- if and (not $fields) (has $name $builtIn) -}}
 {{- $_ := unset $sets $name -}}
-{{- else if not (or $fields.nodes $fields.usb $fields.cdi) -}}
-{{- fail (printf "sets.%s needs nodes, usb or cdi, such as nodes: [/dev/%s]. A set replaces the built-in one of its name as a whole" $name $name) -}}
-{{- else if and $fields.cdi (pick $fields "nodes" "optional" "usb" "give" "alias") -}}
-{{- fail (printf "sets.%s has cdi, so it cannot have nodes, optional, usb, give or alias; remove them" $name) -}}
+{{- else if not (or $fields.nodes $fields.usb $fields.cdi $fields.pci $fields.together) -}}
+{{- fail (printf "sets.%s needs nodes, usb or cdi, or else pci or together, such as nodes: [/dev/%s]. A set replaces the built-in one of its name as a whole" $name $name) -}}
+{{- else if and $fields.cdi (pick $fields "nodes" "optional" "usb" "pci" "together" "with" "give" "alias") -}}
+{{- fail (printf "sets.%s has cdi, so it cannot have nodes, optional, usb, pci, together, with, give or alias; remove them" $name) -}}
 {{- else -}}
 {{- $_ := set $sets $name $fields -}}
+{{- with $fields.resourceName -}}
+{{- if has . (values $resources) -}}
+{{- fail (printf "sets.%s has the resourceName %s of another set; choose another" $name .) -}}
+{{- end -}}
+{{- $_ := set $resources $name . -}}
+{{- end -}}
 {{- end -}}
 {{- end -}}
 {{- end -}}
@@ -26,8 +33,18 @@
 {{- with $sets }}{{ $_ := set $file "sets" . }}{{ end -}}
 {{- with .Values.devices }}{{ $_ := set $file "devices" . }}{{ end -}}
 {{- with .Values.domain }}{{ $_ := set $file "domain" . }}{{ end -}}
-{{- range .Values.devices }}{{ $names = append $names .name }}{{ end -}}
-{{- dict "names" (uniq $names) "file" $file | toYaml -}}
+{{- range .Values.devices -}}
+{{- $device := . -}}
+{{- if kindIs "string" . }}{{ $device = fromYaml . }}{{ end -}}
+{{- $names = append $names (required "each item of devices needs a name" $device.name) -}}
+{{- end -}}
+{{- range $name, $resource := $resources -}}
+{{- $other := base $resource -}}
+{{- if and (has (dir $resource) (list (include "dragoman.domain" $) $.Values.domain)) (has $other $names) (not (hasKey $resources $other)) -}}
+{{- fail (printf "sets.%s has the resourceName %s of set %s; choose another" $name $resource $other) -}}
+{{- end -}}
+{{- end -}}
+{{- dict "names" (uniq $names) "resources" $resources "file" $file | toYaml -}}
 {{- end -}}
 
 {{/* The domain of extended resources. A driver with another name must not take those of the default one. */}}

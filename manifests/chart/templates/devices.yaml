@@ -14,15 +14,18 @@ data:
 {{- end }}
 {{- range $domain := list (include "dragoman.domain" .) .Values.domain | compact | uniq }}
 {{- range $sets.names }}
+{{- $own := get $sets.resources . }}
+{{- if or (not $own) (eq $domain (include "dragoman.domain" $)) }}
 ---
 apiVersion: resource.k8s.io/v1
 kind: DeviceClass
 {{ include "dragoman.clusterMetadata" (list $ (include "dragoman.className" (list . $domain))) }}
 spec:
-  extendedResourceName: {{ $domain }}/{{ . }}
+  extendedResourceName: {{ $own | default (printf "%s/%s" $domain .) }}
   selectors:
     - cel:
         expression: device.driver == '{{ $driver }}' && device.attributes['{{ $driver }}'].set == '{{ . }}'
+{{- end }}
 {{- end }}
 {{- end }}
 {{- else if .Values.driver.deviceClass.create }}

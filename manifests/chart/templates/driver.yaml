@@ -106,6 +106,7 @@ spec:
             - {name: cdi, mountPath: {{ quote $paths.cdiDir }}}
             {{- if $host }}
             - {name: dev, mountPath: /host/dev, readOnly: true}
+            - {name: plugin-users, mountPath: "{{ $paths.kubeletRoot }}/pod-resources", readOnly: true}
             - {name: sets, mountPath: /etc/dragoman, readOnly: true}
             {{- end }}
             {{- if $vendorSpecs }}
@@ -124,6 +125,8 @@ spec:
         {{- if $host }}
         - name: dev
           hostPath: {path: /dev, type: Directory}
+        - name: plugin-users
+          hostPath: {path: "{{ $paths.kubeletRoot }}/pod-resources", type: DirectoryOrCreate}
         {{- /* Not named as in the overlay, whose volume has another type: a takeover would merge the two. */}}
         - name: sets
           configMap: {name: {{ include "dragoman.fullname" . }}-device-sets, optional: true}

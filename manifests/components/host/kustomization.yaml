@@ -39,11 +39,16 @@ patches:
               - name: driver
                 volumeMounts:
                   - {name: dev, mountPath: /host/dev, readOnly: true}
+                  - {name: plugin-users, mountPath: /KUBELET_ROOT/pod-resources, readOnly: true}
                   - {name: vendor-specs, mountPath: /host/etc/cdi, readOnly: true}
                   - {name: device-sets, mountPath: /etc/dragoman, readOnly: true}
             volumes:
               - name: dev
                 hostPath: {path: /dev, type: Directory}
+              # Where the kubelet says which pods have devices of device plugins. The name must contain
+              # "plugin", so that components/paths sets the kubelet's folder.
+              - name: plugin-users
+                hostPath: {path: /KUBELET_ROOT/pod-resources, type: DirectoryOrCreate}
               # CDI specs that administrators and vendors' tools write, e.g. for GPUs. The name must not
               # contain "cdi": components/paths changes all volumes whose names do.
               - name: vendor-specs

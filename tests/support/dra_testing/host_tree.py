@@ -3,6 +3,7 @@
 from __future__ import annotations
 
 import os
+import shutil
 import stat
 from collections.abc import Mapping
 from pathlib import Path
@@ -10,6 +11,7 @@ from pathlib import Path
 from dra_driver.profiles.host.machine import Machine
 
 _FILE_FIELDS = 10
+USB = "/devices/pci0000:00/0000:00:14.0/usb1"
 
 
 class HostTree:
@@ -66,6 +68,42 @@ class HostTree:
         link.resolve().rmdir()
         link.unlink()
         file.unlink()
+
+    def virtual(self, *names: str) -> None:
+        """Add nodes that belong to no USB or PCI device."""
+        for name in names:
+            self.node(f"/devices/virtual/misc/{name.replace('/', '!')}", name, 10, self._minor())
+
+    def usb(self, port: str, ids: str, nodes: Mapping[str, str], **attributes: str) -> None:
+        """Add a USB device ``vendor:product`` with its raw node; ``nodes`` has their subsystems."""
+        folder, (vendor, product) = f"{USB}/{port}", ids.split(":")
+        self.device(folder, {"idVendor": vendor, "idProduct": product, **attributes}, "usb")
+        minor = self._minor()
+        self.node(folder, f"bus/usb/001/{minor + 1:03}", 189, minor, "usb")
+        for name, kind in nodes.items():
+            place = f"{folder}/{port}:1.0/{kind}/{name.rpartition('/')[2]}"
+            self.node(place, name, 188, self._minor(), kind)
+
+    def pull(self, port: str) -> None:
+        """Remove a USB device with all its nodes."""
+        folder = self.sys / USB.removeprefix("/") / port
+        for file, (major, minor) in list(self._numbers.items()):
+            link = self.sys / "dev/char" / f"{major}:{minor}"
+            if link.resolve().is_relative_to(folder):
+                del self._numbers[file]
+                link.unlink()
+                file.unlink()
+        shutil.rmtree(folder)
+        (self.sys / "bus/usb/devices" / port).unlink()
+
+    def link(self, name: str, target: str) -> None:
+        """Add ``/dev/<name>`` as udev does, as a link to ``/dev/<target>``."""
+        path = self.dev / name
+        path.parent.mkdir(parents=True, exist_ok=True)
+        path.symlink_to(os.path.relpath(self.dev / target, path.parent))
+
+    def _minor(self) -> int:
+        return max((minor for _, minor in self._numbers.values()), default=0) + 1
 
     def _folder(self, folder: str) -> Path:
         path = self.sys / folder.removeprefix("/")

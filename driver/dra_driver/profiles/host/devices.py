@@ -1,30 +1,33 @@
-"""Finds the host devices that match the device sets, and gives them stable names.
-
-A name does not depend on the order in which the kernel found the devices: it consists of the name
-of the set and the USB serial number, the USB port, the UUID of a GPU or the PCI address. Other
-devices use their kernel name.
-"""
+"""Finds the host devices that match the device sets."""
 
 from __future__ import annotations
 
-import hashlib
 import re
-from collections import Counter
+from collections import Counter, defaultdict
 from collections.abc import Iterable, Iterator, Mapping, Sequence
 from dataclasses import dataclass, field, replace
-from glob import escape
+from glob import escape, has_magic
 from typing import Final
 
-from dra_driver.profiles.host.cdi_specs import CdiDevice, CdiSpecs
+from dra_driver.profiles.host import names
+from dra_driver.profiles.host.cdi_specs import CdiSpecs
 from dra_driver.profiles.host.fields import GroupPath
-from dra_driver.profiles.host.machine import Hardware, Machine, Node, subsystem
+from dra_driver.profiles.host.machine import Hardware, Machine, Node, disk_id, role, subsystem
+from dra_driver.profiles.host.names import Identity, Wish
 from dra_driver.profiles.host.sets import DeviceSet
 
-#: Leaves room for the suffix of a copy (see driver) in the 63 characters of a device name.
-_NAME_MAX: Final = 52
 _UUID: Final = re.compile(r"[0-9a-f]{8}(-[0-9a-f]{4}){3}-[0-9a-f]{12}$", re.IGNORECASE)
-#: Serial numbers that manufacturers leave at a default have fewer different characters than this.
-_CHARACTERS_MIN: Final = 3
+_VFIO: Final = "/dev/vfio/vfio"
+#: Nodes that serve all devices of a kind, so that having them takes nothing from another pod.
+_COMMON: Final = re.compile(
+    r"/dev/(kfd|vfio/vfio|snd/(timer|seq)|infiniband/rdma_cm|nvidia(ctl|-uvm.*|-modeset))"
+)
+#: Behind one PCI function, these can be separate pieces of hardware: ports and disks.
+_SEPARATE: Final = ("tty", "block")
+#: The kinds of node that an alias stands for, if a device has several.
+_MAIN_KINDS: Final = ("tty", "video4linux", "block")
+
+Known = Mapping[str, Identity | None]
 
 
 @dataclass(frozen=True, slots=True)
@@ -33,173 +36,332 @@ class HostDevice:
 
     ``names`` gives device nodes additional paths in the container: it maps each path to its device
     node. ``cdi`` is the fully qualified CDI name, if the device comes from a CDI spec.
+    ``companions`` are those of ``nodes`` that other devices get as well. ``needs`` are the nodes
+    and folders without which it is unplugged. ``addresses`` are those of its PCI functions.
     """
 
     name: str
     origin: DeviceSet
+    wish: Wish
     hardware: Hardware
     nodes: tuple[Node, ...]
     names: Mapping[str, Node] = field(default_factory=dict)
     cdi: str = ""
-
-
-@dataclass(frozen=True, slots=True)
-class _Found:
-    identity: str
-    hardware: Hardware
-    nodes: tuple[Node, ...]
-    names: Mapping[str, Node] = field(default_factory=dict)
-    cdi: str = ""
+    companions: frozenset[Node] = frozenset()
+    needs: tuple[Node | str, ...] = ()
+    addresses: tuple[str, ...] = ()
+    #: The path that matched, if any.
     path: str = ""
 
+    @property
+    def own(self) -> frozenset[tuple[str, int, int]]:
+        """The device numbers of its nodes, without the companions."""
+        return frozenset(node.number for node in self.nodes if node not in self.companions)
 
-def find(machine: Machine, sets: Iterable[DeviceSet], specs: CdiSpecs) -> list[HostDevice]:
-    found: list[HostDevice] = []
-    usb = machine.usb_devices()
-    repeated = frozenset(s for s, n in Counter(h.serial for h, _ in usb).items() if n > 1)
+
+def find(
+    machine: Machine, sets: Sequence[DeviceSet], specs: CdiSpecs, known: Known | None = None
+) -> list[HostDevice]:
+    """Returns the devices of all sets. Hardware that is in ``known`` keeps its name."""
+    search = _Search(machine, sets, known or {})
+    by_set: defaultdict[str, list[HostDevice]] = defaultdict(list)
     for origin in sets:
         matches = [
-            *_by_path(machine, origin.nodes, repeated),
-            *_by_group(machine, origin.group, repeated),
-            *_by_usb(usb, origin, repeated),
-            *_by_cdi(machine, specs.find(origin.cdi)),
+            *search.by_path(origin, origin.nodes),
+            *search.by_group(origin),
+            *search.by_usb(origin),
+            *search.by_pci(origin),
+            *search.together(origin),
+            *search.by_cdi(origin, specs),
         ]
-        more = tuple(n for p in origin.optional for _, nodes in machine.matches(p) for n in nodes)
-        for match in matches:
-            name = _name(origin.name, match.identity)
-            nodes = tuple(dict.fromkeys((*match.nodes, *more)))
-            names = {**match.names, origin.alias: nodes[0]} if origin.alias else match.names
-            found.append(HostDevice(name, origin, match.hardware, nodes, names, match.cdi))
-    return _numbered(found)
+        by_set[origin.name] += filter(None, map(search.completed, matches))
+    found = [device for devices in by_set.values() for device in _numbered(_distinct(devices))]
+    given = names.assign([device.wish for device in found], known or {})
+    return [replace(device, name=name) for device, name in zip(found, given, strict=True)]
 
 
-def offered(found: Sequence[HostDevice]) -> list[HostDevice]:
-    """Returns the devices to publish.
+class _Search:
+    """One look at the machine."""
 
-    If a PCI device was found both in a CDI spec and in /dev, only the CDI device is returned.
-    """
-    taken = {device.hardware.pci for device in found if device.cdi} - {""}
-    return [device for device in found if device.cdi or device.hardware.pci not in taken]
+    def __init__(self, machine: Machine, sets: Sequence[DeviceSet], known: Known) -> None:
+        self._machine = machine
+        self._known = known
+        self._usb = machine.usb_devices()
+        self._serials = Counter((h.vendor, h.product, h.serial) for h, nodes in self._usb if nodes)
+        self._sources: Counter[str] = Counter()
+        self._ids: defaultdict[str, set[str]] = defaultdict(set)
+        for item in sets:
+            self._sources[item.name] += len(item.nodes) + bool(item.group) + bool(item.together)
+            self._ids[item.name] |= {f"{p.vendor}:{p.product}".lower() for p in item.usb}
 
+    def _wish(self, origin: DeviceSet, hardware: Hardware, part: str, path: str) -> Wish:
+        identity = Identity.of(origin.name, hardware, part, path)
+        alone = self._serials[hardware.vendor, hardware.product, hardware.serial] < 2
+        moves = alone and bool(identity.serial)
+        label = identity.serial if moves else identity.place
+        return Wish(identity, label, moves, frozenset(self._ids[origin.name]))
 
-def overlaps(found: Iterable[HostDevice]) -> dict[str, str]:
-    """Finds devices that must not be shared, but that two configuration entries both select.
+    def _label(self, origin: DeviceSet, path: str, *, literal: bool) -> str:
+        """A set that can only ever find one device gives it its own name."""
+        return "" if literal and self._sources[origin.name] == 1 else path.rpartition("/")[2]
 
-    Returns a map from the entry (``set NAME``) to an error message.
-    """
-    problems, first = {}, dict[str, DeviceSet]()
-    for device in found:
-        name = device.cdi or device.nodes[0].path  # partitions of a GPU have the same first node
-        origin, other = device.origin, first.setdefault(name, device.origin)
-        if other.name != origin.name and (other.exclusive or origin.exclusive):
-            problems[f"set {origin.name}"] = (
-                f"{name} is also in set {other.name}, so two pods can get it at the same time; "
-                "remove it from one of the sets"
+    def by_path(self, origin: DeviceSet, patterns: Iterable[str]) -> Iterator[HostDevice]:
+        """Yields a device for each matching path. Links to the same device node count once."""
+        seen: dict[tuple[Node, ...], list[str]] = {}
+        literal = set()
+        for pattern in patterns:
+            for path, nodes in self._machine.matches(pattern):
+                seen.setdefault(nodes, []).append(path)
+                if not has_magic(pattern):
+                    literal.add(nodes)
+        for nodes, paths in seen.items():
+            path, first, fixed = paths[0], nodes[0], nodes in literal
+            if self._machine.is_folder(path):
+                wish = Wish(
+                    Identity(origin.name, role=path, path=path),
+                    self._label(origin, path, literal=fixed),
+                )
+                hardware = self._common_hardware(nodes)
+                yield HostDevice("", origin, wish, hardware, nodes, needs=(path,), path=path)
+                continue
+            hardware = self._machine.hardware(first)
+            if hardware.port or (hardware.pci and subsystem(first) not in _SEPARATE):
+                wish = self._wish(origin, hardware, role(first), first.path)
+            else:
+                wish = self._wish(origin, hardware, disk_id(first) or path, first.path)
+                label = self._label(origin, first.path, literal=fixed)
+                wish = replace(wish, label="-".join(filter(None, (wish.label, label))))
+            links = dict.fromkeys((p for p in paths if p != first.path), first)
+            yield HostDevice("", origin, wish, hardware, nodes, links, needs=nodes, path=path)
+
+    def _common_hardware(self, nodes: Iterable[Node]) -> Hardware:
+        first, *others = map(self._machine.hardware, nodes)
+        same = all((h.port, h.pci) == (first.port, first.pci) for h in others)
+        return first if same else Hardware()
+
+    def by_group(self, origin: DeviceSet) -> Iterator[HostDevice]:
+        """Yields devices that consist of one match of each path of the group."""
+        matches = {
+            p: [_mounted(d, p) for d in self.by_path(origin, [p.path])] for p in origin.group
+        }
+        if not any(matches.values()) or not all(matches[p] for p in matches if not p.optional):
+            return
+        # The path that the devices are named after must not depend on what is plugged in.
+        lead, *others = sorted(
+            matches,
+            key=lambda p: (
+                p.optional,
+                bool(_COMMON.fullmatch(p.path)),
+                p.limit > 1,
+                not has_magic(p.path),
+            ),
+        )
+        if lead.optional and others:
+            yield from self._all_optional(origin, matches)
+            return
+        pairs = _Pairs({p: matches[p] for p in others}, self._known)
+        for device, partners in pairs.of(matches[lead]):
+            yield _joined(device, partners)
+
+    def _all_optional(
+        self, origin: DeviceSet, matches: Mapping[GroupPath, Sequence[HostDevice]]
+    ) -> Iterator[HostDevice]:
+        if any(has_magic(path.path) for path in matches):
+            yield from (device for found in matches.values() for device in found)
+            return
+        first, *others = ((path, found[0]) for path, found in matches.items() if found)
+        path = origin.group[0].path
+        identity = Identity(origin.name, role=path, path=path)
+        wish = Wish(identity, self._label(origin, path, literal=True))
+        yield _joined(replace(first[1], wish=wish), dict(others))
+
+    def together(self, origin: DeviceSet) -> Iterator[HostDevice]:
+        parts = [list(self.by_path(origin, [pattern])) for pattern in origin.together]
+        if parts and all(parts):
+            every = [device for found in parts for device in found]
+            nodes = tuple(dict.fromkeys(node for device in every for node in device.nodes))
+            wish = Wish(
+                Identity(origin.name, role="together"),
+                self._label(origin, "together", literal=True),
             )
-    return problems
+            links = {path: node for device in every for path, node in device.names.items()}
+            hardware = self._common_hardware(nodes)
+            yield HostDevice("", origin, wish, hardware, nodes, links, needs=origin.together)
+
+    def by_usb(self, origin: DeviceSet) -> Iterator[HostDevice]:
+        for hardware, nodes in self._usb:
+            pattern = next((p for p in origin.usb if p.selects(hardware)), None)
+            given = tuple(n for n in nodes if not origin.give or subsystem(n) in origin.give)
+            if pattern is None or not given:
+                continue
+            wish = self._wish(origin, hardware, "", given[0].path)
+            if pattern.port != "*":
+                wish = replace(wish, label=hardware.port, moves=False)
+            yield HostDevice("", origin, wish, hardware, given, needs=given)
+
+    def by_pci(self, origin: DeviceSet) -> Iterator[HostDevice]:
+        """Functions of one VFIO group cannot be isolated from each other: they are one device."""
+        groups: defaultdict[Node, list[tuple[Hardware, tuple[Node, ...]]]] = defaultdict(list)
+        for hardware, nodes in self._machine.pci_devices() if origin.pci else ():
+            if nodes and any(pattern.selects(hardware) for pattern in origin.pci):
+                groups[nodes[0]].append((hardware, nodes))
+        for first, functions in groups.items():
+            hardware = functions[0][0]
+            nodes = tuple(dict.fromkeys(node for _, more in functions for node in more))
+            control = self._nodes([_VFIO] if "vfio" in hardware.driver else [])
+            wish = self._wish(origin, hardware, "", first.path)
+            addresses = tuple(h.pci for h, _ in functions)
+            yield HostDevice(
+                "", origin, wish, hardware, (*nodes, *control), needs=nodes, addresses=addresses
+            )
+
+    def by_cdi(self, origin: DeviceSet, specs: CdiSpecs) -> Iterator[HostDevice]:
+        for device in specs.find(origin.cdi) if origin.cdi else ():
+            nodes = self._nodes(escape(path) for path in device.paths if path.startswith("/dev/"))
+            # Sysfs has the hardware of only some nodes: of /dev/dri/card0, not of /dev/nvidia0.
+            hardware = next((h for n in nodes if (h := self._machine.hardware(n)).pci), Hardware())
+            name, full_name = device.names[0], f"{device.kind}={device.names[0]}"
+            if uuid := _UUID.search(name):
+                hardware = replace(hardware, serial=name)
+                wish = Wish(Identity(origin.name, name, path=full_name), uuid[0])
+            else:  # an index changes with the other devices; digits after a colon are a partition
+                part = re.sub(r"^\d+", "", name) if hardware.pci else full_name
+                wish = Wish(
+                    Identity.of(origin.name, hardware, part, full_name), hardware.pci or name
+                )
+            yield HostDevice("", origin, wish, hardware, nodes, cdi=full_name)
+
+    def _nodes(self, patterns: Iterable[str]) -> tuple[Node, ...]:
+        return tuple(n for p in patterns for _, nodes in self._machine.matches(p) for n in nodes)
+
+    def completed(self, device: HostDevice) -> HostDevice | None:
+        """Adds what each device of the set gets. Returns None if a part of that is missing."""
+        origin = device.origin
+        if not all(map(self._machine.matches, origin.companions)):
+            return None
+        more = self._nodes((*origin.companions, *origin.optional))
+        common = {node for node in device.nodes if _COMMON.fullmatch(node.path)}
+        companions = device.companions | (set(more) - set(device.nodes))
+        if set(device.nodes) - companions - common:
+            companions |= common
+        paths = {**device.names, origin.alias: _main(device)} if origin.alias else device.names
+        return replace(
+            device,
+            nodes=tuple(dict.fromkeys((*device.nodes, *more))),
+            names=paths,
+            companions=companions,
+            needs=(*device.needs, *origin.companions),
+        )
 
 
-def _by_path(
-    machine: Machine, patterns: Iterable[str], repeated: frozenset[str]
-) -> Iterator[_Found]:
-    """Yields a device for each matching path. Links to the same device node count once."""
-    seen: dict[tuple[Node, ...], list[str]] = {}
-    fixed = set()
-    for pattern in patterns:
-        for path, nodes in machine.matches(pattern):
-            seen.setdefault(nodes, []).append(path)
-            if path == pattern:
-                fixed.add(nodes)
-    for nodes, paths in seen.items():
-        hardware = machine.hardware(nodes[0])
-        identity = _identity(hardware, repeated)
-        if not identity and not (len(seen) == 1 and nodes in fixed):
-            identity = nodes[0].path.rpartition("/")[2]
-        links = [path for path in paths if not f"{nodes[0].path}/".startswith(f"{path}/")]
-        yield _Found(identity, hardware, nodes, dict.fromkeys(links, nodes[0]), path=paths[0])
+def _main(device: HostDevice) -> Node:
+    """The node that an alias stands for: of a camera the video node, not its button."""
+    kinds = () if device.path or device.origin.together else _MAIN_KINDS
+    return next(
+        (n for kind in kinds for n in device.nodes if subsystem(n) == kind), device.nodes[0]
+    )
 
 
-def _by_group(
-    machine: Machine, group: Iterable[GroupPath], repeated: frozenset[str]
-) -> Iterator[_Found]:
-    """Yields devices that consist of several device nodes, one for each path pattern in ``group``.
+class _Pairs:
+    """Chooses partners for the devices of a group, one for each further path.
 
-    The first device gets the first match of each pattern, the second device the second, and so on.
+    A partner is of the same hardware, or else the one of last time, or else the next that is left.
     """
-    matches = {path: list(_by_path(machine, [path.path], repeated)) for path in group}
-    matches = {path: found for path, found in matches.items() if found or not path.optional}
-    count = min((len(found) * path.limit for path, found in matches.items()), default=0)
-    longest: list[_Found] = max(matches.values(), key=len, default=[])
-    for index, device in enumerate(longest[:count]):
-        parts = [_mounted(found[index % len(found)], path) for path, found in matches.items()]
-        nodes = tuple(node for part in parts for node in part.nodes)
-        names = {name: node for part in parts for name, node in part.names.items()}
-        yield replace(device, nodes=nodes, names=names)
+
+    def __init__(self, matches: Mapping[GroupPath, Sequence[HostDevice]], known: Known) -> None:
+        self._matches = matches
+        self._uses: Counter[tuple[GroupPath, str]] = Counter()
+        #: The partners of each device, the most recent last.
+        self._before: dict[tuple[str, str], tuple[str, ...]] = {}
+        for old in filter(None, known.values()):
+            self._before.pop((old.set, old.part), None)
+            self._before[old.set, old.part] = old.partners
+
+    def of(
+        self, leads: Sequence[HostDevice]
+    ) -> Iterator[tuple[HostDevice, dict[GroupPath, HostDevice]]]:
+        chosen: dict[int, dict[GroupPath, HostDevice]] = {}
+        recency = {key: rank for rank, key in enumerate(self._before, 1)}
+        keys = [(lead.origin.name, lead.wish.identity.part) for lead in leads]
+        order = sorted(range(len(leads)), key=lambda index: -recency.get(keys[index], 0))
+        for strict in (True, False):
+            for index in order if strict else range(len(leads)):
+                if index not in chosen:
+                    before = self._before.get(keys[index], ())
+                    partners = self._partners(leads[index], before, strict=strict)
+                    if partners is not None:
+                        chosen[index] = partners
+                        self._uses.update((path, d.path) for path, d in partners.items())
+        return ((leads[index], chosen[index]) for index in sorted(chosen))
+
+    def _partners(
+        self, lead: HostDevice, before: Sequence[str], *, strict: bool
+    ) -> dict[GroupPath, HostDevice] | None:
+        found = {}
+        for path, matches in self._matches.items():
+            free = [d for d in matches if self._uses[path, d.path] < path.limit]
+            free.sort(key=lambda d: self._uses[path, d.path])
+            fitting = [
+                *(d for d in free if _same_hardware(d, lead)),
+                *(d for d in free if d.wish.identity.part in before),
+                *(free if not strict or (path.optional and not has_magic(path.path)) else ()),
+            ]
+            if fitting:
+                found[path] = fitting[0]
+            elif not path.optional or (strict and free and not before):
+                return None
+        return found
 
 
-def _mounted(found: _Found, path: GroupPath) -> _Found:
+def _same_hardware(first: HostDevice, second: HostDevice) -> bool:
+    place = first.wish.identity.place
+    return bool(place) and place == second.wish.identity.place
+
+
+def _joined(lead: HostDevice, partners: Mapping[GroupPath, HostDevice]) -> HostDevice:
+    parts = [lead, *partners.values()]
+    needed = [device for path, device in partners.items() if not path.optional]
+    others = tuple(d.wish.identity.part for d in needed if not _same_hardware(d, lead))
+    return replace(
+        lead,
+        wish=replace(lead.wish, identity=replace(lead.wish.identity, partners=others)),
+        nodes=tuple(dict.fromkeys(node for part in parts for node in part.nodes)),
+        names={name: node for part in parts for name, node in part.names.items()},
+        companions=frozenset(n for p, d in partners.items() if p.limit > 1 for n in d.nodes),
+        needs=tuple(need for part in (lead, *needed) for need in part.needs),
+    )
+
+
+def _mounted(found: HostDevice, path: GroupPath) -> HostDevice:
     nodes = tuple(replace(node, permissions=path.permissions) for node in found.nodes)
-    names, place = dict.fromkeys(found.names, nodes[0]), path.mount_path
+    paths, place = dict.fromkeys(found.names, nodes[0]), path.mount_path
     if place.endswith("/"):
         place += found.path.rpartition("/")[2]
     for node in nodes if place else ():
         in_folder = node.path.startswith(f"{found.path}/")
-        names[place + node.path.removeprefix(found.path) if in_folder else place] = node
-    return replace(found, nodes=nodes, names=names)
+        paths[place + node.path.removeprefix(found.path) if in_folder else place] = node
+    return replace(found, nodes=nodes, names=paths)
 
 
-def _by_usb(
-    usb: Iterable[tuple[Hardware, tuple[Node, ...]]], origin: DeviceSet, repeated: frozenset[str]
-) -> Iterator[_Found]:
-    for hardware, nodes in usb:
-        ids = hardware.vendor, hardware.product, hardware.serial, hardware.port
-        pattern = next((p for p in origin.usb if p.matches(*ids)), None)
-        given = tuple(n for n in nodes if not origin.give or subsystem(n) in origin.give)
-        if pattern is None or not given:
+def _distinct(found: Sequence[HostDevice]) -> list[HostDevice]:
+    """Leaves out each device that is a part of another one of the set, or the same once more."""
+    kept = dict(enumerate(found))
+    own = [device.own for device in found]
+    for index in reversed(range(len(found))):
+        if found[index].cdi:
             continue
-        by_port = pattern.port != "*"
-        yield _Found(hardware.port if by_port else _identity(hardware, repeated), hardware, given)
+        whole = next((i for i in kept if i != index and own[index] <= own[i]), None)
+        if whole is not None:
+            kept[whole] = replace(kept[whole], names={**kept.pop(index).names, **kept[whole].names})
+    return list(kept.values())
 
 
-def _by_cdi(machine: Machine, devices: Iterable[CdiDevice]) -> Iterator[_Found]:
-    for device in devices:
-        paths = [escape(path) for path in device.paths if path.startswith("/dev/")]
-        nodes = tuple(n for path in paths for _, found in machine.matches(path) for n in found)
-        # Sysfs has the hardware of only some device nodes: of /dev/dri/card0, not of /dev/nvidia0.
-        hardware = next((h for n in nodes if (h := machine.hardware(n)).pci), Hardware())
-        name, full_name = device.names[0], f"{device.kind}={device.names[0]}"
-        if uuid := _UUID.search(name):
-            hardware = replace(hardware, serial=name)
-        identity = uuid[0] if uuid else hardware.pci or name
-        yield _Found(identity, hardware, nodes, cdi=full_name)
-
-
-def _identity(hardware: Hardware, repeated: frozenset[str]) -> str:
-    """Returns an ID that is stable across reboots: the serial number, USB port or PCI address.
-
-    Serial numbers in ``repeated`` are not used, because several USB devices have them.
-    """
-    serial = hardware.serial
-    if serial and serial not in repeated and len(set(serial)) >= _CHARACTERS_MIN:
-        return serial
-    return hardware.port or hardware.pci
-
-
-def _numbered(found: Sequence[HostDevice]) -> list[HostDevice]:
-    """Append a number to duplicate names, as when one camera has several device nodes."""
-    count, seen = Counter(device.name for device in found), Counter[str]()
-    numbered = []
-    for device in found:
-        seen[device.name] += 1
-        number = f"-{seen[device.name]}" if count[device.name] > 1 else ""
-        numbered.append(replace(device, name=device.name + number))
-    return numbered
-
-
-def _name(prefix: str, identity: str) -> str:
-    text = re.sub(r"[^a-z0-9]+", "-", identity.lower()).strip("-")
-    name = f"{prefix}-{text}" if text else prefix
-    if len(name) <= _NAME_MAX:
-        return name
-    digest = hashlib.sha256(identity.encode()).hexdigest()[:8]
-    return f"{name[: _NAME_MAX - 9].rstrip('-')}-{digest}"
+def _numbered(found: Sequence[HostDevice]) -> Iterator[HostDevice]:
+    """Numbers the devices that are parts of one piece of hardware, as the nodes of a camera are."""
+    keys = [(device.wish.identity.place, device.wish.label) for device in found]
+    count, seen = Counter(keys), Counter[tuple[str, str]]()
+    for key, device in zip(keys, found, strict=True):
+        seen[key] += 1
+        label = f"{device.wish.label}-{seen[key]}"
+        several = key[0] and count[key] > 1
+        yield replace(device, wish=replace(device.wish, label=label)) if several else device

@@ -3,30 +3,37 @@
 from __future__ import annotations
 
 import contextlib
-import re
+import threading
 from collections.abc import Callable, Mapping, Sequence
 from dataclasses import replace
 from pathlib import Path
 from typing import ClassVar, Final
 
+import structlog
+
 from dra_driver import api
-from dra_driver.profiles.host import devices, sets, uevents
+from dra_driver.profiles.host import (
+    containers,
+    devices,
+    former_names,
+    history,
+    offers,
+    sets,
+    uevents,
+)
 from dra_driver.profiles.host.cdi_specs import CdiSpecs
 from dra_driver.profiles.host.devices import HostDevice
-from dra_driver.profiles.host.history import History
 from dra_driver.profiles.host.machine import Machine
+from dra_driver.profiles.host.plugins import DevicePlugins
+
+_log = structlog.get_logger(__name__)
 
 #: Name of the capacity of a device that several claims can use.
 SHARES: Final = "shares"
-#: Domains of the extended resources of generic-device-plugin, now and before its version 0.2.0.
-PLUGIN_DOMAINS: Final = (sets.DOMAIN, "squat.ai")
-#: The file in the driver's folder that says which hardware each name stood for.
-HISTORY: Final = "host-devices.json"
 _SHARING: Final = "DRAConsumableCapacity"
 #: A cluster without that feature gets copies of a shared device: at most one for each pod that a
 #: kubelet runs by default.
 _COPIES_MAX: Final = 110
-_COPY: Final = re.compile(r"-share-\d+$")
 _ONE: Final = api.Quantity.parse("1")
 _TEXT_MAX: Final = 64
 
@@ -62,33 +69,42 @@ class HostProfile:
         self._sysfs = Path(options["sysfs"])
         self._machine = machine or Machine(Path(options["dev"]), self._sysfs)
         self._specs = CdiSpecs([Path(options["cdi"]), *filter(None, [context.cdi_folder])])
-        self._sets = sets.parse("")
-        self._read_sets()  # the kubelet may call before the first discovery
+        self._sets = sets.Sets(())
+        self._was_read = False
         self._edits: dict[str, api.ContainerEdits] = {}
-        self._history = History(context.plugin_dir / HISTORY, self._machine, self._specs)
+        self._history = history.History(
+            context.plugin_dir / history.FILE, self._machine, self._specs
+        )
+        self._plugins = DevicePlugins(context)
+        self._present: set[str] = set()
+        self._instead: Mapping[str, str] = {}
+        self._notes: Mapping[str, str] = {}
+        #: The paths that devices of a prepared claim compete for, by the UID of the claim.
+        self._clashes: dict[str, tuple[str, str]] = {}
+        self._lock = threading.Lock()
         self._watch = watch
         self._watching = False
+        self._read_sets()  # the kubelet may call before the first discovery
 
     def pools(self) -> Sequence[api.Pool]:
         if not self._watching:
             self._watching = True
             self._watch(self._context.pools_changed, self._files)
         problems = self._read_sets()
+        if not self._was_read and former_names.published(self._context.plugin_dir):
+            raise api.InvalidValue(f"device sets: {problems['device sets']}")
         found = self._find()
         problems |= self._history.update(found)
         self._report_changed_edits(found)
-        problems = devices.overlaps(devices.offered(found)) | problems
-        advertised = self._advertised(found)
-        for name in sorted(advertised):
-            problems[f"set {name}"] = (
-                f"withheld, because a device plugin on this node still offers {advertised[name]}; "
-                "remove the device from the plugin's configuration, or the plugin from the node"
-            )
-        published = [
-            device
-            for device in devices.offered(found)
-            if not (device.origin.exclusive and device.origin.name in advertised)
-        ]
+        offer = offers.offer(found)
+        self._present, self._instead = {device.name for device in found}, offer.instead
+        self._log_notes(found)
+        withheld, reasons = self._plugins.check(self._sets, offer.devices)
+        shared = containers.shared_paths(offer.devices, self._sets.sets)
+        with self._lock:
+            clashes = dict(self._clashes.values())
+        problems = offer.notes | offer.problems | shared | clashes | reasons | problems
+        published = [device for device in offer.devices if device.name not in withheld]
         return [
             api.Pool(
                 self._pool,
@@ -99,6 +115,21 @@ class HostProfile:
                 current_name=self._current_name,
             )
         ]
+
+    def health(self) -> Mapping[str, api.Health]:
+        """The framework already taints an unplugged device, so this only tells its pods."""
+        states = {}
+        shared = {origin.name for origin in self._sets.sets if not origin.exclusive}
+        for name, identity in self._history.known().items():
+            if name in self._present or self._history.current_name(name):
+                states[name] = api.Health("Healthy")
+            elif self._history.is_unplugged(name):
+                count = _COPIES_MAX if identity and identity.set in shared else 0
+                forms = (name, *(f"{name}-share-{n}" for n in range(1, count + 1)))
+                states |= dict.fromkeys(forms, api.Health("Unhealthy", "the device was unplugged"))
+            elif self._history.has_nodes(name):  # only its set has changed
+                states[name] = api.Health("Healthy")
+        return states
 
     def _file(self) -> Path | None:
         name = self._context.options()["sets"]
@@ -111,47 +142,53 @@ class HostProfile:
     def _read_sets(self) -> dict[str, str]:
         """Reload the device sets and return errors. Keep the old sets if the file is invalid."""
         try:
-            self._sets = sets.read(self._file())
+            read = sets.read(self._file())
         except api.InvalidValue as error:
-            return {"device sets": f"{error}; the previous sets stay in use"}
-        return {**self._sets.problems, **(self._specs.problems() if self._sets.use_cdi else {})}
+            if self._was_read:
+                return {"device sets": f"{error}; the previous sets stay in use"}
+            return {"device sets": f"{error}; no set is in use until the file is corrected"}
+        if not self._was_read:
+            self._adopt_names(read)
+        self._sets, self._was_read = read, True
+        return {**read.problems, **(self._specs.problems() if read.use_cdi else {})}
+
+    def _adopt_names(self, read: sets.Sets) -> None:
+        names, known = former_names.published(self._context.plugin_dir), self._history.known()
+        if not all(map(known.get, names)):
+            paths = former_names.given_out(self._context.cdi_folder, self._context.driver_name)
+            found = devices.find(self._machine, read.sets, self._specs, known)
+            self._history.adopt(found, names, paths)
 
     def _find(self) -> list[HostDevice]:
-        return devices.find(self._machine, self._sets.sets, self._specs)
+        return devices.find(self._machine, self._sets.sets, self._specs, self._history.known())
+
+    def _log_notes(self, found: Sequence[HostDevice]) -> None:
+        """No Event: on most nodes it is normal that a set finds nothing."""
+        notes = offers.without_devices(self._machine, self._sets.sets, found)
+        for name, text in notes.items() - self._notes.items():
+            _log.info("device set finds nothing", set=name, reason=text)
+        self._notes = notes
 
     def _report_changed_edits(self, found: Sequence[HostDevice]) -> None:
         """Ask the framework to prepare claims again if device nodes, such as /dev/ttyUSB0, changed.
 
         The first call always asks, because devices may have changed while no driver was running.
         """
-        edits = self._edits | {device.name: _edits(device) for device in found}
+        edits = self._edits | {
+            device.name: containers.edits([("", device)], self._sets.sets)[0][0] for device in found
+        }
         if edits != self._edits:
             self._edits = edits
             self._context.edits_changed()
 
-    def _advertised(self, found: Sequence[HostDevice]) -> dict[str, str]:
-        """Finds device sets (configured groups of devices) that a device plugin also offers.
-
-        Maps each set's name to the plugin's extended resource, such as ``nvidia.com/gpu``.
-        """
-        kinds = {d.origin.name: d.origin.cdi.partition("=")[0] for d in found if d.origin.exclusive}
-        if not kinds:
-            return {}
-        domains = {self._sets.domain, *PLUGIN_DOMAINS}
-        capacity = self._context.node_capacity()
-        return {
-            name: resource
-            for name, kind in kinds.items()
-            for resource in (kind, *(f"{domain}/{name}" for domain in domains))
-            if capacity.get(resource, "0") != "0"
-        }
-
     def _original(self, name: str) -> str:
         """Returns the name of the device that a copy stands for; other names are unchanged."""
-        return name if self._history.knows(name) else _COPY.sub("", name)
+        return name if self._history.knows(name) else former_names.COPY.sub("", name)
 
     def _current_name(self, name: str) -> str | None:
-        return self._history.current_name(self._original(name))
+        name = self._original(name)
+        current = name if name in self._instead else self._history.current_name(name)
+        return self._instead.get(current or "", current)
 
     def _evict_after(self, device: api.Device) -> float | None:
         if not self._history.is_unplugged(self._original(device.name)):
@@ -185,9 +222,13 @@ class HostProfile:
     def prepare(
         self, claim: api.Claim, results: Sequence[api.AllocationResult]
     ) -> Sequence[api.ContainerEdits]:
+        if not self._was_read:
+            raise api.PreparationFailed(
+                "the file of device sets cannot be read; see the Events of the Node, and correct it"
+            )
         found = self._find()
         present = {device.name: device for device in found}
-        edits = []
+        wanted = []
         for result in results:
             name = result.device if result.device in present else self._original(result.device)
             device = present.get(name) or present.get(self._history.current_name(name, found) or "")
@@ -196,11 +237,21 @@ class HostProfile:
                     f"device {result.device!r} is not plugged in, or its device set or CDI spec "
                     "was removed; restore it, or delete the pod to get another device allocated"
                 )
-            edits.append(_edits(device))
+            wanted.append((result.request, device))
+        ordinary = [d for (_, d), r in zip(wanted, results, strict=True) if not r.admin_access]
+        self._plugins.refuse_if_held(self._sets, ordinary)
+        edits, clashes = containers.edits(wanted, self._sets.sets)
+        if clashes:
+            about = claim.metadata
+            text = f"{'; '.join(clashes)}; give each set an alias or mountPath of its own"
+            with self._lock:
+                self._clashes[str(about.uid)] = f"claim {about.namespace}/{about.name}", text
+            self._context.pools_changed()
         return edits
 
     def unprepare(self, claim: api.ClaimReference) -> None:
-        """Does nothing, because ``prepare`` changes no device."""
+        with self._lock:
+            self._clashes.pop(claim.uid, None)
 
 
 def _capacity(shares: int | None) -> Mapping[str, api.Capacity]:
@@ -220,16 +271,3 @@ def _copies(device: api.Device) -> Sequence[api.Device]:
         replace(single, name=api.DeviceName(f"{device.name}-share-{n}"))
         for n in range(1, count + 1)
     ]
-
-
-def _edits(device: HostDevice) -> api.ContainerEdits:
-    if device.cdi:
-        return api.ContainerEdits(env=device.origin.env, cdi_devices=(device.cdi,))
-    named = {**{node.path: node for node in device.nodes}, **device.names}
-    return api.ContainerEdits(
-        env=device.origin.env,
-        device_nodes=tuple(
-            api.DeviceNode(path, n.kind, n.major, n.minor, n.permissions, host_path=n.path)
-            for path, n in named.items()
-        ),
-    )

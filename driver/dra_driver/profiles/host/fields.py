@@ -9,15 +9,29 @@ from dataclasses import dataclass
 from typing import Any, Final
 
 from dra_driver.profiles.host.cdi_specs import OF_PLUGINS
+from dra_driver.profiles.host.machine import Hardware
 
 #: Values of ``give``, with the subsystem of the device nodes in sysfs.
-SUBSYSTEMS: Final = {"tty": "tty", "usb": "usb", "video": "video4linux", "sound": "sound"}
+SUBSYSTEMS: Final = {
+    "tty": "tty",
+    "usb": "usb",
+    "video": "video4linux",
+    "sound": "sound",
+    "hidraw": "hidraw",
+    "input": "input",
+    "block": "block",
+}
 #: Seconds from unplugging to eviction, unless a set says otherwise.
 UNTIL_EVICTION: Final = 30.0
-_SHARES_MAX: Final = 10_000
+SHARES_MAX: Final = 1_000_000_000
 _DURATION: Final = re.compile(r"(\d{1,6})(s|m|h)")
 _CDI_NAME: Final = re.compile(r"[A-Za-z][\w.-]*/[A-Za-z][\w.-]*=[\w.:*?-]+", re.ASCII)
 _USB_ID: Final = re.compile(r"[0-9a-f?]{4}|(?=.*\*)[0-9a-f?*]{1,4}", re.IGNORECASE)
+_LABEL: Final = "[a-z0-9]([-a-z0-9]*[a-z0-9])?"
+_DOMAIN: Final = re.compile(rf"{_LABEL}(\.{_LABEL})*")
+_RESOURCE: Final = re.compile(r"[A-Za-z0-9]([-\w.]{0,61}[A-Za-z0-9])?", re.ASCII)
+#: Leaves room for the name of a set in that of a DeviceClass.
+_DOMAIN_MAX: Final = 200
 _SECONDS: Final = {"s": 1, "m": 60, "h": 3600}
 
 
@@ -29,12 +43,43 @@ class UsbPattern:
     product: str = "*"
     serial: str = "*"
     port: str = "*"
+    model: str = "*"
+    manufacturer: str = "*"
+    driver: str = "*"
 
     def matches(self, vendor: str, product: str, serial: str, port: str) -> bool:
-        pairs = ((vendor, self.vendor), (product, self.product), (serial, self.serial))
-        return all(fnmatch.fnmatchcase(a.lower(), b.lower()) for a, b in pairs) and (
-            fnmatch.fnmatchcase(port, self.port)
+        return _all_match(
+            (vendor, self.vendor), (product, self.product), (serial, self.serial), (port, self.port)
         )
+
+    def selects(self, found: Hardware) -> bool:
+        return self.matches(found.vendor, found.product, found.serial, found.port) and _all_match(
+            (found.model, self.model),
+            (found.manufacturer, self.manufacturer),
+            (found.driver, self.driver),
+        )
+
+
+@dataclass(frozen=True, slots=True)
+class PciPattern:
+    """Selects PCI functions. Values can have wildcards. ``address`` is like ``0000:01:00.0``."""
+
+    vendor: str = "*"
+    device: str = "*"
+    address: str = "*"
+    driver: str = "*"
+
+    def selects(self, found: Hardware) -> bool:
+        return _all_match(
+            (found.vendor, self.vendor),
+            (found.product, self.device),
+            (found.pci, self.address),
+            (found.driver, self.driver),
+        )
+
+
+def _all_match(*pairs: tuple[str, str]) -> bool:
+    return all(fnmatch.fnmatchcase(value.lower(), pattern.lower()) for value, pattern in pairs)
 
 
 @dataclass(frozen=True, slots=True)
@@ -53,7 +98,33 @@ class GroupPath:
 
 
 def group_path(value: object) -> GroupPath:
-    return GroupPath(**_mapping(value, _GROUP_KEYS))
+    found = _mapping(value, _GROUP_KEYS)
+    if "path" not in found:
+        raise ValueError("key 'path' is missing; add one such as path: /dev/ttyUSB0")
+    return GroupPath(**found)
+
+
+def domain(value: object) -> str:
+    if not isinstance(value, str) or len(value) > _DOMAIN_MAX or not _DOMAIN.fullmatch(value):
+        raise ValueError(f"{value!r} must be a DNS name in lower case, such as squat.ai")
+    return value
+
+
+def _resource_name(value: object) -> str:
+    prefix, _, name = str(value).partition("/")
+    valid = len(prefix) <= _DOMAIN_MAX and _DOMAIN.fullmatch(prefix) and _RESOURCE.fullmatch(name)
+    if not valid or prefix.endswith("kubernetes.io") or prefix.startswith("requests."):
+        raise ValueError(
+            f"{value!r} must be an extended resource outside kubernetes.io, such as "
+            "example.com/stick, with at most 63 characters after the slash"
+        )
+    return str(value)
+
+
+def _pattern(keys: Mapping[str, tuple[str, Callable[[Any], Any]]], value: object) -> dict[str, Any]:
+    if not (found := _mapping(value, keys)):
+        raise ValueError(f"{{}} would select every device; add one of {', '.join(keys)}")
+    return found
 
 
 def device_set_fields(value: object) -> dict[str, Any]:
@@ -87,9 +158,28 @@ def _list(read_item: Callable[[Any], Any]) -> Callable[[Any], tuple[Any, ...]]:
 
 
 def _path(value: object) -> str:
-    if not isinstance(value, str) or not value.startswith("/dev/") or ".." in value.split("/"):
+    parts = value.split("/") if isinstance(value, str) and value.startswith("/dev/") else []
+    if not set(parts[2:]) - {"", "."} or ".." in parts:
         raise ValueError(f"{value!r} must be a path below /dev/, such as /dev/ttyUSB*")
+    return str(value)
+
+
+def _mount_path(value: object) -> str:
+    if not isinstance(value, str) or not value.startswith("/") or ".." in value.split("/"):
+        raise ValueError(f"{value!r} must be an absolute path, such as /dev/ttyUSB0")
     return value
+
+
+def _boolean(value: object) -> bool:
+    if not isinstance(value, bool):
+        raise ValueError(f"{value!r} must be true or false, without quotes")  # noqa: TRY004
+    return value
+
+
+def _kinds(value: object) -> tuple[str, ...]:
+    if not (found := _list(_give)(value)):
+        raise ValueError(f"[] gives no node; name some of {', '.join(SUBSYSTEMS)}, or remove it")
+    return found
 
 
 def _cdi(value: object) -> str:
@@ -126,17 +216,17 @@ def _text(value: object) -> str:
 def _environment(value: object) -> dict[str, str]:
     if not isinstance(value, dict):
         raise ValueError(f"{value!r} must be a mapping, such as {{PORT: /dev/zigbee}}")  # noqa: TRY004
-    for name in value:
-        if not re.fullmatch(r"[A-Za-z_][A-Za-z0-9_]*", str(name)):
+    for name in value:  # KubeVirt's have the hyphens of the resource name
+        if not re.fullmatch(r"[A-Za-z_][A-Za-z0-9_]*|(PCI|USB)_RESOURCE_[A-Z0-9_-]+", str(name)):
             raise ValueError(f"{name!r} is not a valid variable name; use letters, digits and _")
     return {str(name): _text(item) for name, item in value.items()}
 
 
-def _shares(value: object) -> int | None:
+def shares(value: object) -> int | None:
     if value == "unlimited":
         return None
-    if type(value) is not int or not 1 <= value <= _SHARES_MAX:
-        raise ValueError(f"{value!r} must be a number from 1 to {_SHARES_MAX}, or unlimited")
+    if type(value) is not int or not 1 <= value <= SHARES_MAX:
+        raise ValueError(f"{value!r} must be a number from 1 to {SHARES_MAX}, or unlimited")
     return value
 
 
@@ -165,22 +255,35 @@ _USB_KEYS: Final = {
     "product": ("product", _usb_id),
     "serial": ("serial", _text),
     "port": ("port", _text),
+    "model": ("model", _text),
+    "manufacturer": ("manufacturer", _text),
+    "driver": ("driver", _text),
+}
+_PCI_KEYS: Final = {
+    "vendor": ("vendor", _usb_id),
+    "device": ("device", _usb_id),
+    "address": ("address", _text),
+    "driver": ("driver", _text),
 }
 _GROUP_KEYS: Final[Mapping[str, tuple[str, Callable[[Any], Any]]]] = {
     "path": ("path", _path),
-    "mountPath": ("mount_path", _path),
+    "mountPath": ("mount_path", _mount_path),
     "permissions": ("permissions", _permissions),
-    "optional": ("optional", bool),
-    "limit": ("limit", lambda value: _shares(value) or _SHARES_MAX),
+    "optional": ("optional", _boolean),
+    "limit": ("limit", lambda value: shares(value) or SHARES_MAX),
 }
 _KEYS: Final = {
     "nodes": ("nodes", _list(_path)),
     "optional": ("optional", _list(_path)),
-    "usb": ("usb", _list(lambda value: UsbPattern(**_mapping(value, _USB_KEYS)))),
+    "usb": ("usb", _list(lambda value: UsbPattern(**_pattern(_USB_KEYS, value)))),
+    "pci": ("pci", _list(lambda value: PciPattern(**_pattern(_PCI_KEYS, value)))),
+    "together": ("together", _list(_path)),
+    "with": ("companions", _list(_path)),
     "cdi": ("cdi", _cdi),
-    "give": ("give", _list(_give)),
+    "give": ("give", _kinds),
     "alias": ("alias", _path),
     "env": ("env", _environment),
-    "shares": ("shares", _shares),
+    "shares": ("shares", shares),
+    "resourceName": ("resource_name", _resource_name),
     "unplugged": ("evict_after", _unplugged),
 }

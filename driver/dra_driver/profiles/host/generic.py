@@ -5,14 +5,21 @@ Each entry in ``groups`` becomes one set.
 
 from __future__ import annotations
 
+import re
+from collections.abc import Sequence
+from glob import escape
 from typing import Any, Final
 
 from dra_driver import api
-from dra_driver.profiles.host.fields import device_set_fields, group_path
+from dra_driver.profiles.host import fields, yaml_text
 
-#: Keys of a USB device that device sets have, too; keys of a path that apply only to files.
-_USB_KEYS: Final = ("vendor", "product", "serial")
+#: The keys that the plugin knows, at each level.
+DEVICE_KEYS: Final = ("name", "groups")
+GROUP_KEYS: Final = ("paths", "usb", "count")
+PATH_KEYS: Final = ("path", "mountPath", "permissions", "optional", "limit", "type", "readOnly")
+USB_KEYS: Final = ("vendor", "product", "serial")
 _FOR_FILES: Final = ("type", "readOnly")
+_SHAPE: Final = "'groups' must be a list, with 'paths' or 'usb' in each item"
 
 
 class Group(dict[str, Any]):
@@ -28,35 +35,84 @@ def sets(devices: object) -> list[tuple[str, object]]:
     if not isinstance(devices, list):
         raise api.InvalidValue(f"devices: {devices!r} must be a list")
     found: list[tuple[str, object]] = []
-    for number, device in enumerate(devices):
-        given = device.get("name") if isinstance(device, dict) else None
-        name = str(given or f"devices[{number}]")
+    for number, item in enumerate(devices):
         try:
-            found += [(name, _group(group)) for group in device["groups"]]
-        except (AttributeError, TypeError, KeyError):
-            error = ValueError("'groups' must be a list, with 'paths' or 'usb' in each item")
-            found.append((name, error))
+            device = yaml_text.load(item) if isinstance(item, str) else item  # a value of --device
+        except api.InvalidValue as error:  # it may be meant to replace a default set
+            raise api.InvalidValue(f"devices[{number}]: {error}") from error
+        given = device.get("name") if isinstance(device, dict) else None
+        name = str(given or f"devices[{number}]").strip()
+        try:
+            groups = _items(_known(device, DEVICE_KEYS).get("groups"))
+            if not given:
+                raise ValueError("key 'name' is missing; add one such as name: serial")  # noqa: TRY301
+            found += [(name, _group(group)) for group in groups]
         except ValueError as error:
             found.append((name, error))
     return found
 
 
+def _known(value: object, keys: Sequence[str], where: str = "") -> dict[str, Any]:
+    """The plugin ignores unknown keys. Here a typing mistake must not widen what is offered."""
+    if not isinstance(value, dict):
+        raise ValueError(f"{where}{value!r} must be a mapping with the keys {', '.join(keys)}")  # noqa: TRY004
+    for key in value:
+        if key not in keys:
+            raise ValueError(f"{where}key {key!r} is not known; use one of {', '.join(keys)}")
+    return value
+
+
+def _items(value: object) -> list[dict[str, Any]]:
+    if not (value and isinstance(value, list) and all(isinstance(item, dict) for item in value)):
+        raise ValueError(_SHAPE)
+    return value
+
+
 def _group(group: dict[str, Any]) -> Group:
-    value: dict[str, Any] = {"shares": group.get("count") or 1}
-    if usb := group.get("usb"):
+    _known(group, GROUP_KEYS, "groups: ")
+    try:
+        shares = fields.shares(group.get("count") or 1)
+    except ValueError as error:
+        raise ValueError(f"count: {error}") from error
+    if group.get("usb") and group.get("paths"):
+        raise ValueError("a group has both 'paths' and 'usb'; make two groups of it")
+    if group.get("usb"):
         # The plugin gives the container the raw USB node alone.
-        return Group(device_set_fields(value | {"give": ["usb"], "usb": list(map(_usb, usb))}))
-    if not (paths := group["paths"]):
-        raise KeyError("paths")
-    if any(path.get("type", "Device") != "Device" for path in paths):
+        value = {"give": ["usb"], "usb": [usb(item) for item in _items(group["usb"])]}
+        return Group(fields.device_set_fields(value), shares=shares)
+    return Group(shares=shares, group=tuple(map(_path, _items(group.get("paths")))))
+
+
+def _path(item: dict[str, Any]) -> fields.GroupPath:
+    kind = _known(item, PATH_KEYS, "paths: ").get("type") or "Device"
+    if kind == "Mount":
         raise ValueError("type Mount is for files, not devices; use a hostPath volume instead")
-    given = ({k: v for k, v in path.items() if v and k not in _FOR_FILES} for path in paths)
-    return Group(device_set_fields(value), group=tuple(map(group_path, given)))
+    if kind != "Device":
+        raise ValueError(f"paths: type: {kind!r} is not known; use Device")
+    given = {
+        key: value.strip() if isinstance(value, str) else value
+        for key, value in item.items()
+        if value and key not in _FOR_FILES
+    }
+    if isinstance(given.get("path"), str):
+        given["path"] = pattern(given["path"])
+    return fields.group_path(given)
 
 
-def _usb(item: dict[str, Any]) -> dict[str, str]:
-    texts = {key: str(item[key]) for key in _USB_KEYS if item.get(key) not in (None, "")}
+def pattern(path: str) -> str:
+    """Returns a pattern of Go as one of Python."""
+    return re.sub(r"\\(.)", lambda match: escape(match[1]), path.strip().replace("[^", "[!"))
+
+
+def usb(item: dict[str, Any]) -> dict[str, str]:
+    """Returns an item of the plugin's ``usb`` as one of a set. The plugin has no wildcards."""
+    _known(item, USB_KEYS, "usb: ")
+    texts = {key: escape(str(value)) for key, value in item.items() if value not in (None, "")}
     for key in ("vendor", "product"):
-        if key in texts:
-            texts[key] = texts[key].lower().removeprefix("0x").zfill(4)
+        if key not in texts:
+            raise ValueError(
+                f"usb: key {key!r} is missing; each item needs both IDs, such as "
+                '{vendor: "10c4", product: "ea60"}'
+            )
+        texts[key] = texts[key].lower().removeprefix("0x").zfill(4)
     return texts

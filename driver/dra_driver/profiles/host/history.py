@@ -1,23 +1,29 @@
 """Remembers which hardware each published name stood for, also across restarts.
 
-A name also disappears when the configuration changes, or when a device with the same serial number
-is plugged in. Only the hardware can tell whether a device was unplugged.
+So a name stays with its hardware. A name also disappears when the configuration changes: only the
+hardware can tell whether a device was unplugged.
 """
 
 from __future__ import annotations
 
 import json
 from collections.abc import Mapping, Sequence
-from dataclasses import dataclass
+from dataclasses import asdict, dataclass, replace
 from glob import escape
 from pathlib import Path
 from typing import Any, Final
 
 from dra_driver import api
+from dra_driver.profiles.host import former_names
 from dra_driver.profiles.host.cdi_specs import CdiSpecs
-from dra_driver.profiles.host.devices import HostDevice
+from dra_driver.profiles.host.devices import HostDevice, Known
 from dra_driver.profiles.host.machine import Machine, Node
+from dra_driver.profiles.host.names import Identity
 
+#: The file in the driver's folder.
+FILE: Final = "host-devices.json"
+#: In place of the hardware of a node: the path is a folder or a pattern, and any node will do.
+_ANY: Final = "*"
 _VERSION: Final = 1
 #: Names that are remembered besides those of the present devices; the oldest are forgotten.
 _ABSENT_MAX: Final = 1000
@@ -25,15 +31,20 @@ _ABSENT_MAX: Final = 1000
 
 @dataclass(frozen=True, slots=True)
 class _Place:
-    """A CDI name, and device nodes: the path of each, and what identifies its hardware."""
+    """A CDI name, and device nodes: the path of each, and what identifies its hardware.
+
+    A name without ``identity`` is not given again, because its hardware has another one.
+    """
 
     cdi: str
     nodes: tuple[tuple[str, str], ...]
+    identity: Identity | None = None
 
     @property
     def key(self) -> object:
         """Equal for the same hardware. Partitions of a GPU have the same first node."""
-        return self.cdi or self.nodes[:1]
+        partners = self.identity.partners if self.identity else ()
+        return self.cdi or (self.nodes[:1], partners)
 
 
 class History:
@@ -43,32 +54,72 @@ class History:
         self._path = path
         self._machine = machine
         self._specs = specs
-        self._places = self._read()
+        self._stored = self._places = self._read()
         self._present: Mapping[object, str] = {}
+
+    def known(self) -> Known:
+        """Returns all names, the most recently seen last."""
+        return {name: place.identity for name, place in self._merged(self._read()).items()}
+
+    def _merged(self, stored: Mapping[str, _Place]) -> dict[str, _Place]:
+        """During a rolling update another instance writes the file, too."""
+        theirs = {name: place for name, place in stored.items() if self._stored.get(name) != place}
+        return {name: p for name, p in self._places.items() if name not in theirs} | theirs
+
+    def adopt(
+        self, found: Sequence[HostDevice], names: Mapping[str, Identity], paths: Mapping[str, str]
+    ) -> None:
+        """Keep the ``names`` that an earlier release has published. See ``former_names``."""
+        places = dict(self._places)
+        new = {n: old for n, old in names.items() if n not in places or not places[n].identity}
+        noted = {name: places[name].nodes[0][0] for name in new if self.has_nodes(name)}
+        paths = {**paths, **noted}
+        matched = former_names.match(self._machine, found, names, paths)
+        named = set(names.keys() - new.keys())
+        for name in sorted(new, key=lambda name: name not in paths):
+            if device := matched.get(name):
+                place = self._place(device)
+                if device.name in named:
+                    place = replace(place, identity=None)
+                elif device.name in places:  # its name before a rollback
+                    places[device.name] = replace(place, identity=None)
+                named.add(device.name)
+                places[name] = place
+            elif name in paths and not new[name].place:
+                identity = replace(new[name], role=paths[name], path=paths[name])
+                places[name] = _Place("", ((paths[name], _ANY),), identity)
+            else:
+                places.setdefault(name, _Place("", (), new[name]))
+        self._places = places
+
+    def has_nodes(self, name: str) -> bool:
+        return name in self._places and bool(self._places[name].nodes)
 
     def update(self, found: Sequence[HostDevice]) -> dict[str, str]:
         """Note the present devices. Returns a problem if they cannot be stored."""
         present = {device.name: self._place(device) for device in found}
-        stored = self._read()  # during a rolling update another instance writes it, too
-        absent = [(n, place) for n, place in (self._places | stored).items() if n not in present]
-        self._places = dict(absent[-_ABSENT_MAX:]) | present
+        stored = self._read()
+        absent = [(n, place) for n, place in self._merged(stored).items() if n not in present]
+        self._places, self._stored = dict(absent[-_ABSENT_MAX:]) | present, stored
         self._present = {place.key: name for name, place in present.items()}
-        if self._places == stored:
+        if list(self._places.items()) == list(stored.items()):
             return {}
-        devices = {name: {"cdi": p.cdi, "nodes": p.nodes} for name, p in self._places.items()}
+        devices = {name: asdict(place) for name, place in self._places.items()}
         try:
             api.write_file(
                 self._path, json.dumps({"version": _VERSION, "devices": devices}).encode()
             )
         except api.DraError as error:
-            return {"device history": f"{error}; after a restart, unplugged devices evict no pods"}
+            after = "after a restart, names can change and unplugged devices evict no pods"
+            return {"device history": f"{error}; {after}"}
+        self._stored = self._places
         return {}
 
     def current_name(self, name: str, found: Sequence[HostDevice] | None = None) -> str | None:
         """Returns the name that the hardware has now, in ``found`` or at the last update."""
         place = self._places.get(name)
         present = self._present if found is None else {self._place(d).key: d.name for d in found}
-        return present.get(place.key) if place else None
+        return present.get(place.key) if place and (place.cdi or place.nodes) else None
 
     def knows(self, name: str) -> bool:
         return name in self._places
@@ -83,11 +134,17 @@ class History:
         return not all(self._has(path, identity) for path, identity in place.nodes)
 
     def _has(self, path: str, identity: str) -> bool:
+        if identity == _ANY:
+            return bool(self._machine.matches(path))
         matches = self._machine.matches(escape(path))
         return any(self._identity(node) == identity for _, nodes in matches for node in nodes)
 
     def _place(self, device: HostDevice) -> _Place:
-        return _Place(device.cdi, tuple((n.path, self._identity(n)) for n in device.nodes))
+        nodes = tuple(
+            (need, _ANY) if isinstance(need, str) else (need.path, self._identity(need))
+            for need in device.needs
+        )
+        return _Place(device.cdi, nodes, device.wish.identity)
 
     def _identity(self, node: Node) -> str:
         found = self._machine.hardware(node)
@@ -97,9 +154,14 @@ class History:
         """A file that cannot be read is written anew. Until then, no device is known as gone."""
         try:
             devices: Any = json.loads(self._path.read_bytes())["devices"]
-            return {
-                name: _Place(str(item["cdi"]), tuple((str(a), str(b)) for a, b in item["nodes"]))
-                for name, item in devices.items()
-            }
+            return {name: _place_of(item) for name, item in devices.items()}
         except (OSError, ValueError, LookupError, TypeError, AttributeError):
             return {}
+
+
+def _place_of(item: Mapping[str, Any]) -> _Place:
+    identity = None
+    if stored := item.get("identity"):
+        texts = (str(stored[key]) for key in ("set", "serial", "place", "ids", "role", "path"))
+        identity = replace(Identity(*texts), partners=tuple(map(str, stored["partners"])))  # type: ignore[arg-type]
+    return _Place(str(item["cdi"]), tuple((str(a), str(b)) for a, b in item["nodes"]), identity)

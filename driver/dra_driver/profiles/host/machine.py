@@ -14,6 +14,10 @@ from typing import Final
 _PCI_ADDRESS: Final = re.compile(r"[0-9a-f]{4,}:[0-9a-f]{2}:[0-9a-f]{2}\.[0-7]")
 _USB_HUB: Final = "09"
 _LINKS_MAX: Final = 8
+#: What the kernel numbers in the order in which it finds devices: ttyUSB0, pcmC1D0c, sdb.
+_ENUMERATED: Final = re.compile(r"(?<=^sd)[a-z]+\d*$|\d+")
+#: Attributes that tell apart equal nodes of one piece of hardware.
+_POSITIONS: Final = ("index", "device/port_number", "partition")
 
 
 @dataclass(frozen=True, slots=True)
@@ -26,6 +30,11 @@ class Node:
     minor: int
     sysfs: Path | None = None
     permissions: str = "rw"
+
+    @property
+    def number(self) -> tuple[str, int, int]:
+        """Equal for all paths of one device of the kernel."""
+        return self.kind, self.major, self.minor
 
 
 @dataclass(frozen=True, slots=True)
@@ -42,6 +51,7 @@ class Hardware:
     model: str = ""
     driver: str = ""
     pci: str = ""
+    manufacturer: str = ""
 
 
 class Machine:
@@ -64,6 +74,10 @@ class Machine:
         paths = sorted((self._dev / name for name in names), key=_natural_order)
         matches = ((self._on_host(path), tuple(self._nodes(path))) for path in paths)
         return [(path, nodes) for path, nodes in matches if nodes]
+
+    def is_folder(self, path: str) -> bool:
+        real = self._resolved(self._dev / path.removeprefix("/dev/"))
+        return real is not None and real.is_dir()
 
     def _nodes(self, path: Path) -> Iterator[Node]:
         real = self._resolved(path)
@@ -110,6 +124,20 @@ class Machine:
                 found.append((replace(_usb(folder), driver=driver), nodes))
         return found
 
+    def pci_devices(self) -> list[tuple[Hardware, tuple[Node, ...]]]:
+        """Returns all PCI functions, each with its device nodes: under VFIO, that of its group."""
+        found = []
+        for link in sorted((self._sys / "bus/pci/devices").glob("*")):
+            folder = Path(os.path.realpath(link))
+            hardware = replace(_pci(folder), driver=_link_name(folder / "driver"))
+            nodes = sorted(_nodes_below(folder), key=_serial_ports_first)
+            if "vfio" in hardware.driver:
+                group = _link_name(folder / "iommu_group")
+                paths = (f"/dev/vfio/{group}", f"/dev/vfio/noiommu-{group}") if group else ()
+                nodes[:0] = [n for path in paths for _, more in self.matches(path) for n in more]
+            found.append((hardware, tuple(nodes)))
+        return found
+
     def hardware(self, node: Node) -> Hardware:
         if node.sysfs is None:
             return Hardware()
@@ -120,18 +148,38 @@ class Machine:
             if (folder / "idVendor").exists():
                 return replace(_usb(folder), driver=driver)
             if _PCI_ADDRESS.fullmatch(folder.name):
-                vendor, product = _text(folder / "vendor"), _text(folder / "device")
-                return Hardware(
-                    vendor=vendor.removeprefix("0x"),
-                    product=product.removeprefix("0x"),
-                    driver=driver,
-                    pci=folder.name,
-                )
+                return replace(_pci(folder), driver=driver)
         return Hardware(driver=driver)
 
 
 def subsystem(node: Node) -> str:
     return _link_name(node.sysfs / "subsystem") if node.sysfs else ""
+
+
+def role(node: Node) -> str:
+    """Returns what tells a node from the others of its hardware, whatever its number is today."""
+    folder = node.sysfs or Path()
+    interface = re.findall(r"/\d+-[\d.]+(:\d+\.\d+)/", str(folder))[-1:]
+    stem = _ENUMERATED.sub("", node.path.rpartition("/")[2], count=1)
+    return "/".join((*interface, stem, *(_text(folder / name) for name in _POSITIONS)))
+
+
+def disk_id(node: Node) -> str:
+    """Returns the world-wide ID of a disk, with the number of the partition; empty if unknown."""
+    if node.sysfs is None:
+        return ""
+    partition = _text(node.sysfs / "partition")
+    disk = node.sysfs.parent if partition else node.sysfs
+    found = _text(disk / "wwid") or _text(disk / "device/wwid")
+    return found and f"{found}/{partition}"
+
+
+def _pci(folder: Path) -> Hardware:
+    return Hardware(
+        vendor=_text(folder / "vendor").removeprefix("0x"),
+        product=_text(folder / "device").removeprefix("0x"),
+        pci=folder.name,
+    )
 
 
 def _usb(folder: Path) -> Hardware:
@@ -141,14 +189,19 @@ def _usb(folder: Path) -> Hardware:
         serial=_text(folder / "serial"),
         port=folder.name,
         model=_text(folder / "product"),
+        manufacturer=_text(folder / "manufacturer"),
     )
 
 
 def _nodes_below(folder: Path) -> Iterator[Node]:
-    """Yields the device nodes of a USB device, excluding those of devices plugged into it."""
+    """Yields the device nodes of a USB or PCI device, without those of devices behind it."""
     for path, folders, files in os.walk(folder):
         here = Path(path)
-        folders[:] = [name for name in folders if not (here / name / "idVendor").exists()]
+        folders[:] = [
+            name
+            for name in folders
+            if not ((here / name / "idVendor").exists() or _PCI_ADDRESS.fullmatch(name))
+        ]
         if "dev" not in files:
             continue
         values = dict(
@@ -183,10 +236,7 @@ def _text(path: Path) -> str:
 
 
 def _serial_ports_first(node: Node) -> tuple[bool, list[str | int]]:
-    """A sort key that puts a USB device's serial port before its file in /dev/bus/usb.
-
-    The setting ``alias`` applies to the first device node, which should be the serial port.
-    """
+    """A sort key that puts a USB device's serial port before its file in /dev/bus/usb."""
     return subsystem(node) == "usb", _natural_order(Path(node.path))
 
 

@@ -7,15 +7,13 @@ from __future__ import annotations
 
 import re
 from collections.abc import Mapping
-from dataclasses import dataclass, field
+from dataclasses import dataclass, field, replace
 from pathlib import Path
 from typing import Any, Final
 
-import yaml
-
 from dra_driver import api
-from dra_driver.profiles.host import generic
-from dra_driver.profiles.host.fields import UNTIL_EVICTION, GroupPath, UsbPattern, device_set_fields
+from dra_driver.profiles.host import fields, generic, yaml_text
+from dra_driver.profiles.host.fields import UNTIL_EVICTION, GroupPath, PciPattern, UsbPattern
 
 #: Offered without a configuration: none of them gives access to data of the host.
 DEFAULTS: Final = """\
@@ -25,24 +23,15 @@ sets:
   kvm: {nodes: [/dev/kvm], optional: [/dev/vhost-net], shares: 100}
   render: {nodes: ["/dev/dri/renderD*"], shares: 8}
 """
+DEFAULT_NAMES: Final = tuple(yaml_text.load(DEFAULTS)["sets"])
 #: The domain of generic-device-plugin, whose users need not change their pods.
 DOMAIN: Final = "devic.es"
-#: Device names consist of the set's name and an identity, and have at most 63 characters.
-_NAME_MAX: Final = 24
-_NOT_WITH_CDI: Final = {"nodes", "optional", "usb", "give", "alias"}
+#: That of the name of an extended resource, without its domain.
+NAME_MAX: Final = 63
+_SELECTORS: Final = ("nodes", "usb", "pci", "together", "cdi")
+_NOT_WITH_CDI: Final = {"nodes", "optional", "usb", "pci", "together", "with", "give", "alias"}
 #: Keys of generic-device-plugin; only the first two concern devices.
 _OF_THE_PLUGIN: Final = ("devices", "device", "listen", "log-level", "plugin-directory")
-
-
-class _Loader(yaml.SafeLoader):
-    """A YAML loader that keeps USB IDs such as 0403 as text, instead of reading them as octal."""
-
-    def number_or_text(self, node: yaml.ScalarNode) -> int | str:
-        return int(node.value) if re.fullmatch("0|[1-9][0-9]{0,17}", node.value) else node.value
-
-
-for _tag in ("int", "float", "timestamp"):
-    _Loader.add_constructor(f"tag:yaml.org,2002:{_tag}", _Loader.number_or_text)
 
 
 @dataclass(frozen=True, slots=True)
@@ -51,6 +40,7 @@ class DeviceSet:
 
     ``shares`` is how many claims can use a device at the same time; None means no limit. ``group``
     is used only for entries that were converted from a generic-device-plugin configuration.
+    ``companions`` are the nodes of the key ``with``.
     """
 
     name: str
@@ -64,6 +54,11 @@ class DeviceSet:
     env: Mapping[str, str] = field(default_factory=dict)
     shares: int | None = 1
     evict_after: float = UNTIL_EVICTION
+    pci: tuple[PciPattern, ...] = ()
+    together: tuple[str, ...] = ()
+    companions: tuple[str, ...] = ()
+    resource_name: str = ""
+    is_default: bool = False
 
     @property
     def exclusive(self) -> bool:
@@ -91,7 +86,9 @@ def read(path: Path | None) -> Sets:
     """Returns the default device sets merged with those in the file. Raises InvalidValue."""
     try:
         return parse(path.read_text() if path else "")
-    except FileNotFoundError:
+    except FileNotFoundError as error:
+        if path and path.is_symlink():
+            raise api.InvalidValue(f"cannot read {path}: it is a link to nothing") from error
         return parse("")
     except (OSError, UnicodeError) as error:
         raise api.InvalidValue(f"cannot read {path}: {error}") from error
@@ -106,10 +103,14 @@ def parse(text: str) -> Sets:
     given = _given(content)
     replaced = {name for name, _ in given}
     found = [
-        _device_set(name, value)
+        replace(_device_set(name, value), is_default=True)
         for name, value in _given(_content(DEFAULTS))
         if name not in replaced
     ]
+    try:
+        domain = fields.domain(content.get("domain") or DOMAIN)
+    except ValueError as error:
+        raise api.InvalidValue(f"domain: {error}") from error
     problems = {}
     for name, value in given:
         try:
@@ -117,17 +118,29 @@ def parse(text: str) -> Sets:
                 raise value
             if value is not None:
                 found.append(_device_set(name, value))
+            elif name not in DEFAULT_NAMES:
+                problems[f"set {name}"] = (
+                    f"is empty, which turns off one of {', '.join(DEFAULT_NAMES)}; correct the "
+                    "name, add 'nodes' or remove it"
+                )
         except ValueError as error:
             problems[f"set {name}"] = str(error)
-    return Sets(tuple(found), problems, str(content.get("domain") or DOMAIN))
+    owners = {
+        f"{d}/{s.name}": s.name for s in found if not s.resource_name for d in (DOMAIN, domain)
+    }
+    for item in [s for s in found if s.resource_name]:
+        if (owner := owners.setdefault(item.resource_name, item.name)) != item.name:
+            found.remove(item)
+            problems[f"set {item.name}"] = (
+                f"resourceName: {item.resource_name} is also that of set {owner}; choose another"
+            )
+    return Sets(tuple(found), problems, domain)
 
 
 def _content(text: str) -> dict[str, Any]:
-    try:
-        content = yaml.load(text, _Loader) or {}  # noqa: S506
-    except (yaml.YAMLError, RecursionError) as error:
-        place = " ".join(str(error).split())
-        raise api.InvalidValue(f"the file is not valid YAML: {place}") from error
+    content = yaml_text.load(text)
+    if content is None:
+        return {}
     if not isinstance(content, dict):
         raise api.InvalidValue("the file must be a YAML mapping with the key 'sets'")
     if unknown := set(content) - {"sets", "domain", *_OF_THE_PLUGIN}:
@@ -139,29 +152,32 @@ def _content(text: str) -> dict[str, Any]:
 
 def _given(content: Mapping[str, Any]) -> list[tuple[str, object]]:
     """Returns the name and unparsed value of each device set in the file. Names may repeat."""
-    sets = content.get("sets") or {}
+    sets = {} if content.get("sets") is None else content["sets"]
     if not isinstance(sets, dict):
         raise api.InvalidValue(f"'sets' must map names to device sets, but is {sets!r}")
     found: list[tuple[str, object]] = [(str(name), value) for name, value in sets.items()]
     for key in ("devices", "device"):
-        if key in content:
+        if content.get(key) is not None:
             found += generic.sets(content[key])
     return found
 
 
 def _device_set(name: str, value: object) -> DeviceSet:
     """Parse one device set. Raises ValueError with a message for the user."""
-    if len(name) > _NAME_MAX or not re.fullmatch(r"[a-z0-9]([-a-z0-9]*[a-z0-9])?", name):
+    if len(name) > NAME_MAX or not re.fullmatch(r"[a-z0-9]([-a-z0-9]*[a-z0-9])?", name):
         raise ValueError(
-            f"name {name!r} is not valid; use at most {_NAME_MAX} lower-case letters, digits and "
+            f"name {name!r} is not valid; use at most {NAME_MAX} lower-case letters, digits and "
             "hyphens, with a letter or digit at both ends"
         )
     if isinstance(value, generic.Group):
         return DeviceSet(name, **value)
-    values = device_set_fields(value)
-    if not any(values.get(key) for key in ("nodes", "usb", "cdi")):
-        raise ValueError("a device set needs 'nodes', 'usb' or 'cdi', e.g. nodes: [/dev/fuse]")
-    if "cdi" in values and (others := _NOT_WITH_CDI & values.keys()):
+    values = fields.device_set_fields(value)
+    if not any(values.get(key) for key in _SELECTORS):
+        raise ValueError(
+            "a device set needs 'nodes', 'usb' or 'cdi', or else 'pci' or 'together', "
+            "e.g. nodes: [/dev/fuse]"
+        )
+    if "cdi" in values and isinstance(value, dict) and (others := _NOT_WITH_CDI & value.keys()):
         raise ValueError(
             f"cdi cannot be used with {min(others)}, because the CDI spec already defines how the "
             "device appears in a container; remove one of the two"

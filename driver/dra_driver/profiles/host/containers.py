@@ -1,0 +1,121 @@
+"""What a container gets for its devices: a path for each node, and variables."""
+
+from __future__ import annotations
+
+import re
+from collections import defaultdict
+from collections.abc import Mapping, Sequence
+from typing import Final
+
+from dra_driver import api
+from dra_driver.profiles.host.devices import HostDevice
+from dra_driver.profiles.host.machine import Node, subsystem
+from dra_driver.profiles.host.sets import DeviceSet
+
+#: How the scheduler names the requests that it makes of extended resources.
+_OF_CONTAINER: Final = re.compile(r"(container-\d+)-request-\d+")
+_PLACEHOLDER: Final = re.compile(r"\$\{(path|address)\}")
+
+
+def paths(device: HostDevice, sets: Sequence[DeviceSet]) -> dict[str, Node]:
+    """Returns the nodes by their paths in a container.
+
+    A node that has a path of its own loses its host name if a set gives that name to a device.
+    This depends on the sets alone, since a container can have devices of several claims.
+    """
+    chosen = {s.alias for s in sets} | {path.mount_path for s in sets for path in s.group}
+    named = set(device.names.values())
+    kept = (node for node in device.nodes if not (node in named and node.path in chosen))
+    return {**{node.path: node for node in kept}, **device.names}
+
+
+def shared_paths(found: Sequence[HostDevice], sets: Sequence[DeviceSet]) -> dict[str, str]:
+    """Finds the sets that have different nodes at one path. Returns a note for each."""
+    notes, first = {}, dict[str, tuple[str, Node]]()
+    for device in found:
+        for path, node in () if device.cdi else paths(device, sets).items():
+            name, other = first.setdefault(path, (device.origin.name, node))
+            if name != device.origin.name and other.number != node.number:
+                notes[f"path {path}"] = (
+                    f"is {other.path} in set {name} and {node.path} in set {device.origin.name}; "
+                    "for a container that needs both, give each an alias or mountPath of its own"
+                )
+    return notes
+
+
+def edits(
+    devices: Sequence[tuple[str, HostDevice]], sets: Sequence[DeviceSet]
+) -> tuple[list[api.ContainerEdits], list[str]]:
+    """Returns the edits of the devices of a claim, each given with its request; and what clashed.
+
+    Of two nodes that want one path, that with an alias or mountPath gets it, or else the first.
+    """
+    wanted = [{} if device.cdi else paths(device, sets) for _, device in devices]
+    containers = [_container(request) for request, _ in devices]
+    claims = sorted(
+        (path not in devices[index][1].names, index, path)
+        for index, nodes in enumerate(wanted)
+        for path in nodes
+    )
+    owners: defaultdict[str, list[tuple[int, Node]]] = defaultdict(list)
+    clashes = []
+    for is_host_name, index, path in claims:
+        node, mine = wanted[index][path], containers[index]
+        rivals = [
+            (other, theirs)
+            for other, theirs in owners[path]
+            if theirs.number != node.number and not _apart(mine, containers[other])
+        ]
+        owners[path].append((index, node))
+        if not rivals:
+            continue
+        name, (other, theirs) = devices[index][1].name, rivals[0]
+        clash = f"{path} is {theirs.path} of {devices[other][1].name}"
+        if is_host_name or any(containers[other] == mine for other, _ in rivals):
+            place = f"{path}-{len(rivals) + 1}"
+            wanted[index][place] = wanted[index].pop(path)
+            clashes.append(f"{clash}, so {node.path} of {name} is at {place}")
+        else:  # two requests may well be for two containers, each of which expects its alias
+            clashes.append(f"{clash} and {node.path} of {name}, so no container can have both")
+    return [
+        api.ContainerEdits(
+            env=_variables(
+                device, [d for (_, d), c in zip(devices, containers, strict=True) if c == mine]
+            ),
+            device_nodes=tuple(
+                api.DeviceNode(path, n.kind, n.major, n.minor, n.permissions, host_path=n.path)
+                for path, n in nodes.items()
+            ),
+            cdi_devices=(device.cdi,) if device.cdi else (),
+        )
+        for (_, device), nodes, mine in zip(devices, wanted, containers, strict=True)
+    ], clashes
+
+
+def _container(request: str) -> str:
+    """Devices with the same value are in the same containers."""
+    match = _OF_CONTAINER.fullmatch(request)
+    return f"/{match[1]}" if match else request
+
+
+def _apart(first: str, second: str) -> bool:
+    return first != second and first.startswith("/") and second.startswith("/")
+
+
+def _variables(device: HostDevice, together: Sequence[HostDevice]) -> Mapping[str, str]:
+    """A placeholder lists its values for all devices of the set in the container."""
+    alike = [other for other in together if other.origin.name == device.origin.name]
+
+    def values(match: re.Match[str]) -> str:
+        if match[1] == "path":
+            return ",".join(other.nodes[0].path for other in alike if other.nodes)
+        return ",".join(address for other in alike for address in _addresses(other))
+
+    return {key: _PLACEHOLDER.sub(values, text) for key, text in device.origin.env.items()}
+
+
+def _addresses(device: HostDevice) -> Sequence[str]:
+    """PCI addresses, or ``bus:device`` of a raw USB node."""
+    raw = (node.path.split("/")[-2:] for node in device.nodes if subsystem(node) == "usb")
+    usb = [":".join(number.lstrip("0") for number in numbers) for numbers in raw]
+    return device.addresses or usb or [*filter(None, [device.hardware.pci])]

@@ -1,0 +1,56 @@
+"""Converts the configurations of device plugins to device sets, for ``dra host convert``.
+
+People keep these in many wrappings: manifests, Helm values, text in a ConfigMap. So each tool's
+module is shown every mapping of the file, and picks those that have its keys.
+"""
+
+from __future__ import annotations
+
+from collections.abc import Iterator
+from pathlib import Path
+from typing import Any, Final
+
+from dra_driver import api
+from dra_driver.profiles.host import yaml_text
+from dra_driver.profiles.host.convert import akri, generic_plugin, kubevirt, smarter
+from dra_driver.profiles.host.convert.result import Result
+
+_KEYS: Final = ("groups", "devicematch", "udevRules", "HostDevices", "--device")
+_DEPTH_MAX: Final = 40
+
+
+def convert(text: str, dev: Path | None = None) -> Result:
+    """Raises InvalidValue if the text is not YAML, or has no configuration."""
+    result = Result()
+    mappings = list(_mappings(yaml_text.load_all(text), result, set(), 0))
+    generic_plugin.convert(mappings, result)
+    smarter.convert(mappings, result, text, dev)
+    akri.convert(mappings, result)
+    kubevirt.convert(mappings, result)
+    if not (result.sets or result.devices or result.left_out):
+        raise api.InvalidValue(
+            "the file has no devices of generic-device-plugin, smarter-device-manager, akri or "
+            "KubeVirt; if a DaemonSet reads them from a ConfigMap, put both into the file"
+        )
+    return result
+
+
+def _mappings(
+    value: object, result: Result, seen: set[int], depth: int
+) -> Iterator[dict[str, Any]]:
+    """Yields all mappings in a value, also those in text. ``seen`` is for YAML's aliases."""
+    if depth > _DEPTH_MAX:
+        return
+    if isinstance(value, str) and "\n" in value.strip() and any(key in value for key in _KEYS):
+        try:
+            documents = [d for d in yaml_text.load_all(value) if not isinstance(d, str)]
+        except api.InvalidValue as error:
+            result.leave_out(f"the text {value.strip().splitlines()[0]!r}", str(error))
+        else:
+            yield from _mappings(documents, result, set(), depth + 1)
+    elif isinstance(value, dict | list) and id(value) not in seen:
+        seen.add(id(value))
+        if isinstance(value, dict):
+            yield value
+        for item in value.values() if isinstance(value, dict) else value:
+            yield from _mappings(item, result, seen, depth + 1)

@@ -1,0 +1,187 @@
+"""akri: Configurations with udev rules, or the values of its chart.
+
+A rule is carried over whole or not at all, because without a condition it would match more.
+"""
+
+from __future__ import annotations
+
+import re
+from collections.abc import Iterator, Sequence
+from typing import Any, Final
+
+from dra_driver.profiles.host.convert.result import Result, hexadecimal, lowered, parsed
+from dra_driver.profiles.host.fields import SUBSYSTEMS
+
+_CONDITION: Final = re.compile(r'\s*(\w+)(?:\{([^}]*)\})?\s*(==|!=|[-+:]?=)\s*"([^"]*)"\s*,?')
+_USB: Final = {
+    **dict.fromkeys(("idVendor", "ID_VENDOR_ID", "ID_USB_VENDOR_ID"), "vendor"),
+    **dict.fromkeys(("idProduct", "ID_MODEL_ID", "ID_USB_MODEL_ID"), "product"),
+    **dict.fromkeys(("serial", "ID_SERIAL_SHORT"), "serial"),
+    **dict.fromkeys(("product", "ID_MODEL"), "model"),
+    **dict.fromkeys(("manufacturer", "ID_VENDOR"), "manufacturer"),
+    **dict.fromkeys(("DRIVER", "DRIVERS", "ID_USB_DRIVER"), "driver"),
+}
+#: The nodes of each subsystem.
+_NODES: Final = {
+    "video4linux": ("/dev/video*",),
+    "sound": ("/dev/snd/*",),
+    "drm": ("/dev/dri/card*", "/dev/dri/renderD*"),
+    "input": ("/dev/input/event*",),
+    "hidraw": ("/dev/hidraw*",),
+    "gpio": ("/dev/gpiochip*",),
+    "i2c-dev": ("/dev/i2c-*",),
+    "spidev": ("/dev/spidev*",),
+    "apex": ("/dev/apex_*",),
+    "vfio": ("/dev/vfio/[0-9]*",),
+}
+#: The folders of kernel names that are not directly in /dev.
+_FOLDERS: Final = {
+    r"renderD|card": "dri/",
+    r"pcmC|controlC|hwC|midiC|(timer|seq)$": "snd/",
+    r"event|mouse|js": "input/",
+    r"tun$": "net/",
+    r"uverbs|umad|rdma_cm": "infiniband/",
+}
+_GIVE: Final = {subsystem: word for word, subsystem in SUBSYSTEMS.items()}
+_GIVE_OF_NAME: Final = {
+    "ttyUSB": "tty",
+    "ttyACM": "tty",
+    "tty": "tty",
+    "video": "video",
+    "hidraw": "hidraw",
+}
+
+
+def convert(mappings: Sequence[dict[str, Any]], result: Result) -> None:
+    done: list[object] = []
+    for name, spec, details in _configurations(mappings):
+        done.append(details.get("udevrules"))
+        if isinstance(done[-1], list):
+            _add(name, spec, details, result)
+        else:
+            result.leave_out(f"akri.sh/{name}", "only udev rules find devices of a node")
+    for mapping in mappings:
+        if isinstance(rules := mapping.get("udevRules"), list) and rules not in done:
+            result.note("akri.sh/akri-udev", "the rules have no name; this is that of akri's chart")
+            _add("akri-udev", lowered(mapping), lowered(mapping), result)
+
+
+def _configurations(
+    mappings: Sequence[dict[str, Any]],
+) -> Iterator[tuple[str, dict[str, Any], dict[str, Any]]]:
+    for mapping in mappings:
+        if mapping.get("kind") == "Configuration" and "akri" in str(mapping.get("apiVersion")):
+            spec = lowered(mapping.get("spec"))
+            details = parsed(lowered(spec.get("discoveryhandler")).get("discoverydetails"))
+            name = str(lowered(mapping.get("metadata")).get("name"))
+            yield name, spec, lowered(details or lowered(spec.get("protocol")).get("udev"))
+        elif values := lowered(mapping.get("configuration")):
+            details = lowered(parsed(values.get("discoverydetails")))
+            if details.get("udevrules"):
+                yield str(values.get("name") or "akri-udev"), values, details
+
+
+def _add(name: str, spec: dict[str, Any], details: dict[str, Any], result: Result) -> None:
+    resource = f"akri.sh/{name}"
+    values: dict[str, Any] = {}
+    for rule in details["udevrules"]:
+        try:
+            found = _rule(str(rule))
+            if "usb" in found and "usb" in values and found.get("give") != values.get("give"):
+                raise ValueError("it wants other nodes than an earlier rule; make a second set")  # noqa: TRY301
+        except ValueError as error:
+            result.leave_out(resource, f"rule {rule}: {error}")
+            continue
+        for key, items in found.items():
+            values[key] = [
+                *values.get(key, ()),
+                *(i for i in items if i not in values.get(key, ())),
+            ]
+    if not values:
+        return
+    properties = spec.get("brokerproperties")
+    env = {str(k): str(v) for k, v in properties.items()} if isinstance(properties, dict) else {}
+    values |= {"env": {"UDEV_DEVNODE": "${path}", **env}, "shares": spec.get("capacity") or 1}
+    result.add(name, values | {"resourceName": resource})
+    result.note(
+        resource,
+        f"pods that request one instance ({resource}-HASH) must request this name, and read "
+        "UDEV_DEVNODE without a suffix",
+    )
+    if "usb" in values and values.get("give") != ["usb"] and not details.get("grouprecursive"):
+        result.note(resource, "the nodes of a USB device are one device, as with groupRecursive")
+    if set(str(details.get("permissions", "rw"))) - {"m"} != {"r", "w"}:
+        result.leave_out(resource, f"permissions {details['permissions']}: pods can read and write")
+    image = lowered(lowered(spec.get("brokerpod")).get("image")).get("repository")
+    if image or spec.get("brokerspec") or spec.get("brokerpodspec"):
+        result.leave_out(resource, "brokers and their Services; run the broker as a Deployment")
+
+
+def _conditions(rule: str) -> dict[str, str]:
+    """Returns the values by attribute, or else by key. Assignments do not select."""
+    if _CONDITION.sub("", rule).strip():
+        raise ValueError('it is not a list of KEY=="value"')
+    found = {}
+    for key, attribute, operator, value in _CONDITION.findall(rule):
+        if operator == "!=":
+            raise ValueError(f"sets cannot exclude by {attribute or key}")
+        if operator == "==" and key != "ACTION":
+            found[attribute or key] = value
+    return found
+
+
+def _rule(rule: str) -> dict[str, list[Any]]:
+    given = _conditions(rule)
+    subsystem, kernel = given.pop("SUBSYSTEM", ""), given.pop("KERNEL", "")
+    bus = given.pop("SUBSYSTEMS", "") or given.pop("ID_BUS", "")
+    if given.get("DEVTYPE") == "usb_device":
+        subsystem = "usb"
+        del given["DEVTYPE"]
+    if given.get("vendor", "").startswith("0x") and not kernel and subsystem in ("", "pci"):
+        keys = {"vendor": "vendor", "device": "device", "DRIVER": "driver", "DRIVERS": "driver"}
+        return {"pci": _patterns(given, keys)}
+    if given.keys() & _USB.keys() and bus in ("", "usb", "usb-serial"):
+        if re.search(r"\bATTR\{id", rule) and not subsystem:
+            subsystem = "usb"  # only the USB device itself has these attributes
+        return {"usb": _patterns(given, _USB), **_give(subsystem, kernel)}
+    if (path := given.pop("DEVNAME", "")) and not (given or kernel or bus):
+        return {"nodes": path.split("|")}
+    if given or bus:
+        raise ValueError(f"sets cannot select by {', '.join(given) or 'SUBSYSTEMS'}")
+    if kernel:
+        return {"nodes": [_node(name) for name in kernel.split("|")]}
+    if subsystem not in _NODES:
+        raise ValueError("it does not say which nodes are meant; add KERNEL, or USB IDs")
+    return {"nodes": list(_NODES[subsystem])}
+
+
+def _node(name: str) -> str:
+    folder = next((folder for start, folder in _FOLDERS.items() if re.match(start, name)), "")
+    return f"/dev/{folder}{name}"
+
+
+def _patterns(given: dict[str, str], keys: dict[str, str]) -> list[dict[str, str]]:
+    if others := [key for key in given if key not in keys]:
+        raise ValueError(
+            f"sets cannot select by {', '.join(others)}; remove it if the rest is enough"
+        )
+    patterns: list[dict[str, str]] = [{}]
+    for key, value in given.items():
+        choices = value.split("|")
+        if keys[key] in ("vendor", "product", "device"):
+            choices = list(map(hexadecimal, choices))
+        elif key in ("ID_MODEL", "ID_VENDOR"):  # udev has replaced spaces
+            choices = [choice.replace("_", "?") for choice in choices]
+        patterns = [pattern | {keys[key]: choice} for pattern in patterns for choice in choices]
+    return patterns
+
+
+def _give(subsystem: str, kernel: str) -> dict[str, list[Any]]:
+    if kernel:
+        stems = [re.sub(r"(\[0-9\]|[*?])+$", "", name) for name in kernel.split("|")]
+        if not all(stem in _GIVE_OF_NAME for stem in stems):
+            raise ValueError("sets cannot select by both USB IDs and a kernel name; remove one")
+        return {"give": list(dict.fromkeys(_GIVE_OF_NAME[stem] for stem in stems))}
+    if subsystem and subsystem not in _GIVE:
+        raise ValueError(f"sets cannot select the {subsystem} nodes of a USB device")
+    return {"give": [_GIVE[subsystem]]} if subsystem else {}

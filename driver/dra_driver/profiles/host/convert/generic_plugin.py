@@ -1,0 +1,178 @@
+"""generic-device-plugin: its configuration file, or the arguments of its container."""
+
+from __future__ import annotations
+
+import re
+import shlex
+from collections.abc import Iterator, Sequence
+from typing import Any, Final
+
+from dra_driver.profiles.host import fields, generic, sets
+from dra_driver.profiles.host.convert.result import Result, hexadecimal, lowered, parsed
+
+#: The default before version 0.2.0.
+_OLD_DOMAIN: Final = "squat.ai"
+
+
+def _configured(
+    mappings: Sequence[dict[str, Any]],
+) -> tuple[list[tuple[object, object]], list[object]]:
+    """Returns the devices, each with the domain beside it; and the domains of containers."""
+    found: list[tuple[object, object]] = []
+    domains: list[object] = []
+    for mapping in mappings:
+        flags = list(_flags(mapping))
+        listed = [item for key in ("devices", "device") for item in _list(mapping.get(key))]
+        # Other programs have a --device, too.
+        devices = [parsed(v) for f, v in flags if f == "--device" and re.search("groups|paths", v)]
+        if any("groups" in lowered(parsed(item)) for item in listed):
+            devices += map(parsed, listed)
+        own = dict(flags).get("--domain") or _variable(mapping)
+        if own and (
+            devices or "generic-device-plugin" in str(mapping) or "--config" in dict(flags)
+        ):
+            domains.append(own)
+        else:
+            own = mapping.get("domain")
+        found += [(own, device) for device in devices]
+    # Otherwise a value of --device on its own, or a list of them.
+    return found or [(None, m) for m in mappings if "name" in m and _has_groups(m)], domains
+
+
+def convert(mappings: Sequence[dict[str, Any]], result: Result) -> None:
+    found, domains = _configured(mappings)
+    common = next(iter([*domains, *(own for own, _ in found if own)]), None)
+    if found and any(own is None for own, _ in found) and not domains:
+        common = _OLD_DOMAIN
+        result.note(
+            "domain",
+            f"none is set, so both defaults of the plugin are served: {sets.DOMAIN}, and "
+            f"{_OLD_DOMAIN} for versions before 0.2.0",
+        )
+    for domain in dict.fromkeys(str(own or common) for own, _ in found):
+        if not result.is_valid(f"domain {domain}", {"domain": domain}):
+            continue
+        if domain != sets.DOMAIN:
+            result.domain = result.domain or domain
+        merged: dict[str, list[dict[str, Any]]] = {}
+        for own, device in found:
+            if str(own or common) == domain:
+                name = str(lowered(device).get("name") or "").strip()
+                groups = merged.setdefault(name, [])
+                groups += [g for g in _groups(name, device, result) if g not in groups]
+        for name, groups in merged.items():
+            _add(name, groups, "" if domain in (sets.DOMAIN, result.domain) else domain, result)
+
+
+def _list(value: object) -> list[Any]:
+    return value if isinstance(value, list) else []
+
+
+def _has_groups(mapping: dict[str, Any]) -> bool:
+    return any({"paths", "usb"} & lowered(group).keys() for group in _list(mapping.get("groups")))
+
+
+def _flags(mapping: dict[str, Any]) -> Iterator[tuple[str, str]]:
+    words = [str(w) for key in ("command", "args", "extraArgs") for w in _list(mapping.get(key))]
+    if "-c" in words[:-1]:
+        try:
+            words = shlex.split(words[words.index("-c") + 1])
+        except ValueError:
+            return
+    for word, following in zip(words, [*words[1:], ""], strict=False):
+        flag, equals, value = word.partition("=")
+        if flag.startswith("--"):
+            yield flag, value if equals else following
+
+
+def _variable(mapping: dict[str, Any]) -> object:
+    """The plugin also reads its flags from the environment."""
+    env = mapping.get("env")
+    named = {lowered(item).get("name"): lowered(item).get("value") for item in _list(env)}
+    return (env if isinstance(env, dict) else named).get("DOMAIN")
+
+
+def _known(value: object, keys: Sequence[str], name: str, result: Result) -> dict[str, Any]:
+    """The plugin reads keys in any case, and ignores unknown ones."""
+    given = lowered(value)
+    for key in given.keys() - {key.lower() for key in keys}:
+        result.note(name, f"the key {key!r} is dropped; the plugin ignores it, too")
+    return {key: given[key.lower()] for key in keys if given.get(key.lower()) not in (None, "")}
+
+
+def _groups(name: str, device: object, result: Result) -> Iterator[dict[str, Any]]:
+    groups = _list(_known(device, generic.DEVICE_KEYS, name, result).get("groups"))
+    if not (name and groups):
+        result.leave_out(name or f"{device!r:.60}", "a device needs 'name' and 'groups'")
+        return
+    for item in groups:
+        group = _known(item, generic.GROUP_KEYS, name, result)
+        for key, read in (("paths", _paths), ("usb", _usb)):
+            if items := list(read(name, _list(group.pop(key, None)), result)):
+                group[key] = items
+        if not group.keys() & {"paths", "usb"}:
+            result.leave_out(name, "a group has neither device nodes nor USB IDs")
+        elif result.is_valid(name, {"devices": [{"name": name, "groups": [group]}]}):
+            yield group
+
+
+def _paths(name: str, items: Sequence[object], result: Result) -> Iterator[dict[str, Any]]:
+    for item in items:
+        path = _known(item, generic.PATH_KEYS, name, result)
+        path = {
+            key: value.strip() if isinstance(value, str) else value for key, value in path.items()
+        }
+        place, read_only = str(path.get("path")), path.pop("readOnly", False)
+        if not place.startswith("/dev/") or place.split("/")[2] == "shm":
+            result.leave_out(name, f"{place} is no device node; give pods a hostPath volume for it")
+            continue
+        if path.get("type") == "Mount":
+            result.note(
+                name, f"{place} is given as device nodes, not mounted: later ones are missing"
+            )
+            path |= {"type": "Device", "permissions": "r" if read_only else "rw"}
+        usual = {"type": "Device", "limit": 1, "optional": False, "mountPath": place}
+        yield {key: value for key, value in path.items() if usual.get(key) != value}
+
+
+def _usb(name: str, items: Sequence[object], result: Result) -> Iterator[dict[str, Any]]:
+    if len(items) > 1:
+        result.note(
+            name, "each USB device is a device of its own; the plugin gives a pod all at once"
+        )
+    for item in items:
+        usb = {k: str(v) for k, v in _known(item, generic.USB_KEYS, name, result).items()}
+        if usb.keys() >= {"vendor", "product"}:
+            yield usb | {key: hexadecimal(usb[key]) for key in ("vendor", "product")}
+        else:
+            result.leave_out(name, f"{usb} lacks vendor or product, so the plugin finds nothing")
+
+
+def _add(name: str, groups: list[dict[str, Any]], other_domain: str, result: Result) -> None:
+    """``other_domain`` is set for a second plugin of the file, which has a domain of its own."""
+    if not groups:
+        return
+    values = _as_set(groups)
+    if values and other_domain:
+        result.add(name, values | {"resourceName": f"{other_domain}/{name}"})
+    elif values:
+        result.add(name, values)
+    elif other_domain or name in result.sets:
+        result.leave_out(f"{other_domain or sets.DOMAIN}/{name}", "it needs a name of its own")
+    else:
+        result.devices.append({"name": name, "groups": groups})
+
+
+def _as_set(groups: Sequence[dict[str, Any]]) -> dict[str, Any] | None:
+    """Returns a set that means the same as the groups, if there is one."""
+    count, *others = {fields.shares(group.get("count") or 1) for group in groups}
+    paths = [path for group in groups for path in group.get("paths", ())]
+    usb = [generic.usb(item) for group in groups for item in group.get("usb", ())]
+    if others or any(len(group.get("paths", ())) > 1 for group in groups):
+        return None
+    if any(path.keys() != {"path"} for path in paths):
+        return None
+    values = {"nodes": [generic.pattern(path["path"]) for path in paths], "usb": usb}
+    return {
+        k: v for k, v in (values | {"give": ["usb"] if usb else [], "shares": count}).items() if v
+    }

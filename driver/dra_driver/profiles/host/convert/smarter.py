@@ -1,0 +1,91 @@
+"""smarter-device-manager: regular expressions, with a resource for each file that one matches.
+
+A DeviceClass has one resource name, so each file needs a set of its own.
+"""
+
+from __future__ import annotations
+
+import itertools
+import os
+import re
+from collections.abc import Iterator, Sequence
+from glob import escape
+from pathlib import Path
+from typing import Any, Final
+
+from dra_driver.profiles.host.convert.result import Result, lowered
+
+_PREFIX: Final = "smarter-devices/"
+_NUMBERS: Final = ("0", "1", "2", "3")
+_NAMES_MAX: Final = 64
+_TOKEN: Final = re.compile(r"(\[[^\]]+\]|\((?:\?:)?[^()]*\)|\\.|[^\\\[(])([*+?]|\{[\d,]+\})?")
+_CHARACTERS: Final = "0123456789abcdefghijklmnopqrstuvwxyzABCDEFGHIJKLMNOPQRSTUVWXYZ_-./"
+
+
+def convert(
+    mappings: Sequence[dict[str, Any]], result: Result, text: str, dev: Path | None
+) -> None:
+    """``text`` is the whole input: pods in it tell which resources are in use."""
+    used = re.findall(rf"{_PREFIX}([\w.-]+)", text)
+    for entry in filter(lambda entry: "devicematch" in entry, map(lowered, mappings)):
+        pattern, count = str(entry["devicematch"]), entry.get("nummaxdevices")
+        subject = f"devicematch {pattern}"
+        try:
+            expression = re.compile(pattern.replace("[:digit:]", "0-9"))
+        except re.error as error:
+            result.leave_out(subject, f"it is not a valid expression: {error}")
+            continue
+        if pattern == "nvidia-gpu":
+            result.leave_out(subject, "use a set with cdi for NVIDIA GPUs")
+            continue
+        if not count:
+            result.leave_out(subject, "without nummaxdevices it offers nothing")
+            continue
+        guessed = list(itertools.islice(_expanded(expression.pattern), _NAMES_MAX))
+        exact = re.fullmatch(r"\^([\w/-]|\\\W)+\$", pattern)
+        known = [next(filter(expression.search, (n, n.replace("_", "/"))), "") for n in used]
+        candidates = [*(_files(dev) if dev and not exact else guessed), *known]
+        files = [name for name in dict.fromkeys(candidates) if name and expression.search(name)]
+        if not files:
+            result.leave_out(subject, "no file is known to match; name a node's folder with --dev")
+        elif not exact:
+            source = "found" if dev else "assumed"
+            result.note(
+                subject, f"{source} {', '.join(files)}; any other file needs a set of its own"
+            )
+        for file in files:
+            resource = _PREFIX + file.replace("/", "_")
+            values = {"nodes": [f"/dev/{escape(file)}"], "shares": count, "resourceName": resource}
+            result.add(file, values)
+
+
+def _files(dev: Path) -> list[str]:
+    entries = (Path(top, name) for top, folders, files in os.walk(dev) for name in folders + files)
+    return sorted(str(path.relative_to(dev)) for path in entries)
+
+
+def _expanded(pattern: str) -> Iterator[str]:
+    """Yields names that the pattern is likely to be meant for."""
+    for branch in re.split(r"\|(?![^(]*\))", pattern):
+        tokens = _TOKEN.findall(branch.removeprefix("^").removesuffix("$"))
+        choices = [_choices(atom, repeat) for atom, repeat in tokens]
+        for parts in itertools.product(*choices):
+            name = "".join(parts)
+            if not name.endswith("/"):
+                yield re.sub(r"(?<=renderD)\d$", lambda match: str(128 + int(match[0])), name)
+
+
+def _choices(atom: str, repeat: str) -> Sequence[str]:
+    if atom.startswith("("):
+        found = list(itertools.islice(_expanded(atom[1:-1].removeprefix("?:")), _NAMES_MAX))
+    elif atom == ".":
+        found = ["", *_NUMBERS] if repeat == "*" else list(_NUMBERS) if repeat else ["."]
+    elif atom.startswith(("[", "\\")):
+        try:
+            found = [character for character in _CHARACTERS if re.fullmatch(atom, character)]
+        except re.error:
+            return ()
+        found = found[: len(_NUMBERS)] if repeat else found
+    else:
+        found = [atom]
+    return ["", *found] if repeat == "?" else found

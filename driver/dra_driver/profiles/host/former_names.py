@@ -1,0 +1,149 @@
+"""Finds out which hardware the names stand for that a release without a history has published.
+
+That release computed names anew each time, from the devices that were present. Its names are in
+``published.json``, and the CDI files of its claims say which nodes it has given out.
+"""
+
+from __future__ import annotations
+
+import json
+import re
+from collections import Counter, defaultdict
+from collections.abc import Iterator, Mapping, Sequence
+from pathlib import Path
+from typing import Final, NamedTuple
+
+from dra_driver.profiles.host.devices import HostDevice
+from dra_driver.profiles.host.machine import Hardware, Machine
+from dra_driver.profiles.host.names import Identity, is_real_serial, name_of
+
+COPY: Final = re.compile(r"-share-\d+$")
+_UNREADABLE: Final = (OSError, ValueError, LookupError, TypeError, AttributeError)
+
+
+def published(folder: Path) -> dict[str, Identity]:
+    """Returns the devices that were published last, with what their attributes tell."""
+    found = {}
+    try:
+        for item in json.loads((folder / "published.json").read_bytes())["slices"]:
+            for device in item["spec"].get("devices", ()):
+                texts = {k: v.get("string", "") for k, v in device["attributes"].items()}
+                found[COPY.sub("", device["name"])] = _identity(defaultdict(str, texts))
+    except _UNREADABLE:
+        return {}
+    return found
+
+
+def _identity(texts: Mapping[str, str]) -> Identity:
+    if texts["serial"] and not texts["port"]:  # the UUID of a GPU
+        return Identity(texts["set"], texts["serial"])
+    pci = texts["resource.kubernetes.io/pciBusID"]
+    hardware = Hardware(texts["vendor"], texts["product"], texts["serial"], texts["port"], pci=pci)
+    return Identity.of(texts["set"], hardware)
+
+
+def given_out(cdi_folder: Path | None, driver: str) -> dict[str, str]:
+    """Returns the path of the first node of each device of a prepared claim."""
+    found = {}
+    for file in cdi_folder.glob(f"k8s.{driver}-claim_*.json") if cdi_folder else ():
+        try:
+            for device in json.loads(file.read_bytes())["devices"]:
+                name = COPY.sub("", device["name"].rpartition("_")[2])
+                found[name] = device["containerEdits"]["deviceNodes"][0]["hostPath"]
+        except _UNREADABLE:
+            continue
+    return found
+
+
+def match(
+    machine: Machine,
+    found: Sequence[HostDevice],
+    names: Mapping[str, Identity],
+    paths: Mapping[str, str],
+) -> dict[str, HostDevice]:
+    """Returns the device of each of ``names``, unless it is gone or in doubt.
+
+    ``paths`` has a node of some of them. It is the best evidence, because a device may have been
+    unplugged since the names were computed.
+    """
+    result = {}
+    sources = {device.name: _source(machine, device) for device in found}
+    for name, old in names.items():
+        of_set = [device for device in found if device.origin.name == old.set]
+        same = [d for d in of_set if _may_be(d, sources[d.name].hardware, old)]
+        holding = [d for d in same if paths.get(name) in {node.path for node in d.nodes}]
+        siblings = [other for other, identity in names.items() if identity == old]
+        if len(holding) == 1:
+            result[name] = holding[0]
+        elif name in paths and not (old.place or holding):
+            continue  # its node is gone
+        elif len(same) == 1 and (old.place or _is_folder(same[0])) and _is_one(same[0], siblings):
+            result[name] = same[0]
+        elif device := dict(_computed(same, sources, len(siblings))).get(name):
+            result[name] = device
+    return result
+
+
+class _Source(NamedTuple):
+    """What a device was named after. ``literal``: the set has its path, without wildcards."""
+
+    hardware: Hardware
+    kernel_name: str = ""
+    literal: bool = False
+
+
+def _source(machine: Machine, device: HostDevice) -> _Source:
+    """The first node; in a group, that of the first path with the most matches."""
+    if device.cdi:
+        return _Source(device.hardware)
+    origin, node, path = device.origin, device.nodes[0], device.path
+    matches = max((machine.matches(p.path) for p in origin.group), key=len, default=[])
+    for matched, nodes in matches:
+        if nodes[0].number in {own.number for own in device.nodes}:
+            node, path = nodes[0], matched
+    literal = path in (*origin.nodes, *(item.path for item in origin.group))
+    return _Source(machine.hardware(node), node.path.rpartition("/")[2], literal)
+
+
+def _is_folder(device: HostDevice) -> bool:
+    return bool(device.needs) and device.needs[0] == device.path
+
+
+def _is_one(device: HostDevice, names: Sequence[str]) -> bool:
+    """Several names are of one device only if a set has found the same hardware twice."""
+    return len(names) == 1 or not device.wish.identity.role or bool(device.origin.usb)
+
+
+def _may_be(device: HostDevice, hardware: Hardware, old: Identity) -> bool:
+    if _is_folder(device):
+        return True  # its first node may be another one by now
+    new = Identity.of(old.set, hardware)
+    if new.serial[:64] != old.serial or (new.serial and old.ids and new.ids != old.ids):
+        return False
+    # On some boards, the PCI address is not among the attributes.
+    return new.place == old.place or device.wish.moves or not (old.place or hardware.port)
+
+
+def _computed(
+    found: Sequence[HostDevice], sources: Mapping[str, _Source], expected: int
+) -> Iterator[tuple[str, HostDevice]]:
+    """Yields the names that the devices of one set may have had."""
+    plain = []
+    for device in found:
+        hardware, kernel_name, literal = sources[device.name]
+        twin = hardware == device.hardware and not (device.wish.moves or _is_folder(device))
+        real = is_real_serial(hardware.serial) and not twin
+        label = hardware.serial if real else hardware.port or hardware.pci
+        if device.cdi:
+            yield name_of(device.origin.name, device.wish.label), device
+        elif not label:
+            yield name_of(device.origin.name, kernel_name), device
+            label = "" if literal else kernel_name
+        plain.append(name_of(device.origin.name, label))
+    count, seen = Counter(plain), Counter[str]()
+    for name, device in zip(plain, found, strict=True):
+        seen[name] += 1
+        if count[name] == 1:
+            yield name, device
+        elif len(found) == expected:  # with one more or less, the numbers have shifted
+            yield f"{name}-{seen[name]}", device

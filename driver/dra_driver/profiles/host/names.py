@@ -1,0 +1,155 @@
+"""Gives devices their names, and the same name to the same hardware ever after.
+
+A new device is named after its set and its own identity, never after its neighbours or its position
+in a list. From then on the name is reserved for that hardware, also while it is unplugged.
+"""
+
+from __future__ import annotations
+
+import hashlib
+import re
+from collections import defaultdict
+from collections.abc import Callable, Iterator, Mapping, Sequence
+from dataclasses import dataclass, replace
+from typing import Final, TypeVar
+
+from dra_driver.profiles.host.machine import Hardware
+
+#: Leaves room for the suffix of a copy (see driver) in the 63 characters of a device name.
+_NAME_MAX: Final = 52
+#: Up to this length, the name of a set survives when that of its device is shortened.
+_SHORT_SET: Final = 24
+#: Serial numbers that manufacturers leave at a default have fewer different characters than this.
+_CHARACTERS_MIN: Final = 3
+_T = TypeVar("_T")
+
+
+@dataclass(frozen=True, slots=True)
+class Identity:
+    """What tells a device from all others of its set. It is stored with the name.
+
+    ``place`` is a USB port or PCI address, ``ids`` is ``vendor:product``. ``role`` says which part
+    of that hardware the device is, and is empty for all of it; without such hardware it is a path.
+    ``path`` decides between equal roles. ``partners`` are the other pieces of hardware of a group.
+    """
+
+    set: str
+    serial: str = ""
+    place: str = ""
+    ids: str = ""
+    role: str = ""
+    path: str = ""
+    partners: tuple[str, ...] = ()
+
+    @classmethod
+    def of(cls, origin: str, hardware: Hardware, role: str = "", path: str = "") -> Identity:
+        serial = hardware.serial if is_real_serial(hardware.serial) else ""
+        ids = f"{hardware.vendor}:{hardware.product}" if hardware.vendor else ""
+        return cls(origin, serial, hardware.port or hardware.pci, ids, role, path)
+
+    @property
+    def part(self) -> str:
+        """How ``partners`` refers to it."""
+        return f"{self.place}/{self.serial}/{self.role}"
+
+
+@dataclass(frozen=True, slots=True)
+class Wish:
+    """A device that needs a name. ``label`` follows the name of the set in its first choice.
+
+    It ``moves`` if its serial number identifies it in another port. ``other_ids`` are those that
+    its set lists: a device may change from one to another when its firmware is loaded.
+    """
+
+    identity: Identity
+    label: str
+    moves: bool = False
+    other_ids: frozenset[str] = frozenset()
+
+
+def is_real_serial(serial: str) -> bool:
+    return len(set(serial)) >= _CHARACTERS_MIN
+
+
+def name_of(prefix: str, label: str) -> str:
+    text = re.sub(r"[^a-z0-9]+", "-", label.lower()).strip("-")
+    name = f"{prefix}-{text}" if text else prefix
+    if len(name) <= _NAME_MAX:
+        return name
+    hashed = label if len(prefix) <= _SHORT_SET else name
+    return f"{name[: _NAME_MAX - 9].rstrip('-')}-{_digest(hashed)}"
+
+
+def _digest(text: str) -> str:
+    return hashlib.sha256(text.encode()).hexdigest()[:8]
+
+
+def assign(wishes: Sequence[Wish], known: Mapping[str, Identity | None]) -> list[str]:
+    """Returns a name for each wish. ``known`` has the names that were ever given; None: retired."""
+    alike: defaultdict[Identity, list[int]] = defaultdict(list)
+    for index, wish in enumerate(wishes):
+        alike[replace(wish.identity, path="")].append(index)
+    by_role: defaultdict[tuple[str, str, str], dict[str, Identity]] = defaultdict(dict)
+    for name, old in known.items():
+        if old:
+            by_role[old.set, old.serial, old.role][name] = old
+    names: dict[int, str] = {}
+    for identity, indexes in alike.items():
+        wish = wishes[indexes[0]]
+        same_role = by_role[identity.set, identity.serial, identity.role]
+        former = _former(wish, {n: i for n, i in same_role.items() if n not in names.values()})
+        paths = {index: wishes[index].identity.path for index in indexes}
+        if len(former) == len(indexes):  # the kernel may have renumbered them all
+            in_order = _sorted(former, lambda name: former[name].path)  # noqa: B023
+            names.update(zip(_sorted(paths, paths.__getitem__), in_order, strict=True))
+        else:
+            at = {old.path: name for name, old in former.items()}
+            names.update({index: at.pop(path) for index, path in paths.items() if path in at})
+    taken = set(names.values())
+    for index, wish in enumerate(wishes):
+        if index not in names:
+            free = (n for n in _choices(wish) if n not in taken)
+            names[index] = next(n for n in free if n not in known or _is_whole(known[n], wish))
+            taken.add(names[index])
+    return [names[index] for index in range(len(wishes))]
+
+
+def _sorted(items: Mapping[_T, object], path: Callable[[_T], str]) -> list[_T]:
+    return sorted(items, key=lambda item: (len(path(item)), path(item)))
+
+
+def _former(wish: Wish, candidates: Mapping[str, Identity]) -> dict[str, Identity]:
+    """Returns the names that this hardware had: in this place, or else in its only other one."""
+    new = wish.identity
+    same = {
+        n: i for n, i in candidates.items() if _same_ids(i, wish) and i.partners == new.partners
+    }
+    here = {name: old for name, old in same.items() if old.place == new.place}
+    # A serial number that was seen in two places at once identifies nothing.
+    moved = wish.moves and len({old.place for old in same.values()}) == 1
+    return here or (same if moved else {})
+
+
+def _same_ids(old: Identity, wish: Wish) -> bool:
+    return old.ids == wish.identity.ids or {old.ids, wish.identity.ids} <= wish.other_ids
+
+
+def _is_whole(old: Identity | None, wish: Wish) -> bool:
+    """Returns whether the name was that of the same hardware, as a whole where now it is a part.
+
+    Or the other way round, as when a set changes from ``nodes`` to ``usb``.
+    """
+    new = wish.identity
+    if old is None or (old.role and new.role) or (old.set, old.serial) != (new.set, new.serial):
+        return False
+    return _same_ids(old, wish) and (old.place == new.place or wish.moves)
+
+
+def _choices(wish: Wish) -> Iterator[str]:
+    identity = wish.identity
+    yield name_of(identity.set, wish.label)
+    yield name_of(identity.set, identity.place or identity.path.rpartition("/")[2])
+    salted = repr(identity)
+    while True:
+        salted = _digest(salted)
+        yield name_of(identity.set, f"{wish.label or identity.place}-{salted[:4]}")

@@ -1,0 +1,121 @@
+"""Decides which of the found devices are offered, so that no two pods get the same hardware."""
+
+from __future__ import annotations
+
+from collections import defaultdict
+from collections.abc import Iterator, Sequence
+from dataclasses import dataclass, field, fields
+from glob import has_magic
+
+from dra_driver.profiles.host.devices import HostDevice
+from dra_driver.profiles.host.fields import PciPattern, UsbPattern
+from dra_driver.profiles.host.machine import Machine
+from dra_driver.profiles.host.sets import DeviceSet
+
+
+@dataclass(frozen=True, slots=True)
+class Offer:
+    """``instead`` maps each withheld device to the one that has its hardware.
+
+    ``problems`` are mistakes in the sets. ``notes`` say where a default set gives way.
+    """
+
+    devices: list[HostDevice]
+    instead: dict[str, str] = field(default_factory=dict)
+    problems: dict[str, str] = field(default_factory=dict)
+    notes: dict[str, str] = field(default_factory=dict)
+
+
+def offer(found: Sequence[HostDevice]) -> Offer:
+    """Of two devices with a node in common, one is withheld, unless both are shared.
+
+    A PCI device that is both in a CDI spec and in /dev is offered as the CDI device alone.
+    """
+    result = Offer([])
+    with_spec = {device.hardware.pci for device in found if device.cdi} - {""}
+    candidates = [d for d in found if d.cdi or d.hardware.pci not in with_spec]
+    holders: defaultdict[object, list[HostDevice]] = defaultdict(list)
+    for device in sorted(candidates, key=_precedence):
+        parts: dict[object, str] = {device.cdi: device.cdi} if device.cdi else {}
+        parts |= {node.number: node.path for node in device.nodes}
+        clashes = (
+            (p, o) for key, p in parts.items() for o in holders[key] if _clash(key, device, o)
+        )
+        for path, other in clashes:
+            if _settle(result, device, other, path):
+                break
+        else:
+            for key in parts:
+                holders[key].append(device)
+    result.devices.extend(device for device in candidates if device.name not in result.instead)
+    return result
+
+
+def _precedence(device: HostDevice) -> tuple[bool, bool]:
+    """The user's sets come first, and of those the ones that name the device exactly."""
+    origin = device.origin
+    patterns = (*origin.nodes, *(path.path for path in origin.group), origin.cdi)
+    return origin.is_default, any(map(has_magic, patterns))
+
+
+def _clash(key: object, first: HostDevice, second: HostDevice) -> bool:
+    if first.cdi and second.cdi and first.cdi != second.cdi:
+        # Partitions of a GPU have nodes in common. The device "all" has those of each GPU.
+        nested = first.own < second.own or second.own < first.own
+        if not nested or first.origin.name == second.origin.name:
+            return False
+    if (key in first.own and key in second.own) or key == first.cdi:
+        return first.origin.exclusive or second.origin.exclusive
+    return any(key in device.own and device.origin.exclusive for device in (first, second))
+
+
+def _settle(result: Offer, device: HostDevice, other: HostDevice, path: str) -> bool:
+    """Reports that two devices have ``path``. Returns whether ``device`` is withheld for it."""
+    mine, theirs = device.origin, other.origin
+    subject, where = f"set {mine.name}", f"{path} is also in set {theirs.name}"
+    if mine.is_default:
+        result.notes[subject] = f"{where}, so this default set does not offer {device.name}"
+    elif (mine.group or theirs.group) and not (mine.exclusive and theirs.exclusive):
+        # As in the plugin's own example, which has /dev/snd for many pods and each card for one.
+        result.problems[subject] = (
+            f"{where}, so two pods can get it at the same time; remove it from one of the sets"
+        )
+        return False
+    elif mine.name == theirs.name:
+        result.problems[subject] = (
+            f"{path} is also in device {other.name}, so {device.name} is withheld; name it once, "
+            "or under 'with' if all devices need it"
+        )
+    else:
+        result.problems[subject] = (
+            f"{where}, so {device.name} is withheld; remove it from one of the sets"
+        )
+    result.instead[device.name] = other.name
+    return True
+
+
+def without_devices(
+    machine: Machine, sets: Sequence[DeviceSet], found: Sequence[HostDevice]
+) -> dict[str, str]:
+    """Says of each of the user's sets that finds nothing what it has looked for."""
+    have = {device.origin.name for device in found}
+    wanted: defaultdict[str, list[str]] = defaultdict(list)
+    for origin in sets:
+        if not origin.is_default and origin.name not in have:
+            wanted[origin.name] += _missing(machine, origin)
+    return {name: f"nothing matches {', '.join(items)}" for name, items in wanted.items()}
+
+
+def _missing(machine: Machine, origin: DeviceSet) -> Iterator[str]:
+    paths = (*origin.nodes, *origin.together, *origin.companions, *(p.path for p in origin.group))
+    yield from (path for path in paths if not machine.matches(path))
+    if all(map(machine.matches, origin.companions)):
+        kinds = f" with a node of {' or '.join(origin.give)}" if origin.give else ""
+        yield from (f"usb {_text(pattern)}{kinds}" for pattern in origin.usb)
+        yield from (f"pci {_text(pattern)} with a device node" for pattern in origin.pci)
+    yield from filter(None, [origin.cdi])
+
+
+def _text(pattern: UsbPattern | PciPattern) -> str:
+    values = {item.name: getattr(pattern, item.name) for item in fields(pattern)}
+    return " ".join(f"{key}={value}" for key, value in values.items() if value != "*") or "*"

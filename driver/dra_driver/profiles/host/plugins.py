@@ -1,0 +1,106 @@
+"""Keeps a device from DRA while a device plugin offers it, or a pod still has it from one.
+
+The kubelet remembers a removed plugin's resource until it next looks for pods that have ended, and
+until then (before Kubernetes 1.38) starts no container that requests that resource. Asking it for
+the users of plugins makes it look, so the driver asks at each discovery and before each claim.
+"""
+
+from __future__ import annotations
+
+import threading
+from collections.abc import Mapping, Sequence
+from typing import Final
+
+from dra_driver import api
+from dra_driver.profiles.host.devices import HostDevice
+from dra_driver.profiles.host.sets import DOMAIN, DeviceSet, Sets
+
+#: Domains of the extended resources of generic-device-plugin, now and before its version 0.2.0.
+_DOMAINS: Final = (DOMAIN, "squat.ai")
+#: Seconds until the next look, while only pods of a removed plugin are in the way; and while the
+#: plugin is still listed.
+_FOR_PODS, _FOR_PLUGIN = 3.0, 20.0
+_NAMES_MAX: Final = 5
+
+
+class DevicePlugins:
+    def __init__(self, context: api.Context) -> None:
+        self._context = context
+        self._users: Mapping[str, Sequence[str]] | None = None
+        self._timer: threading.Timer | None = None
+
+    def _ask(self) -> str:
+        """Returns an error if the kubelet has never answered. Otherwise its last answer holds."""
+        try:
+            self._users = self._context.device_plugin_users()
+        except api.DraError as error:
+            return str(error) if self._users is None else ""
+        return ""
+
+    def check(self, sets: Sets, found: Sequence[HostDevice]) -> tuple[set[str], dict[str, str]]:
+        """Returns the names of the devices to withhold, and a message for each set concerned."""
+        error, users = self._ask(), self._users or {}
+        origins = {(d.origin.name, d.origin.exclusive): d.origin for d in found}.values()
+        pairs = [(origin, resource) for origin in origins for resource in _resources(sets, origin)]
+        pairs = [(origin, name) for origin, name in pairs if origin.exclusive or name in users]
+        capacity = self._context.node_capacity() if pairs else {}
+        withheld, problems, waits = set(), {}, []
+        for origin, resource in pairs:
+            offered = capacity.get(resource, "0") != "0"
+            if offered and origin.exclusive:
+                waits.append(_FOR_PLUGIN)
+                text = (
+                    f"a device plugin on this node still offers {resource}, or did within 5 "
+                    "minutes; remove the device from the plugin's configuration, or the plugin "
+                    "from the node"
+                )
+            elif resource in users and not offered:
+                waits.append(_FOR_PODS)
+                text = _held(resource, users[resource])
+            elif resource in capacity and error:
+                waits.append(_FOR_PODS)
+                text = f"a pod may still have {resource} from a device plugin: {error}"
+            else:
+                if resource in capacity and self._users is None:
+                    problems[f"resource {resource}"] = (
+                        "a pod may still have it from a device plugin; mount the kubelet's folder "
+                        "pod-resources into the driver, so that it can tell"
+                    )
+                continue
+            if origin.exclusive:
+                withheld.add(origin.name)
+            problems[f"set {origin.name}"] = (
+                f"withheld, because {text}" if origin.exclusive else text
+            )
+        self._look_again(min(waits, default=None))
+        return {d.name for d in found if d.origin.exclusive and d.origin.name in withheld}, problems
+
+    def _look_again(self, seconds: float | None) -> None:
+        if self._timer:
+            self._timer.cancel()
+        if seconds is not None:
+            self._timer = threading.Timer(seconds, self._context.pools_changed)
+            self._timer.daemon = True
+            self._timer.start()
+
+    def refuse_if_held(self, sets: Sets, devices: Sequence[HostDevice]) -> None:
+        """For a claim that was allocated before the plugin came. Raises PreparationFailed."""
+        self._ask()
+        users = self._users or {}
+        for device in devices:
+            for resource in _resources(sets, device.origin):
+                if device.origin.exclusive and resource in users:
+                    held = _held(resource, users[resource])
+                    raise api.PreparationFailed(f"device {device.name!r} may be in use: {held}")
+
+
+def _resources(sets: Sets, origin: DeviceSet) -> list[str]:
+    """The extended resources under which a plugin would offer the devices of a set."""
+    named = (f"{domain}/{origin.name}" for domain in (sets.domain, *_DOMAINS))
+    every = (origin.resource_name, origin.cdi.partition("=")[0], *named)
+    return list(dict.fromkeys(filter(None, every)))
+
+
+def _held(resource: str, pods: Sequence[str]) -> str:
+    names = ", ".join(pods[:_NAMES_MAX]) + (" and others" if len(pods) > _NAMES_MAX else "")
+    return f"pod {names} still has {resource} from a device plugin; delete that pod"
