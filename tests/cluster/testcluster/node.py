@@ -31,6 +31,8 @@ class Node:
         self.kubelet_root = owner.layout.kubelet
         self.plugins = self.kubelet_root / "plugins"
         self.registry = self.kubelet_root / "plugins_registry"
+        #: Only with the option ``device_plugins``.
+        self.device_plugins = owner.layout.run / "var-lib/kubelet/device-plugins"
         self.cdi_dir = owner.layout.cdi
         self.containerd_socket = owner.layout.containerd_socket
 

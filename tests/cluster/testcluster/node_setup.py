@@ -75,6 +75,7 @@ def prepare(record: Record, authority: Authority) -> dict[str, list[str]]:
     return {
         component: [
             *network.inside(options.name),
+            *(_own_var_lib(record) if component == "kubelet" and options.device_plugins else ()),
             record.program(component),
             *flags,
             *options.flags.get(component, ()),
@@ -82,6 +83,25 @@ def prepare(record: Record, authority: Authority) -> dict[str, list[str]]:
         for component, flags in made.items()
         if component not in options.without
     }
+
+
+def _own_var_lib(record: Record) -> list[str]:
+    """The prefix of a command line that gives a kubelet its own /var/lib/kubelet/device-plugins.
+
+    That path is fixed, so all other kubelets of the machine share it. The mounts of pods must still
+    reach containerd.
+    """
+    (record.layout.run / "var-lib").mkdir(exist_ok=True)
+    outside = (
+        'mountpoint -q "$0/kubelet" || mount --bind "$0/kubelet" "$0/kubelet"; '
+        'mount --make-shared "$0/kubelet"; exec unshare --mount --propagation unchanged "$@"'
+    )
+    inside = (
+        'mount --make-slave "$(findmnt -fno TARGET -T /var/lib)"; '
+        'mount --bind "$0/var-lib" /var/lib; exec "$@"'
+    )
+    run = str(record.layout.run)
+    return ["/bin/sh", "-ec", outside, run, "/bin/sh", "-ec", inside, run]
 
 
 def absent_host_folders() -> list[str]:

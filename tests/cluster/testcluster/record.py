@@ -32,7 +32,8 @@ class Options:
 
     For ``gates`` see :func:`versions.gates`. ``controllers`` is a flag of the controller manager
     (``*,-x``). ``without`` lists components that are not started, ``flags`` additional flags of
-    components. ``node`` adds a real node.
+    components. ``node`` adds a real node; ``device_plugins`` gives it a folder for device plugins
+    that no other node of the machine uses.
     """
 
     name: str
@@ -43,6 +44,7 @@ class Options:
     flags: Mapping[str, tuple[str, ...]] = field(default_factory=dict)
     node: bool = False
     node_name: str = "node-1"
+    device_plugins: bool = False
 
     def checked(self) -> Options:
         """Validate the options and complete the version; raises :class:`ClusterError`."""
