@@ -84,7 +84,7 @@ def devices(
     reads files instead of a cluster, such as the output of:
 
     \b
-    kubectl get -A -o json deviceclasses,resourceslices,resourceclaims,devicetaintrules
+    kubectl get -A -o json deviceclasses,resourceslices,resourceclaims,devicetaintrules,pods
 
     Exit status: 0 on success, 1 if the objects cannot be read, 2 for invalid options.
     """
@@ -114,6 +114,7 @@ def devices(
         else:
             client, default = connect(connection)
             snapshots.read_devices(client, snapshot, namespace or default, notice)
+            snapshots.read_unhealthy_pods(client, snapshot, notice)
             if isinstance(snapshot, changes.WatchedSnapshot):
                 selectors = _selectors(class_name, snapshot)
                 changed = changes.follow(client, snapshot, namespace or default)

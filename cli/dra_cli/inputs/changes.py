@@ -11,9 +11,9 @@ from typing import TYPE_CHECKING, Final
 
 from dra_core.cluster.snapshot import ClusterSnapshot
 from dra_core.errors import ApiError, ApiForbidden, ApiNotFound
-from dra_core.wire import JSON
+from dra_core.wire import JSON, reduced
 from dra_core.wire.versions import GROUP, VERSIONS
-from dra_service.kube.snapshots import RESOURCES
+from dra_service.kube.snapshots import CORE, RESOURCES
 
 if TYPE_CHECKING:
     from dra_service.kube.client import ApiClient
@@ -52,6 +52,7 @@ def follow(client: ApiClient, cluster: WatchedSnapshot, namespace: str) -> Itera
         ("ResourceSlice", [f"{RESOURCES}/resourceslices"]),
         ("DeviceTaintRule", rules),
         ("ResourceClaim", claims),
+        ("Pod", [f"{CORE}/pods", f"{CORE}/namespaces/{namespace}/pods"]),
     ):
         arguments = client, kind, paths, cluster.seen.pop(kind, []), events
         threading.Thread(target=_follow, args=arguments, name=kind, daemon=True).start()
@@ -63,7 +64,9 @@ def follow(client: ApiClient, cluster: WatchedSnapshot, namespace: str) -> Itera
         for event in found:
             if isinstance(event, ApiError):
                 raise event
-            cluster.change(event.kind, event.object)
+            # Pods only tell which devices are unhealthy.
+            needless = event.object.get("kind") == "Pod" and not reduced.unhealthy(event.object)
+            cluster.change("DELETED" if needless else event.kind, event.object)
         yield
 
 
@@ -84,6 +87,7 @@ def _follow(
                 listed = True
                 events.put(event)
         except ApiError as error:
-            if listed or not isinstance(error, ApiForbidden | ApiNotFound):
+            # Without the permission to watch pods, health stays as it was listed.
+            if (listed and kind != "Pod") or not isinstance(error, ApiForbidden | ApiNotFound):
                 events.put(error)
                 return

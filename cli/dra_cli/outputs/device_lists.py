@@ -30,6 +30,8 @@ def lines(found: Sequence[ListedDevice], attributes: Sequence[str], output: str)
         yield aligned(cells, columns)
     totals = Counter(device.state for device in found)
     counts = ", ".join(f"{totals[state]} {state.value}" for state in State if totals[state])
+    unhealthy = sum(device.unhealthy for device in found)
+    counts += f"; {unhealthy} unhealthy" * bool(unhealthy)
     yield f"{len(found)} devices{': ' if counts else ''}{counts}"
 
 
@@ -102,6 +104,7 @@ def device_to_json(found: ListedDevice) -> JSON:
         **found.published.id._asdict(),
         "node": found.published.node_selection[0],
         "state": found.state.value,
+        "unhealthy": found.unhealthy,
         "pods": found.pods,
         "claims": found.claims,
         "notes": found.notes,

@@ -165,6 +165,8 @@ class Code(enum.StrEnum):
     POD_STARTING = "pod-starting"
     #: The pod runs with its devices.
     POD_RUNNING = "pod-running"
+    #: The kubelet reports a device of the pod as Unhealthy.
+    DEVICE_UNHEALTHY = "device-unhealthy"
     #: A next step that was not tried.
     ADVICE = "advice"
     #: The driver of an allocated device does not run on the node.

@@ -10,6 +10,7 @@ from dataclasses import dataclass, replace
 from dra_core.allocation.capacity import of_nanos
 from dra_core.allocation.counters import counter_shortage, incompatible
 from dra_core.allocation.devices import Devices, PublishedDevice, PublishedPool
+from dra_core.cluster import health
 from dra_core.cluster.snapshot import ClusterSnapshot
 from dra_core.control import maintenance
 from dra_core.model.devices import REMOVED_ATTRIBUTE
@@ -43,12 +44,18 @@ class ListedDevice:
     claims: tuple[str, ...]
     pods: tuple[str, ...]
     notes: tuple[str, ...]
+    #: Whether the status of a pod says that it is, or may be, Unhealthy.
+    unhealthy: bool = False
 
 
 def list_devices(cluster: ClusterSnapshot) -> Iterator[ListedDevice]:
+    unhealthy = health.notes(cluster)
     for pool in cluster.devices.pools():
         for published in pool.devices:
-            yield _listed(published, pool, cluster)
+            found = _listed(published, pool, cluster)
+            if note := unhealthy.get(published.id):
+                found = replace(found, notes=(note, *found.notes), unhealthy=True)
+            yield found
 
 
 def without_copies(found: Sequence[ListedDevice]) -> list[ListedDevice]:
@@ -79,7 +86,7 @@ def _folded(group: Sequence[ListedDevice]) -> Sequence[ListedDevice]:
         state = State.USED if claims else group[0].state
     published = replace(first, id=first.id._replace(device=name))
     notes = (f"{free} of {len(copies)} copies free", *notes)
-    return [ListedDevice(published, state, claims, pods, notes)]
+    return [ListedDevice(published, state, claims, pods, notes, any(d.unhealthy for d in group))]
 
 
 def _without_mark(attributes: Mapping[str, object]) -> dict[str, object]:

@@ -25,6 +25,7 @@ from dra_core.allocation.nodes import (
 )
 from dra_core.allocation.places import Places
 from dra_core.allocation.reasons import Code, Finding, Unschedulable
+from dra_core.cluster import health
 from dra_core.cluster.former_plugins import blocked_by_former_plugin
 from dra_core.cluster.snapshot import ClusterSnapshot
 from dra_core.control.binding import binding_state
@@ -74,8 +75,14 @@ def _on_node(name: str, pod: JSON, cluster: ClusterSnapshot) -> Finding:
     if blocked := blocked_by_former_plugin(pod, cluster):
         text = f"{name} cannot start a container: {blocked}"
         return Finding(Code.FORMER_PLUGIN, text, {"node": node}, devices)
+    faults = tuple(
+        Finding(Code.DEVICE_UNHEALTHY, f"the kubelet reports {item.subject} as {item.state}")
+        for item in health.of_pod(pod, cluster)
+    )
+    devices += faults
     if (pod.get("status") or {}).get("phase") == "Running":
-        return Finding(Code.POD_RUNNING, f"{name} runs on {node}", {"node": node}, devices)
+        text = f"{name} runs on {node}" + ", but a device is unhealthy" * bool(faults)
+        return Finding(Code.POD_RUNNING, text, {"node": node}, devices)
     if obstacles := tuple(_not_scheduled(pod, cluster)):
         text = f"{name} is on {node}, but cannot start"
         return Finding(Code.POD_BLOCKED, text, {"node": node}, obstacles)

@@ -5,6 +5,7 @@ from __future__ import annotations
 from collections import defaultdict
 from collections.abc import Iterator
 
+from dra_core.cluster import health
 from dra_core.cluster.former_plugins import blocked_by_former_plugin
 from dra_core.doctor.findings import Code, Finding
 from dra_core.doctor.view import View, writes
@@ -84,6 +85,15 @@ def tainted(view: View) -> Iterator[Finding]:
     for (driver, pool, name), devices in found.items():
         text = f"devices in use have the taint {name}: {listed(devices)}"
         yield Finding(Code.TAINTED_IN_USE, f"pool {pool} of driver {driver}", text)
+
+
+def unhealthy(view: View) -> Iterator[Finding]:
+    pods: dict[tuple[str, str], list[str]] = defaultdict(list)
+    for report in health.reports(view.cluster):
+        pods[report.subject, report.state].append(report.pod)
+    for (subject, state), names in pods.items():
+        text = f"is used by {listed(dict.fromkeys(names))}, and the kubelet reports it as {state}"
+        yield Finding(Code.DEVICE_UNHEALTHY, subject, text)
 
 
 def _allocated(view: View) -> Iterator[tuple[AllocationResult, str]]:

@@ -36,6 +36,7 @@ CHECKS: Final = (
     Check(claims.gone, "devices in use that are not published"),
     Check(claims.removed, "removed devices in use"),
     Check(claims.tainted, "tainted devices in use"),
+    Check(claims.unhealthy, "unhealthy devices", ("Pod",)),
     Check(claims.preparation, "pods whose devices cannot be prepared", ("Pod", "Event")),
     Check(claims.former_plugins, "pods that a removed device plugin blocks", ("Pod",)),
 )

@@ -61,6 +61,8 @@ class Code(enum.StrEnum):
     DEVICE_GONE = "device-gone"
     #: A claim has a device that was unplugged, and the cluster has no taints to evict its pods.
     DEVICE_REMOVED = "device-removed"
+    #: The kubelet reports a device as Unhealthy in the status of a pod.
+    DEVICE_UNHEALTHY = "device-unhealthy"
     #: A claim has a device with a taint that it does not tolerate.
     TAINTED_IN_USE = "tainted-in-use"
     #: A pod waits on its node, because the driver cannot prepare its devices.
@@ -112,6 +114,7 @@ _ADVICE: Final[Mapping[Code, tuple[Severity, str]]] = {
     Code.CLAIM_DELETED: (_WARNING, "delete the pods that use the claim, or check its finalizers"),
     Code.DEVICE_GONE: (_ERROR, "start the driver or check its log; pods need it to terminate"),
     Code.DEVICE_REMOVED: (_ERROR, "plug the device in again, or delete its pods"),
+    Code.DEVICE_UNHEALTHY: (_ERROR, "move its pods with dra drain, then repair the device"),
     Code.TAINTED_IN_USE: (_WARNING, "move the pods to other devices, or remove the taint"),
     Code.PREPARE_FAILED: (_ERROR, "see the log of the driver on that node"),
     Code.FORMER_PLUGIN: (_ERROR, "delete the pods that got the resource from the plugin"),

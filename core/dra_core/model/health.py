@@ -1,12 +1,15 @@
-"""The health of a device, as a driver reports it to the kubelet."""
+"""The health of a device, as a driver reports it to the kubelet, and that in a pod's status."""
 
 from __future__ import annotations
 
 import re
+from collections.abc import Iterable
 from dataclasses import dataclass
 from typing import Final, Literal
 
 from dra_core.errors import InvalidValue
+from dra_core.model.claims import AllocationResult
+from dra_core.model.devices import DeviceId
 
 HEALTHY: Final = "Healthy"
 UNHEALTHY: Final = "Unhealthy"
@@ -44,3 +47,32 @@ class Health:
                 f"taint value {self.value!r} is not valid; use at most 63 letters, digits, '-', "
                 "'_' and '.', with a letter or digit at both ends"
             )
+
+
+@dataclass(frozen=True, slots=True)
+class UnhealthyResource:
+    """An item of ``allocatedResourcesStatus`` in a pod that is Unhealthy.
+
+    ``claim`` is the name of a ResourceClaim; ``request`` is "" for all its requests.
+    """
+
+    claim: str
+    request: str
+    resource_id: str
+    message: str
+
+    def candidates(self, results: Iterable[AllocationResult]) -> list[DeviceId]:
+        """Returns the devices of the claim that this can be about. Only one of them is.
+
+        The kubelet names a device by its first CDI device, which the driver can name as it likes,
+        and by driver, pool and device only if it has none.
+        """
+        request = self.request.partition("/")[0]
+        devices = sorted({r.device_id for r in results if request in ("", r.main_request)})
+        if exact := [device for device in devices if str(device) == self.resource_id]:
+            return exact
+        kind, _, name = self.resource_id.partition("=")
+        devices = [d for d in devices if kind.split("/")[0].endswith(d.driver)] or devices
+        named = [d for d in devices if re.search(f"(^|[-_.:]){re.escape(d.device)}$", name)]
+        longest = max((len(d.device) for d in named), default=0)
+        return [d for d in named if len(d.device) == longest] or devices

@@ -11,6 +11,7 @@ from dataclasses import dataclass
 from datetime import datetime
 
 from dra_core.model.claims import AllocationResult, Consumer, DeviceStatus
+from dra_core.model.health import UnhealthyResource
 from dra_core.model.objects import empty_map
 from dra_core.model.taints import DeviceTaint
 from dra_core.names import ClaimUID, DeviceName, DriverName, PodUID, PoolName
@@ -53,6 +54,8 @@ class Pod:
     pending_since: datetime | None = None
     #: Kind of the controller that replaces the pod; "" if it has none.
     controller: str = ""
+    #: Empty once the pod has finished, since the kubelet then stops updating its status.
+    unhealthy: tuple[UnhealthyResource, ...] = ()
 
     def __str__(self) -> str:
         return f"{self.namespace}/{self.name}"

@@ -13,6 +13,7 @@ from typing import Any, Final
 
 from dra_core.model import usage
 from dra_core.model.claims import Allocation
+from dra_core.model.health import UNHEALTHY, UnhealthyResource
 from dra_core.model.nodes import NodeSelector
 from dra_core.model.objects import Metadata
 from dra_core.model.taints import DeviceTaintRule
@@ -175,7 +176,32 @@ def pod(data: Mapping[str, Any]) -> usage.Pod:
         group=_text(group, "podGroupName"),
         pending_since=_pending_since(spec, status),
         controller=sys.intern(controller.kind) if controller else "",
+        unhealthy=unhealthy(data),
     )
+
+
+def unhealthy(data: Mapping[str, Any]) -> tuple[UnhealthyResource, ...]:
+    """Returns what the kubelet reports as Unhealthy among the claimed devices of a pod."""
+    status = _object(data.get("status"), "status")
+    found = [
+        (_text(item, "name").removeprefix("claim:").partition("/"), resource)
+        for part in ("initContainerStatuses", "containerStatuses")
+        for container in _list(status.get(part), f"status.{part}")
+        for item in _list(container.get("allocatedResourcesStatus"), "allocatedResourcesStatus")
+        for resource in _list(item.get("resources"), "allocatedResourcesStatus.resources")
+        if resource.get("health") == UNHEALTHY and _text(item, "name").startswith("claim:")
+    ]
+    if not found or status.get("phase") in _FINISHED:
+        return ()
+    given = _list(_object(data.get("spec"), "spec").get("resourceClaims"), "spec.resourceClaims")
+    given = [*given, *_list(status.get("resourceClaimStatuses"), "status.resourceClaimStatuses")]
+    claims = {_text(c, "name"): n for c in given if (n := _text(c, "resourceClaimName"))}
+    reports = (
+        UnhealthyResource(claims[name], request, _text(item, "resourceID"), _text(item, "message"))
+        for (name, _, request), item in found
+        if name in claims
+    )
+    return tuple(dict.fromkeys(reports))
 
 
 def _disrupted(status: JSON) -> bool:

@@ -11,7 +11,7 @@ from dra_core.cluster.former_plugins import blocked_resource
 from dra_core.cluster.snapshot import ClusterSnapshot
 from dra_core.errors import ApiForbidden, ApiNotFound
 from dra_core.schema.servers import newer_notice
-from dra_core.wire.reduced import has_claims
+from dra_core.wire.reduced import has_claims, unhealthy
 from dra_core.wire.versions import GROUP, VERSIONS
 
 if TYPE_CHECKING:
@@ -25,6 +25,8 @@ CORE: Final = "/api/v1"
 RESOURCES: Final = f"/apis/{GROUP}/v1"
 #: If devices need CPU or memory of their node, the pods of at most this many nodes are read.
 _NODES: Final = 20
+#: If claims are in use in more namespaces than this, the pods of all are read with one list.
+_NAMESPACES: Final = 20
 
 
 def read(client: ApiClient, cluster: ClusterSnapshot, namespace: str, notice: Notice) -> None:
@@ -88,6 +90,27 @@ def read_devices(
         cluster.minor = client.minor_version()
         cluster.devices.gates_off -= DEFAULT_OFF - default_off(cluster.minor)
     for text in filter(None, (newer_notice(cluster.minor), *cluster.devices.uncertain())):
+        notice(text)
+
+
+def read_unhealthy_pods(client: ApiClient, cluster: ClusterSnapshot, notice: Notice) -> None:
+    """Add the pods with an Unhealthy device. The claims must have been read. Raises ApiError."""
+    claims = cluster.objects.get("ResourceClaim", {})
+    used = {space for (space, _), c in claims.items() if (c.get("status") or {}).get("reservedFor")}
+    scopes = [f"/namespaces/{name}" for name in sorted(used)] if len(used) <= _NAMESPACES else [""]
+    notices: list[str] = []
+    for scope in scopes:
+        read_if_allowed(
+            client,
+            cluster,
+            f"{CORE}{scope}/pods",
+            "Pod",
+            notices.append,
+            missing="the health of their devices is not shown",
+            query={"fieldSelector": "status.phase!=Succeeded,status.phase!=Failed"},
+            wanted=lambda pod: bool(unhealthy(pod)),
+        )
+    for text in notices[:1]:
         notice(text)
 
 
