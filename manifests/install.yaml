@@ -92,6 +92,10 @@ spec:
     - jsonPath: .metadata.creationTimestamp
       name: Age
       type: date
+    - jsonPath: .spec.reason
+      name: Reason
+      priority: 1
+      type: string
     - jsonPath: .status.message
       name: Message
       priority: 1
@@ -177,6 +181,10 @@ spec:
                 x-kubernetes-validations:
                 - message: the drain has begun; to cancel it, delete the DeviceMaintenance
                   rule: oldSelf || !self
+              evict:
+                description: If false, pods are not evicted but may finish, until
+                  the deadline if there is one. The default is true.
+                type: boolean
               maxTerminating:
                 default: 5
                 description: How many pods of the devices may be terminating at a
@@ -184,6 +192,11 @@ spec:
                 maximum: 1000
                 minimum: 1
                 type: integer
+              reason:
+                description: Why the devices are out of service; shown in the Events
+                  of evicted pods.
+                maxLength: 512
+                type: string
             required:
             - devices
             type: object
@@ -236,7 +249,7 @@ spec:
                 description: The generation that the status is about.
                 type: integer
               phase:
-                description: Pending, Draining, Done, DryRun or Refused.
+                description: Pending, Draining, Cordoned, Done, DryRun or Refused.
                 type: string
               pods:
                 description: Number of pods that still use them.
@@ -769,18 +782,21 @@ spec:
   validations:
   - expression: size(variables.unknown) == 0
     messageExpression: '''unknown field '' + string(variables.unknown[0]) + ''; spec
-      has devices, maxTerminating, deadline and dryRun'''
+      has devices, maxTerminating, deadline, dryRun, evict and reason'''
   - expression: request.operation != 'CREATE' || !object.metadata.?annotations[?'kubectl.kubernetes.io/last-applied-configuration'].orValue('')
       .matches('"(driver|pool|device|node|expression)":null')
     message: a field of spec.devices is null; give it a value, or leave it out to
       select all
+  - expression: request.operation != 'CREATE' || !object.metadata.?annotations[?'kubectl.kubernetes.io/last-applied-configuration'].orValue('')
+      .matches('"(dryRun|evict)":null')
+    message: dryRun or evict is null; set it to true or false, or leave it out
   - expression: size(variables.wrong) == 0
     messageExpression: '''field '' + string(variables.wrong[0][0]) + '' in spec.devices
       is unknown or null; use driver, pool, device, node or expression'''
   variables:
   - expression: dyn(object).filter(name, !(name in ['apiVersion', 'kind', 'metadata',
       'spec', 'status'])) + dyn(object.spec).filter(name, !(name in ['devices', 'maxTerminating',
-      'deadline', 'dryRun']))
+      'deadline', 'dryRun', 'evict', 'reason']))
     name: unknown
   - expression: dyn(object.spec.devices).map(item, item.filter(name, !(name in ['driver',
       'pool', 'device', 'node', 'expression']) || item[name] == null)).filter(names,

@@ -23,6 +23,7 @@ _INTERRUPTED = 130
 #: The module in ``commands`` that has each command.
 _MODULES = {
     "cel": "cel",
+    "cordon": "drain",
     "demo": "sandbox",
     "devices": "devices",
     "doctor": "doctor",
@@ -32,6 +33,7 @@ _MODULES = {
     "lint": "lint",
     "sandbox": "sandbox",
     "state": "state",
+    "uncordon": "drain",
     "undrain": "drain",
 }
 #: Commands that run drivers, or lock their files.

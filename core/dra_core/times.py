@@ -13,6 +13,7 @@ from typing import Final
 
 FIRST: Final = datetime(1, 1, 1, tzinfo=UTC)
 LAST: Final = datetime(9999, 12, 31, 23, 59, 59, tzinfo=UTC)
+_UNITS: Final = {"h": 3600, "m": 60, "s": 1}
 _OUTSIDE: Final = re.compile(r"(0000|[1-9]\d{4,})-\d\d-\d\dT\d\d:\d\d:\d\d", re.ASCII)
 
 
@@ -35,3 +36,15 @@ def add_seconds(moment: datetime, seconds: float) -> datetime:
         return moment + timedelta(seconds=seconds)
     except OverflowError:
         return LAST if seconds > 0 else FIRST
+
+
+def text(moment: datetime) -> str:
+    """Formats a time in UTC as the API does."""
+    return f"{moment.year:04}{moment:-%m-%dT%H:%M:%S}Z"
+
+
+def duration(given: str) -> int:
+    """Returns the seconds of a duration such as ``1h30m``. Raises ValueError."""
+    if not re.fullmatch(r"([0-9]{1,9}[hms])+", given):
+        raise ValueError(f"{given!r} is not a duration such as 90s, 30m or 1h30m")
+    return sum(int(number) * _UNITS[unit] for number, unit in re.findall(r"(\d+)(.)", given))

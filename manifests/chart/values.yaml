@@ -98,6 +98,13 @@ operator:
   explainPendingAfter: 0
   # Lets the operator delete any pod, ignoring PodDisruptionBudgets: for deadlines of drains, and for --delete-after.
   allowPodDeletion: false
+  # DeviceRepairPolicies (docs/repair.md). Lets the operator create pods in this one namespace.
+  repair:
+    enabled: false
+    namespace: dragoman-repair
+    createNamespace: true
+    # The Pod Security level of the namespace. A repair that needs the host needs privileged.
+    podSecurity: baseline
   # Attachers by the name of their driver (docs/binding.md). Lets the operator write the status of these drivers' claims.
   attachers: {}
   #   fabric.example.com:

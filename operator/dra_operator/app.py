@@ -8,7 +8,14 @@ from collections.abc import Sequence
 from typing import Final, cast
 
 from dra_operator import handlers
-from dra_operator.controllers import attachments, device_counts, drains, evictions, pending_pods
+from dra_operator.controllers import (
+    attachments,
+    device_counts,
+    drains,
+    evictions,
+    pending_pods,
+    repairs,
+)
 from dra_operator.manager import Manager
 from dra_operator.process import config
 from dra_operator.process.config import Settings
@@ -17,6 +24,7 @@ from dra_service.process import logs, program
 CONTROLLERS: Final = (
     evictions.setup,
     drains.setup,
+    repairs.setup,
     attachments.setup,
     pending_pods.setup,
     device_counts.setup,
@@ -37,7 +45,7 @@ def main(arguments: Sequence[str] | None = None) -> int:
         logs.configure(settings.log_level, cast("logs.LogFormat", settings.log_format))
         logs.forward_library_logs("kopf", "asyncio", "aiohttp", "urllib3", "kubernetes")
         for handler in logging.getLogger("kopf").handlers:
-            # DeviceMaintenances are optional, and the watches report other missing resources.
+            # Our own CRDs are optional, and the watches report other missing resources.
             handler.addFilter(lambda record: "Unresolved resources" not in str(record.msg))
         return run(settings, control)
 

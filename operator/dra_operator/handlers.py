@@ -20,9 +20,18 @@ import kopf
 from dra_core.control.maintenance import GROUP as OWN_GROUP
 from dra_core.wire.versions import GROUP as DRA_GROUP
 from dra_operator.cache.watches import is_watched
+from dra_operator.process.resources import MAINTENANCES, POLICIES
 
 #: Not kopf's default registry: the operator can run inside a program that uses kopf, too.
 REGISTRY: Final = kopf.OperatorRegistry()
+
+
+def is_maintenance(resource: kopf.Resource) -> bool:
+    return resource.plural == MAINTENANCES and is_watched(resource)
+
+
+def is_policy(resource: kopf.Resource) -> bool:
+    return resource.plural == POLICIES and is_watched(resource)
 
 
 @kopf.on.login(registry=REGISTRY)
@@ -36,18 +45,31 @@ async def log_in(memo: Any, **_: Any) -> kopf.AiohttpSession:
 @kopf.on.event(is_watched, group=DRA_GROUP, registry=REGISTRY)
 @kopf.on.event(is_watched, group=OWN_GROUP, registry=REGISTRY)
 async def store_object(event: kopf.RawEvent, resource: kopf.Resource, memo: Any, **_: Any) -> None:
-    """Pods, ResourceClaims, ResourceSlices, DeviceTaintRules and DeviceMaintenances."""
+    """Pods, ResourceClaims, ResourceSlices, DeviceTaintRules, and objects of our own CRDs."""
     memo.store.handle(resource.plural, event["type"], event["object"])
 
 
-@kopf.on.create(is_watched, group=OWN_GROUP, registry=REGISTRY)
-@kopf.on.update(is_watched, group=OWN_GROUP, registry=REGISTRY)
-@kopf.on.resume(is_watched, group=OWN_GROUP, registry=REGISTRY)
+@kopf.on.create(is_maintenance, group=OWN_GROUP, registry=REGISTRY)
+@kopf.on.update(is_maintenance, group=OWN_GROUP, registry=REGISTRY)
+@kopf.on.resume(is_maintenance, group=OWN_GROUP, registry=REGISTRY)
 async def start_drain(body: kopf.Body, memo: Any, **_: Any) -> None:
     memo.maintenances.start(body.metadata["name"], body.metadata["uid"])
 
 
-@kopf.on.event(is_watched, group=OWN_GROUP, registry=REGISTRY)
+@kopf.on.event(is_maintenance, group=OWN_GROUP, registry=REGISTRY)
 async def stop_drain(event: kopf.RawEvent, memo: Any, **_: Any) -> None:
     if event["type"] == "DELETED":
         memo.maintenances.stop(event["object"]["metadata"]["uid"])
+
+
+@kopf.on.create(is_policy, group=OWN_GROUP, registry=REGISTRY)
+@kopf.on.update(is_policy, group=OWN_GROUP, registry=REGISTRY)
+@kopf.on.resume(is_policy, group=OWN_GROUP, registry=REGISTRY)
+async def start_repairs(body: kopf.Body, memo: Any, **_: Any) -> None:
+    memo.repairs.start(body.metadata["name"], body.metadata["uid"])
+
+
+@kopf.on.event(is_policy, group=OWN_GROUP, registry=REGISTRY)
+async def stop_repairs(event: kopf.RawEvent, memo: Any, **_: Any) -> None:
+    if event["type"] == "DELETED":
+        memo.repairs.stop(event["object"]["metadata"]["uid"])

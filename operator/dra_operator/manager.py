@@ -31,7 +31,7 @@ from dra_operator.process.error_boundary import ErrorBoundary
 from dra_operator.process.events import KubeEventRecorder
 from dra_operator.process.interfaces import Submit
 from dra_operator.process.metrics import Metrics
-from dra_operator.process.resources import CLAIMS, PODS
+from dra_operator.process.resources import CLAIMS, MAINTENANCES, PODS, POLICIES
 from dra_service.kube.client import ApiClient
 from dra_service.kube.leader_election import LeaderElection, LeaseClient
 from dra_service.process import program, threads
@@ -102,6 +102,7 @@ class Manager:
             on_synced=self._wake_all,
             handlers=handlers,
             memo=self.memo,
+            own=(MAINTENANCES, POLICIES) if s.repair_namespace else (MAINTENANCES,),
         )
         #: Returns the URL path of a watched resource.
         self.path = self.watches.status.path

@@ -89,11 +89,12 @@ async def _serve(options: argparse.Namespace) -> None:
 
 
 async def _define_maintenances(api: AsyncApiClient) -> None:
-    """Install the DeviceMaintenance CRD, which ``dra drain`` needs."""
-    text = resources.files("dra_sandbox").joinpath("devicemaintenance.yaml").read_text()
+    """Install the operator's CRDs, which ``dra drain`` and repairs need."""
     path = "/apis/apiextensions.k8s.io/v1/customresourcedefinitions"
-    with contextlib.suppress(ApiConflict):
-        await api.request("POST", path, yaml.safe_load(text))
+    for name in ("devicemaintenance.yaml", "devicerepairpolicy.yaml"):
+        text = resources.files("dra_sandbox").joinpath(name).read_text()
+        with contextlib.suppress(ApiConflict):
+            await api.request("POST", path, yaml.safe_load(text))
 
 
 async def _start_components(

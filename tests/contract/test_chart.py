@@ -143,8 +143,9 @@ FABRIC = {"name": "fabric", "options": {"url": "http://fabric-manager.default:86
             {"profile": "gpu", "kubeletRoot": "/data/kubelet/", "cdiDir": "/etc/cdi"},
             {},
         ),
+        (["default", "operator"], ["operator-repair"], {}, {"repair": {"enabled": True}}),
     ],
-    ids=["default", "more-rights", "other-paths"],
+    ids=["default", "more-rights", "other-paths", "repair"],
 )
 def test_overlays_equal_the_chart(cluster, tmp_path, *, overlays, components, driver, operator):
     folder = kustomization(
@@ -168,6 +169,8 @@ def test_rights_follow_the_options():
 
     default = granted()
     assert not default & {
+        "pods create",
+        "devicemaintenances create",
         "pods delete",
         "nodes list",
         "resourceclaims/status patch",

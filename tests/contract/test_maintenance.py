@@ -9,6 +9,7 @@ from __future__ import annotations
 import contextlib
 import json
 import os
+import signal
 import subprocess
 import sys
 from collections.abc import Iterator
@@ -580,3 +581,45 @@ def test_if_the_scheduler_ignores_rules_evictions_stop(
         admin.deploy(1)
         admin.maintain("m", {"driver": "gpu.example.com"})
         admin.wait_status("m", "in spite of the taint", phase="Draining")
+
+
+@pytest.mark.sandbox
+def test_a_cordon_leaves_pods_alone_until_a_drain_or_its_deadline(admin: Admin) -> None:
+    pods = admin.deploy(2)
+    printed = admin.dra("cordon", "--node=node-1", "--reason=new firmware")
+    assert f"Cordoned: waiting for 2 pods on {GPUS} devices to finish" in printed
+    assert len(admin.tainted()) == GPUS
+    printed = admin.dra("drain", "--node=node-1", "--wait", "--timeout=3s", status=1)
+    assert "may finish" in printed
+    assert admin.running_on("node-1") == pods
+
+    assert "Done" in admin.dra("drain", "--node=node-1", "--wait", "--deadline=1s")
+    assert all("(new firmware)" in note for note in admin.events("DeviceMaintenanceEviction"))
+    admin.dra("uncordon", "--node=node-1")
+    assert admin.tainted() == []
+
+    admin.wait_running(2)
+    admin.dra("cordon", "--node=node-2")
+    assert "Done" in admin.dra("drain", "--node=node-2")
+    assert not admin.running_on("node-2")
+    assert "drains these devices already" in admin.dra("cordon", "--node=node-2")
+
+
+@pytest.mark.sandbox
+def test_an_interrupted_drain_says_that_it_goes_on(admin: Admin) -> None:
+    admin.deploy(1)
+    command = [sys.executable, "-m", "dra_cli", "drain", "--node=node-1", "--wait", "--name=slow"]
+    command.append(f"--kubeconfig={admin.cluster.kubeconfig}")
+    with subprocess.Popen(
+        command,
+        stdout=subprocess.PIPE,
+        stderr=subprocess.PIPE,
+        text=True,
+        preexec_fn=lambda: signal.signal(signal.SIGINT, signal.SIG_DFL),  # noqa: PLW1509
+    ) as process:
+        assert any(line.startswith("Cordoned") for line in process.stdout)
+        process.send_signal(signal.SIGINT)
+        _, errors = process.communicate(timeout=30)
+    assert process.returncode == 130
+    assert "the drain goes on, and stays in effect until you run: dra undrain --name slow" in errors
+    assert len(admin.tainted()) == GPUS

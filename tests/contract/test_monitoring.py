@@ -26,6 +26,9 @@ ALERTS = {rule["alert"]: rule for group in RULES["groups"] for rule in group["ru
 CAUSES: dict[str, tuple[str, dict[str, str], int, int]] = {
     "DeviceClaimsPending": ("claims_pending", {"namespace": "ml", "class": "gpu"}, 0, 3),
     "DevicesTainted": ("devices", {"driver": "gpu.example.com", "state": "tainted"}, 0, 3),
+    "DevicesUnhealthy": ("devices_unhealthy", {"driver": "gpu.example.com"}, 0, 3),
+    "DeviceRepairsBraking": ("repairs_waiting", {"policy": "gpus"}, 0, 3),
+    "DeviceRepairsFailed": ("repairs", {"policy": "gpus", "phase": "Failed"}, 0, 3),
     "DeviceDriverMissing": ("pods_without_driver", {}, 0, 3),
     "EvictedPodsStuck": ("pods_stuck", {}, 0, 3),
     "DeviceOperatorBlind": ("unwatched", {"resource": "pods"}, 0, 1),

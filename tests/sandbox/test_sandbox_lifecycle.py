@@ -48,8 +48,9 @@ def test_a_failed_start_reports_its_cause_and_leaves_no_files() -> None:
     assert not folder_of(f"port{port}").exists()
 
 
-def test_its_definition_of_maintenances_is_that_of_the_manifests() -> None:
+@pytest.mark.parametrize("name", ["devicemaintenance.yaml", "devicerepairpolicy.yaml"])
+def test_its_definitions_are_those_of_the_manifests(name) -> None:
     """It is a copy, since some checkouts turn a symbolic link into a file with its path."""
-    root, name = Path(__file__).parents[2], "devicemaintenance.yaml"
-    shipped = root / "manifests/components/operator" / name
+    root = Path(__file__).parents[2]
+    shipped = root / "manifests/chart/files" / name
     assert (root / "sandbox/dra_sandbox" / name).read_text() == shipped.read_text()

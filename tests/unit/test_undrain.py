@@ -10,7 +10,6 @@ import pytest
 from dra_cli import app
 from dra_cli.commands import drain
 from dra_core.control.maintenance import PATH, TAINT_KEY
-from dra_core.model.devices import DeviceId
 from dra_service.kube.credentials import Credentials
 from dra_service.kube.kubeconfig import Target
 
@@ -72,16 +71,3 @@ def test_it_gives_up_only_after_90_seconds_without_progress(
     monkeypatch.setattr(drain, "connect", lambda _: (collector, "default"))
     monkeypatch.setattr(drain, "time", collector)
     assert (app.main(["undrain", "--name=all"]), collector.now) == (status, seconds)
-
-
-@pytest.mark.parametrize(
-    ("name", "drained"),
-    [
-        ("n/fuse", ["fuse", "fuse-share-7"]),
-        ("kvm", ["kvm-share-1"]),
-        ("fuse-share-7", ["fuse-share-7"]),
-    ],
-)
-def test_the_name_of_a_device_includes_its_copies(name, drained) -> None:
-    known = {DeviceId("a.io", "n", d): "n" for d in ("fuse", "fuse-share-7", "kvm-share-1")}
-    assert [selector.device for selector in drain._selectors([name], "", "", known)] == drained

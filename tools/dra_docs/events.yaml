@@ -89,6 +89,38 @@ dra-operator:
     meaning: >-
       The pod does not start, and no ResourceSlice has the pool of its devices: its driver is gone from the node. Also
       in mode `observe`.
+  RepairBraking:
+    type: Warning
+    object: DeviceRepairPolicy
+    meaning: More devices have failed than [the brake](../repair.md#the-brake) allows to take out of service.
+  RepairCancelled:
+    type: Normal
+    object: DeviceRepairPolicy
+    meaning: The DeviceMaintenance of a repair was deleted, so the device is back in service.
+  RepairDraining:
+    type: Warning
+    object: DeviceRepairPolicy
+    meaning: A device has failed and is being drained, or a [repair](../repair.md) is tried again.
+  RepairFailed:
+    type: Warning
+    object: DeviceRepairPolicy
+    meaning: A repair was given up. The device stays out of service.
+  RepairRefused:
+    type: Warning
+    object: DeviceRepairPolicy
+    meaning: The policy starts no repairs, for example because a PodTemplate is missing.
+  RepairRunning:
+    type: Normal
+    object: DeviceRepairPolicy
+    meaning: The device is drained, and its repair pod is created.
+  RepairSucceeded:
+    type: Normal
+    object: DeviceRepairPolicy
+    meaning: The device is back in service.
+  RepairTesting:
+    type: Normal
+    object: DeviceRepairPolicy
+    meaning: The test pod is created.
   DeviceMaintenanceEviction:
     type: Normal
     object: Pod

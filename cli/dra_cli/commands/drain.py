@@ -1,4 +1,4 @@
-"""``dra drain`` creates a DeviceMaintenance and prints its progress; ``dra undrain`` deletes it."""
+"""``dra drain`` and ``cordon`` create a DeviceMaintenance; ``undrain`` and ``uncordon`` end it."""
 
 from __future__ import annotations
 
@@ -17,13 +17,14 @@ import click
 
 from dra_cli.inputs import drained_pods
 from dra_cli.inputs.connection import connect, connection_error, server_options
+from dra_cli.inputs.named_devices import NamedDevices, tainted
 from dra_core import times
 from dra_core.cluster.snapshot import ClusterSnapshot
 from dra_core.control.maintenance import (
     GROUP,
     KIND,
     PATH,
-    TAINT_KEY,
+    REASON_MAX,
     Maintenance,
     Phase,
     Selector,
@@ -31,8 +32,6 @@ from dra_core.control.maintenance import (
 )
 from dra_core.errors import ApiConflict, ApiError, ApiNotFound, ApiUnavailable, InvalidValue
 from dra_core.model.devices import DeviceId
-from dra_core.names import original_name
-from dra_core.pools.taints import single_device
 from dra_core.wire import JSON
 from dra_core.wire.versions import VERSIONS
 from dra_service.kube import snapshots
@@ -42,7 +41,8 @@ if TYPE_CHECKING:
 
 #: Seconds between requests, and seconds without progress after which the command gives up.
 _POLL, _NO_PROGRESS = 0.5, 90.0
-_UNITS: Final = {"h": 3600, "m": 60, "s": 1}
+#: Seconds without a status after which the command says so, and after which it gives up.
+_SILENT, _NO_OPERATOR = 5.0, 30.0
 #: Annotation with the seconds of ``--deadline``, which tells a repeated command from a changed one.
 _DURATION: Final = f"{GROUP}/deadline-seconds"
 #: Without one of these flags a command does more, or does it in another cluster or as another user.
@@ -50,11 +50,10 @@ _NOT_EMPTY: Final = ("node", "driver", "name")
 
 
 def _seconds(_context: click.Context, _option: click.Parameter, text: str | None) -> int | None:
-    if text is None:
-        return None
-    if not re.fullmatch(r"([0-9]{1,9}[hms])+", text):
-        raise click.BadParameter(f"{text!r} is not a duration such as 90s, 30m or 1h30m")
-    return sum(int(number) * _UNITS[unit] for number, unit in re.findall(r"(\d+)(.)", text))
+    try:
+        return None if text is None else times.duration(text)
+    except ValueError as error:
+        raise click.BadParameter(str(error)) from error
 
 
 def _device_options(command: Callable[..., int]) -> Callable[..., int]:
@@ -65,8 +64,30 @@ def _device_options(command: Callable[..., int]) -> Callable[..., int]:
     return devices(node(driver(name(server_options(command)))))
 
 
+def _reason(_context: click.Context, _option: click.Parameter, text: str | None) -> JSON:
+    if text and len(text) > REASON_MAX:
+        raise click.BadParameter(f"it has {len(text)} characters; shorten it to {REASON_MAX}")
+    return {"reason": text} if text else {}
+
+
+_REASON: Final = click.option(
+    "--reason",
+    callback=_reason,
+    metavar="TEXT",
+    help="Why; shown by kubectl get devicemaintenances -o wide, and in the Events of evicted pods.",
+)
+
+
 @click.command()
 @_device_options
+@_REASON
+@click.option(
+    "--wait",
+    "--no-evict",
+    "wait",
+    is_flag=True,
+    help="Do not evict pods, but wait until they finish. From --deadline on they are evicted.",
+)
 @click.option(
     "--deadline",
     callback=_seconds,
@@ -91,6 +112,8 @@ def drain(
     node: str,
     driver: str,
     name: str | None,
+    reason: JSON,
+    wait: bool,
     deadline: int | None,
     max_terminating: int | None,
     dry_run: bool,
@@ -100,8 +123,9 @@ def drain(
 ) -> int:
     """Take devices out of service, and evict their pods within PodDisruptionBudgets.
 
-    DEVICE is NAME, POOL/NAME or DRIVER/POOL/NAME, as dra devices lists them. Without DEVICE, all
-    devices of --node or --driver are drained. Works with all DRA drivers, and needs dra-operator.
+    DEVICE is NAME, POOL/NAME or DRIVER/POOL/NAME, as dra devices lists them. It can also be a UUID
+    or a PCI address, which includes the partitions of that device. Without DEVICE, all devices of
+    --node or --driver are drained. Works with all DRA drivers, and needs dra-operator.
 
     On a terminal, asks first if the drain evicts most pods that use devices, or pods that no
     controller recreates.
@@ -111,32 +135,78 @@ def drain(
 
     Exit status: 0 when the devices are drained, 1 if they are not, 2 for invalid options.
     """
-    _refuse_empty_flags()
-    if not (devices or node or driver):
-        raise click.UsageError("specify a DEVICE, --node or --driver")
-    client = _connect(connection)
+    client = _begin(devices, node, driver, connection)
     with _api_errors():
-        _require_rules(client)
-        existing = _maintenances(client)  # fails if the operator is not installed
-        known = _known(_read_devices(client))
-        selectors = _selectors(devices, node, driver, known)
-        if not _within(known, node, driver):
-            raise InvalidValue("no device matches --node and --driver; see dra devices")
-        spec: JSON = {
-            "devices": [{k: v for k, v in asdict(item).items() if v} for item in selectors],
-            "dryRun": dry_run,
-        }
+        existing, selectors, selected = _select(client, devices, node, driver)
+        spec = _spec(selectors) | reason | {"dryRun": dry_run} | ({"evict": False} if wait else {})
         if max_terminating:
             spec["maxTerminating"] = max_terminating
         if dry_run:
             return _preview(client, spec | _deadline(deadline, None), timeout)
         name = name or _default_name(selectors)
-        begun = any(item.name == name and not item.dry_run for item in existing)
-        if not (yes or begun or _is_confirmed(client, _selected(known, node, driver, selectors))):
+        begun = any(item.name == name and item.evict and not item.dry_run for item in existing)
+        harmless = wait and deadline is None
+        if not (yes or begun or harmless or _is_confirmed(client, selected)):
             _warn("nothing was changed")
             return 1
         _apply(client, name, spec, deadline)
         return _follow(client, name, timeout)
+
+
+@click.command()
+@_device_options
+@_REASON
+def cordon(
+    *,
+    devices: Sequence[str],
+    node: str,
+    driver: str,
+    name: str | None,
+    reason: JSON,
+    **connection: object,
+) -> int:
+    """Keep new pods away from devices, and leave the pods that use them alone.
+
+    Name the devices as for dra drain, which can evict the pods later. Needs dra-operator.
+
+    Exit status: 0 when the devices are tainted, 1 if they are not, 2 for invalid options.
+    """
+    client = _begin(devices, node, driver, connection)
+    with _api_errors():
+        existing, selectors, _ = _select(client, devices, node, driver)
+        name = name or _default_name(selectors)
+        drains = any(item.name == name and item.evict and not item.dry_run for item in existing)
+        if drains:
+            _warn(f"DeviceMaintenance {name} drains these devices already, and goes on")
+        _apply(client, name, _spec(selectors) | reason | ({} if drains else {"evict": False}), None)
+        return _follow(client, name, None, going_on=(Phase.PENDING,))
+
+
+def _begin(
+    devices: Sequence[str], node: str, driver: str, connection: Mapping[str, object]
+) -> ApiClient:
+    _refuse_empty_flags()
+    if not (devices or node or driver):
+        raise click.UsageError("specify a DEVICE, --node or --driver")
+    return _connect(connection)
+
+
+def _select(
+    client: ApiClient, names: Sequence[str], node: str, driver: str
+) -> tuple[list[Maintenance], list[Selector], set[DeviceId]]:
+    """Returns the existing maintenances, and the selectors and devices of the new one."""
+    _require_rules(client)
+    existing = _maintenances(client)  # fails if the operator is not installed
+    known = NamedDevices(_read_devices(client), node, driver)
+    selectors = known.selectors(names)
+    if not known.all:
+        raise InvalidValue("no device matches --node and --driver; see dra devices")
+    return existing, selectors, known.selected(selectors)
+
+
+def _spec(selectors: Sequence[Selector]) -> JSON:
+    devices = [{k: v for k, v in asdict(item).items() if v} for item in selectors]
+    return {"devices": devices, "dryRun": False}
 
 
 @click.command()
@@ -149,7 +219,7 @@ def undrain(
     name: str | None,
     **connection: object,
 ) -> int:
-    """Put drained devices back into service.
+    """Put drained or cordoned devices back into service.
 
     Name the devices as for dra drain, or the DeviceMaintenance with --name.
 
@@ -161,12 +231,12 @@ def undrain(
     client = _connect(connection)
     with _api_errors():
         existing, snapshot = _maintenances(client), _read_devices(client)
-        tainted, known = _tainted(snapshot), _known(snapshot)
-        selectors = set() if name else set(_selectors(devices, node, driver, known))
+        taints, known = tainted(snapshot), NamedDevices(snapshot, node, driver)
+        selectors = set() if name else set(known.selectors(devices))
         ended = {m.name for m in existing if m.name == name or set(m.selectors) <= selectors}
-        wanted = {device for device, owner in tainted if owner in ended}
-        wanted |= _selected(known, node, driver, selectors)
-        others = sorted({owner for device, owner in tainted if device in wanted} - ended)
+        wanted = {device for device, owner in taints if owner in ended}
+        wanted |= known.selected(selectors)
+        others = sorted({owner for device, owner in taints if device in wanted} - ended)
         if not ended and not others:
             names = ", ".join(item.name for item in existing) or "none"
             raise InvalidValue(f"no DeviceMaintenance matches; existing ones: {names}")
@@ -176,6 +246,14 @@ def undrain(
         for one in others:
             _warn(f"another DeviceMaintenance still drains devices; run: dra undrain --name {one}")
         return int(not _wait_untainted(client, ended) or bool(others))
+
+
+uncordon = click.Command(
+    "uncordon",
+    params=undrain.params,
+    callback=undrain.callback,
+    help="Put cordoned or drained devices back into service. The same as dra undrain.",
+)
 
 
 def _refuse_empty_flags() -> None:
@@ -246,63 +324,6 @@ def _read_devices(client: ApiClient) -> ClusterSnapshot:
     return snapshot
 
 
-def _known(snapshot: ClusterSnapshot) -> dict[DeviceId, str]:
-    """Returns the node name of each published, allocated or drained device.
-
-    The name is "" if a device is not tied to one node. For a device that is no longer published,
-    the pool name is assumed to be the node name.
-    """
-    others = [*snapshot.devices.allocated(), *(device for device, _ in _tainted(snapshot))]
-    published = (item for pool in snapshot.devices.pools() for item in pool.devices)
-    nodes = {item.id: item.node_selection[0] or "" for item in published}
-    return {device: str(device.pool) for device in others} | nodes
-
-
-def _tainted(snapshot: ClusterSnapshot) -> list[tuple[DeviceId, str]]:
-    """Returns a pair (device, DeviceMaintenance name) for each device tainted for maintenance."""
-    return [
-        (device, rule.spec.taint.value)
-        for rule in snapshot.devices.rules.by_key.values()
-        if rule.spec.taint.key == TAINT_KEY and (device := single_device(rule.spec))
-    ]
-
-
-def _within(known: dict[DeviceId, str], node: str, driver: str) -> list[DeviceId]:
-    return [d for d, on in known.items() if node in ("", on) and driver in ("", d.driver)]
-
-
-def _selected(
-    known: dict[DeviceId, str], node: str, driver: str, selectors: Collection[Selector]
-) -> set[DeviceId]:
-    return {d for d in _within(known, node, driver) for s in selectors if s.has_names_of(d)}
-
-
-def _selectors(
-    names: Sequence[str], node: str, driver: str, known: dict[DeviceId, str]
-) -> list[Selector]:
-    """Converts device names to selectors. Raises InvalidValue for an unknown or ambiguous name."""
-    found: set[DeviceId] = set()
-    for name in names:
-        # The table of dra devices shows a device and its copies under one name.
-        forms = {
-            device: shown
-            for device in _within(known, node, driver)
-            for shown in (device, device._replace(device=original_name(device.device)))
-            if f"/{shown}".endswith(f"/{name}")
-        }
-        matches = sorted(set(forms.values()))
-        if not matches:
-            where = f" on node {node}" * bool(node) + f" of driver {driver}" * bool(driver)
-            raise InvalidValue(f"there is no device {name!r}{where}; see dra devices")
-        if len(matches) > 1:
-            raise InvalidValue(
-                f"{len(matches)} devices are named {name!r}; add --node, or use a full name such "
-                f"as {matches[0]}"
-            )
-        found.update(forms)
-    return [Selector(*device) for device in sorted(found)] or [Selector(driver, node=node)]
-
-
 def _default_name(selectors: Sequence[Selector]) -> str:
     """Derives a stable DeviceMaintenance name from the selectors, so that drain is idempotent."""
     first = selectors[0]
@@ -323,7 +344,7 @@ def _apply(client: ApiClient, name: str, spec: JSON, seconds: int | None) -> Non
         path, merge = f"{PATH}/{name}", "application/merge-patch+json"
         body = {
             "metadata": annotated,
-            "spec": spec | _deadline(seconds, client.request("GET", path)),
+            "spec": {"evict": None} | spec | _deadline(seconds, client.request("GET", path)),
         }
         stored, verb = client.request("PATCH", path, None, body, content=merge), "configured"
     click.echo(f"devicemaintenance/{name} {verb}")
@@ -355,31 +376,54 @@ def _preview(client: ApiClient, spec: JSON, timeout: int | None) -> int:
         client.request("DELETE", f"{PATH}/{name}")
 
 
-def _follow(client: ApiClient, name: str, timeout: int | None, *, dry_run: bool = False) -> int:
-    started = time.monotonic()
+def _follow(
+    client: ApiClient,
+    name: str,
+    timeout: int | None,
+    *,
+    dry_run: bool = False,
+    going_on: Collection[Phase] = (Phase.PENDING, Phase.DRAINING, Phase.CORDONED),
+) -> int:
+    """Print the progress for as long as the phase is one of ``going_on``."""
+    stays = "" if dry_run else f"stays in effect until you run: dra undrain --name {name}"
+    try:
+        phase = _print_progress(client, name, timeout, going_on)
+    except KeyboardInterrupt:
+        if stays:
+            _warn(f"interrupted; the drain goes on, and {stays}")
+        raise
+    if phase is None and stays:
+        _warn(f"timed out; the drain {stays}")
+    return int(phase in (None, Phase.REFUSED))
+
+
+def _print_progress(
+    client: ApiClient, name: str, timeout: int | None, going_on: Collection[Phase]
+) -> Phase | None:
+    """Returns the last phase, or None after a timeout."""
+    started, warned = time.monotonic(), False
     printed: list[str] = []
-    while not timeout or time.monotonic() < started + timeout:
-        status = _current_status(client, name)
-        if status:
+    while True:
+        if status := _current_status(client, name):
             lines = [f"{status['phase']}: {status['message']}"]
             lines += [f"  {text}" for text in status["details"]]
             for line in lines:
                 if line not in printed:
                     click.echo(line)
             printed = lines
-            if (phase := Phase(status["phase"])) not in (Phase.PENDING, Phase.DRAINING):
-                return int(phase is Phase.REFUSED)
-        elif not printed and time.monotonic() > started + _NO_PROGRESS:
-            break
+            if (phase := Phase(status["phase"])) not in going_on:
+                return phase
+        waited = time.monotonic() - started
+        late = waited >= (timeout or math.inf) or (not printed and waited >= _NO_OPERATOR)
+        if not (printed or warned) and (late or waited >= _SILENT):
+            warned = True
+            _warn(
+                f"DeviceMaintenance {name} has no status, so no device is tainted yet; "
+                "check that dra-operator is running and watches all namespaces"
+            )
+        if late:
+            return None
         time.sleep(_POLL)
-    if not printed:
-        _warn(
-            f"DeviceMaintenance {name} has no status; "
-            "check that dra-operator is running and watches all namespaces"
-        )
-    if not dry_run:
-        _warn(f"timed out; the drain stays in effect until you run: dra undrain --name {name}")
-    return 1
 
 
 def _current_status(client: ApiClient, name: str) -> JSON:
@@ -399,7 +443,7 @@ def _wait_untainted(client: ApiClient, names: set[str]) -> bool:
     while time.monotonic() < end:
         rules = ClusterSnapshot(whole=True)
         rules.add(snapshots.taint_rules(client, _warn))
-        left = sum(owner in names for _, owner in _tainted(rules))
+        left = sum(owner in names for _, owner in tainted(rules))
         if not left:
             return True
         if left < fewest:

@@ -27,7 +27,8 @@ TAINT_KEY: Final = f"{GROUP}/maintenance"
 #: Each device gets a rule, and the scheduler compares each rule with each slice.
 MAX_SELECTED: Final = 1000
 _FIELDS: Final = ("apiVersion", "kind", "metadata", "spec", "status")
-_SPEC_FIELDS: Final = ("devices", "maxTerminating", "deadline", "dryRun")
+_SPEC_FIELDS: Final = ("devices", "maxTerminating", "deadline", "dryRun", "evict", "reason")
+REASON_MAX: Final = 512
 
 #: A claim with the pods that use it.
 Use = tuple[ClaimInUse, Sequence[Pod]]
@@ -39,6 +40,8 @@ class Phase(enum.Enum):
     #: No device is selected, or not all are tainted yet.
     PENDING = "Pending"
     DRAINING = "Draining"
+    #: The devices are tainted, and their pods may finish.
+    CORDONED = "Cordoned"
     DONE = "Done"
     DRY_RUN = "DryRun"
     REFUSED = "Refused"
@@ -67,12 +70,12 @@ class Selector:
         return all(one in ("", actual) for one, actual in zip(wanted, device, strict=True))
 
 
-_SELECTOR_FIELDS: Final = tuple(item.name for item in fields(Selector))
+SELECTOR_FIELDS: Final = tuple(item.name for item in fields(Selector))
 
 
 #: ``kubectl apply`` drops nulls from a new object, but not from this annotation.
-_APPLIED: Final = "kubectl.kubernetes.io/last-applied-configuration"
-_APPLIED_NULL: Final = re.compile(f'"({"|".join(_SELECTOR_FIELDS)})":null')
+APPLIED: Final = "kubectl.kubernetes.io/last-applied-configuration"
+_APPLIED_NULL: Final = re.compile(f'"({"|".join(SELECTOR_FIELDS)}|dryRun|evict)":null')
 
 
 def _mistakes(data: Mapping[str, Any]) -> Iterator[str]:
@@ -80,18 +83,19 @@ def _mistakes(data: Mapping[str, Any]) -> Iterator[str]:
 
     The API server keeps such fields: without them a DeviceMaintenance could drain too much.
     """
-    applied = (data["metadata"].get("annotations") or {}).get(_APPLIED, "")
+    applied = (data["metadata"].get("annotations") or {}).get(APPLIED, "")
     begun = (data.get("status") or {}).get("phase") not in (None, Phase.REFUSED.value)
     if not begun and (null := _APPLIED_NULL.search(applied)):
-        yield f"{null[1]} in spec.devices was null; create the object again, with a value"
+        where = "spec.devices" if null[1] in SELECTOR_FIELDS else "spec"
+        yield f"{null[1]} in {where} was null; create the object again, with a value"
     parts = [("", data, _FIELDS), ("spec.", data["spec"], _SPEC_FIELDS)]
     selectors = enumerate(data["spec"]["devices"])
-    parts += [(f"spec.devices[{n}].", item, _SELECTOR_FIELDS) for n, item in selectors]
+    parts += [(f"spec.devices[{n}].", item, SELECTOR_FIELDS) for n, item in selectors]
     for path, part, known in parts:
         for name, value in part.items():
             if name not in known:
                 yield f"{path}{name} is not a known field; use one of: {', '.join(known)}"
-            elif known is _SELECTOR_FIELDS and not value:
+            elif known is SELECTOR_FIELDS and not value:
                 yield f"{path}{name} is empty; give it a value, or leave it out to select all"
 
 
@@ -108,6 +112,9 @@ class Maintenance:
     status: Mapping[str, Any]
     #: If this is not empty, the other fields may not be what the user meant.
     mistake: str = ""
+    #: If False, pods are left alone until the deadline.
+    evict: bool = True
+    reason: str = ""
 
     @classmethod
     def read(cls, data: Mapping[str, Any]) -> Self:
@@ -120,7 +127,7 @@ class Maintenance:
             generation=metadata["generation"],
             resource_version=metadata["resourceVersion"],
             selectors=tuple(
-                Selector(*(item.get(name) or "" for name in _SELECTOR_FIELDS))
+                Selector(*(item.get(name) or "" for name in SELECTOR_FIELDS))
                 for item in spec["devices"]
             ),
             max_terminating=spec["maxTerminating"],
@@ -128,6 +135,8 @@ class Maintenance:
             dry_run=spec["dryRun"],
             status=data.get("status") or {},
             mistake=next(_mistakes(data), ""),
+            evict=spec.get("evict", True),
+            reason=spec.get("reason", ""),
         )
 
     def is_overdue(self, now: datetime) -> bool:

@@ -75,7 +75,7 @@ spec:
     - name: unknown
       expression: >-
         dyn(object).filter(name, !(name in ['apiVersion', 'kind', 'metadata', 'spec', 'status'])) +
-        dyn(object.spec).filter(name, !(name in ['devices', 'maxTerminating', 'deadline', 'dryRun']))
+        dyn(object.spec).filter(name, !(name in ['devices', 'maxTerminating', 'deadline', 'dryRun', 'evict', 'reason']))
     - name: wrong
       expression: >-
         dyn(object.spec.devices).map(item, item.filter(name,
@@ -83,13 +83,18 @@ spec:
   validations:
     - expression: size(variables.unknown) == 0
       messageExpression: >-
-        'unknown field ' + string(variables.unknown[0]) + '; spec has devices, maxTerminating, deadline and dryRun'
+        'unknown field ' + string(variables.unknown[0]) + '; spec has devices, maxTerminating, deadline, dryRun, evict and reason'
     # kubectl apply drops nulls from a new object, but not from its annotation.
     - expression: >-
         request.operation != 'CREATE' ||
         !object.metadata.?annotations[?'kubectl.kubernetes.io/last-applied-configuration'].orValue('')
         .matches('"(driver|pool|device|node|expression)":null')
       message: a field of spec.devices is null; give it a value, or leave it out to select all
+    - expression: >-
+        request.operation != 'CREATE' ||
+        !object.metadata.?annotations[?'kubectl.kubernetes.io/last-applied-configuration'].orValue('')
+        .matches('"(dryRun|evict)":null')
+      message: dryRun or evict is null; set it to true or false, or leave it out
     - expression: size(variables.wrong) == 0
       messageExpression: >-
         'field ' + string(variables.wrong[0][0]) + ' in spec.devices is unknown or null; use driver, pool, device, node or expression'

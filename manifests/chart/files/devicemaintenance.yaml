@@ -22,6 +22,7 @@ spec:
         - {name: Pods, type: integer, jsonPath: .status.pods}
         - {name: Deadline, type: string, jsonPath: .spec.deadline}
         - {name: Age, type: date, jsonPath: .metadata.creationTimestamp}
+        - {name: Reason, type: string, jsonPath: .spec.reason, priority: 1}
         - {name: Message, type: string, jsonPath: .status.message, priority: 1}
       schema:
         openAPIV3Schema:
@@ -92,12 +93,19 @@ spec:
                   x-kubernetes-validations:
                     - rule: oldSelf || !self
                       message: the drain has begun; to cancel it, delete the DeviceMaintenance
+                evict:
+                  description: If false, pods are not evicted but may finish, until the deadline if there is one. The default is true.
+                  type: boolean
+                reason:
+                  description: Why the devices are out of service; shown in the Events of evicted pods.
+                  type: string
+                  maxLength: 512
             status:
               description: The progress, written by dra-operator.
               type: object
               properties:
                 observedGeneration: {description: The generation that the status is about., type: integer}
-                phase: {description: "Pending, Draining, Done, DryRun or Refused.", type: string}
+                phase: {description: "Pending, Draining, Cordoned, Done, DryRun or Refused.", type: string}
                 message: {description: The progress in one sentence., type: string}
                 devices: {description: Number of selected devices., type: integer}
                 pods: {description: Number of pods that still use them., type: integer}

@@ -48,6 +48,9 @@ spec:
             - {{ printf "--attacher-option=%s:%s=%s" $driver $key (include "dragoman.text" $value) | quote }}
             {{- end }}
             {{- end }}
+            {{- if ($values.repair).enabled }}
+            - --repair-namespace={{ $values.repair.namespace }}
+            {{- end }}
             {{- range $values.extraArgs }}
             - {{ quote . }}
             {{- end }}

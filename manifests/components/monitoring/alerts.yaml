@@ -28,6 +28,36 @@ spec:
               {{ $value }} unused devices have had taints for an hour. `kubectl dra devices
               --driver={{ $labels.driver }}` lists the taints. Repair the devices, or delete the
               DeviceTaintRule if the maintenance is over.
+        - alert: DevicesUnhealthy
+          expr: max by (driver) (dra_operator_devices_unhealthy) > 0
+          for: 5m
+          labels: {severity: warning}
+          annotations:
+            summary: Pods use unhealthy devices of driver {{ $labels.driver }}.
+            description: >-
+              The kubelet reports {{ $value }} devices as Unhealthy. `kubectl dra doctor` names them, their pods and
+              the fault. `kubectl dra drain` moves the pods to other devices.
+        - alert: DeviceRepairsBraking
+          expr: max by (policy) (dra_operator_repairs_waiting) > 0
+          for: 2m
+          labels: {severity: critical}
+          annotations:
+            summary: More devices have failed than policy {{ $labels.policy }} may repair at once.
+            description: >-
+              {{ $value }} failed devices are not drained. So many faults may have one cause, such as a new driver.
+              `kubectl describe devicerepairpolicy {{ $labels.policy }}` lists them; `kubectl dra devices` shows
+              their taints. Raise maxUnavailable if the devices are really broken.
+        - alert: DeviceRepairsFailed
+          expr: >-
+            max by (policy) (dra_operator_repairs{phase="Failed"}) > 0 or
+            max by (policy) (dra_operator_repair_policy_refused) > 0
+          for: 10m
+          labels: {severity: warning}
+          annotations:
+            summary: Policy {{ $labels.policy }} cannot repair devices.
+            description: >-
+              A repair was given up, or the policy is refused. `kubectl describe devicerepairpolicy
+              {{ $labels.policy }}` says why. `kubectl dra uncordon` returns a device that was repaired by hand.
         - alert: DeviceDriverMissing
           expr: max(dra_operator_pods_without_driver) > 0
           for: 5m

@@ -56,6 +56,7 @@ class ClusterCache:
         self.pods: dict[str, Pod] = {}
         #: By UID of a terminating pod: when the operator first saw that it was terminating.
         self._terminating_since: dict[str, datetime] = {}
+        self._unhealthy_pods: set[str] = set()
         self._claims: dict[str, ClaimInUse] = {}
         self._slices: dict[str, SliceTaints] = {}
         self._rules = taints.Rules()
@@ -103,6 +104,8 @@ class ClusterCache:
         if before is not None:
             self._unindex_pod(before)
         self.pods[pod.uid] = pod
+        if pod.unhealthy:
+            self._unhealthy_pods.add(pod.uid)
         if pod.deleting:
             self._terminating_since.setdefault(pod.uid, self._now())
         for claim in pod.claims:
@@ -118,6 +121,7 @@ class ClusterCache:
         return frozenset({pod.uid})
 
     def _unindex_pod(self, pod: Pod) -> None:
+        self._unhealthy_pods.discard(pod.uid)
         for claim in pod.claims:
             discard(self._pods_by_claim, (pod.namespace, claim.name), pod.uid)
 
@@ -263,6 +267,38 @@ class ClusterCache:
             for pods in [map(self.pods.__getitem__, self._pods_of_claim(claim))]
         ]
 
+    def unhealthy_devices(self) -> dict[DeviceId, str]:
+        """Returns the kubelet's message for each device that is certainly the one it means."""
+        return {
+            devices[0]: item.message
+            for pod in map(self.pods.__getitem__, sorted(self._unhealthy_pods))
+            for item in pod.unhealthy
+            if (claim := self.find_claim(pod.namespace, item.claim)) and eviction.uses(claim, pod)
+            if len(devices := item.candidates(claim.results)) == 1
+        }
+
+    def tainted_devices(self, keys: Collection[str]) -> set[DeviceId]:
+        """Returns the published devices that have a taint with one of these keys."""
+        found = {
+            DeviceId(*pool, name)
+            for pool, devices in self._taints_by_pool.items()
+            for name, items in devices.items()
+            if any(item.taint.key in keys for item in items)
+        }
+        for rule in self._rules.by_key.values():
+            if rule.spec.taint.key in keys and (selection := taints.selection(rule.spec)):
+                for pool in _pools(self._slices_by_pool, selection):
+                    names = (name for name in self._names(pool) if selection[2] in (None, name))
+                    found.update(DeviceId(*pool, name) for name in names)
+        return found
+
+    def has_device(self, device: DeviceId) -> bool:
+        return device.device in self._names(device[:2])
+
+    def _names(self, pool: Pool) -> frozenset[DeviceName]:
+        uids = self._slices_by_pool.get(pool)
+        return taints.device_names(self._slices[uid] for uid in uids) if uids else frozenset()
+
     def is_published(self, pool: Pool) -> bool:
         return pool in self._slices_by_pool
 
@@ -289,7 +325,7 @@ class ClusterCache:
             return RulePreview(0, 0, 0, 0)
         published, name = 0, selection[2]
         for pool in _pools(self._slices_by_pool, selection):
-            names = taints.device_names(self._slices[uid] for uid in self._slices_by_pool[pool])
+            names = self._names(pool)
             published += len(names) if name is None else name in names
         allocated = list(self._allocated(selection))
         evicted = [

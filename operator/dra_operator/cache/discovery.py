@@ -2,7 +2,7 @@
 
 from __future__ import annotations
 
-from collections.abc import Mapping
+from collections.abc import Mapping, Sequence
 from dataclasses import dataclass, field
 from typing import Any, Final
 
@@ -10,7 +10,7 @@ from dra_core.control import maintenance
 from dra_core.errors import ApiNotFound
 from dra_core.wire.versions import GROUP, VERSIONS
 from dra_operator.process import installation
-from dra_operator.process.resources import CLAIMS, MAINTENANCES, PODS, RULES, SLICES
+from dra_operator.process.resources import CLAIMS, PODS, RULES, SLICES
 from dra_service.kube.client import METADATA_ONLY, ApiClient
 
 _KINDS: Final[Mapping[str, str]] = {
@@ -45,10 +45,14 @@ class ServedResources:
 
 
 class ResourceDiscovery:
-    """Finds the resources to watch in ``namespaces`` (all if empty). Methods may raise ApiError."""
+    """Finds the resources to watch in ``namespaces`` (all if empty). Methods may raise ApiError.
 
-    def __init__(self, api: ApiClient, namespaces: tuple[str, ...]) -> None:
+    ``own`` names those of the operator's CRDs that are wanted.
+    """
+
+    def __init__(self, api: ApiClient, namespaces: tuple[str, ...], own: Sequence[str]) -> None:
         self._api = api
+        self._own = own
         self._namespaces = namespaces
 
     def discover(self) -> ServedResources:
@@ -56,10 +60,10 @@ class ResourceDiscovery:
         watched: dict[str, Resource] = {}
         unwatched: dict[str, str] = {}
         served = {PODS: Resource("", "v1", PODS), **self._served()}
-        # This resource is optional. It needs all namespaces, or devices in use could look drained.
-        own = Resource(maintenance.GROUP, maintenance.VERSION, MAINTENANCES)
-        if not self._namespaces and MAINTENANCES in self._plurals(own.group, own.version):
-            served[MAINTENANCES] = own
+        # These are optional. They need all namespaces, or devices in use could look drained.
+        own = maintenance.GROUP, maintenance.VERSION
+        installed = () if self._namespaces else self._plurals(*own)
+        served |= {plural: Resource(*own, plural) for plural in self._own if plural in installed}
         for plural in dict.fromkeys((PODS, *_KINDS, *served)):
             resource = served.get(plural)
             if resource is None:

@@ -14,7 +14,7 @@ import asyncio
 import threading
 import time
 import weakref
-from collections.abc import Callable, Mapping
+from collections.abc import Callable, Mapping, Sequence
 from contextvars import ContextVar
 from dataclasses import dataclass, field
 from functools import partial
@@ -30,7 +30,7 @@ from dra_operator.cache.session import create_session
 from dra_operator.cache.store import Store
 from dra_operator.cache.watch_requests import WatchRequests
 from dra_operator.process.metrics import Metrics
-from dra_operator.process.resources import CLAIMS, MAINTENANCES, PODS, RULES, SLICES
+from dra_operator.process.resources import CLAIMS, MAINTENANCES, PODS, POLICIES, RULES, SLICES
 from dra_service.kube.client import ApiClient
 
 _log = structlog.get_logger(__name__)
@@ -45,6 +45,7 @@ LIMIT, OUTDATED = 60.0, 10.0
 _EFFECTS: Final = {
     RULES: "only taints in ResourceSlices evict pods",
     MAINTENANCES: "devices are not drained",
+    POLICIES: "devices are not repaired",
 }
 #: Seconds between checks whether a resync is due.
 _RESYNC: Final = 5.0
@@ -103,9 +104,10 @@ class Watches:
         on_synced: Callable[[], None],
         handlers: Handlers,
         memo: Mapping[str, object],
+        own: Sequence[str] = (MAINTENANCES,),
     ) -> None:
         self._api = api
-        self._discovery = ResourceDiscovery(api, namespaces)
+        self._discovery = ResourceDiscovery(api, namespaces, own)
         self._store = store
         self._metrics = metrics
         self._namespaces = namespaces

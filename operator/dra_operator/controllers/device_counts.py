@@ -8,7 +8,7 @@ from __future__ import annotations
 import contextlib
 import time
 from collections import Counter, deque
-from collections.abc import Iterator, Mapping
+from collections.abc import Iterable, Iterator, Mapping
 from typing import Any, Final
 
 import structlog
@@ -17,6 +17,7 @@ from prometheus_client import Gauge
 from dra_core.cluster import inventory
 from dra_core.cluster.inventory import State
 from dra_core.cluster.snapshot import ClusterSnapshot
+from dra_core.model.devices import DeviceId
 from dra_core.model.usage import Pod
 from dra_core.wire import JSON, reduced
 from dra_operator.cache.store import Change
@@ -42,7 +43,10 @@ def setup(manager: Manager) -> None:
     def report() -> float:
         """Pauses long enough to use at most 5% of a CPU core."""
         begun = time.thread_time()
-        counts.report(export=manager.watches.status.synced and manager.may_write())
+        export = manager.watches.status.synced and manager.may_write()
+        counts.report(export=export)
+        with manager.store.locked() as cluster:
+            counts.report_unhealthy(cluster.unhealthy_devices() if export else ())
         return 1.0 + 19 * (time.thread_time() - begun)
 
     manager.store.subscribe(NAME, counts.changed)
@@ -61,7 +65,7 @@ class DeviceCounts:
         #: By UID of a pod without a node: its claims.
         self._waiting: dict[str, list[tuple[str, str]]] = {}
         self._exported = False
-        self._series: dict[Gauge, set[tuple[str, str]]] = {}
+        self._series: dict[Gauge, set[tuple[str, ...]]] = {}
 
     def changed(self, change: Change) -> None:
         item, data = change.item, change.data
@@ -85,6 +89,10 @@ class DeviceCounts:
         elif self._exported and not export:
             self._export(inventory.Counts(Counter(), Counter()), Counter())
         self._exported = export
+
+    def report_unhealthy(self, devices: Iterable[DeviceId]) -> None:
+        drivers = {labels[:1]: 0 for labels in self._series.get(self._metrics.devices, ())}
+        self._replace(self._metrics.devices_unhealthy, drivers | Counter(d[:1] for d in devices))
 
     def _apply(self, uid: str, item: JSON | None) -> None:
         self._waiting.pop(uid, None)

@@ -24,7 +24,8 @@ def setup(manager: Manager) -> None:
             clock=manager.clock,
             may_write=lambda: watches.is_current() and manager.may_write(),
             missing_rights=DeletionRights(api, ()).check,
-        )
+        ),
+        manager.waker(NAME),
     )
     manager.memo["maintenances"] = controller
     manager.store.subscribe(NAME, controller.slice_changed, SLICES)

@@ -6,6 +6,7 @@ The kopf handlers and the store only queue changes. One thread calls ``run_due``
 from __future__ import annotations
 
 from collections import deque
+from collections.abc import Callable
 from typing import Final
 
 import structlog
@@ -21,7 +22,8 @@ NAME: Final = "maintenance"
 
 
 class MaintenanceController:
-    def __init__(self, dependencies: Dependencies) -> None:
+    def __init__(self, dependencies: Dependencies, wake: Callable[[], None] = lambda: None) -> None:
+        self._wake = wake
         self._dependencies = dependencies
         #: UIDs of maintenances, each with its name, or with None if it was deleted.
         self._changes: deque[tuple[str, str | None]] = deque()
@@ -32,6 +34,7 @@ class MaintenanceController:
 
     def start(self, name: str, uid: str) -> None:
         self._changes.append((uid, name))
+        self._wake()
 
     def stop(self, uid: str) -> None:
         """Forget a deleted DeviceMaintenance. Kubernetes garbage-collects its DeviceTaintRules."""

@@ -37,7 +37,7 @@ from dra_operator.maintenance.selection import Selection
 from dra_operator.maintenance.status import MAX_DETAILS, Report, counted, status
 from dra_operator.process.interfaces import Clock, EventRecorder, EvictionRefused, PodApi
 from dra_operator.process.metrics import Metrics
-from dra_operator.process.resources import RULES
+from dra_operator.process.resources import POLICIES, RULES
 
 _log = structlog.get_logger(__name__)
 
@@ -86,6 +86,8 @@ class _Observed:
     taints: frozenset[Taint]
     unwatched: Mapping[str, str]
     selection_error: str
+    #: Whether pods may finish.
+    waits: bool
 
     @property
     def pods(self) -> list[Pod]:
@@ -134,8 +136,8 @@ class Drain:
         """Select the devices to drain. Returns an error message, or "" on success."""
         if self._maintenance.mistake:
             return self._maintenance.mistake
-        for plural, reason in self._dependencies.unwatched().items():
-            return f"no pod is evicted: {reason}" + f"; {_ENABLE_RULES}" * (plural == RULES)
+        if problem := describe_unwatched(self._dependencies.unwatched()):
+            return problem
         if self.selection is None:
             try:
                 selection = Selection(self._maintenance.selectors)
@@ -172,9 +174,11 @@ class Drain:
             unjudged = selection.unjudged(cache) - devices
             error = selection.error or _describe_unjudged(unjudged, cache)
         to_delete = () if self._missing_rights else found
-        taints = maintenance.taints(devices, to_delete, self._dependencies.clock.now())
+        now = self._dependencies.clock.now()
+        taints = maintenance.taints(devices, to_delete, now)
         unwatched = self._dependencies.unwatched()
-        return _Observed(devices, found, rules, taints, unwatched, error)
+        waits = not (maintenance.evict or maintenance.is_overdue(now))
+        return _Observed(devices, found, rules, taints, unwatched, error, waits)
 
     def _reconcile(self, seen: _Observed) -> Report | None:
         """Taint the devices and evict their pods. Returns the new status, or None if unchanged."""
@@ -195,19 +199,22 @@ class Drain:
             self._tainted_since = now
         if now < self._tainted_since + SCHEDULER_DELAY:
             return None
-        report = self._drain(seen)
+        report = self._wait(seen) if seen.waits and seen.groups else self._drain(seen)
         return replace(report, details=[*overdue_errors, *report.details])
 
     def _preview(self, seen: _Observed) -> Report:
         details = [
-            f"{group}: {self._obstacle(group, seen) or self._check(group) or 'would be evicted'}"
-            + _describe_lost(group)
+            f"{group}: {'could finish' if seen.waits else self._fate(group, seen)}"
             for group in sorted(seen.groups, key=lambda g: not _describe_lost(g))[:MAX_DETAILS]
         ]
         devices, pods = counted(len(seen.devices), "device"), counted(len(seen.pods), "pod")
         lost = sum(not pod.controller for pod in seen.pods)
         pods += f", {lost} without a controller" * bool(lost)
         return Report(Phase.DRY_RUN, f"would drain {devices} with {pods}", details)
+
+    def _fate(self, group: Group, seen: _Observed) -> str:
+        fate = self._obstacle(group, seen) or self._check(group) or "would be evicted"
+        return fate + _describe_lost(group)
 
     def _taint(self, seen: _Observed, *, overdue: bool) -> list[str]:
         """Delete outdated DeviceTaintRules and create missing ones. Returns error messages.
@@ -227,6 +234,11 @@ class Drain:
         except ApiError as error:
             return [f"failed to write a DeviceTaintRule: {error}"]
         return []
+
+    def _wait(self, seen: _Observed) -> Report:
+        devices, pods = counted(len(seen.devices), "device"), counted(len(seen.pods), "pod")
+        details = [f"{group}: may finish" for group in seen.groups]
+        return Report(Phase.CORDONED, f"waiting for {pods} on {devices} to finish", details, ())
 
     def _drain(self, seen: _Observed) -> Report:
         names = {str(group) for group in seen.groups}
@@ -306,6 +318,7 @@ class Drain:
                 continue
             self._evicted_at = dependencies.clock.monotonic()
             reason = f"DeviceMaintenance {self._name} drains a device of claim {group.claims[0]}"
+            reason += f" ({self._maintenance.reason})" * bool(self._maintenance.reason)
             _log.info("pod evicted", pod=str(pod), uid=pod.uid, reason=reason)
             dependencies.events.record(pod, "Normal", EVICTION, f"evicted because {reason}")
         if refused == len(group.pods):
@@ -341,6 +354,14 @@ class Drain:
         if new["phase"] != old.status.get("phase"):
             fields = {"phase": new["phase"], "reason": report.message}
             _log.info("maintenance changed phase", maintenance=old.name, **fields)
+
+
+def describe_unwatched(unwatched: Mapping[str, str]) -> str:
+    """Returns why no device can be drained without these resources, or ""."""
+    for plural, reason in unwatched.items():
+        if plural != POLICIES:
+            return f"no pod is evicted: {reason}" + f"; {_ENABLE_RULES}" * (plural == RULES)
+    return ""
 
 
 def _describe_lost(group: Group) -> str:

@@ -44,6 +44,7 @@ class Settings:
     attachers: Mapping[str, str]
     attacher_options: Mapping[str, Mapping[str, str]]
     attach_deadline: float
+    repair_namespace: str | None
     kubeconfig: Path | None
     http_address: tuple[str, int] | None
     leader_election: bool
@@ -166,6 +167,11 @@ def _parameters() -> list[click.Parameter]:
             "Give up on a device that is not attached this long after its allocation. Must be less "
             "than the scheduler's bindingTimeout.",
         ),
+        click.Option(
+            ["--repair-namespace"],
+            help="Carry out DeviceRepairPolicies, with the PodTemplates of this namespace. Their "
+            "pods run there, too.  [default: policies are ignored]",
+        ),
         flag(
             "--leader-election/--no-leader-election",
             True,
@@ -195,6 +201,13 @@ def _settings(**values: Any) -> Settings:
     for name in (*values["namespaces"], values["lease_namespace"]):
         names.check_dns_label("namespace", name)
     names.check_dns_subdomain("--lease-name", values["lease_name"])
+    if values["repair_namespace"] is not None:
+        names.check_dns_label("--repair-namespace", values["repair_namespace"])
+        if values["namespaces"]:
+            raise InvalidValue(
+                "--repair-namespace cannot be used with --namespace, since a device that other "
+                "namespaces use would look drained; remove one of the two"
+            )
     values["mode"] = Mode(values["mode"])
     values["namespaces"] = tuple(dict.fromkeys(values["namespaces"]))
     values["attachers"] = dict(_attacher(text) for text in values["attachers"])

@@ -9,11 +9,12 @@ from typing import Final
 
 import structlog
 
+from dra_core.control import maintenance
 from dra_core.errors import ApiError
 from dra_core.model.claims import ClaimReference
 from dra_core.model.usage import ClaimInUse, Pod
 from dra_core.wire.versions import GROUP
-from dra_operator.process.interfaces import Subject
+from dra_operator.process.interfaces import OwnObject, Subject
 from dra_operator.process.resources import CLAIMS, RULES, PathResolver, api_version
 from dra_service.kube.client import ApiClient
 from dra_service.kube.events import EventSource, post_event
@@ -74,6 +75,8 @@ class KubeEventRecorder:
             kind = {"apiVersion": "v1", "kind": "Pod", "namespace": subject.namespace}
         elif isinstance(subject, ClaimInUse | ClaimReference):
             kind = {**self._kind(CLAIMS, "ResourceClaim"), "namespace": subject.namespace}
+        elif isinstance(subject, OwnObject):
+            kind = {**maintenance.KIND, "kind": subject.kind}
         else:
             kind = self._kind(RULES, "DeviceTaintRule")
         return {"name": subject.name, "uid": subject.uid, **kind}

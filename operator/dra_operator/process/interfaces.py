@@ -60,8 +60,17 @@ class TaintApi(Protocol):
         """Returns whether the rule or slice in ``cause`` still taints the device."""
 
 
+@dataclass(frozen=True, slots=True)
+class OwnObject:
+    """An object of one of the operator's CRDs."""
+
+    kind: str
+    name: str
+    uid: str
+
+
 #: What an Event is about. A TaintSource stands for a DeviceTaintRule here, never for a slice.
-Subject = Pod | ClaimInUse | ClaimReference | TaintSource
+Subject = Pod | ClaimInUse | ClaimReference | TaintSource | OwnObject
 
 
 class EventRecorder(Protocol):

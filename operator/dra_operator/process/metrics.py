@@ -106,6 +106,23 @@ class Metrics(MetricSet):
             "namespace",
             "class",
         )
+        self.devices_unhealthy = self.gauge(
+            "devices_unhealthy",
+            "Devices that are Unhealthy in a pod's status, by driver.",
+            "driver",
+        )
+        self.repairs = self.gauge(
+            "repairs", "Devices that a repair policy keeps out of service.", "policy", "phase"
+        )
+        self.repairs_waiting = self.gauge(
+            "repairs_waiting", "Failed devices that the brake of a policy holds back.", "policy"
+        )
+        self.repair_policy_refused = self.gauge(
+            "repair_policy_refused", "1 for a policy that starts no repairs, else 0.", "policy"
+        )
+        self.repairs_finished_total = self.counter(
+            "repairs_finished_total", "Repairs that have ended, by result.", "result"
+        )
         self.claims_pending = self.gauge(
             "claims_pending",
             "Unallocated claims of pending pods, by namespace and class.",

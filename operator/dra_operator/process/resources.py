@@ -5,7 +5,7 @@ from __future__ import annotations
 from collections.abc import Callable
 from typing import Final
 
-from dra_core.control import maintenance
+from dra_core.control import maintenance, repair
 from dra_core.errors import ApiNotFound
 
 PODS: Final = "pods"
@@ -13,6 +13,7 @@ CLAIMS: Final = "resourceclaims"
 SLICES: Final = "resourceslices"
 RULES: Final = "devicetaintrules"
 MAINTENANCES: Final = maintenance.PLURAL
+POLICIES: Final = repair.PLURAL
 
 #: Returns the URL path of a resource, given its plural name, or None if it is not watched.
 PathResolver = Callable[[str], str | None]

@@ -51,7 +51,7 @@ def overlay(cluster: Cluster, *, host: bool = False) -> Path:
     return folder
 
 
-def operator_overlay(cluster: Cluster, mode: str | None = None) -> Path:
+def operator_overlay(cluster: Cluster, mode: str | None = None, *components: str) -> Path:
     """``manifests/overlays/operator`` with the test image and, if given, another ``--mode``."""
     folder = cluster.run / "operator"
     folder.mkdir(exist_ok=True)
@@ -64,6 +64,7 @@ def operator_overlay(cluster: Cluster, mode: str | None = None) -> Path:
     _kustomization(
         folder,
         resources=[_relative(MANIFESTS / "overlays" / "operator", folder)],
+        components=[_relative(MANIFESTS / "components" / name, folder) for name in components],
         images=[_image("localhost/dragoman", IMAGE)],
         patches=[patch] if mode else [],
     )

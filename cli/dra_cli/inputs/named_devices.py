@@ -1,0 +1,112 @@
+"""Finds the devices that a user names for ``dra drain``: by name, UUID or PCI address."""
+
+from __future__ import annotations
+
+import re
+from collections.abc import Collection, Iterator, Sequence
+from typing import Final
+
+from dra_core.allocation.devices import PublishedDevice, PublishedPool
+from dra_core.cluster.snapshot import ClusterSnapshot
+from dra_core.control.maintenance import TAINT_KEY, Selector
+from dra_core.errors import InvalidValue
+from dra_core.model.devices import DeviceId
+from dra_core.names import original_name
+from dra_core.pools import hardware
+from dra_core.pools.taints import single_device
+
+#: lspci leaves the domain out, and nvidia-smi prints it with eight digits.
+_PCI: Final = re.compile(r"(?:([0-9a-f]{4,8}):)?([0-9a-f]{2}:[0-9a-f]{2}\.[0-7])")
+
+
+class NamedDevices:
+    """The devices of ``node`` and ``driver``; an empty one stands for all."""
+
+    def __init__(self, snapshot: ClusterSnapshot, node: str, driver: str) -> None:
+        self._pools = snapshot.devices.pools()
+        self._node, self._driver = node, driver
+        # The pool of a device that is no longer published is assumed to be named after its node.
+        others = [*snapshot.devices.allocated(), *(device for device, _ in tainted(snapshot))]
+        nodes = {device: str(device.pool) for device in others}
+        nodes |= {d.id: d.node_selection[0] or "" for pool in self._pools for d in pool.devices}
+        self.all = {d for d, on in nodes.items() if node in ("", on) and driver in ("", d.driver)}
+
+    def selected(self, selectors: Collection[Selector]) -> set[DeviceId]:
+        return {device for device in self.all for item in selectors if item.has_names_of(device)}
+
+    def selectors(self, names: Sequence[str]) -> list[Selector]:
+        """Raises InvalidValue for an unknown or ambiguous name."""
+        found = sorted({device for name in names for device in self._find(name)})
+        return [Selector(*device) for device in found] or [Selector(self._driver, node=self._node)]
+
+    def _find(self, name: str) -> Collection[DeviceId]:
+        # The table of dra devices shows a device and its copies under one name.
+        forms = {
+            device: shown
+            for device in self.all
+            for shown in (device, device._replace(device=original_name(device.device)))
+            if f"/{shown}".endswith(f"/{name}")
+        }
+        matches = sorted(set(forms.values()))
+        if len(matches) > 1:
+            raise InvalidValue(
+                f"{len(matches)} devices are named {name!r}; add --node, or use a full name such "
+                f"as {matches[0]}"
+            )
+        if found := forms or self._find_hardware(name):
+            return found
+        where = f" on node {self._node}" * bool(self._node)
+        where += f" of driver {self._driver}" * bool(self._driver)
+        raise InvalidValue(f"there is no device {name!r}{where}; see dra devices")
+
+    def _find_hardware(self, text: str) -> set[DeviceId]:
+        """Returns the devices with this UUID or PCI address, and their partitions."""
+        places: dict[str, set[DeviceId]] = {}
+        for pool in self._pools:
+            for device in pool.devices:
+                if device.id in self.all and _normal(text) in _identities(device):
+                    place = device.node_selection[0] or device.id.pool
+                    places.setdefault(place, set()).update(_with_partitions(device, pool))
+        if len(places) > 1:
+            raise InvalidValue(
+                f"{len(places)} nodes have a device {text!r}; add --node, such as {min(places)}"
+            )
+        return set().union(*places.values())
+
+
+def tainted(snapshot: ClusterSnapshot) -> list[tuple[DeviceId, str]]:
+    """Returns a pair (device, DeviceMaintenance name) for each device tainted for maintenance."""
+    return [
+        (device, rule.spec.taint.value)
+        for rule in snapshot.devices.rules.by_key.values()
+        if rule.spec.taint.key == TAINT_KEY and (device := single_device(rule.spec))
+    ]
+
+
+def _normal(text: str) -> str:
+    address = _PCI.fullmatch(text.lower())
+    return f"{int(address[1] or '0', 16)}:{address[2]}" if address else text.lower()
+
+
+def _identities(device: PublishedDevice) -> Iterator[str]:
+    """Yields the values that identify a device. Drivers name these attributes as they like."""
+    for name, value in device.device.attributes.items():
+        if isinstance(value, str) and value:
+            if "uuid" in name.lower():
+                yield from (value.lower(), value.lower().removeprefix("gpu-"))
+            elif _PCI.fullmatch(value.lower()) and not re.search(
+                "root|switch|bridge", name.lower()
+            ):
+                yield _normal(value)
+
+
+def _with_partitions(device: PublishedDevice, pool: PublishedPool) -> frozenset[DeviceId]:
+    """A device that names its parent is a partition itself, and stands alone."""
+    if any("parent" in name.lower() for name in device.device.attributes):
+        return frozenset({device.id})
+    names = {name for d in pool.devices for name in d.device.attributes if "uuid" in name.lower()}
+    links = {
+        item.id: list(hardware.links(item.id.driver, item.device, names, counter_sets=True))
+        for item in pool.devices
+    }
+    return hardware.together(links)[device.id]

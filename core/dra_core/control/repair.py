@@ -1,0 +1,288 @@
+"""A DeviceRepairPolicy, and the repairs in its status."""
+
+from __future__ import annotations
+
+import enum
+import hashlib
+import re
+from collections.abc import Iterator, Mapping, Sequence
+from dataclasses import dataclass, replace
+from datetime import datetime
+from typing import Any, Final, Self
+
+from dra_core import times
+from dra_core.control import maintenance
+from dra_core.control.maintenance import GROUP, VERSION, Selector
+from dra_core.errors import InvalidValue, shorten
+from dra_core.model.devices import DeviceId
+from dra_core.model.taints import DeviceTaint
+from dra_core.wire import JSON
+
+PLURAL: Final = "devicerepairpolicies"
+KIND: Final = {"apiVersion": f"{GROUP}/{VERSION}", "kind": "DeviceRepairPolicy"}
+PATH: Final = f"/apis/{GROUP}/{VERSION}/{PLURAL}"
+#: On the maintenances, pods and claims of a policy. The value is the name of the policy.
+LABEL: Final = f"{GROUP}/repair-policy"
+#: The status has an entry for each repair, and for each recent return. Its size is limited.
+REPAIRS_MAX, RETURNED_MAX = 100, 300
+#: ``maxItems`` of ``spec.devices`` in a DeviceMaintenance.
+DEVICES_MAX: Final = 128
+
+_JOB: Final = {"template": None, "timeout": None}
+#: The fields of a policy. Those of a list are the fields of its items.
+_FIELDS: Final[Mapping[str, Any]] = {
+    **dict.fromkeys(("apiVersion", "kind", "metadata", "status")),
+    "spec": {
+        "when": {"taints": {"key": None, "values": None}, "unhealthy": None, "for": None},
+        "devices": dict.fromkeys(maintenance.SELECTOR_FIELDS),
+        "together": {"attributes": None, "counterSets": None},
+        "drain": {"evict": None, "deadline": None, "maxTerminating": None},
+        "repair": _JOB,
+        "test": _JOB | {"deviceClassName": None},
+        **dict.fromkeys(("attempts", "relapseWindow", "maxUnavailable", "dryRun")),
+    },
+}
+_APPLIED_NULL: Final = re.compile(r'"(?!creationTimestamp"|status")(\w+)":null')
+
+
+class Phase(enum.Enum):
+    DRAINING = "Draining"
+    REPAIRING = "Repairing"
+    TESTING = "Testing"
+    #: Waits until the driver publishes the device without its taint.
+    RECOVERING = "Recovering"
+    RETURNING = "Returning"
+    RETURNED = "Returned"
+    #: Stays out of service until somebody deletes its DeviceMaintenance.
+    FAILED = "Failed"
+
+
+@dataclass(frozen=True, slots=True)
+class Job:
+    """A pod that repairs or tests. With a ``device_class`` it gets the device."""
+
+    template: str
+    timeout: int
+    device_class: str = ""
+
+
+@dataclass(frozen=True, slots=True)
+class Spec:
+    #: By key: the values that count; all if there is none.
+    taints: Mapping[str, frozenset[str]]
+    unhealthy: bool
+    #: Seconds for which a fault must have lasted.
+    patience: int
+    selectors: tuple[Selector, ...]
+    attributes: tuple[str, ...]
+    counter_sets: bool
+    evict: bool
+    deadline: int | None
+    max_terminating: int
+    repair: Job | None
+    test: Job | None
+    attempts: int
+    relapse_window: int
+    max_unavailable: str
+    dry_run: bool
+
+    @classmethod
+    def read(cls, data: Mapping[str, Any]) -> Self:
+        """Parses a policy that the API server has validated. Raises InvalidValue."""
+        for text in _mistakes(data):
+            raise InvalidValue(text)
+        spec = data["spec"]
+        when, together, drain = (spec.get(name, {}) for name in ("when", "together", "drain"))
+        taints: dict[str, frozenset[str]] = {}
+        for item in when.get("taints", ()):
+            values, known = frozenset(item.get("values", ())), taints.get(item["key"])
+            taints[item["key"]] = values if known is None else known and values and known | values
+        if not (taints or when.get("unhealthy")):
+            raise InvalidValue("spec.when names no fault; set taints, or unhealthy: true")
+        if maintenance.TAINT_KEY in taints:
+            raise InvalidValue(f"spec.when.taints: {maintenance.TAINT_KEY} is no fault; remove it")
+        limit = str(spec.get("maxUnavailable", 1))
+        if not re.fullmatch(r"[0-9]{1,9}|(100|[0-9]{1,2})%", limit):
+            raise InvalidValue(f"spec.maxUnavailable {limit!r} is not a number, or 0% to 100%")
+        deadline = drain.get("deadline")
+        return cls(
+            taints=taints,
+            unhealthy=when.get("unhealthy", False),
+            patience=_seconds("when.for", when.get("for", "1m")),
+            selectors=tuple(Selector(**item) for item in spec.get("devices", [{}])),
+            attributes=tuple(together.get("attributes", ())),
+            counter_sets=together.get("counterSets", True),
+            evict=drain.get("evict", True),
+            deadline=deadline and _seconds("drain.deadline", deadline),
+            max_terminating=drain.get("maxTerminating", 5),
+            repair=_job("repair", spec),
+            test=_job("test", spec),
+            attempts=spec.get("attempts", 2),
+            relapse_window=_seconds("relapseWindow", spec.get("relapseWindow", "1h")),
+            max_unavailable=limit,
+            dry_run=spec.get("dryRun", False),
+        )
+
+    def is_fault(self, taint: DeviceTaint) -> bool:
+        values = self.taints.get(taint.key)
+        return values is not None and (not values or taint.value in values)
+
+    def limit(self, total: int) -> int:
+        """How many of ``total`` may be out of service. A share is rounded down, but not to 0."""
+        number = int(self.max_unavailable.removesuffix("%"))
+        if number and self.max_unavailable.endswith("%"):
+            number = max(1, total * number // 100)
+        return min(number, REPAIRS_MAX)
+
+
+def _seconds(name: str, text: str) -> int:
+    try:
+        return times.duration(text)
+    except ValueError as error:
+        raise InvalidValue(f"spec.{name}: {error}") from error
+
+
+def _job(name: str, spec: Mapping[str, Any]) -> Job | None:
+    if name not in spec:
+        return None
+    timeout = _seconds(f"{name}.timeout", spec[name].get("timeout", "15m"))
+    if not timeout:
+        raise InvalidValue(f"spec.{name}.timeout is zero; use at least 1s")
+    return Job(spec[name]["template"], timeout, spec[name].get("deviceClassName", ""))
+
+
+def _mistakes(data: Mapping[str, Any]) -> Iterator[str]:
+    """Without a misspelt or empty field, a policy could drain more, or skip its test."""
+    applied = (data["metadata"].get("annotations") or {}).get(maintenance.APPLIED, "")
+    if null := _APPLIED_NULL.search(applied):
+        yield f"{null[1]} is null; give it a value, or leave it out"
+    yield from _unknown("", data, _FIELDS)
+
+
+def _unknown(path: str, part: Any, known: Mapping[str, Any]) -> Iterator[str]:
+    for name, value in part.items():
+        if name not in known:
+            yield f"{path}{name} is not a known field; use one of: {', '.join(known)}"
+        elif value in (None, "", []):
+            yield f"{path}{name} is empty; give it a value, or leave it out"
+        elif known[name] and isinstance(value, list):
+            for number, item in enumerate(value):
+                yield from _unknown(f"{path}{name}[{number}].", item, known[name])
+        elif known[name]:
+            yield from _unknown(f"{path}{name}.", value, known[name])
+
+
+@dataclass(frozen=True, slots=True)
+class Repair:
+    """An item of ``status.repairs``. It is written before anything is done that it describes."""
+
+    device: DeviceId
+    node: str
+    #: The names of all devices of the pool that are drained with it.
+    devices: tuple[str, ...]
+    fault: str
+    #: The name of its DeviceMaintenance.
+    name: str
+    phase: Phase
+    #: When the phase began, or its pod was created.
+    since: datetime
+    message: str = ""
+    attempt: int = 1
+    #: Why it must stay out of service once it is drained; "" if it can be repaired.
+    hopeless: str = ""
+    #: Whether the fault is only known from pods, so that it cannot be seen once they are gone.
+    from_pods: bool = False
+    tested: bool = False
+    #: UIDs, once the objects are known to exist. If they are then missing, they were deleted.
+    maintenance_uid: str = ""
+    pod_uid: str = ""
+
+    @property
+    def device_ids(self) -> frozenset[DeviceId]:
+        return frozenset(DeviceId._make((*self.device[:2], name)) for name in self.devices)
+
+    @property
+    def pod_name(self) -> str:
+        """Also the name of the claim of a test."""
+        return f"{self.name}-{'test' if self.phase is Phase.TESTING else 'fix'}-{self.attempt}"
+
+    def enter(self, phase: Phase, now: datetime, message: str = "", **changes: Any) -> Self:
+        return replace(self, phase=phase, since=now, message=message, pod_uid="", **changes)
+
+    def maintenance(self, policy: str, spec: Spec) -> JSON:
+        """It has no owner: deleting a policy must not put broken devices back into service."""
+        body: JSON = {
+            "devices": [device._asdict() for device in sorted(self.device_ids)],
+            "maxTerminating": spec.max_terminating,
+            "reason": f"DeviceRepairPolicy {policy}: {self.fault}"[: maintenance.REASON_MAX],
+        }
+        if not spec.evict:
+            body["evict"] = False
+        if spec.deadline is not None:
+            body["deadline"] = times.text(times.add_seconds(self.since, spec.deadline))
+        metadata = {"name": self.name, "labels": {LABEL: policy}}
+        return {**maintenance.KIND, "metadata": metadata, "spec": body}
+
+    def to_json(self) -> JSON:
+        values = {key: getattr(self, name) for name, key in _KEYS.items()}
+        values |= {"phase": self.phase.value, "since": times.text(self.since)}
+        values["devices"] = list(self.devices)
+        return self.device._asdict() | {key: value for key, value in values.items() if value}
+
+    @classmethod
+    def read(cls, data: Mapping[str, Any]) -> Self:
+        values = {name: data[key] for name, key in _KEYS.items() if key in data}
+        values |= {"phase": Phase(data["phase"]), "since": times.parse(data["since"])}
+        values |= {"devices": tuple(data.get("devices", ())), "node": data.get("node", "")}
+        return cls(DeviceId(data["driver"], data["pool"], data["device"]), **values)
+
+
+_KEYS: Final = {
+    **{name: name for name in ("node", "fault", "message", "attempt", "hopeless", "tested")},
+    "name": "maintenance",
+    "from_pods": "fromPods",
+    "maintenance_uid": "maintenanceUID",
+    "pod_uid": "podUID",
+}
+
+
+def maintenance_name(device: DeviceId, unique: Sequence[str]) -> str:
+    """Leaves room for the suffixes of pods, whose names become host names of 63 characters."""
+    words = re.sub("[^a-z0-9]+", "-", f"{device.pool[-24:]}-{device.device}".lower())
+    digest = hashlib.sha256("\0".join([*device, *unique]).encode()).hexdigest()[:8]
+    return f"repair-{words[:38].strip('-')}-{digest}"
+
+
+@dataclass(frozen=True, slots=True)
+class Policy:
+    """A DeviceRepairPolicy. If ``spec`` is None, ``mistake`` says why."""
+
+    name: str
+    uid: str
+    generation: int
+    resource_version: str
+    spec: Spec | None
+    mistake: str
+    status: Mapping[str, Any]
+    repairs: tuple[Repair, ...]
+
+    @classmethod
+    def read(cls, data: Mapping[str, Any]) -> Self:
+        metadata, status = data["metadata"], data.get("status") or {}
+        spec, mistake = None, ""
+        try:
+            spec = Spec.read(data)
+        except InvalidValue as error:
+            mistake = str(error)
+        except (AttributeError, LookupError, TypeError) as error:
+            mistake = f"a field is missing or has the wrong type ({shorten(error)}); try dra lint"
+        return cls(
+            name=metadata["name"],
+            uid=metadata["uid"],
+            generation=metadata["generation"],
+            resource_version=metadata["resourceVersion"],
+            spec=spec,
+            mistake=mistake,
+            status=status,
+            repairs=tuple(map(Repair.read, status.get("repairs", ()))),
+        )

@@ -1,0 +1,18 @@
+# DeviceRepairPolicies (docs/repair.md). Lets the operator create pods in the namespace dragoman-repair, and nowhere else.
+# Add it to your overlay after components/operator.
+apiVersion: kustomize.config.k8s.io/v1alpha1
+kind: Component
+resources:
+  - namespace.yaml
+  - devicerepairpolicy.yaml
+  - repair-admission.yaml
+  - rbac.yaml
+patches:
+  - target: {kind: Deployment, name: dragoman-operator}
+    patch: |-
+      - op: add
+        path: /spec/template/spec/containers/0/args/-
+        value: --repair-namespace=dragoman-repair
+labels:
+  - pairs:
+      app.kubernetes.io/part-of: dragoman

@@ -1,0 +1,36 @@
+"""Repairs failed devices as DeviceRepairPolicies say. The logic is in ``repair/``."""
+
+from __future__ import annotations
+
+from dra_operator.maintenance.drain import describe_unwatched
+from dra_operator.manager import Manager, When
+from dra_operator.process.resources import MAINTENANCES, SLICES
+from dra_operator.repair.client import RepairClient
+from dra_operator.repair.controller import NAME, RepairController
+from dra_operator.repair.policy import Dependencies
+
+
+def setup(manager: Manager) -> None:
+    namespace, watches = manager.settings.repair_namespace, manager.watches
+    if not namespace:
+        return
+
+    def obstacle() -> str:
+        if manager.path(MAINTENANCES) is None and not watches.status.unwatched:
+            return "the DeviceMaintenance CRD is not installed; install the operator's manifests"
+        return describe_unwatched(watches.status.unwatched)
+
+    controller = RepairController(
+        Dependencies(
+            client=RepairClient(manager.api, manager.path, namespace),
+            cache=manager.store.locked,
+            obstacle=obstacle,
+            events=manager.events("Repair"),
+            metrics=manager.metrics,
+            clock=manager.clock,
+            may_write=lambda: watches.is_current() and manager.may_write(),
+        )
+    )
+    manager.memo["repairs"] = controller
+    manager.store.subscribe(NAME, controller.slice_changed, SLICES)
+    manager.add(NAME, controller.run_due, When.SYNCED)

@@ -1,0 +1,1 @@
+"""Drains, repairs, tests and returns the failed devices of each DeviceRepairPolicy."""

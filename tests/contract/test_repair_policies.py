@@ -1,0 +1,187 @@
+"""DeviceRepairPolicies on a control plane, with the operator's own permissions."""
+
+import contextlib
+import subprocess
+import sys
+from types import SimpleNamespace
+
+import pytest
+
+from dra_core.control import maintenance
+from dra_core.control.repair import KIND, PATH
+from dra_sandbox.sandbox import Sandbox
+from dra_testing import operator_harness
+from dra_testing.scheduling_harness import RESOURCES
+from testcluster import fixtures
+from testcluster.api import Api
+from testcluster.errors import ApiError
+from testcluster.polling import wait_for
+
+pytestmark = pytest.mark.control_plane
+
+MANIFESTS = operator_harness.MANIFESTS
+REPAIR = MANIFESTS.with_name("operator-repair")
+KEY = "gpu.example.com/xid"
+#: Seconds. The garbage collector of Kubernetes looks for new resources twice a minute.
+LONG = 120.0
+
+
+@contextlib.contextmanager
+def installed(config, folder, **options):
+    with fixtures.running(config, **options) as cluster:
+        operator_harness.install(cluster)
+        parts = ("namespace", "devicerepairpolicy", "repair-admission", "rbac")
+        cluster.apply(MANIFESTS / "devicemaintenance.yaml", *(REPAIR / f"{n}.yaml" for n in parts))
+        wait_for("the CRD is served", lambda: cluster.api("GET", PATH), forgiving=(ApiError,))
+        flags = "--mode=observe", "--no-leader-election", "--repair-namespace=dragoman-repair"
+        with operator_harness.Operator(cluster, folder / "operator.log", *flags) as operator:
+            operator.wait_for("caches synced", timeout=LONG)
+            yield cluster, operator
+            assert not operator.events("unexpected error")
+
+
+@pytest.fixture(scope="module")
+def running(pytestconfig, tmp_path_factory):
+    with installed(pytestconfig, tmp_path_factory.mktemp("repair")) as made:
+        yield made
+
+
+def create(cluster, name, **spec):
+    spec = {"when": {"taints": [{"key": KEY}], "for": "0s"}, "devices": [{"driver": name}]} | spec
+    return cluster.api("POST", PATH, {**KIND, "metadata": {"name": name}, "spec": spec})
+
+
+def wait_status(cluster, name, text="", **fields):
+    def probe():
+        status = cluster.api("GET", f"{PATH}/{name}")["status"]
+        assert {name: status[name] for name in fields} == fields, status
+        assert text in status["message"], status
+        return status
+
+    return wait_for(f"policy {name} reports {text} {fields}", probe, LONG, interval=0.2)
+
+
+def publish(cluster, driver, node, devices):
+    pool = {"name": node, "generation": 1, "resourceSliceCount": 1}
+    body = {"apiVersion": "resource.k8s.io/v1", "kind": "ResourceSlice"}
+    body["metadata"] = {"name": f"{driver}-{node}"}
+    body["spec"] = {"driver": driver, "pool": pool, "nodeName": node, "devices": devices}
+    path = f"{RESOURCES}/resourceslices/{driver}-{node}?fieldManager=tests"
+    cluster.api("PATCH", path, body, patch="apply")
+
+
+def gpus(count, *, failed):
+    taints = [{"key": KEY, "value": "79", "effect": "NoSchedule"}] * failed
+    return [{"name": f"gpu-{number}", "taints": taints} for number in range(count)]
+
+
+@pytest.mark.sandbox
+def test_the_brake_holds_when_200_devices_fail_at_once(running):
+    (cluster, operator), name = running, "many.example.com"
+    nodes = [f"node-{number:02}" for number in range(20)]
+    for node in nodes:
+        publish(cluster, name, node, gpus(10, failed=False))
+    create(cluster, name, maxUnavailable="2%")
+    wait_status(cluster, name, phase="Watching")
+    version = cluster.api("GET", maintenance.PATH)["metadata"]["resourceVersion"]
+
+    for node in nodes:
+        publish(cluster, name, node, gpus(10, failed=True))
+    status = wait_status(cluster, name, "allows 4", phase="Braking", inRepair=4, waiting=196)
+    line = f'dra_operator_repairs_waiting{{policy="{name}"}} 196.0'
+    wait_for("the metric of the alert", lambda: line in operator.get("/metrics")[1])
+    wait_for("the Event", lambda: "RepairBraking" in str(cluster.api("GET", "/api/v1/events")))
+
+    recovered = {item["node"] for item in status["repairs"]}
+    for node in recovered:
+        publish(cluster, name, node, gpus(10, failed=False))
+    wait_status(cluster, name, inRepair=4, waiting=200 - 10 * len(recovered) - 4)
+
+    def count_events():
+        query = {"watch": "1", "resourceVersion": version, "timeoutSeconds": "1"}
+        steps = {"ADDED": 1, "DELETED": -1}
+        found = [
+            steps.get(e["type"], 0) for e in cluster.client.ok("GET", maintenance.PATH, **query)
+        ]
+        assert found.count(1) == 8
+        return found
+
+    changes = wait_for("the next four are drained", count_events, LONG)
+    assert max(sum(changes[: end + 1]) for end in range(len(changes))) == 4
+
+    cluster.api("DELETE", f"{PATH}/{name}")
+    wait_for("its metrics go", lambda: f'policy="{name}"' not in operator.get("/metrics")[1])
+    assert len(cluster.api("GET", maintenance.PATH)["items"]) == 4, "broken devices stay out"
+    cluster.api("DELETE", maintenance.PATH)
+
+
+def test_pods_come_only_from_templates_that_their_namespace_admits(running):
+    (cluster, _), name = running, "root.example.com"
+    container = {"name": "c", "image": "none", "securityContext": {"privileged": True}}
+    template = {"metadata": {"name": "reset"}, "template": {"spec": {"containers": [container]}}}
+    publish(cluster, name, "node", gpus(1, failed=True))
+    cluster.api("POST", "/api/v1/namespaces/default/podtemplates", template)
+    create(cluster, name, repair={"template": "reset"})
+    wait_status(cluster, name, "no PodTemplate 'reset' in namespace dragoman-repair", inRepair=0)
+
+    cluster.api("POST", "/api/v1/namespaces/dragoman-repair/podtemplates", template)
+    cluster.api("PATCH", f"{PATH}/{name}", {"spec": {"attempts": 1}})
+    wait_status(cluster, name, "violates PodSecurity", phase="Refused", inRepair=0)
+    assert "Refused   0 " in cluster.kubectl("get", "devicerepairpolicies", name)
+    with pytest.raises(ApiError, match=r"spec\.repair\.template"):
+        create(cluster, "path", repair={"template": "../../default/podtemplates/reset"})
+
+    def may(verb, resource, namespace):
+        question = ("auth", "can-i", verb, resource, "-n", namespace)
+        return cluster.kubectl(*question, f"--as={operator_harness.USER}", check=False).strip()
+
+    assert may("create", "pods", "dragoman-repair") == "yes"
+    for verb, resource, namespace in [
+        ("create", "pods", "default"),
+        ("create", "pods", "dragoman-operator"),
+        ("create", "podtemplates", "dragoman-repair"),
+        ("patch", "podtemplates", "dragoman-repair"),
+    ]:
+        assert may(verb, resource, namespace) == "no"
+    cluster.api("DELETE", f"{PATH}/{name}")
+
+
+@pytest.mark.parametrize(
+    ("spec", "field"),
+    [
+        ({"tset": {"template": "a"}}, "tset"),
+        ({"test": None}, "test"),
+        ({"dryRun": None}, "dryRun"),
+        ({"drain": {"evcit": False}}, "drain.evcit"),
+    ],
+)
+def test_a_misspelt_or_empty_field_is_rejected(running, spec, field):
+    cluster, _ = running
+    with pytest.raises(ApiError, match=f"field {field} is unknown or null"):
+        create(cluster, "typo", **spec)
+
+
+@pytest.mark.versions
+def test_without_device_taint_rules_a_policy_is_refused(pytestconfig, tmp_path):
+    off = "--runtime-config=resource.k8s.io/v1beta2=false,resource.k8s.io/v1alpha3=false"
+    options = {"version": "1.36.3", "gates": "none", "flags": {"kube-apiserver": (off,)}}
+    with installed(pytestconfig, tmp_path, **options) as (cluster, _):
+        create(cluster, "old.example.com")
+        status = wait_status(cluster, "old.example.com", phase="Refused")
+    assert "does not serve devicetaintrules" in status["message"]
+    assert "--runtime-config" in status["message"]
+
+
+@pytest.mark.sandbox
+def test_without_an_operator_a_drain_says_so_at_once():
+    with Sandbox.start(fixtures.unique_name("r"), nodes=["n"]) as sandbox:
+        publish(
+            SimpleNamespace(api=Api(sandbox.url).ok), "gpu.example.com", "n", gpus(1, failed=False)
+        )
+        command = [sys.executable, "-m", "dra_cli", "cordon", "gpu-0"]
+        command.append(f"--kubeconfig={sandbox.kubeconfig}")
+        pipes = {"stdout": subprocess.DEVNULL, "stderr": subprocess.PIPE}
+        with subprocess.Popen(command, text=True, **pipes) as process:
+            assert "check that dra-operator is running" in process.stderr.readline()
+            assert process.poll() is None, "it goes on waiting, e.g. for a new leader"
+            process.kill()

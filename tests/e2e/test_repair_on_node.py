@@ -1,0 +1,152 @@
+"""The whole loop on a real node: driver and operator from their image and manifests."""
+
+import json
+import subprocess
+import sys
+
+import pytest
+
+from dra_core.control.repair import KIND
+from dra_testing.pods import IMAGE, Namespace, pod, request, template
+from testcluster import fixtures, installation
+from testcluster.driver_image import ensure_driver_image
+from testcluster.installation import DAEMONSET, NAMESPACE, OPERATOR
+from testcluster.polling import wait_for
+
+pytestmark = pytest.mark.node
+
+REPAIR = "dragoman-repair"
+#: The pods write into the folder of the faults, since their logs go when the repair is over.
+SCRIPTS = {
+    "reset": 'echo "fix $REPAIR_DEVICE $REPAIR_NODE $REPAIR_FAULT" >>/f/log; rm /f/$REPAIR_DEVICE',
+    "check": 'echo "test $(cd /dev; echo sim-gpu*)" >>/f/log; test ! -e /f/$REPAIR_DEVICE',
+}
+
+
+@pytest.fixture(scope="module")
+def cluster(pytestconfig):
+    with fixtures.running(pytestconfig, node=True) as cluster:
+        node = cluster.require_node()
+        node.import_image(ensure_driver_image())
+        cluster.kubectl(
+            "apply", "-k", str(installation.operator_overlay(cluster, None, "operator-repair"))
+        )
+        installation.apply(cluster)
+        quick = "DRA_DRIVER_HEALTH_INTERVAL=0.5", "DRA_DRIVER_HEALTH_RECOVERY=2"
+        cluster.kubectl("-n", NAMESPACE, "set", "env", f"daemonset/{DAEMONSET}", *quick)
+        level = "pod-security.kubernetes.io/enforce=privileged"
+        cluster.kubectl("label", "namespace", REPAIR, level, "--overwrite")
+        installation.wait_ready(cluster)
+        cluster.kubectl("-n", OPERATOR, "rollout", "status", "deployment", "--timeout=120s")
+        faults(cluster).mkdir()
+        for name, script in SCRIPTS.items():
+            container = {"name": "main", "image": IMAGE, "imagePullPolicy": "Never"}
+            container["command"] = ["sh", "-c", script]
+            container["volumeMounts"] = [{"name": "faults", "mountPath": "/f"}]
+            volume = {"name": "faults", "hostPath": {"path": str(faults(cluster))}}
+            spec = {"containers": [container], "volumes": [volume], "dnsPolicy": "Default"}
+            body = {"metadata": {"name": name}, "template": {"spec": spec}}
+            cluster.api("POST", f"/api/v1/namespaces/{REPAIR}/podtemplates", body)
+        yield cluster
+
+
+def faults(cluster):
+    return cluster.require_node().plugins / "gpu.example.com" / "gpu-faults"
+
+
+@pytest.fixture(scope="module")
+def team(cluster):
+    """Three pods with a GPU each."""
+    namespace, labels = Namespace(cluster, "team"), {"app": "train"}
+    spec = pod("train", {"gpu": {"resourceClaimTemplateName": "one"}}, {"a": ["gpu"]})["spec"]
+    spec = {
+        "selector": {"matchLabels": labels},
+        "template": {"metadata": {"labels": labels}, "spec": spec},
+    }
+    kind = {"apiVersion": "apps/v1", "kind": "Deployment", "metadata": {"name": "train"}}
+    namespace.apply(template("one", request("gpu")), kind | {"spec": spec | {"replicas": 3}})
+    yield namespace
+    namespace.delete("deployment", "train")
+    namespace.close()
+
+
+def devices(team):
+    """The pod of each device, once all three run, never have been restarted, and are healthy."""
+
+    def probe():
+        found = {}
+        for item in team.get("pods")["items"]:
+            (container,) = item["status"].get("containerStatuses") or [{}]
+            assert container.get("ready"), container
+            assert container["restartCount"] == 0
+            (claim,) = container.get("allocatedResourcesStatus") or [{"resources": [{}]}]
+            assert claim["resources"][0].get("health") == "Healthy", claim
+            found[claim["resources"][0]["resourceID"].rpartition("_")[2]] = item["metadata"]["name"]
+        assert len(found) == 3, found
+        return found
+
+    return wait_for("three healthy pods", probe, 90, interval=0.5)
+
+
+def allow(team, disruptions):
+    spec = {"maxUnavailable": disruptions, "selector": {"matchLabels": {"app": "train"}}}
+    kind = {"apiVersion": "policy/v1", "kind": "PodDisruptionBudget"}
+    team.apply(kind | {"metadata": {"name": "keep"}, "spec": spec})
+
+
+def dra(cluster, *arguments):
+    command = [sys.executable, "-m", "dra_cli", *arguments, f"--kubeconfig={cluster.kubeconfig}"]
+    return subprocess.run(command, capture_output=True, text=True, check=False).stdout
+
+
+@pytest.mark.parametrize(
+    ("when", "fault"),
+    [
+        ({"unhealthy": True}, "Unhealthy: too hot"),
+        (
+            {"taints": [{"key": "gpu.example.com/unhealthy", "values": ["simulated"]}]},
+            "taint gpu.example.com/unhealthy=simulated:NoSchedule",
+        ),
+    ],
+    ids=["status", "taint"],
+)
+def test_a_failed_gpu_is_drained_repaired_tested_and_returned(cluster, team, when, fault):
+    before = devices(team)
+    device = max(before)
+    allow(team, 0)
+    spec = {"when": when | {"for": "1s"}, "repair": {"template": "reset"}}
+    spec["test"] = {"template": "check", "deviceClassName": "gpu.example.com"}
+    team.apply({**KIND, "metadata": {"name": "gpus"}, "spec": spec})
+
+    def policy_says(text):
+        def probe():
+            status = json.dumps(team.get("devicerepairpolicy", "gpus").get("status"))
+            assert text in status, status
+            return True
+
+        wait_for(f"the policy says {text}", probe, 120, interval=0.5)
+
+    (faults(cluster) / device).write_text("too hot")
+    policy_says("disruption budget keep needs 3 healthy pods")
+    for command in (["devices"], ["doctor"], ["explain", "pod", before[device], "-n", team.name]):
+        printed = dra(cluster, *command)
+        assert [
+            device in line for line in printed.splitlines() if "Unhealthy: too hot" in line
+        ] == [True], printed
+    assert not (faults(cluster) / "log").exists()
+
+    allow(team, 1)
+    policy_says('"phase": "Returned"')
+    node, log = cluster.require_node().name, faults(cluster) / "log"
+    assert log.read_text().splitlines() == [
+        f"fix {device} {node} {fault}",
+        f"test sim-gpu{device.removeprefix('gpu-')}",
+    ]
+    assert devices(team).items() >= {d: name for d, name in before.items() if d != device}.items()
+    assert "8 devices: 5 free, 3 used\n" in dra(cluster, "devices")
+    left = "pods,resourceclaims,devicemaintenances,devicetaintrules"
+    wait_for(
+        "nothing is left", lambda: not cluster.kubectl_json("-n", REPAIR, "get", left)["items"]
+    )
+    team.delete("devicerepairpolicy", "gpus")
+    log.unlink()

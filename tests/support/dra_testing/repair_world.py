@@ -1,0 +1,310 @@
+"""A cluster in memory for the repair controller, which notes what must never happen."""
+
+import contextlib
+import copy
+import itertools
+from datetime import UTC, datetime, timedelta
+from unittest.mock import Mock
+
+from dra_core.control.maintenance import TAINT_KEY
+from dra_core.control.repair import Policy
+from dra_core.errors import ApiConflict, ApiNotFound, ApiUnavailable
+from dra_operator.cache.cluster import ClusterCache
+from dra_operator.cache.store import Store
+from dra_operator.process.metrics import Metrics
+from dra_operator.process.resources import CLAIMS, PODS, RULES, SLICES
+from dra_operator.repair.controller import RepairController
+from dra_operator.repair.policy import Dependencies
+
+T0 = datetime(2026, 1, 1, tzinfo=UTC)
+V1, DRIVER, KEY = "resource.k8s.io/v1", "gpu.example.com", "gpu.example.com/xid"
+SPEC = {
+    "when": {"taints": [{"key": KEY}], "unhealthy": True, "for": "2s"},
+    "together": {"attributes": ["card"]},
+    "repair": {"template": "fix", "timeout": "20s"},
+    "test": {"template": "check", "timeout": "20s", "deviceClassName": "gpu"},
+}
+
+
+class Crash(BaseException):
+    pass
+
+
+class World:
+    """Has ``cards`` of two devices each, on one node; ``gpu-3-0`` and ``gpu-3-1`` are card 3."""
+
+    def __init__(self, cards, **spec):
+        self.seconds, self._numbers = 0, itertools.count(1)
+        self.devices = [f"gpu-{card}-{part}" for card in range(cards) for part in range(2)]
+        self.published = True
+        #: The value of the driver's taint, and when it was added.
+        self.tainted = {}
+        #: Devices with a workload, and whether its status says Unhealthy.
+        self.users = {}
+        self.policy = {
+            "metadata": {"name": "p", "uid": "p", "generation": 1, "resourceVersion": "1"},
+            "spec": {name: value for name, value in (SPEC | spec).items() if value is not None},
+        }
+        self.templates = {"fix", "check"}
+        self.drains, self.jobs, self.claims, self.rules = {}, {}, {}, {}
+        #: By name of a maintenance: what its pods have done, such as "check Succeeded".
+        self.done = {}
+        self.created, self.returned, self.faults, self.violations = [], [], [], []
+        self.most_out = 0
+        self.events = Mock()
+        self.restart()
+
+    # -- the operator
+
+    def restart(self):
+        self.metrics = Metrics()
+        self.store = Store(ClusterCache(self.now), self.metrics)
+        self._stored = {}
+        self.controller = RepairController(
+            Dependencies(
+                self, self.store.locked, str, self.events, self.metrics, self, lambda: True
+            )
+        )
+        self.store.subscribe("repair", self.controller.slice_changed, SLICES)
+        self.controller.start("p", "p")
+        self.sync()
+
+    def step(self):
+        try:
+            self.controller.run_due()
+        except Crash:
+            self.restart()
+        assert not self.metrics.unexpected_errors_total.collect()[0].samples
+
+    def run(self, seconds, job=lambda _: "Succeeded"):
+        """Everything works. ``job`` returns how a pod ends, or None."""
+        for _ in range(seconds):
+            self.seconds += 1
+            self.drain()
+            for name, pod in list(self.jobs.items()):
+                if "deletionTimestamp" in pod["metadata"] or pod["status"]["phase"] == "Running":
+                    self.end_job(name, job(name))
+            self.collect()
+            self.sync()
+            self.step()
+
+    def sync(self):
+        """The watches catch up."""
+        wanted = {(SLICES, "s"): self._slice()} if self.published else {}
+        wanted |= {(RULES, name): rule for name, rule in self.rules.items()}
+        for device, unhealthy in self.users.items():
+            wanted |= _workload(device, unhealthy=unhealthy)
+        for key in self._stored.keys() - wanted.keys():
+            self.store.handle(key[0], "DELETED", self._stored[key])
+        for key, item in wanted.items():
+            if self._stored.get(key) != item:
+                self.store.handle(key[0], "MODIFIED", item)
+        self._stored = wanted
+
+    @property
+    def status(self):
+        return self.policy.get("status", {})
+
+    def phases(self):
+        return {item["device"]: item["phase"] for item in self.status.get("repairs", ())}
+
+    def change(self, **spec):
+        self.policy["spec"] |= spec
+        self.policy["metadata"]["generation"] += 1
+        self.policy["metadata"]["resourceVersion"] = f"v{next(self._numbers)}"
+        self.controller.start("p", "p")
+
+    # -- the rest of the cluster
+
+    def now(self):
+        return T0 + timedelta(seconds=self.seconds)
+
+    def monotonic(self):
+        return self.seconds
+
+    def fail(self, device, value="79"):
+        self.tainted.setdefault(device, (value, self.now().isoformat()))
+
+    def schedule(self, device):
+        out = {rule["spec"]["deviceSelector"]["device"] for rule in self.rules.values()}
+        if device not in out and device not in self.tainted:
+            self.users.setdefault(device, False)
+
+    def drain(self, *, evict=True):
+        for name, item in self.drains.items():
+            for selector in item["spec"]["devices"]:
+                self.rules[f"{name}-{selector['device']}"] = {
+                    "apiVersion": V1,
+                    "kind": "DeviceTaintRule",
+                    "metadata": {"name": name, "uid": f"{name}-{selector['device']}"},
+                    "spec": {
+                        "deviceSelector": selector,
+                        "taint": {"key": TAINT_KEY, "value": name, "effect": "NoSchedule"},
+                    },
+                }
+            left = self.users.keys() & _names(item)
+            phase = "Draining" if left else "Done"
+            item["status"] = {"observedGeneration": 1, "phase": phase, "message": phase}
+            if left and evict and item["spec"].get("evict", True):
+                del self.users[min(left)]
+        self._count_out()
+
+    def end_job(self, name, phase):
+        pod = self.jobs[name]
+        if "deletionTimestamp" in pod["metadata"]:
+            del self.jobs[name]
+        elif phase and pod["status"]["phase"] == "Running":
+            pod["status"] = {"phase": phase}
+            self.done[_owner(pod)].append(f"{pod['spec']['containers'][0]['name']} {phase}")
+
+    def collect(self):
+        """The garbage collector, and the controller of claims."""
+        self.rules = {k: r for k, r in self.rules.items() if r["metadata"]["name"] in self.drains}
+        self.jobs = {k: pod for k, pod in self.jobs.items() if _owner(pod) in self.drains}
+        self.claims = {
+            name: claim
+            for name, claim in self.claims.items()
+            if _owner(claim) in self.drains and (self._runs(name) or "deleted" not in claim)
+        }
+
+    def _runs(self, name):
+        return name in self.jobs and self.jobs[name]["status"]["phase"] == "Running"
+
+    def _count_out(self):
+        names = self.drains.keys() | {rule["metadata"]["name"] for rule in self.rules.values()}
+        self.most_out = max(self.most_out, len(names))
+
+    def _slice(self):
+        devices = [
+            {
+                "name": name,
+                "attributes": {"card": {"string": name[:-2]}, "part": {"int": int(name[-1])}},
+                "taints": [
+                    {"key": KEY, "value": value, "effect": "NoSchedule", "timeAdded": time}
+                    for value, time in filter(None, [self.tainted.get(name)])
+                ],
+            }
+            for name in self.devices
+        ]
+        pool = {"name": "node", "generation": 1, "resourceSliceCount": 1}
+        spec = {"driver": DRIVER, "pool": pool, "nodeName": "node", "devices": devices}
+        metadata = {"name": "s", "uid": "s"}
+        return {"apiVersion": V1, "kind": "ResourceSlice", "metadata": metadata, "spec": spec}
+
+    # -- the client of the controller
+
+    @contextlib.contextmanager
+    def _request(self):
+        fault = self.faults.pop(0) if self.faults else ""
+        if fault == "refused":
+            raise ApiUnavailable(fault)
+        yield
+        if fault:
+            raise Crash if fault == "crash" else ApiUnavailable(fault)
+
+    def read(self, *_):
+        with self._request():
+            return Policy.read(copy.deepcopy(self.policy))
+
+    def write_status(self, policy, status):
+        with self._request():
+            if policy.resource_version != self.policy["metadata"]["resourceVersion"]:
+                raise ApiConflict("changed")
+            self.policy["status"] = copy.deepcopy(status)
+            self.policy["metadata"]["resourceVersion"] = f"v{next(self._numbers)}"
+
+    def slices(self, _driver="", node=None):
+        with self._request():
+            return [self._slice()] * (self.published and node != "")
+
+    def maintenances(self):
+        with self._request():
+            return copy.deepcopy(self.drains)
+
+    def pods(self, _):
+        with self._request():
+            return copy.deepcopy(self.jobs)
+
+    def _create(self, objects, body):
+        if body["metadata"]["name"] in objects:
+            raise ApiConflict("exists")
+        body["metadata"] |= {
+            "uid": f"u{next(self._numbers)}",
+            "generation": 1,
+            "resourceVersion": "1",
+            "creationTimestamp": self.now().isoformat(),
+        }
+        objects[body["metadata"]["name"]] = body
+        self.created.append(body)
+        return copy.deepcopy(body)
+
+    def create_maintenance(self, body):
+        with self._request():
+            body["spec"]["dryRun"] = False
+            made = self._create(self.drains, body)
+            self.done[body["metadata"]["name"]] = []
+            self._count_out()
+            return made
+
+    def delete_maintenance(self, name):
+        with self._request():
+            if name in self.drains:
+                if "test" in self.policy["spec"] and self.done[name][-1:] != ["check Succeeded"]:
+                    self.violations.append(f"{name} returned after {self.done[name]}")
+                self.returned.append(self.drains.pop(name))
+
+    def template(self, name):
+        with self._request():
+            if name not in self.templates:
+                raise ApiNotFound(f"there is no PodTemplate {name!r}")
+            return {"spec": {"containers": [{"name": name}]}}
+
+    def create_pod(self, body, *, dry_run=False):
+        with self._request():
+            if dry_run:
+                return body
+            name, owner = body["metadata"]["name"], _owner(body)
+            rules = {k for k, rule in self.rules.items() if rule["metadata"]["name"] == owner}
+            if self.users.keys() & _names(self.drains[owner]) or len(rules) != 2:
+                self.violations.append(f"{name} was started on a card that is in service")
+            if any(self._runs(other) and _owner(pod) == owner for other, pod in self.jobs.items()):
+                self.violations.append(f"{name} was started beside another pod")
+            if any(other != name and _owner(c) == owner for other, c in self.claims.items()):
+                self.violations.append(f"{name} was started while a test has the device")
+            self.done[owner].append("started")
+            return self._create(self.jobs, body | {"status": {"phase": "Running"}})
+
+    def delete_pod(self, name):
+        with self._request():
+            if name in self.jobs:
+                self.jobs[name]["metadata"]["deletionTimestamp"] = "now"
+
+    def create_claim(self, body):
+        with self._request(), contextlib.suppress(ApiConflict):
+            self._create(self.claims, body)
+
+    def delete_claim(self, name):
+        with self._request():
+            self.claims.get(name, {})["deleted"] = True
+            return name not in self.claims
+
+
+def _owner(item):
+    return item["metadata"]["ownerReferences"][0]["name"]
+
+
+def _names(maintenance):
+    return {selector["device"] for selector in maintenance["spec"]["devices"]}
+
+
+def _workload(device, *, unhealthy):
+    metadata = {"name": device, "namespace": "default", "uid": device}
+    result = {"request": "r", "driver": DRIVER, "pool": "node", "device": device}
+    reserved = [{"resource": "pods", "name": device, "uid": device}]
+    status = {"allocation": {"devices": {"results": [result]}}, "reservedFor": reserved}
+    health = {"resourceID": "a/b=c", "health": "Unhealthy" if unhealthy else "Healthy"}
+    container = {"allocatedResourcesStatus": [{"name": "claim:gpu", "resources": [health]}]}
+    spec = {"nodeName": "node", "resourceClaims": [{"name": "gpu", "resourceClaimName": device}]}
+    claim = {"apiVersion": V1, "kind": "ResourceClaim", "metadata": metadata, "status": status}
+    pod = {"metadata": metadata, "spec": spec, "status": {"containerStatuses": [container]}}
+    return {(CLAIMS, device): claim, (PODS, device): pod}
