@@ -23,7 +23,7 @@ STEPS = {
     "driver": "Start a DRA driver on each node",
     "controllers": "Create two pods",
     "scheduler": "Create two pods",
-    "operator": "The operator evicts",
+    "operator": "A policy drains",
     "fabric": "must first be attached",
 }
 

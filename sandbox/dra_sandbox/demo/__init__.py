@@ -1,4 +1,4 @@
-"""``dra demo``: shows how devices are allocated, fail, are drained, and are attached to a node.
+"""``dra demo``: shows how devices are allocated, fail, are repaired or drained, and are attached.
 
 Driver and operator are the real programs. Everything that is printed comes from the API server. The
 demo fails at the first step in which a component does not work.
@@ -10,10 +10,11 @@ import json
 import re
 import signal
 from collections.abc import Collection
+from functools import partial
 from pathlib import Path
 from typing import Final
 
-from dra_core.control import maintenance
+from dra_core.control import maintenance, repair
 from dra_sandbox.demo.cluster import Cluster
 from dra_sandbox.demo.steps import StepFailed, StepPrinter
 from dra_sandbox.sandbox import COMPONENTS as SANDBOX_COMPONENTS
@@ -24,6 +25,7 @@ __all__ = ["COMPONENTS", "StepFailed", "run"]
 #: The components that ``without`` can omit.
 COMPONENTS: Final = (*SANDBOX_COMPONENTS, "driver", "operator", "fabric")
 _SLICES: Final = "/apis/resource.k8s.io/v1/resourceslices"
+_QUICK_HEALTH: Final = {"health-interval": 0.5, "health-recovery": 1}
 _FABRIC: Final = "fabric.example.com"
 
 
@@ -38,7 +40,7 @@ def run(
 
     For the arguments, see :meth:`Sandbox.start`.
     """
-    output = StepPrinter(total=8)
+    output = StepPrinter(total=10)
     with output.step("Start a Kubernetes cluster with two simulated nodes"):
         sandbox = Sandbox.start(
             "demo",
@@ -87,7 +89,8 @@ class _Demo:
             victim, device = min(pods.items())
             if device.rpartition("/")[2] not in cluster.print_log(victim):
                 raise StepFailed(f"pod {victim!r}: its container did not get device {device}")
-        with output.step(f"GPU {device} fails; the driver adds a taint to it"):
+        victim, device = min(self._repair(victim, device).items())
+        with output.step(f"GPU {device} fails for good; the driver adds a taint that evicts"):
             self._fail_gpu(device)
             taints = output.wait("a taint in a ResourceSlice", self._taints)
             output.write(f"Taint in the ResourceSlice: {taints}")
@@ -113,6 +116,30 @@ class _Demo:
             if "FABRIC_DEVICE" not in cluster.print_log("remote"):
                 raise StepFailed("the container of pod 'remote' did not get the allocated device")
 
+    def _repair(self, victim: str, device: str) -> dict[str, str]:
+        """Returns the device of each pod afterwards."""
+        cluster, output = self._cluster, self._output
+        node, _, name = device.partition("/")
+        fault = self._sandbox.node(node).plugins / "gpu.example.com" / "gpu-faults" / name
+        with output.step(f"GPU {device} hangs; its pod's status says so, and it gets a taint"):
+            fault.parent.mkdir()
+            fault.write_text("no answer for 10 s")
+            health = output.wait("the health in the pod's status", lambda: cluster.health(victim))
+            output.write(f"Status of pod {victim}: {health}")
+            taints = output.wait("a taint in a ResourceSlice", self._taints)
+            output.write(f"Taint in the ResourceSlice: {taints}")
+        with output.step("A policy drains the GPU, repairs and tests it with pods, and returns it"):
+            cluster.apply("repair.yaml")
+            for reason in ("RepairDraining", "RepairRunning", "RepairTesting", "RepairSucceeded"):
+                event = output.wait(f"the Event {reason}", partial(cluster.events, reason))
+                output.write(f"Event {reason} for policy {event}")
+                if reason == "RepairRunning":
+                    fault.unlink()  # what the command of the repair pod would do
+            cluster.print_table(repair.PATH)
+            pods = output.wait("two running pods", lambda: self._pods("train", 2, victim))
+            self._print_devices(pods)
+        return pods
+
     def _start_programs(self) -> None:
         fabric = self._start_fabric() if "fabric" not in self._without else ""
         if "driver" not in self._without:
@@ -125,6 +152,7 @@ class _Demo:
                 "operator",
                 "dra_operator",
                 "--mode=evict",
+                "--repair-namespace=default",
                 "--no-leader-election",
                 *(attacher if fabric else []),
             )
@@ -151,7 +179,7 @@ class _Demo:
 
     def _write_config(self, node: str, failed: str = "") -> Path:
         path = self._sandbox.folder / f"{node}.yaml"
-        path.write_text(json.dumps({"options": {"failed": failed}}))
+        path.write_text(json.dumps({"options": {"failed": failed}, **_QUICK_HEALTH}))
         return path
 
     def _fail_gpu(self, device: str) -> None:

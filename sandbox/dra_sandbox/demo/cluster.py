@@ -8,6 +8,8 @@ from typing import Final
 
 import yaml
 
+from dra_core.control import repair
+from dra_core.wire import reduced
 from dra_sandbox.demo.steps import StepPrinter
 from dra_service.kube.client import APPLY, JSON, ApiClient
 
@@ -19,7 +21,9 @@ _CLAIMS: Final = f"{_DRA}/namespaces/default/resourceclaims"
 _PATHS: Final = {
     "Deployment": "/apis/apps/v1/namespaces/default/deployments",
     "DeviceClass": f"{_DRA}/deviceclasses",
+    "DeviceRepairPolicy": repair.PATH,
     "Pod": _PODS,
+    "PodTemplate": "/api/v1/namespaces/default/podtemplates",
     "ResourceClaimTemplate": f"{_DRA}/namespaces/default/resourceclaimtemplates",
 }
 
@@ -64,6 +68,10 @@ class Cluster:
                 (generated,) = status["resourceClaimStatuses"]
                 found[metadata["name"]] = _device_of(claims[generated["resourceClaimName"]])
         return found
+
+    def health(self, pod: str) -> str:
+        found = reduced.unhealthy(self._api.request("GET", f"{_PODS}/{pod}"))
+        return "\n".join(f"Unhealthy: {item.message}" for item in found)
 
     def device_conditions(self) -> str:
         return "\n".join(

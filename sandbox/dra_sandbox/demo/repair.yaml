@@ -1,0 +1,33 @@
+# The sandbox runs no commands; the annotations say how a pod ends.
+apiVersion: v1
+kind: PodTemplate
+metadata:
+  name: reset-gpu
+template:
+  metadata:
+    annotations: {sandbox.dragoman.internal/exit-code: "0", sandbox.dragoman.internal/exit-after: "1"}
+  spec:
+    containers:
+      - {name: reset, image: "busybox:1.37", command: [echo, "resetting $(REPAIR_DEVICE)"]}
+---
+apiVersion: v1
+kind: PodTemplate
+metadata:
+  name: test-gpu
+template:
+  metadata:
+    annotations: {sandbox.dragoman.internal/exit-code: "0"}
+  spec:
+    containers:
+      - {name: test, image: "busybox:1.37", command: [ls, /run/sim-gpu]}
+---
+apiVersion: dragoman.internal/v1alpha1
+kind: DeviceRepairPolicy
+metadata:
+  name: gpus
+spec:
+  when:
+    taints: [{key: gpu.example.com/unhealthy}]
+    for: 0s
+  repair: {template: reset-gpu}
+  test: {template: test-gpu, deviceClassName: gpu.example.com}
