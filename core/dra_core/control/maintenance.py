@@ -16,6 +16,7 @@ from dra_core.control.eviction import JOINED_CLAIM, SCHEDULER_DELAY, TAINT_IGNOR
 from dra_core.model.devices import DeviceId
 from dra_core.model.taints import DeviceTaint, DeviceTaintRule, Effect
 from dra_core.model.usage import ClaimInUse, Pod
+from dra_core.names import original_name
 from dra_core.pools.taints import tolerates
 from dra_core.wire import JSON
 
@@ -66,8 +67,12 @@ class Selector:
         )
 
     def has_names_of(self, device: DeviceId) -> bool:
-        wanted = self.driver, self.pool, self.device
-        return all(one in ("", actual) for one, actual in zip(wanted, device, strict=True))
+        """The name of a shared device also stands for its copies."""
+        return (
+            self.driver in ("", device.driver)
+            and self.pool in ("", device.pool)
+            and self.device in ("", device.device, original_name(device.device))
+        )
 
 
 SELECTOR_FIELDS: Final = tuple(item.name for item in fields(Selector))
