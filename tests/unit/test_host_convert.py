@@ -112,6 +112,22 @@ def test_a_config_map_has_the_domain_of_its_daemon_set(convert):
     assert found["example.com/tun"] == [["/dev/net/tun"]]
 
 
+@pytest.mark.parametrize(
+    "wrap",
+    [
+        lambda device: {"data": {"config.json": f'{{"devices": [{device}]}}'}},
+        lambda device: {"command": ["sh", "-c", f"set -e\nexec /plugin --device '{device}'\n"]},
+        lambda device: {"values": {"config": {"data": f"devices:\n- {device}"}}},
+        lambda device: [device],
+    ],
+    ids=["json", "script", "values", "list"],
+)
+def test_a_device_is_found_in_any_wrapping(convert, wrap):
+    device = '{"name": "cam", "groups": [{"paths": [{"path": "/dev/video0"}]}]}'
+    status, _, found = convert(yaml.safe_dump(wrap(device)))
+    assert (status, found["devic.es/cam"], found["squat.ai/cam"]) == (0, *[[["/dev/video0"]]] * 2)
+
+
 SMARTER = """
     kind: ConfigMap
     data:

@@ -6,6 +6,7 @@ module is shown every mapping of the file, and picks those that have its keys.
 
 from __future__ import annotations
 
+import re
 from collections.abc import Iterator
 from pathlib import Path
 from typing import Any, Final
@@ -16,6 +17,8 @@ from dra_driver.profiles.host.convert import akri, generic_plugin, kubevirt, sma
 from dra_driver.profiles.host.convert.result import Result
 
 _KEYS: Final = ("groups", "devicematch", "udevRules", "HostDevices", "--device")
+#: Text with such a line is a configuration, not a script that only has one of these words.
+_MEANT: Final = re.compile(r"^[\s-]*(devices?|groups|devicematch|udevRules):", re.MULTILINE)
 _DEPTH_MAX: Final = 40
 
 
@@ -41,11 +44,12 @@ def _mappings(
     """Yields all mappings in a value, also those in text. ``seen`` is for YAML's aliases."""
     if depth > _DEPTH_MAX:
         return
-    if isinstance(value, str) and "\n" in value.strip() and any(key in value for key in _KEYS):
+    if isinstance(value, str) and any(key in value for key in _KEYS):
         try:
             documents = [d for d in yaml_text.load_all(value) if not isinstance(d, str)]
         except api.InvalidValue as error:
-            result.leave_out(f"the text {value.strip().splitlines()[0]!r}", str(error))
+            if _MEANT.search(value):
+                result.leave_out(f"the text {value.strip().splitlines()[0]!r}", str(error))
         else:
             yield from _mappings(documents, result, set(), depth + 1)
     elif isinstance(value, dict | list) and id(value) not in seen:
