@@ -32,6 +32,8 @@ _MODULES = {
     "host": "host",
     "lint": "lint",
     "sandbox": "sandbox",
+    "simulate": "simulate",
+    "snapshot": "snapshot",
     "state": "state",
     "uncordon": "drain",
     "undrain": "drain",

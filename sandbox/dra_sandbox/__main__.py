@@ -104,7 +104,8 @@ async def _start_components(
     if "controllers" not in options.without:
         running.append(asyncio.create_task(controllers.run(api, evict=options.evict)))
     if "scheduler" not in options.without:
-        running.append(asyncio.create_task(scheduler.run(api)))
+        server = None if options.kubeconfig else options.server
+        running.append(asyncio.create_task(scheduler.run(api, server)))
     if "kubelet" not in options.without:
         kubelets = []
         for name in options.node:

@@ -124,7 +124,7 @@ def chosen(cluster: dict[str, Any]) -> list[tuple[str, str]]:
     classes = {item.metadata.name: item for item in found}
     claims = [claim_from_json(item) for item in cluster["claims"]]
     try:
-        choices = search(claims, classes, devices.pools_for(cluster["node"]), devices)
+        choices = search(claims, classes, cluster["node"], devices)
     except Unschedulable:
         return []
     return [(option.name, str(device.id.device)) for option, device in choices]

@@ -481,7 +481,7 @@ class TestCalls:
             (
                 "dra ",
                 {"cel", "demo", "devices", "doctor", "explain", "host", "lint", "sandbox", "state"}
-                | {"drain", "undrain", "version"},
+                | {"drain", "undrain", "version", "simulate", "snapshot"},
             ),
             ("dra cel --d", {"--derived", "--device"}),
             ("dra cel -o ", {"text", "json"}),

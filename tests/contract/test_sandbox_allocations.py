@@ -8,16 +8,16 @@ from __future__ import annotations
 
 import os
 import random
-from datetime import UTC, datetime
+import uuid
 from typing import Any
 
 import pytest
 
 from dra_core.allocation.devices import Devices
 from dra_core.allocation.reasons import Unschedulable
+from dra_core.allocation.results import allocation_of
 from dra_core.allocation.search import search
 from dra_core.wire import claim_from_json, read, tables
-from dra_sandbox.scheduler.placement import allocation_of
 from dra_testing.random_claims import Case
 from dra_testing.scheduling_harness import RESOURCES, Harness
 from dra_testing.soak import FACTOR
@@ -39,10 +39,10 @@ def sandbox_allocation(case: Case, node: Any, claim: Any) -> Any:
     found = claim_from_json(claim)
     by_name = {item.metadata.name: item for item in classes}
     try:
-        chosen = search([found], by_name, devices.pools_for(node), devices)
+        chosen = search([found], by_name, node, devices)
     except Unschedulable:
         return None
-    made = allocation_of(found, chosen, case.node, datetime.now(UTC))
+    made = allocation_of(found, chosen, case.node, uuid.uuid4)
     return tables.ALLOCATION.write(made)
 
 

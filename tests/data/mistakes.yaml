@@ -13,7 +13,7 @@ nvidia.yaml:
   select: device.attributes["gpu.nvidia.com"].cudaDriverVersion.isGreaterThan(semver("13.1.0"))
   code: selector
   says: found cudaDriverVersion 13.0.0
-  change: without this condition
+  change: with device.attributes["gpu.nvidia.com"].cudaDriverVersion.compareTo(semver("13.0.0")) >= 0
 - mistake: a part of the product's name
   select: device.attributes["gpu.nvidia.com"].productName == "A100"
   code: selector
@@ -83,7 +83,7 @@ nvidia.yaml:
   constraints: [{matchAttribute: resource.kubernetes.io/pcieRoot}]
   code: combination
   says: 'matchAttribute resource.kubernetes.io/pcieRoot needs equal values; devices for main have "pci0000:64", "pci0000:e2"'
-  change: without this constraint
+  change: "with count: 1"
 - mistake: the domain of the extended resource as a class
   request: {deviceClassName: nvidia.com}
   code: class-missing
@@ -268,7 +268,7 @@ sriov.yaml:
   constraints: [{distinctAttribute: sriovnetwork.k8snetworkplumbingwg.io/PFName}]
   code: combination
   says: 'distinctAttribute sriovnetwork.k8snetworkplumbingwg.io/PFName needs different values; devices for main have "ens1f0", "ens1f1"'
-  change: without this constraint
+  change: "with count: 2"
 - mistake: more virtual functions than the port has
   request: {count: 2}
   select: device.attributes["sriovnetwork.k8snetworkplumbingwg.io"].PFName == "ens1f0"
@@ -341,4 +341,4 @@ cpu.yaml:
   select: device.attributes["resource.kubernetes.io"].numaNode == 2
   code: selector
   says: found numaNode 0, numaNode 1
-  change: with device.attributes["resource.kubernetes.io"].numaNode == 0
+  change: with device.attributes["resource.kubernetes.io"].numaNode == 1

@@ -89,8 +89,8 @@ class Cluster:
     def choose(self, *requests: Any, **more: Any) -> list[str]:
         spec = {"devices": {"requests": list(requests), **more}}
         claim = claim_from_json({"metadata": {"name": "c"}, "spec": spec})
-        pools = self.devices.pools_for({"metadata": {"name": "n"}})
-        return [str(d.id.device) for _, d in search([claim], self.classes, pools, self.devices)]
+        node = {"metadata": {"name": "n"}}
+        return [str(d.id.device) for _, d in search([claim], self.classes, node, self.devices)]
 
 
 def test_all_devices_are_those_that_class_and_request_select() -> None:
@@ -114,7 +114,7 @@ def test_all_devices_are_those_that_class_and_request_select() -> None:
     ]
     assert cluster.choose({"name": "r", "firstAvailable": options}) == ["b"]
     cluster.publish({"name": "d"}, name="half", count=2)
-    with pytest.raises(Unschedulable, match="has allocationMode All, but pool half incomplete"):
+    with pytest.raises(Unschedulable, match="/half is currently being updated"):
         cluster.allocate(**every)
 
 
@@ -161,7 +161,7 @@ def test_a_constraint_that_excludes_one_of_all_devices_ends_the_search() -> None
     request = {"name": "r", "firstAvailable": [every, {"name": "one", "deviceClassName": "gpu"}]}
     same = [{"matchAttribute": f"{DRIVER}/numa", "requests": ["r/every"]}]
     cluster.use("other", "b")
-    with pytest.raises(Unschedulable, match="but one violates a constraint"):
+    with pytest.raises(Unschedulable, match="constraint would not be satisfied"):
         cluster.choose(request, constraints=same)
     cluster.use("other", "a")
     assert cluster.choose(request, constraints=same) == ["b"]

@@ -9,7 +9,7 @@ from typing import Any
 
 import pytest
 
-from dra_cli.inputs.cluster import Subject, from_files
+from dra_cli.inputs.cluster import Subject, find, read_files
 from dra_cli.inputs.documents import MANIFESTS
 from dra_core.allocation.reasons import Code, Finding
 from dra_core.cluster.progress import explain_claim, explain_pod
@@ -269,7 +269,10 @@ def test_counts_that_no_node_can_satisfy() -> None:
     two = [resource_slice({"name": "a"}, node=node) for node in ("node-1", "node-2")]
     (request,) = explain(resource_claim("c", wanted(count=2)), *two).details
     assert list(texts(request)) == [
-        "request r0 of claim c (2 devices of class gpu): 2 of 2 devices fit, at most 1 on one node",
+        (
+            "request r0 of claim c (2 devices of class gpu): 2 of 2 devices fit, at most 1 on one "
+            "node: 2 are free, but no node has 2"
+        ),
         "would fit with count: 1 (tried)",
     ]
     every = resource_claim("c", wanted(allocationMode="All"))
@@ -331,17 +334,19 @@ def test_too_many_devices_together_need_no_search(
     assert text in found.details[-1].text
 
 
-def test_too_many_combinations_are_left_to_the_scheduler() -> None:
-    """Of forty devices any eight have different values, nine do not."""
-    devices = ({"name": f"d{i}", "attributes": {"port": {"int": i % 8}}} for i in range(40))
+def test_different_values_are_counted() -> None:
+    """Of eighty devices any eight have different values, nine do not."""
+    devices = ({"name": f"d{i}", "attributes": {"port": {"int": i % 8}}} for i in range(80))
     different = {"constraints": [{"distinctAttribute": f"{DRIVER}/port"}]}
     claim = resource_claim("c", wanted(count=9), devices=different)
-    (*_, together) = explain(claim, resource_slice(*devices)).details
-    assert together.code is Code.NOT_SEARCHED
+    _, together, slow = explain(claim, resource_slice(*devices)).details
+    assert together.details[0].text.endswith("have at most 8 values, 9 are needed")
+    assert together.details[0].details[0].text == "would fit with count: 8 (tried)"
+    assert slow.code is Code.SLOW_SEARCH
 
 
-def test_one_request_with_too_many_combinations_is_left_to_the_scheduler() -> None:
-    """The counter is enough for the nine last devices, which the search does not reach."""
+def test_devices_that_the_scheduler_would_not_find_in_time() -> None:
+    """The counter is enough for the nine last devices, which its search does not reach."""
 
     def using(amount: int) -> Any:
         return [{"counterSet": "s", "counters": {"n": {"value": str(amount)}}}]
@@ -350,8 +355,9 @@ def test_one_request_with_too_many_combinations_is_left_to_the_scheduler() -> No
     counters = resource_slice(name="counters", resourceSliceCount=2)
     counters["spec"]["sharedCounters"] = [{"name": "s", "counters": {"n": {"value": "9"}}}]
     claim = resource_claim("c", wanted(count=9))
-    (request,) = explain(claim, counters, resource_slice(*devices, resourceSliceCount=2)).details
-    assert request.code is Code.NOT_SEARCHED, request.text
+    fits, slow = explain(claim, counters, resource_slice(*devices, resourceSliceCount=2)).details
+    assert (fits.code, slow.code) == (Code.FITS, Code.SLOW_SEARCH)
+    assert 'likely to report "timed out trying to allocate devices"' in slow.text
 
 
 def test_a_change_that_does_not_help_is_not_suggested() -> None:
@@ -401,8 +407,9 @@ def test_a_constraint_that_excludes_the_combination() -> None:
         "devices match, but no node has enough devices that satisfy the constraints",
         (
             f"matchAttribute {DRIVER}/numa needs equal values; devices for r0 have 0, 1; "
-            "devices for r1 have 0, 1"
+            "devices for r1 have 0, 1; at most 1 free device has a value on one node, 2 are needed"
         ),
+        "would fit without request r1 (tried)",
         "would fit without this constraint (tried)",
     ]
 
@@ -777,7 +784,7 @@ def test_pods_are_read_where_devices_need_cpu_of_their_node() -> None:
     cluster = ClusterSnapshot(whole=True)
     snapshots.read(server, cluster, "", pytest.fail)
     assert server.pods_of == [{"fieldSelector": "spec.nodeName=node-1"}]
-    assert cluster.used_by_pods() == {"node-1": {"pods": 10**9}}
+    assert cluster.fleet().used == {"node-1": {"pods": 10**9}}
 
 
 def test_a_template_that_may_not_be_listed_is_not_missing() -> None:
@@ -838,7 +845,8 @@ def test_the_output_of_kubectl_for_a_large_cluster_is_read(tmp_path: Path) -> No
     items = [node(), resource_slice({"name": "a"}), resource_claim("mine", wanted())]
     file.write_text(json.dumps({"kind": "List", "items": items}) + " " * MANIFESTS.size)
     cluster, subject = ClusterSnapshot(whole=False), Subject("ResourceClaim", "default", "mine")
-    assert from_files([str(file)], subject, cluster, pytest.fail) == items[-1]
+    read_files([str(file)], cluster, pytest.fail)
+    assert find(subject, cluster) == items[-1]
 
 
 def test_a_claim_is_used_by_pods_that_reserved_it_and_others_wait() -> None:

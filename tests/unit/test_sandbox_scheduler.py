@@ -9,11 +9,11 @@ from typing import Any
 import pytest
 
 from dra_core.allocation.devices import Devices
-from dra_core.allocation.nodes import matches_node
+from dra_core.allocation.nodes import check_node, matches_node
 from dra_core.allocation.reasons import SelectorFailed, Unschedulable
 from dra_core.allocation.search import search
 from dra_core.wire import claim_from_json, read, tables
-from dra_sandbox.scheduler.nodes import Usage, check_node
+from dra_sandbox.scheduler.nodes import Usage
 from dra_sandbox.scheduler.placement import place
 
 DRIVER = "gpu.example.com"
@@ -56,7 +56,7 @@ def chosen(devices: Devices, *requests: dict[str, Any], **more: Any) -> list[tup
     ]
     spec = {"devices": {"requests": listed, **more}}
     claim = claim_from_json({"metadata": {"name": "claim"}, "spec": spec})
-    found = search([claim], {"gpu": CLASS}, devices.pools_for(NODE), devices)
+    found = search([claim], {"gpu": CLASS}, NODE, devices)
     return [(option.name, str(offer.id.device)) for option, offer in found]
 
 
@@ -87,7 +87,7 @@ def test_a_selector_that_fails_on_another_suitable_node_ends_scheduling() -> Non
         exactly = {"deviceClassName": "gpu", "selectors": [{"cel": {"expression": expression}}]}
         requests = {"devices": {"requests": [{"name": "r", "exactly": exactly}]}}
         claim = claim_from_json({"metadata": {"name": "c", "uid": "c"}, "spec": requests})
-        return place({"spec": {"containers": []}}, [claim], cluster).node
+        return place({"metadata": {}, "spec": {"containers": []}}, [claim], cluster).node
 
     model = f'device.attributes["{DRIVER}"].model'
     with pytest.raises(SelectorFailed, match="no such key: model"):
@@ -174,17 +174,8 @@ def test_a_constraint_that_excludes_one_of_all_devices_is_an_error() -> None:
         {"name": "all", "deviceClassName": "gpu", "allocationMode": "All"},
         {"name": "one", "deviceClassName": "gpu"},
     ]
-    with pytest.raises(Unschedulable, match="violates a constraint"):
+    with pytest.raises(Unschedulable, match="constraint would not be satisfied"):
         chosen(devices, {"name": "r", "firstAvailable": options}, constraints=[same])
-
-
-def test_a_long_search_is_stopped() -> None:
-    devices = devices_with(
-        *({"name": f"d{i}", "attributes": {"card": {"int": i % 2}}} for i in range(40))
-    )
-    same = {"matchAttribute": f"{DRIVER}/card"}
-    with pytest.raises(Unschedulable, match="attempts"):
-        chosen(devices, {"name": "r", "exactly": {"count": 21}}, constraints=[same])
 
 
 @pytest.mark.parametrize(
@@ -211,10 +202,6 @@ def test_node_selectors(requirement: dict[str, Any], matches: bool) -> None:
         ({"nodeSelector": {"zone": "b"}}, "nodeSelector"),
         ({"containers": [{"resources": {"requests": {"cpu": "1500m"}}}]}, "insufficient cpu"),
         ({"containers": [{"resources": {"requests": {"a.b/c": "1"}}}]}, "insufficient a.b/c"),
-        (
-            {"topologySpreadConstraints": [{"whenUnsatisfiable": "DoNotSchedule"}]},
-            "does not support",
-        ),
     ],
 )
 def test_why_a_pod_does_not_fit_a_node(spec: dict[str, Any], reason: str) -> None:

@@ -8,7 +8,7 @@ from typing import Any
 
 import pytest
 
-from dra_cli.inputs.cluster import Subject, from_files
+from dra_cli.inputs.cluster import Subject, find, read_files
 from dra_cli.outputs import explanations
 from dra_core.allocation.reasons import Code, Finding
 from dra_core.cluster.progress import explain_pod
@@ -24,8 +24,8 @@ def explain(mistake: Mistake, folder: Path, *objects: Any) -> Finding:
     file.write_text(json.dumps({"kind": "List", "items": objects}))
     cluster = ClusterSnapshot(whole=False)
     names = [str(name) for name in [*mistake.files, file]]
-    pod = from_files(names, Subject("Pod", "default", "mine"), cluster, pytest.fail)
-    return explain_pod(pod, cluster)
+    read_files(names, cluster, pytest.fail)
+    return explain_pod(find(Subject("Pod", "default", "mine"), cluster), cluster)
 
 
 @pytest.mark.parametrize("name", MISTAKES)

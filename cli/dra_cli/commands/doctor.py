@@ -13,6 +13,7 @@ import click
 from dra_cli.inputs import api_facts, cluster, node_folders
 from dra_cli.inputs.connection import connect
 from dra_cli.outputs import doctor_reports
+from dra_core import times
 from dra_core.cluster.snapshot import ClusterSnapshot
 from dra_core.doctor import cluster as checks
 from dra_core.doctor import node as node_checks
@@ -77,11 +78,7 @@ def doctor(
 
     Works with all DRA drivers and Kubernetes 1.34 or newer, and changes nothing. To check the
     folders of the kubelet, drivers and container runtime, run it with --node as root on a node.
-    With -f, it reads files instead of a cluster, such as the output of:
-
-    \b
-    kubectl get -A -o json deviceclasses,resourceslices,resourceclaims,devicetaintrules,\\
-      nodes,pods,events
+    With -f, it reads files instead of a cluster, such as the output of dra snapshot.
 
     Exit status: 0 without errors (there may be warnings), 1 with errors, 2 if the objects cannot be
     read, or for invalid options.
@@ -93,7 +90,7 @@ def doctor(
     elif files:
         snapshot = ClusterSnapshot(whole=False)
         cluster.read_files(files, snapshot, notices.append)
-        found = _examined(snapshot, min_age, notices)
+        server, found = _files(snapshot, min_age, notices)
     else:
         server, found = _server(connection, min_age, notices)
     if output == "json":
@@ -115,6 +112,25 @@ def _node(kubelet_root: Path, cdi: Sequence[Path], containerd: Path | None) -> l
         text = f"cannot read {error.filename}: {error.strerror}; run dra doctor --node as root"
         raise InvalidValue(text) from error
     return found
+
+
+def _files(
+    snapshot: ClusterSnapshot, min_age: int, notices: list[str]
+) -> tuple[ApiFacts | None, list[Finding]]:
+    """The output of ``dra snapshot`` is judged as at the time when it was taken."""
+    if not any(
+        map(snapshot.knows, ("ResourceSlice", "ResourceClaim", "DeviceClass", "DeviceTaintRule"))
+    ):
+        raise InvalidValue(
+            "the files contain no objects of resource.k8s.io, so nothing can be told; "
+            "dra snapshot writes all that is needed"
+        )
+    if not snapshot.header:
+        return None, _examined(snapshot, min_age, notices)
+    with cluster.valid("the snapshot"):
+        server, taken = ApiFacts(**snapshot.header["server"]), times.parse(snapshot.header["time"])
+        age = int((datetime.now(UTC) - taken).total_seconds())
+        return server, [*checks.examine_api(server), *_examined(snapshot, min_age + age, notices)]
 
 
 def _examined(snapshot: ClusterSnapshot, min_age: int, notices: list[str]) -> list[Finding]:

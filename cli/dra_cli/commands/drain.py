@@ -15,6 +15,7 @@ from typing import TYPE_CHECKING, Final
 
 import click
 
+from dra_cli.commands.drain_forecast import forecast
 from dra_cli.inputs import drained_pods
 from dra_cli.inputs.connection import connect, connection_error, server_options
 from dra_cli.inputs.named_devices import NamedDevices, tainted
@@ -101,7 +102,11 @@ _REASON: Final = click.option(
     metavar="N",
     help="How many pods may be terminating at a time. Default: 5.",
 )
-@click.option("--dry-run", is_flag=True, help="Only show what would happen.")
+@click.option(
+    "--dry-run",
+    is_flag=True,
+    help="Only show what would happen, and which pods would find no device.",
+)
 @click.option("-y", "--yes", is_flag=True, help="Do not ask for confirmation.")
 @click.option(
     "--timeout", callback=_seconds, metavar="DURATION", help="How long to wait. Default: no limit."
@@ -142,7 +147,10 @@ def drain(
         if max_terminating:
             spec["maxTerminating"] = max_terminating
         if dry_run:
-            return _preview(client, spec | _deadline(deadline, None), timeout)
+            status = _preview(client, spec | _deadline(deadline, None), timeout)
+            for line in () if status or wait else forecast(client, selected, _warn):
+                click.echo(line)
+            return status
         name = name or _default_name(selectors)
         begun = any(item.name == name and item.evict and not item.dry_run for item in existing)
         harmless = wait and deadline is None

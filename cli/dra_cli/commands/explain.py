@@ -1,50 +1,61 @@
-"""``dra explain``: explains why devices cannot be allocated for a pod or claim."""
+"""``dra explain``: explains why devices cannot be allocated for pods or a claim."""
 
 from __future__ import annotations
 
 import json
-from collections.abc import Sequence
-from typing import Final
+from collections.abc import Mapping, Sequence
+from dataclasses import replace
+from typing import TYPE_CHECKING
 
 import click
 
-from dra_cli.inputs import cluster
+from dra_cli.inputs import cluster, subjects
 from dra_cli.inputs.cluster import Subject
 from dra_cli.inputs.connection import connect, connection_error
-from dra_cli.inputs.servers import gates_off
+from dra_cli.inputs.servers import scheduler_options, set_scheduler
 from dra_cli.outputs import explanations
+from dra_core.allocation.neighbours import labels_of, selects
+from dra_core.allocation.reasons import Code, Finding
+from dra_core.cluster import workloads
 from dra_core.cluster.progress import explain_claim, explain_pod
-from dra_core.cluster.snapshot import ClusterSnapshot
-from dra_core.errors import DraError
+from dra_core.cluster.snapshot import ClusterSnapshot, namespace_of
+from dra_core.cluster.waiting import explain_waiting, explain_workload, is_pending
+from dra_core.errors import DraError, InvalidValue
+from dra_core.wire import JSON
 
-_KINDS: Final = {
-    **dict.fromkeys(("pod", "pods", "po"), "Pod"),
-    **dict.fromkeys(
-        ("claim", "claims", "resourceclaim", "resourceclaims"),
-        "ResourceClaim",
-    ),
-}
+if TYPE_CHECKING:
+    from dra_service.kube.client import ApiClient
 
 
 def _kinds(_context: click.Context, _: click.Parameter, incomplete: str) -> list[str]:
-    return [kind for kind in ("pod", "claim") if kind.startswith(incomplete)]
+    return [kind for kind in ("pod", "claim", "deployment", "job") if kind.startswith(incomplete)]
 
 
 def _names(context: click.Context, _: click.Parameter, incomplete: str) -> list[str]:
     given = context.params
     try:
         client, default = connect(given)
-        kind = _KINDS[given["what"].lower()]
-        found = cluster.names(client, kind, given.get("namespace") or default)
+        kind = subjects.kind_of(given["what"])
+        found = cluster.names(client, kind, given.get("namespace") or default) if kind else []
     except (DraError, LookupError):
         return []
     return [name for name in found if name.startswith(incomplete)]
 
 
+def _notice(text: str) -> None:
+    click.echo(f"dra: {text}", err=True)
+
+
 @click.command()
-@click.argument("what", metavar="pod|claim", shell_complete=_kinds)
-@click.argument("name", required=False, shell_complete=_names)
-@click.option("-n", "--namespace", help="Default: the namespace of the context, or 'default'.")
+@click.argument("what", required=False, metavar="[KIND|KIND/NAME]", shell_complete=_kinds)
+@click.argument("names", nargs=-1, metavar="[NAME]...", shell_complete=_names)
+@click.option(
+    "-n",
+    "--namespace",
+    help="Default: that of the context, or 'default'. With -f, also that of objects without one.",
+)
+@click.option("-A", "--all-namespaces", is_flag=True, help="List the pods of all namespaces.")
+@click.option("-l", "--selector", metavar="LABELS", help="List only pods with these labels.")
 @cluster.source_options
 @click.option(
     "-o",
@@ -54,64 +65,125 @@ def _names(context: click.Context, _: click.Parameter, incomplete: str) -> list[
     show_default=True,
     help="json: an object with 'code', 'text', 'facts' and 'details'.",
 )
-@click.option(
-    "--feature-gates",
-    default="",
-    metavar="NAME=true,…",
-    help="Feature gates of kube-scheduler. Default: all on, except DRAFractionalCapacityRange.",
-)
+@scheduler_options
 def explain(
     *,
-    what: str,
-    name: str | None,
+    what: str | None,
+    names: Sequence[str],
     namespace: str | None,
+    all_namespaces: bool,
+    selector: str | None,
     files: Sequence[str],
     output: str,
+    kubernetes_version: str | None,
     feature_gates: str,
     **connection: object,
 ) -> int:
-    """Explain why a pod or ResourceClaim gets no devices.
+    """Explain why pods or a ResourceClaim get no devices.
 
     Shows what the object waits for, why each device cannot be allocated (those that nearly fit come
-    first), and which changes of the request would help with the devices of the cluster.
+    first), and with which change the whole pod would fit. Without a name, lists the pods that wait
+    for devices, grouped by reason.
+
+    KIND is pod, claim, deployment, statefulset, replicaset, daemonset, job or cronjob. NAME can be
+    NAMESPACE/NAME; without KIND it is a pod.
 
     Works with all DRA drivers and Kubernetes 1.34 or newer, and changes nothing. With -f, it
-    reads files instead of a cluster: manifests, or the output of this command:
-
-    \b
-    kubectl get -A -o json pods,nodes,deviceclasses,resourceslices,resourceclaims
+    reads files instead of a cluster: manifests, or the output of dra snapshot.
 
     Exit status: 0 after an explanation, 1 if the object does not exist or cannot be read, 2 for
     invalid options.
     """
-    kind, slash, named = what.partition("/")
-    name = named if slash and name is None else name
-    if kind.lower() not in _KINDS or (slash and name != named):
-        raise click.UsageError(f"unknown object {what!r}; use pod/NAME or claim/NAME")
-    if not name:
-        raise click.UsageError(f"the name of the {kind} is missing")
-
-    def notice(text: str) -> None:
-        click.echo(f"dra: {text}", err=True)
-
-    snapshot = ClusterSnapshot(whole=not files, gates_off=gates_off(feature_gates))
+    named = list(subjects.parse([] if what is None else [what, *names]))
+    if named and (all_namespaces or selector is not None):
+        raise click.UsageError("-A and -l list pods; leave out the name, or use NAMESPACE/NAME")
+    labels = subjects.label_selector(selector or "")
+    snapshot = ClusterSnapshot(whole=not files)
+    set_scheduler(snapshot, kubernetes_version, feature_gates)
     try:
-        if files:
-            subject = Subject(_KINDS[kind.lower()], namespace or "default", name)
-            found = cluster.from_files(files, subject, snapshot, notice)
+        client, default = _read(files, connection, namespace or "", named, snapshot)
+        named = [replace(item, namespace=item.namespace or default) for item in named]
+        scope = "" if all_namespaces else default
+        if client:
+            found = [cluster.get(client, item) for item in named]
+            spaces = {item.namespace for item in named} or {scope}
+            cluster.from_server(client, snapshot, min(spaces) if len(spaces) == 1 else "", _notice)
         else:
-            client, default = connect(connection)
-            subject = Subject(_KINDS[kind.lower()], namespace or default, name)
-            found = cluster.from_server(client, subject, snapshot, notice)
-            snapshot.devices.gates_off = gates_off(feature_gates, snapshot.minor)
-        with cluster.valid(str(subject)):
-            explained = (explain_pod if subject.kind == "Pod" else explain_claim)(found, snapshot)
-            lines = [*explanations.lines(explained), *explanations.how_to_apply(explained, found)]
+            found = [cluster.find(item, snapshot) for item in named]
+        set_scheduler(snapshot, kubernetes_version, feature_gates)
+        with cluster.valid(", ".join(map(str, named)) or "the pods"):
+            pods = _pods(found, scope, labels, snapshot)
+            if client:
+                cluster.read_about(client, snapshot, [*pods, *found], _notice)
+            results = [_explain(item, snapshot) for item in found]
+            _print(results or [_list(pods, scope, snapshot)], found or [{}], output)
     except DraError as error:
-        notice(connection_error(error))
+        _notice(connection_error(error))
         return 1
-    if output == "json":
-        click.echo(json.dumps(explanations.to_json(explained), indent=2))
-    else:
-        click.echo("\n".join(lines))
     return 0
+
+
+def _read(
+    files: Sequence[str],
+    connection: Mapping[str, object],
+    namespace: str,
+    named: Sequence[Subject],
+    snapshot: ClusterSnapshot,
+) -> tuple[ApiClient | None, str]:
+    """Reads the files, or connects. Returns the namespace of objects that are named without one.
+
+    For a list of the pods in files, that is "" unless ``-n`` is given: all namespaces.
+    """
+    if not files:
+        client, default = connect(connection)
+        return client, namespace or default
+    namespace = namespace or next((item.namespace for item in named), "")
+    cluster.read_files(files, snapshot, _notice, namespace)
+    for text in cluster.unknown_kinds(snapshot):
+        _notice(text)
+    return None, namespace or ("default" if named else "")
+
+
+def _pods(found: Sequence[JSON], scope: str, labels: JSON, snapshot: ClusterSnapshot) -> list[JSON]:
+    """Returns the pending pods of the named workloads or, if nothing is named, those to list."""
+    if found:
+        owners = (item for item in found if item["kind"] in workloads.KINDS)
+        pods = [pod for item in owners for pod in workloads.pods_of(item, snapshot)]
+        return list(filter(is_pending, pods))
+    return [
+        pod
+        for pod in filter(is_pending, snapshot.objects.get("Pod", {}).values())
+        if scope in ("", namespace_of(pod))
+        and selects(labels, labels_of(pod))
+        and workloads.uses_devices(pod)
+    ]
+
+
+def _explain(item: JSON, snapshot: ClusterSnapshot) -> Finding:
+    if item["kind"] in workloads.KINDS:
+        if snapshot.whole and not snapshot.knows("Pod"):
+            raise InvalidValue(f"not allowed to list the pods of {workloads.title(item)}")
+        return explain_workload(item, snapshot)
+    return (explain_pod if item["kind"] == "Pod" else explain_claim)(item, snapshot)
+
+
+def _list(pods: Sequence[JSON], scope: str, snapshot: ClusterSnapshot) -> Finding:
+    if not snapshot.knows("Pod"):
+        raise InvalidValue(
+            "not allowed to list Pods; name one: dra explain pod NAME"
+            if snapshot.whole
+            else "the files contain no Pods; name an object, such as deployment/NAME or claim/NAME"
+        )
+    found = explain_waiting(pods, snapshot)
+    return replace(found, text=f"{found.text} in namespace {scope}") if scope else found
+
+
+def _print(results: Sequence[Finding], items: Sequence[JSON], output: str) -> None:
+    if output == "json":
+        whole = Finding(Code.PODS, f"{len(results)} objects", details=tuple(results))
+        click.echo(json.dumps(explanations.to_json(whole if results[1:] else results[0]), indent=2))
+        return
+    for result, item in zip(results, items, strict=True):
+        click.echo(
+            "\n".join([*explanations.lines(result), *explanations.how_to_apply(result, item)])
+        )

@@ -3,8 +3,8 @@
 from __future__ import annotations
 
 import contextlib
-from collections.abc import Callable, Iterator, Sequence
-from dataclasses import dataclass
+from collections.abc import Callable, Iterable, Iterator, Sequence
+from dataclasses import dataclass, replace
 from typing import TYPE_CHECKING, Final
 
 import click
@@ -12,10 +12,11 @@ from click.shell_completion import CompletionItem
 
 from dra_cli.inputs import api_facts
 from dra_cli.inputs.connection import server_options
-from dra_cli.inputs.documents import CLUSTER, load
+from dra_cli.inputs.documents import CLUSTER, Document, load
 from dra_core.allocation.nodes import requests
-from dra_core.cluster.snapshot import ClusterSnapshot
-from dra_core.errors import ApiNotFound, InvalidObject, InvalidValue
+from dra_core.cluster import circumstances, workloads
+from dra_core.cluster.snapshot import ClusterSnapshot, namespace_of
+from dra_core.errors import ApiForbidden, ApiNotFound, InvalidObject, InvalidValue, listed
 from dra_service.kube import snapshots
 from dra_service.kube.snapshots import CORE, JSON, RESOURCES, Notice
 
@@ -23,22 +24,19 @@ if TYPE_CHECKING:
     from dra_service.kube.client import ApiClient
 
 _EXTENDED: Final = "DRAExtendedResource"
-#: What to read besides the objects that decide about devices: URL path, kind, and what the
-#: explanation lacks if the user may not read it. ``{}`` is the namespace.
-_OPTIONAL: Final = (
-    (
-        f"{RESOURCES}/namespaces/{{}}/resourceclaimtemplates",
-        "ResourceClaimTemplate",
-        "missing ResourceClaimTemplates are not detected",
-    ),
-    (f"{CORE}/namespaces/{{}}/pods", "Pod", "pods that wait for a claim are not shown"),
-    (f"{CORE}/namespaces/{{}}/events", "Event", "errors reported by the kubelet are not shown"),
-)
+_APPS: Final = {kind: f"/apis/{version}" for kind, version in workloads.KINDS.items()}
+_ROOTS: Final = {"Pod": CORE, "Event": CORE, **_APPS}
+_KUEUE: Final = tuple(f"/apis/{circumstances.KUEUE}/{v}" for v in ("v1", "v1beta2", "v1beta1"))
+#: What an answer from files lacks without each kind.
+_NEEDED: Final = {
+    "ResourceClaim": "devices in use appear available",
+    "DeviceTaintRule": "devices that a rule taints appear available",
+}
 
 
 @dataclass(frozen=True, slots=True)
 class Subject:
-    """The pod or claim to explain. ``kind`` is Pod or ResourceClaim."""
+    """The pod, workload or claim to explain."""
 
     kind: str
     namespace: str
@@ -61,38 +59,68 @@ def source_options(command: Callable[..., int]) -> Callable[..., int]:
     return files(server_options(command))
 
 
-def from_server(
-    client: ApiClient, subject: Subject, cluster: ClusterSnapshot, notice: Notice
-) -> JSON:
-    """Returns the pod or claim, and adds related objects to ``cluster``. Raises ApiError."""
+def get(client: ApiClient, subject: Subject) -> JSON:
+    """Raises ApiError."""
     try:
-        found = client.request("GET", f"{_path(subject.kind, subject.namespace)}/{subject.name}")
+        found = client.request("GET", f"{path(subject.kind, subject.namespace)}/{subject.name}")
     except ApiNotFound as error:
         client.request("GET", f"{RESOURCES}/deviceclasses", {"limit": "1"})  # has it DRA at all?
         raise ApiNotFound(f"{subject} does not exist") from error
-    snapshots.read(client, cluster, subject.namespace, notice)
-    snapshots.read_beside_blocked(client, cluster, [found])
-    if subject.kind == "Pod" and any("/" in name for name in requests(found)):
+    return found | {"kind": subject.kind}
+
+
+def from_server(
+    client: ApiClient, cluster: ClusterSnapshot, namespace: str, notice: Notice, fallback: str = ""
+) -> None:
+    """Adds what decides about the pods of a namespace, or of all if it is "". Raises ApiError.
+
+    If the user may not read all namespaces, only that one or ``fallback`` is read.
+    """
+    own = namespace or fallback
+    snapshots.read(client, cluster, own, notice, all_pods=True)
+    if "Pod" in cluster.unlisted and own:
+        namespace = own
+        with contextlib.suppress(ApiForbidden):
+            cluster.add(snapshots.list_objects(client, path("Pod", own), "Pod"))
+            cluster.unlisted.remove("Pod")
+    kind, missing = "ResourceClaimTemplate", "missing ResourceClaimTemplates are not detected"
+    snapshots.read_if_allowed(client, cluster, path(kind, namespace), kind, notice, missing=missing)
+
+
+def read_about(
+    client: ApiClient, cluster: ClusterSnapshot, items: Sequence[JSON], notice: Notice
+) -> None:
+    """Adds what others have said about these pods and workloads. Raises ApiError."""
+    pods = [item for item in items if item["kind"] == "Pod"]
+    if any("/" in name for pod in pods for name in requests(pod)):
         stored = any(item.spec.extended_resource_name for item in cluster.classes.values())
         cluster.drops_extended_resources = not stored and api_facts.is_off(client, _EXTENDED)
-    for template, kind, missing in _OPTIONAL:
-        if kind == "Pod" and subject.kind == "Pod":
-            continue
-        query = {"fieldSelector": f"involvedObject.name={subject.name}"} if kind == "Event" else {}
-        path = template.format(subject.namespace)
-        snapshots.read_if_allowed(client, cluster, path, kind, notice, missing=missing, query=query)
-    return found
+    missing = "errors reported by the kubelet are not shown"
+    for namespace in sorted(set(map(namespace_of, pods))):
+        about = {pod["metadata"]["name"] for pod in pods if namespace_of(pod) == namespace}
+        field = f"name={min(about)}" if len(about) == 1 else "kind=Pod"
+        query, where = {"fieldSelector": f"involvedObject.{field}"}, path("Event", namespace)
+        if "Event" not in cluster.unlisted:
+            snapshots.read_if_allowed(
+                client, cluster, where, "Event", notice, missing=missing, query=query
+            )
+    for namespace in {namespace_of(item) for item in items if circumstances.is_queued(item)}:
+        for root in _KUEUE:
+            with contextlib.suppress(ApiNotFound, ApiForbidden):
+                where = f"{root}/namespaces/{namespace}/workloads"
+                cluster.add(snapshots.list_objects(client, where, "Workload"))
+                break
 
 
 def names(client: ApiClient, kind: str, namespace: str) -> list[str]:
-    """Returns the names of all pods, or all claims, in a namespace. Raises ApiError."""
-    pages = client.pages(_path(kind, namespace), {})
+    """Returns the names of all objects of a kind in a namespace. Raises ApiError."""
+    pages = client.pages(path(kind, namespace), {})
     return [item["metadata"]["name"] for page in pages for item in page["items"]]
 
 
-def _path(kind: str, namespace: str) -> str:
-    root, plural = (CORE, "pods") if kind == "Pod" else (RESOURCES, "resourceclaims")
-    return f"{root}/namespaces/{namespace}/{plural}"
+def path(kind: str, namespace: str = "") -> str:
+    scope = f"/namespaces/{namespace}" if namespace else ""
+    return f"{_ROOTS.get(kind, RESOURCES)}{scope}/{kind.lower()}s"
 
 
 @contextlib.contextmanager
@@ -108,25 +136,49 @@ def valid(source: str) -> Iterator[None]:
         ) from error
 
 
-def read_files(files: Sequence[str], cluster: ClusterSnapshot, notice: Notice) -> None:
+def documents(files: Sequence[str]) -> Iterator[Document]:
+    return (document for name in files for document in load(name, limits=CLUSTER))
+
+
+def in_namespace(document: Document, namespace: str) -> Document:
+    """Puts an object into the namespace, if it needs one and has none."""
+    kind, metadata = document.data.get("kind"), document.data.get("metadata")
+    needs = kind in (*_ROOTS, "ResourceClaim", "ResourceClaimTemplate", "Workload")
+    if namespace and needs and isinstance(metadata, dict) and not metadata.get("namespace"):
+        data = {**document.data, "metadata": metadata | {"namespace": namespace}}
+        return replace(document, data=data)
+    return document
+
+
+def add(found: Iterable[Document], cluster: ClusterSnapshot) -> None:
+    """Raises InvalidValue."""
+    for document in found:
+        with valid(document.source):
+            cluster.add([dict(document.data)])
+
+
+def read_files(
+    files: Sequence[str], cluster: ClusterSnapshot, notice: Notice, namespace: str = ""
+) -> None:
     """Adds all Kubernetes objects in the files to ``cluster``. Raises InvalidValue."""
-    for name in files:
-        for document in load(name, limits=CLUSTER):
-            with valid(document.source):
-                cluster.add([dict(document.data)])
+    add((in_namespace(item, namespace) for item in documents(files)), cluster)
     for text in cluster.devices.uncertain():
         notice(text)
 
 
-def from_files(
-    files: Sequence[str], subject: Subject, cluster: ClusterSnapshot, notice: Notice
-) -> JSON:
-    """Loads the files into ``cluster`` and returns the pod or claim. Raises InvalidValue."""
-    read_files(files, cluster, notice)
+def unknown_kinds(cluster: ClusterSnapshot) -> Iterator[str]:
+    """Yields a message for each kind that decides about devices and is not in the files."""
+    if not cluster.knows_nodes:
+        yield "the files contain no Nodes: taints, labels and resources of nodes are not checked"
+    for kind, effect in _NEEDED.items() if cluster.knows("ResourceSlice") else ():
+        if not cluster.knows(kind):
+            yield f"the files contain no {kind}s: {effect}"
+
+
+def find(subject: Subject, cluster: ClusterSnapshot) -> JSON:
+    """Returns an object of the files. Raises InvalidValue."""
     found = cluster.find(subject.kind, subject.namespace, subject.name)
     if found is None:
-        known = ", ".join("/".join(key) for key in cluster.objects.get(subject.kind, {})) or "none"
-        raise InvalidValue(f"{subject} is not in the files; they contain: {known}")
-    if not cluster.knows_nodes:
-        notice("the files contain no Nodes: taints, labels and resources of nodes are not checked")
+        known = listed(("/".join(key) for key in cluster.objects.get(subject.kind, {})), 10)
+        raise InvalidValue(f"{subject} is not in the files; they contain: {known or 'none'}")
     return found

@@ -8,6 +8,7 @@ from typing import Final
 import click
 
 from dra_core.allocation.gates import default_off
+from dra_core.cluster.snapshot import ClusterSnapshot
 from dra_core.errors import InvalidValue
 from dra_core.schema.servers import DEFAULT_MINOR, GATES, Server, newer_notice, server
 
@@ -38,7 +39,29 @@ def gates_off(gates: str, minor: int = DEFAULT_MINOR) -> frozenset[str]:
     """
     known = _parsed(gates)
     server(_VERSIONS[-1], dict.fromkeys(known, True))  # older versions can have them off
-    return default_off(minor) - known.keys() | {gate for gate, on in known.items() if not on}
+    return default_off(minor).difference(known) | {gate for gate, on in known.items() if not on}
+
+
+def scheduler_options(command: Callable[..., int]) -> Callable[..., int]:
+    version = click.option(
+        "--kubernetes-version",
+        metavar="VERSION",
+        help=f"Version of kube-scheduler. Default: that of the cluster, or 1.{DEFAULT_MINOR}.",
+    )
+    gates = click.option(
+        "--feature-gates",
+        default="",
+        metavar="NAME=true,…",
+        help="Feature gates of kube-scheduler. Default: all on, except DRAFractionalCapacityRange.",
+    )
+    return version(gates(command))
+
+
+def set_scheduler(cluster: ClusterSnapshot, version: str | None, gates: str) -> None:
+    """Applies :func:`scheduler_options`. Raises InvalidValue if they are invalid."""
+    if version:
+        cluster.minor = target_server(version, "").minor
+    cluster.devices.gates_off = gates_off(gates, cluster.minor)
 
 
 def target_server(version: str, gates: str) -> Server:

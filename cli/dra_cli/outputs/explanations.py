@@ -4,17 +4,25 @@ from __future__ import annotations
 
 import textwrap
 from collections.abc import Iterator, Mapping
-from typing import Any
+from typing import Any, Final
 
 import yaml
 
 from dra_core.allocation.reasons import Code, Finding
 
+#: More requests that fit are not listed one by one.
+_FITTING: Final = 4
+
 
 def lines(finding: Finding, depth: int = 0) -> Iterator[str]:
     yield "  " * depth + " ".join(finding.text.split())
+    fitting = [detail for detail in finding.details if detail.code is Code.FITS]
+    folded = len(fitting) > _FITTING and finding.code is not Code.PODS
+    if folded:
+        yield "  " * (depth + 1) + f"{len(fitting)} requests fit, each on its own"
     for detail in finding.details:
-        yield from lines(detail, depth + 1)
+        if not (folded and detail.code is Code.FITS):
+            yield from lines(detail, depth + 1)
 
 
 def how_to_apply(finding: Finding, subject: Mapping[str, Any]) -> Iterator[str]:
@@ -22,7 +30,7 @@ def how_to_apply(finding: Finding, subject: Mapping[str, Any]) -> Iterator[str]:
 
     The requests of a claim are immutable, so the hint names the claim or template to recreate.
     """
-    entries = subject["spec"].get("resourceClaims") or []
+    entries = (subject.get("spec") or {}).get("resourceClaims") or []
     templates = {entry["name"]: entry.get("resourceClaimTemplateName") for entry in entries}
     objects = {entry.get("resourceClaimName"): "" for entry in entries}
     for made in (subject.get("status") or {}).get("resourceClaimStatuses") or []:
@@ -48,6 +56,8 @@ def _claim_instead(facts: Mapping[str, Any]) -> Iterator[str]:
 def _changed_claims(finding: Finding) -> Iterator[object]:
     if finding.code is Code.CHANGE:
         yield finding.facts["claim"]
+    if finding.code is Code.POD_CHANGE:
+        yield from finding.facts["claims"]
     for detail in finding.details:
         yield from _changed_claims(detail)
 

@@ -4,16 +4,18 @@ from __future__ import annotations
 
 import difflib
 from collections.abc import Iterator, Mapping
+from dataclasses import replace
 from typing import Final
 
 from dra_core.allocation import gates
-from dra_core.allocation.reasons import Code, Reason
+from dra_core.allocation.reasons import Aborted, Code, Reason
 from dra_core.model.devices import Capacity, Device, RequestPolicy, RequestRange
 from dra_core.model.requests import ExactRequest
 from dra_core.quantity import Format, Quantity
 
 _NO_POLICY: Final = RequestPolicy()
 _NONE: Final = Quantity.parse("0")
+_INT64_MAX: Final = 2**63 - 1
 
 
 def wanted(request: ExactRequest) -> Mapping[str, Quantity]:
@@ -28,6 +30,7 @@ def consumption(
     A capacity that is not requested uses the policy's default, or else the full capacity. None
     means that the request exceeds the policy's maximum. With ``fractions`` (the feature gate
     DRAFractionalCapacityRange), ``validRange`` is applied in thousandths, not in whole units.
+    Raises Aborted if an amount is negative, or overflows when it is rounded.
     """
     amounts = wanted(request)
     return {
@@ -38,36 +41,76 @@ def consumption(
 
 def _consumed(amount: Quantity | None, capacity: Capacity, fractions: bool) -> Quantity | None:
     policy = capacity.request_policy or _NO_POLICY
+    allowed = policy.valid_range
     if amount is None:
-        return policy.default or capacity.value
-    if policy.valid_range is not None:
-        return _in_range(amount, policy.valid_range, fractions)
-    if policy.valid_values:
-        return next((value for value in policy.valid_values if not value < amount), None)
-    return amount
+        found = policy.default or capacity.value
+    elif allowed is not None and allowed.minimum is not None:
+        found = _rounded(amount, allowed.minimum, allowed, fractions)
+    else:
+        found = next((value for value in policy.valid_values if not value < amount), amount)
+    if found.sign() < 0:
+        raise Aborted(f"capacity value {found} is negative")
+    if found is policy.default or (found is amount and found == policy.default):
+        return found
+    if allowed is not None:
+        return found if _is_in_range(found, allowed, fractions) else None
+    return found if not policy.valid_values or found in policy.valid_values else None
 
 
-def _in_range(amount: Quantity, allowed: RequestRange, fractions: bool) -> Quantity | None:
-    """Rounds the amount up to the next value that ``validRange`` allows."""
-    if allowed.minimum is not None and amount < allowed.minimum:
-        amount = allowed.minimum
-    elif allowed.minimum is not None and allowed.step is not None:
-        limits = (allowed.minimum, allowed.step, allowed.maximum or allowed.step)
-        if fractions and all(map(_is_in_thousandths, limits)):
-            if not _is_in_thousandths(amount):
-                return None
-            start, step = allowed.minimum.milli_value(), allowed.step.milli_value()
-            steps = -(-(amount.milli_value() - start) // step)
-            amount = Quantity.of_milli(start + steps * step, allowed.step.format)
-        else:
-            start, step = allowed.minimum.value(), allowed.step.value()
-            steps = -(-(amount.value() - start) // step)
-            amount = Quantity.whole(start + steps * step, allowed.step.format)
-    return None if allowed.maximum is not None and allowed.maximum < amount else amount
+def _rounded(amount: Quantity, low: Quantity, allowed: RequestRange, fractions: bool) -> Quantity:
+    """Rounds the amount up to the next step of ``validRange``, in 64 bits as the scheduler does."""
+    if amount < low:
+        return low
+    if allowed.step is None:
+        return amount
+    milli = fractions and _counts_thousandths(allowed)
+    number = Quantity.milli_value if milli else Quantity.value
+    start, step = number(low), number(allowed.step)
+    fits = _is_in_thousandths(amount) if milli else not Quantity.whole(_INT64_MAX) < amount
+    if fits and step:
+        found = start - (start - number(amount)) // step * step
+        if found <= _INT64_MAX and milli and found % 1000:
+            return Quantity.of_milli(found, allowed.step.format)
+        if found <= _INT64_MAX:
+            return Quantity.whole(found // 1000 if milli else found, allowed.step.format)
+    raise Aborted(
+        f"capacity request {amount} cannot be represented in steps of {allowed.step} from {low}"
+    )
+
+
+def _is_in_range(amount: Quantity, allowed: RequestRange, fractions: bool) -> bool:
+    if allowed.maximum is not None and allowed.maximum < amount:
+        return False
+    if allowed.step is None:
+        return True
+    milli = fractions and _counts_thousandths(allowed)
+    if milli and not _is_in_thousandths(amount):
+        return False
+    number = Quantity.milli_value if milli else Quantity.value
+    return not (number(amount) - number(allowed.minimum or _NONE)) % (number(allowed.step) or 1)
+
+
+def _counts_thousandths(allowed: RequestRange) -> bool:
+    limits = filter(None, (allowed.minimum, allowed.maximum, allowed.step))
+    return all(map(_is_in_thousandths, limits)) and (allowed.step or _NONE).sign() > 0
 
 
 def _is_in_thousandths(amount: Quantity) -> bool:
-    return amount.nanos % 10**6 == 0
+    return amount == Quantity.of_milli(amount.milli_value())
+
+
+def qualified(request: ExactRequest, device: Device, driver: str) -> ExactRequest:
+    """Renames requested capacities to the device's names, with or without the driver's domain.
+
+    The scheduler takes both forms for the same from 1.38 on.
+    """
+    if request.capacity is None:
+        return request
+    names = {name.removeprefix(f"{driver}/"): name for name in device.capacity}
+    amounts = {names.get(n.removeprefix(f"{driver}/"), n): v for n, v in wanted(request).items()}
+    if len(amounts) < len(wanted(request)):
+        raise Aborted("a capacity is requested both with and without the driver domain")
+    return replace(request, capacity=replace(request.capacity, requests=amounts))
 
 
 def total_refusals(
@@ -82,6 +125,8 @@ def total_refusals(
     for name in amounts:
         if name not in device.capacity:
             yield _missing(name, device)
+    if not amounts.keys() <= device.capacity.keys():
+        return
     for name, amount in consumption(request, device, fractions=fractions).items():
         capacity = device.capacity[name]
         if amount is not None and not capacity.value < amount:
@@ -89,7 +134,7 @@ def total_refusals(
         asked = str(amounts.get(name, capacity.value))
         facts = {"capacity": name, "available": str(capacity.value), "requested": asked}
         facts |= {"possible": str(_possible(capacity, consumed.get(name, 0)))}
-        if amount is None and not fractions and _consumed(amounts[name], capacity, True):
+        if amount is None and not fractions and _fits_in_fractions(amounts.get(name), capacity):
             text = f"{name}: {asked} needs the feature gate {gates.FRACTIONS}, which is off"
             yield Reason(Code.FEATURE_GATE, text, text, facts={"gate": gates.FRACTIONS})
         elif amount is None:
@@ -99,7 +144,7 @@ def total_refusals(
                 "without the capacity requested",
                 f"{name}: at most {limit} can be requested, requested {asked}",
                 facts=facts | {"available": str(limit)},
-                distance=_ratio(amounts[name], limit),
+                distance=_ratio(amounts.get(name, capacity.value), limit),
             )
         else:
             rounded = "" if str(amount) == asked else f" (rounded up to {amount})"
@@ -110,6 +155,13 @@ def total_refusals(
                 facts=facts,
                 distance=_ratio(amount, capacity.value),
             )
+
+
+def _fits_in_fractions(amount: Quantity | None, capacity: Capacity) -> bool:
+    try:
+        return _consumed(amount, capacity, True) is not None
+    except Aborted:
+        return False
 
 
 def _missing(name: str, device: Device) -> Reason:

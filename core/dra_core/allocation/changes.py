@@ -13,19 +13,27 @@ from dra_core.model.requests import CapacityRequirements, ExactRequest
 from dra_core.model.taints import DeviceToleration
 from dra_core.quantity import Quantity
 
+#: How many values of the devices are tried in place of the one in a selector.
+_VALUES: Final = 8
 
-def changes(reasons: Sequence[Reason]) -> Iterator[Change]:
-    """Yields changes to a request that would make a rejected device fit, the smallest first.
 
-    Yields nothing if no change can help (e.g. the device is in use), or if several selector
-    conditions are false, which suggests that the user wants a different device.
+def changes(variants: Sequence[Sequence[Reason]]) -> Iterator[Change]:
+    """Yields changes to a request that would make rejected devices fit, the smallest first.
+
+    ``variants`` has the same reasons for devices with different values. Yields nothing if no change
+    can help (e.g. the device is in use), or if several selector conditions are false, which
+    suggests that the user wants a different device.
     """
-    codes = [reason.code for reason in reasons]
+    codes = [reason.code for reason in variants[0]]
     if codes.count(Code.SELECTOR) > 1 or any(code not in _CHANGES for code in codes):
         return
-    alternatives = [_CHANGES[reason.code](reason) for reason in reasons]
-    for combination in itertools.product(*alternatives):
-        yield Change(" and ".join(item.text for item in combination), _all(combination))
+    found: dict[str, Change] = {}
+    for reasons in sorted(variants, key=lambda item: max(r.distance for r in item))[:_VALUES]:
+        alternatives = [_CHANGES[reason.code](reason) for reason in reasons]
+        for combination in itertools.product(*alternatives):
+            text = " and ".join(item.text for item in combination)
+            found.setdefault(text, Change(text, _all(combination)))
+    yield from sorted(found.values(), key=lambda change: "without" in change.text.split())
 
 
 def _all(combination: Sequence[Change]) -> Callable[[ExactRequest], ExactRequest]:

@@ -3,101 +3,248 @@
 from __future__ import annotations
 
 import difflib
+import functools
+import itertools
+from collections import Counter
 from collections.abc import Iterator, Sequence
 from dataclasses import replace
+from typing import Final
 
+from dra_core.allocation import pod_changes
 from dra_core.allocation.devices import PublishedDevice
 from dra_core.allocation.groups import grouped
-from dra_core.allocation.places import Places
-from dra_core.allocation.reasons import Code, Finding
+from dra_core.allocation.nodes import container_requests, containers_of
+from dra_core.allocation.offers import items
+from dra_core.allocation.places import Result
+from dra_core.allocation.reasons import Code, Finding, SelectorFailed
+from dra_core.allocation.request_trials import count_edit
 from dra_core.allocation.requests import Option, options
 from dra_core.allocation.selector_reasons import value_text
-from dra_core.allocation.trials import change_finding, with_devices
+from dra_core.allocation.trials import Edit, Trials
 from dra_core.cel import CelError
 from dra_core.errors import listed
 from dra_core.model.claims import DEVICES_MAX, Claim
-from dra_core.model.requests import DeviceConstraint
+from dra_core.model.devices import AttributeValue
+from dra_core.model.requests import DeviceClaim, DeviceConstraint
 
-_DISTINCT = "distinctAttribute", "different values"
+#: For how many nodes that the pod cannot run on a change of the pod is tried.
+_POD_NODES: Final = 10
+
+#: The devices that fit each request or subrequest.
+_Fitting = dict[Option, list[PublishedDevice]]
 
 
-def explain_together(claims: Sequence[Claim], places: Places) -> Finding:
-    """Names a node that has devices for all claims together, or explains why there is none."""
-    for claim in claims:
+def explain_together(result: Result, trials: Trials) -> Finding:
+    """Explains why no node has devices for all claims together."""
+    for claim in trials.claims:
         requests = claim.spec.devices.requests
         choices = (filter(None, (r.exactly, *r.first_available)) for r in requests)
-        count = sum(min(item.device_count for item in items) for items in choices)
+        count = sum(min(item.device_count for item in found) for found in choices)
         if count > DEVICES_MAX:
             text = f"requests {count} devices, but a claim can have at most {DEVICES_MAX}"
             return Finding(Code.COMBINATION, f"claim {claim.metadata.name} {text}; use two claims")
-    found = places.find_node(claims, places.nodes.values())
-    if found.node:
-        text = f"node {found.node} has devices for all requests"
-        return Finding(Code.FITS, text, {"node": found.node})
-    if found.short:
-        return Finding(Code.NODE_RESOURCES, f"devices fit, but {found.short}")
-    if not found.complete:
+    if result.short:
+        return Finding(Code.NODE_RESOURCES, f"devices fit, but {result.short}")
+    if not result.complete:
         return Finding(
             Code.NOT_SEARCHED,
             "each request fits alone, but the search for a node with devices for all requests "
             "reached its limit; kube-scheduler may still find one",
         )
-    text = "each request fits alone, but no node has enough devices for all of them together"
-    if any(claim.spec.devices.constraints for claim in claims):
-        text = "devices match, but no node has enough devices that satisfy the constraints"
-    if found.failed:
-        text = f"a CEL evaluation error aborts the allocation: {found.error}"
-    code = Code.SELECTOR_ERROR if found.failed else Code.COMBINATION
-    return Finding(code, text, details=tuple(_constraints(claims, places)))
-
-
-def _constraints(claims: Sequence[Claim], places: Places) -> Iterator[Finding]:
-    """Yields a finding for each constraint whose correction or removal makes the claims fit."""
-    for claim in claims:
-        for constraint in claim.spec.devices.constraints:
-            devices = [
-                (option, device)
-                for request in claim.spec.devices.requests
-                for option in options(claim, request, places.classes, places.devices.gates_off)
-                if option.is_in(constraint.requests)
-                for device in grouped(option, places)[0]
-            ]
-            for text, changed in _changes(constraint, devices):
-                others = (changed if c is constraint else c for c in claim.spec.devices.constraints)
-                kept = replace(claim.spec.devices, constraints=tuple(filter(None, others)))
-                trial = with_devices(claim, kept)
-                all_claims = [trial if item is claim else item for item in claims]
-                if places.find_node(all_claims, places.nodes.values()).node:
-                    change = change_finding(text, trial)
-                    yield _constraint(constraint, devices, change)
-                    break
-
-
-def _changes(
-    constraint: DeviceConstraint, devices: Sequence[tuple[Option, PublishedDevice]]
-) -> Iterator[tuple[str, DeviceConstraint | None]]:
-    """Yields possible fixes for a constraint, each as a description and the new constraint.
-
-    If the attribute name looks misspelt, the first fix corrects it. The last fix removes the
-    constraint, so its new constraint is None.
-    """
-    attribute = _attribute(constraint)
-    if similar := _similar(attribute, devices):
-        corrected = (
-            replace(constraint, match_attribute=similar)
-            if constraint.match_attribute
-            else replace(constraint, distinct_attribute=similar)
+    places = trials.places
+    fitting: _Fitting = {
+        option: grouped(option, places)[0]
+        for claim in trials.claims
+        for request in claim.spec.devices.requests
+        for option in options(claim, request, places.classes, places.devices.features)
+    }
+    details = [found for claim in trials.claims for found in _constraints(claim, fitting, trials)]
+    code, text = Code.COMBINATION, "devices match, but no node has enough devices that satisfy"
+    text += " the constraints"
+    if isinstance(result.failure, SelectorFailed):
+        code, text = (
+            Code.SELECTOR_ERROR,
+            f"a CEL evaluation error aborts the allocation: {result.error}",
         )
-        yield f"with {similar} instead of {attribute}", corrected
-    yield "without this constraint", None
+    elif result.failure:
+        code = Code.ALLOCATOR_ERROR
+        text = f"an error ends the scheduler's attempt for all nodes: {result.error}"
+    elif not details:
+        text = "each request fits alone, but no node has enough devices for all of them together"
+        text += _supply(fitting, trials)
+    if not details:
+        details += remedies([], trials)
+    return Finding(code, text, details=tuple(details))
+
+
+def _supply(fitting: _Fitting, trials: Trials) -> str:
+    """Says what the requests lack: a common node, or enough devices there."""
+    certain = {option: found for option, found in fitting.items() if "/" not in option.name}
+    nodes = {
+        option: Counter(n["metadata"]["name"] for item in found for n in trials.places.of(item))
+        for option, found in certain.items()
+    }
+    enough = {
+        option: [name for name, count in found.items() if count >= option.request.device_count]
+        for option, found in nodes.items()
+    }
+    if len(enough) < 2:
+        return ""
+    common = set.intersection(*map(set, enough.values()))
+    if not common:
+        shown = {listed(names): option for option, names in enough.items()}
+        return ": " + "; ".join(f"request {o.name} fits on {names}" for names, o in shown.items())
+    for option, found in certain.items():
+        own = set(found)
+        rivals = [o for o in certain if own.issuperset(certain[o]) and not o.request.admin_access]
+        needed = sum(o.request.device_count for o in rivals)
+        most = max(nodes[option][name] for name in common)
+        if most < needed and not any(item.device.allow_multiple_allocations for item in found):
+            free = f"{len(found)} are free, but no node has {needed}"
+            free = free if len(found) >= needed else f"at most {most} are free on one node"
+            return f": requests {listed(o.name for o in rivals)} need {needed} devices; {free}"
+    return ""
+
+
+def remedies(base: Sequence[Edit], trials: Trials) -> tuple[Finding, ...]:
+    """Suggests the edits in ``base``, or these and one more, if the pod then fits."""
+    if base and (found := trials.tried(base)):
+        return found
+    if found := _fewer(base, trials):
+        return found
+    others = (
+        [edit]
+        for claim in trials.claims
+        for edit in (*_without_twin(claim, trials), *_without_constraints(claim))
+    )
+    refused = itertools.islice(trials.places.refused, _POD_NODES)
+    of_pod = (pod_changes.for_node(trials.places, name) for name in refused)
+    for edits in filter(None, itertools.chain(others, of_pod)):
+        if found := trials.tried([*base, *edits]):
+            return found
+    return ()
+
+
+def _fewer(base: Sequence[Edit], trials: Trials) -> tuple[Finding, ...]:
+    """Lowers the count of one request, of the largest first."""
+    wanted = [
+        (DEVICES_MAX + 1 if exact.allocation_mode == "All" else exact.device_count, claim, r, exact)
+        for claim in trials.claims
+        for r in claim.spec.devices.requests
+        if (exact := r.exactly)
+    ]
+    for count, claim, request, exact in sorted(wanted, key=lambda item: -item[0]):
+        edit = functools.partial(count_edit, claim, request.name, exact)
+        others = [e for e in base if e.where != edit(1).where or "count:" not in e.text]
+        if found := trials.largest(edit, min(count - 1, DEVICES_MAX), others):
+            return found if others or len(wanted) == 1 else (_named(found[0], request.name),)
+    for resource in trials.places.backed if trials.places.pod else ():
+        amounts = (
+            container_requests(c).get(resource) for c in containers_of(trials.places.pod or {})
+        )
+        most = min(max(amount.value() for amount in amounts if amount) - 1, DEVICES_MAX)
+        if found := trials.largest(functools.partial(pod_changes.at_most, resource), most, base):
+            return found
+    return ()
+
+
+def _named(change: Finding, request: str) -> Finding:
+    return replace(change, text=change.text.replace(" (tried)", f" in request {request} (tried)"))
+
+
+def _without_twin(claim: Claim, trials: Trials) -> Iterator[Edit]:
+    """Drops the last request, and those tied to it, if the claim has others just like them."""
+    devices = claim.spec.devices
+    names = {request.name for request in devices.requests[-1:]}
+    names.update(*(c.requests for c in devices.constraints if not names.isdisjoint(c.requests)))
+    kept = tuple(request for request in devices.requests if request.name not in names)
+    shapes = [replace(request, name="") for request in kept]
+    pod = trials.places.pod
+    uses = (
+        [(c.get("resources") or {}).get("claims") or [] for c in containers_of(pod)] if pod else []
+    )
+    named = {entry.get("request") for entries in uses for entry in entries}
+    named.update(n.partition("/")[0] for config in devices.config for n in config.requests)
+    named.update(n.partition("/")[0] for c in devices.constraints for n in c.requests if "/" in n)
+    twins = all(replace(r, name="") in shapes for r in devices.requests if r.name in names)
+    if twins and names and names.isdisjoint(named):
+
+        def apply(old: DeviceClaim) -> DeviceClaim:
+            left = ((c, tuple(n for n in c.requests if n not in names)) for c in old.constraints)
+            return replace(
+                old,
+                requests=tuple(request for request in old.requests if request.name not in names),
+                constraints=tuple(replace(c, requests=n) for c, n in left if n or not c.requests),
+            )
+
+        text = f"without request{'s' * (len(names) > 1)} {' and '.join(sorted(names))}"
+        yield Edit(text, f"claim {claim.metadata.name}", claim, apply)
 
 
 def _attribute(constraint: DeviceConstraint) -> str:
     return constraint.match_attribute or constraint.distinct_attribute or ""
 
 
-def _similar(attribute: str, devices: Sequence[tuple[Option, PublishedDevice]]) -> str | None:
-    if any(_value(attribute, *item) for item in devices):
+def _alike(claim: Claim) -> list[list[DeviceConstraint]]:
+    """Groups the claim's constraints by kind and attribute."""
+    found: dict[object, list[DeviceConstraint]] = {}
+    for item in claim.spec.devices.constraints:
+        found.setdefault((item.match_attribute, item.distinct_attribute), []).append(item)
+    return list(found.values())
+
+
+def _replaced(text: str, claim: Claim, old: Sequence[DeviceConstraint], name: str = "") -> Edit:
+    """Gives the constraints another attribute, or removes them."""
+
+    def apply(devices: DeviceClaim) -> DeviceClaim:
+        changed = (
+            c
+            if c not in old
+            else replace(c, match_attribute=name)
+            if c.match_attribute
+            else replace(c, distinct_attribute=name)
+            for c in devices.constraints
+            if name or c not in old
+        )
+        return replace(devices, constraints=tuple(changed))
+
+    return Edit(text, f"claim {claim.metadata.name}", claim, apply)
+
+
+def _without_constraints(claim: Claim) -> Iterator[Edit]:
+    groups = _alike(claim)
+    for alike in groups:
+        yield _replaced(f"without the constraint on {_attribute(alike[0])}", claim, alike)
+    if len(groups) > 1:
+        yield _replaced("without constraints", claim, claim.spec.devices.constraints)
+
+
+def _constraints(claim: Claim, fitting: _Fitting, trials: Trials) -> Iterator[Finding]:
+    """Yields a finding for each constraint whose removal makes the pod fit."""
+    for alike in _alike(claim):
+        text = "without this constraint" if len(alike) == 1 else "without these constraints"
+        removal = _replaced(text, claim, alike)
+        if not trials.fits([removal]):
+            continue
+        attribute = _attribute(alike[0])
+        concerned = {
+            option: found
+            for option, found in fitting.items()
+            if option.claim is claim and any(option.is_in(item.requests) for item in alike)
+        }
+        changes: tuple[Finding, ...] = ()
+        if similar := _similar(attribute, concerned):
+            text = f"with {similar} instead of {attribute}"
+            changes = trials.tried([_replaced(text, claim, alike, similar)])
+        twins = (found for edit in _without_twin(claim, trials) for found in trials.tried([edit]))
+        smaller = () if changes else _fewer([], trials) or tuple(twins)
+        changes = changes or (*smaller, trials.finding([removal]))
+        yield _constraint(alike, concerned, trials, changes)
+
+
+def _similar(attribute: str, concerned: _Fitting) -> str | None:
+    devices = [(option, device) for option, found in concerned.items() for device in found]
+    if any(_value(attribute, *item) is not None for item in devices):
         return None
     known = {
         name if "/" in name else f"{device.id.driver}/{name}"
@@ -107,25 +254,67 @@ def _similar(attribute: str, devices: Sequence[tuple[Option, PublishedDevice]]) 
     return next(iter(difflib.get_close_matches(attribute, sorted(known), 1)), None)
 
 
-def _value(attribute: str, option: Option, device: PublishedDevice) -> str | None:
+def _value(attribute: str, option: Option, device: PublishedDevice) -> AttributeValue | None:
     try:
-        found = option.derived.find(attribute, device.candidate)
+        return option.derived.find(attribute, device.candidate)
     except CelError:
-        return "a derived attribute that fails to evaluate"
-    return None if found is None else value_text(found)
+        return None
 
 
 def _constraint(
-    constraint: DeviceConstraint,
-    devices: Sequence[tuple[Option, PublishedDevice]],
-    change: Finding,
+    alike: Sequence[DeviceConstraint],
+    concerned: _Fitting,
+    trials: Trials,
+    changes: tuple[Finding, ...],
 ) -> Finding:
-    attribute = _attribute(constraint)
+    attribute, first = _attribute(alike[0]), alike[0]
     values: dict[str, dict[str, None]] = {}
-    for option, device in devices:
-        text = _value(attribute, option, device) or "no such attribute"
-        values.setdefault(option.name, {})[text] = None
-    shown = "; ".join(f"devices for {name} have {listed(found)}" for name, found in values.items())
-    kind, needed = ("matchAttribute", "equal values") if constraint.match_attribute else _DISTINCT
+    for option, found in concerned.items():
+        for value in (_value(attribute, option, device) for device in found):
+            text = "no such attribute" if value is None else value_text(value)
+            values.setdefault(option.name, {})[text] = None
+    of_first = {o: found for o, found in concerned.items() if o.is_in(first.requests)}
+    parts = [f"devices for {o.name} have {listed(values.get(o.name, ['none']))}" for o in of_first]
+    parts += filter(None, [_counted(first, of_first, len(alike), trials)])
+    kind = "matchAttribute" if first.match_attribute else "distinctAttribute"
+    needed = "equal values" if first.match_attribute else "different values"
     facts = {"attribute": attribute, "values": {name: list(v) for name, v in values.items()}}
-    return Finding(Code.CONSTRAINT, f"{kind} {attribute} needs {needed}; {shown}", facts, (change,))
+    text = f"{kind} {attribute} needs {needed}; {'; '.join(parts)}"
+    return Finding(Code.CONSTRAINT, text, facts, changes)
+
+
+def _counted(constraint: DeviceConstraint, fitting: _Fitting, groups: int, trials: Trials) -> str:
+    """Says how many free devices share a value, or have a partner, on the best node."""
+    attribute = _attribute(constraint)
+    nodes: dict[str, dict[object, dict[Option, list[PublishedDevice]]]] = {}
+    for option, found in fitting.items():
+        for device in found:
+            for node in itertools.islice(trials.places.of(device), _POD_NODES):
+                for value in items(_value(attribute, option, device)):
+                    by_value = nodes.setdefault(node["metadata"]["name"], {})
+                    by_value.setdefault(value, {}).setdefault(option, []).append(device)
+    if not nodes or any("/" in option.name for option in fitting):
+        return ""
+    needed = sum(option.request.device_count for option in fitting)
+    if constraint.distinct_attribute:
+        most = max(map(len, nodes.values()))
+        return f"the free devices of a node have at most {most} values, {needed} are needed"
+    shared = (set().union(*found.values()) for node in nodes.values() for found in node.values())
+    if (most := max(map(len, shared))) < needed:
+        verb = "devices share" if most > 1 else "device has"
+        return f"at most {most} free {verb} a value on one node, {needed} are needed"
+
+    def room(found: dict[Option, list[PublishedDevice]]) -> int:
+        each = min(len(found.get(o, ())) // o.request.device_count for o in fitting)
+        return min(each, len(set().union(*found.values())) // needed)
+
+    name = max(nodes, key=lambda name: sum(map(room, nodes[name].values())))
+    if (most := sum(map(room, nodes[name].values()))) >= groups:
+        return ""
+    alone = (d for f in nodes[name].values() if not room(f) for ds in f.values() for d in ds)
+    names = listed(dict.fromkeys(str(device.id.device) for device in alone))
+    text = f"node {name} has devices for only {most} of {groups} such groups"
+    text = (
+        text if groups > 1 else f"no value has enough free devices for each request on node {name}"
+    )
+    return text + (f" (without a partner: {names})" if names else "")

@@ -3,90 +3,56 @@
 from __future__ import annotations
 
 from collections import Counter
-from collections.abc import Iterator, Mapping
-from dataclasses import dataclass, field
-from typing import Any, Final
+from collections.abc import Callable, Iterator
+from dataclasses import replace
+from typing import Final
 
 from dra_core import wire
 from dra_core.allocation import gates
 from dra_core.allocation.counters import Counters, consumed_counters
-from dra_core.allocation.nodes import declares, matches_node
-from dra_core.cel import Candidate, DeviceField, compile_selector
+from dra_core.allocation.published import (
+    NodePool,
+    PoolId,
+    PublishedDevice,
+    PublishedPool,
+    PublishedSlice,
+    node_pool,
+    whole_pool,
+)
+from dra_core.cel import DeviceField
 from dra_core.model.devices import Device, DeviceId
-from dra_core.model.nodes import NodeSelector
-from dra_core.model.slices import ResourceSlice, SliceSpec
+from dra_core.model.slices import ResourceSlice
 from dra_core.model.taints import DeviceTaint, DeviceTaintRule
-from dra_core.names import DriverName, PoolName
 from dra_core.pools import pool_state, taints
 from dra_core.quantity import Quantity
+from dra_core.schema.servers import DEFAULT_MINOR
 from dra_core.wire import JSON
 
-PoolId = tuple[DriverName, PoolName]
+__all__ = ["Devices", "PoolId", "PublishedDevice", "PublishedPool"]
+
 #: For the many devices that are not shared; never changed.
 _NOTHING: Final[Counter[str]] = Counter()
-
-
-@dataclass(slots=True, eq=False)
-class PublishedDevice:
-    id: DeviceId
-    candidate: Candidate
-    slice: SliceSpec
-    #: What the device consumes of the pool's shared counters.
-    counters: Counters
-    _selected: dict[str, bool] = field(default_factory=dict)
-
-    @property
-    def device(self) -> Device:
-        return self.candidate.device
-
-    def is_selected_by(self, expression: str) -> bool:
-        """Returns whether the CEL expression selects the device. Raises CelError if it fails."""
-        known = self._selected.get(expression)
-        if known is None:
-            known = compile_selector(expression).matches(self.candidate.input)
-            self._selected[expression] = known
-        return known
-
-    @property
-    def node_selection(self) -> tuple[str | None, NodeSelector | None, bool | None]:
-        """Returns ``nodeName``, ``nodeSelector`` and ``allNodes`` of the device or its slice."""
-        where = self.device if self.slice.per_device_node_selection else self.slice
-        return where.node_name, where.node_selector, where.all_nodes
-
-    def is_available_on(self, node: Mapping[str, Any]) -> bool:
-        if self.slice.skip_node_operations and not declares(node, gates.NODE_OPERATIONS):
-            return False
-        name, selector, all_nodes = self.node_selection
-        if name:
-            return bool(name == node["metadata"]["name"])
-        return bool(all_nodes) or (selector is not None and matches_node(selector, node))
-
-
-@dataclass(frozen=True, slots=True)
-class PublishedPool:
-    """A pool's newest generation. If the pool has ``problems``, its devices are not allocated."""
-
-    id: PoolId
-    devices: tuple[PublishedDevice, ...]
-    problems: tuple[str, ...]
-    slices: tuple[ResourceSlice, ...]
-    invalid: bool = False
-
-    @property
-    def order(self) -> tuple[bool, PoolId]:
-        """Returns a sort key. Like kube-scheduler, it puts pools with binding conditions last."""
-        return any(found.device.binding_conditions for found in self.devices), self.id
 
 
 class Devices:
     """Tracks the published devices of a cluster, their taints, and the claims that use them.
 
-    ``gates_off`` names the feature gates that are off in kube-scheduler.
+    ``gates_off`` names the feature gates that are off in kube-scheduler, and ``minor`` is its
+    version.
     """
 
-    def __init__(self, gates_off: frozenset[str] = gates.DEFAULT_OFF) -> None:
+    def __init__(
+        self, gates_off: frozenset[str] = gates.DEFAULT_OFF, minor: int = DEFAULT_MINOR
+    ) -> None:
         self.gates_off = gates_off
-        self._slices: dict[PoolId, dict[str, ResourceSlice]] = {}
+        self.minor = minor
+        #: Returns what :meth:`users` tells about a claim.
+        self.describe_user: Callable[[str], str] = str
+        #: Returns why a claim keeps its devices although no pod uses them, or "".
+        self.left_over: Callable[[str], str] = lambda _: ""
+        self._slices: dict[PoolId, dict[str, PublishedSlice]] = {}
+        self._views: dict[PoolId, dict[object, NodePool | None]] = {}
+        self._with_counters: set[PoolId] = set()
         self._pool_of_slice: dict[str, PoolId] = {}
         self._pools: dict[PoolId, PublishedPool] = {}
         #: Pools by the ``nodeName`` of their slices; "" for slices without one.
@@ -96,11 +62,13 @@ class Devices:
         #: The claims that use a whole device, and those that use shares, with their number.
         self._in_use: dict[DeviceId, str] = {}
         self._shares: dict[DeviceId, Counter[str]] = {}
-        self._users: dict[str, str] = {}
         self._consumed: dict[DeviceId, Counter[str]] = {}
-        self._counters_left: dict[PoolId, Counters] = {}
-        self._consumers: dict[PoolId, list[Device]] = {}
+        self._counters: dict[PoolId, dict[object, tuple[Counters, list[Device]]]] = {}
         self._fields: dict[DeviceField, bool] = {}
+
+    @property
+    def features(self) -> gates.Features:
+        return gates.features(self.gates_off, self.minor)
 
     def slice_changed(self, kind: str, item: JSON) -> None:
         """Applies a watch event (``kind`` is ADDED, MODIFIED or DELETED) of a ResourceSlice.
@@ -115,6 +83,7 @@ class Devices:
             self._forget(before)
             if not slices:
                 del self._slices[before]
+                self._with_counters.discard(before)
             if all((other.spec.node_name or "") != node for other in slices.values()):
                 self._node_pools[node].remove(before)
                 if not self._node_pools[node]:
@@ -125,7 +94,9 @@ class Devices:
         assert isinstance(found, ResourceSlice)  # noqa: S101 - for the type checker
         pool = found.spec.driver, found.spec.pool.name
         self._pool_of_slice[name] = pool
-        self._slices.setdefault(pool, {})[name] = found
+        self._slices.setdefault(pool, {})[name] = PublishedSlice(found)
+        if found.spec.shared_counters:
+            self._with_counters.add(pool)
         self._forget(pool)
         self._node_pools.setdefault(found.spec.node_name or "", set()).add(pool)
 
@@ -136,11 +107,11 @@ class Devices:
     def _forget(self, pool: PoolId) -> None:
         self._fields.clear()
         self._pools.pop(pool, None)
+        self._views.pop(pool, None)
         self._use_changed(pool)
 
     def _use_changed(self, pool: PoolId) -> None:
-        self._counters_left.pop(pool, None)
-        self._consumers.pop(pool, None)
+        self._counters.pop(pool, None)
 
     def rule_changed(self, kind: str, item: JSON) -> None:
         """Applies a watch event (``kind`` is ADDED, MODIFIED or DELETED) of a DeviceTaintRule.
@@ -153,13 +124,11 @@ class Devices:
             assert isinstance(rule, DeviceTaintRule)  # noqa: S101 - for the type checker
             self.rules.add(rule.metadata.name, rule)
 
-    def set_allocation(self, claim: str, allocation: JSON, user: str = "") -> bool:
+    def set_allocation(self, claim: str, allocation: JSON) -> bool:
         """Replaces the allocation of a claim. Returns whether this may have freed a device.
 
-        ``claim`` is any text that identifies the claim. ``user`` is the name that :meth:`users`
-        returns for the claim; the default is ``claim``.
+        ``claim`` is any text that identifies the claim.
         """
-        self._users.pop(claim, None)
         before = self._allocations.pop(claim, [])
         for device, amounts in before:
             self._use_changed(device[:2])
@@ -180,15 +149,28 @@ class Devices:
                 self._shares.setdefault(device, Counter())[claim] += 1
         if current:
             self._allocations[claim] = current
-            self._users[claim] = user or claim
         return bool(before) and before != current
 
     def allocated(self) -> set[DeviceId]:
         return {*self._in_use, *self._shares}
 
+    def unpublished(self) -> list[DeviceId]:
+        """Returns the devices in use that a complete pool does not have."""
+        pools = (
+            self.pool(name) for name in {d[:2] for d in self.allocated()} & self._slices.keys()
+        )
+        complete = {pool.id: pool.devices for pool in pools if not pool.problems}
+        known = {item.id for devices in complete.values() for item in devices}
+        return sorted(device for device in self.allocated() - known if device[:2] in complete)
+
     def is_in_use(self, device: DeviceId) -> bool:
-        """Returns whether a claim uses the whole device. A share of its capacity does not count."""
-        return device in self._in_use
+        """Returns whether a claim uses the whole device. A share of its capacity does not count.
+
+        A scheduler without DRAConsumableCapacity takes a share for the whole device.
+        """
+        return device in self._in_use or (
+            device in self._shares and gates.CAPACITY in self.gates_off
+        )
 
     def has_shares(self, published: PublishedDevice) -> bool:
         """Returns whether the device allows multiple allocations and a claim uses it."""
@@ -201,7 +183,7 @@ class Devices:
         return sorted(self._shares.get(device, ())) if whole is None else [whole]
 
     def users(self, device: DeviceId) -> list[str]:
-        return [self._users[claim] for claim in self.claims(device)]
+        return [self.describe_user(claim) for claim in self.claims(device)]
 
     def consumed(self, device: DeviceId) -> Counter[str]:
         """Returns the consumed capacity of a shared device, in units of 10^-9."""
@@ -209,39 +191,40 @@ class Devices:
 
     def counters_left(self, pool: PoolId) -> Counters:
         """Returns the pool's shared counters minus the amounts that allocated devices consume."""
-        found = self._counters_left.get(pool)
-        if found is None:
-            whole = self.pool(pool)
-            found = Counter(
-                {
-                    (counters.name, name): counter.value.nanos
-                    for item in whole.slices
-                    for counters in item.spec.shared_counters
-                    for name, counter in counters.counters.items()
-                }
-            )
-            for device in self.consumers(pool):
-                found.subtract(consumed_counters(device))
-            self._counters_left[pool] = found
-        return found
+        return self.counters(self.pool(pool))[0]
 
     def consumers(self, pool: PoolId) -> list[Device]:
         """Returns the devices in use that consume shared counters of a pool."""
-        found = self._consumers.get(pool)
-        if found is None:
-            found = self._consumers[pool] = [
-                other.device
-                for other in self.pool(pool).devices
-                if other.counters and (self.is_in_use(other.id) or self._shares.get(other.id))
-            ]
-        return found
+        return self.counters(self.pool(pool))[1]
 
-    def counter_users(self, pool: PoolId, counter_set: str) -> list[str]:
-        """Returns the pods or claims whose devices consume from the counter set."""
+    def counters(self, pool: PublishedPool | NodePool) -> tuple[Counters, list[Device]]:
+        """Returns what is left of the pool's counters, and the devices that use them."""
+        known = self._counters.setdefault(pool.id, {})
+        if pool not in known:
+            left: Counters = Counter()
+            for counters in (c for item in pool.slices for c in item.spec.shared_counters):
+                for name, counter in counters.counters.items():
+                    left[counters.name, name] = counter.value.nanos
+            consumers = [
+                device
+                for item in pool.slices
+                for device in item.spec.devices
+                if device.consumes_counters and self.claims(DeviceId(*pool.id, device.name))
+            ]
+            for device in consumers:
+                left.subtract(consumed_counters(device))
+            known[pool] = left, consumers
+        return known[pool]
+
+    def counter_users(self, pool: PoolId, counter_set: str, counter: str = "") -> list[str]:
+        """Returns the pods or claims whose devices consume the counter, or any of its set."""
         found = {
             user: None
             for other in self.pool(pool).devices
-            if any(name == counter_set for name, _ in other.counters)
+            if any(
+                name == counter_set and (not counter or (own == counter and amount > 0))
+                for (name, own), amount in other.counters.items()
+            )
             for user in self.users(other.id)
         }
         return list(found)
@@ -256,19 +239,19 @@ class Devices:
     def pool(self, pool: PoolId) -> PublishedPool:
         found = self._pools.get(pool)
         if found is None:
-            found = self._pools[pool] = _published_pool(pool, self._slices[pool], self.gates_off)
+            found = self._pools[pool] = whole_pool(pool, self._slices[pool], self.gates_off)
         return found
 
     def slices(self, pool: PoolId) -> list[ResourceSlice]:
         """Returns the slices of all generations of a pool."""
-        return list(self._slices[pool].values())
+        return [item.whole for item in self._slices[pool].values()]
 
     def pools(self) -> list[PublishedPool]:
         return [self.pool(pool) for pool in sorted(self._slices)]
 
     def uncertain(self) -> Iterator[str]:
         """Yields a message if pools use fields that affect allocation, but are not evaluated."""
-        if pools := sorted({p for p, s in self._slices.items() if any(map(_varies, s.values()))}):
+        if pools := sorted(p for p in self._slices if any(map(_varies, self.slices(p)))):
             yield (
                 f"{len(pools)} pool(s), e.g. {'/'.join(pools[0])}, have counters with valueFrom or "
                 "consumptionPolicy (DRASharedConsumableCapacity), which dra does not evaluate: "
@@ -298,20 +281,35 @@ class Devices:
         for item in sorted(
             self._slices[pool].values(), key=lambda item: -item.spec.pool.generation
         ):
-            for device in item.spec.devices:
-                if device.name not in known:
-                    known.add(device.name)
-                    yield _published(pool, device, item.spec), item.spec.pool.generation
+            for published in item.devices:
+                if published.id.device not in known:
+                    known.add(published.id.device)
+                    yield published, item.spec.pool.generation
+
+    def node_pools(self, node: JSON) -> list[NodePool]:
+        """Returns the pools that the scheduler sees for the node, in the order that it tries."""
+        features = self.features
+        names = [*self._node_pools.get(node["metadata"]["name"], ()), *self._node_pools.get("", ())]
+        found = []
+        for pool in {*names, *(self._with_counters if features.stable else ())}:
+            slices = self._slices[pool]
+            seen = tuple(name for name, item in slices.items() if item.is_seen(node, features))
+            views, key = self._views.setdefault(pool, {}), (seen, features)
+            if key not in views:
+                views[key] = node_pool(pool, [slices[n] for n in seen], slices.values(), features)
+            if view := views[key]:
+                found.append(view)
+        return sorted(found, key=lambda item: (item.is_last, item.id))
 
     def pools_for(self, node: JSON) -> list[PublishedPool]:
-        """Returns the pools with devices for the node. The scheduler tries them in this order."""
-        found = []
+        """Returns the newest generation of each pool, reduced to the devices for the node."""
         local = self._node_pools.get(node["metadata"]["name"], set())
-        for pool in local | self._node_pools.get("", set()):
-            whole = self.pool(pool)
-            if devices := tuple(item for item in whole.devices if item.is_available_on(node)):
-                found.append(PublishedPool(pool, devices, whole.problems, whole.slices))
-        return sorted(found, key=lambda item: item.order)
+        pools = map(self.pool, sorted(local | self._node_pools.get("", set())))
+        return [
+            replace(pool, devices=devices)
+            for pool in pools
+            if (devices := tuple(item for item in pool.devices if item.is_available_on(node)))
+        ]
 
 
 def _varies(item: ResourceSlice) -> bool:
@@ -330,23 +328,3 @@ def _consumed(result: JSON) -> Counter[str] | None:
         return None
     amounts = result.get("consumedCapacity") or {}
     return Counter({name: Quantity.parse(amount).nanos for name, amount in amounts.items()})
-
-
-def _published_pool(
-    pool: PoolId, slices: Mapping[str, ResourceSlice], gates_off: frozenset[str]
-) -> PublishedPool:
-    (state,) = pool_state.pool_states(slices.values())
-    devices = tuple(
-        _published(pool, device, item.spec) for item in state.slices for device in item.spec.devices
-    )
-    problems = () if state.usable else state.problems
-    if gates.COMPATIBILITY in gates_off and any(
-        gates.has_compatibility_groups(item.spec) for item in state.slices
-    ):
-        problems = (*problems, gates.NO_COMPATIBILITY_GROUPS)
-    return PublishedPool(pool, devices, problems, state.slices, state.invalid)
-
-
-def _published(pool: PoolId, device: Device, spec: SliceSpec) -> PublishedDevice:
-    identity = DeviceId(*pool, device.name)
-    return PublishedDevice(identity, Candidate(*pool, device), spec, consumed_counters(device))

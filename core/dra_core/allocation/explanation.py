@@ -1,86 +1,156 @@
 """Explains for each request which devices can be allocated, and why the others cannot.
 
-Every result, including suggested changes, is verified by :func:`dra_core.allocation.search.search`.
+Whether the pod fits, with or without a suggested change, is decided by the allocator alone.
 """
 
 from __future__ import annotations
 
-import difflib
+from collections import Counter
 from collections.abc import Iterator, Sequence
+from dataclasses import replace
 from typing import Final
 
-from dra_core.allocation.combinations import explain_together
+from dra_core.allocation import effort, pod_changes
+from dra_core.allocation.combinations import explain_together, remedies
 from dra_core.allocation.devices import PublishedDevice
+from dra_core.allocation.extended_resources import CLAIM_NAME
 from dra_core.allocation.groups import Group, grouped
-from dra_core.allocation.places import Places
-from dra_core.allocation.reasons import Code, Finding, Unschedulable
+from dra_core.allocation.places import COMPARED, Places, Result
+from dra_core.allocation.reasons import Code, Finding, SelectorFailed, Unschedulable
+from dra_core.allocation.request_trials import RequestTrials, similar_classes
 from dra_core.allocation.requests import Option, options
-from dra_core.allocation.selector_reasons import not_of_class
-from dra_core.allocation.trials import Trial, with_devices
-from dra_core.errors import InvalidValue
+from dra_core.allocation.search import TIMED_OUT
+from dra_core.allocation.selector_reasons import names_driver, not_of_class
+from dra_core.allocation.trials import Trials, with_devices
+from dra_core.errors import InvalidValue, listed
 from dra_core.model.claims import DEVICES_MAX, Claim
 from dra_core.model.requests import DeviceClaim, DeviceRequest, ExactRequest
+from dra_core.wire import claim_from_json
 
-#: How many groups of devices are shown, and for how many of them changes are tried.
-_GROUPS, _TRIED = 5, 3
+#: How many groups of devices are shown.
+_GROUPS: Final = 5
 #: How many devices of each driver are compared with a class to which none belongs.
 _COMPARED: Final = 1000
 
 
-def explain_claims(claims: Sequence[Claim], places: Places) -> list[Finding]:
-    """Explains whether devices can be allocated for the claims of a pod.
+def explain_claims(
+    claims: Sequence[Claim], places: Places, *, blocked: bool = False
+) -> list[Finding]:
+    """Explains whether devices can be allocated for a pod with these unallocated claims.
 
     Returns one finding if all requests fit together, and otherwise one for each request. If the
-    requests fit only separately, an additional finding explains why.
+    requests fit only separately, an additional finding explains why. If the pod is ``blocked`` by
+    something else, no change is suggested.
     """
+    result = places.place(claims)
+    if result.node:
+        return [_fits(result, places), *slow_search(result)]
+    trials = Trials(claims, places, blocked=blocked)
     found = [
-        explain_request(claim, request, places)
-        for claim in claims
+        explain_request(claim, request, trials)
+        for claim in (*claims, *_for_resources(places))
         for request in claim.spec.devices.requests
     ]
-    if any(finding.code is not Code.FITS for finding in found):
-        return found
-    together = explain_together(claims, places)
-    return [together] if together.code is Code.FITS else [*found, together]
+    if all(finding.code is Code.FITS for finding in found):
+        found.append(explain_together(result, trials))
+    elif not trials.succeeded and trials.partial:
+        found += remedies([edit for edits in trials.partial.values() for edit in edits], trials)
+    return [*found, *slow_search(result)]
 
 
-def explain_request(claim: Claim, request: DeviceRequest, places: Places) -> Finding:
+def _fits(result: Result, places: Places) -> Finding:
+    text = f"node {result.node} has devices for all requests"
+    served = result.attempt.extended.mappings if result.attempt and result.attempt.extended else []
+    if plugins := sorted(places.backed.keys() - {item["resourceName"] for item in served}):
+        text += f"; its device plugin offers {listed(plugins)}"
+    return Finding(Code.FITS, text, {"node": result.node})
+
+
+def slow_search(result: Result) -> Iterator[Finding]:
+    """Warns if kube-scheduler is likely to give up before it has this result."""
+    for attempt in result.hard:
+        if effort.is_slow(attempt.answer):
+            ends = attempt.answer.problem.features.minor > 35
+            text = (
+                f"kube-scheduler has so many combinations to try on node {attempt.node} that it is "
+                f'likely to report "{TIMED_OUT}" and give up '
+                f"{'on all nodes' if ends else 'on this node'}; narrow the requests with selectors"
+            )
+            yield Finding(Code.SLOW_SEARCH, text, {"node": attempt.node})
+            return
+
+
+def _for_resources(places: Places) -> Iterator[Claim]:
+    """Yields the claim that most nodes need for extended resources, with a request for each."""
+    made = [found for node in places.nodes.values() if (found := places.extended_on(node))]
+    if not made:
+        return
+    commonest = Counter(map(id, made)).most_common(1)[0][0]
+    claim = next(item for item in made if id(item) == commonest)
+    resources = {item["requestName"]: item["resourceName"] for item in claim.mappings}
+    wanted: dict[str, dict[str, object]] = {}
+    counts: Counter[str] = Counter()
+    for request in claim.spec["devices"]["requests"]:
+        name = resources[request["name"]]
+        counts[name] += request["exactly"]["count"]
+        wanted[name] = {"name": name, "exactly": request["exactly"] | {"count": counts[name]}}
+    spec = {"devices": {"requests": list(wanted.values())}}
+    yield claim_from_json({"metadata": {"name": CLAIM_NAME}, "spec": spec})
+
+
+def explain_request(claim: Claim, request: DeviceRequest, trials: Trials) -> Finding:
     """Explains which devices match one request, ignoring the claim's other requests."""
-    name = f"request {request.name} of claim {claim.metadata.name}"
+    name, places = f"request {request.name} of claim {claim.metadata.name}", trials.places
     for exact in [*filter(None, [request.exactly]), *request.first_available]:
         if exact.device_class_name not in places.classes:
-            return _missing_class(claim, request, exact, places)
+            return _missing_class(claim, request, exact, trials)
     try:
-        found = options(claim, request, places.classes, places.devices.gates_off)
-        parts = [_explain_option(option, request, places) for option in found]
+        found = options(claim, request, places.classes, places.devices.features)
+        parts = [_explain_option(option, trials) for option in found]
     except (Unschedulable, InvalidValue) as error:
-        return Finding(Code.INVALID_REQUEST, f"{name}: {error}")
+        text = str(error).removeprefix(f"request {request.name}: ")
+        return Finding(Code.INVALID_REQUEST, f"{name}: {text}")
     if len(parts) == 1:
         return parts[0]
     fits = any(part.code is Code.FITS for part in parts)
     text = f"{name}: {'one' if fits else 'none'} of {len(parts)} alternatives fits"
     code = Code.FITS if fits else Code.NO_DEVICE_FITS
     alone = with_devices(claim, DeviceClaim((request,)))
-    if fits and places.find_node([alone], places.nodes.values()).failed:
+    if (
+        fits
+        and (result := places.find_node([alone], places.nodes.values(), enough=COMPARED)).failure
+    ):
         code, text = Code.SELECTOR_ERROR, f"{text}, but a selector error aborts the allocation"
+        if not isinstance(result.failure, SelectorFailed):
+            code, text = Code.ALLOCATOR_ERROR, f"{name}: {_aborted(result, alone, request.name)}"
+    elif fits:
+        trials.partial.pop((claim.metadata.name, request.name), None)
     return Finding(code, text, {"request": request.name}, tuple(parts))
 
 
+def _aborted(result: Result, claim: Claim, request: str) -> str:
+    error = result.error.replace(f"claim {claim.metadata.name}: request {request}: ", "")
+    return f"an error ends the scheduler's attempt for all nodes: {error}"
+
+
 def _missing_class(
-    claim: Claim, request: DeviceRequest, exact: ExactRequest, places: Places
+    claim: Claim, request: DeviceRequest, exact: ExactRequest, trials: Trials
 ) -> Finding:
-    missing = exact.device_class_name
-    near = difflib.get_close_matches(missing, places.classes)
-    known = ", ".join(sorted(places.classes)[:_GROUPS]) or "none"
+    missing, classes = exact.device_class_name, trials.places.classes
+    near = similar_classes(missing, classes)
+    known = ", ".join(sorted(classes)[:_GROUPS]) or "none"
     hint = f"did you mean {' or '.join(near)}?" if near else f"existing classes: {known}"
     facts = {"class": missing} | ({"similar": near[0]} if near else {})
-    change = Trial(claim, request, exact, places).other_class(near)
+    name = f"{request.name}/{exact.name}" if exact.name else request.name
+    change = RequestTrials(claim, name, exact, trials).other_class(near)
     text = f"request {request.name} of claim {claim.metadata.name}: DeviceClass {missing}"
     return Finding(Code.CLASS_MISSING, f"{text} does not exist; {hint}", facts, change)
 
 
-def _explain_option(option: Option, request: DeviceRequest, places: Places) -> Finding:
+def _explain_option(option: Option, trials: Trials) -> Finding:
+    places = trials.places
     fitting, groups = grouped(option, places)
+    trials.note(fitting)
     total = len(fitting) + sum(len(group.devices) for group in groups)
     what = _what(option)
     facts = {
@@ -89,26 +159,32 @@ def _explain_option(option: Option, request: DeviceRequest, places: Places) -> F
         "devices": total,
         "fitting": len(fitting),
     }
+    unpublished = tuple(_unpublished(option, [*fitting, *(g.devices[0] for g in groups)], places))
     if not total:
-        return Finding(Code.NO_DEVICES, f"{what}: {_no_devices(option, places)}", facts)
-    trial = Trial(option.claim, request, option.request, places)
+        return Finding(
+            Code.NO_DEVICES, f"{what}: {_no_devices(option, places)}", facts, unpublished
+        )
+    trial = RequestTrials(option.claim, option.name, option.request, trials)
     text = f"{what}: {_fit(len(fitting), total)}"
-    failing = [d for group in groups if Code.SELECTOR_ERROR in group.codes for d in group.devices]
-    ended = bool(fitting) and trial.ends(option.request, trial.nodes(failing))
-    result = trial.search(option.request, () if ended else trial.nodes(fitting))
+    if option.needs_all or any(
+        g.codes & {Code.SELECTOR_ERROR, Code.POOL_GENERATION} for g in groups
+    ):
+        result = trial.alone(places.nodes.values(), enough=COMPARED)
+    else:
+        result = trial.alone(trials.nodes(fitting))
     if result.node:
         return Finding(Code.FITS, text, facts)
     if result.short:
         return Finding(Code.NODE_RESOURCES, f"{text}, but {result.short}", facts)
-    details = tuple(_details(groups, fitting, trial))
+    details = (*unpublished, *_details(option, groups, fitting, trial))
     if not fitting:
         return Finding(Code.NO_DEVICE_FITS, text, facts, details)
-    if ended:
+    if isinstance(result.failure, SelectorFailed):
         text += ", but selector errors on other devices abort the allocation"
         return Finding(Code.SELECTOR_ERROR, text, facts, details)
     if option.needs_all:
         total -= sum(len(g.devices) for g in groups if Code.SELECTOR in g.codes)
-    found = _too_few(option, fitting, total, trial, complete=result.complete)
+    found = _too_few(option, fitting, total, trial, result)
     return Finding(found.code, f"{what}: {found.text}", facts, (*found.details, *details))
 
 
@@ -125,6 +201,23 @@ def _fit(count: int, total: int) -> str:
     if total == 1:
         return "the only device fits" if count else "the only device does not fit"
     return f"{count or 'none'} of {total} devices {'fit' if count > 1 else 'fits'}"
+
+
+def _unpublished(
+    option: Option, of_class: Sequence[PublishedDevice], places: Places
+) -> Iterator[Finding]:
+    """Names the devices in use that the class's driver has taken out of its slices."""
+    devices, drivers = places.devices, {item.id.driver for item in of_class}
+    gone = [
+        d for d in devices.unpublished() if d.driver in drivers or names_driver(option, d.driver)
+    ]
+    if gone:
+        text = (
+            f"{listed(f'{item.device} of pool {item.pool}' for item in gone)}: in use by "
+            f"{listed(dict.fromkeys(user for item in gone for user in devices.users(item)))}, and "
+            "not in a ResourceSlice; some drivers remove a device from there while a pod has it"
+        )
+        yield Finding(Code.IN_USE_UNPUBLISHED, text, {"examples": [str(item) for item in gone[:3]]})
 
 
 def _no_devices(option: Option, places: Places) -> str:
@@ -144,42 +237,78 @@ def _no_devices(option: Option, places: Places) -> str:
 
 
 def _details(
-    ordered: Sequence[Group], fitting: Sequence[PublishedDevice], trial: Trial
+    option: Option,
+    ordered: Sequence[Group],
+    fitting: Sequence[PublishedDevice],
+    trial: RequestTrials,
 ) -> Iterator[Finding]:
     total = len(fitting) + sum(len(group.devices) for group in ordered)
-    tried: set[frozenset[Code]] = set()
+    solved: set[frozenset[Code]] = set()
     for group in ordered[:_GROUPS]:
-        change: tuple[Finding, ...] = ()
-        if group.codes not in tried and len(tried) < _TRIED:
-            tried.add(group.codes)
-            change = trial.change(group, fitting)
-        if not fitting and group is ordered[0] and group.codes == {Code.IN_USE}:
-            change = trial.waiting(group)
+        change = () if group.codes in solved else trial.change(option, group, fitting)
+        solved.update([group.codes] if change else [])
+        if group.codes == {Code.IN_USE}:
+            change = _holders(option, group, trial, advise=not fitting and group is ordered[0])
+        if group.codes == {Code.NODE}:
+            node = group.devices[0].node_selection[0] or ""
+            change = (*pod_changes.largest_users(trial.places, node), *change)
         text = f"{len(group.devices)} of {total}: {group}"
         yield Finding(group.reasons[0].code, text, group.facts(), change)
     if others := sum(len(group.devices) for group in ordered[_GROUPS:]):
         yield Finding(Code.NO_DEVICE_FITS, f"{others} of {total}: other reasons")
 
 
+def _holders(
+    option: Option, in_use: Group, trial: RequestTrials, *, advise: bool
+) -> tuple[Finding, ...]:
+    """Names claims that keep devices for nobody, or advises to wait if that can help."""
+    devices = trial.places.devices
+    claims = dict.fromkeys(claim for item in in_use.devices for claim in devices.claims(item.id))
+    left_over = [
+        Finding(Code.CLAIM_LEFT_OVER, text, {"claim": claim})
+        for claim in claims
+        if (text := devices.left_over(claim))
+    ]
+    if left_over or not advise:
+        return tuple(left_over[:3])
+    if trial.most_on_one_node(in_use.devices) < option.request.device_count:
+        return ()
+    return (Finding(Code.ADVICE, "wait, or delete a pod or claim that uses such a device"),)
+
+
 def _too_few(
-    option: Option, fitting: Sequence[PublishedDevice], total: int, trial: Trial, *, complete: bool
+    option: Option,
+    fitting: Sequence[PublishedDevice],
+    total: int,
+    trial: RequestTrials,
+    result: Result,
 ) -> Finding:
     """Explains why the matching devices are not enough for the request, and suggests a change."""
-    nodes = list(trial.nodes(fitting))
     best, wanted = trial.most_on_one_node(fitting), option.request.device_count
     if option.needs_all:
-        text = f"all devices are requested, but only {len(fitting)} of {total} fit"
-        if len(fitting) == total:
-            text = trial.error(option.request, nodes)
-        return Finding(Code.NOT_ALL, text, details=trial.exact_count(best, nodes))
-    text = f"{_fit(len(fitting), total)}, at most {best} on one node"
-    code = Code.TOO_FEW
+        code, text = (
+            Code.NOT_ALL,
+            f"all devices are requested, but only {len(fitting)} of {total} fit",
+        )
+        if result.failure:
+            code, text = Code.ALLOCATOR_ERROR, _aborted(result, option.claim, option.name)
+        elif len(fitting) == total:
+            text = result.error or "they fit one by one, but not together"
+        return Finding(code, text, details=trial.fewer_devices(min(best, DEVICES_MAX)))
+    found = Finding(Code.TOO_FEW, f"{_fit(len(fitting), total)}, at most {best} on one node")
     if wanted > DEVICES_MAX:
-        text = f"a claim can have at most {DEVICES_MAX} devices"
-    elif 1 < wanted <= best:
-        text = f"{_fit(len(fitting), total)} alone, but not {wanted} together"
-        if not complete:
-            code = Code.NOT_SEARCHED
-            text += " in the combinations tried; kube-scheduler may still find one"
-    count = max(min(best, wanted - 1, DEVICES_MAX), 1)
-    return Finding(code, text, details=trial.fewer_devices(count, nodes))
+        found = replace(found, text=f"a claim can have at most {DEVICES_MAX} devices")
+    elif best < wanted <= len(fitting):
+        text = f"{found.text}: {len(fitting)} are free, but no node has {wanted}"
+        found = replace(found, text=text)
+    elif not result.complete:
+        text = (
+            f"{_fit(len(fitting), total)} alone; the search for {wanted} together reached its limit"
+        )
+        found = Finding(Code.NOT_SEARCHED, f"{text}; kube-scheduler may still find them")
+    elif result.error:
+        found = Finding(Code.ALLOCATOR_ERROR, result.error)
+    elif wanted <= best:
+        found = replace(found, text=f"{_fit(len(fitting), total)} alone, but not {wanted} together")
+    most = min(best, wanted - 1, DEVICES_MAX)
+    return replace(found, details=trial.fewer_devices(most) if most else ())

@@ -5,48 +5,95 @@ from __future__ import annotations
 import json
 import re
 from collections.abc import Iterable, Mapping
+from dataclasses import dataclass
 from typing import Final
 
 from dra_core import times, wire
-from dra_core.allocation.nodes import container_requests
+from dra_core.allocation.nodes import container_requests, containers_of
 from dra_core.allocation.reasons import Code, Finding
+from dra_core.model.claims import Claim
 from dra_core.model.requests import DeviceClass
 from dra_core.wire import JSON
 
 #: Each DeviceClass also backs the extended resource with this prefix and the class's name.
 _PREFIX: Final = "deviceclass.resource.kubernetes.io/"
+#: The name that explanations use for the claim, which the scheduler creates last.
+CLAIM_NAME: Final = "for extended resources"
 
 
-def request_mappings(pod: JSON, classes: Mapping[str, DeviceClass]) -> list[tuple[JSON, JSON]]:
-    """Converts a pod's requests for extended resources to device requests, like kube-scheduler.
+@dataclass(frozen=True, slots=True)
+class ExtendedClaim:
+    """``spec`` of the claim, and ``extendedResourceClaimStatus.requestMappings`` of the pod."""
 
-    Each device request comes with its item of ``extendedResourceClaimStatus.requestMappings``.
+    spec: JSON
+    mappings: list[JSON]
+    claim: Claim
+
+
+def backed_resources(pod: JSON, classes: Mapping[str, DeviceClass]) -> dict[str, DeviceClass]:
+    """Returns the extended resources of a pod that a DeviceClass can provide, with that class."""
+    names = {
+        name
+        for container in containers_of(pod)
+        for name, amount in container_requests(container).items()
+        if "/" in name and amount.sign() > 0
+    }
+    return {name: found for name in sorted(names) if (found := _backing(name, classes.values()))}
+
+
+def extended_claim(pod: JSON, backed: Mapping[str, DeviceClass], minor: int) -> ExtendedClaim:
+    """Converts a pod's requests for these resources to a claim, like kube-scheduler."""
+    wanted: list[JSON] = []
+    mappings: list[JSON] = []
+    for resource, device_class in backed.items():
+        fixed = device_class.spec.unknown.get("extendedResourceRequest") or {}
+        exactly = {"deviceClassName": device_class.metadata.name, "allocationMode": "ExactCount"}
+        exactly |= {"capacity": fixed["capacity"]} if fixed.get("capacity") else {}
+        counts, users = _counts(pod, resource, reuse=minor > 34)
+        wanted += [{"name": n, "exactly": exactly | {"count": c}} for n, c in counts.items()]
+        mappings += [
+            {"containerName": container, "resourceName": resource, "requestName": request}
+            for container, request in users
+        ]
+    spec = {"devices": {"requests": sorted(wanted, key=lambda item: str(item["name"]))}}
+    claim = wire.claim_from_json({"metadata": {"name": CLAIM_NAME}, "spec": spec})
+    return ExtendedClaim(spec, mappings, claim)
+
+
+def _counts(
+    pod: JSON, resource: str, *, reuse: bool
+) -> tuple[dict[str, int], list[tuple[str, str]]]:
+    """Returns the number of devices by request, and the requests of each container.
+
+    An init container uses the devices of the containers that start after it. What it needs beyond
+    these, it shares with the other init containers.
     """
-    found = []
-    containers = [*(pod["spec"].get("initContainers") or []), *pod["spec"]["containers"]]
-    for index, container in enumerate(containers):
-        amounts = container_requests(container)
-        for place, resource in enumerate(sorted(amounts)):
-            device_class = _backing(resource, classes.values())
-            count = amounts[resource].value()
-            if device_class is None or count == 0:
-                continue
-            name = f"container-{index}-request-{place}"
-            exactly = {
-                "deviceClassName": device_class.metadata.name,
-                "allocationMode": "ExactCount",
-                "count": count,
-            }
-            fixed = device_class.spec.unknown.get("extendedResourceRequest") or {}
-            if fixed.get("capacity"):
-                exactly["capacity"] = fixed["capacity"]
-            mapping = {
-                "containerName": container["name"],
-                "resourceName": resource,
-                "requestName": name,
-            }
-            found.append(({"name": name, "exactly": exactly}, mapping))
-    return found
+    first = len(pod["spec"].get("initContainers") or [])
+    lasting: list[tuple[int, str, str, int]] = []
+    brief: list[tuple[int, str, str, int]] = []
+    for index, item in enumerate(containers_of(pod)):
+        amounts = container_requests(item)
+        if resource in amounts and (count := amounts[resource].value()):
+            name = f"container-{index}-request-{sorted(amounts).index(resource)}"
+            ends = reuse and index < first and item.get("restartPolicy") != "Always"
+            (brief if ends else lasting).append((index, item["name"], name, count))
+    users = [(container, name) for _, container, name, _ in lasting]
+    more: dict[str, int] = {}
+    for index, container, name, count in brief:
+        missing = count
+        for later, _, other, others in lasting:
+            if later > index and missing > 0:
+                users.append((container, other))
+                missing -= others
+        if missing > 0:
+            more[name] = missing
+            users.append((container, name))
+    counts = {name: count for _, _, name, count in lasting}
+    if more:
+        largest = max(more, key=more.__getitem__)
+        counts[largest] = more[largest]
+        users = [(container, largest if name in more else name) for container, name in users]
+    return counts, users
 
 
 def dropped_name(
@@ -74,8 +121,7 @@ def dropped_name(
         f"DeviceClasses (feature gate DRAExtendedResource); use a ResourceClaim with {advice}"
     )
     label = re.sub(r"[^a-z0-9]+", "-", short.lower()).strip("-")
-    containers = [*(pod["spec"].get("initContainers") or []), *pod["spec"]["containers"]]
-    amounts = [container_requests(container).get(resource) for container in containers]
+    amounts = [container_requests(container).get(resource) for container in containers_of(pod)]
     count = max((amount.value() for amount in amounts if amount is not None), default=1)
     request = {"name": label, "exactly": {"deviceClassName": found or "CLASS", "count": count}}
     template = {

@@ -2,22 +2,33 @@
 
 from __future__ import annotations
 
-from collections.abc import Collection, Iterator
+import functools
+from collections.abc import Iterator, Mapping
+from dataclasses import dataclass
 from typing import Final
 
-from dra_core.allocation.reasons import Code, Reason, Unschedulable
+from dra_core.allocation.reasons import Aborted, Code, Reason
 from dra_core.model.devices import Device
 from dra_core.model.requests import ExactRequest
 from dra_core.model.slices import SliceSpec
-from dra_core.schema.servers import Server, nearest
+from dra_core.schema.servers import DEFAULT_MINOR, GATES, Server, nearest
 
+ADMIN: Final = "DRAAdminAccess"
 BINDING: Final = "DRADeviceBindingConditions"
+CAPACITY: Final = "DRAConsumableCapacity"
 COMPATIBILITY: Final = "DRADeviceCompatibilityGroups"
 DERIVED: Final = "DRADerivedAttributes"
+EXTENDED: Final = "DRAExtendedResource"
 FRACTIONS: Final = "DRAFractionalCapacityRange"
+LISTS: Final = "DRAListTypeAttributes"
 NODE_ALLOCATABLE: Final = "DRANodeAllocatableResources"
 NODE_OPERATIONS: Final = "DRAOptionalNodeOperations"
 PARTITIONS: Final = "DRAPartitionableDevices"
+PRIORITIZED: Final = "DRAPrioritizedList"
+RULES: Final = "DRADeviceTaintRules"
+STATUS: Final = "DRAResourceClaimDeviceStatus"
+TAINTS: Final = "DRADeviceTaints"
+KNOWN: Final = frozenset(gate for states in GATES.values() for gate in states)
 
 #: The gates that are off if nothing else is known. An API server drops the fields of other gates
 #: while these are off, so a field that an object has is taken as a sign that its gate is on.
@@ -29,20 +40,55 @@ def default_off(minor: int) -> frozenset[str]:
     return frozenset(gate for gate in DEFAULT_OFF if not Server(nearest(minor)).has(gate))
 
 
+def off_in(minor: int, given: Mapping[str, bool]) -> frozenset[str]:
+    """Returns the gates that are off in a scheduler of this version with these flags."""
+    server = Server(nearest(minor), given)
+    # In 1.34, the gate for taints is that for their rules, too.
+    known = {gate: server.has(gate) for gate in KNOWN} | ({RULES: True} if minor < 35 else {})
+    return frozenset(gate for gate, on in known.items() if not on)
+
+
+@dataclass(frozen=True, slots=True)
+class Features:
+    """What the allocator of a scheduler supports.
+
+    kube-scheduler has three allocators, and runs the oldest that supports all enabled gates. An
+    older one ignores some fields that a newer one refuses while their gate is off.
+    """
+
+    off: frozenset[str]
+    minor: int
+    binding: bool
+    capacity: bool
+    partitions: bool
+    #: Whether the oldest allocator runs, and whether the newest does.
+    stable: bool
+    experimental: bool
+
+
+@functools.lru_cache(maxsize=64)
+def features(off: frozenset[str] = DEFAULT_OFF, minor: int = DEFAULT_MINOR) -> Features:
+    binding, capacity = off.isdisjoint({BINDING, STATUS}), CAPACITY not in off
+    experimental = not off >= {LISTS, NODE_OPERATIONS, DERIVED, COMPATIBILITY}
+    stable = not (experimental or binding or capacity or FRACTIONS not in off)
+    return Features(off, minor, binding, capacity, PARTITIONS not in off, stable, experimental)
+
+
 #: The problem of a pool whose slices a scheduler without the gate ignores.
 NO_COMPATIBILITY_GROUPS: Final = (
     f"has compatibilityGroups, which need the feature gate {COMPATIBILITY}; it is off"
 )
 
 
-def refusals(device: Device, spec: SliceSpec, off: Collection[str]) -> Iterator[Reason]:
+def refusals(device: Device, spec: SliceSpec, known: Features) -> Iterator[Reason]:
     needed = {
         BINDING: bool(device.binding_conditions),
-        NODE_OPERATIONS: bool(spec.skip_node_operations),
+        STATUS: bool(device.binding_conditions),
+        NODE_OPERATIONS: bool(spec.skip_node_operations) and known.experimental,
         PARTITIONS: bool(device.consumes_counters or spec.per_device_node_selection),
     }
     for gate, uses in needed.items():
-        if uses and gate in off:
+        if uses and gate in known.off:
             text = f"needs the feature gate {gate}, which is off"
             yield Reason(Code.FEATURE_GATE, text, text, facts={"gate": gate})
 
@@ -51,9 +97,17 @@ def has_compatibility_groups(spec: SliceSpec) -> bool:
     return any(c.compatibility_groups for d in spec.devices for c in d.consumes_counters)
 
 
-def check_request(name: str, request: ExactRequest, off: Collection[str]) -> None:
-    """Raises Unschedulable if the request needs a feature gate that is disabled."""
-    if request.derived_attributes and DERIVED in off:
-        raise Unschedulable(
-            f"request {name}: derivedAttributes need the feature gate {DERIVED}, which is off"
-        )
+def check_request(name: str, request: ExactRequest, known: Features) -> None:
+    """Raises Aborted if the request needs a feature gate that is disabled."""
+    if not known.off:
+        return
+    for gate, uses, what in (
+        (PRIORITIZED, bool(request.name), "subrequests"),
+        (CAPACITY, request.capacity is not None and not known.stable, "capacity requests"),
+        (DERIVED, bool(request.derived_attributes), "derivedAttributes"),
+        (ADMIN, request.admin_access is not None, "adminAccess"),
+    ):
+        if uses and gate in known.off:
+            raise Aborted(
+                f"request {name}: has {what}, and needs the feature gate {gate}, which is off"
+            )

@@ -35,9 +35,12 @@ class Group:
     reasons: tuple[Reason, ...]
     devices: list[PublishedDevice] = field(default_factory=list)
     values: list[dict[str, None]] = field(default_factory=list)
+    #: The reasons of one device for each value that a selector could be changed to.
+    variants: dict[object, Sequence[Reason]] = field(default_factory=dict)
 
     def add(self, published: PublishedDevice, reasons: Sequence[Reason]) -> None:
         self.devices.append(published)
+        self.variants.setdefault(tuple(reason.facts.get("value") for reason in reasons), reasons)
         self.values = self.values or [{} for _ in reasons]
         for values, reason in zip(self.values, reasons, strict=True):
             values[reason.value] = None
@@ -53,7 +56,7 @@ class Group:
         Selector errors come first, and devices that the selectors reject come last. In between,
         devices with fewer problems come earlier. Tainted devices come later, as they may be broken.
         """
-        changeable = next(changes(self.reasons), None) is not None
+        changeable = next(changes([self.reasons]), None) is not None
         distance = max(reason.distance for reason in self.reasons)
         return (
             Code.SELECTOR_ERROR not in self.codes,
@@ -143,5 +146,7 @@ def _with_users(reason: Reason, published: PublishedDevice, places: Places) -> R
     """If a shared counter is the reason, adds the names of the pods or claims that use it."""
     if "counterSet" not in reason.facts:
         return reason
-    users = places.devices.counter_users(published.id[:2], reason.facts["counterSet"])
+    users = places.devices.counter_users(
+        published.id[:2], reason.facts["counterSet"], reason.facts.get("counter", "")
+    )
     return replace(reason, value=", ".join(users))

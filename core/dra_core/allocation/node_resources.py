@@ -5,45 +5,95 @@ kube-scheduler first chooses the devices, and then rejects a node that lacks the
 
 from __future__ import annotations
 
-from collections import Counter
-from collections.abc import Iterator, Sequence
+from collections.abc import Iterator, Mapping, Sequence
 from typing import Final
 
 from dra_core.allocation.capacity import of_nanos
 from dra_core.allocation.devices import PublishedDevice
-from dra_core.allocation.nodes import Amounts, allocatable_of, requests
-from dra_core.allocation.requests import Option
+from dra_core.allocation.nodes import (
+    Amounts,
+    allocatable_of,
+    containers_of,
+    parts_requests,
+    requests,
+    shortages,
+)
 from dra_core.quantity import Quantity
 from dra_core.wire import JSON
 
 _NONE: Final = Quantity.parse("0")
 _ONE: Final = Quantity.parse("1")
+_FIELD: Final = "nodeAllocatableResourceClaimStatuses"
+
+#: A device of a claim, and what the claim consumes of its capacities.
+Use = tuple[PublishedDevice, Mapping[str, Quantity]]
 
 
-def shortage(
-    pod: JSON | None, node: JSON, used: Amounts, chosen: Sequence[tuple[Option, PublishedDevice]]
-) -> str:
+def statuses(pod: JSON | None, claims: Mapping[str, Sequence[Use]]) -> list[JSON]:
+    """Returns ``status.nodeAllocatableResourceClaimStatuses`` of a pod with these claims."""
+    found = []
+    for name, uses in sorted(claims.items()):
+        totals: dict[str, dict[str, dict[str, Quantity]]] = {}
+        for part, resource, field, amount in (need for use in uses for need in _needs(*use)):
+            entry = totals.setdefault(part, {}).setdefault(resource, {})
+            entry[field] = entry[field].add(amount) if field in entry else amount
+        status: JSON = {
+            part: [
+                {"name": resource} | {field: str(amount) for field, amount in entry.items()}
+                for resource, entry in sorted(entries.items())
+            ]
+            for part, entries in totals.items()
+        }
+        if status:
+            found.append(
+                {"resourceClaimName": name, "containers": _containers(pod, name), **status}
+            )
+    return found
+
+
+def with_statuses(pod: JSON, found: Sequence[JSON]) -> JSON:
+    return {**pod, "status": {**(pod.get("status") or {}), _FIELD: list(found)}} if found else pod
+
+
+def status_for(found: Sequence[JSON], minor: int) -> JSON:
+    """Returns the result of :func:`statuses` as the status of a pod in Kubernetes 1.36 or 1.37."""
+    if minor > 36:
+        return {_FIELD: list(found)}
+    return {
+        _FIELD: [
+            {name: item[name] for name in ("resourceClaimName", "containers")}
+            | {"resources": {entry["name"]: entry["quantity"] for entry in item.get("mapping", [])}}
+            for item in found
+        ]
+    }
+
+
+def shortage(pod: JSON | None, node: JSON, used: Amounts, found: Sequence[JSON]) -> str:
     """Returns a message if the node lacks cpu, memory or hugepages for the pod and its devices.
 
     Returns "" if the pod fits or the node's capacity is unknown. ``used`` is the total that other
-    pods on the node request.
+    pods on the node request, and ``found`` is the result of :func:`statuses`.
     """
-    allocatable = allocatable_of(node)
-    needs: Amounts = Counter()
-    for option, published in chosen:
-        for resource, amount in _needs(pod, option, published):
-            needs[resource] += amount
-    own = requests(pod) if pod else Counter[str]()
-    for resource, needed in needs.items() if allocatable else ():
-        total = Quantity.parse(str(allocatable.get(resource, "0")))
-        if needed + own[resource] + used[resource] > total.nanos:
-            left = of_nanos(max(total.nanos - used[resource], 0), total)
-            need, others = of_nanos(needed, total), of_nanos(own[resource], total)
+    pod = {"spec": pod["spec"] if pod else {"containers": []}}
+    whole = with_statuses(pod, found)
+    parts, total = parts_requests(whole), requests(whole)
+    for resource in (pod["spec"].get("resources") or {}).get("requests") or {}:
+        if parts[resource] > total[resource]:
+            return f"the pod's own request for {resource} is less than containers and devices need"
+    own = parts_requests(pod)
+    for resource, left in shortages(total, node, used) if allocatable_of(node) else ():
+        if parts[resource] > own[resource]:
+            like = Quantity.from_json(allocatable_of(node).get(resource))
+            need = of_nanos(parts[resource] - own[resource], like)
             return (
-                f"node {node['metadata']['name']} has {left} of {total} {resource} left; the "
-                f"devices need {need}, the containers {others}"
+                f"node {node['metadata']['name']} has {of_nanos(left, like)} of {like} {resource} "
+                f"left; the devices need {need}, the containers {of_nanos(own[resource], like)}"
             )
     return ""
+
+
+def needs_resources(published: PublishedDevice) -> bool:
+    return bool(published.device.node_allocatable or published.device.node_allocatable_136)
 
 
 def replaces_requests(published: PublishedDevice) -> bool:
@@ -58,10 +108,10 @@ def replaces_requests(published: PublishedDevice) -> bool:
 
 
 def _needs(
-    pod: JSON | None, option: Option, published: PublishedDevice
-) -> Iterator[tuple[str, int]]:
-    """Yields each node resource that the device needs, with the amount in units of 10^-9."""
-    device, consumed = published.device, option.consumption(published)
+    published: PublishedDevice, consumed: Mapping[str, Quantity]
+) -> Iterator[tuple[str, str, str, Quantity]]:
+    """Yields what the device needs: the list in the status, the resource, the field, the amount."""
+    device = published.device
     mappings = [
         (name, m.capacity_key, m.capacity_multiplier or m.device_multiplier)
         for name, need in device.node_allocatable.items()
@@ -72,21 +122,27 @@ def _needs(
         for name, m in device.node_allocatable_136.items()
     ]
     for name, key, multiplier in mappings:
-        amount = consumed.get(key, _NONE) if key else _ONE
-        yield name, amount.nanos * (multiplier or _ONE).nanos // _ONE.nanos
+        amount = multiplier or _ONE
+        if key:
+            used = consumed.get(key, _NONE)
+            amount = used if amount == _ONE else used.times(amount)
+        yield "mapping", name, "quantity", amount
     for name, need in device.node_allocatable.items():
-        if need.overhead:
-            yield name, (need.overhead.per_pod or _NONE).nanos
-            each = (need.overhead.per_container or _NONE).nanos
-            yield name, each * _containers(pod, option.claim.metadata.name)
+        if need.overhead and need.overhead.per_pod:
+            yield "overhead", name, "perPod", need.overhead.per_pod
+        if need.overhead and need.overhead.per_container:
+            yield "overhead", name, "perContainer", need.overhead.per_container
 
 
-def _containers(pod: JSON | None, claim: str) -> int:
+def _containers(pod: JSON | None, claim: str) -> list[str]:
     if pod is None:
-        return 1
+        return [""]
     spec, status = pod["spec"], pod.get("status") or {}
     entries = [*(spec.get("resourceClaims") or []), *(status.get("resourceClaimStatuses") or [])]
     names = {entry["name"] for entry in entries if entry.get("resourceClaimName") == claim}
-    containers = [*(spec.get("initContainers") or []), *spec["containers"]]
-    used = [c for item in containers for c in (item.get("resources") or {}).get("claims") or []]
-    return sum(entry["name"] in names for entry in used)
+    return [
+        container["name"]
+        for container in containers_of(pod)
+        for entry in (container.get("resources") or {}).get("claims") or []
+        if entry["name"] in names
+    ]

@@ -3,7 +3,7 @@
 from __future__ import annotations
 
 from collections import Counter
-from collections.abc import Iterable, Iterator, Mapping
+from collections.abc import Collection, Iterable, Iterator, Mapping
 from typing import Any, Final
 
 from dra_core.allocation.reasons import Unschedulable
@@ -44,14 +44,14 @@ def _matches(term: NodeSelectorTerm, node: Mapping[str, Any]) -> bool:
     labels = node["metadata"].get("labels")
     fields = {"metadata.name": node["metadata"]["name"]}
     return bool(term.match_expressions or term.match_fields) and all(
-        _holds(requirement, values or {})
+        holds(requirement, values or {})
         for requirements, values in ((term.match_expressions, labels), (term.match_fields, fields))
         if values is not _UNKNOWN
         for requirement in requirements
     )
 
 
-def _holds(requirement: NodeSelectorRequirement, labels: Mapping[str, str]) -> bool:
+def holds(requirement: NodeSelectorRequirement, labels: Mapping[str, str]) -> bool:
     value = labels.get(requirement.key)
     match requirement.operator:
         case "In":
@@ -64,36 +64,53 @@ def _holds(requirement: NodeSelectorRequirement, labels: Mapping[str, str]) -> b
             return value is None
     try:
         number, limit = int(value or ""), int(requirement.values[0])
-    except ValueError:
+    except (ValueError, IndexError):
         return False
     return number > limit if requirement.operator == "Gt" else number < limit
 
 
-def check_node(pod: JSON, node: JSON, used: Amounts) -> None:
+def check_node(
+    pod: JSON,
+    node: JSON,
+    used: Amounts,
+    backed: Collection[str] = (),
+    needs: Amounts | None = None,
+) -> None:
     """Raises Unschedulable if the pod cannot run on the node. Devices are not checked.
 
-    ``used`` is what all pods on the node request in total. Preferences of the pod and its affinity
-    to other pods are ignored.
+    ``used`` is what all pods on the node request in total, and ``needs`` what this pod requests.
+    ``backed`` names the extended resources that a DeviceClass provides where no device plugin does.
     """
     spec = pod["spec"]
-    for taint in _untolerated(spec.get("tolerations") or [], node):
+    for taint in untolerated(pod, node):
         raise Unschedulable(f"untolerated taint {taint['key']}:{taint['effect']}")
     labels = node["metadata"].get("labels") or {}
     if not (spec.get("nodeSelector") or {}).items() <= labels.items():
         raise Unschedulable("not selected by the pod's nodeSelector")
-    affinity = (spec.get("affinity") or {}).get("nodeAffinity") or {}
-    required = affinity.get("requiredDuringSchedulingIgnoredDuringExecution")
-    if required and not matches_node(tables.NODE_SELECTOR.read(required, "nodeAffinity"), node):
+    if not has_affinity(pod, node):
         raise Unschedulable("not selected by the pod's node affinity")
-    allocatable = allocatable_of(node)
-    backed = (pod.get("status") or {}).get("extendedResourceClaimStatus") or {}
-    by_devices = {mapping["resourceName"] for mapping in backed.get("requestMappings") or []}
-    for name, amount in requests(pod).items():
-        if (
-            name not in by_devices
-            and used[name] + amount > Quantity.parse(allocatable.get(name, "0")).nanos
-        ):
-            raise Unschedulable(f"insufficient {name}")
+    for name, _ in shortages(requests(pod) if needs is None else needs, node, used, backed):
+        raise Unschedulable(f"insufficient {name}")
+
+
+def has_affinity(pod: JSON, node: JSON) -> bool:
+    affinity = (pod["spec"].get("affinity") or {}).get("nodeAffinity") or {}
+    required = affinity.get("requiredDuringSchedulingIgnoredDuringExecution")
+    return not required or matches_node(tables.NODE_SELECTOR.read(required, "nodeAffinity"), node)
+
+
+def shortages(
+    needs: Amounts, node: JSON, used: Amounts, backed: Collection[str] = ()
+) -> Iterator[tuple[str, int]]:
+    """Yields each resource of which the node has too little, with the amount that is left."""
+    for name, amount in needs.items():
+        total = offered(node, name)
+        if amount > max(total - used[name], 0) and (total or name not in backed):
+            yield name, max(total - used[name], 0)
+
+
+def offered(node: JSON, resource: str) -> int:
+    return Quantity.from_json(allocatable_of(node).get(resource)).nanos
 
 
 def allocatable_of(node: JSON) -> JSON:
@@ -110,7 +127,8 @@ def missing_labels(pod: JSON, nodes: Iterable[JSON]) -> Iterator[str]:
             yield f"no node has the label {key}: {value}{others}"
 
 
-def _untolerated(tolerations: Iterable[JSON], node: JSON) -> Iterable[JSON]:
+def untolerated(pod: JSON, node: JSON) -> Iterable[JSON]:
+    tolerations = pod["spec"].get("tolerations") or []
     fields = ("key", "operator", "value", "effect")
     known = [DeviceToleration(*(item.get(name, "") for name in fields)) for item in tolerations]
     spec = node.get("spec") or {}
@@ -124,14 +142,37 @@ def _untolerated(tolerations: Iterable[JSON], node: JSON) -> Iterable[JSON]:
 
 
 def requests(pod: JSON) -> Amounts:
-    """Sums the resource requests of a pod's containers and, once it is scheduled, its devices.
+    """Returns what a pod requests of its node: for containers and, once scheduled, for devices.
 
-    Amounts are in units of 10^-9. Init containers do not count.
+    Amounts are in units of 10^-9. Requests of the pod as a whole replace those of its parts.
     """
-    total: Counter[str] = Counter(pods=10**9)
+    spec, total = pod["spec"], parts_requests(pod)
+    for name, amount in ((spec.get("resources") or {}).get("requests") or {}).items():
+        total[name] = Quantity.from_json(amount).nanos
+    for name, amount in ((spec.get("resources") or {}).get("limits") or {}).items():
+        total.setdefault(name, Quantity.from_json(amount).nanos)
+    for name, amount in (spec.get("overhead") or {}).items():
+        total[name] += Quantity.from_json(amount).nanos
+    total["pods"] = 10**9
+    return total
+
+
+def parts_requests(pod: JSON) -> Amounts:
+    """Returns the most that the containers of a pod request at one time, plus its devices."""
+    total, at_start = Counter[str](), Counter[str]()
+    for container in pod["spec"].get("initContainers") or []:
+        own = Counter({name: a.nanos for name, a in container_requests(container).items()})
+        at_start |= total + own
+        if container.get("restartPolicy") == "Always":
+            total += own
     for container in pod["spec"]["containers"]:
         for name, amount in container_requests(container).items():
             total[name] += amount.nanos
+    return (total | at_start) + _devices_requests(pod)
+
+
+def _devices_requests(pod: JSON) -> Amounts:
+    total: Amounts = Counter()
     status = pod.get("status") or {}
     for extra in status.get("extraNodeAllocatableResources") or []:
         if not extra.get("containerName"):  # the total of the pod
@@ -143,7 +184,13 @@ def requests(pod: JSON) -> Amounts:
             total[entry["name"]] += sum(Quantity.from_json(amount).nanos for amount in once)
             each = Quantity.from_json(entry.get("perContainer")).nanos
             total[entry["name"]] += each * len(claim.get("containers") or [])
+        for name, text in (claim.get("resources") or {}).items():  # 1.36
+            total[name] += Quantity.from_json(text).nanos
     return total
+
+
+def containers_of(pod: JSON) -> list[JSON]:
+    return [*(pod["spec"].get("initContainers") or []), *pod["spec"]["containers"]]
 
 
 def container_requests(container: JSON) -> dict[str, Quantity]:

@@ -1,26 +1,100 @@
-"""Searches the nodes on which a pod can run for one that has the requested devices."""
+"""Finds the nodes on which a pod can run, and among them those that have its devices."""
 
 from __future__ import annotations
 
+import functools
 from collections import Counter
 from collections.abc import Iterable, Iterator, Mapping, Sequence
-from dataclasses import dataclass
+from dataclasses import dataclass, field
 from typing import Final
 
-from dra_core.allocation import gates
+from dra_core.allocation import gates, node_resources
 from dra_core.allocation.devices import Devices, PublishedDevice
-from dra_core.allocation.node_resources import shortage
-from dra_core.allocation.nodes import Amounts
-from dra_core.allocation.reasons import Code, Reason, SelectorFailed, Unschedulable
-from dra_core.allocation.search import SearchStopped, search
+from dra_core.allocation.extended_resources import ExtendedClaim, backed_resources, extended_claim
+from dra_core.allocation.neighbours import Neighbours, repels
+from dra_core.allocation.nodes import Amounts, check_node, matches_node, offered, requests
+from dra_core.allocation.reasons import (
+    Aborted,
+    AllocatorFailed,
+    Code,
+    Reason,
+    SearchStopped,
+    Unschedulable,
+)
+from dra_core.allocation.search import CHECKS_MAX, Answer, allocate
 from dra_core.model.claims import Claim
-from dra_core.model.objects import empty_map
 from dra_core.model.requests import DeviceClass
 from dra_core.wire import JSON
 
-#: How many nodes are searched at most, and after how many searches that were stopped no more.
-_NODES_MAX: Final = 5000
+#: After so many searches that were stopped, no more nodes are searched.
 _STOPPED_MAX: Final = 3
+#: kube-scheduler looks for at least so many suitable nodes, and meets the errors of all it tries.
+COMPARED: Final = 100
+
+
+@dataclass(slots=True)
+class Fleet:
+    """The nodes of a cluster and the pods on them. Unless ``known``, every node takes every pod."""
+
+    nodes: dict[str, JSON] = field(default_factory=dict)
+    known: bool = True
+    used: dict[str, Amounts] = field(default_factory=dict)
+    pods: list[JSON] = field(default_factory=list)
+    repelling: list[JSON] = field(default_factory=list)
+
+    def add(self, pod: JSON) -> None:
+        self.used.setdefault(pod["spec"]["nodeName"], Counter()).update(requests(pod))
+        self.pods.append(pod)
+        if repels(pod):
+            self.repelling.append(pod)
+
+    def used_on(self, node: JSON) -> Amounts:
+        return self.used.get(node["metadata"]["name"]) or Counter()
+
+
+@dataclass(frozen=True)
+class Attempt:
+    """The outcome for one node. ``claims`` includes that for extended resources.
+
+    ``statuses`` has what the devices need of the node, and ``short`` a message if it lacks that.
+    """
+
+    node: str
+    claims: Sequence[Claim]
+    answer: Answer
+    extended: ExtendedClaim | None = None
+    statuses: Sequence[JSON] = ()
+    short: str = ""
+
+    @property
+    def fits(self) -> bool:
+        return self.answer.chosen is not None and not self.short
+
+    @functools.cached_property
+    def rank(self) -> int:
+        """Lower is better: the scheduler prefers nodes on which earlier alternatives fit."""
+        chosen = {wish for wish, _ in self.answer.chosen or ()}
+        requested = self.answer.problem.requests
+        return sum(n for wishes in requested for n, wish in enumerate(wishes) if wish in chosen)
+
+
+@dataclass(frozen=True, slots=True)
+class Result:
+    """The result of searching for a node that has devices for a pod's claims.
+
+    ``node`` is empty if no node was found. ``complete`` is False if the search stopped at a limit.
+    ``failure`` ends the attempt on all nodes, and ``error`` is its text or that of a failure on one
+    node. ``short`` is a message about a node that has the devices, but not enough cpu, memory or
+    hugepages. ``hard`` has the first attempts that took long.
+    """
+
+    node: str = ""
+    complete: bool = True
+    error: str = ""
+    failure: Aborted | None = None
+    short: str = ""
+    attempt: Attempt | None = None
+    hard: Sequence[Attempt] = ()
 
 
 @dataclass(frozen=True, slots=True)
@@ -28,7 +102,8 @@ class Places:
     """The nodes on which a pod can run, and the devices and DeviceClasses of the cluster.
 
     ``refused`` maps the name of each remaining node to the reason why the pod cannot run there.
-    ``used`` has the total resource requests of the pods on each node.
+    ``allocated`` has the claims of the pod that have their devices already, and ``backed`` the
+    extended resources for which it still needs a claim on nodes without a device plugin.
     """
 
     devices: Devices
@@ -36,7 +111,13 @@ class Places:
     nodes: Mapping[str, JSON]
     refused: Mapping[str, str]
     pod: JSON | None = None
-    used: Mapping[str, Amounts] = empty_map()
+    fleet: Fleet = field(default_factory=Fleet)
+    allocated: Sequence[Claim] = ()
+    backed: Mapping[str, DeviceClass] = field(default_factory=dict)
+    _extended: dict[tuple[str, ...], ExtendedClaim] = field(default_factory=dict)
+
+    def with_pod(self, pod: JSON) -> Places:
+        return places_for(pod, self.allocated, self.fleet, self.devices, self.classes)
 
     def of(self, published: PublishedDevice) -> Iterator[JSON]:
         """Yields the nodes on which the pod can use the device."""
@@ -52,43 +133,119 @@ class Places:
             text = "available only on nodes where the pod cannot run"
             return Reason(Code.NODE, text, text)
         why = self.refused.get(name, "the node does not exist")
+        if name in self.nodes:
+            why = f"the node does not declare the feature {gates.NODE_OPERATIONS}"
         text = f"the pod cannot run there: {why}; on"
         return Reason(Code.NODE, "on other nodes", text, name, {"reason": why})
 
-    def find_node(self, claims: Sequence[Claim], nodes: Iterable[JSON]) -> Result:
+    def extended_on(self, node: JSON) -> ExtendedClaim | None:
+        """Returns the claim for the extended resources that no device plugin of the node offers."""
+        names = tuple(name for name in self.backed if not offered(node, name))
+        if not names or self.pod is None:
+            return None
+        if names not in self._extended:
+            backed = {name: self.backed[name] for name in names}
+            self._extended[names] = extended_claim(self.pod, backed, self.devices.minor)
+        return self._extended[names]
+
+    def attempt(
+        self, claims: Sequence[Claim], node: JSON, *, whole: bool = True, limit: int = CHECKS_MAX
+    ) -> Attempt:
+        """Allocates the claims on a node; if ``whole``, also the pod's extended resources.
+
+        Raises AllocatorFailed.
+        """
+        name, extended = node["metadata"]["name"], self.extended_on(node) if whole else None
+        claims = [*claims, extended.claim] if extended else claims
+        answer = allocate(claims, self.classes, node, self.devices, limit)
+        if answer.chosen is None or gates.NODE_ALLOCATABLE in self.devices.gates_off:
+            return Attempt(name, claims, answer, extended)
+        uses: dict[str, list[node_resources.Use]] = {}
+        for option, published in answer.choices:
+            if node_resources.needs_resources(published):
+                use = published, option.consumption(published)
+                uses.setdefault(option.claim.metadata.name, []).append(use)
+        for claim in self.allocated:
+            for result in claim.results or ():
+                if found := self.devices.find(result.device_id):
+                    uses.setdefault(claim.metadata.name, []).append(
+                        (found, result.consumed_capacity)
+                    )
+        statuses = node_resources.statuses(self.pod, uses)
+        used = self.fleet.used_on(node)
+        short = node_resources.shortage(self.pod, node, used, statuses) if statuses else ""
+        return Attempt(name, claims, answer, extended, statuses, short)
+
+    def place(self, claims: Sequence[Claim], limit: int = CHECKS_MAX) -> Result:
+        """Looks for a node for the whole pod, whose unallocated claims are ``claims``."""
+        return self.find_node(claims, self.nodes.values(), whole=True, enough=COMPARED, limit=limit)
+
+    def find_node(
+        self,
+        claims: Sequence[Claim],
+        nodes: Iterable[JSON],
+        *,
+        whole: bool = False,
+        enough: int = 1,
+        limit: int = CHECKS_MAX,
+    ) -> Result:
+        """Tries the nodes until the claims fit on ``enough`` of them."""
         stopped, error, short = 0, "", ""
-        for searched, node in enumerate(nodes):
-            if stopped == _STOPPED_MAX or searched == _NODES_MAX:
-                return Result(complete=False, error=error)
+        fitting, hard = list[Attempt](), list[Attempt]()
+        for node in nodes:
             try:
-                found = search(claims, self.classes, self.devices.pools_for(node), self.devices)
-            except SearchStopped:
-                stopped += 1
-            except SelectorFailed as failure:
-                return Result(error=str(failure), failed=True)
-            except Unschedulable as reason:
-                error = str(reason)
+                found = self.attempt(claims, node, whole=whole, limit=limit)
+            except Aborted as failure:
+                return Result(
+                    error=f"on node {node['metadata']['name']}: {failure}", failure=failure
+                )
+            except AllocatorFailed as failure:
+                stopped += isinstance(failure, SearchStopped)
+                error = str(failure)
             else:
-                name = node["metadata"]["name"]
-                lack = shortage(self.pod, node, self.used.get(name, Counter()), found)
-                if not lack or gates.NODE_ALLOCATABLE in self.devices.gates_off:
-                    return Result(name)
-                short = short or lack
-        return Result(complete=not stopped, error=error, short=short)
+                short = short or found.short
+                fitting += [found] * found.fits
+                hard += [found] * (found.answer.hard and len(hard) < _STOPPED_MAX)
+            if stopped == _STOPPED_MAX or len(fitting) >= (min(enough, 3) if hard else enough):
+                break
+        if best := min(fitting, key=lambda item: item.rank, default=None):
+            return Result(best.node, not stopped, attempt=best, hard=hard)
+        return Result(complete=not stopped, error=error, short=short, hard=hard)
 
 
-@dataclass(frozen=True, slots=True)
-class Result:
-    """The result of searching for a node that has devices for a pod's claims.
+def places_for(
+    pod: JSON | None,
+    allocated: Sequence[Claim],
+    fleet: Fleet,
+    devices: Devices,
+    classes: Mapping[str, DeviceClass],
+) -> Places:
+    """Finds the nodes on which the pod can run, and can reach its ``allocated`` claims."""
+    if pod is None:
+        return Places(devices, classes, fleet.nodes, {}, None, fleet)
+    backed = {} if gates.EXTENDED in devices.gates_off else backed_resources(pod, classes)
+    made = (pod.get("status") or {}).get("extendedResourceClaimStatus") or {}
+    served = {*backed, *(item["resourceName"] for item in made.get("requestMappings") or [])}
+    needs, neighbours = requests(pod), Neighbours(pod, fleet.nodes, fleet.pods, fleet.repelling)
+    nodes, refused = {}, {}
+    for name, node in fleet.nodes.items():
+        why = ""
+        if fleet.known:
+            try:
+                check_node(pod, node, fleet.used_on(node), served, needs)
+                why = neighbours.refusal(node)
+            except Unschedulable as error:
+                why = str(error)
+        if why := why or _out_of_reach(allocated, node):
+            refused[name] = why
+        else:
+            nodes[name] = node
+    return Places(devices, classes, nodes, refused, pod, fleet, allocated, {} if made else backed)
 
-    ``node`` is empty if no node was found. ``complete`` is False if the search stopped at a limit.
-    ``error`` says why the last node was rejected. ``failed`` is True if a selector error aborted
-    the search. ``short`` is a message about a node that has the devices, but not enough cpu, memory
-    or hugepages.
-    """
 
-    node: str = ""
-    complete: bool = True
-    error: str = ""
-    failed: bool = False
-    short: str = ""
+def _out_of_reach(allocated: Sequence[Claim], node: JSON) -> str:
+    for claim in allocated:
+        selector = claim.allocation.node_selector if claim.allocation else None
+        if selector and not matches_node(selector, node):
+            return f"claim {claim.metadata.name} is allocated on another node"
+    return ""

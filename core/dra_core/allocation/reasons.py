@@ -101,9 +101,32 @@ class Code(enum.StrEnum):
     #: Fix: request less of the device; the containers need not request the same amount again.
     NODE_RESOURCES = "node-resources"
     #: There are too many combinations to try.
+    #: Fix: see the message of the scheduler; use fewer requests or constraints.
     NOT_SEARCHED = "not-searched"
-    #: A change with which the request fits.
+    #: The scheduler's own search is likely to take longer than its limit of 10 seconds for a node.
+    #: Fix: narrow the requests with selectors, or raise `filterTimeout` of the scheduler.
+    SLOW_SEARCH = "slow-search"
+    #: The scheduler's allocator fails on one node, which ends the attempt for all nodes.
+    #: Fix: see the message.
+    ALLOCATOR_ERROR = "allocator-error"
+    #: A device is in use, and its driver does not publish it meanwhile.
+    #: Fix: wait, or delete the pod that uses it.
+    IN_USE_UNPUBLISHED = "in-use-unpublished"
+    #: A claim that no pod uses any more keeps devices that the pod needs.
+    #: Fix: see the message; is kube-controller-manager running?
+    CLAIM_LEFT_OVER = "claim-left-over"
+    #: A device plugin offers the extended resource on these nodes, and too little of it is left.
+    #: Fix: wait, or delete a pod that uses it.
+    DEVICE_PLUGIN = "device-plugin"
+    #: A higher priority does not take devices away from other pods.
+    NO_PREEMPTION = "no-preemption"
+    #: The files have no objects of a kind that decides the answer.
+    #: Fix: use the output of `dra snapshot`.
+    UNKNOWN = "unknown"
+    #: A change to one claim with which the whole pod fits.
     CHANGE = "change"
+    #: Changes to the pod, or to several claims, with which the whole pod fits.
+    POD_CHANGE = "pod-change"
     # How far a claim has come
     #: The pod names a ResourceClaim that does not exist.
     #: Fix: create it, or correct the name.
@@ -181,6 +204,16 @@ class Code(enum.StrEnum):
     #: No node can run the pod, whatever its devices.
     #: Fix: change the pod's `nodeSelector`, affinity or tolerations.
     NO_NODE = "no-node"
+    #: The node of the pod, or that of its claim's devices, was deleted.
+    #: Fix: delete the pod, so that it and its claim are made anew.
+    NODE_DELETED = "node-deleted"
+    #: What a cluster autoscaler has said about the pod.
+    AUTOSCALER = "autoscaler"
+    #: Kueue has not admitted the workload.
+    #: Fix: see the message; `kubectl get workloads`.
+    QUEUED = "queued"
+    #: The pods that wait for devices, or those of a workload; `details` groups them by reason.
+    PODS = "pods"
     #: The pod asks for no device.
     #: Fix: see the message of the scheduler.
     NO_CLAIMS = "no-claims"
@@ -238,5 +271,17 @@ class Unschedulable(DraError):
         self.devices = devices
 
 
-class SelectorFailed(Unschedulable):
-    """Raised if a CEL expression fails to evaluate, which aborts scheduling on all nodes."""
+class AllocatorFailed(Unschedulable):
+    """Raised if the scheduler's allocator ends with an error. Other nodes may still be tried."""
+
+
+class SearchStopped(AllocatorFailed):
+    """Raised if the search for devices gives up at its limit. Fitting devices may still exist."""
+
+
+class Aborted(AllocatorFailed):
+    """Raised for an error that ends the scheduler's attempt on all nodes."""
+
+
+class SelectorFailed(Aborted):
+    """Raised if a CEL expression fails to evaluate."""

@@ -4,16 +4,15 @@ from __future__ import annotations
 
 from collections import Counter
 from collections.abc import Iterable, Iterator, Mapping, Sequence
-from dataclasses import dataclass, field, replace
+from dataclasses import dataclass, replace
 from typing import Final
 
 from dra_core.allocation import capacity, gates
 from dra_core.allocation.counters import counter_shortage, incompatible
 from dra_core.allocation.devices import Devices, PublishedDevice
-from dra_core.allocation.reasons import Code, Reason, Unschedulable
+from dra_core.allocation.reasons import Aborted, Code, Reason
 from dra_core.cel import CelError, DerivedAttributes
 from dra_core.model.claims import Claim
-from dra_core.model.devices import Device, DeviceId
 from dra_core.model.requests import (
     AllocationMode,
     DeviceClass,
@@ -21,30 +20,18 @@ from dra_core.model.requests import (
     DeviceSelector,
     ExactRequest,
 )
-from dra_core.model.taints import Effect
+from dra_core.model.taints import DeviceTaint, DeviceToleration, Effect
 from dra_core.pools.taints import tolerates
 from dra_core.quantity import Quantity
 
-#: Reasons against devices that match the request. With ``allocationMode: All`` one such device
-#: prevents the allocation; devices with other reasons are left out.
-_MATCHING: Final = frozenset(
-    {
-        Code.IN_USE,
-        Code.TAINT,
-        Code.CAPACITY_LEFT,
-        Code.COUNTERS_LEFT,
-        Code.COMPATIBILITY_GROUPS,
-    }
-)
 _OTHER_CLASS: Final = Reason(Code.CLASS_SELECTOR, "of other classes", "not selected by the class")
 
 
 @dataclass(slots=True, eq=False)
 class Option:
-    """A request of a claim, or a subrequest in ``firstAvailable``, with the devices that fit it.
+    """A request of a claim, or a subrequest in ``firstAvailable``.
 
-    ``name`` is ``REQUEST`` or ``REQUEST/SUBREQUEST``. ``devices`` is empty until
-    :meth:`find_devices` is called.
+    ``name`` is ``REQUEST`` or ``REQUEST/SUBREQUEST``.
     """
 
     claim: Claim
@@ -52,17 +39,7 @@ class Option:
     request: ExactRequest
     device_class: DeviceClass
     derived: DerivedAttributes
-    #: Feature gates of the scheduler that are off.
-    off: frozenset[str] = gates.DEFAULT_OFF
-    devices: list[PublishedDevice] = field(default_factory=list)
-    #: Those of ``devices`` on which a selector fails. The search aborts when it reaches one.
-    failing: dict[DeviceId, CelError] = field(default_factory=dict)
-    #: The number of rejected devices for each reason.
-    reasons: Counter[str] = field(default_factory=Counter)
-    #: The number of devices that match but cannot be allocated now, e.g. because they are in use.
-    unavailable: int = 0
-    #: How many of ``devices`` come before the first unavailable device.
-    reachable: int = 0
+    features: gates.Features
     _last_total: tuple[object, tuple[Reason, ...]] = None, ()
 
     @property
@@ -71,13 +48,7 @@ class Option:
 
     @property
     def counts_fractions(self) -> bool:
-        return gates.FRACTIONS not in self.off
-
-    @property
-    def count(self) -> int:
-        if self.needs_all:
-            return 0 if self.unavailable else len(self.devices)
-        return self.request.device_count if self.request.device_count <= len(self.devices) else 0
+        return gates.FRACTIONS not in self.features.off
 
     def is_in(self, requests: Sequence[str]) -> bool:
         """Returns whether a constraint or configuration for ``requests`` applies to this request.
@@ -86,41 +57,30 @@ class Option:
         """
         return not requests or self.name in requests or self.name.partition("/")[0] in requests
 
-    def find_devices(self, published: Iterable[PublishedDevice], devices: Devices) -> None:
-        """Stores the devices that fit this request, and counts the rejected devices by reason.
-
-        With ``allocationMode: All``, raises CelError if a selector fails to evaluate.
-        """
-        for device in published:
-            try:
-                reason = next(refusals(self, device, devices), None)
-            except CelError as error:
-                if self.needs_all:
-                    raise
-                self.failing[device.id] = error
-                reason = None
-            if reason is None:
-                self.devices.append(device)
-                self.reachable += not self.unavailable
-            elif reason.code is not Code.CLASS_SELECTOR:  # too many to be worth a reason
-                self.reasons[reason.summary] += 1
-                self.unavailable += reason.code in _MATCHING
+    def request_for(self, published: PublishedDevice) -> ExactRequest:
+        if self.features.minor < 38:
+            return self.request
+        return capacity.qualified(self.request, published.device, published.id.driver)
 
     def consumption(self, published: PublishedDevice) -> dict[str, Quantity]:
         """Returns how much of each capacity the request consumes. The device must fit."""
         amounts = capacity.consumption(
-            self.request, published.device, fractions=self.counts_fractions
+            self.request_for(published), published.device, fractions=self.counts_fractions
         )
         return {name: amount for name, amount in amounts.items() if amount is not None}
 
-    def total_refusals(self, device: Device, consumed: Counter[str]) -> tuple[Reason, ...]:
+    def total_refusals(
+        self, published: PublishedDevice, consumed: Counter[str]
+    ) -> tuple[Reason, ...]:
         """Returns why the device would be too small for this request even if it were unused.
 
         The last result is cached, because consecutive devices usually have the same capacity.
         """
-        key, fractions = (device.capacity, dict(consumed)), self.counts_fractions
+        device, fractions = published.device, self.counts_fractions
+        key = published.id.driver, device.capacity, dict(consumed)
         if key != self._last_total[0]:
-            found = capacity.total_refusals(self.request, device, consumed, fractions=fractions)
+            request = self.request_for(published)
+            found = capacity.total_refusals(request, device, consumed, fractions=fractions)
             self._last_total = key, tuple(found)
         return self._last_total[1]
 
@@ -149,16 +109,17 @@ def refusals(option: Option, published: PublishedDevice, devices: Devices) -> It
         return
     if not selected:
         yield Reason(Code.SELECTOR, "not selected by the request", "not selected by the request")
-    yield from gates.refusals(published.device, published.slice, option.off)
+    yield from gates.refusals(published.device, published.slice, option.features)
     fractions = option.counts_fractions
     consumed = devices.consumed(published.id)
-    yield from option.total_refusals(published.device, consumed)
+    if option.features.capacity:
+        yield from option.total_refusals(published, consumed)
     if is_taken:
         yield _in_use(published, devices, option.request)
-    yield from _taints(option.request, published, devices)
-    if consumed:
+    yield from taints(option.request, published, devices)
+    if consumed and option.features.capacity:
         for reason in capacity.left_refusals(
-            option.request, published.device, consumed, fractions=fractions
+            option.request_for(published), published.device, consumed, fractions=fractions
         ):
             yield replace(reason, value=", ".join(devices.users(published.id)))
     if not is_taken:
@@ -176,18 +137,25 @@ def _selects(selectors: Iterable[DeviceSelector], published: PublishedDevice) ->
     return all(published.is_selected_by(selector.expression or "") for selector in selectors)
 
 
-def _taints(
-    request: ExactRequest, published: PublishedDevice, devices: Devices
-) -> Iterator[Reason]:
-    for taint, rule in devices.taints_of(published):
+def taints(request: ExactRequest, published: PublishedDevice, devices: Devices) -> Iterator[Reason]:
+    off = devices.gates_off
+    for taint, rule in () if gates.TAINTS in off else devices.taints_of(published):
+        if rule and gates.RULES in off:
+            continue
         if taint.known_effect is Effect.NONE or any(
-            tolerates(toleration, taint) for toleration in request.tolerations
+            _tolerates(toleration, taint) for toleration in request.tolerations
         ):
             continue
         summary = f"untolerated taint {taint.key}:{taint.effect}"
-        source = f" of DeviceTaintRule {rule}" if rule else ""
+        # A name with a slash is that of a rule which a simulation has made up.
+        source = f" of DeviceTaintRule {rule}" if rule and "/" not in rule else ""
         facts = {"key": taint.key, "value": taint.value, "effect": taint.effect, "rule": rule}
         yield Reason(Code.TAINT, summary, f"untolerated taint {taint}{source}", facts=facts)
+
+
+def _tolerates(toleration: DeviceToleration, taint: DeviceTaint) -> bool:
+    """For the allocator an empty key matches all keys, also with the operator Equal."""
+    return tolerates(toleration if toleration.key else replace(toleration, key=taint.key), taint)
 
 
 def _counters(published: PublishedDevice, devices: Devices) -> Iterator[Reason]:
@@ -217,24 +185,26 @@ def options(
     claim: Claim,
     request: DeviceRequest,
     classes: Mapping[str, DeviceClass],
-    off: frozenset[str] = gates.DEFAULT_OFF,
+    features: gates.Features,
 ) -> list[Option]:
     """Returns the alternatives that can satisfy a request: ``exactly``, or ``firstAvailable``.
 
-    The preferred alternative comes first. ``off`` names the feature gates that are off. Raises
-    Unschedulable if a DeviceClass does not exist, or if the request needs a gate that is off.
+    The preferred alternative comes first. Raises Aborted if a DeviceClass does not exist, or if the
+    request needs a gate that is off.
     """
-    wanted = [(request.name, request.exactly)] if request.exactly else []
-    wanted += [(f"{request.name}/{sub.name}", sub) for sub in request.first_available]
+    wanted = [(f"{request.name}/{sub.name}", sub) for sub in request.first_available]
+    if request.exactly and not wanted:
+        wanted = [(request.name, request.exactly)]
     found = []
     for name, exact in wanted:
+        gates.check_request(name, exact, features)
+        if any(selector.expression is None for selector in exact.selectors):
+            raise Aborted(f"request {name}: CEL expression empty (unsupported selector type?)")
         device_class = classes.get(exact.device_class_name)
         if device_class is None:
-            detail = f"request {name}: DeviceClass {exact.device_class_name!r} does not exist"
-            raise Unschedulable(detail)
-        gates.check_request(name, exact, off)
+            raise Aborted(f"request {name}: DeviceClass {exact.device_class_name!r} does not exist")
         derived = DerivedAttributes(exact.derived_attributes)
-        found.append(Option(claim, name, exact, device_class, derived, off))
+        found.append(Option(claim, name, exact, device_class, derived, features))
     if not found:
-        raise Unschedulable(f"request {request.name} must set 'exactly' or 'firstAvailable'")
+        raise Aborted(f"request {request.name} must set 'exactly' or 'firstAvailable'")
     return found

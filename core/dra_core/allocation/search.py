@@ -1,242 +1,306 @@
-"""Searches one node for a combination of devices that satisfies all claims of a pod."""
+"""Searches one node for a combination of devices that satisfies all claims of a pod.
+
+The answer is that of kube-scheduler, which tries requests, alternatives and devices in their order
+and takes the first combination that fits. So does this search at first. If that takes long, it
+starts again and leaves out what cannot contain an answer or an error: devices like one that has
+failed, states that have failed before, and states that :mod:`bounds` rules out.
+"""
 
 from __future__ import annotations
 
+import enum
 from collections import Counter
-from collections.abc import Iterable, Mapping, Sequence
+from collections.abc import Hashable, Iterator, Mapping, Sequence
+from dataclasses import dataclass
 from typing import Final
 
-from dra_core.allocation.counters import counter_shortage, incompatible
-from dra_core.allocation.devices import Devices, PublishedDevice, PublishedPool
-from dra_core.allocation.reasons import SelectorFailed, Unschedulable
-from dra_core.allocation.requests import Option, options
+from dra_core.allocation.bounds import Need, can_fit
+from dra_core.allocation.chosen import Chosen
+from dra_core.allocation.devices import Devices, PublishedDevice
+from dra_core.allocation.offers import FIRST_ONLY, Offer, Problem, Wish
+from dra_core.allocation.reasons import (
+    Aborted,
+    AllocatorFailed,
+    Code,
+    SearchStopped,
+    Unschedulable,
+)
+from dra_core.allocation.requests import Option, refusals
 from dra_core.cel import CelError
-from dra_core.errors import InvalidValue
 from dra_core.model.claims import DEVICES_MAX, Claim
-from dra_core.model.devices import AttributeValue
-from dra_core.model.requests import DeviceClass, DeviceConstraint
+from dra_core.model.requests import DeviceClass
+from dra_core.wire import JSON
 
-#: The search ends after so many steps, so that it does not delay other pods for long.
-_STEPS_MAX: Final = 20_000
+#: After so many checks of a device the plain search is given up, and the other one: some seconds.
+_PLAIN_CHECKS: Final = 500
+CHECKS_MAX: Final = 500_000
+#: What kube-scheduler reports when its own search takes longer than its ``filterTimeout``.
+TIMED_OUT: Final = "timed out trying to allocate devices"
 
 Choice = tuple[Option, PublishedDevice]
 
 
-class SearchStopped(Unschedulable):
-    """Raised if the search for devices gives up at its limit. Fitting devices may still exist."""
+@dataclass(frozen=True, slots=True)
+class Answer:
+    """``chosen`` is None if nothing fits. ``hard`` means that the plain search took too long."""
+
+    problem: Problem
+    chosen: list[tuple[Wish, Offer]] | None
+    hard: bool
+
+    @property
+    def choices(self) -> list[Choice]:
+        return [(wish.option, offer.published) for wish, offer in self.chosen or ()]
+
+
+def allocate(
+    claims: Sequence[Claim],
+    classes: Mapping[str, DeviceClass],
+    node: JSON,
+    devices: Devices,
+    limit: int = CHECKS_MAX,
+) -> Answer:
+    """Chooses devices of one node for all claims of a pod.
+
+    Raises AllocatorFailed where the scheduler's allocator fails: Aborted if that also rules out all
+    other nodes, and SearchStopped after ``limit`` checks.
+    """
+    problem = Problem(claims, classes, node, devices)
+    try:
+        answer = Answer(problem, _Search(problem, _PLAIN_CHECKS).run(), hard=False)
+    except SearchStopped:
+        answer = Answer(problem, _PrunedSearch(problem, limit).run(), hard=True)
+    for number, pool in enumerate(problem.pools):
+        if not pool.invalid:
+            continue
+        text = f"invalid resource pools were encountered: pool {pool} is {pool.problem}"
+        later = {other.id for other in problem.pools[number:]}
+        reached = answer.chosen is None or any(d.id[:2] in later for _, d in answer.choices)
+        if problem.features.minor < 35 and reached:
+            raise Aborted(text)
+        if answer.chosen is None:
+            raise AllocatorFailed(text)
+    return answer
 
 
 def search(
     claims: Sequence[Claim],
     classes: Mapping[str, DeviceClass],
-    pools: Sequence[PublishedPool],
+    node: JSON,
     devices: Devices,
+    limit: int = CHECKS_MAX,
 ) -> list[Choice]:
-    """Chooses devices for all claims of a pod from the pools of one node.
+    """Like :func:`allocate`, but raises Unschedulable with a reason if the claims do not fit."""
+    answer = allocate(claims, classes, node, devices, limit)
+    if answer.chosen is None:
+        raise why_not(answer.problem, devices)
+    return answer.choices
 
-    Raises Unschedulable if the claims do not fit on this node. Raises SelectorFailed if a CEL
-    expression fails, which also rules out all other nodes.
-    """
-    wanted = []
-    for claim in claims:
-        for request in claim.spec.devices.requests:
-            try:
-                alternatives = options(claim, request, classes, devices.gates_off)
-                wanted.append(_with_devices(alternatives, pools, devices))
-            except Unschedulable as error:
-                raise Unschedulable(
-                    f"claim {claim.metadata.name}: {error}", error.devices
-                ) from error
-            except CelError as error:
-                raise _failed(claim, request.name, error) from error
-            except InvalidValue as error:
-                place = f"claim {claim.metadata.name}: request {request.name}"
-                raise Unschedulable(f"{place}: {error}") from error
-    attempt = _Search(wanted, devices)
-    try:
-        found = not _too_few(wanted) and attempt.satisfy(0)
-    except CelError as error:
-        raise SelectorFailed(str(error)) from error
-    if found:
-        return attempt.chosen
-    if attempt.steps > _STEPS_MAX:
-        raise SearchStopped(f"no combination of devices found in {_STEPS_MAX} attempts")
-    raise Unschedulable(
+
+def why_not(problem: Problem, devices: Devices) -> Unschedulable:
+    """Names the first request for which the node has too few devices, with their states."""
+    empty = Chosen(problem)
+    for wishes in problem.requests:
+        reasons: Counter[str] = Counter()
+        for wish in wishes:
+            free = sum(_is_free(wish, offer, empty) for offer in problem.offers(wish))
+            if free >= max(wish.count, 1):
+                break
+            reasons |= Counter(_states(wish.option, problem, devices)) + Counter(free=free)
+        else:
+            needs = " or ".join(str(wish.option) for wish in wishes)
+            pools = [f"pool {pool.id[1]} {pool.problem}" for pool in problem.pools if pool.problem]
+            claim = wishes[0].option.claim.metadata.name
+            return Unschedulable("; ".join([f"claim {claim}: request {needs}", *pools]), reasons)
+    return Unschedulable(
         "no devices satisfy all requests and constraints of the pod's claims together"
     )
 
 
-def _failed(claim: Claim, request: str, error: CelError) -> SelectorFailed:
-    return SelectorFailed(f"claim {claim.metadata.name}: request {request}: {error}")
+def _is_free(wish: Wish, offer: Offer, empty: Chosen) -> bool:
+    try:
+        return empty.allows(wish, offer)
+    except Aborted:
+        return False
 
 
-def _with_devices(
-    found: list[Option], pools: Iterable[PublishedPool], devices: Devices
-) -> list[Option]:
-    problems = [f"pool {pool.id[1]} {pool.problems[0]}" for pool in pools if pool.problems]
-    published = [device for pool in pools if not pool.problems for device in pool.devices]
-    for option in found:
-        option.find_devices(published, devices)
-    if problems and any(option.needs_all for option in found):
-        raise Unschedulable(f"a request has allocationMode All, but {problems[0]}")
-    if any(option.count or option.failing for option in found):
-        return found
-    reasons: Counter[str] = Counter()
-    for option in found:
-        reasons |= option.reasons + Counter(free=len(option.devices))
-    needs = " or ".join(map(str, found))
-    raise Unschedulable("; ".join([f"request {needs}", *problems]), reasons)
+def _states(option: Option, problem: Problem, devices: Devices) -> Iterator[str]:
+    for _, published in problem.devices:
+        try:
+            reason = next(refusals(option, published, devices), None)
+        except (CelError, Aborted):
+            continue
+        if reason and reason.code is not Code.CLASS_SELECTOR:  # too many to be worth a reason
+            yield reason.summary
 
 
-def _too_few(wanted: Sequence[Sequence[Option]]) -> bool:
-    """Returns whether the node has fewer devices than the requests need in total.
-
-    This quick check saves a long search. It ignores requests that can share a device. It returns
-    False if a CEL expression may fail, because only the search can find and report that error.
-    """
-    needed, devices = 0, set[int]()
-    for alternatives in wanted:
-        if any(option.failing or option.request.derived_attributes for option in alternatives):
-            return False
-        possible = [option for option in alternatives if option.count]
-        found = [device for option in possible for device in option.devices]
-        shared = any(device.device.allow_multiple_allocations for device in found)
-        if not shared and not any(option.request.admin_access for option in possible):
-            needed += min(option.count for option in possible)
-            devices.update(map(id, found))
-    return needed > len(devices)
+class _End(enum.Enum):
+    FOUND = enum.auto()
+    NONE = enum.auto()
+    #: The claim would have too many devices, whichever the earlier requests get.
+    TOO_MANY = enum.auto()
 
 
 class _Search:
-    def __init__(self, wanted: Sequence[Sequence[Option]], devices: Devices) -> None:
-        self._wanted = wanted
-        self._devices = devices
-        self.chosen: list[Choice] = []
-        self.steps = 0
+    """The search of kube-scheduler."""
 
-    def satisfy(self, index: int) -> bool:
-        if index == len(self._wanted):
-            return True
-        return any(self._satisfy(index, option) for option in self._wanted[index])
+    def __init__(self, problem: Problem, limit: int) -> None:
+        self._problem, self._requests = problem, problem.requests
+        self._chosen = Chosen(problem)
+        self._limit = limit
 
-    def _satisfy(self, index: int, option: Option) -> bool:
-        if option.count:
-            return self._choose(index, option, 0, option.count)
-        if option.needs_all:
-            self._check_constraints(option)
-        for error in option.failing.values():
-            raise _failed(option.claim, option.name, error)
+    def run(self) -> list[tuple[Wish, Offer]] | None:
+        try:
+            return self._chosen.choices if self._satisfy(0) is _End.FOUND else None
+        except RecursionError as error:
+            raise SearchStopped(f"{TIMED_OUT}: the pod has too many requests") from error
+
+    def _satisfy(self, index: int) -> _End:
+        if index == len(self._requests):
+            return _End.FOUND
+        wishes, result = self._requests[index], _End.TOO_MANY
+        known = self._chosen.counts.get(wishes[0].claim, 0)
+        for wish in wishes:
+            if wish.needs_all and not wish.count:
+                end = _End.NONE
+            elif known + wish.count > DEVICES_MAX:
+                end = _End.TOO_MANY
+            elif wish.needs_all:
+                end = self._choose_all(index, wish)
+            else:
+                end = self._choose(index, wish, 0, wish.count, frozenset())
+            if end is _End.FOUND:
+                return end
+            result = result if end is _End.TOO_MANY else end
+        return result if known else _End.NONE
+
+    def _choose_all(self, index: int, wish: Wish) -> _End:
+        chosen, before, end = self._chosen, len(self._chosen.choices), _End.NONE
+        for offer in self._problem.offers(wish):
+            if not chosen.allows(wish, offer):
+                break
+            chosen.add(wish, offer)
+        else:
+            end = self._satisfy(index + 1)
+        while end is not _End.FOUND and len(chosen.choices) > before:
+            chosen.remove_last()
+        return end
+
+    def _choose(
+        self, index: int, wish: Wish, start: int, missing: int, failed: frozenset[Hashable]
+    ) -> _End:
+        """Adds ``missing`` devices from ``start`` on, but none of a kind that has ``failed``."""
+        if missing <= 0:
+            return self._satisfy(index + 1)
+        chosen, problem = self._chosen, self._problem
+        if chosen.checks > self._limit:
+            raise SearchStopped(f"{TIMED_OUT}: no combination found in {self._limit} attempts")
+        if self._is_hopeless(index, wish, start, missing, failed):
+            return _End.NONE
+        for place in range(start, len(problem.devices)):
+            offer = problem.offer(wish, place)
+            if offer is None or not chosen.allows(wish, offer):
+                continue
+            kind = self._kind(wish, place)
+            if kind in failed:
+                continue
+            chosen.add(wish, offer)
+            end = self._choose(index, wish, place + 1, missing - 1, failed)
+            if end is _End.FOUND:
+                return end
+            chosen.remove_last()
+            if end is _End.TOO_MANY:
+                return end
+            failed |= {kind}
+        return _End.NONE
+
+    def _kind(self, _wish: Wish, place: int) -> Hashable:
+        return place
+
+    def _is_hopeless(
+        self, _index: int, _wish: Wish, _start: int, _missing: int, _failed: frozenset[Hashable]
+    ) -> bool:
         return False
 
-    def _check_constraints(self, option: Option) -> None:
-        """Raises Unschedulable if a device for ``allocationMode: All`` violates a constraint.
 
-        Like kube-scheduler, stops checking at the first unavailable device. After a violation, the
-        remaining alternatives in ``firstAvailable`` are not tried.
-        """
-        before = len(self.chosen)
-        known = sum(other.claim is option.claim for other, _ in self.chosen)
-        if known + len(option.devices) + option.unavailable <= DEVICES_MAX:
-            for device in option.devices[: option.reachable]:
-                if not self._can_add(option, device):
-                    break
-                self.chosen.append((option, device))
-        del self.chosen[before:]
+class _PrunedSearch(_Search):
+    def __init__(self, problem: Problem, limit: int) -> None:
+        super().__init__(problem, limit)
+        wishes = [wish for wishes in self._requests for wish in wishes]
+        self._offers = {wish: problem.offers(wish) for wish in wishes}
+        ordered = any(map(self._depends_on_order, wishes))
+        kinds: dict[Hashable, int] = {}
+        self._kinds = [
+            place if ordered else kinds.setdefault(self._traits(wishes, place), len(kinds))
+            for place in range(len(problem.devices))
+        ]
+        self._dead_ends: dict[Hashable, _End] = {}
+        # An error ends the search where it is met, so nothing is concluded from such requests.
+        self._may_fail = [any(map(self._can_fail, wishes)) for wishes in self._requests]
+        if any(self._may_fail):
+            most: Counter[int] = Counter()
+            for number, found in enumerate(self._requests):
+                most[found[0].claim] += max(wish.count for wish in found)
+                self._may_fail[number] |= most[found[0].claim] > DEVICES_MAX
 
-    def _choose(self, index: int, option: Option, start: int, missing: int) -> bool:
-        if not missing:
-            return self.satisfy(index + 1)
-        for place in range(start, len(option.devices) - missing + 1):
-            self.steps += 1
-            if self.steps > _STEPS_MAX:
-                return False
-            device = option.devices[place]
-            if device.id in option.failing and not self._is_taken(option, device):
-                raise _failed(option.claim, option.name, option.failing[device.id])
-            if self._can_add(option, device):
-                self.chosen.append((option, device))
-                if self._choose(index, option, place + 1, missing - 1):
-                    return True
-                self.chosen.pop()
-        return False
+    def _depends_on_order(self, wish: Wish) -> bool:
+        return (wish.needs_all and bool(wish.rules)) or any(
+            FIRST_ONLY in offer.values or any(amount < 0 for _, amount in offer.counters)
+            for offer in self._offers[wish]
+        )
 
-    def _can_add(self, option: Option, device: PublishedDevice) -> bool:
-        """Returns whether the device can be allocated together with the devices chosen so far.
+    def _can_fail(self, wish: Wish) -> bool:
+        return self._depends_on_order(wish) or any(
+            offer.error or any(isinstance(value, Aborted) for value in offer.values)
+            for offer in self._offers[wish]
+        )
 
-        With ``allocationMode: All``, raises Unschedulable if the device violates a constraint.
-        """
-        same_claim = [choice for choice in self.chosen if choice[0].claim is option.claim]
-        if len(same_claim) >= DEVICES_MAX:
-            return False
-        if self._is_taken(option, device) or not self._has_counters(device):
-            return False
-        fits = self._has_capacity(option, device)
-        if not fits and not option.needs_all:
-            return False
-        together = [*same_claim, (option, device)]
-        if all(_holds(item, together) for item in option.claim.spec.devices.constraints):
-            return fits
-        if option.needs_all:
-            raise Unschedulable(
-                f"request {option.name} needs all matching devices, but one violates a constraint"
+    def _traits(self, wishes: Sequence[Wish], place: int) -> Hashable:
+        """Returns all that the search can know of a device. Equal devices are interchangeable."""
+        left = self._problem.left
+        return tuple(
+            (offer := wish.offers[place])
+            and (
+                (offer.shared, offer.error, offer.barred, offer.values),
+                (offer.counters, offer.groups),
+                frozenset((budget[2], amount, left[budget]) for budget, amount in offer.amounts),
             )
-        return False
+            for wish in wishes
+        )
 
-    def _is_taken(self, option: Option, device: PublishedDevice) -> bool:
-        """Returns whether the device cannot be shared and was already chosen in this search.
+    def _kind(self, wish: Wish, place: int) -> Hashable:
+        return self._kinds[place], self._chosen.use_of(place, wish.claim)
 
-        A request with admin access can still get a device that was chosen for another claim.
-        """
-        users = [user for user, other in self.chosen if other is device]
-        if option.request.admin_access:
-            users = [user for user in users if user.claim is option.claim]
-        return bool(users) and not device.device.allow_multiple_allocations
+    def _satisfy(self, index: int) -> _End:
+        if index == len(self._requests):
+            return _End.FOUND
+        chosen, first = self._chosen, self._requests[index][0]
+        later = (w for wishes in self._requests[index:] for w in wishes if w.claim == first.claim)
+        state = (
+            index,
+            chosen.counts.get(first.claim, 0),
+            tuple(chosen.values.get(rule) for wish in later for rule in wish.rules),
+            frozenset(Counter(self._kind(first, place) for place in chosen.holders).items()),
+        )
+        chosen.checks += len(chosen.holders)
+        if state not in self._dead_ends:
+            self._dead_ends[state] = super()._satisfy(index)
+        return self._dead_ends[state]
 
-    def _has_capacity(self, option: Option, device: PublishedDevice) -> bool:
-        users = [user for user, other in self.chosen if other is device]
-        if not users or not device.device.allow_multiple_allocations:
-            return True
-        consumed = Counter(self._devices.consumed(device.id))
-        for user in (*users, option):
-            consumed.update({n: amount.nanos for n, amount in user.consumption(device).items()})
-        return all(consumed[n] <= total.value.nanos for n, total in device.device.capacity.items())
-
-    def _has_counters(self, device: PublishedDevice) -> bool:
-        """Returns whether enough shared counters are left. A shared device consumes them once."""
-        if not device.counters or self._devices.has_shares(device):
-            return True
-        pool = device.id[:2]
-        chosen = {
-            id(other): other
-            for _, other in self.chosen
-            if other.id[:2] == pool and other.counters and not self._devices.has_shares(other)
-        }
-        if device.device.allow_multiple_allocations and id(device) in chosen:
-            return True
-        others = [other.device for other in chosen.values()]
-        if incompatible(device.device, [*self._devices.consumers(pool), *others]):
+    def _is_hopeless(
+        self, index: int, wish: Wish, start: int, missing: int, failed: frozenset[Hashable]
+    ) -> bool:
+        if self._may_fail[index]:
             return False
-        taken = [other.counters for other in chosen.values()]
-        return counter_shortage(device.counters, self._devices.counters_left(pool), taken) is None
+        own = [offer for offer in self._usable(wish) if offer.place >= start]
+        own = [offer for offer in own if self._kind(wish, offer.place) not in failed]
+        needs = [[Need(wish, missing, own)]]
+        for number in range(index + 1, len(self._requests)):
+            if self._may_fail[number]:
+                break
+            wishes = self._requests[number]
+            needs.append([Need(w, max(w.count, 1), self._usable(w)) for w in wishes])
+        return not can_fit(needs, self._chosen)
 
-
-def _holds(constraint: DeviceConstraint, choices: Sequence[Choice]) -> bool:
-    """Returns whether the devices satisfy ``matchAttribute`` or ``distinctAttribute``.
-
-    Two lists match if they have a common item. A device without the attribute violates the
-    constraint.
-    """
-    attribute = constraint.match_attribute or constraint.distinct_attribute or ""
-    concerned = [choice for choice in choices if choice[0].is_in(constraint.requests)]
-    values = [_items(option.derived.find(attribute, d.candidate)) for option, d in concerned]
-    if constraint.match_attribute:
-        return not values or bool(frozenset.intersection(*values))
-    return all(values) and len(frozenset().union(*values)) == sum(map(len, values))
-
-
-def _items(value: AttributeValue | None) -> frozenset[tuple[type, object]]:
-    """Converts an attribute to a set of (type, value) pairs, so that 1 and True are not equal."""
-    if value is None:
-        return frozenset()
-    found = value if isinstance(value, tuple) else (value,)
-    return frozenset((type(item), item) for item in found)
+    def _usable(self, wish: Wish) -> list[Offer]:
+        return [offer for offer in self._offers[wish] if self._chosen.allows(wish, offer)]

@@ -24,7 +24,20 @@ def for_false_operand(reason: Reason) -> Iterator[Change]:
         # A number alone could be taken for a count.
         text = " ".join(new.split()) if old.isdigit() else f"{value} instead of {old}"
         yield Change(f"with {text}", lambda r: _with_operand(r, operand, new))
+        if (wider := _inclusive(new)) != new:
+            yield Change(
+                f"with {' '.join(wider.split())}", lambda r: _with_operand(r, operand, wider)
+            )
     yield Change("without this condition", lambda r: _with_operand(r, operand, ""))
+
+
+def _inclusive(comparison: str) -> str:
+    """Changes a comparison such as ``a > 4`` so that it is true for equal values."""
+    found = re.sub(r"(?<=\s)([<>])(?=\s)", r"\1=", comparison)
+    for method, operator in (("isGreaterThan", ">="), ("isLessThan", "<=")):
+        if f".{method}(" in found and found.rstrip().endswith(")") and "!" not in found:
+            return f"{found.replace(method, 'compareTo').rstrip()} {operator} 0"
+    return found
 
 
 def _with_operand(request: ExactRequest, old: str, new: str) -> ExactRequest:
@@ -55,6 +68,12 @@ def for_error(reason: Reason) -> Iterator[Change]:
 
 def _corrected(expression: str, missing: str, similar: str) -> Change:
     (old_domain, old), (domain, new) = map(_parts, (missing, similar))
+    if missing.split("[", maxsplit=1)[0] != similar.split("[", maxsplit=1)[0] or (
+        domain != old_domain and new != old
+    ):
+        whole = rf"""device\.\w+\[(["']){re.escape(old_domain)}\1\]\.{re.escape(old)}\b"""
+        changed = re.sub(whole, lambda _: similar, expression)
+        return _rewritten(f"with {similar} instead of {missing}", expression, changed)
     if domain == old_domain:
         return _replacement(expression, old, new)
     field = re.compile(rf"""(["']){re.escape(old_domain)}(\1\]\.\??{re.escape(old)})\b""")

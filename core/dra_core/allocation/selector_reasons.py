@@ -2,8 +2,11 @@
 
 from __future__ import annotations
 
+import difflib
+import math
 import re
 from collections.abc import Iterator, Sequence
+from dataclasses import replace
 from itertools import chain
 from typing import Final
 
@@ -19,6 +22,7 @@ from dra_core.cel import (
     conjuncts,
     similar_field,
 )
+from dra_core.errors import InvalidValue
 from dra_core.model.devices import AttributeValue, Version
 from dra_core.quantity import Quantity
 
@@ -43,7 +47,42 @@ def false_operands(option: Option, published: PublishedDevice) -> Iterator[Reaso
             text = f"{_one_line(operand)} is false" + ("; found" if values else "")
             facts = {"expression": expression, "operand": operand}
             facts |= _compared(operand, published)
-            yield Reason(Code.SELECTOR, _SUMMARY, text, values, facts)
+            yield Reason(Code.SELECTOR, _SUMMARY, text, values, facts, _distance(facts))
+
+
+def _distance(facts: dict[str, str]) -> float:
+    """Returns how far the device's value is from the one in the selector, from 0 to 1."""
+    if "value" not in facts:
+        return 1.0
+    texts = [facts[name].strip("\"'") for name in ("compared", "value")]
+    versions = [re.match(r"(\d{1,9})\.(\d{1,9})\.(\d{1,9})", text) for text in texts]
+    try:
+        numbers = [int(v[1]) * 1e8 + int(v[2]) * 1e4 + int(v[3]) for v in versions if v]
+        numbers = (
+            numbers if all(versions) else [Quantity.parse(t).approximate_float() for t in texts]
+        )
+    except InvalidValue:
+        return 1 - difflib.SequenceMatcher(None, texts[0].lower(), texts[1].lower()).ratio()
+    return math.atan(abs(numbers[0] - numbers[1]) / max(abs(numbers[0]), 1e-9)) / math.pi
+
+
+def names_driver(option: Option, driver: str) -> bool:
+    """Returns whether a selector of the request or its class mentions the driver."""
+    selectors = (*option.device_class.spec.selectors, *option.request.selectors)
+    quoted = re.compile(rf"""["']{re.escape(driver)}["'/]""")
+    return any(quoted.search(selector.expression or "") for selector in selectors)
+
+
+def is_of_kind(option: Option, published: PublishedDevice) -> bool:
+    """Returns whether the request is meant for this device of another class, errors aside.
+
+    It must be of the same driver. Then the request's own selectors decide, or else the class's.
+    """
+    selectors = option.request.selectors or option.device_class.spec.selectors
+    operands = (o for selector in selectors for o in conjuncts(selector.expression or ""))
+    return names_driver(option, published.id.driver) and all(
+        _result(operand, published) is not False for operand in operands
+    )
 
 
 def _compared(operand: str, published: PublishedDevice) -> dict[str, str]:
@@ -110,11 +149,28 @@ def _about_missing(
     """
     if devices.have(named):
         return None, "; other devices have this field"
+    other = replace(named, map="capacity" if named.map == "attributes" else "attributes")
+    if _has(published, other):
+        kind = "a capacity" if other.map == "capacity" else "an attribute"
+        return other, f"; {named.identifier} is {kind}: {other}"
+    domain, _, identifier = named.domain.partition("/")
+    if _has(published, split := replace(named, domain=domain, identifier=identifier)):
+        return split, f"; did you mean {split}?"
     if near := similar_field(named, [published.candidate.input]):
-        same = near.domain == named.domain
-        return near, f"; did you mean {near.identifier if same else near}?"
+        if _has(published, near):
+            return (
+                near,
+                f"; did you mean {near.identifier if near.domain == named.domain else near}?",
+            )
+        named = near
     known = published.candidate.input.identifiers(named.map).get(named.domain, ())
     return None, f"; the device has: {', '.join(sorted(known)) or 'none'}"
+
+
+def _has(published: PublishedDevice, named: DeviceField) -> bool:
+    return named.identifier in published.candidate.input.identifiers(named.map).get(
+        named.domain, ()
+    )
 
 
 def _result(expression: str, published: PublishedDevice) -> bool | None:
@@ -126,10 +182,8 @@ def _result(expression: str, published: PublishedDevice) -> bool | None:
 
 
 def _missing_fields(expression: str, published: PublishedDevice) -> Iterator[DeviceField]:
-    for named in compile_selector(expression).referenced_fields:
-        known = published.candidate.input.identifiers(named.map)
-        if named.identifier not in known.get(named.domain, ()):
-            yield named
+    fields = compile_selector(expression).referenced_fields
+    return (named for named in fields if not _has(published, named))
 
 
 def _values(expression: str, published: PublishedDevice) -> Iterator[str]:

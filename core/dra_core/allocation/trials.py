@@ -1,147 +1,162 @@
-"""Verifies suggested changes to a request by running the allocation search with them."""
+"""Verifies suggested changes: "(tried)" means that the whole pod then gets a node and devices."""
 
 from __future__ import annotations
 
 import itertools
 from collections import Counter
-from collections.abc import Iterable, Iterator, Sequence
-from dataclasses import replace
+from collections.abc import Callable, Iterable, Iterator, Sequence
+from dataclasses import dataclass, replace
 from typing import Final
 
 from dra_core import wire
-from dra_core.allocation.changes import changes
 from dra_core.allocation.devices import PublishedDevice
-from dra_core.allocation.groups import Group
-from dra_core.allocation.places import Places, Result
+from dra_core.allocation.places import COMPARED, Places
 from dra_core.allocation.reasons import Code, Finding
 from dra_core.model.claims import Claim
 from dra_core.model.requests import DeviceClaim, DeviceRequest, ExactRequest
 from dra_core.wire import JSON
 
-#: On how many nodes a change is tried.
-_TRIAL_NODES: Final = 10
+#: In a large cluster, a change is tried on so many promising nodes before it is tried on all.
+_SAMPLE: Final = 30
+#: How many changes are tried for one pod, and the limit of each search.
+_TRIALS_MAX, _CHECKS_MAX = 150, 50_000
 
 
-class Trial:
-    """Tests whether devices could be allocated for a request if the user changed the request.
+@dataclass(frozen=True, slots=True)
+class Edit:
+    """A change to the requests of ``claim``, or to the pod's ``spec``.
 
-    Ignores the other requests of the claim. ``exact`` is the part of the request to change: its
-    field ``exactly``, or one subrequest in ``firstAvailable``.
+    ``text`` describes it, and ``where`` names the request, for a list of several changes.
     """
 
-    def __init__(
-        self, claim: Claim, request: DeviceRequest, exact: ExactRequest, places: Places
-    ) -> None:
-        self._claim = claim
-        self._request = request
-        self._exact = exact
-        self._places = places
-        #: Whether the pod requests an extended resource, of which only the amount can change.
-        self._is_resource = "/" in request.name
+    text: str
+    where: str = ""
+    claim: Claim | None = None
+    devices: Callable[[DeviceClaim], DeviceClaim] | None = None
+    spec: Callable[[JSON], JSON] | None = None
 
-    def search(self, changed: ExactRequest, nodes: Iterable[JSON]) -> Result:
-        request = DeviceRequest(self._request.name, exactly=changed)
-        claim = with_devices(self._claim, DeviceClaim((request,)))
-        return self._places.find_node([claim], nodes)
 
-    def fits(self, changed: ExactRequest, nodes: Iterable[JSON]) -> bool:
-        return bool(self.search(changed, nodes).node)
+def request_edit(
+    text: str, claim: Claim, name: str, change: Callable[[ExactRequest], ExactRequest]
+) -> Edit:
+    """``name`` is ``REQUEST`` or ``REQUEST/SUBREQUEST``."""
+    main, _, sub = name.partition("/")
 
-    def ends(self, request: ExactRequest, nodes: Iterable[JSON]) -> bool:
-        """Returns whether a selector error would abort the allocation on any of the nodes."""
-        return any(self.search(request, [node]).failed for node in nodes)
+    def changed(request: DeviceRequest) -> DeviceRequest:
+        if request.name != main:
+            return request
+        if request.exactly and not sub:
+            return replace(request, exactly=change(request.exactly))
+        options = (change(o) if o.name == sub else o for o in request.first_available)
+        return replace(request, first_available=tuple(options))
 
-    def error(self, request: ExactRequest, nodes: Iterable[JSON]) -> str:
-        """Tries the request on each node, and returns why the last node was rejected."""
-        prefix = f"claim {self._claim.metadata.name}: "
-        return self.search(request, nodes).error.removeprefix(prefix)
+    def apply(devices: DeviceClaim) -> DeviceClaim:
+        return replace(devices, requests=tuple(map(changed, devices.requests)))
+
+    return Edit(text, f"request {name} of claim {claim.metadata.name}", claim, apply)
+
+
+def with_devices(claim: Claim, devices: DeviceClaim) -> Claim:
+    return replace(claim, spec=replace(claim.spec, devices=devices))
+
+
+class Trials:
+    """Tries changes on a pod with these unallocated claims.
+
+    If the pod is ``blocked`` by something else, such as a missing claim, no change helps.
+    """
+
+    def __init__(self, claims: Sequence[Claim], places: Places, *, blocked: bool = False) -> None:
+        self.claims, self.places = claims, places
+        self._left = 0 if blocked else _TRIALS_MAX
+        self._promising: Counter[str] = Counter()
+        self.succeeded = False
+        #: For each request that does not fit: a change with which it would, if it were alone.
+        self.partial: dict[tuple[str, str], Sequence[Edit]] = {}
 
     def nodes(self, devices: Iterable[PublishedDevice]) -> Iterator[JSON]:
         known = set()
         for published in devices:
-            for node in self._places.of(published):
+            for node in self.places.of(published):
                 name = node["metadata"]["name"]
                 if name not in known:
                     known.add(name)
                     yield node
 
-    def most_on_one_node(self, devices: Iterable[PublishedDevice]) -> int:
-        nodes = (node["metadata"]["name"] for item in devices for node in self._places.of(item))
-        return max(Counter(nodes).values())
+    def note(self, fitting: Iterable[PublishedDevice]) -> None:
+        """Remembers the nodes of these devices as those on which to try changes first."""
+        self._promising.update(filter(None, (item.node_selection[0] for item in fitting)))
 
-    def waiting(self, in_use: Group) -> tuple[Finding, ...]:
-        """Advises the user to wait, if enough matching devices exist but are in use."""
-        count = self._exact.device_count
-        if count > 1 and self.most_on_one_node(in_use.devices) < count:
-            return ()
-        return (Finding(Code.ADVICE, "wait, or delete a pod or claim that uses such a device"),)
+    def changed(self, edits: Sequence[Edit]) -> tuple[list[Claim], Places]:
+        claims, pod = list(self.claims), self.places.pod
+        for edit in edits:
+            if edit.spec and pod:
+                pod = {**pod, "spec": pod["spec"] | edit.spec(pod["spec"])}
+            for number, claim in enumerate(self.claims):
+                if edit.devices and claim is edit.claim:
+                    claims[number] = with_devices(claim, edit.devices(claims[number].spec.devices))
+        same = pod is self.places.pod or pod is None
+        return claims, self.places if same or pod is None else self.places.with_pod(pod)
 
-    def exact_count(self, most: int, nodes: Sequence[JSON]) -> tuple[Finding, ...]:
-        """Suggests replacing ``allocationMode: All`` by a fixed number of devices.
+    def fits(self, edits: Sequence[Edit], near: Iterable[JSON] = ()) -> bool:
+        """Returns whether the whole pod fits after the edits. ``near`` has promising nodes."""
+        if self._left <= 0:
+            return False
+        self._left -= 1
+        claims, places = self.changed(edits)
+        if len(places.nodes) > COMPARED:
+            names = [node["metadata"]["name"] for node in itertools.islice(near, _SAMPLE)]
+            names += [name for name, _ in self._promising.most_common(_SAMPLE)]
+            names += itertools.islice(places.nodes, 3)
+            sample = [places.nodes[name] for name in dict.fromkeys(names) if name in places.nodes]
+            if not places.find_node(claims, sample, whole=True, limit=_CHECKS_MAX).node:
+                return False
+        found = places.place(claims, _CHECKS_MAX)
+        self._left -= 0 if found.complete else _TRIALS_MAX // 5
+        return bool(found.node)
 
-        First tries the number ``most``, the most matching devices on any node, and then tries 1.
-        """
-        for count in (most, 1):
-            changed = replace(self._exact, allocation_mode="ExactCount", count=count)
-            text = f"with allocationMode: ExactCount and count: {count}"
-            if found := self._tried(text, changed, nodes):
-                return found
-        return ()
+    def tried(self, edits: Sequence[Edit], near: Iterable[JSON] = ()) -> tuple[Finding, ...]:
+        return (self.finding(edits),) if self.fits(edits, near) else ()
 
-    def fewer_devices(self, count: int, nodes: Iterable[JSON]) -> tuple[Finding, ...]:
-        name = self._request.name if self._is_resource else "count"
-        return self._tried(f"with {name}: {count}", replace(self._exact, count=count), nodes)
-
-    def _tried(
-        self, text: str, changed: ExactRequest, nodes: Iterable[JSON]
+    def largest(
+        self, edit: Callable[[int], Edit], most: int, base: Sequence[Edit] = ()
     ) -> tuple[Finding, ...]:
-        return (self._finding(text, changed),) if self.fits(changed, nodes) else ()
+        """Suggests ``edit`` with the largest number up to ``most`` with which the pod fits."""
+        low, high, number = 0, most, most
+        while low < high:
+            if self.fits([*base, edit(number)]):
+                low = number
+            else:
+                high = number - 1
+            number = (low + high + 1) // 2 if low else 1
+        return (self.finding([*base, edit(low)]),) if low else ()
 
-    def change(self, group: Group, fitting: Iterable[PublishedDevice]) -> tuple[Finding, ...]:
-        """Returns the smallest change to the request that makes a device in ``group`` allocatable.
-
-        The result is empty if no change helps. ``fitting`` lists the devices that already fit the
-        request. A corrected selector must not fail with an error on those devices.
-        """
-        if self._is_resource:
-            return ()
-        free_first = sorted(group.devices, key=lambda d: self._places.devices.is_in_use(d.id))
-        nodes = list(itertools.islice(self.nodes(free_first), _TRIAL_NODES))
-        failed = Code.SELECTOR_ERROR in group.codes
-        if failed:
-            nodes += itertools.islice(self.nodes(fitting), _TRIAL_NODES)
-        for change in changes(group.reasons):
-            changed = change.apply(self._exact)
-            if self.fits(changed, nodes) and not (failed and self.ends(changed, nodes)):
-                return (self._finding(change.text, changed),)
-        return self.other_class(self._places.classes) if failed else ()
-
-    def other_class(self, names: Iterable[str]) -> tuple[Finding, ...]:
-        """Suggests the first DeviceClass in ``names`` with which the request can be allocated."""
-        for name in names:
-            if name == self._exact.device_class_name:
-                continue
-            changed = replace(self._exact, device_class_name=name)
-            if self.fits(changed, self._places.nodes.values()):
-                return (self._finding(f"with deviceClassName: {name}", changed),)
-        return ()
-
-    def _finding(self, text: str, changed: ExactRequest) -> Finding:
-        request = replace(self._request, exactly=changed)
-        if self._request.first_available:
-            options = (changed if o.name == changed.name else o for o in request.first_available)
-            request = replace(self._request, first_available=tuple(options))
-        devices = self._claim.spec.devices
-        requests = (request if r is self._request else r for r in devices.requests)
-        claim = with_devices(self._claim, replace(devices, requests=tuple(requests)))
-        return change_finding(text, claim)
+    def finding(self, edits: Sequence[Edit]) -> Finding:
+        """Describes edits with which the pod fits."""
+        self.succeeded = True
+        claims, places = self.changed(edits)
+        several = len({edit.where for edit in edits}) > 1
+        texts = (f"{e.text} in {e.where}" if several and e.where else e.text for e in edits)
+        text = f"would fit {' and '.join(texts)} (tried)"
+        written = {
+            new.metadata.name: wire.write(new)["spec"]["devices"]
+            for new, old in zip(claims, self.claims, strict=True)
+            if new is not old
+        }
+        spec = _difference(self.places.pod, places.pod)
+        if len(written) == 1 and not spec:
+            ((name, devices),) = written.items()
+            return Finding(Code.CHANGE, text, {"claim": name, "devices": devices})
+        return Finding(Code.POD_CHANGE, text, {"claims": written, "spec": spec})
 
 
-def change_finding(text: str, changed: Claim) -> Finding:
-    """Returns a ``dra explain`` finding that suggests changing a claim to ``changed``."""
-    facts = {"claim": changed.metadata.name, "devices": wire.write(changed)["spec"]["devices"]}
-    return Finding(Code.CHANGE, f"would fit {text} (tried)", facts)
-
-
-def with_devices(claim: Claim, devices: DeviceClaim) -> Claim:
-    return replace(claim, spec=replace(claim.spec, devices=devices))
+def _difference(old: JSON | None, new: JSON | None) -> JSON:
+    """Returns the changed fields of ``spec``; of containers, only names and resources."""
+    if old is None or new is None:
+        return {}
+    found = {name: value for name, value in new["spec"].items() if old["spec"].get(name) != value}
+    for name in found.keys() & {"containers", "initContainers"}:
+        found[name] = [
+            {"name": c["name"], "resources": c.get("resources") or {}} for c in found[name]
+        ]
+    return found

@@ -200,7 +200,7 @@ def _exclusions(published: PublishedDevice, devices: Devices) -> Iterator[str]:
         return
     pool = published.id[:2]
     if short := counter_shortage(published.counters, devices.counters_left(pool)):
-        users = ", ".join(devices.counter_users(pool, short[0]))
+        users = ", ".join(devices.counter_users(pool, *short))
         yield f"{short[1]} of {short[0]} is used up by {users or 'other devices'}"
     elif name := incompatible(published.device, devices.consumers(pool)):
         yield f"not compatible with allocated devices of counter set {name}"

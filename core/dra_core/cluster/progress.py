@@ -12,33 +12,40 @@ from collections.abc import Iterable, Iterator, Sequence
 from dataclasses import replace
 from typing import Final
 
+from dra_core.allocation import pod_changes
 from dra_core.allocation.explanation import explain_claims
-from dra_core.allocation.extended_resources import dropped_name, request_mappings
-from dra_core.allocation.node_resources import replaces_requests
+from dra_core.allocation.extended_resources import dropped_name
 from dra_core.allocation.nodes import (
     allocatable_of,
-    check_node,
     matches_node,
     missing_labels,
     requests,
     unknown_node,
 )
-from dra_core.allocation.places import Places
-from dra_core.allocation.reasons import Code, Finding, Unschedulable
-from dra_core.cluster import health
+from dra_core.allocation.places import Places, places_for
+from dra_core.allocation.reasons import Code, Finding
+from dra_core.allocation.trials import Trials
+from dra_core.cluster import circumstances, health
 from dra_core.cluster.former_plugins import blocked_by_former_plugin
+from dra_core.cluster.pod_claims import PodClaims, find_claim, pod_claims, unknown
 from dra_core.cluster.snapshot import ClusterSnapshot
 from dra_core.control.binding import binding_state
-from dra_core.model.claims import PODS_MAX, AllocationResult, Claim
-from dra_core.wire import JSON, claim_from_json, to_v1
+from dra_core.errors import listed
+from dra_core.model.claims import AllocationResult, Claim
+from dra_core.wire import JSON
 
+#: What a scheduler says if it finds no devices.
+_NO_DEVICES: Final = (
+    "cannot allocate all claims", "timed out trying to allocate", "invalid resource pools",
+    "CEL runtime error", "asks for all devices", "device(s) of class", "no devices satisfy",
+)  # fmt: skip
 _REASONS: Final = 3
 
 
-def explain_pod(pod: JSON, cluster: ClusterSnapshot) -> Finding:
+def explain_pod(pod: JSON, cluster: ClusterSnapshot, *, planned: bool = False) -> Finding:
     """Explains why the pod does not run, or else lists its devices.
 
-    Raises InvalidObject if one of the pod's claims is malformed.
+    A ``planned`` pod does not exist yet. Raises InvalidObject if one of its claims is malformed.
     """
     metadata, spec, status = pod["metadata"], pod["spec"], pod.get("status") or {}
     name = f"pod {metadata.get('namespace') or 'default'}/{metadata['name']}"
@@ -48,16 +55,20 @@ def explain_pod(pod: JSON, cluster: ClusterSnapshot) -> Finding:
     if phase in ("Succeeded", "Failed"):
         text = f"{name} has ended ({phase}); its devices are free for other pods"
         return Finding(Code.POD_FINISHED, text, {"phase": phase})
+    claims = pod_claims(pod, cluster, planned=planned)
     if spec.get("nodeName"):
-        return _on_node(name, pod, cluster)
+        return _on_node(name, claims, cluster)
+    details = [*_pending(claims, cluster), *circumstances.autoscaler(pod, cluster)]
     if gates := [gate["name"] for gate in spec.get("schedulingGates") or []]:
         text = (
             f"{name} has scheduling gates: {', '.join(gates)}; it is not scheduled until they "
             "are removed"
         )
-        return Finding(Code.POD_GATED, text, {"gates": gates})
-    details = tuple(_pending(pod, cluster))
-    return Finding(Code.POD_PENDING, f"{name} is pending", details=details)
+        later = [d for d in details if d.code not in (Code.FITS, Code.SCHEDULER, Code.NO_CLAIMS)]
+        text += ", and as things are it would not fit then either" if later else ""
+        queued = circumstances.queue(pod, cluster)
+        return Finding(Code.POD_GATED, text, {"gates": gates}, (*queued, *later))
+    return Finding(Code.POD_PENDING, f"{name} is pending", details=tuple(details))
 
 
 def _deleted(name: str, status: JSON) -> Finding:
@@ -68,10 +79,13 @@ def _deleted(name: str, status: JSON) -> Finding:
     return Finding(Code.POD_DELETED, f"{name} is being deleted")
 
 
-def _on_node(name: str, pod: JSON, cluster: ClusterSnapshot) -> Finding:
+def _on_node(name: str, wanted: PodClaims, cluster: ClusterSnapshot) -> Finding:
+    pod, claims = wanted.pod, wanted.allocated
     node = pod["spec"]["nodeName"]
-    claims = [c for c in _claims(pod, cluster) if isinstance(c, Claim) and c.results is not None]
     devices = tuple(map(_allocated, claims))
+    if cluster.knows_nodes and not cluster.find("Node", "default", node):
+        text = f"{name} is on {node}, but that node does not exist; delete the pod"
+        return Finding(Code.NODE_DELETED, text, {"node": node}, devices)
     if blocked := blocked_by_former_plugin(pod, cluster):
         text = f"{name} cannot start a container: {blocked}"
         return Finding(Code.FORMER_PLUGIN, text, {"node": node}, devices)
@@ -83,11 +97,11 @@ def _on_node(name: str, pod: JSON, cluster: ClusterSnapshot) -> Finding:
     if (pod.get("status") or {}).get("phase") == "Running":
         text = f"{name} runs on {node}" + ", but a device is unhealthy" * bool(faults)
         return Finding(Code.POD_RUNNING, text, {"node": node}, devices)
-    if obstacles := tuple(_not_scheduled(pod, cluster)):
+    if obstacles := tuple(_not_scheduled(wanted, cluster)):
         text = f"{name} is on {node}, but cannot start"
         return Finding(Code.POD_BLOCKED, text, {"node": node}, obstacles)
     scheduling = ("Scheduled", "FailedScheduling")
-    events = [event for event in _events(pod, cluster) if event.get("reason") not in scheduling]
+    events = [event for event in cluster.events(pod) if event.get("reason") not in scheduling]
     latest = ""
     if events:
         reason, message = events[-1].get("reason"), events[-1].get("message")
@@ -100,26 +114,33 @@ def _on_node(name: str, pod: JSON, cluster: ClusterSnapshot) -> Finding:
     return Finding(Code.POD_STARTING, text, {"node": node}, devices)
 
 
-def _not_scheduled(pod: JSON, cluster: ClusterSnapshot) -> Iterator[Finding]:
-    """Yields claim problems that arise if a pod sets ``nodeName`` and so skips the scheduler."""
-    name = pod["spec"]["nodeName"]
+def _not_scheduled(claims: PodClaims, cluster: ClusterSnapshot) -> Iterator[Finding]:
+    """Yields claim problems that arise if a pod got its node from something that ignores claims."""
+    spec = claims.pod["spec"]
+    name = spec["nodeName"]
     node = cluster.find("Node", "default", name) or unknown_node(name)
     fix = f"replace nodeName with nodeSelector: {{kubernetes.io/hostname: {name}}}"
-    # Without the containers: a device plugin may serve their extended resources.
-    spec = {"containers": [], "resourceClaims": pod["spec"].get("resourceClaims")}
-    for claim in _claims({**pod, "spec": spec}, cluster):
-        if isinstance(claim, Finding):
-            if cluster.whole and claim.code is not Code.CLAIM_DELETED:
-                yield claim
-            continue
+    why, other = (
+        f"only the scheduler allocates them; {fix}",
+        "remove nodeName, or use another claim",
+    )
+    scheduler = spec.get("schedulerName") or "default-scheduler"
+    was_scheduled = any(event.get("reason") == "Scheduled" for event in cluster.events(claims.pod))
+    if was_scheduled or scheduler != "default-scheduler":
+        why = other = (
+            f"scheduler {scheduler} bound the pod without regard to its claims, so it does not "
+            "support DRA or has it turned off; enable it there, or use another schedulerName"
+        )
+    for found in claims.obstacles:
+        if cluster.whole and found.code is not Code.CLAIM_DELETED:
+            yield found
+    for claim in (*claims.waiting, *claims.allocated):
         allocation = claim.allocation
         title, facts = f"claim {claim.metadata.name}", {"claim": claim.metadata.name}
         if allocation is None:
-            text = f"{title} has no devices: only the scheduler allocates them; {fix}"
-            yield Finding(Code.NOT_ALLOCATED, text, facts)
+            yield Finding(Code.NOT_ALLOCATED, f"{title} has no devices: {why}", facts)
         elif allocation.node_selector and not matches_node(allocation.node_selector, node):
-            text = f"{title} is allocated on another node; remove nodeName, or use another claim"
-            yield Finding(Code.OTHER_NODES, text, facts)
+            yield Finding(Code.OTHER_NODES, f"{title} is allocated on another node; {other}", facts)
 
 
 def _advice(
@@ -149,46 +170,55 @@ def _advice(
         yield Finding(Code.ADVICE, text, {"classes": others})
 
 
-def _events(pod: JSON, cluster: ClusterSnapshot) -> list[JSON]:
-    """Returns the Events of the pod, the oldest first."""
-    name, uid = pod["metadata"]["name"], pod["metadata"].get("uid")
-    found = [
-        event
-        for event in cluster.objects.get("Event", {}).values()
-        if (event.get("involvedObject") or {}).get("name") == name
-        and (event["involvedObject"].get("uid") or uid) == uid
-    ]
-    return sorted(found, key=lambda e: str(e.get("lastTimestamp") or e.get("eventTime") or ""))
-
-
-def _pending(pod: JSON, cluster: ClusterSnapshot) -> Iterator[Finding]:
-    places = _places(pod, cluster)
-    if not places.nodes:
-        yield _no_node(places, missing_labels(pod, cluster.nodes()))
-        yield from _unknown_resources(pod, cluster)
+def _pending(claims: PodClaims, cluster: ClusterSnapshot) -> Iterator[Finding]:
+    pod, anywhere = claims.pod, claims.places(cluster, anywhere=True)
+    if not anywhere.nodes:
+        yield _no_node(claims, anywhere, missing_labels(pod, cluster.nodes()))
+        yield from circumstances.device_plugins(pod, anywhere)
+        yield from _unknown_resources(pod, anywhere, cluster)
         return
-    waiting, stopped = [], False
-    for claim in _claims(pod, cluster):
-        if isinstance(claim, Finding):
-            stopped = True
-            yield claim
-        elif claim.results is None:
-            waiting.append(claim)
-        elif found := _not_usable(claim, pod, places):
-            stopped = True
-            yield found
+    places = claims.places(cluster) if claims.allocated else anywhere
+    found = [*claims.obstacles]
+    found += filter(None, (_not_usable(claim, anywhere) for claim in claims.allocated))
+    if not places.nodes:
+        names = listed(claim.metadata.name for claim in claims.allocated)
+        text = f"the devices of the claims {names} are on different nodes; use other claims"
+        yield from found or [Finding(Code.OTHER_NODES, text)]
+        return
+    if claims.waiting or places.backed or (claims.allocated and not found):
+        found += _devices(claims.waiting, places, cluster, blocked=bool(found))
+    yield from found
+    if any(item.code not in (Code.FITS, Code.SLOW_SEARCH) for item in found):
+        yield from circumstances.priority(pod, found)
+    else:
+        yield _scheduler(pod, cluster, found)
+
+
+def _devices(
+    claims: Sequence[Claim], places: Places, cluster: ClusterSnapshot, *, blocked: bool = False
+) -> Iterator[Finding]:
+    """Yields what :func:`explain_claims` finds, as far as the objects that are known tell it."""
+    if claims and not cluster.whole and not cluster.knows("DeviceClass"):
+        yield unknown("DeviceClass", "it cannot be told which devices fit")
+        return
+    found = explain_claims(claims, places, blocked=blocked)
+    fits = all(item.code in (Code.FITS, Code.SLOW_SEARCH) for item in found)
+    plugins = [] if fits or not places.pod else [*circumstances.device_plugins(places.pod, places)]
+    yield from plugins
+    for item in found:
+        if item.code is not Code.NO_DEVICES:
+            yield item
+        elif item.facts["request"] in [plugin.facts["resource"] for plugin in plugins]:
+            continue  # the class is there, but no DRA driver is meant to run
+        elif not cluster.whole and not cluster.knows("ResourceSlice"):
+            text = "the files contain no ResourceSlices: no node has devices, or they were left out"
+            yield replace(item, text=f"{item.text.partition('): ')[0]}): {text}")
         else:
-            places = _restricted(places, claim)
-    if waiting:
-        found_all = explain_claims(waiting, places)
-        stopped = stopped or any(item.code is not Code.FITS for item in found_all)
-        yield from found_all
-    if not stopped:
-        yield _scheduler(pod, uses_claims=bool(waiting or pod["spec"].get("resourceClaims")))
+            yield item
 
 
-def _unknown_resources(pod: JSON, cluster: ClusterSnapshot) -> Iterator[Finding]:
-    known = {found["resourceName"] for _, found in request_mappings(pod, cluster.classes)}
+def _unknown_resources(pod: JSON, places: Places, cluster: ClusterSnapshot) -> Iterator[Finding]:
+    known = set(places.backed)
     known.update(*map(allocatable_of, cluster.nodes()))
     known.update(item.spec.extended_resource_name or "" for item in cluster.classes.values())
     for name in sorted(name for name in requests(pod).keys() - known if "/" in name):
@@ -197,162 +227,71 @@ def _unknown_resources(pod: JSON, cluster: ClusterSnapshot) -> Iterator[Finding]
         ):
             yield found
             continue
+        if not cluster.whole and not cluster.knows("DeviceClass"):
+            yield unknown("DeviceClass", f"it cannot be told whether one provides {name}")
+            continue
         near = difflib.get_close_matches(name, known, 1, cutoff=0.85)
         hint = f"did you mean {near[0]}?" if near else "create such a class"
         text = f"no DeviceClass has extendedResourceName {name}, and no device plugin offers it"
         yield Finding(Code.CLASS_MISSING, f"{text}; {hint}", {"resource": name})
 
 
-def _restricted(places: Places, claim: Claim) -> Places:
-    """Narrows the candidate nodes in ``places`` to those that can access the claim's devices."""
-    selector = claim.allocation.node_selector if claim.allocation else None
-    if selector is None:
-        return places
-    nodes = {name: node for name, node in places.nodes.items() if matches_node(selector, node)}
-    reason = f"claim {claim.metadata.name} is allocated on another node"
-    refused = dict.fromkeys(places.nodes.keys() - nodes.keys(), reason)
-    return replace(places, nodes=nodes, refused={**places.refused, **refused})
-
-
-def _scheduler(pod: JSON, *, uses_claims: bool) -> Finding:
+def _scheduler(pod: JSON, cluster: ClusterSnapshot, devices: Sequence[Finding]) -> Finding:
     conditions = (pod.get("status") or {}).get("conditions") or []
     found = [c.get("message") for c in conditions if c.get("type") == "PodScheduled"]
     name = pod["spec"].get("schedulerName") or "default-scheduler"
     who = "the scheduler" if name == "default-scheduler" else f"scheduler {name}"
-    said = f"{who} says: {found[0]}" if found else f"{who} has not reported a reason"
-    if uses_claims:
+    said = f"{who} says: {found[0]}" if any(found) else f"{who} has not reported a reason"
+    if not devices:
+        return Finding(Code.NO_CLAIMS, f"the pod uses no ResourceClaim; {said}")
+    if devices[-1].code is Code.SLOW_SEARCH:
+        return Finding(Code.SCHEDULER, said)
+    if not any(text in said for text in _NO_DEVICES):
         return Finding(Code.SCHEDULER, f"devices do not block scheduling; {said}")
-    return Finding(Code.NO_CLAIMS, f"the pod uses no ResourceClaim; {said}")
+    doubt = "it may not have tried again yet, or have a feature gate off (--feature-gates)"
+    if not cluster.knows("DeviceTaintRule"):
+        doubt = "DeviceTaintRules are not known here, and one may taint these devices"
+    return Finding(Code.SCHEDULER, f"but {said.rstrip('. ')}; {doubt}")
 
 
-def _places(pod: JSON | None, cluster: ClusterSnapshot) -> Places:
-    """Finds the nodes on which the pod can run. If no Nodes were loaded, all nodes qualify."""
-    nodes, refused, used = {}, {}, cluster.used_by_pods()
-    if pod is not None:
-        pod = _with_backed_resources(pod, cluster)
-    for node in cluster.nodes():
-        name = node["metadata"]["name"]
-        try:
-            if pod is not None and cluster.knows_nodes:
-                check_node(pod, node, used.get(name, Counter()))
-        except Unschedulable as error:
-            refused[name] = str(error)
-        else:
-            nodes[name] = node
-    return Places(cluster.devices, cluster.classes, nodes, refused, pod, used)
-
-
-def _with_backed_resources(pod: JSON, cluster: ClusterSnapshot) -> JSON:
-    """Returns the pod with ``status.extendedResourceClaimStatus`` filled in, if it needs one."""
-    status = pod.get("status") or {}
-    if "extendedResourceClaimStatus" in status:
-        return pod
-    mappings = [mapping for _, mapping in request_mappings(pod, cluster.classes)]
-    marked = {**status, "extendedResourceClaimStatus": {"requestMappings": mappings}}
-    return {**pod, "status": marked} if mappings else pod
-
-
-def _no_node(places: Places, labels: Iterable[str]) -> Finding:
-    counts = Counter(places.refused.values())
-    details = [
-        Finding(Code.NODE, f"{count} of {len(places.refused)} nodes: {reason}", {"nodes": count})
-        for reason, count in counts.most_common(_REASONS)
-    ]
+def _no_node(claims: PodClaims, places: Places, labels: Iterable[str]) -> Finding:
+    trials = Trials(claims.waiting, replace(places, allocated=claims.allocated))
+    with_devices = set(places.devices.node_names())
+    details = []
+    for reason, count in Counter(places.refused.values()).most_common(_REASONS):
+        nodes = [name for name, why in places.refused.items() if why == reason]
+        nodes.sort(key=lambda name: name not in with_devices)
+        edits = (pod_changes.for_node(places, name) for name in nodes[:10])
+        tried = (trials.tried(found) for found in edits if found and not claims.obstacles)
+        text = f"{count} of {len(places.refused)} nodes: {reason}"
+        more = (*pod_changes.largest_users(places, nodes[0]), *next(filter(None, tried), ()))
+        details.append(Finding(Code.NODE, text, {"nodes": count}, more))
     details += [Finding(Code.NODE, text) for text in labels]
     text = "no node can run the pod, whatever devices it gets"
-    return Finding(Code.NO_NODE, text if counts else "there are no nodes", details=tuple(details))
+    text = text if places.refused else "there are no nodes"
+    return Finding(Code.NO_NODE, text, details=tuple(details))
 
 
-def _claims(pod: JSON, cluster: ClusterSnapshot) -> Iterator[Claim | Finding]:
-    """Yields each claim of the pod, or a Finding if the claim is missing."""
-    namespace = pod["metadata"].get("namespace") or "default"
-    status = pod.get("status") or {}
-    made = {
-        item["name"]: item.get("resourceClaimName")
-        for item in status.get("resourceClaimStatuses") or []
-    }
-    for entry in pod["spec"].get("resourceClaims") or []:
-        template = entry.get("resourceClaimTemplateName")
-        if template and entry["name"] not in made:
-            yield _not_created(pod, entry["name"], template, cluster)
-        elif name := entry.get("resourceClaimName") or made.get(entry["name"]):
-            yield _claim(namespace, name, cluster)
-    if name := (status.get("extendedResourceClaimStatus") or {}).get("resourceClaimName"):
-        yield _claim(namespace, name, cluster)
-    elif mappings := request_mappings(pod, cluster.classes):
-        wanted = [{**request, "name": found["resourceName"]} for request, found in mappings]
-        yield _made_up("for extended resources", {"devices": {"requests": wanted}})
-
-
-def _made_up(name: str, spec: JSON) -> Claim:
-    return claim_from_json({"metadata": {"name": name}, "spec": spec})
-
-
-def _claim(namespace: str, name: str, cluster: ClusterSnapshot) -> Claim | Finding:
-    data = cluster.find("ResourceClaim", namespace, name)
-    if data is None:
-        text = _does_not_exist("ResourceClaim", namespace, name, cluster)
-        return Finding(Code.CLAIM_MISSING, text, {"claim": name})
-    if "deletionTimestamp" in data["metadata"]:
-        text = f"claim {name} is being deleted; the pod needs a new one"
-        return Finding(Code.CLAIM_DELETED, text, {"claim": name})
-    return claim_from_json(to_v1(data))
-
-
-def _does_not_exist(kind: str, namespace: str, name: str, cluster: ClusterSnapshot) -> str:
-    where = f"in namespace {namespace}" if cluster.whole else "in the files"
-    near = difflib.get_close_matches(name, cluster.names(kind, namespace), 1)
-    hint = f"did you mean {near[0]}?" if near else "create it"
-    return f"{kind} {name} does not exist {where}; {hint}"
-
-
-def _not_created(pod: JSON, entry: str, template: str, cluster: ClusterSnapshot) -> Claim | Finding:
-    namespace = pod["metadata"].get("namespace") or "default"
-    data = cluster.find("ResourceClaimTemplate", namespace, template)
-    facts = {"template": template}
-    if data is None and "ResourceClaimTemplate" not in cluster.unlisted:
-        text = _does_not_exist("ResourceClaimTemplate", namespace, template, cluster)
-        return Finding(Code.TEMPLATE_MISSING, text, facts)
-    if data is not None and not cluster.whole:
-        return _made_up(f"from template {template}", to_v1(data)["spec"]["spec"])
-    for event in reversed(_events(pod, cluster)):
-        if event.get("reason") == "FailedResourceClaimCreation":
-            text = f"no claim could be created from template {template}: {event.get('message')}"
-            return Finding(Code.CLAIM_NOT_CREATED, text, facts)
-    text = (
-        f"no claim has been created from template {template} for {entry} yet; if this persists, is "
-        "kube-controller-manager running?"
-    )
-    return Finding(Code.CLAIM_NOT_CREATED, text, facts)
-
-
-def _not_usable(claim: Claim, pod: JSON, places: Places) -> Finding | None:
+def _not_usable(claim: Claim, places: Places) -> Finding | None:
     """Returns why the pod cannot use an allocated claim yet, or None if it can."""
-    name = claim.metadata.name
-    users = claim.status.reserved_for if claim.status else ()
-    if users and pod["metadata"].get("uid") not in {user.uid for user in users}:
-        if len(users) >= PODS_MAX:
-            text = f"claim {name} is in use by {len(users)} pods, the limit; use another claim"
-            return Finding(Code.CLAIM_FULL, text, {"claim": name})
-        devices = (places.devices.find(result.device_id) for result in claim.results or ())
-        if any(device and replaces_requests(device) for device in devices):
-            text = (
-                f"claim {name} is in use by pod {users[0].name}, and its devices count as cpu or "
-                "memory of one pod; use another claim"
-            )
-            return Finding(Code.CLAIM_OF_ONE_POD, text, {"claim": name})
-    selector = claim.allocation.node_selector if claim.allocation else None
-    if selector and not any(matches_node(selector, node) for node in places.nodes.values()):
-        reasons = "; ".join(
-            f"{node}: {why}"
-            for node, why in places.refused.items()
-            if matches_node(selector, {"metadata": {"name": node}})
+    name, selector = claim.metadata.name, claim.allocation and claim.allocation.node_selector
+    if not selector or any(matches_node(selector, node) for node in places.nodes.values()):
+        return _binding(claim)
+    reasons = [
+        f"{node}: {why}"
+        for node, why in places.refused.items()
+        if matches_node(selector, places.fleet.nodes[node])
+    ]
+    if not reasons and places.fleet.known:
+        names = [v for term in selector.terms for item in term.match_fields for v in item.values]
+        text = (
+            f"claim {name} is allocated on {f'node {names[0]}' if names else 'a node'}, which no "
+            "longer exists; delete the pods that use the claim, or the claim"
         )
-        text = f"claim {name} is allocated on a node where the pod cannot run"
-        return Finding(
-            Code.OTHER_NODES, text + (f" ({reasons})" if reasons else ""), {"claim": name}
-        )
-    return _binding(claim)
+        return Finding(Code.NODE_DELETED, text, {"claim": name})
+    text = f"claim {name} is allocated on a node where the pod cannot run"
+    text += f" ({'; '.join(reasons[:_REASONS])})" if reasons else ""
+    return Finding(Code.OTHER_NODES, text, {"claim": name})
 
 
 def _binding(claim: Claim) -> Finding | None:
@@ -390,7 +329,7 @@ def explain_claim(claim: JSON, cluster: ClusterSnapshot) -> Finding:
     Raises InvalidObject if the claim is malformed.
     """
     namespace, name = claim["metadata"].get("namespace") or "default", claim["metadata"]["name"]
-    found = _claim(namespace, name, cluster)
+    found = find_claim(namespace, name, cluster)
     if isinstance(found, Finding):
         return found
     users = [user.name for user in found.status.reserved_for] if found.status else []
@@ -399,9 +338,15 @@ def explain_claim(claim: JSON, cluster: ClusterSnapshot) -> Finding:
     if found.results is not None:
         details: Sequence[Finding] = [*filter(None, [_binding(found)]), _allocated(found)]
         by = f" and in use by pod {', '.join(users)}" if users else ", but no pod uses it"
+        if left_over := cluster.devices.left_over(f"{namespace}/{name}"):
+            by, details = (
+                ", but no pod uses it",
+                [*details, Finding(Code.CLAIM_LEFT_OVER, left_over)],
+            )
         by += f"; waiting: pod {', '.join(waiting)}" if waiting else ""
         return Finding(Code.ALLOCATED, f"{whole} is allocated{by}", details=tuple(details))
-    findings = tuple(explain_claims([found], _places(None, cluster)))
+    places = places_for(None, (), cluster.fleet(), cluster.devices, cluster.classes)
+    findings = tuple(_devices([found], places, cluster))
     if waiting:
         text = f"{whole} is not allocated; pod {waiting[0]} waits for it"
         return Finding(Code.CLAIM_PENDING, text, {"pods": waiting}, findings)

@@ -2,19 +2,30 @@
 
 from __future__ import annotations
 
-from collections import Counter
 from collections.abc import Iterable
+from typing import Final
 
 from dra_core import wire
 from dra_core.allocation.devices import Devices
 from dra_core.allocation.gates import DEFAULT_OFF
-from dra_core.allocation.nodes import Amounts, requests, unknown_node
+from dra_core.allocation.nodes import unknown_node
+from dra_core.allocation.places import Fleet
+from dra_core.errors import listed
 from dra_core.model.requests import DeviceClass
-from dra_core.schema.servers import DEFAULT_MINOR
 from dra_core.wire import JSON
 
 #: Namespace and name.
 Key = tuple[str, str]
+#: The first object in the output of ``dra snapshot``: it says which kinds were listed.
+HEADER: Final = {"apiVersion": "dragoman.internal/v1", "kind": "ClusterSnapshot"}
+
+
+def namespace_of(item: JSON) -> str:
+    return str((item.get("metadata") or {}).get("namespace") or "default")
+
+
+def has_ended(pod: JSON) -> bool:
+    return (pod.get("status") or {}).get("phase") in ("Succeeded", "Failed")
 
 
 class ClusterSnapshot:
@@ -27,15 +38,30 @@ class ClusterSnapshot:
 
     def __init__(self, *, whole: bool, gates_off: frozenset[str] = DEFAULT_OFF) -> None:
         self.whole = whole
-        #: The minor version of Kubernetes; files do not tell it.
-        self.minor = DEFAULT_MINOR
         self.devices = Devices(gates_off)
+        self.devices.describe_user = self._user
+        self.devices.left_over = self._left_over
         self.classes: dict[str, DeviceClass] = {}
         self.objects: dict[str, dict[Key, JSON]] = {}
         #: Kinds that the user may not list: an object that is missing here may exist.
         self.unlisted: set[str] = set()
         #: Whether the API server is known to drop ``extendedResourceName`` of DeviceClasses.
         self.drops_extended_resources = False
+        #: Whether all pods that have not ended were read, so that any other is gone.
+        self.has_all_pods = False
+        #: ``spec`` of the :data:`HEADER`, if the files have one.
+        self.header: JSON = {}
+        self._kinds: set[str] = set()
+        self._fleet: Fleet | None = None
+
+    @property
+    def minor(self) -> int:
+        """The minor version of Kubernetes. Of files, only those of ``dra snapshot`` tell it."""
+        return self.devices.minor
+
+    @minor.setter
+    def minor(self, minor: int) -> None:
+        self.devices.minor = minor
 
     def add(self, items: Iterable[JSON]) -> None:
         """Adds objects to the snapshot. Raises InvalidObject if a required field is missing."""
@@ -46,7 +72,12 @@ class ClusterSnapshot:
         """Applies an ADDED, MODIFIED or DELETED event. Raises InvalidObject for a missing field."""
         kind, metadata = str(item.get("kind")), item.get("metadata") or {}
         deleted = event == "DELETED"
-        if kind == "ResourceSlice":
+        self._kinds.add(kind)
+        if kind == "ResourceSlice" and not self.knows_nodes:
+            self._fleet = None
+        if kind == HEADER["kind"]:
+            self._read_header(item["spec"])
+        elif kind == "ResourceSlice":
             self.devices.slice_changed(event, item)
         elif kind == "DeviceTaintRule":
             self.devices.rule_changed(event, item)
@@ -57,15 +88,28 @@ class ClusterSnapshot:
             assert isinstance(found, DeviceClass)  # noqa: S101 - for the type checker
             self.classes[found.metadata.name] = found
         else:
-            key = metadata.get("namespace") or "default", str(metadata.get("name"))
-            if deleted:
-                self.objects.get(kind, {}).pop(key, None)
-            else:
-                self.objects.setdefault(kind, {})[key] = item
-            if kind == "ResourceClaim":
-                name, status = "/".join(key), {} if deleted else item.get("status") or {}
-                allocation = status.get("allocation") or {}
-                self.devices.set_allocation(name, allocation, _user(name, status))
+            self._store(kind, item, deleted=deleted)
+
+    def _store(self, kind: str, item: JSON, *, deleted: bool) -> None:
+        key = namespace_of(item), str((item.get("metadata") or {}).get("name"))
+        if kind == "Pod" and self._fleet and not deleted and not self.find(kind, *key):
+            self._add_pod(self._fleet, item)
+        elif kind in ("Pod", "Node"):
+            self._fleet = None
+        if deleted:
+            self.objects.get(kind, {}).pop(key, None)
+        else:
+            self.objects.setdefault(kind, {})[key] = item
+        if kind == "ResourceClaim":
+            status = {} if deleted else item.get("status") or {}
+            self.devices.set_allocation("/".join(key), status.get("allocation") or {})
+
+    def _read_header(self, spec: JSON) -> None:
+        self.header = spec
+        self._kinds.update(spec["kinds"])
+        self.minor = int(spec["minor"])
+        self.has_all_pods = "Pod" in spec["kinds"]
+        self.drops_extended_resources = bool(spec.get("dropsExtendedResources"))
 
     def find(self, kind: str, namespace: str, name: str) -> JSON | None:
         return self.objects.get(kind, {}).get((namespace, name))
@@ -75,7 +119,7 @@ class ClusterSnapshot:
 
     def knows(self, kind: str) -> bool:
         """Returns whether this kind was loaded, so that a missing object really does not exist."""
-        return kind in self.objects or (self.whole and kind not in self.unlisted)
+        return kind in self._kinds or (self.whole and kind not in self.unlisted)
 
     @property
     def knows_nodes(self) -> bool:
@@ -96,18 +140,74 @@ class ClusterSnapshot:
         )
         return sorted(set(filter(None, needing)))
 
-    def used_by_pods(self) -> dict[str, Amounts]:
-        used: dict[str, Amounts] = {}
-        for pod in self.objects.get("Pod", {}).values():
-            node = pod["spec"].get("nodeName")
-            if node and (pod.get("status") or {}).get("phase") not in ("Succeeded", "Failed"):
-                used.setdefault(node, Counter()).update(requests(pod))
-        return used
+    def fleet(self) -> Fleet:
+        """Returns the nodes and their pods. Pods that are added later appear in the result."""
+        if self._fleet is None:
+            nodes = {node["metadata"]["name"]: node for node in self.nodes()}
+            fleet = Fleet(nodes, self.knows_nodes)
+            for pod in self.objects.get("Pod", {}).values():
+                self._add_pod(fleet, pod)
+            self._fleet = fleet
+        return self._fleet
 
+    @staticmethod
+    def _add_pod(fleet: Fleet, pod: JSON) -> None:
+        if pod["spec"].get("nodeName") and not has_ended(pod):
+            fleet.add(pod)
 
-def _user(claim: str, status: JSON) -> str:
-    """Returns ``pod <name>`` if exactly one pod uses the claim, otherwise ``claim <name>``."""
-    users = status.get("reservedFor") or []
-    if len(users) == 1 and users[0].get("resource") == "pods":
-        return f"pod {claim.partition('/')[0]}/{users[0]['name']}"
-    return f"claim {claim} ({len(users) or 'no'} pods)"
+    def events(self, pod: JSON) -> list[JSON]:
+        """Returns the Events of the pod, the oldest first."""
+        name, uid = pod["metadata"]["name"], pod["metadata"].get("uid")
+        found = [
+            event
+            for (namespace, _), event in self.objects.get("Event", {}).items()
+            if (about := event.get("involvedObject") or {}).get("name") == name
+            and (about.get("kind") or "Pod", namespace) == ("Pod", namespace_of(pod))
+            and (about.get("uid") or uid) == uid
+        ]
+        return sorted(found, key=lambda e: str(e.get("lastTimestamp") or e.get("eventTime") or ""))
+
+    def _claim(self, claim: str) -> tuple[JSON, list[JSON], bool]:
+        """Returns a claim's metadata and users, and whether these are pods that are all gone.
+
+        Unless all pods are known, only those of a deleted claim are taken as gone.
+        """
+        namespace, _, name = claim.partition("/")
+        found = self.find("ResourceClaim", namespace, name) or {}
+        metadata, users = (
+            found.get("metadata") or {},
+            (found.get("status") or {}).get("reservedFor"),
+        )
+        deleted = "deletionTimestamp" in metadata
+        sure = self.has_all_pods or (deleted and not self.whole and self.knows("Pod"))
+
+        def is_gone(user: JSON) -> bool:
+            pod = self.find("Pod", namespace, user["name"])
+            if user.get("resource") != "pods" or pod is None:
+                return sure and user.get("resource") == "pods"
+            return has_ended(pod) or pod["metadata"].get("uid", user.get("uid")) != user.get("uid")
+
+        return metadata, users or [], all(map(is_gone, users)) if users else deleted
+
+    def _user(self, claim: str) -> str:
+        """Returns ``pod <name>`` if exactly one pod uses the claim, otherwise ``claim <name>``."""
+        metadata, users, gone = self._claim(claim)
+        if gone:
+            return f"{'the deleted ' * ('deletionTimestamp' in metadata)}claim {claim} (no pods)"
+        if len(users) == 1 and users[0].get("resource") == "pods":
+            return f"pod {claim.partition('/')[0]}/{users[0]['name']}"
+        return f"claim {claim} ({len(users) or 'no'} pods)"
+
+    def _left_over(self, claim: str) -> str:
+        metadata, users, gone = self._claim(claim)
+        if not gone:
+            return ""
+        pods = listed(user["name"] for user in users)
+        why = f"its pod {pods} no longer exists or has ended" if users else "no pod uses it"
+        if "deletionTimestamp" in metadata:
+            finalizers = listed(metadata.get("finalizers") or [])
+            why = f"it was deleted and {why}, but its finalizer {finalizers} keeps it"
+        return (
+            f"claim {claim} holds devices for nobody: {why}; kube-controller-manager should "
+            "release it, is that running?"
+        )

@@ -51,15 +51,17 @@ def _users(view: View, namespace: str, status: JSON) -> Iterator[JSON]:
 def gone(view: View) -> Iterator[Finding]:
     """Reports allocated devices that are no longer published. Skips incomplete pools."""
     known = {device.id for device in view.devices()}
-    incomplete = {pool.id for pool in view.cluster.devices.pools() if pool.problems}
+    pools = {pool.id: pool for pool in view.cluster.devices.pools()}
     found: dict[tuple[str, str], list[str]] = defaultdict(list)
     for result, claim in _allocated(view):
         pool = result.driver, result.pool
-        if result.device_id not in known and pool not in incomplete:
+        if result.device_id not in known and not (pool in pools and pools[pool].problems):
             found[pool].append(f"{result.device} of claim {claim}")
     for (driver, name), devices in found.items():
+        # Some drivers take a device out of the pool while a pod has it.
+        code = Code.DEVICE_UNLISTED if (driver, name) in pools else Code.DEVICE_GONE
         text = f"devices in use are not published any more: {listed(devices)}"
-        yield Finding(Code.DEVICE_GONE, f"pool {name} of driver {driver}", text)
+        yield Finding(code, f"pool {name} of driver {driver}", text)
 
 
 def removed(view: View) -> Iterator[Finding]:

@@ -57,8 +57,10 @@ class Code(enum.StrEnum):
     CLAIM_UNUSED = "claim-unused"
     #: A deleted claim still exists, because a pod or a finalizer keeps it.
     CLAIM_DELETED = "claim-deleted"
-    #: A claim has a device that is not published any more; often its driver does not run.
+    #: A claim has a device whose pool is not published any more; often its driver does not run.
     DEVICE_GONE = "device-gone"
+    #: A claim has a device that its pool no longer lists. Network drivers do that on purpose.
+    DEVICE_UNLISTED = "device-unlisted"
     #: A claim has a device that was unplugged, and the cluster has no taints to evict its pods.
     DEVICE_REMOVED = "device-removed"
     #: The kubelet reports a device as Unhealthy in the status of a pod.
@@ -113,6 +115,10 @@ _ADVICE: Final[Mapping[Code, tuple[Severity, str]]] = {
     Code.CLAIM_UNUSED: (_WARNING, "see the log of kube-controller-manager, or delete the claim"),
     Code.CLAIM_DELETED: (_WARNING, "delete the pods that use the claim, or check its finalizers"),
     Code.DEVICE_GONE: (_ERROR, "start the driver or check its log; pods need it to terminate"),
+    Code.DEVICE_UNLISTED: (
+        Severity.INFO,
+        "nothing if the driver hides devices in use; else see its log",
+    ),
     Code.DEVICE_REMOVED: (_ERROR, "plug the device in again, or delete its pods"),
     Code.DEVICE_UNHEALTHY: (_ERROR, "move its pods with dra drain, then repair the device"),
     Code.TAINTED_IN_USE: (_WARNING, "move the pods to other devices, or remove the taint"),

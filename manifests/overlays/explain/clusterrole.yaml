@@ -22,6 +22,16 @@ rules:
   - apiGroups: [resource.k8s.io]
     resources: [resourceclaimtemplates, deviceclasses]
     verbs: [list]
+  # For `dra explain deployment/NAME` and `dra snapshot`; Kueue's Workloads say why it holds a pod.
+  - apiGroups: [apps]
+    resources: [deployments, statefulsets, replicasets, daemonsets]
+    verbs: [get, list]
+  - apiGroups: [batch]
+    resources: [jobs, cronjobs]
+    verbs: [get, list]
+  - apiGroups: [kueue.x-k8s.io]
+    resources: [workloads]
+    verbs: [list]
   # For `dra doctor`: the clocks of nodes, and the feature gates of the API server.
   - apiGroups: [coordination.k8s.io]
     resources: [leases]

@@ -5,7 +5,9 @@ from __future__ import annotations
 from collections.abc import Callable
 from typing import Final
 
+from dra_core.allocation import gates
 from dra_core.cluster.snapshot import ClusterSnapshot
+from dra_core.schema.servers import Server
 from dra_sandbox.client import JSON, Informers
 from dra_sandbox.scheduler.nodes import Usage
 
@@ -19,11 +21,16 @@ class Cluster:
     change that might allow a pending pod to be scheduled.
     """
 
-    def __init__(self, informers: Informers, rules: str, changed: Callable[[], None]) -> None:
+    def __init__(
+        self, informers: Informers, rules: str, changed: Callable[[], None], server: Server | None
+    ) -> None:
         self._changed = changed
         self.nodes: dict[str, JSON] = {}
         self._snapshot = ClusterSnapshot(whole=True)
         self.classes, self.devices = self._snapshot.classes, self._snapshot.devices
+        if server:
+            self.devices.minor = server.minor
+            self.devices.gates_off = gates.off_in(server.minor, server.gates)
         self.usage = Usage()
         informers.get("/api/v1/nodes", self._node_changed)
         for path in (f"{_RESOURCES}/deviceclasses", f"{_RESOURCES}/resourceslices", rules):
@@ -31,11 +38,11 @@ class Cluster:
 
     def _node_changed(self, kind: str, node: JSON) -> None:
         """Handle a Node event, ignoring heartbeats because they do not affect scheduling."""
-        name = node["metadata"]["name"]
+        name, status = node["metadata"]["name"], node.get("status") or {}
         current = {
             "metadata": {"name": name, "labels": node["metadata"].get("labels")},
             "spec": node["spec"],
-            "status": {"allocatable": (node.get("status") or {}).get("allocatable")},
+            "status": {field: status.get(field) for field in ("allocatable", "declaredFeatures")},
         }
         if kind == "DELETED":
             self.nodes.pop(name, None)

@@ -2,39 +2,27 @@
 
 from __future__ import annotations
 
-from collections.abc import Mapping
 from typing import Final
 
-from dra_core.allocation.extended_resources import request_mappings
+from dra_core.allocation.extended_resources import ExtendedClaim
 from dra_core.allocation.reasons import Unschedulable
-from dra_core.model.requests import DeviceClass
 from dra_sandbox.client import JSON, STRATEGIC_PATCH, Informer
 from dra_sandbox.objects import claim_for
 
 _ANNOTATION: Final = "resource.kubernetes.io/extended-resource-claim"
 
 
-async def with_claim(
-    pod: JSON, pods: Informer, claims: Informer, classes: Mapping[str, DeviceClass]
-) -> JSON:
+async def create_claim(pod: JSON, wanted: ExtendedClaim, pods: Informer, claims: Informer) -> JSON:
     """Create a ResourceClaim for the pod's extended resources, and return the updated pod.
 
-    Unlike in kube-scheduler, containers do not reuse the devices of init containers. Raises
-    Unschedulable and ApiError.
+    Raises Unschedulable and ApiError.
     """
-    mappings = request_mappings(pod, classes)
-    if not mappings or (pod.get("status") or {}).get("extendedResourceClaimStatus"):
-        return pod
     uid, namespace = pod["metadata"]["uid"], pod["metadata"]["namespace"]
     made = (item for item in claims.objects.values() if _is_for(item, uid))
-    spec = {"devices": {"requests": [request for request, _ in mappings]}}
     prefix = f"{pod['metadata']['name']}-extended-resources-"
-    new = claim_for(pod, spec, generateName=prefix, annotations={_ANNOTATION: "true"})
+    new = claim_for(pod, wanted.spec, generateName=prefix, annotations={_ANNOTATION: "true"})
     claim = next(made, None) or await claims.create(namespace, new)
-    status = {
-        "resourceClaimName": claim["metadata"]["name"],
-        "requestMappings": [mapping for _, mapping in mappings],
-    }
+    status = {"resourceClaimName": claim["metadata"]["name"], "requestMappings": wanted.mappings}
     patch = {"metadata": {"uid": uid}, "status": {"extendedResourceClaimStatus": status}}
     pod = await pods.patch(pod, patch, STRATEGIC_PATCH)
     if "extendedResourceClaimStatus" not in pod["status"]:

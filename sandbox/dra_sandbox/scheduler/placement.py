@@ -4,88 +4,88 @@ from __future__ import annotations
 
 import uuid
 from collections import Counter
-from collections.abc import Iterator, Mapping, Sequence
-from dataclasses import dataclass, replace
+from collections.abc import Mapping, Sequence
+from dataclasses import dataclass
 from datetime import UTC, datetime
 
-from dra_core.allocation.devices import PublishedDevice
-from dra_core.allocation.nodes import matches_node
-from dra_core.allocation.reasons import SelectorFailed, Unschedulable
+from dra_core.allocation.extended_resources import ExtendedClaim
+from dra_core.allocation.places import COMPARED, Attempt, Places, places_for
+from dra_core.allocation.reasons import Aborted, Unschedulable
 from dra_core.allocation.requests import options
-from dra_core.allocation.search import Choice, search
-from dra_core.model.claims import Allocation, AllocationResult, Claim, DeviceAllocation
-from dra_core.model.nodes import NodeSelector, NodeSelectorRequirement, NodeSelectorTerm
-from dra_core.model.requests import DeviceConfiguration
+from dra_core.allocation.results import allocation_of
+from dra_core.allocation.search import why_not
+from dra_core.model.claims import Claim
 from dra_core.wire import tables
 from dra_sandbox.client import JSON
 from dra_sandbox.scheduler.cluster import Cluster
-from dra_sandbox.scheduler.nodes import check_node
 
 _REASONS_MAX = 3
-#: How many suitable nodes are tried for a pod with selectors.
-_COMPARED = 100
+#: The search for one node ends after so many steps, so that it does not stall the sandbox.
+_CHECKS_MAX = 100_000
 
 
 @dataclass(frozen=True, slots=True)
 class Placement:
+    """``allocations`` is by the UID of the claim; that for ``extended`` has none yet: "".
+
+    ``statuses`` has the cpu and memory of the node that the devices need.
+    """
+
     node: str
     allocations: Mapping[str, JSON]
+    extended: ExtendedClaim | None = None
+    statuses: Sequence[JSON] = ()
 
 
 def place(pod: JSON, claims: Sequence[Claim], cluster: Cluster) -> Placement:
     """Choose a node for the pod, and devices for its claims.
 
     Chooses the suitable node with the fewest pods, or raises Unschedulable. Like kube-scheduler, it
-    does not stop at the first match when evaluating the claims' CEL selectors: it looks for up to
-    100 suitable nodes, and raises SelectorFailed if an evaluation fails on any node that it tries.
+    does not stop at the first match if another node can have a better one, or an error: it looks
+    for up to 100 suitable nodes, and raises Aborted if any node that it tries ends the attempt.
     """
-    selects = any(
-        exact.selectors
-        for claim in claims
+    missing = [claim for claim in claims if claim.results is None]
+    wanted = [
+        options(claim, request, cluster.classes, cluster.devices.features)
+        for claim in missing
         for request in claim.spec.devices.requests
-        for exact in (request.exactly, *request.first_available)
-        if exact
-    )
-    for claim in claims:
-        for request in claim.spec.devices.requests if claim.results is None else ():
-            options(claim, request, cluster.classes)  # reports errors that concern all nodes
+    ]
+    compares = any(len(o) > 1 or o[0].request.selectors or o[0].needs_all for o in wanted)
+    allocated = [claim for claim in claims if claim.results is not None]
+    fleet = cluster.usage.fleet(cluster.nodes)
+    places = places_for(pod, allocated, fleet, cluster.devices, cluster.classes)
     pods = cluster.usage.pods
-    reasons, found = [], list[Placement]()
+    reasons, found = list[Unschedulable](), list[Attempt]()
     for name in sorted(cluster.nodes, key=lambda name: (pods[name], name)):
         try:
-            found.append(Placement(name, _allocations(pod, claims, cluster, name)))
-        except SelectorFailed:
+            found.append(_attempt(missing, places, name))
+        except Aborted:
             raise
         except Unschedulable as reason:
             reasons.append(reason)
-        if len(found) == (_COMPARED if selects else 1):
+        if len(found) == (COMPARED if compares else 1):
             break
-    if found:
-        return found[0]
-    raise Unschedulable(_message(reasons))
+    if not found:
+        raise Unschedulable(_message(reasons))
+    best, now = min(found, key=lambda item: item.rank), datetime.now(UTC)
+    allocations: dict[str, JSON] = {
+        claim.metadata.uid: tables.ALLOCATION.write(
+            allocation_of(claim, best.answer.choices, best.node, uuid.uuid4, now)
+        )
+        for claim in best.claims
+    }
+    return Placement(best.node, allocations, best.extended, best.statuses)
 
 
-def _allocations(
-    pod: JSON, claims: Sequence[Claim], cluster: Cluster, name: str
-) -> dict[str, JSON]:
-    node = cluster.nodes[name]
-    check_node(pod, node, cluster.usage.of(name))
-    for claim in claims:
-        known = claim.status.allocation if claim.status else None
-        if known and known.node_selector and not matches_node(known.node_selector, node):
-            raise Unschedulable(f"the devices of claim {claim.metadata.name} are on other nodes")
-    missing = [claim for claim in claims if claim.results is None]
-    if not missing:
-        return {}
-    devices = cluster.devices
-    chosen = search(missing, cluster.classes, devices.pools_for(node), devices)
-    now = datetime.now(UTC)
-    allocations = {}
-    for claim in missing:
-        choices = [choice for choice in chosen if choice[0].claim is claim]
-        allocation = allocation_of(claim, choices, name, now)
-        allocations[claim.metadata.uid] = tables.ALLOCATION.write(allocation)
-    return allocations
+def _attempt(claims: Sequence[Claim], places: Places, name: str) -> Attempt:
+    if name in places.refused:
+        raise Unschedulable(places.refused[name])
+    found = places.attempt(claims, places.nodes[name], limit=_CHECKS_MAX)
+    if found.answer.chosen is None:
+        raise why_not(found.answer.problem, places.devices)
+    if found.short:
+        raise Unschedulable(found.short)
+    return found
 
 
 def _message(reasons: Sequence[Unschedulable]) -> str:
@@ -105,58 +105,3 @@ def _device_counts(devices: Sequence[Counter[str] | None]) -> str:
     total = sum(known, Counter[str]())
     found = ", ".join(f"{count} {why}" for why, count in total.most_common())
     return f", found: {found or 'none'}" if known else ""
-
-
-def allocation_of(claim: Claim, choices: Sequence[Choice], node: str, now: datetime) -> Allocation:
-    results = tuple(
-        AllocationResult(
-            request=option.name,
-            driver=published.id.driver,
-            pool=published.id.pool,
-            device=published.id.device,
-            admin_access=option.request.admin_access or None,
-            tolerations=option.request.tolerations,
-            binding_conditions=published.device.binding_conditions,
-            binding_failure_conditions=published.device.binding_failure_conditions,
-            skip_node_operations=published.slice.skip_node_operations,
-            share_id=str(uuid.uuid4()) if published.device.allow_multiple_allocations else None,
-            consumed_capacity=(
-                option.consumption(published) if published.device.allow_multiple_allocations else {}
-            ),
-        )
-        for option, published in choices
-    )
-    config = tuple(_configuration(claim, choices))
-    selector = _node_selector([published for _, published in choices], node)
-    return Allocation(DeviceAllocation(results, config), selector, now)
-
-
-def _configuration(claim: Claim, choices: Sequence[Choice]) -> Iterator[DeviceConfiguration]:
-    chosen = {option.name: option for option, _ in choices}
-    classes = {o.device_class.metadata.name: o.device_class for o in chosen.values()}
-    for name, device_class in classes.items():
-        users = tuple(o.name for o in chosen.values() if o.request.device_class_name == name)
-        requests = () if len(users) == len(chosen) else users
-        for config in device_class.spec.config:
-            yield replace(config, source="FromClass", requests=requests)
-    for config in claim.spec.devices.config:
-        if any(option.is_in(config.requests) for option in chosen.values()):
-            for_all = all(option.is_in(config.requests) for option in chosen.values())
-            requests = () if for_all else config.requests
-            yield replace(config, source="FromClaim", requests=requests)
-
-
-def _node_selector(devices: Sequence[PublishedDevice], node: str) -> NodeSelector | None:
-    expressions: list[NodeSelectorRequirement] = []
-    fields: list[NodeSelectorRequirement] = []
-    for published in devices:
-        name, selector, _ = published.node_selection
-        if name or published.device.binds_to_node:
-            this_node = NodeSelectorRequirement("metadata.name", "In", (node,))
-            return NodeSelector((NodeSelectorTerm(match_fields=(this_node,)),))
-        for term in selector.terms if selector else ():
-            expressions += [item for item in term.match_expressions if item not in expressions]
-            fields += [item for item in term.match_fields if item not in fields]
-    if not expressions and not fields:
-        return None
-    return NodeSelector((NodeSelectorTerm(tuple(expressions), tuple(fields)),))

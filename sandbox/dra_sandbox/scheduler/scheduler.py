@@ -9,9 +9,12 @@ from typing import Final
 
 import structlog
 
+from dra_core.allocation import gates
+from dra_core.allocation.node_resources import replaces_requests, status_for, with_statuses
 from dra_core.allocation.reasons import Unschedulable
 from dra_core.errors import ApiError, ApiNotFound, DraError, InvalidValue
 from dra_core.model.claims import PODS_MAX
+from dra_core.schema.servers import Server
 from dra_core.wire import claim_from_json, reduced
 from dra_sandbox.client import JSON, STRATEGIC_PATCH, AsyncApiClient, Informers, Key, key, now
 from dra_sandbox.events import record_event
@@ -19,7 +22,7 @@ from dra_sandbox.objects import CLAIMS, PODS, is_finished, is_reserved_for, rese
 from dra_sandbox.reconciling import Reconciler
 from dra_sandbox.scheduler.binding import SCHEDULER_NAME, Binder
 from dra_sandbox.scheduler.cluster import Cluster
-from dra_sandbox.scheduler.extended_resources import with_claim
+from dra_sandbox.scheduler.extended_resources import create_claim
 from dra_sandbox.scheduler.placement import Placement, place
 
 _log = structlog.get_logger(__name__)
@@ -37,11 +40,13 @@ class Scheduler:
     the allocation.
     """
 
-    def __init__(self, api: AsyncApiClient, rules: str, binding_timeout: float) -> None:
+    def __init__(
+        self, api: AsyncApiClient, rules: str, binding_timeout: float, server: Server | None = None
+    ) -> None:
         self._api = api
         self._reconciler = Reconciler("scheduler", self._reconcile, workers=1)
         self._informers = Informers(api)
-        self._cluster = Cluster(self._informers, rules, self._retry_soon)
+        self._cluster = Cluster(self._informers, rules, self._retry_soon, server)
         self._pods = self._informers.get(PODS, self._pod_changed)
         self._claims = self._informers.get(CLAIMS, self._claim_changed)
         self._binder = Binder(api, self._pods, self._claims, binding_timeout)
@@ -69,8 +74,15 @@ class Scheduler:
                 self._retry_soon()
         elif node:
             self._cluster.usage.add(pod, node)
+            if any(map(self._follows_others, self._waiting)):
+                self._retry_soon()
         else:
             self._reconciler.request(key(pod))
+
+    def _follows_others(self, name: Key) -> bool:
+        """Returns whether a pod can become schedulable because another pod was scheduled."""
+        spec = self._pods.objects[name]["spec"] if name in self._pods.objects else {}
+        return "topologySpreadConstraints" in spec or "podAffinity" in (spec.get("affinity") or {})
 
     def _claim_changed(self, kind: str, claim: JSON) -> None:
         uid = claim["metadata"]["uid"]
@@ -104,14 +116,17 @@ class Scheduler:
             return
         claims: list[JSON] = []
         try:
-            pod = await with_claim(pod, self._pods, self._claims, self._cluster.classes)
             claims += self._claims_of(pod)
             placement = place(pod, [claim_from_json(claim) for claim in claims], self._cluster)
+            if placement.extended:  # it depends on the node whether the pod needs this claim
+                pod = await create_claim(pod, placement.extended, self._pods, self._claims)
+                claims = list(self._claims_of(pod))
+                placement = place(pod, list(map(claim_from_json, claims)), self._cluster)
         except (Unschedulable, InvalidValue) as error:
             await self._handle_unschedulable(pod, str(error), claims)
             return
         self._binding.add(pod["metadata"]["uid"])
-        self._cluster.usage.add(pod, placement.node)
+        self._cluster.usage.add(with_statuses(pod, placement.statuses), placement.node)
         for uid, allocation in placement.allocations.items():
             self._allocating.add(uid)
             self._cluster.devices.set_allocation(uid, allocation)
@@ -139,7 +154,20 @@ class Scheduler:
                 raise Unschedulable(
                     f"ResourceClaim {named.name!r} has reached the limit of {PODS_MAX} pods"
                 )
+            if reserved_for(claim) and not is_reserved_for(claim, pod) and self._is_cpu(claim):
+                raise Unschedulable(
+                    f"node allocatable resource claim {named.name} has a mapped device and cannot "
+                    "be shared across pods"
+                )
             yield claim
+
+    def _is_cpu(self, claim: JSON) -> bool:
+        """Returns whether the claim's devices count as cpu or memory of one pod."""
+        devices = self._cluster.devices
+        found = (devices.find(result.device_id) for result in claim_from_json(claim).results or ())
+        return gates.NODE_ALLOCATABLE not in devices.gates_off and any(
+            device and replaces_requests(device) for device in found
+        )
 
     async def _handle_unschedulable(self, pod: JSON, reason: str, claims: list[JSON]) -> None:
         """Mark the pod as unschedulable, and deallocate the claims that no other pod uses.
@@ -163,6 +191,10 @@ class Scheduler:
                 await self._binder.reserve(claim, allocation, pod)
             for claim in claims:
                 await self._binder.wait_until_ready(claim, pod)
+            if placement.statuses:
+                status = status_for(placement.statuses, self._cluster.devices.minor)
+                patch = {"metadata": {"uid": pod["metadata"]["uid"]}, "status": status}
+                await self._pods.patch(pod, patch)
             await self._binder.bind(pod, placement.node)
         except Exception as error:  # noqa: BLE001 - one pod must not stop the scheduler
             if not isinstance(error, DraError):

@@ -9,6 +9,7 @@ from typing import TYPE_CHECKING, Any, Final
 from dra_core.allocation.gates import DEFAULT_OFF, default_off
 from dra_core.cluster.former_plugins import blocked_resource
 from dra_core.cluster.snapshot import ClusterSnapshot
+from dra_core.cluster.workloads import reduced_pod
 from dra_core.errors import ApiForbidden, ApiNotFound
 from dra_core.schema.servers import newer_notice
 from dra_core.wire.reduced import has_claims, unhealthy
@@ -23,13 +24,22 @@ Notice = Callable[[str], None]
 
 CORE: Final = "/api/v1"
 RESOURCES: Final = f"/apis/{GROUP}/v1"
-#: If devices need CPU or memory of their node, the pods of at most this many nodes are read.
-_NODES: Final = 20
+#: Unless told otherwise, all pods are read only in a cluster with at most so many nodes. In a
+#: larger one, those of so many nodes are read whose devices need CPU or memory of the node.
+_SMALL, _NODES = 200, 20
+_RUNNING: Final = {"fieldSelector": "status.phase!=Succeeded,status.phase!=Failed"}
 #: If claims are in use in more namespaces than this, the pods of all are read with one list.
 _NAMESPACES: Final = 20
 
 
-def read(client: ApiClient, cluster: ClusterSnapshot, namespace: str, notice: Notice) -> None:
+def read(
+    client: ApiClient,
+    cluster: ClusterSnapshot,
+    namespace: str,
+    notice: Notice,
+    *,
+    all_pods: bool = False,
+) -> None:
     """Load the objects that affect device allocation in a namespace, or in all if it is empty.
 
     Raises ApiError. If the user may not list nodes or pods, ``notice`` gets a warning instead.
@@ -37,14 +47,17 @@ def read(client: ApiClient, cluster: ClusterSnapshot, namespace: str, notice: No
     read_devices(client, cluster, namespace, notice)
     missing = "taints, labels and resources of nodes are not checked"
     read_if_allowed(client, cluster, f"{CORE}/nodes", "Node", notice, missing=missing)
-    missing = "the CPU and memory requests of other pods are ignored"
-    for node in cluster.nodes_with_needed_resources()[:_NODES]:
-        query = {"fieldSelector": f"spec.nodeName={node}"}
-        read_if_allowed(
-            client, cluster, f"{CORE}/pods", "Pod", notice, missing=missing, query=query
-        )
-        if "Pod" in cluster.unlisted:
-            break
+    all_pods = all_pods or 0 < len(cluster.objects.get("Node", ())) <= _SMALL
+    nodes = [] if all_pods else cluster.nodes_with_needed_resources()[:_NODES]
+    try:
+        for query in [{"fieldSelector": f"spec.nodeName={n}"} for n in nodes] + [
+            _RUNNING
+        ] * all_pods:
+            cluster.add(map(reduced_pod, list_objects(client, f"{CORE}/pods", "Pod", query)))
+        cluster.has_all_pods = all_pods
+    except ApiForbidden:
+        cluster.unlisted.add("Pod")
+        notice("not allowed to list Pods: the CPU and memory requests of other pods are ignored")
 
 
 def read_all(client: ApiClient, cluster: ClusterSnapshot, namespace: str, notice: Notice) -> None:
@@ -53,14 +66,13 @@ def read_all(client: ApiClient, cluster: ClusterSnapshot, namespace: str, notice
     If RBAC forbids listing a kind, it is added to ``cluster.unlisted``. Pods are read before
     claims, so that no pod is missed that uses one of the claims. Raises ApiError.
     """
-    running = {"fieldSelector": "status.phase!=Succeeded,status.phase!=Failed"}
     failed = {"fieldSelector": "reason=FailedPrepareDynamicResources"}
 
     def read_kind(kind: str, **options: Any) -> None:
         path = f"{CORE}/{kind.lower()}s"
         read_if_allowed(client, cluster, path, kind, lambda _: None, missing="", **options)
 
-    read_kind("Pod", query=running, wanted=lambda pod: has_claims(pod) or blocked_resource(pod))
+    read_kind("Pod", query=_RUNNING, wanted=lambda pod: has_claims(pod) or blocked_resource(pod))
     read_beside_blocked(client, cluster, cluster.objects.get("Pod", {}).values())
     read_kind("Event", query=failed)
     read_devices(client, cluster, namespace, notice)
@@ -84,7 +96,12 @@ def read_devices(
     """
     cluster.add(list_objects(client, f"{RESOURCES}/resourceslices", "ResourceSlice"))
     cluster.add(list_objects(client, f"{RESOURCES}/deviceclasses", "DeviceClass"))
-    cluster.add(taint_rules(client, notice))
+
+    def without_rules(text: str) -> None:
+        cluster.unlisted.add("DeviceTaintRule")
+        notice(text)
+
+    cluster.add(taint_rules(client, without_rules))
     cluster.add(_claims(client, namespace, notice))
     with contextlib.suppress(ApiForbidden, ApiNotFound):
         cluster.minor = client.minor_version()

@@ -1,0 +1,53 @@
+"""The part of ``dra drain --dry-run`` that tells which evicted pods would find no device."""
+
+from __future__ import annotations
+
+from collections.abc import Collection, Iterator
+from typing import TYPE_CHECKING
+
+from dra_cli.inputs import cluster
+from dra_cli.outputs import explanations
+from dra_core.cluster import workloads
+from dra_core.cluster.simulation import Simulation
+from dra_core.cluster.snapshot import ClusterSnapshot
+from dra_core.control.maintenance import TAINT_KEY
+from dra_core.errors import DraError
+from dra_core.model.devices import DeviceId
+from dra_core.wire import API_VERSION
+from dra_service.kube.snapshots import Notice
+
+if TYPE_CHECKING:
+    from dra_service.kube.client import ApiClient
+
+
+def forecast(client: ApiClient, devices: Collection[DeviceId], notice: Notice) -> list[str]:
+    """Returns the lines to print. If the cluster cannot be read, ``notice`` is told instead."""
+    snapshot = ClusterSnapshot(whole=True)
+    try:
+        cluster.from_server(client, snapshot, "", notice)
+        if snapshot.has_all_pods:
+            return list(lines(snapshot, devices))
+        notice("cannot tell whether evicted pods would find other devices")
+    except DraError as error:
+        notice(f"cannot tell whether evicted pods would find other devices: {error}")
+    return []
+
+
+def lines(snapshot: ClusterSnapshot, devices: Collection[DeviceId]) -> Iterator[str]:
+    simulation = Simulation(snapshot)
+    evicted = simulation.evict(simulation.pods_using(devices))
+    for device in devices:
+        selector = dict(zip(DeviceId._fields, device, strict=True))
+        spec = {"deviceSelector": selector, "taint": {"key": TAINT_KEY, "effect": "NoSchedule"}}
+        rule = {"apiVersion": API_VERSION, "kind": "DeviceTaintRule", "spec": spec}
+        snapshot.devices.rule_changed("ADDED", rule | {"metadata": {"name": str(device)}})
+    outcomes = simulation.run([], evicted)
+    stuck = [outcome for outcome in outcomes if not outcome.fits]
+    if outcomes and not stuck:
+        yield f"All {len(outcomes)} evicted pod(s) would find other devices."
+    if stuck:
+        yield f"{len(stuck)} of {len(outcomes)} evicted pod(s) would find no device:"
+    for number, outcome in enumerate(stuck):
+        yield f"  {workloads.title(outcome.workload)}"
+        for reason in outcome.reasons if number < 3 else ():
+            yield from explanations.lines(reason, 2)

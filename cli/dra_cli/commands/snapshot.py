@@ -1,0 +1,145 @@
+"""``dra snapshot``: writes what the other commands read of a cluster to one file."""
+
+from __future__ import annotations
+
+import contextlib
+import json
+from collections.abc import Iterator
+from dataclasses import asdict
+from datetime import UTC, datetime
+from pathlib import Path
+from typing import TYPE_CHECKING, Final
+
+import click
+import yaml
+
+from dra_cli.inputs import api_facts, cluster
+from dra_cli.inputs.connection import connect, server_options
+from dra_core import __version__, wire
+from dra_core.cluster import workloads
+from dra_core.cluster.snapshot import HEADER, ClusterSnapshot, namespace_of
+from dra_core.cluster.waiting import is_pending
+from dra_core.cluster.workloads import only, reduced_metadata
+from dra_core.errors import ApiForbidden, ApiNotFound, InvalidValue
+from dra_core.wire import JSON
+from dra_service.kube import snapshots
+
+if TYPE_CHECKING:
+    from dra_service.kube.client import ApiClient
+
+_KINDS: Final = (
+    "Node", "DeviceClass", "ResourceSlice", "DeviceTaintRule", "ResourceClaimTemplate",
+    "ResourceClaim", "Pod", "Event",
+)  # fmt: skip
+_EVENT: Final = (
+    "involvedObject", "reason", "message", "type", "lastTimestamp", "eventTime", "source",
+    "reportingComponent",
+)  # fmt: skip
+_APPLIED: Final = "kubectl.kubernetes.io/last-applied-configuration"
+
+
+def _notice(text: str) -> None:
+    click.echo(f"dra: {text}", err=True)
+
+
+@click.command()
+@click.argument("file", default="-", type=click.Path(dir_okay=False, allow_dash=True))
+@click.option(
+    "-o",
+    "--output",
+    type=click.Choice(["json", "yaml"]),
+    help="Default: yaml if FILE ends with .yaml or .yml, otherwise json.",
+)
+@server_options
+def snapshot(*, file: str, output: str | None, **connection: object) -> int:
+    """Write all that explain, simulate, devices and doctor read of a cluster to one file.
+
+    Give it to these commands with -f, in a bug report or in CI. Without FILE, it is printed.
+
+    Variables, commands, images, volumes and annotations of pods and workloads are left out. Names,
+    labels, the configuration in claims and classes, and the Events of pending pods are in it.
+
+    Exit status: 0 on success, 2 if the objects cannot be read, or for invalid options.
+    """
+    client, namespace = connect(connection)
+    whole = {"apiVersion": "v1", "kind": "List", "items": list(_items(client, namespace))}
+    if (output or ("yaml" if file.endswith((".yaml", ".yml")) else "json")) == "yaml":
+        dumper = getattr(yaml, "CSafeDumper", yaml.SafeDumper)
+        text = yaml.dump(json.loads(json.dumps(whole)), Dumper=dumper, sort_keys=False)
+    else:
+        text = json.dumps(whole, indent=1) + "\n"
+    if file == "-":
+        click.echo(text, nl=False)
+        return 0
+    try:
+        Path(file).write_text(text, encoding="utf-8")
+    except OSError as error:
+        raise InvalidValue(f"cannot write {file}: {error.strerror}") from error
+    _notice(f"wrote {len(whole['items']) - 1} objects to {file}")
+    return 0
+
+
+def _items(client: ApiClient, namespace: str) -> Iterator[JSON]:
+    found = ClusterSnapshot(whole=True)
+    cluster.from_server(client, found, "", _notice, fallback=namespace)
+    owners = list(_workloads(client))
+    pods = found.objects.get("Pod", {})
+    pending = {
+        key: pod for key, pod in pods.items() if is_pending(pod) and workloads.uses_devices(pod)
+    }
+    cluster.read_about(client, found, [*pending.values(), *owners], _notice)
+    spec = {
+        "time": datetime.now(UTC).strftime("%Y-%m-%dT%H:%M:%SZ"),
+        "dra": __version__,
+        "minor": found.minor,
+        "kinds": [
+            k for k in _KINDS if k not in found.unlisted and (k != "Pod" or found.has_all_pods)
+        ],
+        "dropsExtendedResources": found.drops_extended_resources,
+        "server": asdict(api_facts.read(client, _notice)),
+    }
+    yield HEADER | {"metadata": {"name": "snapshot"}, "spec": spec}
+    devices = found.devices
+    slices = (item for pool in devices.pools() for item in devices.slices(pool.id))
+    for values in (found.classes.values(), slices, devices.rules.by_key.values()):
+        yield from (_reduced(wire.write(value)) for value in values)
+    for kind, items in found.objects.items():
+        for item in items.values():
+            about = namespace_of(item), (item.get("involvedObject") or {}).get("name")
+            if kind != "Event" or about in pending:
+                yield _reduced(item)
+    yield from owners
+
+
+def _workloads(client: ApiClient) -> Iterator[JSON]:
+    """Yields the workloads whose pods use devices, as far as the user may list them."""
+    for kind in workloads.KINDS:
+        with contextlib.suppress(ApiForbidden, ApiNotFound):
+            for item in snapshots.list_objects(client, cluster.path(kind), kind):
+                is_part = kind == "ReplicaSet" and item["metadata"].get("ownerReferences")
+                if not is_part and workloads.uses_devices(workloads.new_pod(item)):
+                    yield workloads.reduced_workload(item)
+
+
+def _reduced(item: JSON) -> JSON:
+    kind = item["kind"]
+    if kind == "Pod":
+        return workloads.reduced_pod(item)
+    found = only(item, ("apiVersion", "kind")) | {"metadata": reduced_metadata(item)}
+    if kind == "Event":
+        return found | only(item, _EVENT)
+    if kind == "Workload":
+        return found | {"status": only(item.get("status"), ["conditions"])}
+    if kind == "Node":
+        status = only(
+            item.get("status"), ("allocatable", "capacity", "conditions", "declaredFeatures")
+        )
+        return found | {
+            "spec": only(item.get("spec"), ("taints", "unschedulable")),
+            "status": status,
+        }
+    if kind == "DeviceClass" and (applied := only(item["metadata"].get("annotations"), [_APPLIED])):
+        found["metadata"]["annotations"] = applied  # tells whether a field was dropped
+    if kind == "ResourceClaimTemplate":
+        return found | {"spec": only(item["spec"], ["spec"])}
+    return found | only(item, ("spec", "status"))

@@ -1,0 +1,64 @@
+"""Reads and writes one JSON object a line, for ``--batch``."""
+
+from __future__ import annotations
+
+import json
+import sys
+from collections.abc import Iterator
+from typing import Any, BinaryIO
+
+from dra_cli.inputs.documents import standard_input
+from dra_cli.inputs.yaml_values import reject_constant, replace_surrogates
+from dra_core.errors import InvalidValue
+
+
+def read(name: str, limit: int) -> Iterator[tuple[int, bytes]]:
+    """Yields the lines of a file or of ``-`` that are not empty, with their numbers.
+
+    A line of more than ``limit`` bytes is cut after one more.
+    """
+    if name == "-":
+        yield from _lines(standard_input(), limit)
+        return
+    try:
+        with open(name, "rb") as file:  # noqa: PTH123 - also for names such as /dev/fd/3
+            yield from _lines(file, limit)
+    except OSError as error:
+        raise InvalidValue(f"{name}: {error.strerror}") from error
+
+
+def _lines(file: BinaryIO, limit: int) -> Iterator[tuple[int, bytes]]:
+    number = 0
+    while line := file.readline(limit + 1):
+        number += 1
+        rest = line
+        while len(rest) > limit and not rest.endswith(b"\n"):
+            rest = file.readline(limit + 1)
+        if line.strip():
+            yield number, line
+
+
+def parse(line: bytes, limit: int) -> dict[str, Any]:
+    if len(line) > limit:
+        raise InvalidValue(f"the line is longer than {limit // 2**20} MiB")
+    try:
+        text = line.decode()
+    except UnicodeDecodeError as error:
+        raise InvalidValue(f"the line is not valid UTF-8 (byte {error.start})") from error
+    try:
+        request = json.loads(text, parse_constant=reject_constant)
+    except RecursionError as error:
+        raise InvalidValue("the line is too deeply nested") from error
+    except ValueError as error:
+        raise InvalidValue(f"the line is not valid JSON: {error}") from error
+    if not isinstance(request, dict):
+        raise InvalidValue("the line is not a JSON object")
+    found: dict[str, Any] = replace_surrogates(request) if "\\u" in text else request
+    return found
+
+
+def write(result: dict[str, Any]) -> None:
+    """Flushes the line, so that another program can wait for it."""
+    # ASCII, since some programs treat characters such as U+2028 as the end of a line.
+    sys.stdout.buffer.write(json.dumps(result).encode() + b"\n")
+    sys.stdout.buffer.flush()

@@ -1,0 +1,81 @@
+"""Reads the names of objects and label selectors as people type them for kubectl."""
+
+from __future__ import annotations
+
+import re
+from collections.abc import Iterator, Sequence
+from typing import Final
+
+import click
+
+from dra_cli.inputs.cluster import Subject
+from dra_core.cluster import workloads
+from dra_core.wire import JSON
+
+_SHORT: Final = {
+    "po": "Pod", "claim": "ResourceClaim", "claims": "ResourceClaim", "deploy": "Deployment",
+    "sts": "StatefulSet", "rs": "ReplicaSet", "ds": "DaemonSet", "cj": "CronJob",
+}  # fmt: skip
+_KINDS: Final = _SHORT | {
+    kind.lower() + ending: kind
+    for kind in ("Pod", "ResourceClaim", *workloads.KINDS)
+    for ending in ("", "s")
+}
+_KEY, _VALUE = r"[A-Za-z0-9][\w./-]*", r"[\w.-]*"
+_REQUIREMENT: Final = re.compile(
+    rf"""\s*(?: !\s*(?P<absent>{_KEY})
+    | (?P<key>{_KEY}) (?: \s*(?P<sign>==|=|!=)\s*(?P<value>{_VALUE})
+                        | \s+(?P<word>in|notin)\s*\((?P<values>[\w.,\s-]*)\) )? )\s*(?:,(?!$)|$)""",
+    re.VERBOSE,
+)
+
+
+def kind_of(word: str) -> str | None:
+    """Accepts what ``kubectl get -o name`` prints, too, such as ``deployment.apps``."""
+    name, _, group = word.lower().partition(".")
+    known = re.fullmatch(r"(v\d\w*\.?)?(apps|batch|resource\.k8s\.io)?", group)
+    return _KINDS.get(name) if known else None
+
+
+def parse(words: Sequence[str]) -> Iterator[Subject]:
+    """Yields the objects that the arguments name. Their namespace is "" unless it is given."""
+    kind = kind_of(words[0]) if words else None
+    if kind and kind != "Pod" and len(words) == 1:
+        raise click.UsageError(f"the name of the {words[0]} is missing")
+    for word in words[1:] if kind else words:
+        parts = word.split("/")
+        own = kind_of(parts[0]) if len(parts) > 1 and not (kind and len(parts) == 2) else None
+        own = own or (kind if kind and len(parts) == 2 and kind_of(parts[0]) == kind else None)
+        *namespace, name = parts[1:] if own else parts
+        if not name:
+            raise click.UsageError(f"the name of the {parts[0]} is missing")
+        bare = len(parts) == 1 and not kind and len(words) > 1
+        if bare or len(namespace) > 1 or not all(map(_is_name, parts)) or "." in "".join(namespace):
+            raise click.UsageError(
+                f"unknown object {word!r}; use pod/NAME, NAMESPACE/NAME, claim/NAME, or a workload "
+                "such as deployment/NAME or job/NAME"
+            )
+        yield Subject(own or kind or "Pod", "".join(namespace), name)
+
+
+def _is_name(text: str) -> bool:
+    return bool(re.fullmatch(r"\w[\w.:-]*", text))
+
+
+def label_selector(text: str) -> JSON:
+    """Converts a selector such as ``app=train,tier in (a,b),!old`` to a LabelSelector."""
+    found, position = [], 0
+    while position < len(text):
+        match = _REQUIREMENT.match(text, position)
+        if not match:
+            raise click.BadParameter(
+                f"{text!r} is not a label selector such as app=train,tier!=test", param_hint="-l"
+            )
+        position = match.end()
+        values = [match["value"]] if match["sign"] else (match["values"] or "").split(",")
+        operator = "NotIn" if match["sign"] == "!=" or match["word"] == "notin" else "In"
+        if not (match["sign"] or match["word"]):
+            operator = "DoesNotExist" if match["absent"] else "Exists"
+        key = match["absent"] or match["key"]
+        found.append({"key": key, "operator": operator, "values": [v.strip() for v in values]})
+    return {"matchExpressions": found}

@@ -1,0 +1,280 @@
+"""What the claims of a pod ask of one node, and what each device of the node offers for it.
+
+The checks here do not depend on which other devices a search has chosen. They are made in the
+order of kube-scheduler, because that order decides which errors it meets.
+"""
+
+from __future__ import annotations
+
+from collections.abc import Hashable, Mapping, Sequence
+from dataclasses import dataclass, field
+from typing import Final
+
+from dra_core.allocation import capacity, gates
+from dra_core.allocation.devices import Devices
+from dra_core.allocation.nodes import declares
+from dra_core.allocation.published import NodePool, PublishedDevice, is_for
+from dra_core.allocation.reasons import Aborted, AllocatorFailed, SelectorFailed
+from dra_core.allocation.requests import Option, options, taints
+from dra_core.cel import CelError
+from dra_core.errors import InvalidValue
+from dra_core.model.claims import DEVICES_MAX, Claim
+from dra_core.model.devices import AttributeValue, RawAttribute
+from dra_core.model.requests import DeviceClass, DeviceConstraint
+from dra_core.wire import JSON
+
+Values = frozenset[Hashable]
+#: A shared counter (pool, counter set, name), or a capacity of a shared device (place, "", name).
+Budget = tuple[Hashable, str, str]
+
+#: The value of a list while DRAListTypeAttributes is off: only a constraint's first device has it.
+FIRST_ONLY: Final[Values] = frozenset({"first only"})
+_NO_GROUP: Final[Values] = frozenset({""})
+
+
+@dataclass(frozen=True, slots=True, eq=False)
+class Rule:
+    """A constraint of a claim."""
+
+    attribute: str
+    distinct: bool
+
+
+@dataclass(slots=True, eq=False)
+class Offer:
+    """A device that a request selects. ``place`` is its position in the scheduler's order."""
+
+    place: int
+    published: PublishedDevice
+    shared: bool = False
+    #: Raised if the search reaches the device.
+    error: Aborted | None = None
+    #: Only for ``allocationMode: All``: the device is in use, tainted or unsupported.
+    barred: bool = False
+    #: For each rule of the request.
+    values: tuple[Values | Aborted, ...] = ()
+    amounts: tuple[tuple[Budget, int], ...] = ()
+    counters: tuple[tuple[Budget, int], ...] = ()
+    #: The compatibility groups for each counter set.
+    groups: tuple[tuple[Hashable, Values], ...] = ()
+
+
+@dataclass(slots=True, eq=False)
+class Wish:
+    """A request or subrequest. ``claim`` is the position of its claim."""
+
+    option: Option
+    claim: int
+    rules: tuple[Rule, ...]
+    count: int
+    needs_all: bool
+    admin: bool
+    expressions: tuple[str, ...]
+    #: By place, for the devices examined so far.
+    offers: dict[int, Offer | None] = field(default_factory=dict)
+    last_amounts: tuple[object, Mapping[str, int] | None] = None, None
+
+    def fails(self, text: object, kind: type[Aborted] = Aborted) -> Aborted:
+        return kind(f"claim {self.option.claim.metadata.name}: request {self.option.name}: {text}")
+
+
+class Problem:
+    """The requests of a pod, each with its alternatives, and the devices of a node.
+
+    Raises AllocatorFailed for what the scheduler refuses before it searches.
+    """
+
+    def __init__(
+        self,
+        claims: Sequence[Claim],
+        classes: Mapping[str, DeviceClass],
+        node: JSON,
+        devices: Devices,
+    ) -> None:
+        self._node, self._devices, self.features = node, devices, devices.features
+        self.pools = devices.node_pools(node)
+        self.devices = [(pool, device) for pool in self.pools for device in pool.devices]
+        #: What other claims have left, and the compatibility groups that their devices share.
+        self.left: dict[Budget, int] = {}
+        self.groups: dict[Hashable, Values] = {}
+        self.requests: list[list[Wish]] = []
+        for number, claim in enumerate(claims):
+            self._add(number, claim, classes)
+
+    def _add(self, number: int, claim: Claim, classes: Mapping[str, DeviceClass]) -> None:
+        name, wanted, total = f"claim {claim.metadata.name}", claim.spec.devices, 0
+        rules = [(item, self._rule(name, item)) for item in wanted.constraints]
+        for request in wanted.requests:
+            try:
+                found = options(claim, request, classes, self.features)
+            except Aborted as error:
+                raise Aborted(f"{name}: {error}") from error
+            self.requests.append([self._wish(number, option, rules) for option in found])
+            total += min(wish.count for wish in self.requests[-1])
+            if total > DEVICES_MAX:
+                raise Aborted(
+                    f"{name}: request {request.name}: the number of devices, {total}, exceeds the "
+                    f"claim limit of {DEVICES_MAX}"
+                )
+
+    def _rule(self, name: str, constraint: DeviceConstraint) -> Rule:
+        if constraint.match_attribute is not None:
+            return Rule(constraint.match_attribute, distinct=False)
+        if constraint.distinct_attribute is None:
+            raise Aborted(f"{name}: empty constraint (unsupported constraint type?)")
+        if self.features.stable or (self.features.minor > 37 and not self.features.capacity):
+            raise Aborted(
+                f"{name}: distinctAttribute needs the feature gate {gates.CAPACITY}, which is off"
+            )
+        return Rule(constraint.distinct_attribute, distinct=True)
+
+    def _wish(
+        self, claim: int, option: Option, rules: Sequence[tuple[DeviceConstraint, Rule]]
+    ) -> Wish:
+        request = option.request
+        own = tuple(rule for item, rule in rules if option.is_in(item.requests))
+        selectors = (*option.device_class.spec.selectors, *request.selectors)
+        expressions = tuple(selector.expression or "" for selector in selectors)
+        admin = bool(request.admin_access)
+        wish = Wish(option, claim, own, request.device_count, False, admin, expressions)
+        try:
+            wish.needs_all = option.needs_all
+        except InvalidValue as error:
+            raise wish.fails(error) from error
+        if wish.needs_all:
+            self._select_all(wish)
+        return wish
+
+    def _select_all(self, wish: Wish) -> None:
+        place = wish.count = 0
+        for pool in self.pools:
+            if pool.problem:
+                state = "invalid" if pool.invalid else "being updated"
+                text = f"asks for all devices, but resource pool {pool} is currently {state}"
+                error = wish.fails(f"{text} ({pool.problem})")
+                raise error if self.features.minor < 38 else AllocatorFailed(str(error))
+            for _ in pool.devices:
+                offer = self.offer(wish, place)
+                if offer and offer.error:
+                    raise offer.error
+                wish.count += offer is not None
+                place += 1
+
+    def offer(self, wish: Wish, place: int) -> Offer | None:
+        """Returns None if the search can pass over the device. Each device is examined once."""
+        if place not in wish.offers:
+            try:
+                found = self._examine(wish, place)
+            except (CelError, Aborted) as error:
+                published = self.devices[place][1]
+                kind = SelectorFailed if isinstance(error, CelError) else Aborted
+                failure = wish.fails(f"device {published.id}: {error}", kind)
+                found = Offer(place, published, self._is_shared(published), failure)
+            wish.offers[place] = found
+        return wish.offers[place]
+
+    def offers(self, wish: Wish) -> list[Offer]:
+        return [found for place in range(len(self.devices)) if (found := self.offer(wish, place))]
+
+    def _is_shared(self, published: PublishedDevice) -> bool:
+        return self.features.capacity and bool(published.device.allow_multiple_allocations)
+
+    def _examine(self, wish: Wish, place: int) -> Offer | None:
+        pool, published = self.devices[place]
+        in_use = not wish.admin and self._devices.is_in_use(published.id)
+        if (in_use and not wish.needs_all) or not self._selects(wish, published):
+            return None
+        amounts = self._amounts(wish, published)
+        if amounts is None:
+            return None
+        offer = Offer(place, published, self._is_shared(published))
+        offer.barred = in_use or self._is_barred(wish, published)
+        if published.device.consumes_counters:
+            self._add_counters(offer, pool)
+        if offer.barred and not wish.needs_all:
+            return None
+        consumed = self._devices.consumed(published.id)
+        if amounts and (offer.shared or consumed):
+            offer.amounts = tuple(((place, "", name), amount) for name, amount in amounts.items())
+            for name, total in published.device.capacity.items():
+                self.left[place, "", name] = total.value.nanos - consumed[name]
+        if wish.rules:
+            offer.values = tuple(self._values(wish, rule, published) for rule in wish.rules)
+        return offer
+
+    def _selects(self, wish: Wish, published: PublishedDevice) -> bool:
+        device = published.device
+        if device.binding_conditions and not self.features.binding:
+            return False
+        if not all(map(published.is_selected_by, wish.expressions)):
+            return False
+        return not published.slice.per_device_node_selection or is_for(device, self._node)
+
+    def _amounts(self, wish: Wish, published: PublishedDevice) -> Mapping[str, int] | None:
+        """Returns what the request consumes of each capacity, or None if the device lacks it."""
+        known = published.device.capacity
+        if not self.features.capacity or not (known or wish.option.request.capacity):
+            return {}
+        key = published.id.driver, known
+        if key != wish.last_amounts[0]:
+            request, found = wish.option.request_for(published), None
+            if capacity.wanted(request).keys() <= known.keys():
+                fractions = wish.option.counts_fractions
+                amounts = capacity.consumption(request, published.device, fractions=fractions)
+                found = {n: a.nanos for n, a in amounts.items() if a and not known[n].value < a}
+            wish.last_amounts = (
+                key,
+                found if found is not None and len(found) == len(known) else None,
+            )
+        return wish.last_amounts[1]
+
+    def _is_barred(self, wish: Wish, published: PublishedDevice) -> bool:
+        gate, features = gates.NODE_OPERATIONS, self.features
+        needs_gate = published.slice.skip_node_operations and features.experimental
+        if needs_gate and (gate in features.off or not declares(self._node, gate)):
+            return True
+        return next(taints(wish.option.request, published, self._devices), None) is not None
+
+    def _add_counters(self, offer: Offer, pool: NodePool) -> None:
+        if not self.features.partitions:
+            offer.barred = True
+            return
+        if offer.shared and self._devices.has_shares(offer.published):
+            return  # the first share has consumed the counters
+        left, consumers = self._devices.counters(pool)
+        # One counter that is overcommitted blocks all partitions of the pool.
+        offer.barred = offer.barred or min(left.values(), default=0) < 0
+        needed = offer.published.counters
+        offer.counters = tuple(((pool.id, *key), amount) for key, amount in needed.items())
+        self.left.update({(pool.id, *key): left[key] for key in needed})
+        if gates.COMPATIBILITY in self.features.off:
+            return
+        for consumed in offer.published.device.consumes_counters:
+            key = pool.id, consumed.counter_set
+            offer.groups += ((key, frozenset(consumed.compatibility_groups) or _NO_GROUP),)
+            groups: list[Values] = [
+                frozenset(item.compatibility_groups)
+                for other in (() if key in self.groups else consumers)
+                for item in other.consumes_counters
+                if item.counter_set == consumed.counter_set
+            ]
+            if groups:
+                common = groups[0].intersection(*filter(None, groups))
+                self.groups[key] = common if groups[0] else _NO_GROUP
+
+    def _values(self, wish: Wish, rule: Rule, published: PublishedDevice) -> Values | Aborted:
+        try:
+            value = wish.option.derived.find(rule.attribute, published.candidate)
+        except CelError as error:
+            return wish.fails(error, SelectorFailed)
+        if isinstance(value, tuple | RawAttribute) and gates.LISTS in self.features.off:
+            return FIRST_ONLY
+        return items(value)
+
+
+def items(value: AttributeValue | None) -> Values:
+    """Converts an attribute to a set of (type, value) pairs, so that 1 and True are not equal."""
+    if value is None or isinstance(value, RawAttribute):
+        return frozenset()
+    found = value if isinstance(value, tuple) else (value,)
+    return frozenset((type(item), item) for item in found)

@@ -1,0 +1,120 @@
+"""Suggests changes to a pod with which it could run on a node that has its devices."""
+
+from __future__ import annotations
+
+from collections.abc import Iterator
+from typing import Final
+
+from dra_core.allocation.capacity import of_nanos
+from dra_core.allocation.nodes import (
+    allocatable_of,
+    container_requests,
+    has_affinity,
+    requests,
+    shortages,
+    untolerated,
+)
+from dra_core.allocation.places import Places
+from dra_core.allocation.reasons import Code, Finding
+from dra_core.allocation.trials import Edit
+from dra_core.errors import listed
+from dra_core.quantity import Quantity
+from dra_core.wire import JSON
+
+#: Taints with this prefix mark a node that is cordoned or ill.
+_STATE: Final = "node.kubernetes.io/"
+
+
+def for_node(places: Places, name: str) -> list[Edit]:
+    """Returns the changes that let the pod run on the node, as far as there are any."""
+    pod, node = places.pod, places.fleet.nodes.get(name)
+    if pod is None or node is None:
+        return []
+    taints = list(untolerated(pod, node))
+    if any(taint["key"].startswith(_STATE) for taint in taints):
+        return []
+    found = [*map(_toleration, taints), *_selection(pod, node)]
+    needs = requests(pod)
+    for resource, left in shortages(needs, node, places.fleet.used_on(node), places.backed):
+        found += _less(pod, resource, needs[resource] - left)
+    return found
+
+
+def largest_users(places: Places, name: str) -> Iterator[Finding]:
+    """Names the pods that use up the cpu or memory which the pod lacks on the node."""
+    resource = places.refused.get(name, "").removeprefix("insufficient ")
+    if resource not in ("cpu", "memory") or places.pod is None:
+        return
+    node = places.fleet.nodes[name]
+    total = Quantity.from_json(allocatable_of(node).get(resource))
+    pods = (pod for pod in places.fleet.pods if pod["spec"]["nodeName"] == name)
+    users = [
+        f"pod {pod['metadata'].get('namespace') or 'default'}/{pod['metadata']['name']} "
+        f"({of_nanos(requests(pod)[resource], total)})"
+        for pod in sorted(pods, key=lambda pod: -requests(pod)[resource])
+        if requests(pod)[resource]
+    ]
+    left = of_nanos(max(total.nanos - places.fleet.used_on(node)[resource], 0), total)
+    wanted = of_nanos(requests(places.pod)[resource], total)
+    text = f"node {name} has {left} of {total} {resource} left, the pod requests {wanted}"
+    text += f"; used by {listed(users)}" if users else ""
+    yield Finding(Code.NODE_RESOURCES, text, {"node": name, "resource": resource})
+
+
+def _toleration(taint: JSON) -> Edit:
+    added = {"key": taint["key"], "operator": "Exists", "effect": taint["effect"]}
+    text = ", ".join(f"{name}: {value}" for name, value in added.items())
+    return Edit(
+        f"with the toleration {{{text}}} in the pod",
+        spec=lambda spec: {"tolerations": [*(spec.get("tolerations") or []), added]},
+    )
+
+
+def _selection(pod: JSON, node: JSON) -> Iterator[Edit]:
+    labels, wanted = node["metadata"].get("labels") or {}, pod["spec"].get("nodeSelector") or {}
+    if wrong := [key for key, value in wanted.items() if labels.get(key) != value]:
+        texts = (f"with {k}: {labels[k]}" if k in labels else f"without {k}" for k in wrong)
+        selector = {key: labels[key] for key in wanted if key in labels}
+        yield Edit(
+            f"{' and '.join(texts)} in the pod's nodeSelector",
+            spec=lambda _: {"nodeSelector": selector},
+        )
+    if not has_affinity(pod, node):
+        yield Edit(
+            "without the pod's node affinity",
+            spec=lambda spec: {"affinity": spec["affinity"] | {"nodeAffinity": {}}},
+        )
+
+
+def _less(pod: JSON, resource: str, excess: int) -> Iterator[Edit]:
+    """Takes the excess from the container that requests most."""
+    amounts = {c["name"]: container_requests(c).get(resource) for c in pod["spec"]["containers"]}
+    known = [(amount, name) for name, amount in amounts.items() if amount]
+    if known and max(known)[0].nanos > excess:
+        amount, name = max(known)
+        less = of_nanos(amount.nanos - excess, amount)
+        yield Edit(
+            f"with {resource}: {less} in container {name}",
+            spec=lambda spec: _limited(spec, resource, less, name),
+        )
+
+
+def at_most(resource: str, count: int) -> Edit:
+    amount = Quantity.whole(count)
+    return Edit(f"with {resource}: {count}", spec=lambda spec: _limited(spec, resource, amount))
+
+
+def _limited(spec: JSON, resource: str, most: Quantity, only: str = "") -> JSON:
+    def limited(container: JSON) -> JSON:
+        amount = container_requests(container).get(resource)
+        if amount is None or not most < amount or only not in ("", container["name"]):
+            return container
+        resources = dict(container["resources"])
+        for part in ("requests", "limits"):
+            given = resources.get(part) or {}
+            if resource in given and Quantity.from_json(given[resource]) == amount:
+                resources[part] = given | {resource: str(most)}
+        return container | {"resources": resources}
+
+    names = (name for name in ("initContainers", "containers") if spec.get(name))
+    return {name: list(map(limited, spec[name])) for name in names}

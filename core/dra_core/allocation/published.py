@@ -1,0 +1,206 @@
+"""Devices and pools in ResourceSlices: as a whole, and as the scheduler sees them for one node."""
+
+from __future__ import annotations
+
+from collections.abc import Collection, Mapping, Sequence
+from dataclasses import dataclass, field, replace
+from typing import Any
+
+from dra_core.allocation import gates
+from dra_core.allocation.counters import Counters, consumed_counters
+from dra_core.allocation.nodes import declares, matches_node
+from dra_core.cel import Candidate, compile_selector
+from dra_core.model.devices import Device, DeviceId
+from dra_core.model.nodes import NodeSelector
+from dra_core.model.slices import ResourceSlice, SliceSpec
+from dra_core.names import DriverName, PoolName
+from dra_core.pools import pool_state
+
+PoolId = tuple[DriverName, PoolName]
+
+
+@dataclass(slots=True, eq=False)
+class PublishedDevice:
+    id: DeviceId
+    candidate: Candidate
+    slice: SliceSpec
+    #: What the device consumes of the pool's shared counters.
+    counters: Counters
+    _selected: dict[str, bool] = field(default_factory=dict)
+
+    @property
+    def device(self) -> Device:
+        return self.candidate.device
+
+    def is_selected_by(self, expression: str) -> bool:
+        """Returns whether the CEL expression selects the device. Raises CelError if it fails."""
+        known = self._selected.get(expression)
+        if known is None:
+            known = compile_selector(expression).matches(self.candidate.input)
+            self._selected[expression] = known
+        return known
+
+    @property
+    def node_selection(self) -> tuple[str | None, NodeSelector | None, bool | None]:
+        """Returns ``nodeName``, ``nodeSelector`` and ``allNodes`` of the device or its slice."""
+        where = self.device if self.slice.per_device_node_selection else self.slice
+        return where.node_name, where.node_selector, where.all_nodes
+
+    def is_available_on(self, node: Mapping[str, Any]) -> bool:
+        if self.slice.skip_node_operations and not declares(node, gates.NODE_OPERATIONS):
+            return False
+        return is_for(self.device if self.slice.per_device_node_selection else self.slice, node)
+
+
+def is_for(where: Device | SliceSpec, node: Mapping[str, Any]) -> bool:
+    if where.node_name:
+        return bool(where.node_name == node["metadata"]["name"])
+    selector = where.node_selector
+    return bool(where.all_nodes) or (selector is not None and matches_node(selector, node))
+
+
+def _published(spec: SliceSpec, device: Device) -> PublishedDevice:
+    pool = spec.driver, spec.pool.name
+    identity = DeviceId(*pool, device.name)
+    return PublishedDevice(identity, Candidate(*pool, device), spec, consumed_counters(device))
+
+
+class PublishedSlice:
+    __slots__ = ("_devices", "has_groups", "spec", "whole")
+
+    def __init__(self, whole: ResourceSlice) -> None:
+        self.whole, self.spec = whole, whole.spec
+        self.has_groups = gates.has_compatibility_groups(whole.spec)
+        self._devices: tuple[PublishedDevice, ...] | None = None
+
+    @property
+    def devices(self) -> tuple[PublishedDevice, ...]:
+        if self._devices is None:
+            self._devices = tuple(_published(self.spec, item) for item in self.spec.devices)
+        return self._devices
+
+    def is_seen(self, node: Mapping[str, Any], features: gates.Features) -> bool:
+        """Returns whether the scheduler takes the slice as one of the node."""
+        spec = self.spec
+        if not features.partitions and (
+            spec.per_device_node_selection is not None or spec.shared_counters
+        ):
+            return False
+        if self.has_groups and gates.COMPATIBILITY in features.off:
+            return False
+        if features.stable and spec.shared_counters:
+            return True
+        if spec.node_name or spec.all_nodes or spec.node_selector:
+            return is_for(spec, node)
+        return bool(spec.per_device_node_selection) and any(is_for(d, node) for d in spec.devices)
+
+
+@dataclass(frozen=True, slots=True, eq=False)
+class PublishedPool:
+    """A pool's newest generation. If the pool has ``problems``, its devices are not allocated."""
+
+    id: PoolId
+    devices: tuple[PublishedDevice, ...]
+    problems: tuple[str, ...]
+    slices: tuple[ResourceSlice, ...]
+    invalid: bool = False
+
+
+def whole_pool(
+    pool: PoolId, slices: Mapping[str, PublishedSlice], gates_off: frozenset[str]
+) -> PublishedPool:
+    (state,) = pool_state.pool_states(item.whole for item in slices.values())
+    newest = [slices[item.metadata.name] for item in state.slices]
+    problems = () if state.usable else state.problems
+    if gates.COMPATIBILITY in gates_off and any(item.has_groups for item in newest):
+        problems = (*problems, gates.NO_COMPATIBILITY_GROUPS)
+    devices = tuple(device for item in newest for device in item.devices)
+    return PublishedPool(pool, devices, problems, state.slices, state.invalid)
+
+
+@dataclass(frozen=True, slots=True, eq=False)
+class NodePool:
+    """A pool as the scheduler sees it for one node.
+
+    ``devices`` are those that it tries; with ``perDeviceNodeSelection`` some can be for other
+    nodes. ``slices`` also has the slices for other nodes, whose devices can use the same counters.
+    """
+
+    id: PoolId
+    devices: tuple[PublishedDevice, ...] = ()
+    slices: tuple[ResourceSlice, ...] = ()
+    #: Why the pool is incomplete or invalid.
+    problem: str = ""
+    invalid: bool = False
+    #: Pools with binding conditions are tried last.
+    is_last: bool = False
+
+    def __str__(self) -> str:
+        return "/".join(self.id)
+
+
+def node_pool(
+    pool: PoolId,
+    seen: Sequence[PublishedSlice],
+    every: Collection[PublishedSlice],
+    features: gates.Features,
+) -> NodePool | None:
+    """Returns the pool of a node that sees these slices of it, or None if they are outdated.
+
+    Newer generations on other nodes count only if the node's own slices are not a complete pool.
+    """
+    if not seen:
+        return None
+    generation = max(item.spec.pool.generation for item in seen)
+    own = [item for item in seen if item.spec.pool.generation == generation]
+    first = own[0] if features.stable else min(own, key=lambda item: not item.spec.node_name)
+    count, known, problem = first.spec.pool.slice_count, own, ""
+    if len(own) != count:
+        if any(item.spec.pool.generation > generation for item in every):
+            return None
+        ignored = gates.COMPATIBILITY in features.off
+        known = [item for item in every if item.spec.pool.generation == generation]
+        known = [item for item in known if not (ignored and item.has_groups)]
+    if len(known) != count:
+        problem = f"incomplete: {len(known)} of {count} slices"
+        if len(known) > count:
+            problem = f"has {len(known)} slices, but resourceSliceCount is {count}"
+        if features.minor > 34:  # 1.34 allocates from incomplete pools
+            return NodePool(pool, problem=problem)
+    if not features.stable:  # the oldest allocator takes them as they come
+        own.sort(key=lambda item: item.whole.metadata.name)
+    if invalid := _invalid(own, known, features):
+        return NodePool(pool, problem=invalid, invalid=True)
+    devices = tuple(device for item in own for device in item.devices)
+    if features.stable:
+        devices = tuple(map(_not_shared, devices))
+    slices = tuple(item.whole for item in (*own, *(item for item in known if item not in own)))
+    is_last = not features.stable and any(item.device.binding_conditions for item in devices)
+    return NodePool(pool, devices, slices, problem, is_last=is_last)
+
+
+def _not_shared(published: PublishedDevice) -> PublishedDevice:
+    """For the oldest allocator, ``device.allowMultipleAllocations`` is false in selectors."""
+    if not published.device.allow_multiple_allocations:
+        return published
+    return _published(published.slice, replace(published.device, allow_multiple_allocations=None))
+
+
+def _invalid(
+    own: Sequence[PublishedSlice], known: Sequence[PublishedSlice], features: gates.Features
+) -> str:
+    names = [device.name for item in own for device in item.spec.devices]
+    if len(set(names)) < len(names):
+        twice = next(name for name in names if names.count(name) > 1)
+        return f"invalid: has several devices named {twice!r}"
+    if not features.partitions:
+        return ""
+    sets: dict[str, Collection[str]] = {}
+    for counters in (counters for item in known for counters in item.spec.shared_counters):
+        if counters.name in sets:
+            return f"invalid: has several counter sets named {counters.name!r}"
+        sets[counters.name] = counters.counters
+    for device in (device for item in known for device in item.spec.devices):
+        for problem in pool_state.unknown_counters(device, sets):
+            return f"invalid: device {device.name!r} {problem}"
+    return ""

@@ -1,0 +1,163 @@
+"""Looks for the smallest change to one request with which the pod fits."""
+
+from __future__ import annotations
+
+import difflib
+import itertools
+import re
+from collections import Counter
+from collections.abc import Callable, Iterable, Iterator, Sequence
+from dataclasses import replace
+
+from dra_core import wire
+from dra_core.allocation import pod_changes
+from dra_core.allocation.changes import changes
+from dra_core.allocation.devices import PublishedDevice
+from dra_core.allocation.extended_resources import CLAIM_NAME
+from dra_core.allocation.groups import Group
+from dra_core.allocation.places import COMPARED, Places, Result
+from dra_core.allocation.reasons import Code, Finding
+from dra_core.allocation.requests import Option
+from dra_core.allocation.selector_reasons import is_of_kind
+from dra_core.allocation.trials import Edit, Trials, request_edit, with_devices
+from dra_core.model.claims import Claim
+from dra_core.model.requests import DeviceClaim, DeviceRequest, ExactRequest
+from dra_core.wire import JSON
+
+#: On how many nodes the request alone is tried with a change, and for how many the pod is changed.
+_NODES, _POD_NODES = 10, 3
+
+
+class RequestTrials:
+    """``name`` is that of the request, or ``REQUEST/SUBREQUEST``; ``exact`` is that part."""
+
+    def __init__(self, claim: Claim, name: str, exact: ExactRequest, trials: Trials) -> None:
+        self._claim, self._name, self._exact = claim, name, exact
+        self.trials, self.places = trials, trials.places
+        #: Whether the pod requests an extended resource, of which only the amount can change.
+        self._is_resource = claim.metadata.name == CLAIM_NAME
+        self._key = claim.metadata.name, name if self._is_resource else name.partition("/")[0]
+
+    def alone(
+        self,
+        nodes: Iterable[JSON],
+        exact: ExactRequest | None = None,
+        places: Places | None = None,
+        enough: int = 1,
+    ) -> Result:
+        """Searches for this request without the others, and without constraints."""
+        request = DeviceRequest(self._name, exactly=replace(exact or self._exact, name=""))
+        claim = with_devices(self._claim, DeviceClaim((request,)))
+        return (places or self.places).find_node([claim], nodes, enough=enough)
+
+    def most_on_one_node(self, devices: Iterable[PublishedDevice]) -> int:
+        nodes = (node["metadata"]["name"] for item in devices for node in self.places.of(item))
+        return max(Counter(nodes).values(), default=0)
+
+    def _edit(self, text: str, change: Callable[[ExactRequest], ExactRequest]) -> Edit:
+        return request_edit(text, self._claim, self._name, change)
+
+    def _count(self, count: int) -> Edit:
+        if self._is_resource:
+            return pod_changes.at_most(self._name, count)
+        return count_edit(self._claim, self._name, self._exact, count)
+
+    def fewer_devices(self, most: int) -> tuple[Finding, ...]:
+        """Suggests the largest number of devices up to ``most``, also in place of all devices."""
+        found = self.trials.largest(self._count, most)
+        if not found:
+            self.trials.partial.setdefault(self._key, [self._count(most)])
+        elif self._is_resource:
+            exact = replace(self._exact, count=int(found[0].text.split()[-2]))
+            claim = with_devices(self._claim, DeviceClaim((DeviceRequest(self._name, exact),)))
+            facts = {"claim": CLAIM_NAME, "devices": wire.write(claim)["spec"]["devices"]}
+            return (Finding(Code.CHANGE, found[0].text, facts | {"spec": found[0].facts["spec"]}),)
+        return found
+
+    def change(
+        self, option: Option, group: Group, fitting: Sequence[PublishedDevice]
+    ) -> tuple[Finding, ...]:
+        """Returns the smallest change that makes devices in ``group`` useful, if there is one."""
+        free_first = sorted(group.devices, key=lambda d: self.places.devices.is_in_use(d.id))
+        near = list(itertools.islice(self.trials.nodes([*free_first, *fitting]), _NODES))
+        for of_pod, places, nodes in self._pods(group, free_first, near):
+            for edits, exact in self._changes(group):
+                if (edits or of_pod) and self.alone(nodes, exact, places, COMPARED).node:
+                    if found := self.trials.tried([*edits, *of_pod], nodes):
+                        return found
+                    self.trials.partial.setdefault(self._key, [*edits, *of_pod])
+        if Code.SELECTOR_ERROR not in group.codes or self._is_resource:
+            return ()
+        return self.other_class(self.places.classes, lambda found: is_of_kind(option, found))
+
+    def _pods(
+        self, group: Group, devices: Sequence[PublishedDevice], near: Sequence[JSON]
+    ) -> Iterator[tuple[list[Edit], Places, Sequence[JSON]]]:
+        """Yields changes with which the pod can run near the devices, and the nodes to try."""
+        if Code.NODE not in group.codes:
+            yield [], self.places, near
+            return
+        names = Counter(filter(None, (item.node_selection[0] for item in devices)))
+        for name in [n for n, _ in names.most_common(_POD_NODES)] or list(self.places.refused)[:3]:
+            if edits := pod_changes.for_node(self.places, name):
+                places = self.trials.changed(edits)[1]
+                yield edits, places, [places.nodes[name]] if name in places.nodes else []
+
+    def _changes(self, group: Group) -> Iterator[tuple[list[Edit], ExactRequest]]:
+        variants = [[r for r in one if r.code is not Code.NODE] for one in group.variants.values()]
+        if not variants[0]:
+            yield [], self._exact
+        elif not self._is_resource:
+            for change in changes(variants):
+                yield [self._edit(change.text, change.apply)], change.apply(self._exact)
+
+    def other_class(
+        self, names: Iterable[str], accepts: Callable[[PublishedDevice], bool] = lambda _: True
+    ) -> tuple[Finding, ...]:
+        """Suggests the first DeviceClass in ``names`` that gives the request accepted devices."""
+        for name in names:
+            if name == self._exact.device_class_name:
+                continue
+
+            def change(exact: ExactRequest, name: str = name) -> ExactRequest:
+                return replace(exact, device_class_name=name)
+
+            found = self.alone(self.places.nodes.values(), change(self._exact)).attempt
+            if found and all(accepts(device) for _, device in found.answer.choices):
+                edits = [self._edit(f"with deviceClassName: {name}", change)]
+                if tried := self.trials.tried(edits, [self.places.nodes[found.node]]):
+                    return tried
+                self.trials.partial.setdefault(self._key, edits)
+        return ()
+
+
+def count_edit(claim: Claim, name: str, exact: ExactRequest, count: int) -> Edit:
+    mode = "allocationMode: ExactCount and " if exact.allocation_mode == "All" else ""
+    return request_edit(
+        f"with {mode}count: {count}",
+        claim,
+        name,
+        lambda r: replace(
+            r, count=count, allocation_mode="ExactCount" if mode else r.allocation_mode
+        ),
+    )
+
+
+def similar_classes(name: str, known: Iterable[str]) -> list[str]:
+    """Returns the classes that ``name`` may be a misspelling of. A common domain is no likeness."""
+    close = difflib.get_close_matches(name, list(known), 20, 0.2)
+    return [other for other in close if _is_same_kind(name, other)][:3]
+
+
+def _is_same_kind(name: str, other: str) -> bool:
+    words, others = re.split(r"[.-]", name), re.split(r"[.-]", other)
+    if name.partition(".")[0] == other.partition(".")[0]:
+        return True
+    own = "".join(word for word in words if word not in others)
+    theirs = "".join(word for word in others if word not in words)
+    if not own or not theirs:
+        return words[0] in others or others[0] in words
+    if sorted(own) == sorted(theirs) or {own, theirs} == {min(own, theirs), f"{min(own, theirs)}s"}:
+        return True
+    ratio = difflib.SequenceMatcher(None, own, theirs).ratio()
+    return ratio >= (0.8 if len(own) != len(theirs) or len(own) > 4 else 1)

@@ -1,0 +1,81 @@
+"""Builds ``status.allocation`` of a claim from the chosen devices, as kube-scheduler does."""
+
+from __future__ import annotations
+
+from collections.abc import Callable, Iterator, Sequence
+from dataclasses import replace
+from datetime import datetime
+
+from dra_core.allocation.reasons import Aborted
+from dra_core.allocation.search import Choice
+from dra_core.model.claims import Allocation, AllocationResult, Claim, DeviceAllocation
+from dra_core.model.nodes import NodeSelector, NodeSelectorRequirement, NodeSelectorTerm
+from dra_core.model.requests import DeviceConfiguration
+
+
+def allocation_of(
+    claim: Claim,
+    chosen: Sequence[Choice],
+    node: str,
+    share_id: Callable[[], object],
+    now: datetime | None = None,
+) -> Allocation:
+    """``chosen`` may have the devices of other claims, too. ``share_id`` returns a new UUID."""
+    choices = [choice for choice in chosen if choice[0].claim is claim]
+    results = tuple(_result(choice, share_id) for choice in choices)
+    config = tuple(_configuration(claim, choices))
+    return Allocation(DeviceAllocation(results, config), _node_selector(choices, node), now)
+
+
+def _result(choice: Choice, share_id: Callable[[], object]) -> AllocationResult:
+    option, published = choice
+    device, features = published.device, option.features
+    shared = features.capacity and device.allow_multiple_allocations
+    return AllocationResult(
+        option.name,
+        *published.id,
+        admin_access=option.request.admin_access or None,
+        tolerations=option.request.tolerations,
+        binding_conditions=device.binding_conditions,
+        binding_failure_conditions=device.binding_failure_conditions if features.binding else (),
+        skip_node_operations=published.slice.skip_node_operations if features.experimental else (),
+        share_id=str(share_id()) if shared else None,
+        consumed_capacity=option.consumption(published) if shared else {},
+    )
+
+
+def _configuration(claim: Claim, choices: Sequence[Choice]) -> Iterator[DeviceConfiguration]:
+    chosen = {option.name: option for option, _ in choices}
+    classes = {o.device_class.metadata.name: o.device_class for o in chosen.values()}
+    for name, device_class in classes.items():
+        users = tuple(o.name for o in chosen.values() if o.request.device_class_name == name)
+        requests = () if len(users) == len(chosen) else users
+        for config in device_class.spec.config:
+            yield replace(config, source="FromClass", requests=requests)
+    for config in claim.spec.devices.config:
+        applies = [option.is_in(config.requests) for option in chosen.values()]
+        if any(applies) or not config.requests:
+            requests = () if all(applies) else config.requests
+            yield replace(config, source="FromClaim", requests=requests)
+
+
+def _node_selector(choices: Sequence[Choice], node: str) -> NodeSelector | None:
+    expressions: dict[object, NodeSelectorRequirement] = {}
+    fields: dict[object, NodeSelectorRequirement] = {}
+    for option, published in choices:
+        name, selector, _ = published.node_selection
+        if name or (published.device.binds_to_node and not option.features.stable):
+            this_node = NodeSelectorRequirement("metadata.name", "In", (node,))
+            return NodeSelector((NodeSelectorTerm(match_fields=(this_node,)),))
+        if selector and len(selector.terms) > 1:
+            raise Aborted(f"the nodeSelector of device {published.id} has more than one term")
+        for term in selector.terms if selector else ():
+            for known, added in (
+                (expressions, term.match_expressions),
+                (fields, term.match_fields),
+            ):
+                for item in added:
+                    known.setdefault((item.key, item.operator, frozenset(item.values)), item)
+    if not expressions and not fields:
+        return None
+    return NodeSelector((NodeSelectorTerm(tuple(expressions.values()), tuple(fields.values())),))

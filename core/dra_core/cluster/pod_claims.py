@@ -1,0 +1,140 @@
+"""Finds the claims of a pod, and the nodes on which it can run."""
+
+from __future__ import annotations
+
+import difflib
+from collections.abc import Iterator
+from dataclasses import dataclass
+from typing import Any
+
+from dra_core.allocation import gates
+from dra_core.allocation.node_resources import replaces_requests
+from dra_core.allocation.places import Places, places_for
+from dra_core.allocation.reasons import Code, Finding
+from dra_core.cluster.snapshot import ClusterSnapshot, namespace_of
+from dra_core.model.claims import PODS_MAX, Claim
+from dra_core.wire import JSON, claim_from_json, to_v1
+
+
+@dataclass(frozen=True, slots=True)
+class PodClaims:
+    """``waiting`` has the claims without devices, and ``obstacles`` what no node can change.
+
+    ``pod`` names in its status the claims that would be made from its templates.
+    """
+
+    pod: JSON
+    waiting: list[Claim]
+    allocated: list[Claim]
+    obstacles: list[Finding]
+
+    def places(self, cluster: ClusterSnapshot, *, anywhere: bool = False) -> Places:
+        """With ``anywhere``, it does not matter where the allocated claims have their devices."""
+        allocated = () if anywhere else self.allocated
+        return places_for(self.pod, allocated, cluster.fleet(), cluster.devices, cluster.classes)
+
+
+def pod_claims(pod: JSON, cluster: ClusterSnapshot, *, planned: bool = False) -> PodClaims:
+    """For a ``planned`` pod, and one in files, makes up the claims of its templates."""
+    status = pod.get("status") or {}
+    statuses = list(status.get("resourceClaimStatuses") or [])
+    found: dict[str, Claim | Finding] = {}
+    for entry, claim in _claims(pod, cluster, planned=planned or not cluster.whole):
+        name = claim.metadata.name if isinstance(claim, Claim) else claim.text
+        found.setdefault(name, claim)
+        if entry and isinstance(claim, Claim):
+            statuses.append({"name": entry, "resourceClaimName": name})
+    claims = [item for item in found.values() if isinstance(item, Claim)]
+    allocated = [claim for claim in claims if claim.results is not None]
+    obstacles = [item for item in found.values() if isinstance(item, Finding)]
+    obstacles += filter(None, (_not_shared(claim, pod, cluster) for claim in allocated))
+    named = {**pod, "status": {**status, "resourceClaimStatuses": statuses}}
+    return PodClaims(named, [c for c in claims if c.results is None], allocated, obstacles)
+
+
+def _claims(
+    pod: JSON, cluster: ClusterSnapshot, *, planned: bool
+) -> Iterator[tuple[str, Claim | Finding]]:
+    """Yields each claim, or a Finding if it is missing; with the entry's name if it is made up."""
+    namespace, status = namespace_of(pod), pod.get("status") or {}
+    made = {
+        item["name"]: item.get("resourceClaimName")
+        for item in status.get("resourceClaimStatuses") or []
+    }
+    templates: list[str] = []
+    for entry in pod["spec"].get("resourceClaims") or []:
+        template = entry.get("resourceClaimTemplateName")
+        if template and entry["name"] not in made:
+            data = cluster.find("ResourceClaimTemplate", namespace, template)
+            if data is None or not planned:
+                yield "", _not_created(pod, entry["name"], template, cluster)
+                continue
+            name = f"from template {template}" + f" for {entry['name']}" * (template in templates)
+            templates.append(template)
+            spec: Any = to_v1(data)["spec"]["spec"]
+            yield entry["name"], claim_from_json({"metadata": {"name": name}, "spec": spec})
+        elif named := entry.get("resourceClaimName") or made.get(entry["name"]):
+            yield "", find_claim(namespace, named, cluster)
+    if named := (status.get("extendedResourceClaimStatus") or {}).get("resourceClaimName"):
+        yield "", find_claim(namespace, named, cluster)
+
+
+def find_claim(namespace: str, name: str, cluster: ClusterSnapshot) -> Claim | Finding:
+    data = cluster.find("ResourceClaim", namespace, name)
+    if data is None:
+        return _missing("ResourceClaim", namespace, name, cluster)
+    if "deletionTimestamp" in data["metadata"]:
+        text = f"claim {name} is being deleted; the pod needs a new one"
+        return Finding(Code.CLAIM_DELETED, text, {"claim": name})
+    return claim_from_json(to_v1(data))
+
+
+def unknown(kind: str, what: str) -> Finding:
+    text = f"the files contain no {kind}{'es' if kind.endswith('s') else 's'}, so {what}"
+    return Finding(Code.UNKNOWN, f"{text}; dra snapshot writes all that is needed", {"kind": kind})
+
+
+def _missing(kind: str, namespace: str, name: str, cluster: ClusterSnapshot) -> Finding:
+    if not cluster.whole and not cluster.knows(kind):
+        return unknown(kind, f"nothing can be told about {name}")
+    where = f"in namespace {namespace}" if cluster.whole else "in the files"
+    near = difflib.get_close_matches(name, cluster.names(kind, namespace), 1)
+    hint = f"did you mean {near[0]}?" if near else "create it"
+    text = f"{kind} {name} does not exist {where}; {hint}"
+    if kind == "ResourceClaim":
+        return Finding(Code.CLAIM_MISSING, text, {"claim": name})
+    return Finding(Code.TEMPLATE_MISSING, text, {"template": name})
+
+
+def _not_created(pod: JSON, entry: str, template: str, cluster: ClusterSnapshot) -> Finding:
+    kind, facts = "ResourceClaimTemplate", {"template": template}
+    if kind not in cluster.unlisted and not cluster.find(kind, namespace_of(pod), template):
+        return _missing(kind, namespace_of(pod), template, cluster)
+    for event in reversed(cluster.events(pod)):
+        if event.get("reason") == "FailedResourceClaimCreation":
+            text = f"no claim could be created from template {template}: {event.get('message')}"
+            return Finding(Code.CLAIM_NOT_CREATED, text, facts)
+    text = (
+        f"no claim has been created from template {template} for {entry} yet; if this persists, is "
+        "kube-controller-manager running?"
+    )
+    return Finding(Code.CLAIM_NOT_CREATED, text, facts)
+
+
+def _not_shared(claim: Claim, pod: JSON, cluster: ClusterSnapshot) -> Finding | None:
+    """Returns why the pod cannot join the pods that use an allocated claim, if it cannot."""
+    name, users = claim.metadata.name, claim.status.reserved_for if claim.status else ()
+    if not users or pod["metadata"].get("uid") in {user.uid for user in users}:
+        return None
+    if len(users) >= PODS_MAX:
+        text = f"claim {name} is in use by {len(users)} pods, the limit; use another claim"
+        return Finding(Code.CLAIM_FULL, text, {"claim": name})
+    devices = (cluster.devices.find(result.device_id) for result in claim.results or ())
+    counted = gates.NODE_ALLOCATABLE not in cluster.devices.gates_off
+    if counted and any(device and replaces_requests(device) for device in devices):
+        text = (
+            f"claim {name} is in use by pod {users[0].name}, and its devices count as cpu or "
+            "memory of one pod; use another claim"
+        )
+        return Finding(Code.CLAIM_OF_ONE_POD, text, {"claim": name})
+    return None
