@@ -2,7 +2,9 @@ package main
 
 import (
 	"context"
+	"errors"
 	"fmt"
+	"time"
 
 	v1 "k8s.io/api/core/v1"
 	resourceapi "k8s.io/api/resource/v1"
@@ -20,6 +22,8 @@ type cluster struct {
 	Claims    []*resourceapi.ResourceClaim `json:"claims"`
 	Allocated []resourceapi.ResourceClaim  `json:"allocated"`
 	Features  structured.Features          `json:"features"`
+	// Rounds is how often to allocate, for the time that it takes.
+	Rounds int `json:"rounds"`
 }
 
 type classes []*resourceapi.DeviceClass
@@ -37,28 +41,48 @@ func (c classes) Get(name string) (*resourceapi.DeviceClass, error) {
 
 // allocate tells which devices the claims get on the node.
 func allocate(c cluster) reply {
-	ctx, cancel := context.WithTimeout(context.Background(), deadline)
-	defer cancel()
 	cache := dracel.NewCache(10, dracel.Features{
 		EnableConsumableCapacity: c.Features.ConsumableCapacity,
 		EnableListTypeAttributes: c.Features.ListTypeAttributes,
 	})
-	allocator, err := structured.NewAllocator(ctx, c.Features, inUse(c.Allocated), c.Classes, c.Slices, cache)
+	state := inUse(c.Allocated, c.Features.ConsumableCapacity)
+	start := time.Now()
+	result := allocateOnce(c, state, cache)
+	seconds := time.Since(start).Seconds()
+	if c.Rounds > 1 && seconds < 0.1 {
+		start = time.Now()
+		for range c.Rounds {
+			allocateOnce(c, state, cache)
+		}
+		seconds = time.Since(start).Seconds() / float64(c.Rounds)
+	}
+	if c.Rounds > 0 {
+		result["seconds"] = seconds
+	}
+	return result
+}
+
+func allocateOnce(c cluster, state structured.AllocatedState, cache *dracel.Cache) reply {
+	ctx, cancel := context.WithTimeout(context.Background(), deadline)
+	defer cancel()
+	allocator, err := structured.NewAllocator(ctx, c.Features, state, c.Classes, c.Slices, cache)
 	if err != nil {
 		return reply{"allocationError": err.Error()}
 	}
 	results, err := allocator.Allocate(ctx, &c.Node, c.Claims)
-	if err != nil {
-		return reply{"allocationError": err.Error()}
-	}
-	if results == nil {
+	switch {
+	case err != nil && ctx.Err() != nil:
+		return reply{"timedOut": true}
+	case err != nil:
+		return reply{"allocationError": err.Error(), "onNode": errors.Is(err, structured.ErrFailedAllocationOnNode)}
+	case results == nil:
 		return reply{"fits": false}
 	}
 	return reply{"fits": true, "allocations": results}
 }
 
 // inUse has the devices and amounts in the allocations of claims, as the scheduler counts them.
-func inUse(claims []resourceapi.ResourceClaim) structured.AllocatedState {
+func inUse(claims []resourceapi.ResourceClaim, shares bool) structured.AllocatedState {
 	state := structured.AllocatedState{
 		AllocatedDevices:         sets.New[structured.DeviceID](),
 		AllocatedSharedDeviceIDs: sets.New[structured.SharedDeviceID](),
@@ -69,7 +93,7 @@ func inUse(claims []resourceapi.ResourceClaim) structured.AllocatedState {
 			id := structured.MakeDeviceID(result.Driver, result.Pool, result.Device)
 			switch {
 			case result.AdminAccess != nil && *result.AdminAccess:
-			case result.ShareID == nil:
+			case result.ShareID == nil || !shares:
 				state.AllocatedDevices.Insert(id)
 			default:
 				state.AllocatedSharedDeviceIDs.Insert(structured.MakeSharedDeviceID(id, result.ShareID))
