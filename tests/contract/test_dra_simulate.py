@@ -145,7 +145,12 @@ def prepared(harness: Harness, name: str) -> Any:
     nodes, requests, more, fitting = WORKLOADS[name]
     for number, devices in enumerate(nodes):
         named = ({"name": f"d{i}", **device} for i, device in enumerate(devices))
-        harness.slice(harness.node(f"n{number}"), *named)
+        node, status = (
+            harness.node(f"n{number}"),
+            {"declaredFeatures": ["DRANodeAllocatableResources"]},
+        )
+        harness.api("PATCH", f"/api/v1/nodes/{node}/status", {"status": status})
+        harness.slice(node, *named)
     if not requests:
         path = f"{RESOURCES}/deviceclasses/{harness.driver}"
         harness.api("PATCH", path, {"spec": {"extendedResourceName": RESOURCE}})

@@ -14,7 +14,7 @@ from dra_core.allocation.reasons import SearchStopped
 from dra_core.allocation.search import Answer, allocate
 from dra_core.cluster.snapshot import ClusterSnapshot
 from dra_core.wire import claim_from_json
-from dra_testing.hard_claims import HARD, ORDINARY, devices, line, request
+from dra_testing.hard_claims import HARD, ORDINARY, aligned, devices, line, request
 from dra_testing.random_clusters import GPU, resource
 
 
@@ -30,6 +30,11 @@ def search(asked: Any, limit: int) -> Answer:
 def test_many_combinations_need_few_attempts(name: str) -> None:
     asked, fits = HARD[name]
     assert (search(asked, 20_000).chosen is not None) == fits
+
+
+def test_a_dead_end_on_one_numa_node_is_one_on_all_that_are_like_it() -> None:
+    asked = aligned([number // 16 for number in range(128)], 9, 9, 9, 9, 10, 10, 11, 11, 12)
+    assert search(asked, 100_000).chosen is None
 
 
 def test_the_limit_of_the_search_and_that_of_the_scheduler() -> None:

@@ -7,7 +7,7 @@ with one bit for each place.
 from __future__ import annotations
 
 from collections import Counter, defaultdict
-from collections.abc import Hashable, Iterable, Iterator, Sequence
+from collections.abc import Hashable, Iterator, Sequence
 from dataclasses import dataclass
 
 from dra_core.allocation.chosen import Chosen
@@ -21,10 +21,6 @@ class Need:
     wish: Wish
     count: int
     offers: list[Offer]
-
-    @property
-    def devices(self) -> int:
-        return _bits(self.offers)
 
     def values(self, rule: Rule) -> Iterator[tuple[Offer, frozenset[Hashable]]]:
         position = self.wish.rules.index(rule)
@@ -41,8 +37,15 @@ class Need:
         return found
 
 
-def _bits(offers: Iterable[Offer]) -> int:
-    return sum(1 << offer.place for offer in offers)
+def _merged(needs: Sequence[Need]) -> Need | None:
+    """Returns the least that a request needs, if the same constraints bind all its alternatives."""
+    first = needs[0]
+    if len(needs) == 1:
+        return first
+    if any(need.wish.rules != first.wish.rules for need in needs):
+        return None
+    offers = {(offer.place, offer.values): offer for need in needs for offer in need.offers}
+    return Need(first.wish, min(need.count for need in needs), list(offers.values()))
 
 
 def can_fit(requests: Sequence[Sequence[Need]], chosen: Chosen) -> bool:
@@ -53,9 +56,8 @@ def can_fit(requests: Sequence[Sequence[Need]], chosen: Chosen) -> bool:
         if not left or len(left[0].offers) < left[0].count:
             return False
         possible.append(left)
-    certain = [needs[0] for needs in possible if len(needs) == 1]
     groups: dict[Rule, list[Need]] = defaultdict(list)
-    for need in certain:
+    for need in filter(None, map(_merged, possible)):
         for rule in need.wish.rules:
             groups[rule].append(need)
     return (

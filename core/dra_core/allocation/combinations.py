@@ -19,6 +19,7 @@ from dra_core.allocation.places import Result
 from dra_core.allocation.reasons import Code, Finding, SelectorFailed
 from dra_core.allocation.request_trials import count_edit
 from dra_core.allocation.requests import Option, options
+from dra_core.allocation.search import TIMED_OUT
 from dra_core.allocation.selector_reasons import value_text
 from dra_core.allocation.trials import Edit, Trials
 from dra_core.cel import CelError
@@ -49,7 +50,7 @@ def explain_together(result: Result, trials: Trials) -> Finding:
         return Finding(
             Code.NOT_SEARCHED,
             "each request fits alone, but the search for a node with devices for all requests "
-            "reached its limit; kube-scheduler may still find one",
+            f'reached its limit; kube-scheduler is likely to report "{TIMED_OUT}"',
         )
     places = trials.places
     fitting: _Fitting = {
@@ -274,7 +275,8 @@ def _constraint(
             text = "no such attribute" if value is None else value_text(value)
             values.setdefault(option.name, {})[text] = None
     of_first = {o: found for o, found in concerned.items() if o.is_in(first.requests)}
-    parts = [f"devices for {o.name} have {listed(values.get(o.name, ['none']))}" for o in of_first]
+    shown = itertools.islice(of_first, 3)
+    parts = [f"devices for {o.name} have {listed(values.get(o.name, ['none']))}" for o in shown]
     parts += filter(None, [_counted(first, of_first, len(alike), trials)])
     kind = "matchAttribute" if first.match_attribute else "distinctAttribute"
     needed = "equal values" if first.match_attribute else "different values"

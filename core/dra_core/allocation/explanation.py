@@ -305,7 +305,9 @@ def _too_few(
         text = (
             f"{_fit(len(fitting), total)} alone; the search for {wanted} together reached its limit"
         )
-        found = Finding(Code.NOT_SEARCHED, f"{text}; kube-scheduler may still find them")
+        found = Finding(
+            Code.NOT_SEARCHED, f'{text}; kube-scheduler is likely to report "{TIMED_OUT}"'
+        )
     elif result.error:
         found = Finding(Code.ALLOCATOR_ERROR, result.error)
     elif wanted <= best:

@@ -143,6 +143,8 @@ class Problem:
             raise wish.fails(error) from error
         if wish.needs_all:
             self._select_all(wish)
+        elif wish.count < 1:
+            raise wish.fails(f"count is {wish.count}, but must be greater than zero")
         return wish
 
     def _select_all(self, wish: Wish) -> None:

@@ -2,8 +2,8 @@
 
 The answer is that of kube-scheduler, which tries requests, alternatives and devices in their order
 and takes the first combination that fits. So does this search at first. If that takes long, it
-starts again and leaves out what cannot contain an answer or an error: devices like one that has
-failed, states that have failed before, and states that :mod:`bounds` rules out.
+starts again and leaves out what cannot contain an answer or an error: devices and states like those
+that have failed (:mod:`symmetry`), and states that :mod:`bounds` rules out.
 """
 
 from __future__ import annotations
@@ -26,6 +26,7 @@ from dra_core.allocation.reasons import (
     Unschedulable,
 )
 from dra_core.allocation.requests import Option, refusals
+from dra_core.allocation.symmetry import Symmetry
 from dra_core.cel import CelError
 from dra_core.model.claims import DEVICES_MAX, Claim
 from dra_core.model.requests import DeviceClass
@@ -190,8 +191,6 @@ class _Search:
         self, index: int, wish: Wish, start: int, missing: int, failed: frozenset[Hashable]
     ) -> _End:
         """Adds ``missing`` devices from ``start`` on, but none of a kind that has ``failed``."""
-        if missing <= 0:
-            return self._satisfy(index + 1)
         chosen, problem = self._chosen, self._problem
         if chosen.checks > self._limit:
             raise SearchStopped(f"{TIMED_OUT}: no combination found in {self._limit} attempts")
@@ -205,7 +204,10 @@ class _Search:
             if kind in failed:
                 continue
             chosen.add(wish, offer)
-            end = self._choose(index, wish, place + 1, missing - 1, failed)
+            if missing > 1:
+                end = self._choose(index, wish, place + 1, missing - 1, failed)
+            else:
+                end = self._satisfy(index + 1)
             if end is _End.FOUND:
                 return end
             chosen.remove_last()
@@ -228,11 +230,20 @@ class _PrunedSearch(_Search):
         super().__init__(problem, limit)
         wishes = [wish for wishes in self._requests for wish in wishes]
         self._offers = {wish: problem.offers(wish) for wish in wishes}
-        ordered = any(map(self._depends_on_order, wishes))
-        kinds: dict[Hashable, int] = {}
-        self._kinds = [
-            place if ordered else kinds.setdefault(self._traits(wishes, place), len(kinds))
-            for place in range(len(problem.devices))
+        self._ordered = any(map(self._depends_on_order, wishes))
+        self._symmetry = Symmetry(problem, ordered=self._ordered)
+        #: By request: the constraints of its claim that apply to it or to a later one.
+        self._rules = [
+            list(
+                {
+                    r: 0
+                    for later in self._requests[n:]
+                    for w in later
+                    if w.claim == found[0].claim
+                    for r in w.rules
+                }
+            )
+            for n, found in enumerate(self._requests)
         ]
         self._dead_ends: dict[Hashable, _End] = {}
         # An error ends the search where it is met, so nothing is concluded from such requests.
@@ -255,37 +266,19 @@ class _PrunedSearch(_Search):
             for offer in self._offers[wish]
         )
 
-    def _traits(self, wishes: Sequence[Wish], place: int) -> Hashable:
-        """Returns all that the search can know of a device. Equal devices are interchangeable."""
-        left = self._problem.left
-        return tuple(
-            (offer := wish.offers[place])
-            and (
-                (offer.shared, offer.error, offer.barred, offer.values),
-                (offer.counters, offer.groups),
-                frozenset((budget[2], amount, left[budget]) for budget, amount in offer.amounts),
-            )
-            for wish in wishes
-        )
-
     def _kind(self, wish: Wish, place: int) -> Hashable:
-        return self._kinds[place], self._chosen.use_of(place, wish.claim)
+        return self._symmetry.kinds[place], self._chosen.use_of(place, wish.claim)
 
-    def _satisfy(self, index: int) -> _End:
-        if index == len(self._requests):
-            return _End.FOUND
-        chosen, first = self._chosen, self._requests[index][0]
-        later = (w for wishes in self._requests[index:] for w in wishes if w.claim == first.claim)
-        state = (
-            index,
-            chosen.counts.get(first.claim, 0),
-            tuple(chosen.values.get(rule) for wish in later for rule in wish.rules),
-            frozenset(Counter(self._kind(first, place) for place in chosen.holders).items()),
-        )
-        chosen.checks += len(chosen.holders)
-        if state not in self._dead_ends:
-            self._dead_ends[state] = super()._satisfy(index)
-        return self._dead_ends[state]
+    def _choose(
+        self, index: int, wish: Wish, start: int, missing: int, failed: frozenset[Hashable]
+    ) -> _End:
+        # When a choice fails, so have all that add devices before `start`: they came earlier.
+        self._chosen.checks += len(self._chosen.holders)
+        state = self._symmetry.state(self._chosen, wish, self._rules[index])
+        key = wish, missing, state, start if self._ordered else 0
+        if key not in self._dead_ends:
+            self._dead_ends[key] = super()._choose(index, wish, start, missing, failed)
+        return self._dead_ends[key]
 
     def _is_hopeless(
         self, index: int, wish: Wish, start: int, missing: int, failed: frozenset[Hashable]

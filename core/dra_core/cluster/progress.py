@@ -190,6 +190,8 @@ def _pending(claims: PodClaims, cluster: ClusterSnapshot) -> Iterator[Finding]:
     yield from found
     if any(item.code not in (Code.FITS, Code.SLOW_SEARCH) for item in found):
         yield from circumstances.priority(pod, found)
+        if Code.NOT_SEARCHED in circumstances.codes(found):
+            yield Finding(Code.SCHEDULER, _said(pod))
     else:
         yield _scheduler(pod, cluster, found)
 
@@ -236,12 +238,16 @@ def _unknown_resources(pod: JSON, places: Places, cluster: ClusterSnapshot) -> I
         yield Finding(Code.CLASS_MISSING, f"{text}; {hint}", {"resource": name})
 
 
-def _scheduler(pod: JSON, cluster: ClusterSnapshot, devices: Sequence[Finding]) -> Finding:
+def _said(pod: JSON) -> str:
     conditions = (pod.get("status") or {}).get("conditions") or []
     found = [c.get("message") for c in conditions if c.get("type") == "PodScheduled"]
     name = pod["spec"].get("schedulerName") or "default-scheduler"
     who = "the scheduler" if name == "default-scheduler" else f"scheduler {name}"
-    said = f"{who} says: {found[0]}" if any(found) else f"{who} has not reported a reason"
+    return f"{who} says: {found[0]}" if any(found) else f"{who} has not reported a reason"
+
+
+def _scheduler(pod: JSON, cluster: ClusterSnapshot, devices: Sequence[Finding]) -> Finding:
+    said = _said(pod)
     if not devices:
         return Finding(Code.NO_CLAIMS, f"the pod uses no ResourceClaim; {said}")
     if devices[-1].code is Code.SLOW_SEARCH:

@@ -62,6 +62,16 @@ def comparable(allocation: JSON) -> JSON:
     return allocation | {"devices": devices | {"results": results}}
 
 
+def _repeated(devices: list[JSON], groups: int) -> Iterator[JSON]:
+    """Makes the devices equal groups, each on a socket and a counter set of its own."""
+    for number, device in enumerate(devices):
+        like, group = devices[number // groups], number % groups
+        found = like | {"name": device["name"]}
+        found["attributes"] = like["attributes"] | {_SOCKET: {"int": group}}
+        counters = like.get("consumesCounters", [])
+        yield found | {"consumesCounters": [c | {"counterSet": "abc"[group]} for c in counters]}
+
+
 class RandomCluster:
     """Each cluster has some features often and the others never, so that they meet each other."""
 
@@ -134,6 +144,8 @@ class RandomCluster:
             first = 0 if self.has("same names", 0.05) else 100 * number
             names = (f"d{first + i}" for i in range(dice.randint(1, self._most)))
             devices = [self._device(driver, name, item, partitioned=partitioned) for item in names]
+            if self.has("equal groups", 0.3, 1):
+                devices = list(_repeated(devices, dice.choice((2, 3))))
             spec = {"devices": devices, **self._place(node)}
             if self.has("a node for each device", 0.08):
                 devices = [device | self._place(node) for device in devices]
@@ -143,7 +155,7 @@ class RandomCluster:
             specs.append(spec)
         if partitioned:
             counters = {"slots": {"value": str(dice.randint(2, 9))}, "memory": {"value": "8Gi"}}
-            sets = [{"name": card, "counters": counters} for card in "ab"]
+            sets = [{"name": card, "counters": counters} for card in "abc"]
             specs.append(
                 {"sharedCounters": sets[self.has("no counters", 0.1) :], **self._place(node)}
             )
