@@ -37,6 +37,7 @@ _CONFIGS: Final = (
     "request.resource.resource == 'resourceclaims' ? dyn(object).?spec.?devices.?config : "
     "dyn(object).?spec.?spec.?devices.?config).orValue([])"
 )
+_OLD_CONFIGS: Final = "(oldObject == null ? [] : dyn(oldObject).?spec.?config.orValue([]))"
 _NONE: Final = '""'
 
 
@@ -44,7 +45,9 @@ def policy(driver: str, shape: Shape) -> list[dict[str, Any]]:
     """Returns the policy for a driver's parameters, and its binding."""
     name, described = f"{driver}-parameters", parameter_shapes.to_json(shape)
     problems = _problems(parameter_shapes.from_json(described), "p", "", 0)
-    own = f"c.?opaque.?driver.orValue('') == {_text(driver)} && has(c.opaque.parameters)"
+    is_own = f"c.?opaque.?driver.orValue('') == {_text(driver)} && has(c.opaque.parameters)"
+    own = f".map(c, {is_own}, c.opaque.parameters)"
+    new = "!(p in variables.before)"  # a class from before the policy can still get a label
     message = f"invalid parameters for driver {driver}"
 
     def rule(operations: list[str], *resources: str) -> dict[str, Any]:
@@ -59,16 +62,13 @@ def policy(driver: str, shape: Shape) -> list[dict[str, Any]]:
                 rule(["CREATE", "UPDATE"], "deviceclasses"),
             ]
         },
-        "matchConditions": [
-            {
-                "name": "new-parameters",
-                "expression": "request.operation == 'CREATE' || "
-                "dyn(object).spec.?config.orValue([]) != dyn(oldObject).spec.?config.orValue([])",
-            }
-        ],
         "variables": [
-            {"name": "given", "expression": f"{_CONFIGS}.map(c, {own}, c.opaque.parameters)"},
-            {"name": "problems", "expression": f"variables.given.map(p, {problems}).join('')"},
+            {"name": "given", "expression": f"{_CONFIGS}{own}"},
+            {"name": "before", "expression": f"{_OLD_CONFIGS}{own}"},
+            {
+                "name": "problems",
+                "expression": f"variables.given.map(p, {new}, {problems}).join('')",
+            },
         ],
         "validations": [
             {
