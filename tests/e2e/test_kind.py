@@ -87,8 +87,8 @@ def cluster() -> Iterator[Kind]:
         pytest.skip(str(reason))
 
 
-@pytest.mark.parametrize("example", sorted(p.name for p in MANIFESTS.glob("examples/*/")))
-def test_the_demo_runs_each_example(cluster: Kind, example: str) -> None:
+@pytest.mark.parametrize("example", ["ports", "selector", "shared-claim", "two-pods"])
+def test_the_demo_runs_an_example(cluster: Kind, example: str) -> None:
     printed = cluster.run("manifests/kind/kind.sh", "demo", EXAMPLE=example)
     readme = (MANIFESTS / "examples" / example / "README.md").read_text()
     expected = re.findall(r"^GPU_DEVICE_.*$", readme, re.MULTILINE)

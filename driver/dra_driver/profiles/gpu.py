@@ -188,6 +188,9 @@ class GpuProfile:
         ),
         simulation.NUMA,
         api.Option(
+            "ring", "no", "yes: list attribute 'links', to the two neighbours", simulation.yes
+        ),
+        api.Option(
             "status", "no", "yes: claims get data about the GPU in their status", simulation.yes
         ),
         simulation.METADATA,
@@ -228,12 +231,16 @@ class GpuProfile:
     def _attributes(
         self, index: int, part: _Part, options: Mapping[str, str]
     ) -> dict[str, api.AttributeValue]:
+        ring: dict[str, api.AttributeValue] = {}
+        if simulation.yes(options["ring"]):  # link N is between the GPUs N and N + 1
+            ring["links"] = tuple(sorted({index, (index - 1) % int(options["count"])}))
         return {
             "uuid": f"GPU-{self._uuid(index)}",
             "model": options["model"],
             "driverVersion": api.Version(options["driver-version"]),
             "index": index,
             **part.attributes,
+            **ring,
             **simulation.place(index, options),
         }
 
