@@ -31,6 +31,7 @@ _MODULES = {
     "explain": "explain",
     "host": "host",
     "lint": "lint",
+    "new-driver": "new_driver",
     "sandbox": "sandbox",
     "simulate": "simulate",
     "snapshot": "snapshot",
@@ -85,7 +86,7 @@ class _Commands(click.Group):
         # For an unknown name click needs all commands, to suggest one.
         for name in [cmd_name] if cmd_name in _MODULES else _MODULES:
             module = importlib.import_module(f"dra_cli.commands.{_MODULES[name]}")
-            self.add_command(getattr(module, name))
+            self.add_command(getattr(module, name.replace("-", "_")))
         return super().get_command(ctx, cmd_name)
 
 
