@@ -136,6 +136,13 @@ def test_two_requests_that_are_in_the_way_are_changed_together(case: Case) -> No
     assert "node a has devices" in case.explain("team/p")
 
 
+def test_a_change_to_a_claim_is_tried_on_the_pod_that_waits_for_it(case: Case) -> None:
+    case.load("constraint-group-size")
+    assert "count: 2 (tried)" in case.explain("claim/team/gpus")
+    case.last("Pod")["spec"]["nodeSelector"] = {"zone": "b"}
+    assert "(tried)" not in case.explain("claim/team/gpus")
+
+
 def test_no_change_is_tried_while_another_claim_is_missing(case: Case) -> None:
     case.load("two-requests-of-one-class")
     case.last("Pod")["spec"]["resourceClaims"].append({"name": "x", "resourceClaimName": "x"})
@@ -203,6 +210,7 @@ def test_kueue_is_quoted_for_a_suspended_job(case: Case) -> None:
     assert lines[0].startswith("job team/train is suspended")
     assert lines[1].endswith("from queue gpus; Workload job-train-1 says: insufficient quota")
     assert lines[2].endswith("4 are free, but no node has 4")
+    assert case.explain("-n", "team").splitlines() == lines
 
 
 def test_waiting_pods_are_grouped_by_reason(case: Case) -> None:

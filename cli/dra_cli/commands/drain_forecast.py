@@ -13,6 +13,7 @@ from dra_core.cluster.snapshot import ClusterSnapshot
 from dra_core.control.maintenance import TAINT_KEY
 from dra_core.errors import DraError
 from dra_core.model.devices import DeviceId
+from dra_core.model.taints import DeviceTaint
 from dra_core.wire import API_VERSION
 from dra_service.kube.snapshots import Notice
 
@@ -35,7 +36,7 @@ def forecast(client: ApiClient, devices: Collection[DeviceId], notice: Notice) -
 
 def lines(snapshot: ClusterSnapshot, devices: Collection[DeviceId]) -> Iterator[str]:
     simulation = Simulation(snapshot)
-    evicted = simulation.evict(simulation.pods_using(devices))
+    evicted = simulation.evict(simulation.pods_using(devices, DeviceTaint(TAINT_KEY, "NoSchedule")))
     for device in devices:
         selector = dict(zip(DeviceId._fields, device, strict=True))
         spec = {"deviceSelector": selector, "taint": {"key": TAINT_KEY, "effect": "NoSchedule"}}

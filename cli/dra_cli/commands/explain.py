@@ -109,7 +109,7 @@ def explain(
             spaces = {item.namespace for item in named} or {scope}
             cluster.from_server(client, snapshot, min(spaces) if len(spaces) == 1 else "", _notice)
         else:
-            found = [cluster.find(item, snapshot) for item in named]
+            found = [cluster.find(item, snapshot) for item in named] or _manifests(snapshot)
         set_scheduler(snapshot, kubernetes_version, feature_gates)
         with cluster.valid(", ".join(map(str, named)) or "the pods"):
             pods = _pods(found, scope, labels, snapshot)
@@ -144,6 +144,14 @@ def _read(
     return None, namespace or ("default" if named else "")
 
 
+def _manifests(snapshot: ClusterSnapshot) -> list[JSON]:
+    """Returns the workloads with devices, if the files have no pods to list."""
+    kinds = () if snapshot.knows("Pod") else workloads.KINDS
+    found = [item for kind in kinds for item in snapshot.objects.get(kind, {}).values()]
+    with cluster.valid("the workloads"):
+        return [item for item in found if workloads.uses_devices(workloads.new_pod(item))]
+
+
 def _pods(found: Sequence[JSON], scope: str, labels: JSON, snapshot: ClusterSnapshot) -> list[JSON]:
     """Returns the pending pods of the named workloads or, if nothing is named, those to list."""
     if found:
@@ -172,7 +180,7 @@ def _list(pods: Sequence[JSON], scope: str, snapshot: ClusterSnapshot) -> Findin
         raise InvalidValue(
             "not allowed to list Pods; name one: dra explain pod NAME"
             if snapshot.whole
-            else "the files contain no Pods; name an object, such as deployment/NAME or claim/NAME"
+            else "the files contain no Pods; name an object, such as claim/NAME"
         )
     found = explain_waiting(pods, snapshot)
     return replace(found, text=f"{found.text} in namespace {scope}") if scope else found

@@ -24,6 +24,8 @@ from dra_core.model.requests import DeviceClass, DeviceConstraint
 from dra_core.wire import JSON
 
 Values = frozenset[Hashable]
+#: By the identities of a claim and its request, which the options keep alive.
+KnownOptions = dict[tuple[int, int], list[Option]]
 #: A shared counter (pool, counter set, name), or a capacity of a shared device (place, "", name).
 Budget = tuple[Hashable, str, str]
 
@@ -72,7 +74,6 @@ class Wish:
     expressions: tuple[str, ...]
     #: By place, for the devices examined so far.
     offers: dict[int, Offer | None] = field(default_factory=dict)
-    last_amounts: tuple[object, Mapping[str, int] | None] = None, None
 
     def fails(self, text: object, kind: type[Aborted] = Aborted) -> Aborted:
         return kind(f"claim {self.option.claim.metadata.name}: request {self.option.name}: {text}")
@@ -81,7 +82,8 @@ class Wish:
 class Problem:
     """The requests of a pod, each with its alternatives, and the devices of a node.
 
-    Raises AllocatorFailed for what the scheduler refuses before it searches.
+    Raises AllocatorFailed for what the scheduler refuses before it searches. ``known`` saves work
+    if the same claims are tried on many nodes.
     """
 
     def __init__(
@@ -90,7 +92,9 @@ class Problem:
         classes: Mapping[str, DeviceClass],
         node: JSON,
         devices: Devices,
+        known: KnownOptions | None = None,
     ) -> None:
+        self._known = {} if known is None else known
         self._node, self._devices, self.features = node, devices, devices.features
         self.pools = devices.node_pools(node)
         self.devices = [(pool, device) for pool in self.pools for device in pool.devices]
@@ -105,10 +109,12 @@ class Problem:
         name, wanted, total = f"claim {claim.metadata.name}", claim.spec.devices, 0
         rules = [(item, self._rule(name, item)) for item in wanted.constraints]
         for request in wanted.requests:
+            key = id(claim), id(request)
             try:
-                found = options(claim, request, classes, self.features)
+                found = self._known.get(key) or options(claim, request, classes, self.features)
             except Aborted as error:
                 raise Aborted(f"{name}: {error}") from error
+            self._known[key] = found
             self.requests.append([self._wish(number, option, rules) for option in found])
             total += min(wish.count for wish in self.requests[-1])
             if total > DEVICES_MAX:
@@ -218,17 +224,17 @@ class Problem:
         if not self.features.capacity or not (known or wish.option.request.capacity):
             return {}
         key = published.id.driver, known
-        if key != wish.last_amounts[0]:
+        if key != wish.option.last_amounts[0]:
             request, found = wish.option.request_for(published), None
             if capacity.wanted(request).keys() <= known.keys():
                 fractions = wish.option.counts_fractions
                 amounts = capacity.consumption(request, published.device, fractions=fractions)
                 found = {n: a.nanos for n, a in amounts.items() if a and not known[n].value < a}
-            wish.last_amounts = (
+            wish.option.last_amounts = (
                 key,
                 found if found is not None and len(found) == len(known) else None,
             )
-        return wish.last_amounts[1]
+        return wish.option.last_amounts[1]
 
     def _is_barred(self, wish: Wish, published: PublishedDevice) -> bool:
         gate, features = gates.NODE_OPERATIONS, self.features

@@ -13,6 +13,7 @@ from dra_core.allocation.devices import Devices, PublishedDevice
 from dra_core.allocation.extended_resources import ExtendedClaim, backed_resources, extended_claim
 from dra_core.allocation.neighbours import Neighbours, repels
 from dra_core.allocation.nodes import Amounts, check_node, matches_node, offered, requests
+from dra_core.allocation.offers import KnownOptions
 from dra_core.allocation.reasons import (
     Aborted,
     AllocatorFailed,
@@ -115,6 +116,7 @@ class Places:
     allocated: Sequence[Claim] = ()
     backed: Mapping[str, DeviceClass] = field(default_factory=dict)
     _extended: dict[tuple[str, ...], ExtendedClaim] = field(default_factory=dict)
+    _options: KnownOptions = field(default_factory=dict)
 
     def with_pod(self, pod: JSON) -> Places:
         return places_for(pod, self.allocated, self.fleet, self.devices, self.classes)
@@ -157,7 +159,7 @@ class Places:
         """
         name, extended = node["metadata"]["name"], self.extended_on(node) if whole else None
         claims = [*claims, extended.claim] if extended else claims
-        answer = allocate(claims, self.classes, node, self.devices, limit)
+        answer = allocate(claims, self.classes, node, self.devices, limit, known=self._options)
         if answer.chosen is None or gates.NODE_ALLOCATABLE in self.devices.gates_off:
             return Attempt(name, claims, answer, extended)
         uses: dict[str, list[node_resources.Use]] = {}

@@ -40,6 +40,8 @@ class Option:
     device_class: DeviceClass
     derived: DerivedAttributes
     features: gates.Features
+    #: What the request consumes of the last device examined; the next one is usually the same.
+    last_amounts: tuple[object, Mapping[str, int] | None] = None, None
     _last_total: tuple[object, tuple[Reason, ...]] = None, ()
 
     @property

@@ -17,7 +17,7 @@ from typing import Final
 from dra_core.allocation.bounds import Need, can_fit
 from dra_core.allocation.chosen import Chosen
 from dra_core.allocation.devices import Devices, PublishedDevice
-from dra_core.allocation.offers import FIRST_ONLY, Offer, Problem, Wish
+from dra_core.allocation.offers import FIRST_ONLY, KnownOptions, Offer, Problem, Wish
 from dra_core.allocation.reasons import (
     Aborted,
     AllocatorFailed,
@@ -60,13 +60,15 @@ def allocate(
     node: JSON,
     devices: Devices,
     limit: int = CHECKS_MAX,
+    *,
+    known: KnownOptions | None = None,
 ) -> Answer:
     """Chooses devices of one node for all claims of a pod.
 
     Raises AllocatorFailed where the scheduler's allocator fails: Aborted if that also rules out all
     other nodes, and SearchStopped after ``limit`` checks.
     """
-    problem = Problem(claims, classes, node, devices)
+    problem = Problem(claims, classes, node, devices, known)
     try:
         answer = Answer(problem, _Search(problem, _PLAIN_CHECKS).run(), hard=False)
     except SearchStopped:

@@ -55,7 +55,7 @@ def explain_pod(pod: JSON, cluster: ClusterSnapshot, *, planned: bool = False) -
     if phase in ("Succeeded", "Failed"):
         text = f"{name} has ended ({phase}); its devices are free for other pods"
         return Finding(Code.POD_FINISHED, text, {"phase": phase})
-    claims = pod_claims(pod, cluster, planned=planned)
+    claims = pod_claims(pod, cluster, planned=planned or bool(spec.get("schedulingGates")))
     if spec.get("nodeName"):
         return _on_node(name, claims, cluster)
     details = [*_pending(claims, cluster), *circumstances.autoscaler(pod, cluster)]
@@ -351,11 +351,13 @@ def explain_claim(claim: JSON, cluster: ClusterSnapshot) -> Finding:
             )
         by += f"; waiting: pod {', '.join(waiting)}" if waiting else ""
         return Finding(Code.ALLOCATED, f"{whole} is allocated{by}", details=tuple(details))
-    places = places_for(None, (), cluster.fleet(), cluster.devices, cluster.classes)
-    findings = tuple(_devices([found], places, cluster))
     if waiting:
         text = f"{whole} is not allocated; pod {waiting[0]} waits for it"
-        return Finding(Code.CLAIM_PENDING, text, {"pods": waiting}, findings)
+        pod = cluster.objects["Pod"][namespace, waiting[0]]
+        reasons = (d for d in explain_pod(pod, cluster).details if d.code is not Code.SCHEDULER)
+        return Finding(Code.CLAIM_PENDING, text, {"pods": waiting}, tuple(reasons))
+    places = places_for(None, (), cluster.fleet(), cluster.devices, cluster.classes)
+    findings = tuple(_devices([found], places, cluster))
     text = f"{whole} is not allocated, because no pod uses it"
     return Finding(Code.CLAIM_UNUSED, text, details=findings)
 

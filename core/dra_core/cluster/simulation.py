@@ -2,6 +2,7 @@
 
 from __future__ import annotations
 
+import bisect
 import itertools
 from collections import Counter
 from collections.abc import Collection, Iterable, Iterator, Sequence
@@ -29,6 +30,8 @@ from dra_core.cluster.progress import explain_pod
 from dra_core.cluster.snapshot import ClusterSnapshot, has_ended, namespace_of
 from dra_core.model.claims import Claim
 from dra_core.model.devices import DeviceId
+from dra_core.model.taints import DeviceTaint
+from dra_core.pools.taints import tolerates
 from dra_core.wire import JSON, tables
 
 #: Further replicas are counted up to this number.
@@ -119,6 +122,8 @@ class Simulation:
     def bind(self, pod: JSON, name: str, attempt: Attempt, allocated: Sequence[Claim]) -> Placed:
         """Adds the pod to the snapshot, and its claims with their devices."""
         namespace, uid = namespace_of(pod), self.new_uid()
+        if self.cluster.find("Pod", namespace, name):
+            name = f"{name} {uid}"
         claims: dict[str, JSON] = {}
         for claim in (*allocated, *attempt.claims):
             allocation = claim.allocation or allocation_of(
@@ -147,14 +152,20 @@ class Simulation:
     def new_uid(self) -> str:
         return f"00000000-0000-4000-8000-{next(self._numbers):012d}"
 
-    def pods_using(self, devices: Collection[DeviceId]) -> list[JSON]:
+    def pods_using(
+        self, devices: Collection[DeviceId], taint: DeviceTaint | None = None
+    ) -> list[JSON]:
+        """Leaves out the pods whose claims tolerate the taint."""
         found: dict[tuple[str, str], JSON] = {}
         for device in sorted(devices):
-            for namespace, _, name in (
-                c.partition("/") for c in self.cluster.devices.claims(device)
-            ):
-                claim = self.cluster.objects["ResourceClaim"][namespace, name]
-                for user in claim["status"].get("reservedFor") or []:
+            for key in self.cluster.devices.claims(device):
+                namespace, _, name = key.partition("/")
+                status = self.cluster.objects["ResourceClaim"][namespace, name]["status"]
+                results = tables.ALLOCATION.read(status["allocation"], key).devices.results
+                own = (t for item in results if item.device_id == device for t in item.tolerations)
+                if taint and any(tolerates(toleration, taint) for toleration in own):
+                    continue
+                for user in status.get("reservedFor") or []:
                     pod = self.cluster.find("Pod", namespace, user["name"])
                     if pod and user.get("resource") == "pods" and not has_ended(pod):
                         found[namespace, user["name"]] = pod
@@ -270,6 +281,7 @@ class _Replicas:
         self._places = self._claims.places(self._cluster)
         self._attempts: dict[str, Attempt] = {}
         self._loads = {name: self._load(name) for name in self._places.nodes}
+        self._order = sorted(self._loads.values())
 
     def _load(self, name: str) -> tuple[int, float, int, str]:
         """Like the scheduler, prefers nodes with few replicas and much free cpu and memory."""
@@ -295,7 +307,7 @@ class _Replicas:
         bound = self._pod["spec"].get("nodeName")
         if self._claims.obstacles or (bound and self._claims.waiting):
             return None
-        names = (load[-1] for load in sorted(self._loads.values()) if bound in (None, "", load[-1]))
+        names = (load[-1] for load in self._order if bound in (None, "", load[-1]))
         fitting = itertools.islice(filter(None, map(self._attempt, names)), COMPARED)
         return min(fitting, key=lambda attempt: attempt.rank, default=None)
 
@@ -330,7 +342,7 @@ class _Replicas:
             self._attempts.clear()
         node = places.nodes[name]
         lacking = shortages(self._needs, node, places.fleet.used_on(node), places.backed)
-        if name in self._full or (places.fleet.known and next(lacking, None)):
-            del self._loads[name]
-        else:
+        del self._order[bisect.bisect_left(self._order, self._loads[name])]
+        if name not in self._full and not (places.fleet.known and next(lacking, None)):
             self._loads[name] = self._load(name)
+            bisect.insort(self._order, self._loads[name])
