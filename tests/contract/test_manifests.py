@@ -238,6 +238,7 @@ def test_the_role_for_dra_explain_has_every_permission_that_it_uses(
 
     def until_in_force() -> bool:
         assert messages("explain", "claim/viewed", "-n", "default") == ""
+        assert messages("snapshot") == ""
         missing = "dra: Pod default/none does not exist\n"
         return messages("explain", "pod/none", "-n", "default") == missing
 

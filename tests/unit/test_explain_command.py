@@ -143,6 +143,19 @@ def test_a_change_to_a_claim_is_tried_on_the_pod_that_waits_for_it(case: Case) -
     assert "(tried)" not in case.explain("claim/team/gpus")
 
 
+def test_a_device_of_a_pool_that_has_moved_counts_for_its_old_node(case: Case) -> None:
+    case.load("pool-moves-between-nodes")
+    case.requests[0]["exactly"]["count"] = 2
+    assert "at most 1 on one node\n    would fit with count: 1 (tried)" in case.explain("team/p")
+
+
+def test_one_request_may_need_two_changes(case: Case) -> None:
+    case.load("capacity-read-as-attribute")
+    capacity = {"requests": {"memory": "80Gi"}}
+    case.requests[0]["exactly"] |= {"count": 2, "selectors": [], "capacity": capacity}
+    assert "would fit with memory: 16Gi and with count: 1 (tried)" in case.explain("team/p")
+
+
 def test_no_change_is_tried_while_another_claim_is_missing(case: Case) -> None:
     case.load("two-requests-of-one-class")
     case.last("Pod")["spec"]["resourceClaims"].append({"name": "x", "resourceClaimName": "x"})

@@ -51,10 +51,16 @@ def explain_claims(
         for claim in (*claims, *_for_resources(places))
         for request in claim.spec.devices.requests
     ]
-    if all(finding.code is Code.FITS for finding in found):
+    failing = [number for number, finding in enumerate(found) if finding.code is not Code.FITS]
+    if not failing:
         found.append(explain_together(result, trials))
-    elif not trials.succeeded and trials.partial:
-        found += remedies([edit for edits in trials.partial.values() for edit in edits], trials)
+    elif not trials.succeeded and (trials.partial or places.backed):
+        changes = remedies([edit for edits in trials.partial.values() for edit in edits], trials)
+        if len(failing) == 1:
+            only = found[failing[0]]
+            found[failing[0]] = replace(only, details=(*only.details, *changes))
+        else:
+            found += changes
     return [*found, *slow_search(result)]
 
 

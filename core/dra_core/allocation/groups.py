@@ -104,12 +104,14 @@ def _candidates(
 ) -> Iterator[tuple[PublishedDevice, tuple[Reason, ...]]]:
     """Yields each device of the request's DeviceClass, with any reasons to reject the device."""
     for pool in places.devices.pools():
-        for published in pool.devices:
-            reasons = _reasons(option, published, pool, places)
+        tried = _tried_anyway(pool, places)
+        sound = replace(pool, problems=()) if tried else pool
+        for published in dict.fromkeys([*pool.devices, *tried]):
+            reasons = _reasons(option, published, sound if published in tried else pool, places)
             if reasons is not None:
                 yield published, reasons
         for published, generation in places.devices.removed_devices(pool.id):
-            if _reasons(option, published, pool, places) is not None:
+            if published not in tried and _reasons(option, published, pool, places) is not None:
                 newest = pool.slices[0].spec.pool.generation
                 text = (
                     f"only in an older generation of pool {pool.id[1]} ({generation}; the newest "
@@ -117,6 +119,20 @@ def _candidates(
                 )
                 facts = {"pool": pool.id[1], "generation": str(generation), "newest": str(newest)}
                 yield published, (Reason(Code.POOL_GENERATION, text, text, facts=facts),)
+
+
+def _tried_anyway(pool: PublishedPool, places: Places) -> dict[PublishedDevice, None]:
+    """Returns the devices that the scheduler tries although their pool is moving or has problems.
+
+    It does if the slices of a node are a complete pool by themselves.
+    """
+    slices = places.devices.slices(pool.id)
+    if not pool.problems and len(slices) == len(pool.slices):
+        return {}
+    names = dict.fromkeys(item.spec.node_name or next(iter(places.nodes), "") for item in slices)
+    nodes = (places.nodes[name] for name in names if name in places.nodes)
+    views = (view for node in nodes for view in places.devices.node_pools(node))
+    return {device: None for view in views if view.id == pool.id for device in view.devices}
 
 
 def _reasons(

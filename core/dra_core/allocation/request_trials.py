@@ -86,9 +86,17 @@ class RequestTrials:
                     if found := self.trials.tried([*edits, *of_pod], nodes):
                         return found
                     self.trials.partial.setdefault(self._key, [*edits, *of_pod])
+                elif edits and not fitting and self._one_fits(exact, nodes, places):
+                    self.trials.partial.setdefault(self._key, [*edits, *of_pod])
         if Code.SELECTOR_ERROR not in group.codes or self._is_resource:
             return ()
         return self.other_class(self.places.classes, lambda found: is_of_kind(option, found))
+
+    def _one_fits(self, exact: ExactRequest, nodes: Iterable[JSON], places: Places) -> bool:
+        """Returns whether the changed request could fit with a lower count."""
+        return exact.device_count > 1 and bool(
+            self.alone(nodes, replace(exact, count=1), places).node
+        )
 
     def _pods(
         self, group: Group, devices: Sequence[PublishedDevice], near: Sequence[JSON]

@@ -243,7 +243,10 @@ def _said(pod: JSON) -> str:
     found = [c.get("message") for c in conditions if c.get("type") == "PodScheduled"]
     name = pod["spec"].get("schedulerName") or "default-scheduler"
     who = "the scheduler" if name == "default-scheduler" else f"scheduler {name}"
-    return f"{who} says: {found[0]}" if any(found) else f"{who} has not reported a reason"
+    if any(found):
+        return f"{who} says: {found[0]}"
+    doubt = "" if name == "default-scheduler" else "; does it run, and does it support DRA?"
+    return f"{who} has not reported a reason{doubt}"
 
 
 def _scheduler(pod: JSON, cluster: ClusterSnapshot, devices: Sequence[Finding]) -> Finding:
