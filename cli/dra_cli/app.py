@@ -13,6 +13,7 @@ from collections.abc import Sequence
 
 import click
 
+from dra_cli import terminal
 from dra_cli.inputs.connection import connection_error, without_booleans
 from dra_core import __version__
 from dra_core.errors import DraError
@@ -41,6 +42,11 @@ _MODULES = {
 }
 #: Commands that run drivers, or lock their files.
 _NOT_ON = {"darwin": ("demo", "sandbox"), "win32": ("demo", "sandbox", "state")}
+#: The flags without a value that can stand before a command.
+_SWITCHES = (
+    "-A", "--all-namespaces", "-R", "--recursive", "-w", "--watch", "--no-headers",
+    "--insecure-skip-tls-verify",
+)  # fmt: skip
 
 
 def main(arguments: Sequence[str] | None = None) -> int:
@@ -51,7 +57,7 @@ def main(arguments: Sequence[str] | None = None) -> int:
             standalone_mode=False,
         )
     except click.UsageError as error:
-        return _print_error(f"{error.format_message().rstrip('.')} (see {PROGRAM} --help)")
+        return _print_usage(error)
     except click.ClickException as error:
         return _print_error(error.format_message())
     except DraError as error:
@@ -67,9 +73,17 @@ def main(arguments: Sequence[str] | None = None) -> int:
     return int(result or 0)
 
 
+def _print_usage(error: click.UsageError) -> int:
+    if isinstance(error, click.exceptions.NoArgsIsHelpError):
+        terminal.text(error.format_message())
+        return 0
+    command = error.ctx.command_path if error.ctx else PROGRAM
+    return _print_error(f"{error.format_message().rstrip('.')} (see {command} --help)")
+
+
 def _print_error(text: str) -> int:
     try:
-        click.echo(f"{PROGRAM}: {' '.join(text.split())}", err=True)
+        terminal.notice(" ".join(text.split()))
     except OSError:
         with contextlib.suppress(OSError):
             sys.stderr.close()  # or Python would try again when it exits
@@ -89,6 +103,27 @@ class _Commands(click.Group):
             self.add_command(getattr(module, name.replace("-", "_")))
         return super().get_command(ctx, cmd_name)
 
+    def parse_args(self, ctx: click.Context, args: list[str]) -> list[str]:
+        """Moves flags from before the command behind it: ``-n ml explain`` is ``explain -n ml``."""
+        at = 0
+        while at < len(args) and args[at].startswith("-"):
+            flag = args[at]
+            if flag in ("-h", "--help", "--version", "--"):
+                return super().parse_args(ctx, args)
+            has_value = "=" in flag or (len(flag) > 2 and not flag.startswith("--"))
+            is_last = at + 1 < len(args) and args[at + 1] in _MODULES and args[at + 2 :] == []
+            at += 1 if has_value or is_last or flag in _SWITCHES else 2
+        moved = [args[at], *args[:at], *args[at + 1 :]] if at < len(args) else args
+        return super().parse_args(ctx, moved)
+
+    def invoke(self, ctx: click.Context) -> object:
+        try:
+            return super().invoke(ctx)
+        except click.UsageError as error:
+            if error.ctx is None and (name := ctx.invoked_subcommand):  # as for a missing value
+                error.ctx = click.Context(self.commands[name], ctx, name)
+            raise
+
 
 @click.group(
     cls=_Commands,
@@ -99,7 +134,7 @@ class _Commands(click.Group):
 def cli(context: click.Context) -> None:
     """Check and try Dynamic Resource Allocation (DRA) for Kubernetes.
 
-    Shell completion: eval "$(_DRA_COMPLETE=bash_source dra)", or zsh_source, fish_source.
+    dra help COMMAND describes a command. dra completion sets up the completion of a shell.
     """
     if (name := context.invoked_subcommand) in _NOT_ON.get(sys.platform, ()):
         raise click.ClickException(f"dra {name} needs Linux; run it in a container or in WSL")
@@ -108,4 +143,36 @@ def cli(context: click.Context) -> None:
 @cli.command()
 def version() -> None:
     """Show the version."""
-    click.echo(f"{PROGRAM}, version {__version__}")
+    terminal.line(f"{PROGRAM}, version {__version__}")
+
+
+@cli.command("help")
+@click.argument("words", nargs=-1, metavar="[COMMAND]...")
+@click.pass_context
+def show_help(context: click.Context, words: Sequence[str]) -> None:
+    """Show the help of a command."""
+    context = context.find_root()
+    for word in words:
+        group = context.command
+        command = group.get_command(context, word) if isinstance(group, click.Group) else None
+        if command is None:
+            raise click.UsageError(f"No such command {word!r}", context)
+        context = click.Context(command, context, word)
+    terminal.text(context.get_help())
+
+
+@cli.command()
+@click.argument("shell", type=click.Choice(["bash", "zsh", "fish"]))
+def completion(shell: str) -> None:
+    """Print the script that completes dra in a shell.
+
+    \b
+    bash, zsh:  source <(dra completion bash)
+    fish:       dra completion fish | source
+
+    kubectl dra is completed by the completion of kubectl.
+    """
+    from click.shell_completion import get_completion_class  # noqa: PLC0415 - rarely needed
+
+    if script := get_completion_class(shell):
+        terminal.text(script(cli, {}, PROGRAM, "_DRA_COMPLETE").source().expandtabs())

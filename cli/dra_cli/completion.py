@@ -8,6 +8,7 @@ from typing import Final
 from click.shell_completion import ShellComplete
 
 from dra_cli.app import cli
+from dra_cli.terminal import plain
 
 #: What kubectl reads on the last line: whether the shell completes names of files, too.
 _WITH_FILES, _WITHOUT_FILES = ":0", ":4"
@@ -19,7 +20,7 @@ def main() -> int:
     found = ShellComplete(cli, {}, "dra", "").get_completions(words, incomplete)
     for item in found:
         if item.type == _PLAIN:
-            sys.stdout.write(f"{item.value}\t{item.help or ''}\n")
+            sys.stdout.write(f"{plain(item.value)}\t{item.help or ''}\n")
     only_words = all(item.type == _PLAIN for item in found)
     sys.stdout.write(f"{_WITHOUT_FILES if only_words else _WITH_FILES}\n")
     return 0

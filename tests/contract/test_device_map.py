@@ -91,5 +91,5 @@ def test_a_browser_shows_and_searches_the_page(slices: Path, tmp_path: Path) -> 
 
     title = "Devices of the cluster"
     assert shown("") == (["node-1", "node-2"], title)
-    assert shown("A100%20free") == (["node-1"], title)
+    assert shown("A100%20unknown") == (["node-1"], title)
     assert shown("onerror") == (["node-2"], title)

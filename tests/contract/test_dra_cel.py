@@ -453,7 +453,7 @@ class TestCalls:
             (["true", "--timeout", "0"], "--timeout must be a positive number of seconds"),
             (["true", "--timeout", "nan"], "--timeout must be a positive number of seconds"),
             (["true", "--timeout", "x"], "Invalid value for '--timeout'"),
-            (["true", "-o", "yaml"], "Invalid value for '-o'"),
+            (["true", "-o", "xml"], "Invalid value for '-o'"),
             (["true", "true"], "unexpected extra argument"),
             (["tr\udcffue"], "the expression is not valid UTF-8 (character 2)"),
         ],
@@ -481,10 +481,11 @@ class TestCalls:
             (
                 "dra ",
                 {"cel", "demo", "devices", "doctor", "explain", "host", "lint", "sandbox", "state"}
-                | {"drain", "undrain", "version", "simulate", "snapshot"},
+                | {"drain", "undrain", "version", "simulate", "snapshot"}
+                | {"cordon", "uncordon", "help", "completion", "new-driver"},
             ),
             ("dra cel --d", {"--derived", "--device"}),
-            ("dra cel -o ", {"text", "json"}),
+            ("dra cel -o ", {"text", "json", "yaml"}),
             ("dra lint --kub", {"--kubernetes-version"}),
         ],
     )

@@ -456,12 +456,12 @@ def test_ten_megabytes_of_objects_take_bounded_time_and_memory() -> None:
 @pytest.mark.parametrize(
     ("arguments", "message"),
     [
-        (["lint"], "specify a file or folder, or - for standard input (see dra --help)"),
+        (["lint"], "specify a file or folder, or - for standard input (see dra lint --help)"),
         (["lint", "-f", "/nowhere"], "/nowhere: No such file or directory"),
         (["lint", "-f", "-", "--kubernetes-version=1.20"], "use one of: 1.34, 1.35, 1.36"),
         (["lint", "-f", "-", "--feature-gates=X=true"], "has no feature gate 'X'"),
         (["lint", "-f", "-", "--feature-gates=X"], "is not NAME=true or NAME=false"),
-        (["lint", "-f", "-", "-o", "yaml"], "Invalid value for '-o'"),
+        (["lint", "-f", "-", "-o", "xml"], "Invalid value for '-o'"),
         (["nope"], "No such command 'nope'"),
     ],
 )

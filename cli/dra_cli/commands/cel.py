@@ -8,7 +8,9 @@ from typing import Any, Final
 
 import click
 
+from dra_cli import terminal
 from dra_cli.commands import cel_batch
+from dra_cli.inputs import options
 from dra_cli.inputs.devices import InputDevice, from_file, from_slices
 from dra_cli.inputs.servers import server_options, target_server
 from dra_cli.outputs.cel_results import (
@@ -33,14 +35,7 @@ _COST_WIDTH: Final = len(str(MAX_COST))
     metavar="FILE|-",
     help="One device, YAML or JSON: driver, attributes, capacity, allowMultipleAllocations.",
 )
-@click.option(
-    "-f",
-    "--filename",
-    "files",
-    multiple=True,
-    metavar="FILE|DIR|-",
-    help="Evaluate the expression for all devices of these ResourceSlices. Can be repeated.",
-)
+@options.files("Evaluate the expression for all devices of these ResourceSlices.")
 @click.option("--batch", metavar="FILE|-", help="Evaluate one JSON request per input line.")
 @click.option(
     "--new",
@@ -55,9 +50,7 @@ _COST_WIDTH: Final = len(str(MAX_COST))
     metavar="SECONDS",
     help="Maximum time for one evaluation.",
 )
-@click.option(
-    "-o", "--output", type=click.Choice(["text", "json"]), default="text", show_default=True
-)
+@options.output()
 def cel(
     *,
     expression: str | None,
@@ -104,8 +97,8 @@ def cel(
     errors: list[InvalidValue] = []
     devices = [from_file(device_file)] if device_file else _devices(files, errors)
     report, results = _report(kind, expression, environment, devices, timeout)
-    if output == "json":
-        status = _print_json(report, results)
+    if output != "text":
+        status = _print_data(report, results, output)
     else:
         status = _print(report, results, kind, devices)
     return 2 if errors else status
@@ -118,7 +111,7 @@ def _devices(files: Sequence[str], errors: list[InvalidValue]) -> list[InputDevi
         missing = InvalidValue(f"{where}: no ResourceSlice with devices found")
         raise next(iter(errors), missing)
     for error in errors:
-        click.echo(f"dra: {error}", err=True)
+        terminal.notice(str(error))
     return devices
 
 
@@ -161,12 +154,12 @@ def _identity(device: InputDevice) -> JSON:
     return {key: value for key, value in names.items() if value}
 
 
-def _print_json(report: JSON, results: Iterable[JSON]) -> int:
+def _print_data(report: JSON, results: Iterable[JSON], output: str) -> int:
     found = list(results)
     errors = sum("evalError" in result for result in found)
     if found:
         report |= {"devices": found, "errors": errors}
-    click.echo(json.dumps(report, indent=2))
+    terminal.data(report, output)
     return 1 if errors or "compileError" in report else 0
 
 
@@ -174,27 +167,26 @@ def _print(
     report: JSON, results: Iterable[JSON], kind: ExpressionKind, devices: Sequence[InputDevice]
 ) -> int:
     if "compileError" in report:
-        click.echo(f"does not compile\n{report['compileError']}")
+        terminal.text(f"does not compile\n{report['compileError']}")
         return 1
-    click.echo(f"type {report['outputType']}, costs at most {report['maxCost']} units")
+    terminal.line(f"type {report['outputType']}, costs at most {report['maxCost']} units")
     if report["aboveLimit"]:
-        click.echo(f"API servers reject the expression: the limit is {MAX_COST} units")
+        terminal.line(f"API servers reject the expression: the limit is {MAX_COST} units")
     if not devices:
         return 0
     width = max(len(_name(_identity(device))) for device in devices)
-    click.echo(f"{'DEVICE':{width}}  {'COST':>{_COST_WIDTH}}  VALUE")
+    terminal.line(f"{'DEVICE':{width}}  {'COST':>{_COST_WIDTH}}  VALUE")
     matching, failed = 0, dict[tuple[str, int | None], list[str]]()
     for result in results:
-        click.echo(f"{_name(result):{width}}  {result['cost']:>{_COST_WIDTH}}  {_value(result)}")
+        terminal.line(f"{_name(result):{width}}  {result['cost']:>{_COST_WIDTH}}  {_value(result)}")
         matching += bool(result.get("match"))
         if "evalError" in result:
             error = result["evalError"], result.get("offset")
             failed.setdefault(error, []).append(_name(result))
-    for line in _errors(report["expression"], failed):
-        click.echo(line)
+    terminal.lines(_errors(report["expression"], failed))
     if len(devices) > 1 and kind is ExpressionKind.SELECTOR:
         errors = sum(map(len, failed.values()))
-        click.echo(f"{matching} of {len(devices)} devices match, {errors} errors")
+        terminal.line(f"{matching} of {len(devices)} devices match, {errors} errors")
     return 1 if failed else 0
 
 
@@ -219,4 +211,4 @@ def _errors(
         if offset is not None:
             start = expression.rfind("\n", 0, offset) + 1
             line = expression[start:].partition("\n")[0]
-            yield f" | {line}\n | {'.' * (offset - start)}^"
+            yield from (f" | {line}", f" | {'.' * len(terminal.plain(expression[start:offset]))}^")

@@ -2,21 +2,25 @@
 
 from __future__ import annotations
 
-from collections.abc import Callable, Iterator, Sequence
+from collections.abc import Iterator, Sequence
 from datetime import UTC, datetime
-from typing import IO, NoReturn
+from typing import IO, Final, NoReturn
 
 import click
 
-from dra_cli.inputs import changes, cluster
+from dra_cli import terminal
+from dra_cli.inputs import changes, cluster, options
 from dra_cli.inputs.connection import connect, connection_error
+from dra_cli.inputs.device_filters import Filters, nearest, selectors_of
 from dra_cli.outputs import device_lists, device_map
 from dra_cli.outputs.device_changes import DeviceChanges
-from dra_core.cel import CelError
-from dra_core.cluster.inventory import ListedDevice, list_devices
+from dra_core.cluster import totals
+from dra_core.cluster.inventory import ListedDevice, State, list_devices
 from dra_core.cluster.snapshot import ClusterSnapshot
 from dra_core.errors import DraError, InvalidValue
 from dra_service.kube import snapshots
+
+_STATES: Final = [state.value for state in State]
 
 
 @click.command()
@@ -26,21 +30,33 @@ from dra_service.kube import snapshots
 @click.option("--class", "class_name", help="Only devices that this DeviceClass selects.")
 @click.option("-n", "--namespace", help="Only devices that claims in this namespace use.")
 @click.option(
+    "-A", "--all-namespaces", is_flag=True, help="All devices, as without -n; it overrides -n."
+)
+@click.option("--free", is_flag=True, help="Only devices that a claim can get, or a share of them.")
+@click.option(
+    "--state",
+    "states",
+    multiple=True,
+    metavar="STATE",
+    callback=options.with_commas,
+    help="Only devices in this state. Can be repeated, or a list with commas.",
+)
+@click.option(
+    "--by",
+    type=click.Choice(list(totals.GROUPS)),
+    help="Print totals instead of devices. A device counts once, however many partitions it has.",
+)
+@click.option(
     "-L",
     "--attribute-columns",
     "attributes",
     multiple=True,
     metavar="NAME",
-    help="Add a column with this attribute or capacity. Can be repeated.",
+    callback=options.with_commas,
+    help="Add a column with this attribute or capacity. Can be repeated, or a list with commas.",
 )
-@click.option(
-    "-o",
-    "--output",
-    type=click.Choice(["text", "wide", "csv", "json"]),
-    default="text",
-    show_default=True,
-    help="wide: also the nodes and claims of devices.",
-)
+@options.output("wide", "csv", text="wide: also the nodes and claims of devices.")
+@options.no_headers
 @click.option(
     "-w",
     "--watch",
@@ -63,8 +79,13 @@ def devices(
     node: str | None,
     class_name: str | None,
     namespace: str | None,
+    all_namespaces: bool,
+    free: bool,
+    states: Sequence[str],
+    by: str | None,
     attributes: Sequence[str],
     output: str,
+    no_headers: bool,
     watch: bool,
     page: IO[str] | None,
     files: Sequence[str],
@@ -79,6 +100,9 @@ def devices(
     tainted      only for claims that tolerate its taints
     maintenance  drained, see dra drain
     blocked      its pool is not valid, or other devices of the same hardware are in use
+    unknown      not all claims were read, so it may be in use
+
+    A device that is in use or blocked can also be tainted, or under maintenance.
 
     Works with all DRA drivers and Kubernetes 1.34 or newer, and changes nothing. With -f, it
     reads files instead of a cluster, such as the output of:
@@ -88,75 +112,118 @@ def devices(
 
     Exit status: 0 on success, 1 if the objects cannot be read, 2 for invalid options.
     """
-    if watch and (files or page):
-        raise click.UsageError("--watch cannot be combined with --filename or --html")
+    _check(states, watch=watch, by=bool(by), files=bool(files), page=page is not None)
+    if by and attributes:
+        raise click.UsageError("--by cannot be combined with -L")
+    notices: list[str] = []
 
     def notice(text: str) -> None:
-        click.echo(f"dra: {text}", err=True)
+        notices.append(text)
+        terminal.notice(text)
 
-    def listed(found: ListedDevice) -> bool:
-        identity = found.published.id
-        return (
-            (driver is None or identity.driver == driver)
-            and (pool is None or identity.pool == pool)
-            and (node is None or found.published.node_selection[0] == node)
-            and (
-                namespace is None
-                or any(claim.startswith(f"{namespace}/") for claim in found.claims)
-            )
-            and all(_selects(expression, found) for expression in selectors)
-        )
+    def filters() -> Filters:
+        space = None if all_namespaces else namespace
+        return Filters(driver, pool, node, space, selectors_of(class_name, snapshot), states, free)
 
     snapshot = changes.WatchedSnapshot() if watch else ClusterSnapshot(whole=not files)
     try:
         if files:
-            cluster.read_files(files, snapshot, notice)
+            _read_files(files, snapshot, notice)
         else:
             client, default = connect(connection)
             snapshots.read_devices(client, snapshot, namespace or default, notice)
             snapshots.read_unhealthy_pods(client, snapshot, notice)
             if isinstance(snapshot, changes.WatchedSnapshot):
-                selectors = _selectors(class_name, snapshot)
                 changed = changes.follow(client, snapshot, namespace or default)
-                _watch(snapshot, changed, DeviceChanges(attributes, output), listed)
-        selectors = _selectors(class_name, snapshot)
-        with cluster.valid("the cluster"):
-            found = [device for device in list_devices(snapshot) if listed(device)]
+                printed = DeviceChanges(attributes, output, headers=not no_headers)
+                _watch(snapshot, changed, printed, filters())
+        wanted = filters()
+        with cluster.valid("the cluster"), terminal.progress("listing the devices"):
+            every = list(list_devices(snapshot))
+            found = list(filter(wanted, every))
     except DraError as error:
         notice(connection_error(error))
         return 1
+    _remark(found, every, wanted, attributes)
     if page is not None:
-        page.write(device_map.page(found, datetime.now(UTC)))
-        return 0
-    for line in device_lists.lines(found, attributes, output):
-        click.echo(line)
+        page.write(device_map.page(found, notices, datetime.now(UTC)))
+    elif by:
+        _print_totals(totals.totals(every, by, wanted), by, notices, output, headers=not no_headers)
+    else:
+        _print(found, attributes, notices, output, headers=not no_headers)
     return 0
+
+
+def _check(states: Sequence[str], *, watch: bool, by: bool, files: bool, page: bool) -> None:
+    if watch and (files or page or by):
+        raise click.UsageError("--watch cannot be combined with --filename, --html or --by")
+    if by and page:
+        raise click.UsageError("--by cannot be combined with --html")
+    for state in set(states).difference(_STATES):
+        raise click.UsageError(f"--state {state!r} is not one of: {', '.join(_STATES)}")
+
+
+def _read_files(files: Sequence[str], snapshot: ClusterSnapshot, notice: snapshots.Notice) -> None:
+    cluster.read_files(files, snapshot, notice)
+    if not snapshot.knows("ResourceSlice"):
+        raise InvalidValue(
+            "the files contain no ResourceSlices, so no device is known; "
+            "dra snapshot writes all that is needed"
+        )
+    if not snapshot.knows("ResourceClaim"):
+        notice("the files contain no ResourceClaims: which devices are in use is unknown")
+    elif not snapshot.has_all_claims:
+        notice("the snapshot has the claims of one namespace only: others may use more devices")
+
+
+def _remark(
+    found: Sequence[ListedDevice],
+    every: Sequence[ListedDevice],
+    wanted: Filters,
+    attributes: Sequence[str],
+) -> None:
+    """Says why the list or a column is empty."""
+    for text in () if found else wanted.why_none(every):
+        terminal.notice(text)
+    for name in attributes if found else ():
+        if all(device_lists.value(item, name) is None for item in found):
+            described = (item.published.device for item in found)
+            known = {key for item in described for key in (*item.attributes, *item.capacity)}
+            terminal.notice(f"no listed device has {name!r}{nearest(name, known)}")
+
+
+def _print(
+    found: Sequence[ListedDevice],
+    attributes: Sequence[str],
+    notices: Sequence[str],
+    output: str,
+    *,
+    headers: bool,
+) -> None:
+    if output in ("json", "yaml"):
+        terminal.data(device_lists.to_json(found, notices), output)
+    else:
+        terminal.lines(device_lists.lines(found, attributes, output, headers=headers))
+
+
+def _print_totals(
+    found: Sequence[totals.Total], by: str, notices: Sequence[str], output: str, *, headers: bool
+) -> None:
+    if output in ("json", "yaml"):
+        groups = device_lists.totals_to_json(found, by)
+        terminal.data({"groups": groups, "notRead": notices}, output)
+    else:
+        terminal.lines(device_lists.total_lines(found, by, output, headers=headers))
 
 
 def _watch(
     snapshot: ClusterSnapshot,
     changed: Iterator[None],
     printed: DeviceChanges,
-    listed: Callable[[ListedDevice], bool],
+    listed: Filters,
 ) -> NoReturn:
+    every = list(list_devices(snapshot))
+    _remark(list(filter(listed, every)), every, listed, ())
     while True:
-        for line in printed.lines(list_devices(snapshot), listed):
-            click.echo(line)
+        terminal.lines(printed.lines(list_devices(snapshot), listed))
         next(changed)
-
-
-def _selectors(class_name: str | None, snapshot: ClusterSnapshot) -> list[str]:
-    if class_name is None:
-        return []
-    found = snapshot.classes.get(class_name)
-    if found is None:
-        known = ", ".join(sorted(snapshot.classes)) or "none"
-        raise InvalidValue(f"DeviceClass {class_name!r} does not exist; existing classes: {known}")
-    return [item.expression for item in found.spec.selectors if item.expression is not None]
-
-
-def _selects(expression: str, found: ListedDevice) -> bool:
-    try:
-        return found.published.is_selected_by(expression)
-    except CelError:
-        return False

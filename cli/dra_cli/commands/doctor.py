@@ -10,7 +10,8 @@ from typing import Final
 
 import click
 
-from dra_cli.inputs import api_facts, cluster, node_folders
+from dra_cli import terminal
+from dra_cli.inputs import api_facts, cluster, node_folders, options
 from dra_cli.inputs.connection import connect
 from dra_cli.outputs import doctor_reports
 from dra_core import times
@@ -59,9 +60,7 @@ _FOLDER: Final = click.Path(path_type=Path)
     metavar="SECONDS",
     help="Report problems that can be transient, such as incomplete pools, only after this time.",
 )
-@click.option(
-    "-o", "--output", type=click.Choice(["text", "json"]), default="text", show_default=True
-)
+@options.output()
 @cluster.source_options
 def doctor(
     *,
@@ -93,13 +92,12 @@ def doctor(
         server, found = _files(snapshot, min_age, notices)
     else:
         server, found = _server(connection, min_age, notices)
-    if output == "json":
-        click.echo(doctor_reports.to_json(found, server, notices))
+    if output != "text":
+        terminal.data(doctor_reports.to_json(found, server, notices), output)
     else:
         for notice in notices:
-            click.echo(f"dra: {notice}", err=True)
-        for line in doctor_reports.lines(found, server):
-            click.echo(line)
+            terminal.notice(notice)
+        terminal.lines(doctor_reports.lines(found, server))
     return int(any(finding.severity is Severity.ERROR for finding in found))
 
 

@@ -15,6 +15,7 @@ from typing import TYPE_CHECKING, Final
 
 import click
 
+from dra_cli import terminal
 from dra_cli.commands.drain_forecast import forecast
 from dra_cli.inputs import drained_pods
 from dra_cli.inputs.connection import connect, connection_error, server_options
@@ -148,8 +149,7 @@ def drain(
             spec["maxTerminating"] = max_terminating
         if dry_run:
             status = _preview(client, spec | _deadline(deadline, None), timeout)
-            for line in () if status or wait else forecast(client, selected, _warn):
-                click.echo(line)
+            terminal.lines(() if status or wait else forecast(client, selected, _warn))
             return status
         name = name or _default_name(selectors)
         begun = any(item.name == name and item.evict and not item.dry_run for item in existing)
@@ -250,7 +250,7 @@ def undrain(
             raise InvalidValue(f"no DeviceMaintenance matches; existing ones: {names}")
         for one in sorted(ended):
             client.request("DELETE", f"{PATH}/{one}")
-            click.echo(f"devicemaintenance/{one} deleted")
+            terminal.line(f"devicemaintenance/{one} deleted")
         for one in others:
             _warn(f"another DeviceMaintenance still drains devices; run: dra undrain --name {one}")
         return int(not _wait_untainted(client, ended) or bool(others))
@@ -275,7 +275,7 @@ def _refuse_empty_flags() -> None:
 
 def _connect(options: Mapping[str, object]) -> ApiClient:
     client, _ = connect(options)
-    click.echo(f"Using context {client.credentials.target.context or '(none)'} ({client.url})")
+    terminal.line(f"Using context {client.credentials.target.context or '(none)'} ({client.url})")
     return client
 
 
@@ -298,7 +298,7 @@ def _api_errors() -> Iterator[None]:
 
 
 def _warn(text: str) -> None:
-    click.echo(f"dra: {text}", err=True)
+    terminal.notice(text)
 
 
 def _require_rules(client: ApiClient) -> None:
@@ -355,7 +355,7 @@ def _apply(client: ApiClient, name: str, spec: JSON, seconds: int | None) -> Non
             "spec": {"evict": None} | spec | _deadline(seconds, client.request("GET", path)),
         }
         stored, verb = client.request("PATCH", path, None, body, content=merge), "configured"
-    click.echo(f"devicemaintenance/{name} {verb}")
+    terminal.line(f"devicemaintenance/{name} {verb}")
     if moment := stored["spec"].get("deadline"):
         _warn(f"from {moment} on, pods may be deleted despite PodDisruptionBudgets")
 
@@ -417,7 +417,7 @@ def _print_progress(
             lines += [f"  {text}" for text in status["details"]]
             for line in lines:
                 if line not in printed:
-                    click.echo(line)
+                    terminal.line(line)
             printed = lines
             if (phase := Phase(status["phase"])) not in going_on:
                 return phase

@@ -2,14 +2,14 @@
 
 from __future__ import annotations
 
-import json
 from collections.abc import Mapping, Sequence
 from dataclasses import replace
 from typing import TYPE_CHECKING
 
 import click
 
-from dra_cli.inputs import cluster, subjects
+from dra_cli import terminal
+from dra_cli.inputs import cluster, options, subjects
 from dra_cli.inputs.cluster import Subject
 from dra_cli.inputs.connection import connect, connection_error
 from dra_cli.inputs.servers import scheduler_options, set_scheduler
@@ -42,10 +42,6 @@ def _names(context: click.Context, _: click.Parameter, incomplete: str) -> list[
     return [name for name in found if name.startswith(incomplete)]
 
 
-def _notice(text: str) -> None:
-    click.echo(f"dra: {text}", err=True)
-
-
 @click.command()
 @click.argument("what", required=False, metavar="[KIND|KIND/NAME]", shell_complete=_kinds)
 @click.argument("names", nargs=-1, metavar="[NAME]...", shell_complete=_names)
@@ -57,14 +53,7 @@ def _notice(text: str) -> None:
 @click.option("-A", "--all-namespaces", is_flag=True, help="List the pods of all namespaces.")
 @click.option("-l", "--selector", metavar="LABELS", help="List only pods with these labels.")
 @cluster.source_options
-@click.option(
-    "-o",
-    "--output",
-    type=click.Choice(["text", "json"]),
-    default="text",
-    show_default=True,
-    help="json: an object with 'code', 'text', 'facts' and 'details'.",
-)
+@options.output(text="json, yaml: an object with 'code', 'text', 'facts' and 'details'.")
 @scheduler_options
 def explain(
     *,
@@ -107,18 +96,20 @@ def explain(
         if client:
             found = [cluster.get(client, item) for item in named]
             spaces = {item.namespace for item in named} or {scope}
-            cluster.from_server(client, snapshot, min(spaces) if len(spaces) == 1 else "", _notice)
+            cluster.from_server(
+                client, snapshot, min(spaces) if len(spaces) == 1 else "", terminal.notice
+            )
         else:
             found = [cluster.find(item, snapshot) for item in named] or _manifests(snapshot)
         set_scheduler(snapshot, kubernetes_version, feature_gates)
         with cluster.valid(", ".join(map(str, named)) or "the pods"):
             pods = _pods(found, scope, labels, snapshot)
             if client:
-                cluster.read_about(client, snapshot, [*pods, *found], _notice)
+                cluster.read_about(client, snapshot, [*pods, *found], terminal.notice)
             results = [_explain(item, snapshot) for item in found]
             _print(results or [_list(pods, scope, snapshot)], found or [{}], output)
     except DraError as error:
-        _notice(connection_error(error))
+        terminal.notice(connection_error(error))
         return 1
     return 0
 
@@ -138,9 +129,9 @@ def _read(
         client, default = connect(connection)
         return client, namespace or default
     namespace = namespace or next((item.namespace for item in named), "")
-    cluster.read_files(files, snapshot, _notice, namespace)
+    cluster.read_files(files, snapshot, terminal.notice, namespace)
     for text in cluster.unknown_kinds(snapshot):
-        _notice(text)
+        terminal.notice(text)
     return None, namespace or ("default" if named else "")
 
 
@@ -187,11 +178,9 @@ def _list(pods: Sequence[JSON], scope: str, snapshot: ClusterSnapshot) -> Findin
 
 
 def _print(results: Sequence[Finding], items: Sequence[JSON], output: str) -> None:
-    if output == "json":
+    if output != "text":
         whole = Finding(Code.PODS, f"{len(results)} objects", details=tuple(results))
-        click.echo(json.dumps(explanations.to_json(whole if results[1:] else results[0]), indent=2))
+        terminal.data(explanations.to_json(whole if results[1:] else results[0]), output)
         return
     for result, item in zip(results, items, strict=True):
-        click.echo(
-            "\n".join([*explanations.lines(result), *explanations.how_to_apply(result, item)])
-        )
+        terminal.lines([*explanations.lines(result), *explanations.how_to_apply(result, item)])

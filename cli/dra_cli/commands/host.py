@@ -9,6 +9,8 @@ from typing import IO, Any, Final
 import click
 import yaml
 
+from dra_cli import terminal
+from dra_cli.inputs import options
 from dra_core.errors import InvalidValue
 from dra_core.names import check_dns_subdomain
 from dra_driver.profiles.host import (
@@ -58,8 +60,15 @@ def host() -> None:
     show_default=True,
     help="The driver's folder. If it can be read, devices have the names that they have there.",
 )
+@options.no_headers
 def list_devices(
-    *, file: Path | None, dev: Path, sysfs: Path, folders: Sequence[Path], plugin_dir: Path
+    *,
+    file: Path | None,
+    dev: Path,
+    sysfs: Path,
+    folders: Sequence[Path],
+    plugin_dir: Path,
+    no_headers: bool,
 ) -> int:
     """List the devices of this machine that the driver would publish.
 
@@ -77,12 +86,9 @@ def list_devices(
         shares = device.origin.shares
         model = device.hardware.model or device.hardware.driver
         rows.append((device.name, str(shares or "unlimited"), device.cdi or " ".join(paths), model))
-    widths = [max(map(len, column)) for column in zip(*rows, strict=True)]
-    for row in rows:
-        line = "  ".join(text.ljust(width) for text, width in zip(row, widths, strict=True))
-        click.echo(line.rstrip())
+    terminal.lines(terminal.table(rows[no_headers:]))
     for name, text in offers.without_devices(machine, found.sets, present).items():
-        click.echo(f"{name}: {text}", err=True)
+        terminal.line(f"{name}: {text}", err=True)
     _print_problems(offer.notes | containers.shared_paths(offer.devices, found.sets))
     problems = {**offer.problems, **found.problems}
     return _print_problems({**problems, **(specs.problems() if found.use_cdi else {})})
@@ -113,7 +119,7 @@ def classes(*, file: Path | None, domains: Sequence[str]) -> int:
         for name in dict.fromkeys(item.name for item in found.sets)
         if domain == sets.DOMAIN or name not in names
     ]
-    click.echo(yaml.safe_dump_all(printed, sort_keys=False, width=1000), nl=False)
+    terminal.text(yaml.safe_dump_all(printed, sort_keys=False, width=1000))
     return _print_problems(found.problems)
 
 
@@ -141,9 +147,9 @@ def convert_file(*, file: IO[str], dev: Path | None) -> int:
         result = convert.convert(file.read(), dev)
     except UnicodeError as error:
         raise InvalidValue(f"cannot read {file.name}: {error}") from error
-    click.echo(result.text(), nl=False)
+    terminal.text(result.text())
     for line in result.remarks():
-        click.echo(f"dra: {line}", err=True)
+        terminal.notice(line)
     return 1 if result.left_out else 0
 
 
@@ -164,5 +170,5 @@ def _device_class(name: str, domain: str, resource: str) -> dict[str, Any]:
 
 def _print_problems(problems: Mapping[str, str]) -> int:
     for subject, text in problems.items():
-        click.echo(f"dra: {subject}: {text}", err=True)
+        terminal.notice(f"{subject}: {text}")
     return 1 if problems else 0

@@ -7,9 +7,11 @@ from collections.abc import Sequence
 
 import click
 
+from dra_cli import terminal
+from dra_cli.inputs import options
 from dra_cli.inputs.documents import load
 from dra_cli.inputs.servers import server_options, target_server
-from dra_cli.outputs.lint_reports import FORMATS, Report, placed
+from dra_cli.outputs.lint_reports import Report, placed, show
 from dra_core.claims.parameter_shapes import Shape, shape_of
 from dra_core.errors import InvalidValue
 from dra_core.lint.findings import find, is_dra_object
@@ -17,14 +19,7 @@ from dra_core.lint.findings import find, is_dra_object
 
 @click.command()
 @click.argument("paths", nargs=-1, metavar="[FILE|DIR|-]...")
-@click.option(
-    "-f",
-    "--filename",
-    "files",
-    multiple=True,
-    metavar="FILE|DIR|-",
-    help="File or folder to check, as in kubectl. Can be repeated.",
-)
+@options.files("File or folder to check, as in kubectl.")
 @click.option(
     "--exclude",
     multiple=True,
@@ -40,13 +35,8 @@ from dra_core.lint.findings import find, is_dra_object
     "Can be repeated.",
 )
 @server_options
-@click.option(
-    "-o",
-    "--output",
-    type=click.Choice(list(FORMATS)),
-    default="text",
-    show_default=True,
-    help="github: annotations for GitHub Actions; sarif: for code scanning.",
+@options.output(
+    "github", "sarif", text="github: annotations for GitHub Actions; sarif: for code scanning."
 )
 @click.option("--strict", is_flag=True, help="Exit with status 1 also for warnings.")
 def lint(
@@ -92,17 +82,16 @@ def lint(
 
     def note(error: InvalidValue) -> None:
         unreadable.append(str(error))
-        click.echo(f"dra: {error}", err=True)
+        terminal.notice(str(error))
 
     documents = [document for name in names for document in load(name, note, exclude)]
     found = find([document.data for document in documents], server, time.monotonic, shapes)
     findings = [placed(finding, documents) for finding in found]
     checked = sum(is_dra_object(document.data) for document in documents)
     report = Report(server, findings, checked, len(documents) - checked, unreadable)
-    for line in FORMATS[output](report):
-        click.echo(line)
+    show(report, output)
     if documents or not unreadable:
-        click.echo(report.summary, err=True)
+        terminal.line(report.summary, err=True)
     failing = {"error", "warning"} if strict else {"error"}
     return 2 if unreadable else int(any(finding.level in failing for finding in findings))
 

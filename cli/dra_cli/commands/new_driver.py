@@ -15,6 +15,7 @@ from urllib.request import url2pathname
 
 import click
 
+from dra_cli import terminal
 from dra_core import names
 from dra_core.errors import InvalidValue, StorageError
 
@@ -69,10 +70,11 @@ def new_driver(name: str, driver_name: str | None, directory: Path | None) -> No
         has_wheel = _copy_wheel(folder / "wheels")
     except OSError as error:
         raise StorageError(f"cannot write {error.filename or folder}: {error.strerror}") from error
-    click.echo(f"Wrote the driver {driver} to {folder}. Next:\n")
-    click.echo(f"    cd {shlex.quote(str(folder))} && pip install -e '.[test]' && pytest")
+    terminal.lines([f"Wrote the driver {driver} to {folder}. Next:", ""])
+    terminal.line(f"    cd {shlex.quote(str(folder))} && pip install -e '.[test]' && pytest")
     if not has_wheel:
-        click.echo(f"\nTo build its image, put the wheel of dragoman into {folder / 'wheels'}.")
+        wheels = folder / "wheels"
+        terminal.lines(["", f"To build its image, put the wheel of dragoman into {wheels}."])
 
 
 def _write(folder: Path, words: dict[str, str]) -> None:

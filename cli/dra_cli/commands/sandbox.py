@@ -7,6 +7,7 @@ from typing import TYPE_CHECKING
 
 import click
 
+from dra_cli import terminal
 from dra_cli.inputs.servers import target_server
 from dra_core.errors import InvalidValue
 
@@ -80,10 +81,10 @@ def down(name: str) -> None:
 
     found = Sandbox.find(name)
     if found is None:
-        click.echo(f"sandbox {name!r} is not running")
+        terminal.line(f"sandbox {name!r} is not running")
         return
     found.stop()
-    click.echo(f"sandbox {name!r} stopped")
+    terminal.line(f"sandbox {name!r} stopped")
 
 
 @sandbox.command()
@@ -94,22 +95,24 @@ def status(name: str) -> int:
 
     found = Sandbox.find(name)
     if found is None:
-        click.echo(f"sandbox {name!r} is not running; start it with: dra sandbox up")
+        terminal.line(f"sandbox {name!r} is not running; start it with: dra sandbox up")
         return 1
     _print_settings(found)
     for program, pid in found.programs().items():
-        click.echo(f"# {program}: process {pid}")
+        terminal.line(f"# {program}: process {pid}")
     return 0
 
 
 def _print_settings(found: Sandbox) -> None:
     node = found.nodes[0]
     folders = found.node(node)
-    click.echo(f"# Kubernetes {found.version} API at {found.url}, nodes {', '.join(found.nodes)}")
-    click.echo(f"export KUBECONFIG={found.kubeconfig}")
-    click.echo(f"export DRA_DRIVER_NODE_NAME={node}")
-    click.echo(f"export DRA_DRIVER_KUBELET_ROOT={folders.kubelet_root}")
-    click.echo(f"export DRA_DRIVER_CDI_DIR={folders.cdi}")
+    terminal.line(
+        f"# Kubernetes {found.version} API at {found.url}, nodes {', '.join(found.nodes)}"
+    )
+    terminal.line(f"export KUBECONFIG={found.kubeconfig}")
+    terminal.line(f"export DRA_DRIVER_NODE_NAME={node}")
+    terminal.line(f"export DRA_DRIVER_KUBELET_ROOT={folders.kubelet_root}")
+    terminal.line(f"export DRA_DRIVER_CDI_DIR={folders.cdi}")
 
 
 @click.command()
@@ -152,6 +155,6 @@ def demo(
             kubelet_certificate=kubelet_certificate,
         )
     except shown.StepFailed as error:
-        click.echo(f"\nDemo failed in {error}", err=True)
+        terminal.text(f"\nDemo failed in {error}", err=True)
         return 1
     return 0

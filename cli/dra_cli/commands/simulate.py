@@ -2,14 +2,14 @@
 
 from __future__ import annotations
 
-import json
 from collections.abc import Mapping, Sequence
 from typing import Final
 
 import click
 
+from dra_cli import terminal
 from dra_cli.commands import simulate_batch
-from dra_cli.inputs import cluster
+from dra_cli.inputs import cluster, options
 from dra_cli.inputs.connection import connect, server_options
 from dra_cli.inputs.documents import Document
 from dra_cli.inputs.named_devices import NamedDevices
@@ -27,20 +27,8 @@ from dra_core.wire import JSON
 _OF_CLUSTER: Final = (HEADER["kind"], "ResourceSlice", "Node")
 
 
-def _notice(text: str) -> None:
-    click.echo(f"dra: {text}", err=True)
-
-
 @click.command()
-@click.option(
-    "-f",
-    "--filename",
-    "files",
-    multiple=True,
-    type=click.Path(allow_dash=True, readable=False),
-    metavar="FILE|DIR|-",
-    help="Pods or workloads, with their claims and templates. Can be repeated.",
-)
+@options.files("Pods or workloads, with their claims and templates.")
 @click.option("-n", "--namespace", help="Namespace of objects without one. Default: the context's.")
 @click.option(
     "--without",
@@ -56,9 +44,7 @@ def _notice(text: str) -> None:
     metavar="FILE|-",
     help="Allocate the claims of each JSON line on one node, and print a JSON line for each.",
 )
-@click.option(
-    "-o", "--output", type=click.Choice(["text", "json"]), default="text", show_default=True
-)
+@options.output()
 @scheduler_options
 @server_options
 def simulate(
@@ -104,10 +90,10 @@ def simulate(
         if replicas is not None:
             wanted = [workloads.scaled(item, replicas) for item in wanted]
         outcomes = simulation.run(wanted, displaced)
-    if output == "json":
-        click.echo(json.dumps(simulations.to_json(outcomes), indent=2))
+    if output != "text":
+        terminal.data(simulations.to_json(outcomes), output)
     else:
-        click.echo("\n".join(simulations.lines(outcomes)) or "no pod would lose a device")
+        terminal.lines(list(simulations.lines(outcomes)) or ["no pod would lose a device"])
     return int(not all(outcome.fits for outcome in outcomes))
 
 
@@ -121,7 +107,7 @@ def _read(
     if not offline:
         client, default = connect(connection)
         namespace = namespace or default
-        cluster.from_server(client, snapshot, "", _notice, fallback=namespace)
+        cluster.from_server(client, snapshot, "", terminal.notice, fallback=namespace)
     manifests: list[Document] = []
     for found in by_file:
         if any(item.data.get("kind") == HEADER["kind"] for item in found):
@@ -132,7 +118,7 @@ def _read(
     for text in (
         (*snapshot.devices.uncertain(), *cluster.unknown_kinds(snapshot)) if offline else ()
     ):
-        _notice(text)
+        terminal.notice(text)
     return snapshot, [dict(item.data) for item in manifests]
 
 
@@ -171,7 +157,9 @@ def _replace(wanted: Sequence[JSON], simulation: Simulation) -> None:
         pods = workloads.pods_of(item, simulation.cluster)
         simulation.evict(pods)
         if running := sum(bool(pod["spec"].get("nodeName") and pod.get("status")) for pod in pods):
-            _notice(f"{workloads.title(item)} runs already: {running} pod(s) count as replaced")
+            terminal.notice(
+                f"{workloads.title(item)} runs already: {running} pod(s) count as replaced"
+            )
 
 
 def _remove(name: str, simulation: Simulation) -> list[JSON]:

@@ -9,8 +9,7 @@ import uuid
 from collections.abc import Iterator, Mapping, Sequence
 from typing import Any, Final
 
-import click
-
+from dra_cli import terminal
 from dra_cli.inputs import cluster, json_lines
 from dra_core.allocation import gates
 from dra_core.allocation.reasons import AllocatorFailed
@@ -41,7 +40,7 @@ def run(name: str, server: Server) -> int:
                 given.keys() - gates.KNOWN - unknown - {"DynamicResourceAllocation"}
             ):
                 unknown.add(gate)
-                click.echo(f"dra: line {number}: the feature gate {gate!r} is ignored", err=True)
+                terminal.notice(f"line {number}: the feature gate {gate!r} is ignored")
             with cluster.valid("the objects"):
                 found = allocations(request, Server(server.minor, {**server.gates, **given}))
             for entry, allocation in zip(result["claims"], found, strict=False):

@@ -3,7 +3,6 @@
 from __future__ import annotations
 
 import contextlib
-import json
 from collections.abc import Iterator
 from dataclasses import asdict
 from datetime import UTC, datetime
@@ -11,8 +10,8 @@ from pathlib import Path
 from typing import TYPE_CHECKING, Final
 
 import click
-import yaml
 
+from dra_cli import terminal
 from dra_cli.inputs import api_facts, cluster
 from dra_cli.inputs.connection import connect, server_options
 from dra_core import __version__, wire
@@ -38,10 +37,6 @@ _EVENT: Final = (
 _APPLIED: Final = "kubectl.kubernetes.io/last-applied-configuration"
 
 
-def _notice(text: str) -> None:
-    click.echo(f"dra: {text}", err=True)
-
-
 @click.command()
 @click.argument("file", default="-", type=click.Path(dir_okay=False, allow_dash=True))
 @click.option(
@@ -63,31 +58,27 @@ def snapshot(*, file: str, output: str | None, **connection: object) -> int:
     """
     client, namespace = connect(connection)
     whole = {"apiVersion": "v1", "kind": "List", "items": list(_items(client, namespace))}
-    if (output or ("yaml" if file.endswith((".yaml", ".yml")) else "json")) == "yaml":
-        dumper = getattr(yaml, "CSafeDumper", yaml.SafeDumper)
-        text = yaml.dump(json.loads(json.dumps(whole)), Dumper=dumper, sort_keys=False)
-    else:
-        text = json.dumps(whole, indent=1) + "\n"
+    output = output or ("yaml" if file.endswith((".yaml", ".yml")) else "json")
     if file == "-":
-        click.echo(text, nl=False)
+        terminal.data(whole, output)
         return 0
     try:
-        Path(file).write_text(text, encoding="utf-8")
+        Path(file).write_text(terminal.serialized(whole, output, indent=1), encoding="utf-8")
     except OSError as error:
         raise InvalidValue(f"cannot write {file}: {error.strerror}") from error
-    _notice(f"wrote {len(whole['items']) - 1} objects to {file}")
+    terminal.notice(f"wrote {len(whole['items']) - 1} objects to {file}")
     return 0
 
 
 def _items(client: ApiClient, namespace: str) -> Iterator[JSON]:
     found = ClusterSnapshot(whole=True)
-    cluster.from_server(client, found, "", _notice, fallback=namespace)
+    cluster.from_server(client, found, "", terminal.notice, fallback=namespace)
     owners = list(_workloads(client))
     pods = found.objects.get("Pod", {})
     pending = {
         key: pod for key, pod in pods.items() if is_pending(pod) and workloads.uses_devices(pod)
     }
-    cluster.read_about(client, found, [*pending.values(), *owners], _notice)
+    cluster.read_about(client, found, [*pending.values(), *owners], terminal.notice)
     spec = {
         "time": datetime.now(UTC).strftime("%Y-%m-%dT%H:%M:%SZ"),
         "dra": __version__,
@@ -95,8 +86,9 @@ def _items(client: ApiClient, namespace: str) -> Iterator[JSON]:
         "kinds": [
             k for k in _KINDS if k not in found.unlisted and (k != "Pod" or found.has_all_pods)
         ],
+        "allClaims": found.has_all_claims,
         "dropsExtendedResources": found.drops_extended_resources,
-        "server": asdict(api_facts.read(client, _notice)),
+        "server": asdict(api_facts.read(client, terminal.notice)),
     }
     yield HEADER | {"metadata": {"name": "snapshot"}, "spec": spec}
     devices = found.devices

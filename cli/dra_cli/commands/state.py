@@ -12,6 +12,8 @@ from typing import TYPE_CHECKING, Any
 
 import click
 
+from dra_cli import terminal
+from dra_cli.inputs import options
 from dra_core import names
 from dra_core.errors import InvalidValue
 from dra_core.names import ClaimUID
@@ -48,15 +50,14 @@ def _folder_options(command: _Command) -> _Command:
 
 @state.command()
 @_folder_options
-def inspect(*, folder: Path, cdi_dir: Path, driver_name: str | None) -> None:
+@options.no_headers
+def inspect(*, folder: Path, cdi_dir: Path, driver_name: str | None, no_headers: bool) -> None:
     """List the claims with their devices."""
     rows = [("CLAIM", "UID", "STATE", "DEVICES")]
     for claim in _open(folder, cdi_dir, driver_name).claims():
         devices = ", ".join(f"{d.pool}/{d.device}".lstrip("/") for d in claim.devices)
         rows.append((claim.name or "(unknown)", claim.uid, claim.state.value, devices))
-    widths = [max(map(len, column)) for column in zip(*rows, strict=True)]
-    for row in rows:
-        click.echo("  ".join(map(str.ljust, row, widths)).rstrip())
+    terminal.lines(terminal.table(rows[no_headers:]))
 
 
 @state.command()
@@ -71,8 +72,8 @@ def verify(*, folder: Path, cdi_dir: Path, driver_name: str | None) -> int:
     claims = _open(folder, cdi_dir, driver_name).claims()
     problems = [claim for claim in claims if claim.state is not State.PREPARED]
     for claim in problems:
-        click.echo(f"{_title(claim)}: {claim.problem}")
-    click.echo(f"{len(claims)} claims, {len(problems)} with a problem")
+        terminal.line(f"{_title(claim)}: {claim.problem}")
+    terminal.line(f"{len(claims)} claims, {len(problems)} with a problem")
     return 1 if problems else 0
 
 
@@ -104,13 +105,13 @@ def repair(
     actions = {uid: REPAIRS[claim.state] for uid, claim in known.items() if claim.state in REPAIRS}
     actions |= {ClaimUID(uid): "delete all files" for uid in forgotten}
     for uid, action in actions.items():
-        click.echo(f"{_title(known[uid])}: {action}")
+        terminal.line(f"{_title(known[uid])}: {action}")
         if yes:
             (inspection.forget if uid in forgotten else inspection.repair)(uid)
     if actions:
-        click.echo("done" if yes else "nothing was changed; add --yes to apply these repairs")
+        terminal.line("done" if yes else "nothing was changed; add --yes to apply these repairs")
     else:
-        click.echo("nothing to repair")
+        terminal.line("nothing to repair")
 
 
 def _open(folder: Path, cdi_dir: Path, driver_name: str | None) -> Inspection:

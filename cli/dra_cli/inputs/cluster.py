@@ -7,10 +7,7 @@ from collections.abc import Callable, Iterable, Iterator, Sequence
 from dataclasses import dataclass, replace
 from typing import TYPE_CHECKING, Final
 
-import click
-from click.shell_completion import CompletionItem
-
-from dra_cli.inputs import api_facts
+from dra_cli.inputs import api_facts, options
 from dra_cli.inputs.connection import server_options
 from dra_cli.inputs.documents import CLUSTER, Document, load
 from dra_core.allocation.nodes import requests
@@ -47,15 +44,7 @@ class Subject:
 
 
 def source_options(command: Callable[..., int]) -> Callable[..., int]:
-    files = click.option(
-        "-f",
-        "--filename",
-        "files",
-        multiple=True,
-        metavar="FILE|DIR|-",
-        shell_complete=lambda _context, _, incomplete: [CompletionItem(incomplete, type="file")],
-        help="Read all objects from files instead of a cluster. Can be repeated.",
-    )
+    files = options.files("Read all objects from files instead of a cluster.")
     return files(server_options(command))
 
 

@@ -9,6 +9,7 @@ from typing import TYPE_CHECKING, Any, Final
 
 import click
 
+from dra_cli import terminal
 from dra_core.errors import (
     ApiForbidden,
     ApiNotFound,
@@ -26,6 +27,10 @@ _RETRIES: Final = 10
 #: Seconds that stand for "no limit".
 _NO_LIMIT: Final = 86400.0
 _UNITS: Final = {"ms": 0.001, "s": 1.0, "m": 60.0, "h": 3600.0}
+_SWITCH: Final = re.compile(
+    r"(--insecure-skip-tls-verify|--all-namespaces|-A|--recursive|-R|--no-headers|--watch|-w)"
+    r"=(true|false)"
+)
 #: By flag: what it sets (the name of an entry, or a field of the cluster or user), and its help.
 _FLAGS: Final = {
     "context": ("names", "NAME", "Context of the kubeconfig. Default: the current one."),
@@ -77,7 +82,15 @@ def connect(options: Mapping[str, Any]) -> tuple[ApiClient, str]:
             key = "as-groups" if name == "as-group" else name
             given[kind][key] = _extras(value) if name == "as-user-extra" else value
     target = resolve(Flags(options.get("kubeconfig"), **given))
-    client = ApiClient(Credentials(target), "dra")
+
+    class Client(ApiClient):
+        def request(self, method: str, path: str, *more: Any, **named: Any) -> dict[str, Any]:
+            self.credentials.headers()  # first, because a plugin may ask the user to log in
+            what = "reading" if method == "GET" else "writing"
+            with terminal.progress(f"{what} {path.rpartition('/')[2]}"):
+                return super().request(method, path, *more, **named)
+
+    client = Client(Credentials(target), "dra")
     client.logs_warnings = False  # dra sets up no logging: they would go to standard output
     client.retries = _RETRIES
     if (timeout := options.get("request_timeout")) is not None:
@@ -87,8 +100,8 @@ def connect(options: Mapping[str, Any]) -> tuple[ApiClient, str]:
 
 def without_booleans(arguments: Sequence[str]) -> list[str]:
     """kubectl also accepts a value for a switch, which click does not."""
-    flag = "--insecure-skip-tls-verify"
-    return [flag if a == f"{flag}=true" else a for a in arguments if a != f"{flag}=false"]
+    found = ((_SWITCH.fullmatch(argument), argument) for argument in arguments)
+    return [m[1] if m else argument for m, argument in found if not m or m[2] == "true"]
 
 
 def connection_error(error: DraError) -> str:

@@ -15,6 +15,7 @@ from itertools import chain
 from pathlib import Path
 from typing import Any, BinaryIO, Final, NoReturn
 
+from dra_cli import terminal
 from dra_cli.inputs import yaml_values
 from dra_cli.inputs.lines import Place
 from dra_core.errors import InvalidValue
@@ -23,6 +24,7 @@ from dra_core.wire.versions import GROUP
 MAX_DEPTH: Final = 100
 _NESTED: Final = (dict, list)
 _SUFFIXES: Final = (".yaml", ".yml", ".json")
+_OF_TOOLS: Final = (".git", ".devcontainer", ".vscode", "node_modules")
 #: Encodings by byte order mark, as in kubectl. Files without such a mark are UTF-8.
 _ENCODINGS: Final = {
     codecs.BOM_UTF8: "utf-8",
@@ -65,11 +67,13 @@ def load(
     report: ErrorHandler = _raise,
     exclude: Sequence[str] = (),
     limits: Limits = MANIFESTS,
+    wanted: Callable[[Path], bool] = lambda _: True,
 ) -> Iterator[Document]:
     """Yields the Kubernetes objects in a file, a folder, or standard input (``-``).
 
-    The items of a ``List`` are yielded one by one. In a folder, YAML documents that are not objects
-    are ignored. ``exclude`` contains patterns of paths to ignore, such as ``charts/*/ci``.
+    The items of a ``List`` or an array are yielded one by one. In a folder, YAML documents that are
+    not objects are ignored. ``exclude`` contains patterns of paths to ignore, such as
+    ``charts/*/ci``. A file is read only if it is ``wanted``.
     """
     if where == "-":
         yield from _parsed("standard input", standard_input().read(limits.size + 1), report, limits)
@@ -77,9 +81,9 @@ def load(
         files = sorted(_files(where, report, exclude))
         if not files:
             report(InvalidValue(f"{where}: contains no files with suffix {', '.join(_SUFFIXES)}"))
-        for file in files:
+        for file in filter(wanted, files):
             yield from _file(file, report, limits, mixed=True)
-    else:
+    elif wanted(Path(where)):
         yield from _file(Path(where), report, limits)
 
 
@@ -96,11 +100,17 @@ def _files(top: str, report: ErrorHandler, exclude: Sequence[str]) -> Iterator[P
         report(InvalidValue(f"{error.filename}: {error.strerror}"))
 
     for folder, folders, names in os.walk(top, onerror=unreadable):
-        folders[:] = [name for name in folders if not _excluded(Path(folder, name), exclude)]
+        inner = (Path(folder, name) for name in folders)
+        folders[:] = [p.name for p in inner if not _excluded(p, exclude) and not _is_foreign(p)]
         for path in (Path(folder, name) for name in names):
             wanted = path.suffix in _SUFFIXES and not _excluded(path, exclude)
             if wanted and not _is_special(path):
                 yield path
+
+
+def _is_foreign(folder: Path) -> bool:
+    """Returns whether a folder belongs to a tool, or holds the packages of others."""
+    return folder.name in _OF_TOOLS or os.path.lexists(folder / "pyvenv.cfg")
 
 
 def _is_special(path: Path) -> bool:
@@ -133,7 +143,8 @@ def _parsed(
     source: str, content: bytes, report: ErrorHandler, limits: Limits, *, mixed: bool = False
 ) -> Iterator[Document]:
     try:
-        found = list(yaml_values.values(_text(content, limits)))
+        with terminal.progress(f"reading {source}"):
+            found = list(yaml_values.values(_text(content, limits)))
     except InvalidValue as error:
         report(InvalidValue(f"{source}: {error}"))
         return
@@ -141,8 +152,16 @@ def _parsed(
         name = source if len(found) == 1 else f"{source}, document {number}"
         if reason := str(value) if isinstance(value, InvalidValue) else _excess(value, limits):
             report(InvalidValue(f"{name}: {reason}"))
+        elif isinstance(value, list) and (not value or any(map(_is_object, value))):
+            for index, item in enumerate(value):  # as from `jq .items`
+                place = Place(source, text, line).item(index, of="")
+                yield from _objects(f"{name}, item {index}", item, place, report)
         elif isinstance(value, Mapping) or not mixed:
             yield from _objects(name, value, Place(source, text, line), report)
+
+
+def _is_object(value: object) -> bool:
+    return isinstance(value, Mapping) and {"apiVersion", "kind", "metadata"} <= value.keys()
 
 
 def _text(content: bytes, limits: Limits) -> str:

@@ -7,6 +7,7 @@ import sys
 from collections.abc import Iterator
 from typing import Any, BinaryIO
 
+from dra_cli import terminal
 from dra_cli.inputs.documents import standard_input
 from dra_cli.inputs.yaml_values import reject_constant, replace_surrogates
 from dra_core.errors import InvalidValue
@@ -60,5 +61,5 @@ def parse(line: bytes, limit: int) -> dict[str, Any]:
 def write(result: dict[str, Any]) -> None:
     """Flushes the line, so that another program can wait for it."""
     # ASCII, since some programs treat characters such as U+2028 as the end of a line.
-    sys.stdout.buffer.write(json.dumps(result).encode() + b"\n")
+    sys.stdout.buffer.write(terminal.serialized(result, "json", indent=None).encode())
     sys.stdout.buffer.flush()

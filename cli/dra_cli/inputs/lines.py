@@ -2,6 +2,7 @@
 
 from __future__ import annotations
 
+import contextlib
 import re
 from dataclasses import dataclass
 from functools import lru_cache
@@ -10,18 +11,20 @@ from typing import Any, Final
 import yaml
 
 _Loader: Any = getattr(yaml, "CSafeLoader", yaml.SafeLoader)
-#: In longer documents, all fields have the line at which the document begins.
+#: Of a longer document, only the item with the field is parsed again.
 _MAX_LENGTH: Final = 2**20
-#: ``spec``, ``[0]`` and ``[gpu.example.com/model]`` in the path of a field.
-_PART: Final = re.compile(r"\[([^\]]*)\]|([^.\[\]]+)")
+_INDEX: Final = re.compile(r"\[(\d*)\]")
+_ITEM: Final = re.compile(r"(?:\.items)?\[(\d+)\]")
+#: libyaml refuses the escapes with which JSON writes an emoji.
+_SURROGATE: Final = re.compile(r"\\u[dD][89a-fA-F]")
 
 
 @dataclass(frozen=True, slots=True)
 class Place:
     """The location of a Kubernetes object in a file.
 
-    ``text`` is the YAML document that contains the object. If that document is a List, ``path``
-    names the item, such as ``.items[2]``.
+    ``text`` is the YAML document that contains the object. If that document is a List or an array,
+    ``path`` names the item, such as ``.items[2]`` or ``[2]``.
     """
 
     file: str
@@ -29,35 +32,66 @@ class Place:
     first_line: int
     path: str = ""
 
-    def item(self, number: int) -> Place:
-        return Place(self.file, self.text, self.first_line, f"{self.path}.items[{number}]")
+    def item(self, number: int, of: str = ".items") -> Place:
+        return Place(self.file, self.text, self.first_line, f"{self.path}{of}[{number}]")
 
     def line(self, field: str) -> int:
         """Returns the line number of a field, or of its closest parent if the field is missing."""
-        node = _root(self.text) if len(self.text) <= _MAX_LENGTH else None
-        line = node.start_mark.line if node else 0
-        for match in _PART.finditer(f"{self.path}.{field}"):
-            found = _child(node, match[1] if match[2] is None else match[2])
-            if found is None:
-                break
-            line, node = found
-        return self.first_line + line
+        text, first, path = self.text, self.first_line, f"{self.path}.{field}"
+        if len(text) > _MAX_LENGTH and (item := _ITEM.match(self.path)):
+            for line, column, begin, end in _items(text)[int(item[1]) : int(item[1]) + 1]:
+                text, first, path = " " * column + text[begin:end], first + line, path[item.end() :]
+        root = _root(text) if len(text) <= _MAX_LENGTH else None
+        return first + (_find(root, path, root.start_mark.line)[1] if root else 0)
 
 
 @lru_cache(maxsize=1)
 def _root(text: str) -> yaml.Node | None:
     try:
-        return yaml.compose(text, Loader=_Loader)
+        return yaml.compose(_SURROGATE.sub(r"\\u00", text), Loader=_Loader)
     except (yaml.YAMLError, RecursionError):
-        return None  # JSON that is not YAML, or several JSON objects
+        return None  # JSON that is not YAML, or an item with an alias of another
 
 
-def _child(node: yaml.Node | None, key: str) -> tuple[int, yaml.Node] | None:
-    if isinstance(node, yaml.SequenceNode) and key.isdecimal() and int(key) < len(node.value):
-        found = node.value[int(key)]
-        return found.start_mark.line, found
-    if isinstance(node, yaml.MappingNode):
-        for name, value in node.value:
-            if name.value == key:
-                return name.start_mark.line, value
-    return None
+@lru_cache(maxsize=1)
+def _items(text: str) -> list[tuple[int, int, int, int]]:
+    """Returns line, column, beginning and end of each item of a List or an array."""
+    found: list[tuple[int, int, int, int]] = []
+    depth, wanted, key, start = 0, -1, None, None
+    with contextlib.suppress(yaml.YAMLError):
+        event: Any
+        for event in yaml.parse(_SURROGATE.sub(r"\\u00", text), Loader=_Loader):
+            if isinstance(event, yaml.CollectionEndEvent):
+                depth -= 1
+                if depth < wanted:
+                    break
+            else:
+                start = event.start_mark if depth == wanted else start
+                if isinstance(event, yaml.SequenceStartEvent) and (not depth or key == "items"):
+                    wanted = depth + 1
+                key = getattr(event, "value", None) if depth == 1 else None
+                depth += isinstance(event, yaml.CollectionStartEvent)
+            if depth == wanted and start:
+                found.append((start.line, start.column, start.index, event.end_mark.index))
+    return found
+
+
+def _find(node: yaml.Node, path: str, line: int) -> tuple[int, int]:
+    """Follows a path such as ``.spec.requests[0]``. Returns the length of its rest, and the line.
+
+    ``[]`` stands for the first item that has the rest. Keys can contain dots and brackets.
+    """
+    steps: list[tuple[yaml.Node, str, int]] = []
+    if isinstance(node, yaml.SequenceNode) and (index := _INDEX.match(path)):
+        items = node.value[int(index[1]) : int(index[1]) + 1] if index[1] else node.value
+        steps = [(item, path[index.end() :], item.start_mark.line) for item in items]
+    elif isinstance(node, yaml.MappingNode):
+        for key, value in node.value:
+            for written in (f".{key.value}", f"[{key.value}]"):
+                if path.startswith(written) and path[len(written) : len(written) + 1] in ".[":
+                    steps.append((value, path[len(written) :], key.start_mark.line))
+        # Errors have the paths of v1, also for an object of v1beta1.
+        steps = steps or [(value, path, line) for key, value in node.value if key.value == "basic"]
+        if not steps and path.startswith(".exactly."):
+            steps = [(node, path.removeprefix(".exactly"), line)]
+    return min((_find(*step) for step in steps), default=(len(path), line))

@@ -7,6 +7,7 @@ from typing import Final
 
 import click
 
+from dra_cli import terminal
 from dra_core.allocation.gates import default_off
 from dra_core.cluster.snapshot import ClusterSnapshot
 from dra_core.errors import InvalidValue
@@ -68,7 +69,7 @@ def target_server(version: str, gates: str) -> Server:
     """Parses ``--kubernetes-version`` and ``--feature-gates``. Raises InvalidValue if invalid."""
     found = server(version, _parsed(gates))
     if notice := newer_notice(int(version.split(".")[1])):
-        click.echo(f"dra: {notice}", err=True)
+        terminal.notice(notice)
     return found
 
 

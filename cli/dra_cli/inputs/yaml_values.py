@@ -20,6 +20,8 @@ _Loader: Any = getattr(yaml, "CSafeLoader", yaml.SafeLoader)
 _TAG: Final = "tag:yaml.org,2002:"
 _SEPARATOR: Final = re.compile(r"^---(?=\s|\Z)", re.MULTILINE)
 _BEHIND: Final = re.compile(r"---[ \t]+[^\s#]")
+_JSON_BEGIN: Final = re.compile(r"(?:---)?\s*(?=[{\[])")
+_SPACE: Final = re.compile(r"\s*")
 _INT64: Final = 2**63
 _SURROGATE: Final = re.compile(r"[\ud800-\udfff]")
 _TRUE: Final = ("y", "yes", "true", "on")
@@ -118,7 +120,7 @@ def values(text: str) -> Iterator[Value]:
     """Parses each YAML document in the text. For an invalid one, ``data`` is an InvalidValue."""
     for line, part in _documents(text):
         try:
-            yield from (Value(data, part, line + 1) for data in _read(part) if data is not None)
+            yield from (item for item in _read(part, line + 1) if item.data is not None)
         except _NodeError as error:
             reason = f"line {line + error.line + 1}: {error}{_template(part)}"
             yield Value(InvalidValue(reason), part, line + 1)
@@ -138,24 +140,29 @@ def _documents(text: str) -> Iterator[tuple[int, str]]:
     yield line, text[begin:]
 
 
-def _read(text: str) -> list[object]:
+def _read(text: str, line: int) -> list[Value]:
     if _BEHIND.match(text):
         raise ValueError("only a comment may follow '---' on the same line")
-    body = text.removeprefix("---").lstrip()
-    if body.startswith("{"):
+    if begin := _JSON_BEGIN.match(text):
         try:
-            return list(_json(body))
+            return list(_json(text, begin.end(), line))
         except (ValueError, RecursionError):
-            pass  # it may be a YAML mapping in braces
-    return list(yaml.load_all(text, Loader=_Strict)) if body else []
+            pass  # it may be YAML in braces
+    if not text.removeprefix("---").strip():
+        return []
+    return [Value(data, text, line) for data in yaml.load_all(text, Loader=_Strict)]
 
 
-def _json(text: str) -> Iterator[object]:
+def _json(text: str, begin: int, line: int) -> Iterator[Value]:
     decoder = json.JSONDecoder(object_pairs_hook=_object, parse_constant=reject_constant)
-    while text:
-        value, end = decoder.raw_decode(text)
-        yield replace_surrogates(value) if "\\u" in text[:end] else value
-        text = text[end:].lstrip()
+    counted = 0
+    while begin < len(text):
+        value, end = decoder.raw_decode(text, begin)
+        line += text.count("\n", counted, begin)
+        space = _SPACE.match(text, end)
+        counted, begin = begin, space.end() if space else end
+        own = text[counted:begin]
+        yield Value(replace_surrogates(value) if "\\u" in own else value, own, line)
 
 
 def _object(pairs: list[tuple[str, object]]) -> dict[str, object]:

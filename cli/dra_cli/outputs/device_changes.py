@@ -5,6 +5,7 @@ from __future__ import annotations
 import json
 from collections.abc import Callable, Iterable, Iterator, Sequence
 
+from dra_cli import terminal
 from dra_cli.outputs import device_lists
 from dra_core.cluster.inventory import ListedDevice
 from dra_core.model.devices import DeviceId
@@ -14,15 +15,16 @@ _REMOVED = "removed"
 
 
 class DeviceChanges:
-    def __init__(self, attributes: Sequence[str], output: str) -> None:
+    def __init__(self, attributes: Sequence[str], output: str, *, headers: bool) -> None:
         self._attributes = attributes
         self._output = output
+        self._headers = headers
         self._known: dict[DeviceId, list[str]] = {}
         self._widths: list[int] = []
 
     def lines(
         self, found: Iterable[ListedDevice], listed: Callable[[ListedDevice], bool]
-    ) -> Iterator[str]:
+    ) -> Iterator[terminal.Line]:
         """Yields a line for each device that is new or has changed since the last call.
 
         A device that no longer passes the filter ``listed`` is printed one last time.
@@ -42,23 +44,26 @@ class DeviceChanges:
         yield from self._text(rows)
 
     def _row(self, device: ListedDevice) -> list[str]:
-        if self._output == "json":
+        if self._output in ("json", "yaml"):
             return [json.dumps(device_lists.device_to_json(device))]
-        return device_lists.row(device, self._attributes, wide=self._output != "text")
+        return device_lists.row(device, self._attributes, self._output)
 
     def _removed(self, identity: DeviceId) -> list[str]:
-        if self._output == "json":
+        if self._output in ("json", "yaml"):
             return [json.dumps({**identity._asdict(), "state": _REMOVED})]
         return [*identity, _REMOVED]
 
-    def _text(self, rows: list[list[str]]) -> Iterator[str]:
-        if self._output == "json":
-            yield from (row[0] for row in rows)
+    def _text(self, rows: list[list[str]]) -> Iterator[terminal.Line]:
+        if self._output in ("json", "yaml"):
+            for (row,) in rows:
+                text = terminal.serialized(json.loads(row), self._output, indent=None)
+                yield from ["---"] * (self._output == "yaml") + text.splitlines()
             return
         if not self._widths:
-            rows.insert(0, device_lists.header(self._attributes, self._output))
-            self._widths = device_lists.widths(rows)
+            header = device_lists.header(self._attributes, self._output)
+            self._widths = terminal.widths([header, *rows])
+            rows = [header] * self._headers + rows
         if self._output == "csv":
-            yield from device_lists.csv_lines(rows)
+            yield from map(terminal.csv_line, rows)
         else:
-            yield from (device_lists.aligned(row, self._widths) for row in rows)
+            yield from (terminal.aligned(row, self._widths) for row in rows)

@@ -2,37 +2,40 @@
 
 from __future__ import annotations
 
-import csv
-import io
 import json
 from collections import Counter
 from collections.abc import Iterator, Sequence
-from typing import Any
+from typing import Any, Final
 
+from dra_cli import terminal
+from dra_cli.terminal import Colored, Line
 from dra_core.cluster.inventory import ListedDevice, State, without_copies
-from dra_core.model.devices import AttributeValue
+from dra_core.cluster.totals import Total
+from dra_core.model.devices import AttributeValue, RawAttribute, Version
 
 JSON = dict[str, Any]
+_COLORS: Final = {State.FREE: "green", State.TAINTED: "red", State.MAINTENANCE: "yellow"}
 
 
-def lines(found: Sequence[ListedDevice], attributes: Sequence[str], output: str) -> Iterator[str]:
-    if output == "json":
-        yield json.dumps(to_json(found), indent=2)
-        return
+def lines(
+    found: Sequence[ListedDevice], attributes: Sequence[str], output: str, *, headers: bool
+) -> Iterator[Line]:
     found = found if output == "csv" else without_copies(found)
-    rows = [header(attributes, output)]
-    rows += [row(device, attributes, wide=output != "text") for device in found]
-    if output == "csv":
-        yield from csv_lines(rows)
-        return
-    columns = widths(rows)
-    for cells in rows:
-        yield aligned(cells, columns)
-    totals = Counter(device.state for device in found)
+    rows = [header(attributes, output)] * headers
+    rows += [row(device, attributes, output) for device in found]
+    yield from map(terminal.csv_line, rows) if output == "csv" else terminal.table(rows)
+    if headers and output != "csv":
+        yield _summary(found)
+
+
+def _summary(found: Sequence[ListedDevice]) -> str:
+    totals = Counter(state for device in found for state in device.states)
     counts = ", ".join(f"{totals[state]} {state.value}" for state in State if totals[state])
+    several = sum(len(device.states) > 1 for device in found)
+    counts += f" ({several} in more than one state)" * bool(several)
     unhealthy = sum(device.unhealthy for device in found)
     counts += f"; {unhealthy} unhealthy" * bool(unhealthy)
-    yield f"{len(found)} devices{': ' if counts else ''}{counts}"
+    return f"{len(found)} devices{': ' if counts else ''}{counts}"
 
 
 def header(attributes: Sequence[str], output: str) -> list[str]:
@@ -43,32 +46,13 @@ def header(attributes: Sequence[str], output: str) -> list[str]:
     return names if output == "csv" else [name.upper() for name in names]
 
 
-def csv_lines(rows: Sequence[Sequence[str]]) -> Iterator[str]:
-    if rows:
-        text = io.StringIO()
-        csv.writer(text, lineterminator="\n").writerows(rows)
-        yield text.getvalue().removesuffix("\n")
-
-
-def widths(rows: Sequence[Sequence[str]]) -> list[int]:
-    return [max(map(len, column)) for column in zip(*rows, strict=True)]
-
-
-def aligned(cells: Sequence[str], columns: Sequence[int]) -> str:
-    return "  ".join(map(str.ljust, cells, columns)).rstrip()
-
-
-def to_json(found: Sequence[ListedDevice]) -> JSON:
-    totals = Counter(device.state for device in found)
-    by_state = {state.value: totals[state] for state in State}
-    return {"devices": [device_to_json(device) for device in found], "totals": by_state}
-
-
-def row(found: ListedDevice, attributes: Sequence[str], *, wide: bool) -> list[str]:
-    cells = [*found.published.id, found.state.value, ", ".join(found.pods), "; ".join(found.notes)]
-    if wide:
+def row(found: ListedDevice, attributes: Sequence[str], output: str) -> list[str]:
+    states = found.states[:1] if output == "csv" else found.states
+    state = Colored(",".join(item.value for item in states), _COLORS.get(states[-1]))
+    cells = [*found.published.id, state, ", ".join(found.pods), "; ".join(found.notes)]
+    if output != "text":
         cells += [_node(found), ", ".join(found.claims)]
-    return cells + [_value(found, name) for name in attributes]
+    return cells + [value(found, name) or "" for name in attributes]
 
 
 def _node(found: ListedDevice) -> str:
@@ -76,26 +60,43 @@ def _node(found: ListedDevice) -> str:
     return name or ("(by node selector)" if selector else "(all)")
 
 
-def _value(found: ListedDevice, name: str) -> str:
+def value(found: ListedDevice, name: str) -> str | None:
+    """Returns an attribute or capacity. Without a domain, the driver's own comes first."""
     device, driver = found.published.device, found.published.id.driver
-    for key in (name, name.removeprefix(f"{driver}/"), f"{driver}/{name}"):
+    others = (key for key in (*device.attributes, *device.capacity) if key.endswith(f"/{name}"))
+    for key in (name, name.removeprefix(f"{driver}/"), f"{driver}/{name}", *others):
         if key in device.attributes:
             return _text(device.attributes[key])
         if key in device.capacity:
             return str(device.capacity[key].value)
-    return ""
+    return None
 
 
-def _text(value: AttributeValue) -> str:
-    if isinstance(value, tuple):
-        return ", ".join(map(_text, value))
-    return str(value).lower() if isinstance(value, bool) else str(value)
+def _text(item: AttributeValue) -> str:
+    if isinstance(item, tuple):
+        return ", ".join(map(_text, item))
+    data = _json_value(item)
+    return data if isinstance(data, str) else json.dumps(data)
 
 
-def _json_value(value: AttributeValue) -> Any:
-    if isinstance(value, tuple):
-        return [_json_value(item) for item in value]
-    return value if isinstance(value, (str, int)) else str(value)
+def _json_value(item: AttributeValue) -> Any:
+    if isinstance(item, tuple):
+        return [_json_value(part) for part in item]
+    if isinstance(item, Version):
+        return item.text
+    return dict(item.data) if isinstance(item, RawAttribute) else item
+
+
+def to_json(found: Sequence[ListedDevice], notices: Sequence[str]) -> JSON:
+    by_state = Counter(device.state for device in found)
+    in_any = Counter(state for device in found for state in device.states)
+    states = [state for state in State if state is not State.UNKNOWN or by_state[state]]
+    return {
+        "devices": [device_to_json(device) for device in found],
+        "totals": {state.value: by_state[state] for state in states},
+        "states": {state.value: in_any[state] for state in states},
+        "notRead": list(notices),
+    }
 
 
 def device_to_json(found: ListedDevice) -> JSON:
@@ -103,11 +104,39 @@ def device_to_json(found: ListedDevice) -> JSON:
     return {
         **found.published.id._asdict(),
         "node": found.published.node_selection[0],
+        "model": found.model,
         "state": found.state.value,
+        "states": [state.value for state in found.states],
         "unhealthy": found.unhealthy,
         "pods": found.pods,
         "claims": found.claims,
         "notes": found.notes,
-        "attributes": {name: _json_value(value) for name, value in device.attributes.items()},
+        "attributes": {name: _json_value(item) for name, item in device.attributes.items()},
         "capacity": {name: str(capacity.value) for name, capacity in device.capacity.items()},
     }
+
+
+def totals_to_json(found: Sequence[Total], by: str) -> list[JSON]:
+    return [
+        {by: total.key or None, "driver": total.driver, "devices": total.devices}
+        | {state.value: total.states[state] for state in State}
+        | {"unhealthy": total.unhealthy, "partitions": total.partitions}
+        for total in found
+    ]
+
+
+def total_lines(found: Sequence[Total], by: str, output: str, *, headers: bool) -> Iterator[Line]:
+    """In a table without ``wide``, rare columns appear only if they have a number."""
+    rows = totals_to_json(found, by)
+    columns = [
+        name
+        for name in totals_to_json([Total("", "")], by)[0]
+        if output != "text"
+        or name in (by, "driver", "devices", "free", "used", "tainted")
+        or any(item[name] for item in rows)
+    ]
+    missing = "" if output == "csv" else "<none>"
+    cells = [[missing if item[n] is None else str(item[n]) for n in columns] for item in rows]
+    if output == "csv":
+        return map(terminal.csv_line, [columns] * headers + cells)
+    return terminal.table([[name.upper() for name in columns]] * headers + cells)

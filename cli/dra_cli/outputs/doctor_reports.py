@@ -2,11 +2,11 @@
 
 from __future__ import annotations
 
-import json
 from collections import Counter
 from collections.abc import Iterator, Sequence
 from typing import Any, Final
 
+from dra_cli.terminal import Colored, Line
 from dra_core.doctor.cluster import dropped_fields
 from dra_core.doctor.findings import Finding, Severity
 from dra_core.doctor.view import ApiFacts
@@ -14,9 +14,10 @@ from dra_core.doctor.view import ApiFacts
 #: Maximum number of findings with the same code in the text output.
 _MOST: Final = 10
 _ORDER: Final = list(Severity)
+_COLORS: Final = {Severity.ERROR: "red", Severity.WARNING: "yellow"}
 
 
-def lines(found: Sequence[Finding], server: ApiFacts | None) -> Iterator[str]:
+def lines(found: Sequence[Finding], server: ApiFacts | None) -> Iterator[Line]:
     if server is not None:
         yield from _server(server)
     by_code = Counter(finding.code for finding in found)
@@ -25,7 +26,8 @@ def lines(found: Sequence[Finding], server: ApiFacts | None) -> Iterator[str]:
         listed[finding.code] += 1
         if listed[finding.code] <= _MOST:
             text = " ".join(finding.text.split())
-            yield f"{finding.severity}: {finding.subject}: {text} [{finding.code}]"
+            severity = Colored(finding.severity, _COLORS.get(finding.severity))
+            yield severity, f": {finding.subject}: {text} [{finding.code}]"
             yield f"  fix: {finding.fix}"
         elif listed[finding.code] == by_code[finding.code]:
             yield f"{by_code[finding.code] - _MOST} more [{finding.code}]; -o json lists them"
@@ -46,7 +48,9 @@ def _server(server: ApiFacts) -> Iterator[str]:
             yield f"  {gate}: {', '.join(fields)}"
 
 
-def to_json(found: Sequence[Finding], server: ApiFacts | None, notices: Sequence[str]) -> str:
+def to_json(
+    found: Sequence[Finding], server: ApiFacts | None, notices: Sequence[str]
+) -> dict[str, Any]:
     report: dict[str, Any] = {
         "findings": [
             {
@@ -66,4 +70,4 @@ def to_json(found: Sequence[Finding], server: ApiFacts | None, notices: Sequence
             "versions": server.versions,
             "droppedFields": dropped_fields(server) if server.gates is not None else None,
         }
-    return json.dumps(report, indent=2)
+    return report

@@ -46,9 +46,9 @@ def how_to_apply(finding: Finding, subject: Mapping[str, Any]) -> Iterator[str]:
 
 def _claim_instead(facts: Mapping[str, Any]) -> Iterator[str]:
     name = facts["template"]["metadata"]["name"]
-    yield "\napply this template:\n"
-    yield textwrap.indent(yaml.safe_dump(facts["template"], sort_keys=False), "    ")
-    yield f"and in the pod, replace {facts['resource']} by the claim:\n"
+    template = textwrap.indent(yaml.safe_dump(facts["template"], sort_keys=False), "    ")
+    yield from ("", "apply this template:", "", *template.split("\n"))
+    yield from (f"and in the pod, replace {facts['resource']} by the claim:", "")
     yield f"    resourceClaims: [{{name: {name}, resourceClaimTemplateName: {name}}}]  # in spec"
     yield f"    resources: {{claims: [{{name: {name}}}]}}  # in the container"
 

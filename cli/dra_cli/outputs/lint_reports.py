@@ -2,15 +2,16 @@
 
 from __future__ import annotations
 
-import json
-from collections.abc import Callable, Iterator, Mapping, Sequence
+from collections.abc import Iterator, Sequence
 from dataclasses import asdict, dataclass
-from typing import Any, Final
+from typing import Any
 from urllib.parse import quote
 
 import dra_core
+from dra_cli import terminal
 from dra_cli.deprecated import with_old_keys
 from dra_cli.inputs.documents import Document
+from dra_cli.terminal import Annotation, Colored, Line
 from dra_core.lint import findings
 from dra_core.lint.codes import Code
 from dra_core.schema.servers import Server
@@ -62,10 +63,18 @@ class Report:
         )
 
 
-def _text(report: Report) -> Iterator[str]:
+def show(report: Report, output: str) -> None:
+    if output in ("text", "github"):
+        terminal.lines(_text(report) if output == "text" else _github(report))
+    else:
+        terminal.data(_sarif(report) if output == "sarif" else _json(report), output)
+
+
+def _text(report: Report) -> Iterator[Line]:
     for f in report.findings:
         place = f"{f.file}:{f.line}: " if f.file else ""
-        yield f"{place}{f.level}: {_message(f, f.object)}"
+        level = Colored(f.level, "red" if f.level == "error" else "yellow")
+        yield place, level, f": {_message(f, f.object)}"
 
 
 def _message(finding: Finding, *about: str) -> str:
@@ -73,15 +82,14 @@ def _message(finding: Finding, *about: str) -> str:
     return f"{place}: {finding.message} [{finding.type}]"
 
 
-def _json(report: Report) -> Iterator[str]:
+def _json(report: Report) -> dict[str, Any]:
     server = report.server
-    data = {
+    return {
         "server": {"version": f"1.{server.minor}", "featureGates": dict(server.gates)},
         "objects": with_old_keys({"checked": report.checked, "skipped": report.skipped}),
         "unreadable": report.unreadable,
         "findings": [asdict(finding) for finding in report.findings],
     }
-    yield json.dumps(data, indent=2)
 
 
 def _github(report: Report) -> Iterator[str]:
@@ -89,9 +97,9 @@ def _github(report: Report) -> Iterator[str]:
     for f in report.findings:
         properties = {"file": f.file, "line": str(f.line or ""), "title": f.object}
         given = ",".join(f"{k}={_escaped(v, ':,')}" for k, v in properties.items() if v)
-        yield f"::{f.level} {given}::{_escaped(_message(f))}"
+        yield Annotation(f"::{f.level} {given}::{_escaped(_message(f))}")
     for error in report.unreadable:
-        yield f"::error::{_escaped(error)}"
+        yield Annotation(f"::error::{_escaped(error)}")
 
 
 def _escaped(text: str, more: str = "") -> str:
@@ -100,7 +108,7 @@ def _escaped(text: str, more: str = "") -> str:
     return text
 
 
-def _sarif(report: Report) -> Iterator[str]:
+def _sarif(report: Report) -> dict[str, Any]:
     errors = [{"level": "error", "message": {"text": error}} for error in report.unreadable]
     run = {
         "tool": {
@@ -114,7 +122,7 @@ def _sarif(report: Report) -> Iterator[str]:
         "results": [_sarif_result(finding) for finding in report.findings],
     }
     schema = "https://json.schemastore.org/sarif-2.1.0.json"
-    yield json.dumps({"$schema": schema, "version": "2.1.0", "runs": [run]}, indent=2)
+    return {"$schema": schema, "version": "2.1.0", "runs": [run]}
 
 
 def _sarif_result(finding: Finding) -> dict[str, Any]:
@@ -128,8 +136,3 @@ def _sarif_result(finding: Finding) -> dict[str, Any]:
         "message": {"text": _message(finding, finding.object)},
         "locations": [{"physicalLocation": place}] if finding.file else [],
     }
-
-
-FORMATS: Final[Mapping[str, Callable[[Report], Iterator[str]]]] = {
-    "text": _text, "json": _json, "github": _github, "sarif": _sarif,
-}  # fmt: skip

@@ -6,6 +6,7 @@ import enum
 from collections import Counter
 from collections.abc import Iterator, Mapping, Sequence
 from dataclasses import dataclass, replace
+from typing import Final
 
 from dra_core.allocation.capacity import of_nanos
 from dra_core.allocation.counters import counter_shortage, incompatible
@@ -17,6 +18,9 @@ from dra_core.model.devices import REMOVED_ATTRIBUTE
 from dra_core.model.taints import Effect
 from dra_core.names import DriverName, original_name
 from dra_core.wire import JSON
+
+#: Attributes in which drivers name the model, the best first.
+_MODELS: Final = ("productName", "model", "modelName", "product", "accelerator", "pciDevice")
 
 
 class State(enum.Enum):
@@ -30,6 +34,8 @@ class State(enum.Enum):
     MAINTENANCE = "maintenance"
     #: Its pool has a problem, or other devices of the same hardware are in use.
     BLOCKED = "blocked"
+    #: No claim that was read has it, but not all claims were read.
+    UNKNOWN = "unknown"
 
 
 @dataclass(frozen=True, slots=True)
@@ -46,13 +52,37 @@ class ListedDevice:
     notes: tuple[str, ...]
     #: Whether the status of a pod says that it is, or may be, Unhealthy.
     unhealthy: bool = False
+    #: What its taints make of it, whatever its ``state`` is: MAINTENANCE, TAINTED or both.
+    marks: tuple[State, ...] = ()
+
+    @property
+    def states(self) -> tuple[State, ...]:
+        return (self.state, *(mark for mark in self.marks if mark is not self.state))
+
+    @property
+    def has_room(self) -> bool:
+        """Returns whether a new claim without tolerations can get the device, or a share of it."""
+        return self.state in (State.FREE, State.SHARED) and not self.marks
+
+    @property
+    def model(self) -> str:
+        return next(filter(None, map(self.attribute, _MODELS)), "")
+
+    def attribute(self, name: str) -> str:
+        """Returns an attribute in the driver's domain if it is a string, otherwise ""."""
+        attributes = self.published.device.attributes
+        value = attributes.get(name) or attributes.get(f"{self.published.id.driver}/{name}")
+        return value if isinstance(value, str) else ""
 
 
 def list_devices(cluster: ClusterSnapshot) -> Iterator[ListedDevice]:
     unhealthy = health.notes(cluster)
+    is_sure = cluster.knows("ResourceClaim") and cluster.has_all_claims
     for pool in cluster.devices.pools():
         for published in pool.devices:
             found = _listed(published, pool, cluster)
+            if found.state is State.FREE and not is_sure:
+                found = replace(found, state=State.UNKNOWN)
             if note := unhealthy.get(published.id):
                 found = replace(found, notes=(note, *found.notes), unhealthy=True)
             yield found
@@ -85,8 +115,11 @@ def _folded(group: Sequence[ListedDevice]) -> Sequence[ListedDevice]:
     else:
         state = State.USED if claims else group[0].state
     published = replace(first, id=first.id._replace(device=name))
-    notes = (f"{free} of {len(copies)} copies free", *notes)
-    return [ListedDevice(published, state, claims, pods, notes, any(d.unhealthy for d in group))]
+    unknown = any(item.state is State.UNKNOWN for item in copies)
+    notes = (f"{len(copies)} copies" if unknown else f"{free} of {len(copies)} copies free", *notes)
+    unhealthy = any(item.unhealthy for item in group)
+    marks = () if free else tuple(dict.fromkeys(mark for item in group for mark in item.marks))
+    return [ListedDevice(published, state, claims, pods, notes, unhealthy, marks)]
 
 
 def _without_mark(attributes: Mapping[str, object]) -> dict[str, object]:
@@ -147,18 +180,22 @@ def _listed(
     )
     if published.device.attributes.get(REMOVED_ATTRIBUTE) is True:
         taints = ("removed from its node, but the cluster has no device taints", *taints)
+    drained = {text.startswith(f"{maintenance.TAINT_KEY}=") for text in taints}
+    marks = (State.MAINTENANCE,) * (True in drained) + (State.TAINTED,) * (False in drained)
     if claims:
         left = _capacity_left(published, devices)
         shared = devices.has_shares(published) and all(amount for _, amount in left)
         notes = tuple(f"{text} left" for text, _ in left)
         attached = _attachment(published, claims[0], cluster)
         state = State.SHARED if shared else State.USED
-        return ListedDevice(published, state, claims, pods, (*notes, *attached, *taints))
-    if any(text.startswith(f"{maintenance.TAINT_KEY}=") for text in taints):
-        return ListedDevice(published, State.MAINTENANCE, claims, pods, taints)
-    if blocked := (*pool.problems, *_exclusions(published, devices)):
-        return ListedDevice(published, State.BLOCKED, claims, pods, (*blocked, *taints))
-    return ListedDevice(published, State.TAINTED if taints else State.FREE, claims, pods, taints)
+        notes = (*notes, *attached)
+    elif State.MAINTENANCE in marks:
+        state, notes = State.MAINTENANCE, ()
+    elif notes := (*pool.problems, *_exclusions(published, devices)):
+        state = State.BLOCKED
+    else:
+        state = State.TAINTED if taints else State.FREE
+    return ListedDevice(published, state, claims, pods, (*notes, *taints), marks=marks)
 
 
 def _pods(claim: str, cluster: ClusterSnapshot) -> Iterator[str]:

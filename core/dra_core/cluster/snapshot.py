@@ -49,6 +49,8 @@ class ClusterSnapshot:
         self.drops_extended_resources = False
         #: Whether all pods that have not ended were read, so that any other is gone.
         self.has_all_pods = False
+        #: False if only the claims of one namespace could be read.
+        self.has_all_claims = True
         #: ``spec`` of the :data:`HEADER`, if the files have one.
         self.header: JSON = {}
         self._kinds: set[str] = set()
@@ -109,6 +111,7 @@ class ClusterSnapshot:
         self._kinds.update(spec["kinds"])
         self.minor = int(spec["minor"])
         self.has_all_pods = "Pod" in spec["kinds"]
+        self.has_all_claims = bool(spec.get("allClaims", True))
         self.drops_extended_resources = bool(spec.get("dropsExtendedResources"))
 
     def find(self, kind: str, namespace: str, name: str) -> JSON | None:

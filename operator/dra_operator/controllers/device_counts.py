@@ -126,7 +126,8 @@ class DeviceCounts:
 
     def _export(self, counts: inventory.Counts, pending: Counter[tuple[str, str]]) -> None:
         drivers = {driver for driver, _ in counts.states}
-        states = {(d, state.value): counts.states[d, state] for d in drivers for state in State}
+        known = [state for state in State if state is not State.UNKNOWN]
+        states = {(d, state.value): counts.states[d, state] for d in drivers for state in known}
         self._replace(self._metrics.devices, states)
         self._replace(self._metrics.devices_in_use, _largest(counts.in_use))
         self._replace(self._metrics.claims_pending, _largest(pending))

@@ -101,8 +101,12 @@ def read_devices(
         cluster.unlisted.add("DeviceTaintRule")
         notice(text)
 
+    def without_claims(text: str) -> None:
+        cluster.has_all_claims = False
+        notice(text)
+
     cluster.add(taint_rules(client, without_rules))
-    cluster.add(_claims(client, namespace, notice))
+    cluster.add(_claims(client, namespace, without_claims))
     with contextlib.suppress(ApiForbidden, ApiNotFound):
         cluster.minor = client.minor_version()
         cluster.devices.gates_off -= DEFAULT_OFF - default_off(cluster.minor)

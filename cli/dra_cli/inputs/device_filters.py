@@ -1,0 +1,82 @@
+"""The flags that choose which devices ``dra devices`` lists."""
+
+from __future__ import annotations
+
+import difflib
+from collections.abc import Collection, Iterator, Sequence
+from dataclasses import dataclass
+
+from dra_core.cel import CelError
+from dra_core.cluster.inventory import ListedDevice
+from dra_core.cluster.snapshot import ClusterSnapshot
+from dra_core.errors import InvalidValue, listed
+
+
+@dataclass(frozen=True, slots=True)
+class Filters:
+    driver: str | None
+    pool: str | None
+    node: str | None
+    namespace: str | None
+    selectors: Sequence[str]
+    states: Collection[str]
+    free: bool
+
+    def __call__(self, found: ListedDevice) -> bool:
+        return (
+            all(name in _names(found, flag) for flag, name in self._given())
+            and (not self.free or found.has_room)
+            and (not self.states or any(state.value in self.states for state in found.states))
+            and all(_selects(expression, found) for expression in self.selectors)
+        )
+
+    def why_none(self, found: Sequence[ListedDevice]) -> Iterator[str]:
+        """Yields why none of these devices passes."""
+        misses = []
+        for flag, name in self._given():
+            known = {item for device in found for item in _names(device, flag)}
+            if name not in known:
+                misses.append(f"no device matches --{flag} {name!r}{nearest(name, known)}")
+        yield from misses or [f"none of {len(found)} devices matches the flags"] * bool(found)
+
+    def _given(self) -> Iterator[tuple[str, str]]:
+        for flag in ("driver", "pool", "node", "namespace"):
+            if (name := getattr(self, flag)) is not None:
+                yield flag, name
+
+
+def selectors_of(class_name: str | None, snapshot: ClusterSnapshot) -> list[str]:
+    """Returns the expressions of a class. Raises InvalidValue if it does not exist."""
+    if class_name is None:
+        return []
+    found = snapshot.classes.get(class_name)
+    if found is None:
+        where = "does not exist" if snapshot.knows("DeviceClass") else "is not in the files"
+        hint = nearest(class_name, snapshot.classes)
+        raise InvalidValue(f"DeviceClass {class_name!r} {where}{hint}")
+    return [item.expression for item in found.spec.selectors if item.expression is not None]
+
+
+def nearest(name: str, known: Collection[str]) -> str:
+    """Returns the end of a message: the name that was probably meant, or some that exist."""
+    by_lower = {item.lower(): item for item in sorted(known)}
+    containing = sorted((item for item in by_lower if name and name.lower() in item), key=len)
+    if close := containing or difflib.get_close_matches(name.lower(), by_lower, 1):
+        return f"; did you mean {by_lower[close[0]]!r}?"
+    return f"; there are: {listed(by_lower.values(), 10)}" if known else ""
+
+
+def _names(found: ListedDevice, flag: str) -> list[str]:
+    if flag == "namespace":
+        return [claim.partition("/")[0] for claim in found.claims]
+    name = (
+        found.published.node_selection[0] if flag == "node" else getattr(found.published.id, flag)
+    )
+    return [name] if name else []
+
+
+def _selects(expression: str, found: ListedDevice) -> bool:
+    try:
+        return found.published.is_selected_by(expression)
+    except CelError:
+        return False

@@ -1,0 +1,60 @@
+"""The flags that several commands share with kubectl."""
+
+from __future__ import annotations
+
+import os
+from collections.abc import Callable, Sequence
+from typing import Any, TypeVar
+
+import click
+from click.shell_completion import CompletionItem
+
+_Command = TypeVar("_Command", bound=Callable[..., Any])
+
+no_headers = click.option("--no-headers", is_flag=True, help="Print only the rows of the table.")
+
+
+def files(text: str) -> Callable[[_Command], _Command]:
+    """Adds ``-f`` with this help, and ``-R``. The command gets ``files``."""
+    names = click.option(
+        "-f",
+        "--filename",
+        "files",
+        multiple=True,
+        metavar="FILE|DIR|-",
+        callback=_file_names,
+        shell_complete=lambda _context, _, incomplete: [CompletionItem(incomplete, type="file")],
+        help=f"{text} Can be repeated, or a list with commas.",
+    )
+    recursive = click.option(
+        "-R",
+        "--recursive",
+        is_flag=True,
+        expose_value=False,
+        help="Has no effect: folders are always read with their subfolders.",
+    )
+    return lambda command: names(recursive(command))
+
+
+def output(*formats: str, text: str = "") -> Callable[[_Command], _Command]:
+    """Adds ``-o`` with ``text``, ``json``, ``yaml`` and these formats."""
+    choice = click.Choice(["text", "json", "yaml", *formats])
+    return click.option(
+        "-o", "--output", type=choice, default="text", show_default=True, help=text or None
+    )
+
+
+def with_commas(_: click.Context, __: click.Parameter, given: Sequence[str]) -> tuple[str, ...]:
+    """A callback for a flag that can be repeated, or have several values with commas."""
+    return tuple(part for value in given for part in _parts(value))
+
+
+def _file_names(_: click.Context, __: click.Parameter, given: Sequence[str]) -> tuple[str, ...]:
+    exists = os.path.lexists  # the name of a file can have a comma
+    return tuple(part for value in given for part in ([value] if exists(value) else _parts(value)))
+
+
+def _parts(value: str) -> list[str]:
+    if parts := [part.strip() for part in value.split(",") if part.strip()]:
+        return parts
+    raise click.BadParameter("it is empty; give it a value, or leave it out")

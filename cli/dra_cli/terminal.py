@@ -1,0 +1,223 @@
+"""Writes all output of ``dra``, so that text from a cluster or a file stays text.
+
+Control characters are written as escapes such as ``\\x1b``. They reach no terminal, and start no
+line of a CI log.
+"""
+
+from __future__ import annotations
+
+import contextlib
+import json
+import os
+import re
+import sys
+import threading
+import time
+import unicodedata
+from collections.abc import Iterable, Iterator, Sequence
+from typing import Any, Final, Self, TextIO
+
+import click
+
+#: Control characters, line separators, marks that reorder text, and halves of UTF-16 pairs.
+_CONTROL: Final = re.compile(
+    r"[\x00-\x1f\x7f-\x9f\u061c\u200e\u200f\u2028-\u202e\u2066-\u2069\ud800-\udfff]"
+)
+#: GitHub Actions and Azure Pipelines obey this anywhere in a line; the former also ``::`` in front.
+_COMMAND: Final = re.compile(r"#(?=#(?:vso|teamcity)?\[)")
+_LEADING_COMMAND: Final = re.compile(r"^(\s*):(?=:)")
+_FORMULA: Final = re.compile(r"\s*[-+=@]")
+_NUMBER: Final = re.compile(r"[-+]?[0-9]+(\.[0-9]+)?")
+#: Strings that every YAML parser reads as strings, or that PyYAML quotes by itself.
+_BARE: Final = re.compile(r"[A-Za-z/][A-Za-z0-9_./ -]+")
+#: Seconds after which progress is shown, and seconds between two steps of the same work.
+_PATIENCE, _GAP = 1.0, 0.25
+
+
+class Colored(str):
+    """Text that has a color on a terminal."""
+
+    __slots__ = ("color",)
+    color: str | None
+
+    def __new__(cls, text: str, color: str | None) -> Self:
+        self = super().__new__(cls, text)
+        self.color = color
+        return self
+
+
+class Annotation(str):
+    """A line that is meant as a command for GitHub Actions."""
+
+    __slots__ = ()
+
+
+#: A line, or its parts.
+Line = str | Sequence[str]
+
+
+def plain(text: str) -> str:
+    """Replaces control characters by their escapes."""
+    return text if text.isprintable() else _CONTROL.sub(lambda m: ascii(m[0])[1:-1], text)
+
+
+def line(text: Line, *, err: bool = False) -> None:
+    """Prints exactly one line."""
+    lines([text], err=err)
+
+
+def lines(found: Iterable[Line], *, err: bool = False) -> None:
+    colors = _is_terminal(sys.stderr if err else sys.stdout) and not os.environ.get("NO_COLOR")
+    _write("".join(f"{_rendered(item, colors=colors)}\n" for item in found), err=err)
+
+
+def text(block: str, *, err: bool = False) -> None:
+    """Prints text whose line breaks are its own, such as help or a generated file."""
+    lines(block.removesuffix("\n").split("\n") if block else [], err=err)
+
+
+def notice(message: str) -> None:
+    line(f"dra: {message}", err=True)
+
+
+def data(value: Any, output: str) -> None:
+    _write(serialized(value, output))
+
+
+def serialized(value: Any, output: str, indent: int | None = 2) -> str:
+    """Returns JSON or YAML in printable ASCII, from which a parser gets each string unchanged."""
+    written = _yaml(value) if output == "yaml" else json.dumps(value, indent=indent) + "\n"
+    return _COMMAND.sub(r"\\u0023", written)
+
+
+def csv_line(cells: Iterable[str]) -> str:
+    """Returns a row in which a spreadsheet finds no formula: such a cell begins with ``'``."""
+
+    def cell(value: str) -> str:
+        value = plain(f"'{value}" if _FORMULA.match(value) and not _is_number(value) else value)
+        return '"' + value.replace('"', '""') + '"' if "," in value or '"' in value else value
+
+    return ",".join(map(cell, cells))
+
+
+def table(rows: Sequence[Sequence[str]]) -> Iterator[Line]:
+    columns = widths(rows)
+    return (aligned(row, columns) for row in rows)
+
+
+def widths(rows: Sequence[Sequence[str]]) -> list[int]:
+    return [max(map(_width, column)) for column in zip(*rows, strict=True)]
+
+
+def aligned(cells: Sequence[str], columns: Sequence[int]) -> Line:
+    parts: list[str] = []
+    for cell, column in zip(cells, columns, strict=False):
+        parts += [cell, " " * (max(0, column - _width(cell)) + 2)]
+    while parts and not parts[-1].strip(" "):
+        parts.pop()
+    return parts
+
+
+def _is_number(value: str) -> bool:
+    return _NUMBER.fullmatch(value) is not None
+
+
+def _width(cell: str) -> int:
+    cell = plain(cell)
+    if cell.isascii():
+        return len(cell)
+    visible = (c for c in cell if not unicodedata.combining(c))
+    return sum(2 if unicodedata.east_asian_width(c) in "WF" else 1 for c in visible)
+
+
+def _rendered(item: Line, *, colors: bool) -> str:
+    parts = [item] if isinstance(item, str) else item
+    if colors:
+        return "".join(
+            click.style(plain(p), fg=p.color) if isinstance(p, Colored) and p.color else plain(p)
+            for p in parts
+        )
+    whole = _COMMAND.sub(r"\\x23", plain("".join(parts)))
+    return whole if isinstance(item, Annotation) else _LEADING_COMMAND.sub(r"\1\\x3a", whole)
+
+
+def _yaml(value: Any) -> str:
+    import yaml  # noqa: PLC0415 - slow, and rarely needed
+
+    class Dumper(getattr(yaml, "CSafeDumper", yaml.SafeDumper)):  # type: ignore[misc]
+        def ignore_aliases(self, _: object) -> bool:
+            return True
+
+        def represent_str(self, item: str) -> Any:
+            style = None if _BARE.fullmatch(item) else '"'
+            return self.represent_scalar("tag:yaml.org,2002:str", str(item), style)
+
+    Dumper.add_representer(str, Dumper.represent_str)
+    as_json = json.dumps(value)
+    if "\\ud" in as_json:  # YAML cannot hold half of a UTF-16 pair
+        as_json = json.dumps(value, ensure_ascii=False).encode(errors="replace").decode()
+    return str(yaml.dump(json.loads(as_json), Dumper=Dumper, sort_keys=False, width=2**30))
+
+
+def _is_terminal(stream: TextIO | None) -> bool:
+    usable = stream is not None and not stream.closed and os.environ.get("TERM") != "dumb"
+    return usable and stream is not None and stream.isatty()
+
+
+def _write(written: str, *, err: bool = False) -> None:
+    with _PROGRESS.lock:
+        _PROGRESS.erase()
+        try:
+            click.echo(written, nl=False, err=err)  # noqa: TID251
+        except UnicodeEncodeError as error:
+            written = written.encode(error.encoding, "backslashreplace").decode(error.encoding)
+            click.echo(written, nl=False, err=err)  # noqa: TID251
+
+
+class _Progress:
+    """A line on standard error that says what takes long. It is gone before any other output."""
+
+    def __init__(self) -> None:
+        self.lock = threading.RLock()
+        self.began = self.ended = 0.0
+        self._shown = 0
+
+    def show(self, what: str, done: threading.Event) -> None:
+        pause = max(0.05, self.began + _PATIENCE - time.monotonic())
+        while not done.wait(pause):
+            pause = 0.5
+            with self.lock, contextlib.suppress(OSError):
+                if not done.is_set():
+                    self._draw(f"dra: {plain(what)[:60]}... {time.monotonic() - self.began:.0f}s")
+
+    def erase(self) -> None:
+        if self._shown:
+            with contextlib.suppress(OSError):
+                self._draw("")
+
+    def _draw(self, status: str) -> None:
+        sys.stderr.write(f"\r{status:{self._shown}}\r")
+        sys.stderr.flush()
+        self._shown = len(status)
+
+
+_PROGRESS: Final = _Progress()
+
+
+@contextlib.contextmanager
+def progress(what: str) -> Iterator[None]:
+    """On a terminal, shows ``what`` once this step and those just before it have taken a second."""
+    if threading.current_thread() is not threading.main_thread() or not _is_terminal(sys.stderr):
+        yield
+        return
+    if time.monotonic() - _PROGRESS.ended > _GAP:
+        _PROGRESS.began = time.monotonic()
+    done = threading.Event()
+    threading.Thread(target=_PROGRESS.show, args=(what, done), daemon=True).start()
+    try:
+        yield
+    finally:
+        with _PROGRESS.lock:
+            done.set()
+            _PROGRESS.erase()
+            _PROGRESS.ended = time.monotonic()
