@@ -1,0 +1,92 @@
+"""The options of the profiles with simulated devices."""
+
+import pytest
+
+from dra_core import wire
+from dra_core.publishing.pool_validator import PoolValidator
+from dra_driver import api
+from dra_driver.profiles.cpu import CpuProfile
+from dra_driver.profiles.gpu import GpuProfile
+from dra_driver.profiles.net import NetProfile
+
+
+def make(profile, folder, **options):
+    known = {option.name: option.default for option in profile.OPTIONS} | options
+    return profile(api.Context(profile.DRIVER_NAME, "n1", folder, lambda: known))
+
+
+@pytest.mark.parametrize("memory", ["80Gi", "1Gi", "1500Mi", "40G"])
+@pytest.mark.parametrize("partitions", ["0", "1", "3", "16"])
+def test_all_layouts_of_gpus_are_valid(tmp_path, memory, partitions):
+    options = {"shared": "yes", "numa": "3", "ring": "yes", "pod-overhead": "cpu=1m", "count": "2"}
+    (pool,) = make(GpuProfile, tmp_path, memory=memory, partitions=partitions, **options).pools()
+    assert not PoolValidator("gpu.example.com", "n1").validate(pool).rejected
+
+
+def test_a_gpu_fails_with_its_partitions(tmp_path):
+    gpus = make(GpuProfile, tmp_path, partitions="2", failed="1", count="2")
+    health = gpus.health()
+    failed = [d.name for d in gpus.pools()[0].devices if health[d.name].state == "Unhealthy"]
+    assert failed == ["gpu-1-partition-0", "gpu-1-partition-1", "gpu-1-full"]
+
+
+def test_cpus_have_the_pcie_roots_of_their_numa_node(tmp_path):
+    files = {"online": "0-1", "node0/cpulist": "0", "node1/cpulist": "1"}
+    for name, text in files.items():
+        api.write_file(tmp_path / "devices/system/node" / name, text.encode())
+    (tmp_path / "bus/pci/devices").mkdir(parents=True)
+    for bus, node in ("00", b"0"), ("40", b"1"), ("80", b"1"):
+        device = tmp_path / f"devices/pci0000:{bus}/0000:{bus}:01.0"
+        api.write_file(device / "numa_node", node)
+        (tmp_path / "bus/pci/devices" / device.name).symlink_to(device)
+    (pool,) = make(CpuProfile, tmp_path, sysfs=str(tmp_path), pcie="yes").pools()
+    roots = [device.attributes["resource.kubernetes.io/pcieRoot"] for device in pool.devices]
+    assert roots == ["pci0000:00", ("pci0000:40", "pci0000:80")]
+
+
+@pytest.mark.parametrize(
+    ("profile", "device", "capacity", "expected"),
+    [
+        (
+            GpuProfile,
+            "gpu-0-partition-1",
+            "memory",
+            {
+                "GPU_DEVICE_GPU_0_PARTITION_1_RESOURCE_CLAIM": "u",
+                "GPU_DEVICE_0_PARTITION_1": "gpu-0-partition-1",
+                "GPU_DEVICE_0_PARTITION_1_SHARING_STRATEGY": "TimeSlicing",
+                "GPU_DEVICE_0_PARTITION_1_TIMESLICE_INTERVAL": "Default",
+                "GPU_DEVICE_0_PARTITION_1_MEMORY": "2k",
+            },
+        ),
+        (
+            NetProfile,
+            "nic-1",
+            "egressBandwidth",
+            {"NET_DEVICE_NIC_1_RESOURCE_CLAIM": "u", "NET_DEVICE_1_EGRESS_RATE": "2000"},
+        ),
+        (
+            CpuProfile,
+            "numa-0",
+            "cpu.example.com/cpus",
+            {
+                "CPU_DEVICE_NUMA_0_RESOURCE_CLAIM": "u",
+                "CPU_DEVICE_0": "numa-0",
+                "CPU_DEVICE_0_CONSUMED_CPU": "2k",
+            },
+        ),
+    ],
+)
+def test_the_variables_of_the_example_driver(tmp_path, profile, device, capacity, expected):
+    claim = wire.claim_from_json({"metadata": {"name": "c", "uid": "u"}, "spec": {"devices": {}}})
+    consumed = {capacity: api.Quantity("2k")}
+    result = api.AllocationResult(
+        "r", profile.DRIVER_NAME, "n1", device, consumed_capacity=consumed
+    )
+    made = make(profile, tmp_path, variables="example-driver", topology="1x4", partitions="2")
+    (item,) = made.prepare(claim, [result])
+    assert getattr(item, "edits", item).env == expected | {
+        "KUBERNETES_NODE_NAME": "n1",
+        "DRA_RESOURCE_DRIVER_NAME": profile.DRIVER_NAME,
+        "DRA_ADMIN_ACCESS": "false",
+    }
