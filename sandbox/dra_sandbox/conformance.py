@@ -8,6 +8,7 @@ from __future__ import annotations
 
 import contextlib
 import json
+import shutil
 import uuid
 from collections.abc import Iterator, Mapping
 from typing import Any, ClassVar, Final
@@ -54,12 +55,8 @@ class Conformance:
     @pytest.fixture
     def _run(self, _sandbox: Sandbox) -> Iterator[_Run]:
         run = _Run(_sandbox, type(self))
-        try:
-            yield run
-        finally:
-            with contextlib.suppress(SandboxFailed):  # the test has failed for the same reason
-                for pod in _sandbox.objects("Pod"):
-                    run.delete(pod["metadata"]["name"])
+        yield run
+        run.clean_up()
 
     def test_its_slices_are_valid(self, _run: _Run) -> None:
         """All devices are published: none is invalid, or needs a feature gate that is off."""
@@ -86,6 +83,7 @@ class Conformance:
         direct.call(_run.socket, "NodeUnprepareResources", "default", "unknown", str(uuid.uuid4()))
         assert not _run.logged("failed to roll back"), "unprepare() raised an exception"
         _check_mounts(other)
+        _run.delete("other")
 
     def test_claims_survive_a_restart(self, _run: _Run) -> None:
         """After a crash the driver has the same devices, and can unprepare what it had prepared."""
@@ -97,6 +95,7 @@ class Conformance:
         assert not _run.cdi_files()
         _run.start("next")
         assert _run.devices() == devices, "the names of the devices have changed"
+        _run.delete("next")
 
     def test_claims_survive_a_reboot(self, _run: _Run) -> None:
         """The claim is prepared again, without ``unprepare``, and its pod starts again."""
@@ -200,14 +199,32 @@ class _Run:
         return self.running(name)
 
     def delete(self, name: str) -> None:
-        try:
-            self.sandbox.delete("Pod", name, timeout=self._patience())
-        except SandboxFailed as error:
-            raise SandboxFailed(f"{error}: {self.logged('claim operation failed')[-1:]}") from None
+        def gone() -> bool:
+            assert not (errors := self.logged("claim operation failed")), errors[0]
+            return name not in self._pods()
+
+        with contextlib.suppress(SandboxFailed):  # it waits below, and also watches the log
+            self.sandbox.delete("Pod", name, timeout=0)
+        self.sandbox.wait(f"pod {name} is unprepared", gone)
         self.sandbox.delete("ResourceClaim", name)
 
-    def _patience(self) -> float:
-        return 2.0 if self.logged("claim operation failed") else 60.0
+    def _pods(self) -> list[str]:
+        return [pod["metadata"]["name"] for pod in self.sandbox.objects("Pod")]
+
+    def clean_up(self) -> None:
+        """Leave nothing to the next test, even if the driver cannot unprepare its claims."""
+        with contextlib.suppress(AssertionError, SandboxFailed):
+            for name in self._pods():
+                self.delete(name)
+            return
+        self.sandbox.stop_driver(_NODE, kill=True)
+        for folder in (self.socket.parent, self.sandbox.node(_NODE).cdi):
+            shutil.rmtree(folder)
+        with contextlib.suppress(SandboxFailed):
+            self.sandbox.restart_driver(_NODE)
+            for kind in ("Pod", "ResourceClaim"):
+                for item in self.sandbox.objects(kind):
+                    self.sandbox.delete(kind, item["metadata"]["name"])
 
 
 def _object(version: str, kind: str, name: str, spec: JSON) -> JSON:

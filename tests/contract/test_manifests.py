@@ -29,6 +29,8 @@ FOLDERS = sorted(
         *MANIFESTS.glob("overlays/*/kustomization.yaml"),
         *MANIFESTS.glob("examples/*/kustomization.yaml"),
     ]
+    # A dry run does not create the namespace of one, and 1.36 lacks the field of the other.
+    if p.parent.name not in ("admin-access", "derived-attributes")
 )
 SLICES = "/apis/resource.k8s.io/{}/resourceslices"
 PUBLISHER = "dragoman-cluster-publisher"

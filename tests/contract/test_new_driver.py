@@ -145,7 +145,8 @@ def test_the_chart_accepts_its_values(project):
 )
 def test_the_conformance_tests_find_a_fault(project, driver, test, message):
     (project / "tests" / "test_faulty.py").write_text(FAULTY.replace("{}", driver))
-    done = run(project, "pytest", "-q", "tests/test_faulty.py", "-k", test)
-    assert "1 failed, 5 deselected in" in done.stdout, done.stdout
+    passes = " or side_by_side" if test == "restart" else ""  # although a claim was stuck
+    done = run(project, "pytest", "-q", "tests/test_faulty.py", "-k", test + passes)
+    assert f"1 failed, {'1 passed, 4' if passes else '5'} deselected in" in done.stdout, done.stdout
     assert message in done.stdout
     assert f"Log of {driver}-driver-node-1" in done.stdout

@@ -30,9 +30,9 @@ class MetadataFolder:
         for request, content in contents.items():
             path = self.path(claim, request)
             try:
+                if not os.path.exists(path):
+                    files.write_atomically(path, content, durable=False)
                 _update(path, content)
-            except FileNotFoundError:
-                files.write_atomically(path, content, durable=False)
             except OSError as error:
                 raise StorageError(f"cannot write {path}: {error.strerror}") from error
 
@@ -58,5 +58,5 @@ def _update(path: str, content: bytes) -> None:
         with open(path, "r+b") as file:
             file.write(content)
             file.truncate()
-    if os.stat(path).st_mode & 0o777 != 0o644:
+    if os.stat(path).st_mode & 0o777 != 0o644:  # containers run as any user, whatever our umask
         os.chmod(path, 0o644)
