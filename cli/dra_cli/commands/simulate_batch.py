@@ -76,17 +76,18 @@ def allocations(request: JSON, server: Server) -> list[JSON]:
     objects = [
         {"apiVersion": API_VERSION, **item} for item in _list(request, "objects", dict, "objects")
     ]
+    known = set[tuple[object, ...]]()
     for number, item in enumerate(objects):
         if "kind" not in item:
             raise InvalidValue(f"objects[{number}] has no kind")
-        if item["kind"] in ("ResourceSlice", "ResourceClaim"):
-            # Like the allocator, take each of them, also if two have the same name.
-            metadata = item.get("metadata") or {}
-            snapshot.add(
-                [item | {"metadata": metadata | {"name": f"{metadata.get('name')} {number:09}"}}]
-            )
+        metadata = item.get("metadata") or {}
+        key = item["kind"], namespace_of(item), metadata.get("name")
+        if key in known and item["kind"] in ("ResourceSlice", "ResourceClaim"):
+            # Like the allocator, take both objects of one name.
+            snapshot.add([item | {"metadata": metadata | {"name": f"{key[2]} {number:09}"}}])
         else:
             snapshot.add([item])
+        known.add(key)
     name = request.get("node")
     if not isinstance(name, str) or not name:
         raise InvalidValue("the field node must be the name of a node")
