@@ -7,17 +7,25 @@ from __future__ import annotations
 
 import hashlib
 import re
-from typing import Final, NewType, TypeAlias
+from typing import TYPE_CHECKING, Final, NewType, TypeAlias
 
 from dra_core import formats
 from dra_core.errors import InvalidName, shorten
 
-# Vendors pass plain strings for these.
-NodeName: TypeAlias = str
-DriverName: TypeAlias = str
-PoolName: TypeAlias = str
-DeviceName: TypeAlias = str
-ClaimUID: TypeAlias = str
+# Vendors may pass plain strings for these. When called they must return their argument unchanged:
+# str() would turn a member of an enum into its qualified name.
+if TYPE_CHECKING:
+    NodeName: TypeAlias = str
+    DriverName: TypeAlias = str
+    PoolName: TypeAlias = str
+    DeviceName: TypeAlias = str
+    ClaimUID: TypeAlias = str
+else:
+    NodeName = NewType("NodeName", str)
+    DriverName = NewType("DriverName", str)
+    PoolName = NewType("PoolName", str)
+    DeviceName = NewType("DeviceName", str)
+    ClaimUID = NewType("ClaimUID", str)
 PodUID = NewType("PodUID", str)
 
 #: Bytes of ``sockaddr_un.sun_path`` on Linux, without the terminating NUL.
