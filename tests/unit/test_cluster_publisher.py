@@ -54,7 +54,7 @@ class Names:
         )
         self.names = PoolNames(self._read, self.recorder, lambda: self.now)
 
-    def _read(self) -> Mapping[str, str]:
+    def _read(self, _names) -> Mapping[str, str]:
         self.reads += 1
         return dict(self.in_use)
 

@@ -44,15 +44,24 @@ class DeviceHolds:
     """Tracks in memory which devices are reserved for each claim. Thread-safe.
 
     ``find`` is asked about devices whose hardware is not in a record. ``is_same`` returns whether
-    two names stand for one exclusive device.
+    two names stand for one exclusive device; never if both are ``reported`` in their pool.
     """
 
-    def __init__(self, find: FindHardware, is_same: Callable[[DeviceId, DeviceId], bool]) -> None:
+    def __init__(
+        self,
+        find: FindHardware,
+        is_same: Callable[[DeviceId, DeviceId], bool],
+        reported: Callable[[PoolName], frozenset[str]] = lambda _: frozenset(),
+    ) -> None:
+        self._reported = reported
+        #: The claims that hold a device of this name, in any pool.
+        self._by_name: dict[str, set[ClaimUID]] = {}
         self._find = find
         self._is_same = is_same
         self._lock = threading.Lock()
         self._holds: dict[ClaimUID, Hold] = {}
         self._unknown: set[ClaimUID] = set()
+        self._blocking: set[str] = set()
 
     def reserve(self, uid: ClaimUID, hold: Hold, *, discovered: bool) -> bool:
         """Reserve all of the devices or none. Raises DeviceInUse if other claims use the hardware.
@@ -87,6 +96,7 @@ class DeviceHolds:
 
     def release(self, uid: ClaimUID) -> None:
         with self._lock:
+            self._unindex(uid)
             self._holds.pop(uid, None)
             self._unknown.discard(uid)
 
@@ -98,6 +108,11 @@ class DeviceHolds:
     def claims(self) -> frozenset[ClaimUID]:
         with self._lock:
             return frozenset(self._holds)
+
+    def take_blocking(self) -> frozenset[ClaimUID]:
+        with self._lock:
+            names, self._blocking = self._blocking, set()
+            return frozenset(uid for uid, hold in self._holds.items() if hold.claim in names)
 
     def with_new_hardware(self) -> frozenset[ClaimUID]:
         """Returns the claims whose record lacks the hardware of a device, which is now known."""
@@ -132,17 +147,34 @@ class DeviceHolds:
             )
 
     def _check(self, uid: ClaimUID, wanted: Sequence[Use], *, discovered: bool) -> None:
-        others = [hold for other, hold in self._holds.items() if other != uid]
         for pool in dict.fromkeys(use.result.pool for use in wanted):
             own = [use for use in wanted if use.result.pool == pool]
+            others = self._rivals(uid, own, pool)
             held = [use for hold in others for use in self._uses(hold, pool)]
             found = exclusivity.conflict(own, held) or exclusivity.renamed(own, held, self._is_same)
             if found := found or exclusivity.possible_conflict(own, held, discovered=discovered):
+                self._blocking.update(found.holders)
                 until = "that claim is" if len(found.holders) == 1 else "those claims are"
                 raise DeviceInUse(
                     f"device {found.device} {found.problem} on this node by claim "
                     f"{listed(found.holders)}, until {until} unprepared; {_RETRY}"
                 )
+
+    def _rivals(self, uid: ClaimUID, wanted: Sequence[Use], pool: PoolName) -> list[Hold]:
+        """Returns the other holds that can be in the way; for plain devices only a few are."""
+        names, reported = {use.result.device for use in wanted}, self._reported(pool)
+        if names <= reported and all(map(_has_no_counters, wanted)):
+            suspect = names | (self._by_name.keys() - reported)
+            claims = sorted({other for name in suspect for other in self._by_name.get(name, ())})
+            return [self._holds[other] for other in claims if other != uid]
+        return [hold for other, hold in self._holds.items() if other != uid]
+
+    def _unindex(self, uid: ClaimUID) -> None:
+        before = self._holds.get(uid)
+        for name in {result.device for result in (before and before.results) or ()}:
+            self._by_name[name].remove(uid)
+            if not self._by_name[name]:
+                del self._by_name[name]
 
     def _uses(self, hold: Hold, pool: str = "") -> list[Use]:
         """Devices whose pool is unknown count as those of ``pool``."""
@@ -153,8 +185,15 @@ class DeviceHolds:
         return uses
 
     def _set(self, uid: ClaimUID, hold: Hold) -> None:
+        self._unindex(uid)
         self._holds[uid] = hold
+        for result in hold.results or ():
+            self._by_name.setdefault(result.device, set()).add(uid)
         if hold.results is None:
             self._unknown.add(uid)
         else:
             self._unknown.discard(uid)
+
+
+def _has_no_counters(use: Use) -> bool:
+    return use.hardware is not None and not use.hardware.device.consumes_counters

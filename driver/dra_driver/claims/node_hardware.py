@@ -60,6 +60,10 @@ class NodeHardware:
         """Returns what is known without reading a file or waiting."""
         return self._reported.find(device) or self._published[1].find(device)
 
+    def reported(self, pool: str) -> frozenset[str]:
+        """Returns the names of the devices that the driver reports in a pool."""
+        return self._reported.names.get(pool, frozenset())
+
     def is_same(self, first: DeviceId, second: DeviceId) -> bool:
         """Returns whether two names stand for hardware that only one claim can use."""
         reported = self._reported
@@ -103,6 +107,13 @@ class _Pools:
             for device in pool.devices
             if isinstance(getattr(device, "name", None), str)
         }
+
+    @cached_property
+    def names(self) -> dict[str, frozenset[str]]:
+        found: dict[str, list[str]] = {}
+        for pool, name in self._devices:
+            found.setdefault(pool, []).append(name)
+        return {pool: frozenset(names) for pool, names in found.items()}
 
     def find(self, wanted: DeviceId) -> Hardware | None:
         if wanted not in self._found:

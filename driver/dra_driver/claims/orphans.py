@@ -8,7 +8,10 @@ from __future__ import annotations
 import random
 import threading
 import time
+from collections.abc import Collection
 from dataclasses import dataclass
+from itertools import islice
+from typing import Final
 
 import structlog
 
@@ -20,6 +23,9 @@ from dra_driver.claims.repairs import Repairs
 from dra_driver.process.metrics import Metrics
 
 _log = structlog.get_logger(__name__)
+
+#: How many claims a check reads without a reason. An idle driver should send few requests.
+_AT_ONCE: Final = 3
 
 
 @dataclass(frozen=True, slots=True)
@@ -48,6 +54,8 @@ class Orphans:
         self._prepared = prepared
         self._policy = policy
         self._suspected: set[ClaimReference] = set()
+        #: The claim that was checked longest ago comes first.
+        self._turns: list[ClaimReference] = []
         self._stop = threading.Event()
         self._metrics = metrics
 
@@ -76,11 +84,20 @@ class Orphans:
                 return
             self._repairs.recover(record.claim.reference)
 
+    def _due(self, claims: Collection[ClaimReference]) -> set[ClaimReference]:
+        """Returns the claims that are suspected or in the way, and a few of the others in turn."""
+        turns = dict.fromkeys(claim for claim in (*self._turns, *claims) if claim in claims)
+        blocking = self._prepared.take_blocking()
+        urgent = {claim for claim in claims if claim in self._suspected or claim.uid in blocking}
+        due = urgent.union(islice((claim for claim in turns if claim not in urgent), _AT_ONCE))
+        self._turns = sorted(turns, key=due.__contains__)
+        return due
+
     def _check(self) -> None:
         records = filter(None, map(self._prepared.read, self._prepared.claims()))
         claims = dict.fromkeys(self._prepared.unrecorded())
         claims |= {record.claim.reference: record for record in records}
-        found = {c for c, record in claims.items() if self._repairs.is_orphan(c, record)}
+        found = {c for c in self._due(claims) if self._repairs.is_orphan(c, claims[c])}
         confirmed, self._suspected = found & self._suspected, found
         self._metrics.orphaned_claims.set(len(confirmed))
         for claim in confirmed:

@@ -113,6 +113,10 @@ class PreparedClaims:
         """Returns the devices in use as they were when their claims were prepared."""
         return self._holds.hardware()
 
+    def take_blocking(self) -> frozenset[ClaimUID]:
+        """Returns the claims because of which others were refused since the last call."""
+        return self._holds.take_blocking()
+
     def devices_of(self, claim: ClaimUID) -> list[DeviceId] | None:
         """Returns the devices prepared for a claim, without admin access; None if unknown."""
         hold = self._holds.get(claim)

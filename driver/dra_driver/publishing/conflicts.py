@@ -31,8 +31,8 @@ from dra_core.names import NodeName, PoolName
 from dra_driver.publishing.events import EventRecorder
 
 #: Seconds until a publisher reads the pool names of other nodes again. On a node without a conflict
-#: the interval doubles up to the longer one, because reading the names means listing the slices of
-#: all nodes. When the driver reports a new pool, the names are read immediately.
+#: the interval doubles up to the longer one, for each of its names. When the driver reports a new
+#: pool, the names are read immediately.
 NAMES_INTERVAL, NAMES_INTERVAL_ON_NODE = 10.0, 600.0
 #: The annotation that contains the mark of a slice.
 MARK: Final = "dragoman/publisher"
@@ -69,12 +69,14 @@ def _named_after(node: str, pool: str) -> bool:
 class PoolNames:
     """Finds pools whose names other nodes already use. Not thread-safe.
 
-    ``in_use`` maps each such name to a description of a slice that uses it. It may raise ApiError.
+    ``in_use`` maps each such name to a description of a slice that uses it. It gets the names to
+    look for, or None for all, and returns None if the API server cannot select by them. It may
+    raise ApiError.
     """
 
     def __init__(
         self,
-        in_use: Callable[[], Mapping[str, str]],
+        in_use: Callable[[Collection[str] | None], Mapping[str, str] | None],
         events: EventRecorder,
         clock: Callable[[], float],
         node: NodeName | None = None,
@@ -87,16 +89,22 @@ class PoolNames:
         self._names: frozenset[PoolName] = frozenset()  # of own pools that can be in conflict
         self._conflicts: frozenset[str] = frozenset()
         self._has_new = False
+        #: Whether this node has begun to use a name only just now.
+        self._contested = False
         self._expires = float("-inf")
         self._interval = NAMES_INTERVAL
         #: Which pools are not published because their names are in use; empty if there are none.
         self.last_error = ""
 
-    def without_conflicts(self, pools: Sequence[Pool]) -> list[Pool]:
+    def without_conflicts(
+        self, pools: Sequence[Pool], published: Collection[str] = ()
+    ) -> list[Pool]:
+        """``published`` are the pools that have slices of this publisher already."""
         names = frozenset(p.name for p in pools if not _named_after(self._node or "", p.name))
         new = not names <= self._names
         self._has_new = self._has_new or new
         self._names = names
+        self._contested = self._contested or not names.issubset(published)
         if names and (new or self._clock() >= self._expires):
             self._refresh()
         errors = {str(n): self._error(n) for n in sorted(names & self._in_use.keys())}
@@ -112,7 +120,7 @@ class PoolNames:
         Call this after publishing. If it returns False, the name conflicts have changed, and the
         caller must publish the pools again.
         """
-        if self._node and self._has_new:
+        if self._node and self._has_new and self._contested:
             self._refresh()
         self._has_new = False
         return self._conflicts == self._names & self._in_use.keys()
@@ -120,7 +128,7 @@ class PoolNames:
     def _refresh(self) -> None:
         """Read the pool names of other nodes. Logs an ApiError; with ``--no-node``, raises it."""
         try:
-            self._in_use, error = self._read_in_use(), ""
+            self._in_use, error = self._read(), ""
         except ApiError as failure:
             if self._node is None:
                 raise
@@ -128,8 +136,17 @@ class PoolNames:
         self._events.log_new("failed to list pools of other nodes", {"pool names": error})
         # A pool that is created later may own the name: in the same second, or on the named node.
         rare = self._node and not (error or self._has_new or self._names & self._in_use.keys())
-        self._interval = min(2 * self._interval, NAMES_INTERVAL_ON_NODE) if rare else NAMES_INTERVAL
+        longest = NAMES_INTERVAL_ON_NODE * len(self._names)
+        self._interval = min(2 * self._interval, longest) if rare else NAMES_INTERVAL
         self._expires = self._clock() + self._interval
+        self._contested = self._contested and not rare
+
+    def _read(self) -> Mapping[str, str]:
+        """A node lists the slices of all nodes only if it must, and only around taking a name."""
+        found = self._read_in_use(self._names) if self._node else None
+        if found is None and (self._contested or not self._node):
+            found = self._read_in_use(None)
+        return found or {}
 
     def _error(self, pool: PoolName) -> str:
         fix = f"rename it to {f'{self._node}/{pool}'!r}" if self._node else "rename one of the two"

@@ -15,7 +15,7 @@ from typing import Final
 
 import structlog
 
-from dra_core.model.slices import Pool
+from dra_core.model.slices import Nodes, Pool
 from dra_core.names import NodeName
 from dra_core.publishing import features, node_allocatable
 from dra_driver.interfaces import PoolSource
@@ -74,6 +74,8 @@ class SliceController:
         self._lock = lock
         slices = SliceClient(api, driver, node)
         events = EventRecorder(sender.send, slices.owner)
+        # Slices without nodeName can be those of a whole cluster.
+        shared = record is None or any(pool.nodes is not Nodes.THIS for pool in record.read())
         usage = DeviceUsage(prepared, AllocationClient(api, driver), time.monotonic)
         self._publisher = Publisher(
             driver,
@@ -93,13 +95,14 @@ class SliceController:
             strict=settings.generations == "strict",
             holds_lock=lock.is_held,
             watch_shared=self._watch_shared,
+            scopes=tuple(Scope) if shared else (Scope.NODE,),
         )
         enqueue = self._publisher.enqueue
         self._discovery: Discovery = Discovery(
             source.pools, enqueue, rescan=settings.rescan_interval, on_pools=on_pools
         )
         scopes = Scope if node else (Scope.SHARED,)
-        self._watches = {scope: SliceWatch(slices, scope) for scope in scopes}
+        self._watches = {s: SliceWatch(slices, s, eager=shared or s is Scope.NODE) for s in scopes}
         if node is None:
             self._watch_shared()
         self._publishing: threading.Thread | None = None

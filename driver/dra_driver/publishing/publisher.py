@@ -13,7 +13,7 @@ import math
 import queue
 import threading
 import time
-from collections.abc import Callable, Mapping
+from collections.abc import Callable, Collection, Mapping
 from functools import partial
 
 import structlog
@@ -62,6 +62,7 @@ class Publisher:
 
     ``holds_lock`` returns whether this instance may write now. ``watch_shared`` starts the watch of
     slices without ``nodeName``; it is called when the driver has a pool that needs such slices.
+    ``scopes`` are those that are listed before that.
     ``changed_at`` returns when the driver last changed a pool, even if the change is still queued.
     """
 
@@ -79,6 +80,7 @@ class Publisher:
         strict: bool = False,
         holds_lock: Callable[[], bool] = lambda: True,
         watch_shared: Callable[[], None] = lambda: None,
+        scopes: Collection[Scope] = tuple(Scope),
         clock: Callable[[], float] = time.monotonic,
     ) -> None:
         self._api = api
@@ -92,7 +94,7 @@ class Publisher:
         self._clock = clock
         self._inbox: queue.SimpleQueue[Message | None] = queue.SimpleQueue()  # None wakes it
         self._stopping = threading.Event()
-        self._store = SliceStore(tuple(Scope) if node else (Scope.SHARED,))
+        self._store = SliceStore(scopes if node else (Scope.SHARED,))
         self._names = PoolNames(api.node_pool_names, events, clock, node)
         self._retries = RetrySchedule(clock)
         self._conflict_backoff = ConflictBackoff(clock)
@@ -251,9 +253,13 @@ class Publisher:
             self.features.read_version(self._api.minor_version)
             self._version_known = True
         valid = self._with_removed_pools(self._desired.pools)
-        pools = self._names.without_conflicts([found.pool for found in valid.values()])
-        if any(pool.nodes is not Nodes.THIS for pool in pools):
+        if any(found.pool.nodes is not Nodes.THIS for found in valid.values()):
+            self._store.require(Scope.SHARED)
             self._watch_shared()
+            if not self._store.synced:
+                return 0.0
+        published = {item["spec"]["pool"]["name"] for item in self._store.items()}
+        pools = self._names.without_conflicts([found.pool for found in valid.values()], published)
         pools.sort(key=lambda pool: pool.name != self._pacing.first)
         minor = self.features.minor or NEWEST.minor
         tasks = {str(p.name): partial(self._pools.publish, valid[p.name], minor) for p in pools}

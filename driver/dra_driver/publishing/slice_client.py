@@ -5,7 +5,7 @@ from __future__ import annotations
 import contextlib
 import threading
 import uuid
-from collections.abc import Callable, Iterator, Mapping
+from collections.abc import Callable, Collection, Iterator, Mapping
 from dataclasses import dataclass
 from functools import partial
 from itertools import takewhile
@@ -15,7 +15,7 @@ from urllib.parse import quote
 import structlog
 
 from dra_core import wire
-from dra_core.errors import ApiError, ApiExpired, ApiNotFound, ApiUnavailable
+from dra_core.errors import ApiError, ApiExpired, ApiInvalid, ApiNotFound, ApiUnavailable
 from dra_core.names import DriverName, NodeName
 from dra_driver.publishing.conflicts import NodePool, names_in_use
 from dra_driver.publishing.rate_limits import NotPublishing, backoff
@@ -80,10 +80,22 @@ class SliceClient:
             else:  # the slice may have belonged to this publisher before this change
                 yield WatchEvent("DELETED", event.object)
 
-    def node_pool_names(self) -> Mapping[str, str]:
-        """Maps each pool name that belongs to another node to a description of its slice."""
-        found: list[NodePool] = []
-        query = {"fieldSelector": f"spec.driver={self._driver}"}
+    def node_pool_names(self, names: Collection[str] | None) -> Mapping[str, str] | None:
+        """Maps each pool name that belongs to another node to a description of its slice.
+
+        Looks only for ``names``, if given. Returns None if the server cannot do that (before 1.37).
+        """
+        terms = [""] if names is None else [f",spec.pool.name={name}" for name in sorted(names)]
+        try:
+            found = [item for term in terms for item in self._node_pools(term)]
+        except ApiInvalid:
+            if names is None:
+                raise
+            return None
+        return names_in_use(found, self._node)
+
+    def _node_pools(self, term: str) -> Iterator[NodePool]:
+        query = {"fieldSelector": f"spec.driver={self._driver}{term}"}
         for page in self._api.pages(_PATH, query, accept=_TABLE):
             columns = [column.get("name") for column in page.get("columnDefinitions") or []]
             if "Node" not in columns or "Pool" not in columns:
@@ -95,8 +107,7 @@ class SliceClient:
                 metadata, nodes = row["object"]["metadata"], owners(row["object"])
                 if node := cells["Node"] or next(iter(nodes), ""):
                     created = str(metadata.get("creationTimestamp"))
-                    found.append(NodePool(created, node, metadata["name"], cells["Pool"]))
-        return names_in_use(found, self._node)
+                    yield NodePool(created, node, metadata["name"], cells["Pool"])
 
     def _is_own(self, scope: Scope, item: Mapping[str, Any]) -> bool:
         if scope is Scope.NODE:
@@ -135,10 +146,12 @@ class SliceWatch:
     """Lists and watches the driver's slices: those of this node, or those without ``nodeName``.
 
     A watch for slices without ``nodeName`` receives such slices from the whole cluster. A driver on
-    a node therefore starts that watch only if it publishes such slices itself.
+    a node therefore starts that watch only if it publishes such slices itself. It lists them before
+    that only if it is ``eager``, to find those that it published earlier.
     """
 
-    def __init__(self, api: SliceClient, scope: Scope) -> None:
+    def __init__(self, api: SliceClient, scope: Scope, *, eager: bool = True) -> None:
+        self._eager = eager
         self._api = api
         self._scope = scope
         self._stopping = threading.Event()
@@ -149,6 +162,8 @@ class SliceWatch:
         self.enabled.set()
 
     def run(self, handle: Callable[[Relisted | WatchEvent], None]) -> None:
+        if not self._eager and self.enabled.wait() and self._stopping.is_set():
+            return
         with contextlib.suppress(NotPublishing):
             read = partial(self._api.list, self._scope)
             for found in list_and_watch(read, self._changes, self._failed):

@@ -32,7 +32,11 @@ class SliceStore:
 
     @property
     def synced(self) -> bool:
-        return self._listed == set(self.scopes)
+        return self._listed.issuperset(self.scopes)
+
+    def require(self, scope: Scope) -> None:
+        """The store is not synced until the slices of this scope are listed, too."""
+        self.scopes = tuple(dict.fromkeys((*self.scopes, scope)))
 
     def items(self) -> list[Item]:
         return list(self._items.values())

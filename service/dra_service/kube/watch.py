@@ -18,7 +18,7 @@ from dra_service.process.backoff import Backoff
 
 #: Seconds after which the server ends a watch. Since it sends a bookmark about every minute, a
 #: connection without any data for this time is dead.
-_WATCH: Final = 120
+_WATCH: Final = 240
 #: A watch has failed if it ends within the first number of seconds without an event. A watch has
 #: worked if it lasts for the second number of seconds.
 _SHORT, _WORKING = 1.0, 10.0
@@ -123,7 +123,7 @@ def follow(
 def watch(
     api: ApiClient, path: str, query: Mapping[str, str], resource_version: str
 ) -> Iterator[WatchEvent]:
-    """Returns events until the API server ends the watch, after about two minutes."""
+    """Returns events until the API server ends the watch, after about four minutes."""
     full = dict(query) | {
         "watch": "1",
         "allowWatchBookmarks": "true",

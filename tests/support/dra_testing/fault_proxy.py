@@ -42,6 +42,8 @@ class Call:
     status: int | None = None
     at: float = field(default_factory=time.monotonic)
     took: float | None = None
+    #: The body of the answer, unless it is a watch.
+    received: bytes = b""
 
     def __str__(self) -> str:
         answer = "no answer" if self.took is None else f"{self.status} after {self.took:.2f} s"
@@ -261,7 +263,7 @@ class _Handler(JsonHandler):
             if name.lower() not in _HOP | {"date", "server"}:
                 self.send_header(name, value)
         if not call.watch:
-            content = answer.read()
+            call.received = content = answer.read()
             self.send_header("Content-Length", str(len(content)))
             self.end_headers()
             self.wfile.write(content)

@@ -80,7 +80,7 @@ class MemorySlices(SliceClient):
             return None
         return {"apiVersion": "v1", "kind": "Node", "name": self.node, "uid": "u"}
 
-    def node_pool_names(self) -> Mapping[str, str]:
+    def node_pool_names(self, _names) -> Mapping[str, str]:
         return self.pools_of_nodes
 
     def minor_version(self) -> int:

@@ -7,8 +7,10 @@ the users of plugins makes it look, so the driver asks at each discovery and bef
 
 from __future__ import annotations
 
+import math
 import threading
-from collections.abc import Mapping, Sequence
+import time
+from collections.abc import Collection, Mapping, Sequence
 from typing import Final
 
 from dra_driver import api
@@ -20,6 +22,8 @@ _DOMAINS: Final = (DOMAIN, "squat.ai")
 #: Seconds until the next look, while only pods of a removed plugin are in the way; and while the
 #: plugin is still listed.
 _FOR_PODS, _FOR_PLUGIN = 3.0, 20.0
+#: Seconds after the last scan from which one counts as periodic, and for which the Node is kept.
+_PERIODIC, _NODE_AGE = 55.0, 170.0
 _NAMES_MAX: Final = 5
 
 
@@ -28,6 +32,9 @@ class DevicePlugins:
         self._context = context
         self._users: Mapping[str, Sequence[str]] | None = None
         self._timer: threading.Timer | None = None
+        #: When the capacity of the Node was read, and what it was.
+        self._node: tuple[float, Mapping[str, str]] = -math.inf, {}
+        self._scanned_at = -math.inf
 
     def _ask(self) -> str:
         """Returns an error if the kubelet has never answered. Otherwise its last answer holds."""
@@ -43,7 +50,7 @@ class DevicePlugins:
         origins = {(d.origin.name, d.origin.exclusive): d.origin for d in found}.values()
         pairs = [(origin, resource) for origin in origins for resource in _resources(sets, origin)]
         pairs = [(origin, name) for origin, name in pairs if origin.exclusive or name in users]
-        capacity = self._context.node_capacity() if pairs else {}
+        capacity = self._capacity(users, [name for _, name in pairs]) if pairs else {}
         withheld, problems, waits = set(), {}, []
         for origin, resource in pairs:
             offered = capacity.get(resource, "0") != "0"
@@ -74,6 +81,15 @@ class DevicePlugins:
             )
         self._look_again(min(waits, default=None))
         return {d.name for d in found if d.origin.exclusive and d.origin.name in withheld}, problems
+
+    def _capacity(self, users: Collection[str], resources: Sequence[str]) -> Mapping[str, str]:
+        """While nothing hints at a plugin, most of the periodic scans spare the API server."""
+        now, (read_at, capacity) = time.monotonic(), self._node
+        periodic, self._scanned_at = now >= self._scanned_at + _PERIODIC, now
+        hinted = any(name in users or capacity.get(name, "0") != "0" for name in resources)
+        if hinted or not periodic or now >= read_at + _NODE_AGE:
+            self._node = now, self._context.node_capacity()
+        return self._node[1]
 
     def _look_again(self, seconds: float | None) -> None:
         if self._timer:

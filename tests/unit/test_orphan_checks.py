@@ -1,0 +1,40 @@
+"""The checks for orphaned claims read only a few claims at a time."""
+
+from types import SimpleNamespace
+from unittest.mock import Mock
+
+from dra_core.model.claims import ClaimReference
+from dra_driver.claims.orphans import OrphanPolicy, Orphans
+from dra_driver.process.metrics import Metrics
+
+CLAIMS = [ClaimReference("default", f"c{number}", f"u{number}") for number in range(30)]
+
+
+def rounds(count, *, orphan="", blocking=()):
+    """Returns the UIDs that each check reads, and the claims that are reported."""
+    read, reported = [], []
+
+    def take_blocking():
+        read.append([])
+        if len(read) == count:
+            orphans.stop()
+        return blocking if len(read) == 1 else ()
+
+    prepared = Mock(claims=list, unconfirmed=list, unrecorded=lambda: CLAIMS)
+    prepared.take_blocking = take_blocking
+    prepared.report_orphan = lambda claim, **_: reported.append(claim.uid)
+    repairs = SimpleNamespace(is_orphan=lambda c, _: read[-1].append(c.uid) or c.uid == orphan)
+    orphans = Orphans(repairs, prepared, OrphanPolicy(0.001, unprepare=False), Metrics())
+    orphans.run()
+    return read, reported
+
+
+def test_each_claim_has_its_turn():
+    read, _ = rounds(10)
+    assert {len(uids) for uids in read} == {3}
+    assert sorted(uid for uids in read for uid in uids) == sorted(claim.uid for claim in CLAIMS)
+
+
+def test_a_claim_that_is_in_the_way_does_not_wait_for_its_turn():
+    assert rounds(2, orphan="u29")[1] == []
+    assert rounds(2, orphan="u29", blocking={"u29"})[1] == ["u29"]
