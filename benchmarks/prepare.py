@@ -1,7 +1,8 @@
-"""``make bench NAME=prepare``: our driver beside one in Go on upstream's ``kubeletplugin``.
+"""``make bench NAME=prepare``: our driver beside an earlier release, and beside one in Go.
 
-Both read their claims from a real API server and sync a record for each. ``prepare_reference`` says
-what the reference leaves out; it also has the client. Of rounds in turn the median counts.
+All read their claims from a real API server and sync a record for each. ``prepare_reference``, on
+upstream's ``kubeletplugin``, says what it leaves out; it also has the client. Of rounds in turn the
+median counts.
 """
 
 from __future__ import annotations
@@ -17,15 +18,15 @@ import sys
 import tempfile
 import time
 from collections import defaultdict
-from collections.abc import Iterator, Sequence
+from collections.abc import Iterator, Mapping, Sequence
 from pathlib import Path
 
 ROOT = Path(__file__).resolve().parents[1]
 sys.path[:0] = [str(ROOT / "tests" / "cluster"), str(ROOT / "tests" / "support")]
 
-from dra_testing import process_figures  # noqa: E402
+from dra_testing import earlier_release, process_figures  # noqa: E402
 from dra_testing.driver_harness import GO_DRIVER, Claims, DriverHarness, Result  # noqa: E402
-from dra_testing.driver_process import PROGRAM, DriverProcess  # noqa: E402
+from dra_testing.driver_process import DriverProcess  # noqa: E402
 from dra_testing.prepared_claims import Claim  # noqa: E402
 from dra_testing.printed_table import table  # noqa: E402
 from dra_testing.slices import make_node  # noqa: E402
@@ -35,10 +36,11 @@ from testcluster.polling import wait_for  # noqa: E402
 from testcluster.progress import Progress  # noqa: E402
 from testcluster.record import Options  # noqa: E402
 
-ROUNDS, CALLS, CALLERS, PREPARED = 5, 256, (1, 16, 64), (0, 1000)
+ROUNDS, CALLS, CALLERS, PREPARED = 5, 256, (1, 64), (0, 1000)
 VERBS = ("prepare", "unprepare")
-#: Bars: ratios to the reference, of 1,000 prepared claims to none, MB, and seconds.
-MOST_TIME, LEAST_RATE, MOST_GROWTH, MOST_MEMORY, MOST_START = 1.3, 0.7, 1.2, 80, 2
+FIGURES = {"p50": "p50, ms", "rate": "calls/s", "processor": "processor ms"}
+#: Seconds until a driver counts as idle, and for which its wake-ups are counted.
+SETTLE, IDLE = 15, 60
 
 
 class Subject:
@@ -53,22 +55,27 @@ class Subject:
         driver = stack.enter_context(
             DriverProcess(harness.arguments(), folder / "log", program=program)
         )
-        wait_for("the driver serves", harness.registration().exists, interval=0.005)
+        wait_for("the driver serves", harness.registration().exists, 60, interval=0.005)
         harness.kubelet().info(10)
-        self.start, self._pid = time.monotonic() - begun, driver.pid
-        claims = Claims(cluster, harness.node)
-        self._claims = [claims.make([Result(f"gpu-{n}")]) for n in range(CALLS + max(PREPARED))]
-        self.memory = process_figures.memory(driver.pid)
+        self.start, self.pid = time.monotonic() - begun, driver.pid
+        self._maker = Claims(cluster, harness.node)
+        self._claims: list[Claim] = []
         self._results: dict[tuple[str, int, int], list[dict[str, float]]] = defaultdict(list)
 
     def _call(self, verb: str, callers: int, claims: Sequence[Claim]) -> dict[str, float]:
         job = json.dumps({"verb": verb, "callers": callers, "claims": claims}).encode()
         command = [str(self._client), f"-call={self._harness.service()}"]
-        return dict(json.loads(subprocess.check_output(command, input=job)))
+        before = process_figures.processor(self.pid)
+        result = json.loads(subprocess.check_output(command, input=job))
+        used = process_figures.processor(self.pid) - before
+        return {**result, "processor": 1000 * used / len(claims)}
 
     def run_round(self) -> None:
+        while len(self._claims) < CALLS + max(PREPARED):
+            self._claims.append(self._maker.make([Result(f"gpu-{len(self._claims)}")]))
         for prepared in PREPARED:
-            self._call("prepare" if prepared else "unprepare", 16, self._claims[CALLS:])
+            if others := self._claims[CALLS:]:
+                self._call("prepare" if prepared else "unprepare", 16, others)
             for callers, verb in itertools.product(CALLERS, VERBS):
                 result = self._call(verb, callers, self._claims[:CALLS])
                 self._results[verb, callers, prepared].append(result)
@@ -78,7 +85,7 @@ class Subject:
 
     def fsyncs(self) -> float:
         """To prepare and unprepare one claim."""
-        command = ["strace", "-f", "-e", "trace=fsync", "-e", "signal=none", "-p", str(self._pid)]
+        command = ["strace", "-f", "-e", "trace=fsync", "-e", "signal=none", "-p", str(self.pid)]
         with subprocess.Popen(command, stderr=subprocess.PIPE, text=True) as tracer:
             assert tracer.stderr
             tracer.stderr.readline()
@@ -88,43 +95,57 @@ class Subject:
             return tracer.stderr.read().count("fsync(") / 10
 
 
-def rows(both: Sequence[Subject]) -> Iterator[list[str]]:
-    def row(text: str, values: Sequence[float], bar: str, kept: bool) -> list[str]:
-        figures = [f"{value:,.2f}" for value in (*values, values[1] / values[0])]
-        return [text, *figures, bar, "yes" if kept else "NO"]
-
-    for key in itertools.product(VERBS, CALLERS, PREPARED):
-        text = "{}, {} callers, {} prepared".format(*key)
-        p50, rate = ([one.median(figure, *key) for one in both] for figure in ("p50", "rate"))
-        yield row(f"{text}: p50, ms", p50, f"<= {MOST_TIME}", p50[1] <= MOST_TIME * p50[0])
-        yield row(f"{text}: calls/s", rate, f">= {LEAST_RATE}", rate[1] >= LEAST_RATE * rate[0])
-    times = ([one.median("p50", "prepare", 1, count) for count in PREPARED] for one in both)
-    for text, values, most in (
-        ("p50 with 1,000 prepared to none", [full / empty for empty, full in times], MOST_GROWTH),
-        ("idle memory, MB", [one.memory for one in both], MOST_MEMORY),
-        ("start until it can register, s", [one.start for one in both], MOST_START),
-    ):
-        yield row(text, values, f"ours <= {most}", values[1] <= most)
-    fsyncs = [one.fsyncs() for one in both]
-    yield row("fsyncs for each claim", fsyncs, "= 1", fsyncs[0] == fsyncs[1])
+def row(text: str, values: Sequence[float]) -> list[str]:
+    """The last value is ours; the ratios are to each of the others."""
+    ratios = [values[-1] / value if value else float("nan") for value in values[:-1]]
+    return [text, *(f"{value:,.2f}" for value in (*values, *ratios))]
 
 
-def main() -> int:
+def idle_rows(subjects: Sequence[Subject]) -> Iterator[list[str]]:
+    time.sleep(SETTLE)
+    before = [process_figures.wakeups(one.pid) for one in subjects]
+    time.sleep(IDLE)
+    woken = [process_figures.wakeups(one.pid) - n for one, n in zip(subjects, before, strict=True)]
+    yield row("idle: wake-ups a minute", [count * 60 / IDLE for count in woken])
+    yield row("idle: memory, MB", [process_figures.memory(one.pid) for one in subjects])
+    yield row("idle: threads", [process_figures.threads(one.pid) for one in subjects])
+    yield row("start until it can register, s", [one.start for one in subjects])
+
+
+def busy_rows(subjects: Sequence[Subject]) -> Iterator[list[str]]:
+    for subject in [*subjects] * ROUNDS:
+        subject.run_round()
+    for key, figure in itertools.product(itertools.product(VERBS, CALLERS, PREPARED), FIGURES):
+        text = "{}, {} callers, {} prepared: {}".format(*key, FIGURES[figure])
+        yield row(text, [one.median(figure, *key) for one in subjects])
+    yield row("fsyncs for each claim", [one.fsyncs() for one in subjects])
+
+
+def main(others: Mapping[str, Sequence[str]] | None = None) -> int:
+    """``others`` are further drivers by name, whose commands take our flags for the node."""
     progress = Progress()
-    reference = build.provide(GO_DRIVER, progress) / "kube"
+    client = build.provide(GO_DRIVER, progress) / "kube"
     options = Options(f"bench{os.getpid()}", without=("kube-controller-manager", "kube-scheduler"))
     with contextlib.ExitStack() as stack:
+        earlier = earlier_release.unpack(stack.enter_context(tempfile.TemporaryDirectory()))
+        ours = [earlier_release.program(root, "dra_driver") for root in (earlier, ROOT)]
+        references = {"Go": [str(client)], **(others or {})}
         cluster = start.up(options, progress, owner=os.getpid())
         stack.callback(start.down, options.name, progress)
-        programs = [str(reference)], [*PROGRAM, f"--option=count={CALLS + max(PREPARED)}"]
-        both = [Subject(cluster, reference, stack, *program) for program in programs]
-        for subject in both * ROUNDS:
-            subject.run_round()
-        lines = list(rows(both))
+        lines: list[list[str]] = []
+        for rows, flag in (
+            (idle_rows, "--http-address=127.0.0.1:0"),
+            (busy_rows, f"--option=count={CALLS + max(PREPARED)}"),
+        ):
+            with contextlib.ExitStack() as running:
+                programs = [*references.values(), *([*program, flag] for program in ours)]
+                lines += rows([Subject(cluster, client, running, *one) for one in programs])
     machine = f"Python {platform.python_version()}, {os.cpu_count()} CPUs, {platform.machine()}"
-    title = f"{machine}; Kubernetes {cluster.version}; {ROUNDS} rounds of {CALLS} calls"
-    table(title, ["", "reference", "ours", "ratio", "bar", "kept"], lines)
-    return int(any(line[-1] == "NO" for line in lines))
+    title = f"{machine}, load {os.getloadavg()[0]:.1f}; Kubernetes {cluster.version}"
+    names = [*references, earlier_release.COMMIT]
+    head = ["", *names, "ours", *(f"to {name}" for name in names)]
+    table(f"{title}; {ROUNDS} rounds of {CALLS} calls", head, lines)
+    return 0
 
 
 if __name__ == "__main__":

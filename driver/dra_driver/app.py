@@ -37,7 +37,7 @@ from dra_driver.health.faults import Faults
 from dra_driver.health.monitor import HealthMonitor
 from dra_driver.interfaces import Context, Driver, HealthSource, Profile
 from dra_driver.kubelet import health, pod_resources, services, sockets
-from dra_driver.kubelet.unix_server import UnixServer
+from dra_driver.kubelet.unix_server import EventLoop, UnixServer
 from dra_driver.linux import files
 from dra_driver.process import config
 from dra_driver.process.config import ClusterSettings, NodeSettings, Profiles, Settings
@@ -210,19 +210,21 @@ class _KubeletPlugin:
     ) -> None:
         s, node, own = self._settings, self._node, lock.sockets
         stack.callback(self._end_claims, claims)
+        loop = EventLoop()
+        stack.callback(loop.stop)
         monitor = self._health
         streams = health.health_services(monitor.watch) if monitor else []
         service = UnixServer(
             own.service,
             [*services.dra_services(claims.preparer), *streams],
-            workers=services.THREADS,
+            loop=loop,
             grace=_SERVICE_GRACE,
             prepare=lock.acquire,
         )
         stack.callback(service.stop)
-        service.start()
         events.start()
         claims.start(self._lifetime.thread)
+        service.start()
         if monitor:
             stack.callback(monitor.stop)  # before the service, which waits for open streams
             self._lifetime.thread("health", monitor.run)
@@ -250,7 +252,7 @@ class _KubeletPlugin:
             s.driver_name, own.service, health.VERSIONS if monitor else ()
         )
         registry = UnixServer(
-            own.registration, [registration.register], workers=4, grace=_REGISTRATION_GRACE
+            own.registration, [registration.register], loop=loop, grace=_REGISTRATION_GRACE
         )
         stack.callback(registry.stop)
         registry.start()

@@ -421,11 +421,12 @@ def test_130_calls_that_hang_leave_the_driver_alive(
     with concurrent.futures.ThreadPoolExecutor(130) as callers:
         calls = [callers.submit(vendor.kubelet().prepare, slow, timeout=45.0) for _ in range(130)]
         try:
-            wait_for("calls above the limit end", lambda: sum(c.done() for c in calls) == 18, 35.0)
+            wait_for("the vendor's call hangs", vendor.calls)
             assert driver.get("/healthz")[0] == 200
+            assert not any(call.done() for call in calls)
         finally:
             open_gate(gate)
-    assert [call.result()[slow[2]].error for call in calls].count("") == 112
+    assert [call.result()[slow[2]].error for call in calls].count("") == 130
     counted = 'dra_driver_claim_operation_seconds_count{operation="prepare",result="done"} 1.0'
     wait_for("the histogram", lambda: counted in driver.get("/metrics")[1])
     vendor.kubelet().unprepare(slow)

@@ -172,7 +172,7 @@ def test_damaged_requests_affect_no_prepared_claim(
             method = f"/{service}/Node{'Unprepare' if number % 2 else 'Prepare'}Resources"
             call: grpc.UnaryUnaryMultiCallable[bytes, bytes] = opened.unary_unary(method)
             codes.add(call.future(content, timeout=30).code())
-    assert codes == {grpc.StatusCode.OK, grpc.StatusCode.INTERNAL}, f"DRAGOMAN_SEED={SEED}"
+    assert codes == {grpc.StatusCode.OK, grpc.StatusCode.UNKNOWN}, f"DRAGOMAN_SEED={SEED}"
     assert node.unprepare((namespace, name, uid)) == ""
     assert (node.files(), node.device_ids(kept)) == (files, names)
     assert not [

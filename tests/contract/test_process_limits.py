@@ -43,45 +43,44 @@ def unprepare(harness: DriverHarness, uid: str) -> str:
     return str(harness.kubelet().unprepare(("default", "c", uid), timeout=10)[uid].error)
 
 
-def test_a_call_without_a_thread_fails_and_later_ones_succeed(
+def test_it_keeps_serving_at_the_limit(
     harness: DriverHarness, user: User, driver: DriverProcess
 ) -> None:
     user.limit(driver.pid, nproc=1)
-    with concurrent.futures.ThreadPoolExecutor(3) as pool:
-        refused = list(pool.map(lambda n: unprepare(harness, f"uid-{n}"), range(3)))
-    assert all("pids.max" in answer for answer in refused), refused
+    with concurrent.futures.ThreadPoolExecutor(8) as pool:
+        assert list(pool.map(lambda n: unprepare(harness, f"uid-{n}"), range(8))) == [""] * 8
+    harness.service().unlink()
+    wait_for("the socket is created again", harness.service().is_socket)
+    assert unprepare(harness, "uid-9") == ""
 
-    user.limit(driver.pid, nproc=10_000)
-    assert unprepare(harness, "uid-0") == ""
-
-    user.limit(driver.pid, nproc=1)
     assert driver.stop() == 0
     assert [path.name for path in harness.plugin_dir.iterdir()] == ["claims"]
 
 
-def test_after_refused_calls_a_slow_claim_delays_no_other(
-    short_path: Path, start_driver: Start
-) -> None:
+def test_slow_claims_delay_others_only_at_the_limit(short_path: Path, start_driver: Start) -> None:
     with contextlib.closing(SilentServer()) as server:
         harness = DriverHarness(short_path, kubeconfig.write(short_path / "config", server.url))
         user = User(harness.folder, harness.credentials)
-        driver = start_driver(*harness.arguments(), program=(*user.prefix, *PROGRAM))
+        arguments = harness.arguments("--http-address=127.0.0.1:0", "--log-level=debug")
+        driver = start_driver(*arguments, program=(*user.prefix, *PROGRAM))
         driver.wait_for("serving", timeout=60.0)
         user.limit(driver.pid, nproc=1)
-        for number in range(5):
-            assert "pids.max" in unprepare(harness, f"uid-{number}")
-        user.limit(driver.pid, nproc=10_000)
-        assert unprepare(harness, "uid-0") == ""
+        slow = [("default", "slow", f"slow-{number}") for number in range(6)]
+        errors = [answer.error for answer in harness.kubelet().prepare(*slow, timeout=3).values()]
+        assert sum("still running" in error for error in errors) == 2
+        assert sum("pids.max" in error for error in errors) == 4
 
-        slow = harness.kubelet().prepare(("default", "slow", "uid-slow"), timeout=3)
-        assert "still running" in slow["uid-slow"].error
+        user.limit(driver.pid, nproc=10_000)
+        answers = harness.kubelet().prepare(*slow, timeout=3)
+        assert all("still running" in answer.error for answer in answers.values())
         assert unprepare(harness, "uid-1") == ""
+        assert driver.get("/healthz")[0] == 200
 
 
 def test_a_driver_that_cannot_start_its_threads_reports_the_limit(
     harness: DriverHarness, user: User
 ) -> None:
-    program = (*user.prefix, "prlimit", "--nproc=20:", *PROGRAM)
+    program = (*user.prefix, "prlimit", "--nproc=3:", *PROGRAM)
     result = run_to_end(harness.arguments(), program=program)
     assert result.returncode == 1
     assert "pids.max" in result.stdout + result.stderr

@@ -98,9 +98,11 @@ def to_json(device: str, edits: ContainerEdits) -> dict[str, Any]:
             _check_full_name(name)
     except InvalidValue as error:
         raise InvalidValue(f"CDI device {device!r}: {error}") from error
+    if found := {key: items for key, items in data.items() if items}:
+        return found
     # The specification requires at least one edit per device.
     marker = f"DRA_DEVICE_{''.join(c if c.isalnum() else '_' for c in device)}=1"
-    return {key: items for key, items in data.items() if items} or {"env": [marker]}
+    return {"env": [marker]}
 
 
 def _variable(key: str, value: str) -> str:

@@ -9,8 +9,8 @@ from __future__ import annotations
 
 import hashlib
 import json
-from collections.abc import Mapping
-from dataclasses import dataclass, replace
+from collections.abc import Callable, Mapping
+from dataclasses import dataclass, field, replace
 from typing import Any, Final
 
 from dra_core import wire
@@ -26,6 +26,7 @@ from dra_core.wire import JSON, tables
 #: New fields do not change the version. A release that writes the next version must come after a
 #: release that can read it.
 VERSION: Final = 1
+_compact: Final = json.JSONEncoder(separators=(",", ":"), check_circular=False).encode
 
 
 @dataclass(frozen=True, slots=True)
@@ -46,6 +47,10 @@ class ClaimRecord:
     hardware: Mapping[DeviceId, Hardware] = empty_map()
     unconfirmed: bool = False
     details: Details = NO_DETAILS
+    #: Fields with their JSON. Copies of a record share it, so that two writes convert them once.
+    converted: dict[str, tuple[object, str]] = field(
+        default_factory=dict, compare=False, repr=False
+    )
 
 
 def new(claim: Claim, boot_id: str, old: ClaimRecord | None = None) -> ClaimRecord:
@@ -60,25 +65,32 @@ def new(claim: Claim, boot_id: str, old: ClaimRecord | None = None) -> ClaimReco
 
 
 def encode(record: ClaimRecord) -> bytes:
-    data = {
-        **record.unknown,
-        "claim": wire.write(record.claim),
-        "bootID": record.boot_id,
-        "cdi": dict(record.cdi),
-    }
+    parts = [_once(record, "claim", wire.write)]
     if record.hardware:
-        data["hardware"] = [
-            {"driver": device.driver, "pool": device.pool, **hardware_to_json(hardware)}
-            for device, hardware in record.hardware.items()
-        ]
+        parts.append(_once(record, "hardware", _all_hardware_to_json))
+    data = {**record.unknown, "bootID": record.boot_id, "cdi": dict(record.cdi)}
     if record.unconfirmed:
         data["unconfirmed"] = True
     if record.details.generation:
         details = {"devices": record.details.devices, "generation": record.details.generation}
         data["details"] = {**details, "of": _preparation(record.boot_id, record.cdi)}
-    body = json.dumps(data, separators=(",", ":")).encode()
-    header = json.dumps({"version": VERSION, "sha256": hashlib.sha256(body).hexdigest()})
-    return header.encode() + b"\n" + body + b"\n"
+    body = f"{{{','.join(parts)},{_compact(data)[1:]}"
+    checksum = hashlib.sha256(body.encode()).hexdigest()
+    return f'{{"version": {VERSION}, "sha256": "{checksum}"}}\n{body}\n'.encode()
+
+
+def _once(record: ClaimRecord, name: str, convert: Callable[[Any], object]) -> str:
+    value, known = getattr(record, name), record.converted.get(name)
+    if known is None or known[0] is not value:
+        known = record.converted[name] = value, f'"{name}":{_compact(convert(value))}'
+    return known[1]
+
+
+def _all_hardware_to_json(found: Mapping[DeviceId, Hardware]) -> list[JSON]:
+    return [
+        {"driver": device.driver, "pool": device.pool, **hardware_to_json(hardware)}
+        for device, hardware in found.items()
+    ]
 
 
 def decode(content: bytes) -> ClaimRecord:

@@ -70,10 +70,13 @@ class CdiFolder:
 
         The file is not synced to disk, because it can be restored from the claim's record.
         """
-        if not self.has_document(claim, document):
-            if os.path.isdir(self._path(claim)):
+        path, content = self._path(claim), cdi.encode(document)
+        if os.access(path, os.F_OK):
+            if self._read(claim) == content:
+                return
+            if os.path.isdir(path):
                 self.remove(claim)
-            write_atomically(self._path(claim), cdi.encode(document), durable=False)
+        write_atomically(path, content, durable=False)
 
     def has_document(self, claim: ClaimUID, document: Mapping[str, Any]) -> bool:
         return self._read(claim) == cdi.encode(document)

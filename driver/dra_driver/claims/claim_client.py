@@ -41,7 +41,7 @@ class ClaimClient:
         return claim
 
     def _get(self, reference: ClaimReference) -> Claim:
-        return wire.claim_from_json(self._api.request("GET", _path(reference)))
+        return wire.claim_from_json(self._api.get(_path(reference)))
 
     def find(self, uids: Collection[ClaimUID]) -> list[ClaimReference]:
         """Look up claims by UID in all namespaces. Deleted claims are missing from the result."""

@@ -66,12 +66,13 @@ class ClaimController:
             name,
             self._records,
             self._cdi_folder,
-            DeviceHolds(self.hardware.find, self.hardware.is_same),
+            DeviceHolds(self.hardware.find, self.hardware.is_same, self.hardware.reported),
             metadata=self._metadata,
             others_run=others_run,
             report=report,
         )
         operations = ClaimOperations(timeout, metrics)
+        self._workers = operations.workers
         self._statuses = DeviceStatuses(name, node, claims, self.prepared, report)
         self.preparer = Preparer(
             name,
@@ -109,6 +110,7 @@ class ClaimController:
         self._repairs.open(folder_is_new=is_new)
 
     def start(self, thread: Callable[[str, Callable[[], None]], threading.Thread]) -> None:
+        self._workers.start()
         thread("claim-recovery", self._recovery.run)
         thread("claim-orphans", self.orphans.run)
 

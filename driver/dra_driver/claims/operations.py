@@ -13,30 +13,27 @@ another instance of the driver meanwhile, and a late operation could undo that i
 
 from __future__ import annotations
 
+import asyncio
+import contextlib
 import threading
 import time
 from collections.abc import Callable, Mapping, Sequence
-from concurrent.futures import CancelledError, Future, ThreadPoolExecutor, wait
+from concurrent.futures import CancelledError, Future, wait
 from concurrent.futures import TimeoutError as FutureTimeout
 from dataclasses import dataclass
-from typing import Any, Final, Generic, TypeVar
+from typing import Any, Generic, TypeVar
 
 import structlog
 
 from dra_core.errors import ApiError, DeviceInUse, DraError, InvalidObject
 from dra_core.model.claims import ClaimReference
 from dra_core.names import ClaimUID
+from dra_driver.claims.workers import Workers
 from dra_driver.process.metrics import Metrics
 
 _log = structlog.get_logger(__name__)
 
 T = TypeVar("T")
-
-#: Claims that can be prepared or unprepared at the same time; further claims wait in a queue.
-_WORKERS = 256
-
-#: Seconds after which a waiting call checks whether its operation has started.
-_LOOK: Final = 0.5
 
 #: Tells whether the kubelet still waits for the result of a call.
 IsActive = Callable[[], bool]
@@ -68,11 +65,10 @@ class ClaimOperations:
         self._limit = limit
         self._queue = _Queue()
         self._running: set[Future[Any]] = set()
-        # Starts a thread only when all others are busy.
-        self._workers = ThreadPoolExecutor(_WORKERS, thread_name_prefix="claim")
+        self.workers = Workers()
         self._closed = False
 
-    def run(
+    async def run(
         self,
         name: str,
         work: Work[T],
@@ -84,7 +80,7 @@ class ClaimOperations:
         deadline = time.monotonic() + timeout
         started = {c.uid: (c, self._join(name, work, c, is_active)) for c in claims}
         return {
-            uid: self._result(claim, operation, deadline)
+            uid: await self._result(claim, operation, deadline)
             for uid, (claim, operation) in started.items()
         }
 
@@ -103,7 +99,7 @@ class ClaimOperations:
     def close(self, grace: float) -> bool:
         """Reject new operations. Returns whether running ones ended within ``grace`` seconds."""
         self._closed = True
-        self._workers.shutdown(wait=False, cancel_futures=True)
+        self.workers.close()
         return not wait(list(self._running), grace).not_done
 
     def _starter(
@@ -111,6 +107,8 @@ class ClaimOperations:
     ) -> Callable[[_Operation[T]], None]:
         def run(operation: _Operation[T]) -> None:
             future = operation.future
+            if self._closed:
+                future.cancel()
             if not future.set_running_or_notify_cancel():
                 return
             self._running.add(future)
@@ -128,28 +126,21 @@ class ClaimOperations:
             self._metrics.claim_operation_seconds.labels(name, outcome).observe(seconds)
 
         def start(operation: _Operation[T]) -> None:
-            try:
-                self._workers.submit(run, operation)
-            except RuntimeError as error:
-                if not self._closed:  # Python 3.11 would count one idle thread too many from now on
-                    self._workers = ThreadPoolExecutor(_WORKERS, thread_name_prefix="claim")
-                # submit() may have queued the work although it found no thread for it. Cancel the
-                # work, so that it does not run later.
-                if operation.future.cancel():
-                    _log.warning(
-                        "claim rejected", claim=str(claim), operation=name, error=str(error)
-                    )
+            if self._closed:
+                operation.future.cancel()
+            else:
+                self.workers.submit(lambda: run(operation))
 
         return start
 
-    def _result(
+    async def _result(
         self, claim: ClaimReference, operation: _Operation[T], deadline: float
     ) -> ClaimResult[T]:
         try:
-            return ClaimResult(value=operation.result(deadline, self._limit))
+            return ClaimResult(value=await operation.result(deadline, self._limit))
         except FutureTimeout:
             self._queue.keep_error(claim.uid, operation)
-            reason = _timeout_reason(operation, len(self._running))
+            reason = _timeout_reason(operation, len(self._running), self.workers.last_error)
             _log.warning(
                 "claim operation timed out",
                 claim=str(claim),
@@ -157,10 +148,7 @@ class ClaimOperations:
                 error=reason,
             )
         except CancelledError:
-            reason = (
-                "rejected, because the driver is stopping or the process limit (pids.max) of its "
-                "pod or node is reached; the kubelet will retry"
-            )
+            reason = "rejected, because the driver is stopping; the kubelet will retry"
         except InvalidObject as error:
             return ClaimResult(error=str(error))
         except DraError as error:
@@ -191,12 +179,14 @@ def _logged(name: str, work: Work[T], claim: ClaimReference, check: Check) -> T:
         return value
 
 
-def _timeout_reason(operation: _Operation[Any], running: int) -> str:
+def _timeout_reason(operation: _Operation[Any], running: int, obstacle: str) -> str:
     if operation.future.done():
         return "timed out in the driver"
     if operation.began is not None:
         seconds = round(time.monotonic() - operation.began)
         return f"timed out after {seconds} s, still running; the kubelet will retry"
+    if obstacle:
+        return f"not started yet: {obstacle}; the kubelet will retry"
     return (
         "not started yet, because an earlier call for this claim has not ended or the driver is "
         f"busy with {running} other claims; the kubelet will retry"
@@ -221,18 +211,29 @@ class _Operation(Generic[T]):
         error = self.future.exception()
         return error is not None and not isinstance(error, CallEnded | ApiError | DeviceInUse)
 
-    def result(self, deadline: float, limit: float) -> T:
+    async def result(self, deadline: float, limit: float) -> T:
         """Wait for the result until ``deadline``, or until the work has taken ``limit`` seconds."""
-        while True:
+        loop, woken = asyncio.get_running_loop(), asyncio.Event()
+
+        def wake(_: object) -> None:
+            with contextlib.suppress(RuntimeError):  # the driver has stopped serving
+                loop.call_soon_threadsafe(woken.set)
+
+        self.future.add_done_callback(wake)
+        while not self.future.done():
             began, now = self.began, time.monotonic()
-            end = deadline if began is None else min(deadline, began + limit)
-            look = end if began is not None else min(end, now + _LOOK)
-            wait([self.future], max(0.0, look - now))
-            if self.future.done():
-                self.answered = True
-                return self.future.result()
-            if time.monotonic() >= end:
+            if now >= deadline or (began is not None and now >= began + limit):
                 raise FutureTimeout
+            # Work that has not begun yet cannot exceed its limit any sooner.
+            end = min(deadline, (now if began is None else began) + limit)
+            timer = loop.call_later(end - now, woken.set)
+            try:
+                await woken.wait()
+            finally:
+                timer.cancel()
+                woken.clear()
+        self.answered = True
+        return self.future.result()
 
 
 class _Queue:

@@ -95,17 +95,17 @@ class Preparer:
         #: The claims that may have data in their status.
         self._with_status: set[ClaimUID] = set()
 
-    def prepare(
+    async def prepare(
         self, claims: Sequence[ClaimReference], timeout: float, is_active: IsActive
     ) -> Mapping[ClaimUID, ClaimResult[Prepared]]:
         """Prepare the claims, and wait at most ``timeout`` seconds for the results."""
-        return self._operations.run("prepare", self._prepare, claims, timeout, is_active)
+        return await self._operations.run("prepare", self._prepare, claims, timeout, is_active)
 
-    def unprepare(
+    async def unprepare(
         self, claims: Sequence[ClaimReference], timeout: float, is_active: IsActive
     ) -> Mapping[ClaimUID, ClaimResult[None]]:
         """Unprepare the claims. A claim that is not prepared counts as a success."""
-        return self._operations.run("unprepare", self._unprepare, claims, timeout, is_active)
+        return await self._operations.run("unprepare", self._unprepare, claims, timeout, is_active)
 
     def mark_outdated(self) -> None:
         """Mark all claims to be prepared again, because their container edits have changed."""

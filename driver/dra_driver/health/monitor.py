@@ -2,10 +2,13 @@
 
 from __future__ import annotations
 
+import asyncio
+import contextlib
 import threading
 import time
-from collections.abc import Callable, Iterable, Iterator, Mapping, Sequence
+from collections.abc import AsyncIterator, Callable, Iterable, Mapping, Sequence
 from dataclasses import replace
+from functools import partial
 from typing import Any, Final
 
 import structlog
@@ -64,7 +67,7 @@ class HealthMonitor:
         self._tainted = faults.tainted()
         self._has_pools, self._has_health = threading.Event(), threading.Event()
         self._wake, self._stopping = threading.Event(), threading.Event()
-        self._changed = threading.Condition()
+        self._watchers: set[Callable[[], object]] = set()
         self._states: Mapping[Key, Health] = {}
         self._began: float | None = None
         self._error = ""
@@ -102,8 +105,7 @@ class HealthMonitor:
     def stop(self) -> None:
         self._stopping.set()
         self._wake.set()
-        with self._changed:
-            self._changed.notify_all()
+        self._notify()
 
     def run(self) -> None:
         self._has_pools.wait(_START)
@@ -114,14 +116,25 @@ class HealthMonitor:
             if self._wake.wait(self._interval):
                 self._stopping.wait(_MIN_INTERVAL)
 
-    def watch(self, is_active: Callable[[], bool]) -> Iterator[Mapping[Key, Health]]:
+    async def watch(self) -> AsyncIterator[Mapping[Key, Health]]:
         """Yields the health of all devices: now, after each change, and again in time."""
-        while is_active() and not self._stopping.is_set():
-            states = self._states
-            yield self._current()
-            with self._changed:
-                if states is self._states and not self._stopping.is_set():
-                    self._changed.wait(min(_REPEAT, self._patience / 2))
+        loop, changed = asyncio.get_running_loop(), asyncio.Event()
+        notify = partial(loop.call_soon_threadsafe, changed.set)
+        self._watchers.add(notify)
+        try:
+            while not self._stopping.is_set():
+                changed.clear()
+                yield self._current()
+                with contextlib.suppress(TimeoutError):
+                    async with asyncio.timeout(min(_REPEAT, self._patience / 2)):
+                        await changed.wait()
+        finally:
+            self._watchers.discard(notify)
+
+    def _notify(self) -> None:
+        for notify in self._watchers.copy():
+            with contextlib.suppress(RuntimeError):  # the driver has stopped serving
+                notify()
 
     def _current(self) -> Mapping[Key, Health]:
         began = self._began
@@ -145,9 +158,8 @@ class HealthMonitor:
             self._pools_changed()
         if states != self._states or now > began + self._patience:
             self._announce(states)
-            with self._changed:
-                self._states = states
-                self._changed.notify_all()
+            self._states = states
+            self._notify()
 
     def _ask(self) -> dict[Key, Health]:
         try:

@@ -2,12 +2,9 @@
 
 from __future__ import annotations
 
-import threading
 import time
-from collections.abc import Callable, Iterator, Mapping
+from collections.abc import AsyncIterator, Callable, Mapping
 from typing import Any, Final
-
-import grpc
 
 from dra_core.model.health import Health
 from dra_driver.kubelet.unix_server import Register
@@ -19,32 +16,24 @@ from dra_protos import (
 )
 
 VERSIONS: Final = ("v1.DRAResourceHealth", "v1alpha1.DRAResourceHealth")
-#: Each stream holds a thread. The kubelet has one; after its restart the old one ends within 10 s.
-STREAMS: Final = 4
 #: Bytes of a message that the kubelet keeps; devices in a response, which may have 4 MB.
 _MESSAGE_MAX, _DEVICES_MAX = 1024, 2000
 
-#: Is called with a function that says whether the stream is open. Yields by pool and device.
-Watch = Callable[[Callable[[], bool]], Iterator[Mapping[tuple[str, str], Health]]]
+#: Yields the health of all devices, by pool and name, until the driver stops.
+Watch = Callable[[], AsyncIterator[Mapping[tuple[str, str], Health]]]
 
 
 class _Service:
-    def __init__(self, watch: Watch, messages: Any, streams: threading.Semaphore) -> None:
+    def __init__(self, watch: Watch, messages: Any) -> None:
         self._watch = watch
         self._messages = messages
-        self._streams = streams
 
-    def NodeWatchResources(self, request: Any, context: grpc.ServicerContext) -> Iterator[Any]:  # noqa: N802, ARG002
-        if not self._streams.acquire(blocking=False):
-            context.abort(grpc.StatusCode.RESOURCE_EXHAUSTED, f"{STREAMS} streams are open")
-        try:
-            for states in self._watch(context.is_active):
-                devices = [self._device(*key, health) for key, health in states.items()]
-                for start in range(0, len(devices) or 1, _DEVICES_MAX):
-                    part = devices[start : start + _DEVICES_MAX]
-                    yield self._messages.NodeWatchResourcesResponse(devices=part)
-        finally:
-            self._streams.release()
+    async def NodeWatchResources(self, *_: object) -> AsyncIterator[Any]:  # noqa: N802
+        async for states in self._watch():
+            devices = [self._device(*key, health) for key, health in states.items()]
+            for start in range(0, len(devices) or 1, _DEVICES_MAX):
+                part = devices[start : start + _DEVICES_MAX]
+                yield self._messages.NodeWatchResourcesResponse(devices=part)
 
     def _device(self, pool: str, name: str, health: Health) -> Any:
         return self._messages.DeviceHealth(
@@ -60,9 +49,8 @@ def _text(text: object) -> str:
 
 
 def health_services(watch: Watch) -> list[Register]:
-    streams = threading.Semaphore(STREAMS)
-    v1: Any = _Service(watch, dra_health_v1_pb2, streams)
-    v1alpha1: Any = _Service(watch, dra_health_v1alpha1_pb2, streams)
+    v1: Any = _Service(watch, dra_health_v1_pb2)
+    v1alpha1: Any = _Service(watch, dra_health_v1alpha1_pb2)
     add_v1 = dra_health_v1_pb2_grpc.add_DRAResourceHealthServicer_to_server
     add_v1alpha1 = dra_health_v1alpha1_pb2_grpc.add_DRAResourceHealthServicer_to_server
     return [lambda server: add_v1(v1, server), lambda server: add_v1alpha1(v1alpha1, server)]

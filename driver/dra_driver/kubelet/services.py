@@ -4,12 +4,13 @@ from __future__ import annotations
 
 import contextlib
 import threading
-from collections.abc import Iterator, Sequence
+from collections.abc import Callable, Iterator, Sequence
 from pathlib import Path
 from types import ModuleType
 from typing import Any, Final
 
 import grpc
+import grpc.aio
 import structlog
 
 from dra_core.model.claims import ClaimReference
@@ -27,14 +28,13 @@ from dra_protos import (
 
 _log = structlog.get_logger(__name__)
 
+Context = grpc.aio.ServicerContext[Any, Any]
+
 #: Versions of DRAPlugin; the kubelet uses the first one that it supports.
 VERSIONS: Final = ("v1.DRAPlugin", "v1beta1.DRAPlugin")
 #: Seconds that a call may take if the kubelet sets no deadline, and seconds before a deadline that
 #: are reserved for sending the answer.
 _DEADLINE, _MARGIN = 45.0, 1.0
-#: Threads for calls of DRAPlugin, and how many may wait for long: one for each pod of a node (110
-#: by default). Further calls wait only some seconds, so that the liveness probe gets a thread.
-THREADS, _WAITING, _SHORT = 128, 112, 5.0
 
 
 class Registration(pluginregistration_v1_pb2_grpc.RegistrationServicer):
@@ -47,17 +47,17 @@ class Registration(pluginregistration_v1_pb2_grpc.RegistrationServicer):
         )
         self.registered = threading.Event()
 
-    def register(self, server: grpc.Server) -> None:
+    def register(self, server: grpc.aio.Server) -> None:
         pluginregistration_v1_pb2_grpc.add_RegistrationServicer_to_server(self, server)
 
-    def GetInfo(
-        self, request: pluginregistration_v1_pb2.InfoRequest, context: grpc.ServicerContext
+    async def GetInfo(
+        self, request: pluginregistration_v1_pb2.InfoRequest, context: Context
     ) -> pluginregistration_v1_pb2.PluginInfo:
         """Describe the plugin to the kubelet, which waits only one second for the response."""
         return self._info
 
-    def NotifyRegistrationStatus(
-        self, request: pluginregistration_v1_pb2.RegistrationStatus, context: grpc.ServicerContext
+    async def NotifyRegistrationStatus(
+        self, request: pluginregistration_v1_pb2.RegistrationStatus, context: Context
     ) -> pluginregistration_v1_pb2.RegistrationStatusResponse:
         """Record whether the kubelet accepted the driver.
 
@@ -83,12 +83,11 @@ class DraPlugin:
         self._preparer = preparer
         self._messages: Any = messages
         self._has_share_id = has_share_id
-        self._waiting = threading.Semaphore(_WAITING)
 
-    def NodePrepareResources(self, request: Any, context: grpc.ServicerContext) -> Any:
+    async def NodePrepareResources(self, request: Any, context: Context) -> Any:
         """Prepare the claims. Failures are reported per claim, never as a gRPC error."""
-        with self._timeout(context) as timeout:
-            results = self._preparer.prepare(_references(request), timeout, context.is_active)
+        with _call(context) as (timeout, is_active):
+            results = await self._preparer.prepare(_references(request), timeout, is_active)
         response = self._messages.NodePrepareResourcesResponse()
         for uid, result in results.items():
             answer = response.claims[uid]
@@ -96,23 +95,13 @@ class DraPlugin:
             answer.devices.extend(self._device(device) for device in result.value or ())
         return response
 
-    def NodeUnprepareResources(self, request: Any, context: grpc.ServicerContext) -> Any:
-        with self._timeout(context) as timeout:
-            results = self._preparer.unprepare(_references(request), timeout, context.is_active)
+    async def NodeUnprepareResources(self, request: Any, context: Context) -> Any:
+        with _call(context) as (timeout, is_active):
+            results = await self._preparer.unprepare(_references(request), timeout, is_active)
         response = self._messages.NodeUnprepareResourcesResponse()
         for uid, result in results.items():
             response.claims[uid].error = _to_utf8(result.error)
         return response
-
-    @contextlib.contextmanager
-    def _timeout(self, context: grpc.ServicerContext) -> Iterator[float]:
-        if not self._waiting.acquire(blocking=False):
-            yield min(_SHORT, _time_left(context))
-            return
-        try:
-            yield _time_left(context)
-        finally:
-            self._waiting.release()
 
     def _device(self, prepared: PreparedDevice) -> Any:
         result = prepared.result
@@ -164,6 +153,15 @@ def _references(request: Any) -> list[ClaimReference]:
     return [ClaimReference(c.namespace, c.name, ClaimUID(c.uid)) for c in request.claims]
 
 
-def _time_left(context: grpc.ServicerContext) -> float:
-    left: float | None = context.time_remaining()  # None if the kubelet sets no deadline
-    return max(0.1, (left or _DEADLINE) - _MARGIN)
+@contextlib.contextmanager
+def _call(context: Context) -> Iterator[tuple[float, Callable[[], bool]]]:
+    """Yields the seconds left for a call, and a function that says whether it still goes on.
+
+    gRPC cancels the handler when the kubelet gives up.
+    """
+    left = context.time_remaining()  # None if the kubelet sets no deadline
+    active = [True]
+    try:
+        yield max(0.1, (left or _DEADLINE) - _MARGIN), lambda: active[0]
+    finally:
+        active[0] = False

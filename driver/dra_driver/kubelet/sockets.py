@@ -14,6 +14,7 @@ import socket
 import stat
 import uuid
 from dataclasses import dataclass
+from functools import cached_property
 from pathlib import Path
 
 from dra_core import names
@@ -26,12 +27,12 @@ class SocketInUse(StorageError):
     pass
 
 
-@dataclass(frozen=True, slots=True)
+@dataclass(frozen=True)
 class SocketPaths:
     service: Path
     registration: Path
 
-    @property
+    @cached_property
     def lock(self) -> Path:
         return self.service.with_suffix(".lock")
 

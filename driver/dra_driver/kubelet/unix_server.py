@@ -7,15 +7,15 @@ removed, too, the driver's container still mounts the deleted folder and cannot 
 
 from __future__ import annotations
 
-import contextlib
+import asyncio
 import os
-import threading
-from collections.abc import Callable, Sequence
+from collections.abc import Callable, Coroutine, Sequence
+from concurrent.futures import Future, wait
 from pathlib import Path
-from typing import Final
+from typing import Any, Final, TypeVar
 from urllib.parse import quote
 
-import grpc
+import grpc.aio
 import structlog
 
 from dra_core.errors import DraError, StorageError
@@ -27,7 +27,24 @@ _log = structlog.get_logger(__name__)
 #: Seconds that a server has to end after its grace period.
 _MARGIN: Final = 5.0
 
-Register = Callable[[grpc.Server], None]
+T = TypeVar("T")
+Register = Callable[[grpc.aio.Server], None]
+
+
+class EventLoop:
+    """The thread that handles all calls. A call that waits needs no thread of its own."""
+
+    def __init__(self) -> None:
+        self._loop = asyncio.new_event_loop()
+        self._thread = threads.start("grpc", self._loop.run_forever)
+
+    def run(self, work: Coroutine[Any, Any, T]) -> Future[T]:
+        return asyncio.run_coroutine_threadsafe(work, self._loop)
+
+    def stop(self) -> None:
+        self._loop.call_soon_threadsafe(self._loop.stop)
+        self._thread.join()
+        self._loop.close()
 
 
 class UnixServer:
@@ -41,28 +58,31 @@ class UnixServer:
         path: Path,
         services: Sequence[Register],
         *,
-        workers: int,
+        loop: EventLoop,
         grace: float,
         prepare: Callable[[], None] = lambda: None,
     ) -> None:
         self.path = path
         self._services = services
-        self._workers = threads.pool(workers, path.name)
+        self._loop = loop
         self._grace = grace
         self._prepare = prepare
-        self._server: grpc.Server | None = None
-        self._replaced = threading.Event()  # set once the calls of a replaced server have ended
-        self._replaced.set()
+        self._server: grpc.aio.Server | None = None
+        #: Each is done once the calls of a server have ended.
+        self._stopping: list[Future[None]] = []
         self._socket: os.stat_result | None = None
         self._error = ""
 
     def start(self) -> None:
         """Raises DraError if the socket cannot be created."""
-        server = self._serve()
-        replaced, self._server = self._server, server
-        if replaced is not None:
-            with contextlib.suppress(RuntimeError):  # gRPC cannot start a thread to end the calls
-                self._replaced = replaced.stop(self._grace)
+        self._prepare()
+        sockets.check_folder(self.path.parent)
+        sockets.remove_stale(self.path)
+        # gRPC leaks the resources of a server that fails to start. So the folder and the path are
+        # checked before, and now whether a thread can be started.
+        if self._server is None:
+            threads.start("probe", lambda: None).join()
+        self._replace(self._loop.run(self._serve()).result())
         self._error = ""
         _log.debug("socket created", socket=str(self.path))
 
@@ -86,9 +106,8 @@ class UnixServer:
     def stop(self) -> None:
         """Stop the server, and wait until running calls finish or the grace period ends."""
         intact = self.is_intact()
-        if self._server is not None:
-            self._end(self._server)
-        self._replaced.wait(self._grace)
+        self._replace(None)
+        wait(self._stopping, self._grace + _MARGIN)
         if intact:
             self.path.unlink(missing_ok=True)
 
@@ -105,19 +124,13 @@ class UnixServer:
             return ""
         return self._error or f"{self.path} was removed or replaced"
 
-    def _serve(self) -> grpc.Server:
+    async def _serve(self) -> grpc.aio.Server:
         """Start a gRPC server on a temporary path, and then rename its socket.
 
         gRPC deletes the file at its path when a server ends. Without the temporary path, an old
         server that ends late would delete the socket of the new server.
         """
-        self._prepare()
-        sockets.check_folder(self.path.parent)
-        sockets.remove_stale(self.path)
-        # gRPC leaks the resources of a server that fails to start. So the folder and the path are
-        # checked before, and now whether a thread can be started.
-        threads.start("probe", lambda: None).join()
-        server = grpc.server(self._workers, options=[("grpc.so_reuseport", 0)])
+        server = grpc.aio.server(options=[("grpc.so_reuseport", 0)])
         for register in self._services:
             register(server)
         # The name is no longer than "dra.sock", because the length of socket paths is limited.
@@ -125,19 +138,18 @@ class UnixServer:
         try:
             server.add_insecure_port(target(temporary))
             temporary.chmod(0o600)
-            server.start()
+            await server.start()
             self._socket = temporary.stat()
             temporary.rename(self.path)
         except (RuntimeError, OSError) as error:
             raise StorageError(f"cannot listen on {self.path}: {error}") from error
         return server
 
-    def _end(self, server: grpc.Server) -> None:
-        try:
-            server.stop(self._grace).wait(self._grace + _MARGIN)
-        except RuntimeError:  # gRPC cannot start a thread to end the calls: wait for them here
-            if server.wait_for_termination(self._grace):
-                server.stop(None)
+    def _replace(self, server: grpc.aio.Server | None) -> None:
+        if self._server is not None:
+            self._stopping = [future for future in self._stopping if not future.done()]
+            self._stopping.append(self._loop.run(self._server.stop(self._grace)))
+        self._server = server
 
 
 def target(path: Path) -> str:

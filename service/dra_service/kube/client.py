@@ -1,7 +1,7 @@
 """A client of the Kubernetes API that exchanges JSON data.
 
-It uses the connections of the ``kubernetes`` package, but not its models: they would drop fields
-that are newer than the package.
+It does not use the models of the ``kubernetes`` package: they would drop fields that are newer than
+the package. That package costs 16 MB and 0.3 s, so it is imported only for a proxy and for OIDC.
 """
 
 from __future__ import annotations
@@ -13,12 +13,11 @@ import ssl
 import time
 import warnings
 from collections.abc import Iterator, Mapping
+from http import HTTPStatus
 from pathlib import Path
 from typing import Any, Final, Self
 from urllib.parse import unquote, urlencode, urlsplit
 
-import kubernetes.client
-import kubernetes.client.rest
 import structlog
 import urllib3
 
@@ -26,6 +25,7 @@ from dra_core.errors import ApiError, ApiUnauthorized, ApiUnavailable, ApiUnreac
 from dra_service.kube.api_errors import api_error
 from dra_service.kube.credentials import Credentials
 from dra_service.kube.kubeconfig import Flags, resolve
+from dra_service.kube.quick_reads import QuickReads
 
 _log = structlog.get_logger(__name__)
 
@@ -67,6 +67,7 @@ class ApiClient:
         #: schedules, and must not wait here.
         self.retries = 0
         self._pool: tuple[ssl.SSLContext, urllib3.PoolManager] | None = None
+        self._quick = QuickReads(self.url, credentials.server_name, _socket_options())
 
     @classmethod
     def connect(
@@ -100,6 +101,28 @@ class ApiClient:
         for warning in response.headers.getlist("Warning") if self.logs_warnings else ():
             _log.warning("API server warning", path=path, warning=warning)
         return json_object(what, whole)
+
+    def get(self, path: str) -> JSON:
+        """Read one small object, with less processor time than :meth:`request`."""
+        what, credentials = f"GET {path}", self.credentials
+        if credentials.proxy or self.retries:
+            return self.request("GET", path)
+        headers = [*credentials.headers(), ("Accept", _JSON), ("User-Agent", self.user_agent)]
+        try:
+            answer = self._quick.get(path, headers, credentials.tls(), self.timeout)
+        except TimeoutError as error:
+            raise ApiUnavailable(f"{what}: no answer from {self.url}: timed out") from error
+        if answer is None or answer.status == HTTPStatus.UNAUTHORIZED:  # may renew credentials
+            return self.request("GET", path)
+        if answer.status == HTTPStatus.OK:
+            if "warning" in answer.headers and self.logs_warnings:
+                _log.warning("API server warning", path=path, warning=answer.headers["warning"])
+            return json_object(what, answer.body)
+        status: JSON = {}
+        with contextlib.suppress(ApiUnavailable):
+            status = json_object("", answer.body)
+        retry_after = answer.headers.get("retry-after", "")
+        raise api_error(what, answer.status, status, answer.reason, retry_after)
 
     def text(self, path: str) -> bytes:
         """Returns a document that is not JSON, such as ``/metrics``."""
@@ -195,27 +218,41 @@ class ApiClient:
             raise kind(f"{what}: no answer from {way}: {_cause(error)}") from error
 
 
+def _socket_options() -> list[tuple[int, int, int]]:
+    known = {getattr(socket, n): value for n, value in _KEEP_ALIVE.items() if hasattr(socket, n)}
+    return [
+        (socket.IPPROTO_TCP, socket.TCP_NODELAY, 1),
+        (socket.SOL_SOCKET, socket.SO_KEEPALIVE, 1),
+        *((socket.IPPROTO_TCP, option, value) for option, value in known.items()),
+    ]
+
+
 def _pool(credentials: Credentials, tls: ssl.SSLContext) -> urllib3.PoolManager:
+    if not credentials.verifies:
+        warnings.simplefilter("ignore", urllib3.exceptions.InsecureRequestWarning)
+    pool = _proxy_pool(credentials) if credentials.proxy else urllib3.PoolManager()
+    pool.connection_pool_kw |= {
+        "ssl_context": tls,
+        "cert_reqs": ssl.CERT_REQUIRED if credentials.verifies else ssl.CERT_NONE,
+        "server_hostname": credentials.server_name or None,
+        "socket_options": _socket_options(),
+        "maxsize": _CONNECTIONS,
+    }
+    return pool
+
+
+def _proxy_pool(credentials: Credentials) -> urllib3.PoolManager:
+    import kubernetes.client.rest  # noqa: PLC0415
+
     made: Any = kubernetes.client.Configuration()
     made.host, made.no_proxy = credentials.url, ""
-    made.verify_ssl, made.tls_server_name = credentials.verifies, credentials.server_name or None
     # As with kubectl, the proxy looks up the name of the server.
-    made.proxy = credentials.proxy.replace("socks5://", "socks5h://") or None
+    made.proxy = credentials.proxy.replace("socks5://", "socks5h://")
     proxy = urlsplit(credentials.proxy)
     if proxy.username and proxy.scheme != "socks5":
         pair = unquote(f"{proxy.username}:{proxy.password or ''}")
         made.proxy_headers = urllib3.make_headers(proxy_basic_auth=pair)
-    made.connection_pool_maxsize = _CONNECTIONS
-    known = {getattr(socket, n): value for n, value in _KEEP_ALIVE.items() if hasattr(socket, n)}
-    made.socket_options = [
-        *urllib3.connection.HTTPConnection.default_socket_options,
-        (socket.SOL_SOCKET, socket.SO_KEEPALIVE, 1),
-        *((socket.IPPROTO_TCP, option, value) for option, value in known.items()),
-    ]
-    if not credentials.verifies:
-        warnings.simplefilter("ignore", urllib3.exceptions.InsecureRequestWarning)
     pool: urllib3.PoolManager = kubernetes.client.rest.RESTClientObject(made).pool_manager
-    pool.connection_pool_kw["ssl_context"] = tls
     return pool
 
 

@@ -16,9 +16,6 @@ from pathlib import Path
 from typing import Any, Final
 from urllib.parse import quote, urlsplit
 
-import kubernetes.client
-import kubernetes.config
-
 from dra_core.errors import ApiUnauthorized
 from dra_service.kube.exec_plugin import ExecPlugin
 from dra_service.kube.kubeconfig import Entry, Target, refusal
@@ -245,6 +242,8 @@ def _provider(url: str, user: Entry) -> Callable[[], str]:
     }
 
     def token() -> str:
+        import kubernetes.config  # noqa: PLC0415 - it is large, and rarely needed
+
         made = kubernetes.client.Configuration()
         try:
             kubernetes.config.load_kube_config_from_dict(  # type: ignore[no-untyped-call]

@@ -2,6 +2,8 @@
 
 from __future__ import annotations
 
+import contextlib
+import errno
 import json
 import socket
 import threading
@@ -22,6 +24,8 @@ _log = structlog.get_logger(__name__)
 _IDLE: Final = 10.0
 #: Pause in seconds after a connection could not be accepted.
 _RETRY: Final = 0.2
+#: Seconds to wait for the thread of the server to end.
+_STOP: Final = 1.0
 
 
 @dataclass(frozen=True, slots=True)
@@ -59,14 +63,28 @@ class ProbeServer:
                 f"cannot listen on {address[0]}:{address[1]} for probes: {error.strerror}"
             ) from error
         self.port: int = self._server.server_address[1]
+        self._thread: threading.Thread | None = None
+        self._stopping = False
 
     def start(self) -> None:
-        threads.start("http", self._server.serve_forever)
+        self._thread = threads.start("http", self._serve)
         _log.debug("probe server started", port=self.port)
 
     def stop(self) -> None:
-        self._server.shutdown()
+        self._stopping = True
+        with contextlib.suppress(OSError):
+            self._server.socket.shutdown(socket.SHUT_RDWR)  # wakes the thread
+        if self._thread is not None:
+            self._thread.join(_STOP)
         self._server.server_close()
+
+    def _serve(self) -> None:
+        """Not ``serve_forever``, which wakes up twice a second."""
+        while not self._stopping:
+            try:
+                self._server.handle_request()
+            except OSError:  # it needs a file descriptor to wait
+                time.sleep(_RETRY)
 
 
 class _Server(ThreadingHTTPServer):
@@ -89,8 +107,9 @@ class _Server(ThreadingHTTPServer):
         """Accept a connection. Sleep after an error such as EMFILE, to avoid a busy loop."""
         try:
             return super().get_request()
-        except OSError:
-            time.sleep(_RETRY)
+        except OSError as error:
+            if error.errno != errno.EINVAL:  # the server stops
+                time.sleep(_RETRY)
             raise
 
     def handle_error(self, request: object, client_address: object) -> None:

@@ -31,3 +31,15 @@ def _status(pid: int, name: str) -> float:
     status = Path(f"/proc/{pid}/status").read_text()
     line = next(line for line in status.splitlines() if line.startswith(name))
     return int(line.split()[1]) / 1024
+
+
+def threads(pid: int) -> int:
+    return len(list(Path(f"/proc/{pid}/task").iterdir()))
+
+
+def wakeups(pid: int) -> int:
+    """How often its present threads have been woken so far."""
+    lines = (
+        x for f in Path(f"/proc/{pid}/task").glob("*/status") for x in f.read_text().split("\n")
+    )
+    return sum(int(line.split()[1]) for line in lines if line.startswith("voluntary_ctxt"))

@@ -1,0 +1,100 @@
+"""The threads that prepare and unprepare claims: a few, and more only while these are stuck.
+
+Many busy threads would only contend for the interpreter. But a vendor's call may take long, and
+must not keep other claims waiting.
+"""
+
+from __future__ import annotations
+
+import contextlib
+import queue
+import threading
+import time
+from collections.abc import Callable
+from typing import Final
+
+import structlog
+
+from dra_core.errors import ThreadLimitReached
+from dra_service.process import threads
+
+_log = structlog.get_logger(__name__)
+
+#: Threads that start with the driver, so that the process limit never ends serving; and at most.
+_FEW, MOST = 2, 256
+#: Seconds in which no waiting work has begun, after which the number of threads is doubled.
+_STUCK: Final = 0.025
+#: Seconds after which an additional thread without work ends.
+_SPARE: Final = 5.0
+
+
+class Workers:
+    """Thread-safe. The work must not raise. Raises ThreadLimitReached."""
+
+    def __init__(self) -> None:
+        self._queue: queue.SimpleQueue[Callable[[], None] | None] = queue.SimpleQueue()
+        self._lock = threading.Lock()
+        self._threads = _FEW
+        #: Work that waits or runs, and how much has begun so far.
+        self._unfinished = self._begun = 0
+        self._crowded = threading.Event()
+        self._closed = False
+        #: Why no further thread can be started; empty if the last attempt succeeded.
+        self.last_error = ""
+
+    def start(self) -> None:
+        for _ in range(_FEW):
+            threads.start("claim", lambda: self._work(None))
+        threads.start("claim-workers", self._grow)
+
+    def submit(self, work: Callable[[], None]) -> None:
+        with self._lock:
+            self._unfinished += 1
+            if self._unfinished > self._threads and not self._crowded.is_set():
+                self._crowded.set()
+        self._queue.put(work)
+
+    def close(self) -> None:
+        """The threads end once they have taken all work."""
+        self._closed = True
+        self._crowded.set()
+        self._queue.put(None)
+
+    def _work(self, patience: float | None) -> None:
+        with contextlib.suppress(queue.Empty):
+            while work := self._queue.get(timeout=patience):
+                self._begun += 1
+                work()
+                with self._lock:
+                    self._unfinished -= 1
+            self._queue.put(None)
+        with self._lock:
+            self._threads -= 1
+            if self._unfinished > self._threads:
+                self._crowded.set()
+
+    def _grow(self) -> None:
+        while self._crowded.wait() and not self._closed:
+            begun = self._begun
+            time.sleep(_STUCK)
+            with self._lock:
+                waiting = self._unfinished - self._threads
+                if waiting <= 0:
+                    self._crowded.clear()
+                wanted = min(waiting, self._threads, MOST - self._threads)
+            for _ in range(wanted if begun == self._begun else 0):
+                if not self._add_thread():
+                    break
+
+    def _add_thread(self) -> bool:
+        try:
+            threads.start("claim", lambda: self._work(_SPARE))
+        except ThreadLimitReached as error:
+            if not self.last_error:
+                _log.warning("claims wait for a thread", error=str(error))
+            self.last_error = str(error)
+            return False
+        with self._lock:
+            self._threads += 1
+        self.last_error = ""
+        return True

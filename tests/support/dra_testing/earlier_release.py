@@ -1,0 +1,30 @@
+"""Runs the programs of an earlier commit with this environment's packages, for benchmarks."""
+
+import os
+import subprocess
+import sys
+from pathlib import Path
+
+ROOT = Path(__file__).resolve().parents[3]
+#: The commit to compare with: `make bench AGAINST=…`.
+COMMIT = os.environ.get("AGAINST") or "143b76f"
+_SOURCES = ("cli", "core", "driver", "operator", "protos", "sandbox", "service")
+#: The image has no rich, which structlog would import.
+_RUN = (
+    "import runpy, sys; sys.modules['rich'] = None; sys.path[:0] = {paths!r}; "
+    "runpy.run_module({module!r}, run_name='__main__')"
+)
+
+
+def unpack(folder):
+    """Returns the root of the earlier source tree, which is written into ``folder``."""
+    archive = subprocess.check_output(["git", "-C", ROOT, "archive", COMMIT, *_SOURCES])
+    subprocess.run(["tar", "-x", "-C", folder], input=archive, check=True)
+    subprocess.run([sys.executable, "-m", "compileall", "-q", folder], check=True)
+    return Path(folder)
+
+
+def program(root, module):
+    """The command that runs a module of the source tree at ``root``."""
+    paths = [str(root / name) for name in _SOURCES]
+    return sys.executable, "-c", _RUN.format(paths=paths, module=module)
