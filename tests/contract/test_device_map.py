@@ -51,6 +51,7 @@ def slices(tmp_path: Path) -> Path:
     for node, model in (("node-1", "A100"), ("node-2", HOSTILE)):
         pool = {"name": node, "generation": 1, "resourceSliceCount": 1}
         device = {"name": f"gpu-{node}", "attributes": {"model": {"string": model}}}
+        device |= {"taints": [{"key": "hot", "effect": "NoSchedule"}]} if model == HOSTILE else {}
         spec = {"driver": "gpu.example.com", "pool": pool, "nodeName": node, "devices": [device]}
         kind = {"apiVersion": "resource.k8s.io/v1", "kind": "ResourceSlice"}
         items.append({**kind, "metadata": {"name": node}, "spec": spec})
@@ -92,4 +93,4 @@ def test_a_browser_shows_and_searches_the_page(slices: Path, tmp_path: Path) -> 
     title = "Devices of the cluster"
     assert shown("") == (["node-1", "node-2"], title)
     assert shown("A100%20unknown") == (["node-1"], title)
-    assert shown("onerror") == (["node-2"], title)
+    assert shown("onerror%20tainted") == (["node-2"], title)

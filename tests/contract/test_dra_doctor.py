@@ -18,7 +18,10 @@ from typing import Any
 import pytest
 import yaml
 
+from dra_core.control import maintenance
 from dra_sandbox.sandbox import NodeFolders, Sandbox
+from dra_testing import operator_harness
+from dra_testing.command_line import resource
 from dra_testing.scheduling_harness import RESOURCES, Harness, from_template, pod_spec
 from testcluster.api import Api
 from testcluster.cluster import Cluster
@@ -151,6 +154,29 @@ def test_each_of_fifteen_ailments_is_named_with_its_fix(control_plane: Cluster) 
     assert found - unreachable == ailing.expected
     assert all(found["fix"] for found in report["findings"])
     assert (report["notChecked"], status) == ([], 1)
+
+
+@pytest.mark.control_plane
+@pytest.mark.sandbox
+def test_a_silent_driver_and_a_maintenance_without_an_operator(control_plane: Cluster) -> None:
+    harness = Harness(control_plane.api)
+    paths = ("/var/lib/kubelet/plugins_registry", f"/var/lib/kubelet/plugins/{harness.driver}")
+    volumes = [{"name": f"v{n}", "hostPath": {"path": path}} for n, path in enumerate(paths)]
+    spec = pod_spec() | {"nodeName": harness.node(), "volumes": volumes}
+    harness.create(resource("Pod", "plugin", spec, "v1", status={"phase": "Running"}))
+    control_plane.apply(operator_harness.MANIFESTS / "devicemaintenance.yaml")
+    wait_for("the CRD is served", lambda: harness.found(maintenance.PATH))
+    spec = {"devices": [{"driver": harness.driver}], "dryRun": True}
+    harness.create(
+        resource("DeviceMaintenance", harness.name, spec, maintenance.KIND["apiVersion"])
+    )
+    try:
+        report, status = doctor(f"--kubeconfig={control_plane.kubeconfig}")
+    finally:
+        harness.api("DELETE", f"{maintenance.PATH}/{harness.name}")
+    assert status == 1
+    assert ("driver-silent", f"Pod {harness.name}/plugin") in codes(report)
+    assert ("operator-missing", f"DeviceMaintenance {harness.name}") in codes(report)
 
 
 @pytest.fixture(scope="module")

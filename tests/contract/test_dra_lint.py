@@ -47,7 +47,8 @@ spec: {}
 
 
 def test_the_manifests_of_this_project_are_clean() -> None:
-    done = dra("lint", "-f", str(ROOT / "manifests"), "--exclude=templates", "--strict")
+    gates = "--feature-gates=DRADerivedAttributes=true"  # for one of the examples
+    done = dra("lint", "-f", str(ROOT / "manifests"), gates, "--strict")
     assert (done.stdout, done.returncode) == ("", 0)
     assert "0 errors, 0 warnings" in done.stderr
 
@@ -515,13 +516,13 @@ def findings(*objects: dict[str, Any], arguments: tuple[str, ...] = ()) -> list[
 
 def test_a_selector_that_fails_on_a_device_is_reported_with_device_and_hint() -> None:
     """An error is not "no match": the scheduler would give up on the claim, on all nodes."""
-    (found,) = findings(AB, claim(f"{OWN}.model == 'x'"))
+    (found,) = findings(AB, wrapped("DeviceClass", "gpu", {}), claim(f"{OWN}.model == 'x'"))
     assert (found["level"], found["type"]) == ("warning", "selector-error")
     assert (found["object"], found["field"]) == ("ResourceClaim c", SELECTOR)
     for part in ("gpu.example.com/p/b", "no such key: model", "has(…)", "1 of 2 devices have"):
         assert part in found["message"]
     assert lint(together(AB, claim(f"{OWN}.model == 'x'"))).returncode == 0
-    assert lint(together(AB, claim(f"{OWN}.model == 'x'")), "--strict").returncode == 1
+    assert lint(together(AB, claim(f"{OWN}.nope == 'x'")), "--strict").returncode == 1
 
 
 @pytest.mark.parametrize("guard", [f"'model' in {OWN}", f"has({OWN}.model)"])

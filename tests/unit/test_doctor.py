@@ -74,6 +74,17 @@ def test_an_old_server_and_a_feature_gate_that_was_turned_off() -> None:
     assert (off.code, "taints" in off.text) == (Code.GATE_OFF, True)
 
 
+def test_a_drain_whose_operator_has_stopped() -> None:
+    def drain(phase: str, renewed: str) -> list[str]:
+        item = {"kind": "DeviceMaintenance", "metadata": {"name": "m"}, "status": {"phase": phase}}
+        spec = {"renewTime": renewed, "leaseDurationSeconds": 15}
+        lease = {"kind": "Lease", "metadata": {"name": "dragoman-operator"}, "spec": spec}
+        return list(found(item, lease))
+
+    assert drain("Draining", "2026-01-31T08:00:00.123456Z") == [Code.OPERATOR_MISSING]
+    assert drain("Draining", NEW) == drain("Done", OLD) == []
+
+
 def test_it_says_what_is_not_checked() -> None:
     assert list(left_out(view())) == []
     forbidden = view()

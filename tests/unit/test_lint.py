@@ -12,7 +12,8 @@ import pytest
 
 from dra_core import wire
 from dra_core.lint import objects as lint
-from dra_core.lint import pods
+from dra_core.lint.findings import Target, find
+from dra_core.lint.tree import Source
 from dra_core.model.taints import DeviceTaint, DeviceToleration
 from dra_core.pools import taints
 from dra_core.schema.servers import Server
@@ -49,6 +50,12 @@ def rule(selector: Any = MappingProxyType({"device": "d"}), effect: str = "NoExe
 
 def codes(*objects: Any) -> list[str]:
     return [w.code for w in lint.warnings([wire.read(o) for o in objects])]
+
+
+def pod_warnings(pod: Any, *others: Any, minor: int = 37) -> list[str]:
+    data = [{"apiVersion": "v1", "kind": "Pod", **pod}, *others]
+    found = find(data, [Source()] * len(data), Target(Server(minor), lambda _: {}), lambda: 0.0)
+    return [item.type for item in found if (item.index, item.level) == (0, "warning")]
 
 
 def messages(*objects: Any) -> str:
@@ -126,7 +133,12 @@ def test_a_class_of_a_driver_without_slices() -> None:
 
 def test_an_unknown_class() -> None:
     assert codes(claim()) == [], "nothing is known about classes"
-    assert codes(claim(), class_("other")) == ["unknown-class"]
+    for other in ("other", "npu", "gpu-2", "vgpu"):
+        assert codes(claim(), class_(other)) == [], "its driver may bring the class"
+    for misspelt in ("gup", "gpus"):
+        assert codes(claim(), class_(misspelt)) == ["unknown-class"]
+    of_cluster = class_("other") | {"metadata": {"name": "other", "uid": "1"}}
+    assert codes(claim(), of_cluster) == ["unknown-class"]
 
 
 @pytest.mark.parametrize(
@@ -230,13 +242,13 @@ def test_a_pod_that_requests_a_resource_twice(
 ) -> None:
     mapping: dict[str, Any] = {"mapping": {"deviceMultiplier": "8"}}
     device = {"name": "d", shape: {"cpu": mapping if shape.endswith("Resources") else {}}}
-    objects_ = [wire.read(o) for o in (slice_("a", device), class_(), claim())]
     container = {"name": "c", "resources": resources}
     claims = [{"name": "gpu", "resourceClaimName": "c"}]
     pod = {"metadata": {"name": "p"}, "spec": {"resourceClaims": claims, "containers": [container]}}
-    assert [w.code for w in pods.warnings([pod], objects_)] == found
+    minor = 37 if shape.endswith("Resources") else 36
+    assert pod_warnings(pod, slice_("a", device), class_(), claim(), minor=minor) == found
 
 
 @pytest.mark.parametrize("pod", [{}, {"spec": 5}, {"spec": {"containers": [5, {"resources": []}]}}])
 def test_an_invalid_pod_is_ignored(pod: dict[str, Any]) -> None:
-    assert list(pods.warnings([pod], [])) == []
+    assert pod_warnings(pod) == []

@@ -57,8 +57,14 @@ def claim(*expressions: str, of: str = "gpu", template: bool = False) -> JSON:
     return {"apiVersion": V1, "kind": kind, "metadata": {"name": "c"}, "spec": spec}
 
 
+def read(*objects: JSON) -> list[Any]:
+    """Adds a class that selects all devices, unless there is a class."""
+    has_class = any(item["kind"] == "DeviceClass" for item in objects)
+    return [wire.read(o) for o in (*objects, *[class_()] * (not has_class))]
+
+
 def warned(*objects: JSON) -> list[LintWarning]:
-    return list(selector_lint.warnings([wire.read(o) for o in objects]))
+    return list(selector_lint.warnings(read(*objects)))
 
 
 def codes(*objects: JSON) -> list[tuple[str, str]]:
@@ -214,12 +220,10 @@ class TestClasses:
         assert places("true", f'{OWN}.nope == "x"') == ["selectors[1]"]
 
     def test_a_request_of_an_unknown_class(self) -> None:
-        other = class_("false", name="other")
-        found = codes(AB, other, claim(f'{OWN}.model == "x"'))
-        assert found == [
-            ("selector-matches-nothing", "DeviceClass other"),
-            ("selector-error", "ResourceClaim c"),
-        ]
+        other = class_(name="other")
+        assert codes(AB, other, claim(f'{OWN}.model == "x"')) == [], "it may leave out device b"
+        for_all = claim(f'{OWN}.modle == "x"')
+        assert codes(AB, other, for_all) == [("selector-error", "ResourceClaim c")]
 
 
 class TestWhere:
@@ -270,7 +274,9 @@ class TestWhere:
 class TestTime:
     def test_selectors_that_exceed_the_time_limit(self) -> None:
         now = itertools.count()
-        objects = [wire.read(o) for o in (AB, claim("false"), claim(f"{OWN}.model == 'x'"))]
+        objects = [
+            wire.read(o) for o in (AB, claim("false"), claim(f"{OWN}.model == 'x'"), class_())
+        ]
         found = list(selector_lint.warnings(objects, lambda: Deadline(lambda: next(now), 0.5)))
         assert [w.code for w in found] == ["selector-timeout", "selector-timeout"]
         assert found[0].message == "evaluated for 1 of 2 devices only: time limit exceeded"
@@ -278,7 +284,7 @@ class TestTime:
 
     def test_a_timeout_is_not_an_error_of_the_selector(self) -> None:
         times = iter([0.0, 9.0, 9.0, 9.0])
-        objects = [wire.read(o) for o in (AB, claim("lists.range(200).all(x, x >= 0)"))]
+        objects = [wire.read(o) for o in (AB, claim("lists.range(200).all(x, x >= 0)"), class_())]
         found = list(selector_lint.warnings(objects, lambda: Deadline(lambda: next(times), 1.0)))
         assert [w.code for w in found] == ["selector-timeout"]
 

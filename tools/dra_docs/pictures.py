@@ -93,7 +93,7 @@ def _screenshot(page: Path, picture: Path) -> None:
     if browser is None:
         raise SystemExit(f"chromium is not on the PATH; it is needed for {picture.name}")
     flags = ["headless", "disable-gpu", "no-first-run", "disable-background-networking"]
-    flags += ["disable-quic", "disable-component-update", "disable-sync", "window-size=900,190"]
+    flags += ["disable-quic", "disable-component-update", "disable-sync", "window-size=900,250"]
     flags += [f"user-data-dir={page.parent}/browser", f"screenshot={picture}"]
     flags += ["no-sandbox"] if os.geteuid() == 0 else []
     command = [browser, *(f"--{flag}" for flag in flags), page.as_uri()]

@@ -60,6 +60,16 @@ _FOLDER: Final = click.Path(path_type=Path)
     metavar="SECONDS",
     help="Report problems that can be transient, such as incomplete pools, only after this time.",
 )
+@click.option(
+    "-n", "--namespace", help="Read the claims of this namespace if those of all are forbidden."
+)
+@click.option(
+    "-A",
+    "--all-namespaces",
+    is_flag=True,
+    expose_value=False,
+    help="Has no effect: all namespaces are checked.",
+)
 @options.output()
 @cluster.source_options
 def doctor(
@@ -69,6 +79,7 @@ def doctor(
     cdi: Sequence[Path],
     containerd: Path | None,
     min_age: int,
+    namespace: str | None,
     output: str,
     files: Sequence[str],
     **connection: object,
@@ -91,7 +102,7 @@ def doctor(
         cluster.read_files(files, snapshot, notices.append)
         server, found = _files(snapshot, min_age, notices)
     else:
-        server, found = _server(connection, min_age, notices)
+        server, found = _server(connection, namespace, min_age, notices)
     if output != "text":
         terminal.data(doctor_reports.to_json(found, server, notices), output)
     else:
@@ -116,14 +127,17 @@ def _files(
     snapshot: ClusterSnapshot, min_age: int, notices: list[str]
 ) -> tuple[ApiFacts | None, list[Finding]]:
     """The output of ``dra snapshot`` is judged as at the time when it was taken."""
-    if not any(
-        map(snapshot.knows, ("ResourceSlice", "ResourceClaim", "DeviceClass", "DeviceTaintRule"))
-    ):
+    kinds = ("ResourceSlice", "ResourceClaim", "DeviceClass", "DeviceTaintRule")
+    if not any(map(snapshot.knows, (*kinds, "DeviceMaintenance", "DeviceRepairPolicy"))):
         raise InvalidValue(
             "the files contain no objects of resource.k8s.io, so nothing can be told; "
             "dra snapshot writes all that is needed"
         )
-    if not snapshot.header:
+    if not snapshot.knows("ResourceClaim"):
+        notices.append("the files do not contain ResourceClaims, so not checked: devices in use")
+    if snapshot.header:
+        notices.append("a snapshot does not tell whether drivers and the operator run")
+    else:
         return None, _examined(snapshot, min_age, notices)
     with cluster.valid("the snapshot"):
         server, taken = ApiFacts(**snapshot.header["server"]), times.parse(snapshot.header["time"])
@@ -139,9 +153,9 @@ def _examined(snapshot: ClusterSnapshot, min_age: int, notices: list[str]) -> li
 
 
 def _server(
-    connection: dict[str, object], min_age: int, notices: list[str]
+    connection: dict[str, object], namespace: str | None, min_age: int, notices: list[str]
 ) -> tuple[ApiFacts, list[Finding]]:
-    client, namespace = connect(connection)
+    client, default = connect(connection)
     server = api_facts.read(client, notices.append)
     found = list(checks.examine_api(server))
     if "v1" not in server.versions:
@@ -149,7 +163,7 @@ def _server(
 
     def read(notices: list[str]) -> list[Finding]:
         snapshot = ClusterSnapshot(whole=True)
-        snapshots.read_all(client, snapshot, namespace, notices.append)
+        snapshots.read_all(client, snapshot, namespace or default, notices.append)
         return _examined(snapshot, min_age, notices)
 
     examined = read(notices)

@@ -8,13 +8,14 @@ from collections.abc import Sequence
 import click
 
 from dra_cli import terminal
-from dra_cli.inputs import options
-from dra_cli.inputs.documents import load
+from dra_cli.inputs import options, repository
+from dra_cli.inputs.documents import STANDARD_INPUT
 from dra_cli.inputs.servers import server_options, target_server
 from dra_cli.outputs.lint_reports import Report, placed, show
 from dra_core.claims.parameter_shapes import Shape, shape_of
-from dra_core.errors import InvalidValue
-from dra_core.lint.findings import find, is_dra_object
+from dra_core.errors import InvalidValue, listed
+from dra_core.lint.findings import Target, find, is_checked
+from dra_core.wire.versions import GROUP, VERSIONS
 
 
 @click.command()
@@ -34,7 +35,15 @@ from dra_core.lint.findings import find, is_dra_object
     help="Check opaque parameters as this installed driver does: a profile, or MODULE:CLASS. "
     "Can be repeated.",
 )
+@click.option("-n", "--namespace", default="", help="Namespace of objects without one.")
 @server_options
+@click.option(
+    "--runtime-config",
+    multiple=True,
+    metavar="GROUP/VERSION",
+    callback=options.with_commas,
+    help="Alpha and beta versions that the API server serves, such as resource.k8s.io/v1beta2.",
+)
 @options.output(
     "github", "sarif", text="github: annotations for GitHub Actions; sarif: for code scanning."
 )
@@ -45,8 +54,10 @@ def lint(
     files: Sequence[str],
     exclude: Sequence[str],
     profiles: Sequence[str],
+    namespace: str,
     kubernetes_version: str,
     feature_gates: str,
+    runtime_config: Sequence[str],
     output: str,
     strict: bool,
 ) -> int:
@@ -61,8 +72,9 @@ def lint(
     pools, ambiguous names, useless tolerations, fields whose feature gate is disabled, taint
     rules that evict all pods, pods that request the same resource twice.
 
-    In pods and workloads, only the fields for claims and the names of fields in metadata are
-    checked. Other objects are skipped.
+    DeviceMaintenances and DeviceRepairPolicies are checked, too. In pods, and in the pod specs of
+    any other kind, only the fields for claims are checked. Other objects are skipped, as are the
+    templates of Helm charts and the patches of kustomize.
 
     Opaque parameters are checked if the files include the output of the driver's
     --admission-policy, or with --profile.
@@ -70,30 +82,56 @@ def lint(
     If a claim uses adminAccess, include its Namespace in the files. The Namespace must have the
     label resource.kubernetes.io/admin-access=true.
 
-    Exit status: 0 without errors, 1 with errors, 2 if a file or document cannot be read. The
-    other documents are still checked.
+    Exit status: 0 without errors, 1 with errors, 2 if there are no objects, or if a file or
+    document cannot be read. The other documents are still checked.
     """
     names = [*paths, *files]
     if not names:
         raise click.UsageError("specify a file or folder, or - for standard input")
     server = target_server(kubernetes_version, feature_gates)
-    shapes = dict(map(_parameters, profiles))
+    shapes, enabled = dict(map(_parameters, profiles)), _enabled(runtime_config)
+    target = Target(server, repository.schema_of, shapes, enabled, namespace)
     unreadable: list[str] = []
 
     def note(error: InvalidValue) -> None:
         unreadable.append(str(error))
         terminal.notice(str(error))
 
-    documents = [document for name in names for document in load(name, note, exclude)]
-    found = find([document.data for document in documents], server, time.monotonic, shapes)
-    findings = [placed(finding, documents) for finding in found]
-    checked = sum(is_dra_object(document.data) for document in documents)
-    report = Report(server, findings, checked, len(documents) - checked, unreadable)
+    read = repository.read(names, note, exclude)
+    documents = read.documents
+    for reason, left_out in read.left_out.items():
+        terminal.notice(f"{listed(left_out, 1)}: {reason}")
+    if read.is_empty and not unreadable:
+        where = ", ".join(STANDARD_INPUT if name == "-" else name for name in names)
+        note(InvalidValue(f"{where}: no objects to check"))
+    with terminal.progress(f"checking {len(documents)} objects"):
+        found = find(
+            [document.data for document in documents], read.sources, target, time.monotonic
+        )
+        findings = [placed(finding, documents) for finding in found]
+        having = {finding.index for finding in found}
+        checked = sum(n in having or is_checked(item.data) for n, item in enumerate(documents))
+    left_out = [file for files in read.left_out.values() for file in files]
+    report = Report(server, findings, checked, len(documents) - checked, unreadable, left_out)
     show(report, output)
-    if documents or not unreadable:
+    if documents:
         terminal.line(report.summary, err=True)
     failing = {"error", "warning"} if strict else {"error"}
     return 2 if unreadable else int(any(finding.level in failing for finding in findings))
+
+
+def _enabled(settings: Sequence[str]) -> set[str]:
+    """Reads the ``--runtime-config`` of an API server. Other API groups are ignored."""
+    known, enabled = {version for found in VERSIONS.values() for version in found}, set[str]()
+    for setting in settings:
+        name, _, value = setting.partition("=")
+        group, _, version = name.partition("/")
+        if not version or value not in ("", "true", "false"):
+            raise InvalidValue(f"--runtime-config {setting!r} is not like {GROUP}/v1beta2=true")
+        named = {v for v in known if version in (v, "all") or (group == "api" and version in v)}
+        if group in (GROUP, "api"):
+            enabled = enabled - named if value == "false" else enabled | named
+    return enabled
 
 
 def _parameters(given: str) -> tuple[str, Shape]:

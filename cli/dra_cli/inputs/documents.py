@@ -22,6 +22,7 @@ from dra_core.errors import InvalidValue
 from dra_core.wire.versions import GROUP
 
 MAX_DEPTH: Final = 100
+STANDARD_INPUT: Final = "standard input"
 _NESTED: Final = (dict, list)
 _SUFFIXES: Final = (".yaml", ".yml", ".json")
 _OF_TOOLS: Final = (".git", ".devcontainer", ".vscode", "node_modules")
@@ -76,7 +77,8 @@ def load(
     ``charts/*/ci``. A file is read only if it is ``wanted``.
     """
     if where == "-":
-        yield from _parsed("standard input", standard_input().read(limits.size + 1), report, limits)
+        # Without progress: it would garble what a user types, or a program before the pipe asks.
+        yield from _parsed(STANDARD_INPUT, standard_input().read(limits.size + 1), report, limits)
     elif os.path.isdir(where):  # noqa: PTH112 - Path.is_dir() can raise
         files = sorted(_files(where, report, exclude))
         if not files:
@@ -110,7 +112,8 @@ def _files(top: str, report: ErrorHandler, exclude: Sequence[str]) -> Iterator[P
 
 def _is_foreign(folder: Path) -> bool:
     """Returns whether a folder belongs to a tool, or holds the packages of others."""
-    return folder.name in _OF_TOOLS or os.path.lexists(folder / "pyvenv.cfg")
+    mark = "modules.txt" if folder.name == "vendor" else "pyvenv.cfg"  # of Go, of Python
+    return folder.name in _OF_TOOLS or os.path.lexists(folder / mark)
 
 
 def _is_special(path: Path) -> bool:
@@ -131,7 +134,7 @@ def _file(
 ) -> Iterator[Document]:
     name = os.fsencode(path).decode(errors="backslashreplace")
     try:
-        with path.open("rb") as file:
+        with terminal.progress(f"reading {name}"), path.open("rb") as file:
             content = file.read(limits.size + 1)
     except OSError as error:
         report(InvalidValue(f"{name}: {error.strerror}"))
@@ -221,7 +224,9 @@ def _objects(source: str, data: object, place: Place, report: ErrorHandler) -> I
     kind, items = str(data.get("kind")), data.get("items")
     is_dra = str(data.get("apiVersion")).startswith(f"{GROUP}/")
     is_list = kind == "List" or (is_dra and kind.endswith("List"))
-    if kind.endswith("List") and isinstance(items, list):
+    # A custom resource can also have such a name.
+    of_values = isinstance(items, list) and items and not any(isinstance(i, Mapping) for i in items)
+    if kind.endswith("List") and isinstance(items, list) and (is_list or not of_values):
         for number, item in enumerate(items):
             if is_list or isinstance(item, Mapping):  # others may be custom resources
                 name = f"{source}, item {number}"

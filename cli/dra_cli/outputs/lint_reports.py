@@ -19,7 +19,7 @@ from dra_core.schema.servers import Server
 
 @dataclass(frozen=True, slots=True)
 class Finding:
-    """A finding with its place. For one about several objects ``file`` is empty and ``line`` 0."""
+    """A finding with its place."""
 
     level: str
     file: str
@@ -33,12 +33,9 @@ class Finding:
 
 
 def placed(found: findings.Finding, documents: Sequence[Document]) -> Finding:
-    file, line, source = "", 0, ""
-    if found.index is not None:
-        document = documents[found.index]
-        file, line = document.place.file, document.place.line(found.field)
-        if found.level == "error" or found.type == Code.DROPPED_FIELD:
-            source = document.source
+    document = documents[found.index]
+    file, line = document.place.file, document.place.line(found.field)
+    source = document.source if found.level == "error" or found.type == Code.DROPPED_FIELD else ""
     return Finding(
         found.level, file, line, found.object, found.field, found.type, found.message, source
     )
@@ -52,6 +49,8 @@ class Report:
     skipped: int
     #: The error message for each file or document that could not be read.
     unreadable: Sequence[str]
+    #: Patches and templates.
+    left_out: Sequence[str]
 
     @property
     def summary(self) -> str:
@@ -72,9 +71,8 @@ def show(report: Report, output: str) -> None:
 
 def _text(report: Report) -> Iterator[Line]:
     for f in report.findings:
-        place = f"{f.file}:{f.line}: " if f.file else ""
         level = Colored(f.level, "red" if f.level == "error" else "yellow")
-        yield place, level, f": {_message(f, f.object)}"
+        yield f"{f.file}:{f.line}: ", level, f": {_message(f, f.object)}"
 
 
 def _message(finding: Finding, *about: str) -> str:
@@ -88,6 +86,7 @@ def _json(report: Report) -> dict[str, Any]:
         "server": {"version": f"1.{server.minor}", "featureGates": dict(server.gates)},
         "objects": with_old_keys({"checked": report.checked, "skipped": report.skipped}),
         "unreadable": report.unreadable,
+        "leftOut": report.left_out,
         "findings": [asdict(finding) for finding in report.findings],
     }
 
@@ -134,5 +133,5 @@ def _sarif_result(finding: Finding) -> dict[str, Any]:
         "ruleId": finding.type,
         "level": finding.level,
         "message": {"text": _message(finding, finding.object)},
-        "locations": [{"physicalLocation": place}] if finding.file else [],
+        "locations": [{"physicalLocation": place}],
     }

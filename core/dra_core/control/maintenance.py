@@ -23,6 +23,8 @@ from dra_core.wire import JSON
 GROUP, VERSION, PLURAL = "dragoman.internal", "v1alpha1", "devicemaintenances"
 KIND: Final = {"apiVersion": f"{GROUP}/{VERSION}", "kind": "DeviceMaintenance"}
 PATH: Final = f"/apis/{GROUP}/{VERSION}/{PLURAL}"
+#: The default of the operator's ``--lease-name``.
+OPERATOR_LEASE: Final = "dragoman-operator"
 #: The value of this taint is the name of the maintenance.
 TAINT_KEY: Final = f"{GROUP}/maintenance"
 #: Each device gets a rule, and the scheduler compares each rule with each slice.

@@ -2,11 +2,14 @@
 
 from __future__ import annotations
 
+import itertools
+import re
 from collections import defaultdict
 from collections.abc import Iterator
 
 from dra_core.cluster import health
 from dra_core.cluster.former_plugins import blocked_by_former_plugin
+from dra_core.doctor import programs
 from dra_core.doctor.findings import Code, Finding
 from dra_core.doctor.view import View, writes
 from dra_core.errors import listed
@@ -19,6 +22,8 @@ from dra_core.wire import JSON
 from dra_core.wire.tables import ALLOCATION
 
 _FINISHED = ("Succeeded", "Failed")
+#: The names of DraNet and the SR-IOV driver, which move a NIC into its pod.
+_NETWORK = re.compile(r"^dra\.net$|^sriovnetwork\.")
 
 
 def unused(view: View) -> Iterator[Finding]:
@@ -57,11 +62,28 @@ def gone(view: View) -> Iterator[Finding]:
         pool = result.driver, result.pool
         if result.device_id not in known and not (pool in pools and pools[pool].problems):
             found[pool].append(f"{result.device} of claim {claim}")
+    hidden = _hidden_pools(view) if found.keys() - pools.keys() else set()
     for (driver, name), devices in found.items():
-        # Some drivers take a device out of the pool while a pod has it.
-        code = Code.DEVICE_UNLISTED if (driver, name) in pools else Code.DEVICE_GONE
+        # Some drivers take a device out of the pool while a pod has it, and the pool with the last.
+        is_meant = (driver, name) in pools or (driver, name) in hidden
+        code = Code.DEVICE_UNLISTED if is_meant else Code.DEVICE_GONE
         text = f"devices in use are not published any more: {listed(devices)}"
         yield Finding(code, f"pool {name} of driver {driver}", text)
+
+
+def _hidden_pools(view: View) -> set[tuple[str, str]]:
+    """Returns the pools of NICs that are in pods, unless their driver is known not to run."""
+    found = {
+        result.device_id[:2] for result, _ in _allocated(view) if _NETWORK.search(result.driver)
+    }
+    for claim in view.cluster.objects.get("ResourceClaim", {}).values():
+        entries = (claim.get("status") or {}).get("devices") or ()
+        found.update((item["driver"], item["pool"]) for item in entries if item.get("networkData"))
+    runs: dict[tuple[str, str], bool] = defaultdict(bool)
+    for installation in programs.installations(view):
+        for pod, driver in itertools.product(installation.pods, installation.drivers):
+            runs[driver, pod["spec"]["nodeName"]] |= programs.is_running(pod)
+    return {pool for pool in found if runs.get(pool, True)}
 
 
 def removed(view: View) -> Iterator[Finding]:

@@ -6,7 +6,7 @@ from collections.abc import Callable, Iterator
 from dataclasses import dataclass
 from typing import Final
 
-from dra_core.doctor import claims, published
+from dra_core.doctor import claims, programs, published
 from dra_core.doctor.findings import Code, Finding
 from dra_core.doctor.view import ApiFacts, View
 from dra_core.schema.servers import GATES
@@ -32,8 +32,11 @@ CHECKS: Final = (
     Check(published.device_plugins, "devices also advertised by a device plugin", ("Node",)),
     Check(published.classes, "DeviceClasses"),
     Check(published.taint_rules, "DeviceTaintRules"),
+    Check(programs.empty_drivers, "drivers without devices"),
+    Check(programs.silent_drivers, "drivers that run and publish nothing", ("Pod",)),
+    Check(programs.operator, "maintenances without an operator"),
     Check(claims.unused, "claims that no pod uses", ("Pod",)),
-    Check(claims.gone, "devices in use that are not published"),
+    Check(claims.gone, "devices in use that are not published", ("ResourceSlice",)),
     Check(claims.removed, "removed devices in use"),
     Check(claims.tainted, "tainted devices in use"),
     Check(claims.unhealthy, "unhealthy devices", ("Pod",)),

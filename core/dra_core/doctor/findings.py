@@ -12,7 +12,7 @@ from typing import Final
 
 
 class Severity(enum.StrEnum):
-    """The severity of a finding. ERROR means that pods cannot get the affected devices."""
+    """The severity of a finding. ERROR means that pods get no devices, or a drain is stuck."""
 
     ERROR = "error"
     WARNING = "warning"
@@ -52,6 +52,13 @@ class Code(enum.StrEnum):
     RULE_WITHOUT_DEVICES = "rule-without-devices"
     #: A DeviceTaintRule taints all devices.
     RULE_FOR_ALL_DEVICES = "rule-for-all-devices"
+    # Drivers and the operator
+    #: A driver has ResourceSlices, but no device in any of them.
+    DRIVER_EMPTY = "driver-empty"
+    #: The pod of a driver runs on a node for which the driver has no ResourceSlice.
+    DRIVER_SILENT = "driver-silent"
+    #: A DeviceMaintenance or a DeviceRepairPolicy waits for an operator that does not run.
+    OPERATOR_MISSING = "operator-missing"
     # Claims and pods
     #: A claim keeps devices, but its pods have ended.
     CLAIM_UNUSED = "claim-unused"
@@ -59,7 +66,7 @@ class Code(enum.StrEnum):
     CLAIM_DELETED = "claim-deleted"
     #: A claim has a device whose pool is not published any more; often its driver does not run.
     DEVICE_GONE = "device-gone"
-    #: A claim has a device that its pool no longer lists. Network drivers do that on purpose.
+    #: A claim has a device that its driver no longer lists. Network drivers do that on purpose.
     DEVICE_UNLISTED = "device-unlisted"
     #: A claim has a device that was unplugged, and the cluster has no taints to evict its pods.
     DEVICE_REMOVED = "device-removed"
@@ -112,6 +119,9 @@ _ADVICE: Final[Mapping[Code, tuple[Severity, str]]] = {
     Code.CLASS_FAILS: (_ERROR, "start the selector with: device.driver == '…' && …"),
     Code.RULE_WITHOUT_DEVICES: (_WARNING, "correct its deviceSelector, or delete the rule"),
     Code.RULE_FOR_ALL_DEVICES: (_WARNING, "set driver, pool or device in its deviceSelector"),
+    Code.DRIVER_EMPTY: (_WARNING, "see the driver's log and settings: it has found no hardware"),
+    Code.DRIVER_SILENT: (_WARNING, "see the driver's log: it lacks hardware or permissions"),
+    Code.OPERATOR_MISSING: (_ERROR, "install dra-operator, or see its log"),
     Code.CLAIM_UNUSED: (_WARNING, "see the log of kube-controller-manager, or delete the claim"),
     Code.CLAIM_DELETED: (_WARNING, "delete the pods that use the claim, or check its finalizers"),
     Code.DEVICE_GONE: (_ERROR, "start the driver or check its log; pods need it to terminate"),

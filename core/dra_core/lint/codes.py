@@ -17,6 +17,8 @@ class Code(enum.StrEnum):
     # Warnings about any object
     #: The API server drops the field, because its feature gate is off.
     DROPPED_FIELD = "dropped-field"
+    #: An API server serves this alpha or beta version only if its `--runtime-config` enables it.
+    VERSION_NOT_SERVED = "version-not-served"
     # Warnings about selectors
     #: The selector fails on a given device, so the claim gets no device at all.
     SELECTOR_ERROR = "selector-error"
@@ -27,9 +29,10 @@ class Code(enum.StrEnum):
     #: The DeviceClass selects a driver that none of the given slices has.
     CLASS_WITHOUT_DEVICES = "class-without-devices"
     # Warnings about claims and pods
-    #: The request names none of the given DeviceClasses.
+    #: The request misspells a given DeviceClass, or names none of those read from a cluster.
     UNKNOWN_CLASS = "unknown-class"
-    #: The pod names a claim or template that is not given, or that is in another namespace.
+    #: The pod names a claim or template that is not given, is in another namespace, or is of the
+    #: other kind.
     UNKNOWN_CLAIM = "unknown-claim"
     #: The container names a request that its claim does not have.
     UNKNOWN_REQUEST = "unknown-request"

@@ -2,7 +2,8 @@
 
 If a selector fails on any device, the scheduler does not allocate the claim at all. As in the
 scheduler, the selectors of the DeviceClass run first, for every device of every driver. The
-selectors of the request run only for devices that the class has selected.
+selectors of the request run only for devices that the class has selected. If the class is not
+given, it is unknown which these are: only what holds for all devices of the driver is reported.
 """
 
 from __future__ import annotations
@@ -10,6 +11,7 @@ from __future__ import annotations
 import itertools
 from collections.abc import Callable, Iterable, Iterator, Sequence
 from dataclasses import dataclass, field
+from functools import cache
 
 from dra_core.cel import (
     MAX_COST,
@@ -26,22 +28,24 @@ from dra_core.cel import (
 )
 from dra_core.lint.codes import Code
 from dra_core.lint.objects import LintWarning, devices_of, requests_of
+from dra_core.lint.tree import Published, Tree
 from dra_core.model.claims import Claim, ClaimTemplate
 from dra_core.model.requests import DeviceClass, DeviceSelector
-from dra_core.model.slices import ResourceSlice
 from dra_core.wire import AnyObject
+
+_Selectors = tuple[DeviceSelector, ...]
 
 
 @dataclass(frozen=True, slots=True)
 class _Device:
     name: str
+    driver: str
     input: DeviceInput
 
 
 @dataclass(slots=True)
 class _Selector:
-    subject: str
-    path: str
+    index: int
     program: Program
     evaluated: list[_Device] = field(default_factory=list)
     matched: int = 0
@@ -49,41 +53,81 @@ class _Selector:
 
 
 def warnings(
-    objects: Sequence[AnyObject], deadline: Callable[[], Deadline] = Deadline
+    objects: Sequence[AnyObject],
+    deadline: Callable[[], Deadline] = Deadline,
+    tree: Tree | None = None,
 ) -> Iterator[LintWarning]:
     """Returns warnings about the CEL selectors of classes, claims and templates.
 
     Skips selectors that do not compile or cost too much, because validation reports them.
     ``deadline`` returns a new deadline for each device.
     """
-    devices = [
-        _Device(f"{spec.driver}/{spec.pool.name}/{d.name}", device_input(spec.driver, d))
-        for spec in (item.spec for item in objects if isinstance(item, ResourceSlice))
-        for d in spec.devices
-    ]
-    if not devices:
-        return
-    classes = {o.metadata.name: o for o in objects if isinstance(o, DeviceClass)}
-    for device_class in classes.values():
-        yield from _evaluate([], _class_selectors(device_class), devices, deadline)
+    tree, devices_in = tree or Tree(objects), cache(_devices)
+    # The claims of a cluster are many, and their selectors few.
+    known: dict[object, list[tuple[Code, int, str]]] = {}
     for item in objects:
-        if not isinstance(item, Claim | ClaimTemplate):
+        source = tree.source(item)
+        if not (published := tree.examples(source)).slices:
             continue
+        for subject, path, before, selectors in _selections(item, tree):
+            key = (
+                published,
+                before if isinstance(before, str) else _texts(before),
+                _texts(selectors),
+            )
+            if key not in known:
+                known[key] = list(_judge(before, selectors, devices_in(published), deadline))
+            for code, index, message in known[key]:
+                if code is Code.SELECTOR_ERROR or published is tree.published(source):
+                    at = f"{path}.selectors[{index}].cel.expression"
+                    yield LintWarning(code, subject, at, message, item)
+
+
+def _devices(published: Published) -> list[_Device]:
+    return [
+        _Device(f"{s.driver}/{s.pool.name}/{d.name}", s.driver, device_input(s.driver, d))
+        for s in (item.spec for item in published.slices)
+        for d in s.devices
+    ]
+
+
+def _texts(selectors: _Selectors) -> tuple[str | None, ...]:
+    return tuple(item.expression if _is_cel(item) else None for item in selectors)
+
+
+def _selections(
+    item: AnyObject, tree: Tree
+) -> Iterator[tuple[str, str, _Selectors | str, _Selectors]]:
+    """Yields subject, path, the selectors of the class or else its name, and the own ones."""
+    if isinstance(item, DeviceClass):
+        yield f"DeviceClass {item.metadata.name}", "spec", (), item.spec.selectors
+    elif isinstance(item, Claim | ClaimTemplate):
         subject, where, spec = devices_of(item)
         for path, request in requests_of(where, spec):
-            selectors = _compiled(subject, path, request.selectors)
-            of_class = classes.get(request.device_class_name)
-            if selectors and (not of_class or all(map(_is_cel, of_class.spec.selectors))):
-                before = _class_selectors(of_class) if of_class else []
-                yield from _evaluate(before, selectors, devices, deadline)
+            found = tree.device_class(request.device_class_name, tree.source(item))
+            if request.selectors and (not found or all(map(_is_cel, found.spec.selectors))):
+                before = found.spec.selectors if found else request.device_class_name
+                yield subject, path, before, request.selectors
 
 
-def _class_selectors(device_class: DeviceClass) -> list[_Selector]:
-    subject = f"DeviceClass {device_class.metadata.name}"
-    return _compiled(subject, "spec", device_class.spec.selectors)
+def _judge(
+    before: _Selectors | str,
+    own: _Selectors,
+    devices: Sequence[_Device],
+    deadline: Callable[[], Deadline],
+) -> Iterator[tuple[Code, int, str]]:
+    selectors = _compiled(own)
+    if isinstance(before, str):
+        domains = {named.domain for item in selectors for named in item.program.referenced_fields}
+        drivers = {before} if any(device.driver == before for device in devices) else domains
+        devices = [device for device in devices if device.driver in drivers]
+    first = [] if isinstance(before, str) else _compiled(before)
+    for code, found, message in _evaluate(first, selectors, devices, deadline):
+        if not isinstance(before, str) or len(found.failed) in (0, len(found.evaluated)):
+            yield code, found.index, message
 
 
-def _compiled(subject: str, where: str, selectors: Sequence[DeviceSelector]) -> list[_Selector]:
+def _compiled(selectors: Sequence[DeviceSelector]) -> list[_Selector]:
     found = []
     for index, selector in enumerate(itertools.takewhile(_is_cel, selectors)):
         try:
@@ -91,8 +135,7 @@ def _compiled(subject: str, where: str, selectors: Sequence[DeviceSelector]) -> 
         except CompileError:
             continue
         if program.max_cost <= MAX_COST:
-            path = f"{where}.selectors[{index}].cel.expression"
-            found.append(_Selector(subject, path, program))
+            found.append(_Selector(index, program))
     return found
 
 
@@ -105,7 +148,7 @@ def _evaluate(
     selectors: Sequence[_Selector],
     devices: Sequence[_Device],
     deadline: Callable[[], Deadline],
-) -> Iterator[LintWarning]:
+) -> Iterator[tuple[Code, _Selector, str]]:
     count = 0
     try:
         for device in devices:
@@ -125,7 +168,7 @@ def _evaluate(
             message = f"matches 0 of {evaluated} devices{_hints(selector)}"
         else:
             continue
-        yield LintWarning(code, selector.subject, selector.path, message)
+        yield code, selector, message
 
 
 def _evaluate_device(selectors: Iterable[_Selector], device: _Device, deadline: Deadline) -> None:

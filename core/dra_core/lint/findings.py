@@ -3,8 +3,9 @@
 from __future__ import annotations
 
 import difflib
-from collections.abc import Callable, Iterable, Iterator, Mapping, Sequence
+from collections.abc import Callable, Collection, Iterable, Iterator, Mapping, Sequence
 from dataclasses import dataclass
+from functools import cache
 from typing import Any, Final
 
 from dra_core import wire
@@ -12,23 +13,25 @@ from dra_core.cel import Deadline
 from dra_core.claims import parameter_policy
 from dra_core.claims.parameter_shapes import Shape
 from dra_core.errors import InvalidObject, InvalidValue
-from dra_core.lint import device_selectors, parameters
+from dra_core.lint import custom_resources, device_selectors, parameters
 from dra_core.lint import objects as rules
 from dra_core.lint import pods as pod_lint
 from dra_core.lint.codes import Code
-from dra_core.lint.references import References
+from dra_core.lint.references import References, generated_templates
+from dra_core.lint.tree import Nearest, Source, Tree
+from dra_core.model.objects import empty_map
 from dra_core.schema.servers import Server
 from dra_core.validation import gates, objects, pods
 from dra_core.validation.claims import ADMIN_LABEL
 from dra_core.validation.unknown_fields import without_unknown
 from dra_core.wire import JSON, dropped_fields
-from dra_core.wire.versions import GROUP, VERSIONS
+from dra_core.wire.versions import GROUP, VERSIONS, version_of
 
 #: Maximum seconds for evaluating all selectors on all devices.
 _SELECTOR_SECONDS: Final = 10.0
-
-
 _NOT_VALIDATED: Final = "ResourcePoolStatusRequest"
+#: Who turns these on before Kubernetes 1.37 has also enabled the version with DeviceTaintRules.
+_RULE_GATES: Final = ("DRADeviceTaints", "DRADeviceTaintRules")
 
 
 @dataclass(frozen=True, slots=True)
@@ -36,15 +39,30 @@ class Finding:
     """An error or a warning.
 
     For an error, ``type`` is the error type that the API server would report. ``index`` is the
-    position of the object among those checked, or None for a warning about several objects.
+    position of the object among those checked; for a pool, that of one of its slices.
     """
 
     level: str
-    index: int | None
+    index: int
     object: str
     field: str
     type: str
     message: str
+
+
+@dataclass(frozen=True, slots=True)
+class Target:
+    """The cluster for which the objects are meant."""
+
+    server: Server
+    #: Returns the schema in the CustomResourceDefinition of one of dragoman's kinds.
+    schema_of: Callable[[str], custom_resources.Schema]
+    #: The parameters of drivers, besides those whose admission policies are among the objects.
+    shapes: Mapping[str, Shape] = empty_map()
+    #: The alpha and beta versions of resource.k8s.io that the server serves.
+    enabled: Collection[str] = ()
+    #: The namespace of objects without one, if it is known.
+    namespace: str = ""
 
 
 def is_dra_object(data: Mapping[str, Any]) -> bool:
@@ -57,34 +75,64 @@ def is_dra_object(data: Mapping[str, Any]) -> bool:
     return bool(misspelt) and str(data.get("kind")) in VERSIONS
 
 
+def is_checked(data: Mapping[str, Any]) -> bool:
+    """Returns whether the object has to do with devices. The others count as skipped."""
+    return is_dra_object(data) or bool(custom_resources.kind_of(data)) or pod_lint.uses_claims(data)
+
+
 def find(
     data: Sequence[Mapping[str, Any]],
-    target: Server,
+    sources: Sequence[Source],
+    target: Target,
     clock: Callable[[], float],
-    shapes: Mapping[str, Shape] | None = None,
 ) -> list[Finding]:
-    """``clock`` returns seconds, and limits the time for evaluating selectors.
+    """Returns the findings in the order of the objects. ``sources`` has the file of each.
 
-    ``shapes`` describe the parameters of drivers, as do their admission policies in ``data``.
+    ``clock`` returns seconds, and limits the time for evaluating selectors.
     """
     findings, described = _policies(data)
-    described |= shapes or {}
-    values: list[wire.AnyObject] = []
-    admin = frozenset(_admin_namespaces(data))
+    described |= target.shapes
+    data = [_in_namespace(obj, target.namespace) for obj in data]
+    values: dict[int, wire.AnyObject] = {}
+    namespaces, schema_of = _namespaces(data, sources), cache(target.schema_of)
     for index, obj in enumerate(data):
-        found, value = _checked(index, obj, target, admin)
-        findings += found
-        if value is not None:
-            values.append(value)
-            findings += [
-                Finding("error", index, _name(obj), field, Code.INVALID_PARAMETERS, message)
-                for field, message in parameters.problems(value, described)
-            ]
-    indices = {_name(obj): index for index, obj in enumerate(data)}
-    return findings + [
-        Finding("warning", indices.get(w.subject), w.subject, w.field, w.code, w.message)
-        for w in _warnings(data, values, clock)
-    ]
+        errors: Iterable[custom_resources.Error] = ()
+        if is_dra_object(obj):
+            admin = _allows_admin(obj, sources[index], namespaces)
+            found, value = _checked(index, obj, target, admin=admin)
+            findings += found
+            if value is not None:
+                values[index] = value
+                refused = parameters.problems(value, described)
+                errors = ((at, Code.INVALID_PARAMETERS, message) for at, message in refused)
+        elif kind := custom_resources.kind_of(obj):
+            errors = custom_resources.errors(obj, kind, schema_of(kind), target.server)
+        else:
+            errors = _pod_errors(obj, target.server)
+        findings += [Finding("error", index, _name(obj), *error) for error in errors]
+    findings += _warnings(data, sources, values, clock)
+    return sorted(dict.fromkeys(findings), key=lambda finding: finding.index)
+
+
+def _in_namespace(obj: Mapping[str, Any], namespace: str) -> Mapping[str, Any]:
+    metadata = obj.get("metadata")
+    if not namespace or not isinstance(metadata, Mapping) or metadata.get("namespace"):
+        return obj
+    needs = obj.get("kind") in ("ResourceClaim", "ResourceClaimTemplate") or pod_lint.uses_claims(
+        obj
+    )
+    return {**obj, "metadata": {**metadata, "namespace": namespace}} if needs else obj
+
+
+def _pod_errors(obj: Mapping[str, Any], server: Server) -> Iterator[custom_resources.Error]:
+    for path, part in pod_lint.parts(obj):
+        known, unknown = without_unknown(part, server)
+        yield from ((_moved(p.field, path), Code.UNKNOWN_FIELD, p.detail) for p in unknown)
+        yield from ((_moved(p.field, path), p.type.value, p.detail) for p in pods.validate(known))
+
+
+def _moved(at: str, spec: str) -> str:
+    return spec + at.removeprefix("spec") if at.startswith("spec") else at
 
 
 def _policies(data: Sequence[Mapping[str, Any]]) -> tuple[list[Finding], dict[str, Shape]]:
@@ -101,53 +149,86 @@ def _policies(data: Sequence[Mapping[str, Any]]) -> tuple[list[Finding], dict[st
 
 
 def _warnings(
-    data: Sequence[Mapping[str, Any]], values: Sequence[wire.AnyObject], clock: Callable[[], float]
-) -> Iterator[rules.LintWarning]:
+    data: Sequence[Mapping[str, Any]],
+    sources: Sequence[Source],
+    by_index: Mapping[int, wire.AnyObject],
+    clock: Callable[[], float],
+) -> Iterator[Finding]:
+    values, indices = list(by_index.values()), {id(v): index for index, v in by_index.items()}
+    tree = Tree(values, [sources[index] for index in by_index])
+    found = list(rules.warnings(values, tree))
     until = clock() + _SELECTOR_SECONDS
-    plain = [d for d in data if (d.get("apiVersion"), d.get("kind")) == ("v1", "Pod")]
-    yield from rules.warnings(values)
-    yield from device_selectors.warnings(values, lambda: Deadline(clock, until))
-    yield from pod_lint.warnings(plain, values)
-    references = References(values)
-    for obj in data:
-        path, spec, _ = pods.decode(obj)
+    for w in (*found, *device_selectors.warnings(values, lambda: Deadline(clock, until), tree)):
+        yield Finding("warning", indices[id(w.item)], w.subject, w.field, w.code, w.message)
+    references = References(values, tree, set(generated_templates(data)))
+    for index, obj in enumerate(data):
         namespace = str(_mapping(obj.get("metadata")).get("namespace") or "")
-        yield from references.warnings(_name(obj), namespace, str(path), spec)
+        for place, part in () if is_dra_object(obj) else pod_lint.parts(obj):
+            path, spec, _ = pods.decode(part)
+            for code, at, text in references.warnings(spec, namespace, sources[index]):
+                yield Finding(
+                    "warning", index, _name(obj), _moved(f"{path}.{at}", place), code, text
+                )
 
 
-def _admin_namespaces(data: Iterable[Mapping[str, Any]]) -> Iterator[str]:
-    for obj in data:
+def _namespaces(data: Sequence[Mapping[str, Any]], sources: Sequence[Source]) -> Nearest[bool]:
+    """Returns, by name, whether a Namespace allows ``adminAccess``."""
+    found = Nearest[bool]()
+    for obj, source in zip(data, sources, strict=True):
         if (obj.get("apiVersion"), obj.get("kind")) == ("v1", "Namespace"):
             metadata = _mapping(obj.get("metadata"))
-            if _mapping(metadata.get("labels")).get(ADMIN_LABEL) == "true":
-                yield str(metadata.get("name"))
+            allows = _mapping(metadata.get("labels")).get(ADMIN_LABEL) == "true"
+            found.add(str(metadata.get("name")), source, allows)
+    return found
+
+
+def _allows_admin(obj: Mapping[str, Any], source: Source, namespaces: Nearest[bool]) -> bool:
+    """A Namespace that is not in a tree may have the label."""
+    name = _mapping(obj.get("metadata")).get("namespace") or ("" if source.in_tree else "default")
+    _, found = namespaces.find(str(name), source)
+    return any(found) if found else source.in_tree
+
+
+def _not_served(kind: str, version: str, target: Target) -> str:
+    """Returns a message if the server has this version, but does not serve it by default."""
+    server = target.server
+    newest = server.api_versions(kind)[0]
+    only_with_gate = newest != "v1" and any(server.gates.get(gate) for gate in _RULE_GATES)
+    if version == "v1" or version in target.enabled or only_with_gate:
+        return ""
+    return (
+        f"Kubernetes 1.{server.minor} does not serve {GROUP}/{version} by default; "
+        f"{f'use {GROUP}/v1, or ' * (newest == 'v1')}enable it with --runtime-config"
+    )
 
 
 def _checked(
-    index: int, obj: Mapping[str, Any], target: Server, admin: frozenset[str]
+    index: int, obj: Mapping[str, Any], cluster: Target, *, admin: bool
 ) -> tuple[list[Finding], wire.AnyObject | None]:
-    name = _name(obj)
+    name, kind, target = _name(obj), str(obj.get("kind")), cluster.server
 
     def finding(level: str, field: str, kind: str, message: str) -> Finding:
         return Finding(level, index, name, field, kind, message)
 
+    try:
+        version = version_of(obj)
+    except InvalidObject as error:  # its fields are those of another version
+        at = "apiVersion" if kind in VERSIONS else "kind"
+        return [finding("error", at, Code.UNDECODABLE, str(error).removeprefix(f"{at} "))], None
     known, unknown = without_unknown(obj, target)
     found = [finding("error", p.field, Code.UNKNOWN_FIELD, p.detail) for p in unknown]
-    if not is_dra_object(known):
-        wrong = pods.validate(known)
-        return found + [finding("error", p.field, p.type.value, p.detail) for p in wrong], None
-    kind, api = str(known.get("kind")), str(known.get("apiVersion"))
-    served = target.api_versions(kind)
-    if api in (f"{GROUP}/{version}" for version in VERSIONS.get(kind, ()) if version not in served):
+    if version not in (served := target.api_versions(kind)):
+        api = f"{GROUP}/{version}"
         detail = f"Kubernetes 1.{target.minor} has no {kind} in {api}; use {GROUP}/{served[0]}"
         return [*found, finding("error", "apiVersion", Code.UNDECODABLE, detail)], None
+    if detail := _not_served(kind, version, cluster):
+        found.append(finding("warning", "apiVersion", Code.VERSION_NOT_SERVED, detail))
     try:
         data = wire.to_v1(known)
         if wrong := gates.wrong_types(kind, data, server=target):
             found += [finding("error", p.field, Code.UNDECODABLE, p.detail) for p in wrong]
             return found, None
-        namespace = _mapping(data.get("metadata")).get("namespace") or "default"
-        problems = objects.validate_create(data, target, admin_namespace=namespace in admin)
+        problems = objects.validate_create(data, target, admin_namespace=admin)
         kept = gates.drop_disabled(kind, data, None, target)
     except InvalidObject as error:
         return [*found, finding("error", "", Code.UNDECODABLE, str(error))], None

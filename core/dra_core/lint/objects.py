@@ -1,17 +1,20 @@
 """Warnings about objects that are valid but probably wrong, alone or in combination.
 
 Some checks compare objects of two kinds, e.g. DeviceClasses with ResourceSlices. These checks run
-only if the input has objects of both kinds.
+only if the input has objects of both kinds that belong together: see :mod:`dra_core.lint.tree`.
 """
 
 from __future__ import annotations
 
 import re
-from collections.abc import Iterable, Iterator, Mapping, Sequence
+from collections.abc import Iterator, Sequence
 from dataclasses import dataclass
 from typing import Final, NamedTuple
 
+from dra_core.errors import listed
+from dra_core.lint import typos
 from dra_core.lint.codes import Code
+from dra_core.lint.tree import Source, Tree
 from dra_core.model.claims import Claim, ClaimTemplate
 from dra_core.model.devices import Device
 from dra_core.model.requests import DeviceClaim, DeviceClass, ExactRequest
@@ -30,9 +33,13 @@ class LintWarning:
     subject: str
     field: str
     message: str
+    #: The object in whose file the warning belongs.
+    item: AnyObject
 
 
-class _Finding(NamedTuple):
+class Remark(NamedTuple):
+    """A warning about a field of the object at hand."""
+
     code: Code
     field: str
     message: str
@@ -44,35 +51,34 @@ _MAX_TOLERATIONS: Final = 16
 DRIVER_ONLY: Final = re.compile(r"""\s*device\.driver\s*==\s*(['"])([a-z0-9.-]+)\1\s*""")
 
 
-def warnings(objects: Sequence[AnyObject]) -> Iterator[LintWarning]:
-    for about, found in _checks(objects):
+def warnings(objects: Sequence[AnyObject], tree: Tree | None = None) -> Iterator[LintWarning]:
+    for item, about, found in _checks(objects, tree or Tree(objects)):
         for code, field, message in found:
-            yield LintWarning(code, about, field, message)
+            yield LintWarning(code, about, field, message, item)
 
 
-def _checks(objects: Sequence[AnyObject]) -> Iterator[tuple[str, Iterator[_Finding]]]:
+def _checks(
+    objects: Sequence[AnyObject], tree: Tree
+) -> Iterator[tuple[AnyObject, str, Iterator[Remark]]]:
     slices = [o for o in objects if isinstance(o, ResourceSlice)]
-    states = pool_states(slices)
-    drivers: set[str] = {state.driver for state in states}
-    for state in states:
-        problems = (_Finding(Code.INVALID_POOL, "spec.pool", problem) for problem in state.problems)
-        yield f"pool {state.name} of driver {state.driver}", problems
-    for driver in sorted(drivers):
-        yield f"driver {driver}", _driver(driver)
-    for item in slices:
-        for index, device in enumerate(item.spec.devices):
-            found = _device(f"spec.devices[{index}]", device, item.spec.driver)
-            yield f"ResourceSlice {item.metadata.name}", found
-    classes = {o.metadata.name: o for o in objects if isinstance(o, DeviceClass)}
-    for name, device_class in classes.items() if drivers else ():
-        yield f"DeviceClass {name}", _class(device_class, drivers)
-    taints, published = _all_taints(objects), _published(slices)
-    for item_ in objects:
-        if isinstance(item_, DeviceTaintRule):
-            yield f"DeviceTaintRule {item_.metadata.name}", _rule(item_)
-        elif isinstance(item_, Claim | ClaimTemplate):
-            about, where, spec = devices_of(item_)
-            yield about, _claim(where, spec, classes, taints, published)
+    for state in (state for pool in tree.pools(slices) for state in pool_states(pool)):
+        problems = (Remark(Code.INVALID_POOL, "spec.pool", problem) for problem in state.problems)
+        yield state.slices[0], f"pool {state.name} of driver {state.driver}", problems
+    for first in {(tree.source(s), s.spec.driver): s for s in reversed(slices)}.values():
+        yield first, f"driver {first.spec.driver}", _driver(first.spec.driver)
+    for item in objects:
+        name, source = item.metadata.name, tree.source(item)
+        if isinstance(item, ResourceSlice):
+            for index, device in enumerate(item.spec.devices):
+                found = _device(f"spec.devices[{index}]", device, item.spec.driver)
+                yield item, f"ResourceSlice {name}", found
+        elif isinstance(item, DeviceClass):
+            yield item, f"DeviceClass {name}", _class(item, tree.published(source).drivers)
+        elif isinstance(item, DeviceTaintRule):
+            yield item, f"DeviceTaintRule {name}", _rule(item)
+        else:
+            about, where, spec = devices_of(item)
+            yield item, about, _claim(where, spec, tree, source)
 
 
 def subject(kind: str, namespace: str, name: str) -> str:
@@ -88,33 +94,33 @@ def devices_of(item: Claim | ClaimTemplate) -> tuple[str, str, DeviceClaim]:
     return subject("ResourceClaimTemplate", namespace, name), "spec.spec.devices", claim
 
 
-def _rule(rule: DeviceTaintRule) -> Iterator[_Finding]:
+def _rule(rule: DeviceTaintRule) -> Iterator[Remark]:
     selector = rule.spec.selector
     if selector is None or rule.spec.taint.known_effect is not Effect.NO_EXECUTE:
         return
     if selection(rule.spec) == (None, None, None):
         why = "has all: true" if selector.all else "is empty"
-        yield _Finding(
+        yield Remark(
             Code.TAINTS_EVERY_DEVICE,
             "spec.deviceSelector",
             f"{why}, so NoExecute evicts all pods with devices; set driver, pool or device",
         )
 
 
-def _driver(name: str) -> Iterator[_Finding]:
+def _driver(name: str) -> Iterator[Remark]:
     if "." not in name:
         rule = "should end in a DNS domain of the vendor"
-        yield _Finding(Code.VENDOR_DOMAIN, "spec.driver", f"{rule}, e.g. 'gpu.example.com'")
+        yield Remark(Code.VENDOR_DOMAIN, "spec.driver", f"{rule}, e.g. 'gpu.example.com'")
     if name != name.lower():
-        yield _Finding(Code.LOWER_CASE, "spec.driver", "should use only lower case characters")
+        yield Remark(Code.LOWER_CASE, "spec.driver", "should use only lower case characters")
 
 
-def _device(where: str, device: Device, driver: str) -> Iterator[_Finding]:
+def _device(where: str, device: Device, driver: str) -> Iterator[Remark]:
     for kind, named in (("attributes", device.attributes), ("capacity", device.capacity)):
         for name in named:
             short = name.removeprefix(f"{driver}/")
             if short != name and short in named:
-                yield _Finding(
+                yield Remark(
                     Code.SHADOWED_NAME,
                     f"{where}.{kind}[{name}]",
                     f"{name!r} and {short!r} are the same name, because the domain defaults to the "
@@ -125,11 +131,11 @@ def _device(where: str, device: Device, driver: str) -> Iterator[_Finding]:
         span = capacity.request_policy.valid_range if capacity.request_policy else None
         if span and span.minimum is not None and span.minimum.sign() < 0:
             field = f"{where}.capacity[{name}].requestPolicy.validRange.min"
-            yield _Finding(Code.NEGATIVE_MINIMUM, field, f"{span.minimum} must be 0 or more")
+            yield Remark(Code.NEGATIVE_MINIMUM, field, f"{span.minimum} must be 0 or more")
     # It also requires exactly one node selector term; servers check that only in the slice's spec.
     terms = device.node_selector.terms if device.node_selector else ()
     if len(terms) > 1:
-        yield _Finding(
+        yield Remark(
             Code.SEVERAL_TERMS,
             f"{where}.nodeSelector.nodeSelectorTerms",
             f"has {len(terms)} terms, but the API allows only one; Kubernetes up to 1.37 does not "
@@ -138,7 +144,7 @@ def _device(where: str, device: Device, driver: str) -> Iterator[_Finding]:
     for resource in device.node_allocatable:
         if resource not in device.node_allocatable_136:
             continue
-        yield _Finding(
+        yield Remark(
             Code.COUNTED_TWICE,
             f"{where}.nodeAllocatableResources[{resource}]",
             f"{resource} is set here for Kubernetes 1.37 and in nodeAllocatableResourceMappings "
@@ -146,11 +152,11 @@ def _device(where: str, device: Device, driver: str) -> Iterator[_Finding]:
         )
 
 
-def _class(device_class: DeviceClass, drivers: set[str]) -> Iterator[_Finding]:
+def _class(device_class: DeviceClass, drivers: frozenset[str]) -> Iterator[Remark]:
     for index, selector in enumerate(device_class.spec.selectors):
         match = DRIVER_ONLY.fullmatch(selector.expression or "")
-        if match and match[2] not in drivers:
-            yield _Finding(
+        if match and drivers and match[2] not in drivers:
+            yield Remark(
                 Code.CLASS_WITHOUT_DEVICES,
                 f"spec.selectors[{index}].cel.expression",
                 f"no ResourceSlice has driver {match[2]!r}; the drivers are: "
@@ -158,43 +164,27 @@ def _class(device_class: DeviceClass, drivers: set[str]) -> Iterator[_Finding]:
             )
 
 
-def _all_taints(objects: Iterable[AnyObject]) -> list[DeviceTaint]:
-    found: list[DeviceTaint] = []
-    for item in objects:
-        if isinstance(item, ResourceSlice):
-            found += [taint for device in item.spec.devices for taint in device.taints]
-        elif isinstance(item, DeviceTaintRule):
-            found.append(item.spec.taint)
-    return found
+def _class_name(name: str, tree: Tree, source: Source) -> str:
+    """Returns what is wrong with the name. A class that is not given may come with its driver."""
+    if not name or name in tree.class_names:
+        return ""
+    if meant := typos.meant(name, tree.class_names):
+        return f"{name!r} is not one of the given DeviceClasses; did you mean {meant!r}?"
+    if known := tree.classes_of_cluster(source):
+        return f"{name!r} is not one of the cluster's DeviceClasses: {listed(sorted(known), 10)}"
+    return ""
 
 
-def _published(slices: Iterable[ResourceSlice]) -> frozenset[str]:
-    return frozenset(
-        name if "/" in name else f"{item.spec.driver}/{name}"
-        for item in slices
-        for device in item.spec.devices
-        for name in device.attributes
-    )
-
-
-def _claim(
-    where: str,
-    spec: DeviceClaim,
-    classes: Mapping[str, DeviceClass],
-    taints: Sequence[DeviceTaint],
-    published: frozenset[str],
-) -> Iterator[_Finding]:
+def _claim(where: str, spec: DeviceClaim, tree: Tree, source: Source) -> Iterator[Remark]:
+    published = tree.published(source)
+    # In a tree, a rule beside a claim does not tell which taints the drivers set.
+    taints = published.taints if published.slices or not source.in_tree else ()
     for place, request in requests_of(where, spec):
-        if classes and request.device_class_name not in classes:
-            yield _Finding(
-                Code.UNKNOWN_CLASS,
-                f"{place}.deviceClassName",
-                f"{request.device_class_name!r} is not one of the given DeviceClasses: "
-                f"{', '.join(sorted(classes))}",
-            )
+        if text := _class_name(request.device_class_name, tree, source):
+            yield Remark(Code.UNKNOWN_CLASS, f"{place}.deviceClassName", text)
         count = len(request.tolerations)
         if count > _MAX_TOLERATIONS:
-            yield _Finding(
+            yield Remark(
                 Code.MANY_TOLERATIONS,
                 f"{place}.tolerations",
                 f"has {count} items, but the API allows only {_MAX_TOLERATIONS}; Kubernetes up to "
@@ -203,8 +193,8 @@ def _claim(
         for index, toleration in enumerate(request.tolerations):
             yield from _toleration(f"{place}.tolerations[{index}]", toleration, taints)
         for index, derived in enumerate(request.derived_attributes):
-            if derived.name in published:
-                yield _Finding(
+            if derived.name in tree.examples(source).attributes:
+                yield Remark(
                     Code.SHADOWED_NAME,
                     f"{place}.derivedAttributes[{index}].name",
                     f"{derived.name!r} is also an attribute that a driver publishes; use another "
@@ -223,17 +213,17 @@ def requests_of(where: str, spec: DeviceClaim) -> Iterator[tuple[str, ExactReque
 
 def _toleration(
     where: str, toleration: DeviceToleration, taints: Sequence[DeviceTaint]
-) -> Iterator[_Finding]:
+) -> Iterator[Remark]:
     if toleration.toleration_seconds is not None and toleration.effect != "NoExecute":
         field = f"{where}.tolerationSeconds"
-        yield _Finding(Code.IGNORED_SECONDS, field, "has no meaning without effect NoExecute")
+        yield Remark(Code.IGNORED_SECONDS, field, "has no meaning without effect NoExecute")
     if toleration.effect == Effect.NONE.value:
         rule = "taints with effect None need no toleration: use NoSchedule or NoExecute"
-        yield _Finding(Code.NO_EFFECT, f"{where}.effect", f"{rule}, or remove the field")
+        yield Remark(Code.NO_EFFECT, f"{where}.effect", f"{rule}, or remove the field")
     if not toleration.key and toleration.operator != "Exists":
-        yield _Finding(Code.EMPTY_KEY, where, "an empty key needs operator Exists")
+        yield Remark(Code.EMPTY_KEY, where, "an empty key needs operator Exists")
     elif taints and not any(tolerates(toleration, taint) for taint in taints):
         known = sorted({f"{t.key}={t.value}:{t.effect}" for t in taints})
-        yield _Finding(
+        yield Remark(
             Code.TOLERATES_NOTHING, where, f"matches none of the given taints: {', '.join(known)}"
         )

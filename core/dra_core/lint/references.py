@@ -1,78 +1,155 @@
-"""Warnings about pods that name a claim, a template or a request that does not exist."""
+"""Warnings about the claims of pods: names that do not exist, and resources requested twice.
+
+A device may need cpu, memory or hugepages of its node (``nodeAllocatableResources``). The scheduler
+adds this need to the requests of the containers. A workload that moves to such devices but keeps
+its old requests reserves the same CPUs twice. That is found only if the input has the driver's
+ResourceSlices, and a DeviceClass whose selector tests nothing but the driver name.
+"""
 
 from __future__ import annotations
 
 import difflib
-from collections.abc import Collection, Iterator, Mapping, Sequence
+from collections import defaultdict
+from collections.abc import Collection, Iterable, Iterator, Mapping, Sequence
 from typing import Any, Final
 
+from dra_core.lint import typos
 from dra_core.lint.codes import Code
-from dra_core.lint.objects import LintWarning, devices_of
+from dra_core.lint.objects import DRIVER_ONLY, Remark, devices_of, requests_of
+from dra_core.lint.tree import Nearest, Source, Tree
 from dra_core.model.claims import Claim, ClaimTemplate
 from dra_core.wire import AnyObject
 
-_FIELDS: Final = {Claim: "resourceClaimName", ClaimTemplate: "resourceClaimTemplateName"}
-#: Comparing each missing name with all claims of a large namespace would take minutes.
-_COMPARED_MAX: Final = 100
+_CLAIM, _TEMPLATE = "resourceClaimName", "resourceClaimTemplateName"
+_KINDS: Final = {_CLAIM: "ResourceClaim", _TEMPLATE: "ResourceClaimTemplate"}
+_Named = Claim | ClaimTemplate
 
 
 class References:
-    """Checks for pods that refer to a claim, template or request that does not exist.
+    """Checks the claims, templates and requests that pods name.
 
-    References to claims are checked only if the input has a claim in the pod's namespace, or one
-    with that name in another namespace. The same applies to templates.
+    A name is missed only if the input has others of its kind in the pod's namespace, or has that
+    name in another namespace. ``generated`` are the names of templates that controllers create.
     """
 
-    def __init__(self, objects: Sequence[AnyObject]) -> None:
-        #: Names of requests, by the pod's field and namespace, and then by the value of the field.
-        self._requests: dict[tuple[str, str], dict[str, list[str]]] = {}
-        #: The namespace of a claim or template, by the pod's field and its value.
-        self._namespaces: dict[tuple[str, str], str] = {}
+    def __init__(
+        self, objects: Sequence[AnyObject], tree: Tree, generated: Collection[str] = ()
+    ) -> None:
+        self._tree, self._generated = tree, generated
+        #: By the pod's field, its value, and the namespace; None stands for each namespace.
+        self._named = Nearest[_Named]()
+        #: Names, by group of files, the pod's field and namespace.
+        self._names: dict[tuple[object, str, str], set[str]] = defaultdict(set)
         for item in objects:
-            if isinstance(item, Claim | ClaimTemplate):
-                key = _FIELDS[type(item)], item.metadata.namespace
-                names = [request.name for request in devices_of(item)[2].requests]
-                self._requests.setdefault(key, {})[item.metadata.name] = names
-                self._namespaces[key[0], item.metadata.name] = item.metadata.namespace
+            if isinstance(item, _Named):
+                field, source = _CLAIM if isinstance(item, Claim) else _TEMPLATE, tree.source(item)
+                name, namespace = item.metadata.name, item.metadata.namespace
+                self._named.add((field, name, namespace), source, item)
+                self._named.add((field, name, None), source, item)
+                self._names[source.group, field, namespace].add(name)
 
-    def warnings(
-        self, about: str, namespace: str, path: str, spec: Mapping[str, Any]
-    ) -> Iterator[LintWarning]:
-        """Yields a warning for each missing claim, template or request that a pod spec names.
-
-        ``about`` names the object that contains the spec, and ``path`` is the spec's field path.
-        """
-        requests: dict[str, list[str]] = {}
+    def warnings(self, spec: Mapping[str, Any], namespace: str, source: Source) -> Iterator[Remark]:
+        """Yields the warnings about a decoded pod spec, with paths from that spec."""
+        claims: dict[str, Sequence[_Named]] = {}
         for number, entry in enumerate(spec.get("resourceClaims", ())):
-            for field in _FIELDS.values():
-                name, known = entry.get(field), self._requests.get((field, namespace), {})
-                at = f"{path}.resourceClaims[{number}].{field}"
-                if name in known:
-                    requests[entry.get("name")] = known[name]
-                elif namespace and (other := self._namespaces.get((field, name))):
-                    text = f"{name!r} is in namespace {other!r}, but the pod is in {namespace!r}"
-                    yield LintWarning(Code.UNKNOWN_CLAIM, about, at, text)
-                elif name and known:
-                    text = f"{name!r} is not in the given files{_hint(name, known)}"
-                    yield LintWarning(Code.UNKNOWN_CLAIM, about, at, text)
-        for at, claim, request in _used_requests(spec):
-            if claim in requests and request not in requests[claim]:
-                text = (
-                    f"claim {claim!r} has no request {request!r}{_hint(request, requests[claim])}"
+            for field in filter(entry.get, _KINDS):
+                found, text = self._resolve(field, entry[field], namespace, source)
+                if text:
+                    yield Remark(Code.UNKNOWN_CLAIM, f"resourceClaims[{number}].{field}", text)
+                elif 0 < len(found) <= typos.COMPARED_MAX:
+                    claims[entry.get("name")] = found
+        for field in ("initContainers", "containers"):
+            for number, container in enumerate(spec.get(field, ())):
+                at, resources = f"{field}[{number}].resources", container["resources"]
+                yield from _requests(at, resources.get("claims", ()), claims)
+                if field == "containers":
+                    yield from self._counted_twice(at, resources, claims, source)
+
+    def _find(
+        self, field: str, name: str, namespace: str, source: Source
+    ) -> tuple[int, Sequence[_Named]]:
+        """An object without a namespace gets that of ``kubectl --namespace``, or of kustomize."""
+        spaces = (namespace, "") if namespace else ("", None)
+        found = (self._named.find((field, name, space), source) for space in spaces)
+        return max(found, key=lambda pair: pair[0])
+
+    def _resolve(
+        self, field: str, name: str, namespace: str, source: Source
+    ) -> tuple[Sequence[_Named], str]:
+        """Returns the objects that the name can mean, or else what is wrong with it."""
+        if field == _TEMPLATE and name in self._generated:
+            return (), ""
+        other = _CLAIM if field == _TEMPLATE else _TEMPLATE
+        near, found = self._find(field, name, namespace, source)
+        beside = len(source.path) - 1 if source.in_tree else 0
+        if near >= beside:
+            return found, ""
+        if self._find(other, name, namespace, source)[0] > near:
+            return (), f"{name!r} is a {_KINDS[other]}, not a {_KINDS[field]}; use {other}"
+        return found, "" if found else self._missing(field, name, namespace, source, beside)
+
+    def _missing(self, field: str, name: str, namespace: str, source: Source, beside: int) -> str:
+        near, found = self._named.find((field, name, None), source)
+        if near >= beside:
+            space = found[0].metadata.namespace
+            return f"{name!r} is in namespace {space!r}, but the pod is in {namespace!r}"
+        known = self._names.get((source.group, field, namespace), set())
+        if known and (not source.in_tree or typos.meant(name, known)):
+            return f"{name!r} is not in the given files{_hint(name, known)}"
+        return ""
+
+    def _counted_twice(
+        self,
+        at: str,
+        resources: Mapping[str, Any],
+        claims: Mapping[str, Sequence[_Named]],
+        source: Source,
+    ) -> Iterator[Remark]:
+        requested = {*resources.get("requests", ()), *resources.get("limits", ())}
+        for name in (used.get("name", "") for used in resources.get("claims", ())):
+            needs = [self._needs(claim, source) for claim in claims.get(name, ())]
+            for resource in sorted(requested.intersection(*needs)) if needs else ():
+                field = "requests" if resource in resources.get("requests", ()) else "limits"
+                yield Remark(
+                    Code.COUNTED_TWICE,
+                    f"{at}.{field}[{resource}]",
+                    f"claim {name!r} already requests {resource}; request here only what the "
+                    "container needs in addition",
                 )
-                yield LintWarning(Code.UNKNOWN_REQUEST, about, f"{path}.{at}", text)
+
+    def _needs(self, claim: _Named, source: Source) -> set[str]:
+        """Returns the resources of the node, such as cpu, that the devices of a claim need."""
+        by_driver, found = self._tree.examples(source).node_resources, set[str]()
+        for _, request in requests_of("", devices_of(claim)[2]):
+            device_class = self._tree.device_class(request.device_class_name, source)
+            for selector in device_class.spec.selectors if device_class else ():
+                if match := DRIVER_ONLY.fullmatch(selector.expression or ""):
+                    found |= by_driver.get(match[2], set())
+        return found
 
 
-def _used_requests(spec: Mapping[str, Any]) -> Iterator[tuple[str, str, str]]:
-    for field in ("initContainers", "containers"):
-        for i, container in enumerate(spec.get(field, ())):
-            for j, used in enumerate(container["resources"].get("claims", ())):
-                if "request" in used:
-                    at = f"{field}[{i}].resources.claims[{j}].request"
-                    yield at, used.get("name", ""), used["request"]
+def generated_templates(data: Iterable[Mapping[str, Any]]) -> Iterator[str]:
+    """Yields the names of templates that custom resources ask for, as a ComputeDomain does."""
+    for obj in data:
+        spec = obj.get("spec")
+        for part in (spec, *spec.values()) if isinstance(spec, Mapping) else ():
+            template = part.get("resourceClaimTemplate") if isinstance(part, Mapping) else None
+            if isinstance(template, Mapping):
+                yield str(template.get("name"))
+
+
+def _requests(
+    at: str, used: Iterable[Mapping[str, str]], claims: Mapping[str, Sequence[_Named]]
+) -> Iterator[Remark]:
+    for number, entry in enumerate(used):
+        claim, request = entry.get("name", ""), entry.get("request")
+        known = {r.name for item in claims.get(claim, ()) for r in devices_of(item)[2].requests}
+        if request and claim in claims and request not in known:
+            text = f"claim {claim!r} has no request {request!r}{_hint(request, known)}"
+            yield Remark(Code.UNKNOWN_REQUEST, f"{at}.claims[{number}].request", text)
 
 
 def _hint(name: str, known: Collection[str]) -> str:
-    if len(known) > _COMPARED_MAX:
+    if len(known) > typos.COMPARED_MAX:
         return ""
     return "".join(f"; did you mean {n!r}?" for n in difflib.get_close_matches(name, known, 1))

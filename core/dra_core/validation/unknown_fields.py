@@ -91,7 +91,7 @@ class _Walk:
             elif isinstance(shape, pods.Part) and not _is_about_claims(name, shape):
                 yield name, item
             else:
-                self.unknown[str(path.child(name))] = _detail(name, shape)
+                self.unknown[str(path.child(name))] = _detail(name, shape, path)
 
 
 def _is_about_claims(name: str, part: pods.Part) -> bool:
@@ -108,13 +108,15 @@ def _v1beta1(shape: Struct) -> Struct:
     return shape
 
 
-def _detail(name: str, shape: Struct) -> str:
+def _detail(name: str, shape: Struct, path: Path) -> str:
     below = (
         f"{outer}.{name}"
         for outer, field in shape.fields.items()
         if isinstance(field.shape, Struct) and name in field.shape.fields
     )
     similar = next(below, None) or _nearest(name, shape.fields, 0.6)
+    if similar and f".{path.child(name)}".endswith(f".{similar}"):  # it would read as the same
+        similar = str(path.child(similar))
     return f"unknown field, did you mean {similar!r}?" if similar else "unknown field"
 
 

@@ -36,5 +36,9 @@ rules:
   - apiGroups: [coordination.k8s.io]
     resources: [leases]
     verbs: [list]
+  # For `dra doctor`: objects that wait for the operator.
+  - apiGroups: [dragoman.internal]
+    resources: [devicemaintenances, devicerepairpolicies]
+    verbs: [list]
   - nonResourceURLs: [/metrics]
     verbs: [get]

@@ -7,9 +7,11 @@ from collections.abc import Callable, Iterable, Iterator, Mapping
 from typing import TYPE_CHECKING, Any, Final
 
 from dra_core.allocation.gates import DEFAULT_OFF, default_off
+from dra_core.cluster.driver_pods import is_driver
 from dra_core.cluster.former_plugins import blocked_resource
 from dra_core.cluster.snapshot import ClusterSnapshot
 from dra_core.cluster.workloads import reduced_pod
+from dra_core.control import maintenance, repair
 from dra_core.errors import ApiForbidden, ApiNotFound
 from dra_core.schema.servers import newer_notice
 from dra_core.wire.reduced import has_claims, unhealthy
@@ -61,7 +63,7 @@ def read(
 
 
 def read_all(client: ApiClient, cluster: ClusterSnapshot, namespace: str, notice: Notice) -> None:
-    """Load devices, claims, nodes, pods with claims, and FailedPrepareDynamicResources Events.
+    """Load what ``dra doctor`` checks. Of pods, only those of drivers and those with claims.
 
     If RBAC forbids listing a kind, it is added to ``cluster.unlisted``. Pods are read before
     claims, so that no pod is missed that uses one of the claims. Raises ApiError.
@@ -72,11 +74,34 @@ def read_all(client: ApiClient, cluster: ClusterSnapshot, namespace: str, notice
         path = f"{CORE}/{kind.lower()}s"
         read_if_allowed(client, cluster, path, kind, lambda _: None, missing="", **options)
 
-    read_kind("Pod", query=_RUNNING, wanted=lambda pod: has_claims(pod) or blocked_resource(pod))
+    def is_wanted(pod: JSON) -> bool:
+        return bool(has_claims(pod) or blocked_resource(pod) or is_driver(pod))
+
+    read_kind("Pod", query=_RUNNING, wanted=is_wanted)
     read_beside_blocked(client, cluster, cluster.objects.get("Pod", {}).values())
     read_kind("Event", query=failed)
     read_devices(client, cluster, namespace, notice)
     read_kind("Node")
+    read_operator(client, cluster, notice)
+
+
+def read_operator(client: ApiClient, cluster: ClusterSnapshot, notice: Notice) -> None:
+    """Load dragoman's own objects if their CRDs are installed, and then the operator's Lease."""
+    for path, kind in (
+        (maintenance.PATH, "DeviceMaintenance"),
+        (repair.PATH, "DeviceRepairPolicy"),
+    ):
+        try:
+            cluster.add(list_objects(client, path, kind))
+        except ApiNotFound:
+            continue
+        except ApiForbidden:
+            notice(f"not allowed to list {path.rpartition('/')[2]}: the operator is not checked")
+            return
+    if cluster.objects.keys() & {"DeviceMaintenance", "DeviceRepairPolicy"}:
+        path, missing = "/apis/coordination.k8s.io/v1/leases", "a stopped operator is not noticed"
+        query = {"fieldSelector": f"metadata.name={maintenance.OPERATOR_LEASE}"}
+        read_if_allowed(client, cluster, path, "Lease", notice, missing=missing, query=query)
 
 
 def read_beside_blocked(client: ApiClient, cluster: ClusterSnapshot, pods: Iterable[JSON]) -> None:

@@ -1,0 +1,105 @@
+"""Reads the manifests of a repository: each file once, without those that are no whole objects."""
+
+from __future__ import annotations
+
+import os
+from collections.abc import Iterator, Mapping, Sequence
+from dataclasses import dataclass, field
+from functools import cache
+from importlib import resources
+from pathlib import Path
+from typing import Any, Final
+
+from dra_cli.inputs import yaml_values
+from dra_cli.inputs.documents import STANDARD_INPUT, Document, ErrorHandler, load
+from dra_core.lint.tree import Source
+
+_KUSTOMIZATIONS: Final = ("kustomization.yaml", "kustomization.yml", "Kustomization")
+_TEMPLATE_SUFFIXES: Final = {".tmpl", ".tpl", ".template", ".gotmpl", ".j2"}
+_PATCH: Final = "patches of kustomize are not checked; use: kubectl kustomize DIR | dra lint -"
+_CHART: Final = "templates of Helm are not checked; use: helm template CHART | dra lint -"
+_TEMPLATE: Final = "templates are not checked; render them first"
+
+
+@dataclass(slots=True)
+class Repository:
+    documents: list[Document] = field(default_factory=list)
+    sources: list[Source] = field(default_factory=list)
+    #: The files that were left out, by the reason.
+    left_out: dict[str, list[str]] = field(default_factory=dict)
+
+    @property
+    def is_empty(self) -> bool:
+        """Returns whether there was nothing, as when a program before a pipe has failed."""
+        useful = (d for d in self.documents if "kind" in d.data or d.place.file != STANDARD_INPUT)
+        return not any(useful) and _PATCH not in self.left_out
+
+
+def read(names: Sequence[str], report: ErrorHandler, exclude: Sequence[str]) -> Repository:
+    found, seen = Repository(), set[str]()
+    patches_of, is_chart = cache(_patches), cache(lambda path: os.path.lexists(path / "Chart.yaml"))
+    patches: set[str] = set()
+
+    def is_wanted(path: Path) -> bool:
+        real, folders = os.path.realpath(path), _absolute(path).parents
+        if real in seen:
+            return False
+        seen.add(real)
+        patches.update(*map(patches_of, folders))
+        in_chart = any(f.name == "templates" and is_chart(f.parent) for f in folders)
+        is_template = in_chart or _TEMPLATE_SUFFIXES.intersection(path.suffixes)
+        if is_template and _has_placeholders(path, (b"{{",) if in_chart else (b"{{", b"${")):
+            found.left_out.setdefault(_CHART if in_chart else _TEMPLATE, []).append(str(path))
+            return False
+        return True
+
+    files: dict[tuple[str, bool], list[Document]] = {}
+    for name in dict.fromkeys(names):
+        in_tree = name != "-" and os.path.isdir(name)  # noqa: PTH112 - Path.is_dir() can raise
+        for document in load(name, report, exclude, wanted=is_wanted):
+            files.setdefault((document.place.file, in_tree), []).append(document)
+    for (file, in_tree), documents in files.items():
+        if os.path.realpath(file) in patches:
+            found.left_out.setdefault(_PATCH, []).append(file)
+        else:
+            found.documents += documents
+            found.sources += [Source(_absolute(Path(file)).parts, in_tree)] * len(documents)
+    return found
+
+
+def schema_of(kind: str) -> Mapping[str, Any]:
+    """Returns the schema in the CustomResourceDefinition of one of dragoman's kinds."""
+    text = resources.files("dra_sandbox").joinpath(f"{kind.lower()}.yaml").read_text("utf-8")
+    definition: Any = next(yaml_values.values(text)).data
+    return dict(definition["spec"]["versions"][0]["schema"]["openAPIV3Schema"])
+
+
+def _absolute(path: Path) -> Path:
+    return Path(os.path.abspath(path))  # noqa: PTH100 - resolve() would follow links
+
+
+def _has_placeholders(path: Path, marks: Sequence[bytes]) -> bool:
+    try:
+        if not path.is_file():
+            return False
+        with path.open("rb") as file:
+            return any(map(file.read(2**20).__contains__, marks))
+    except OSError:
+        return False  # reading it reports the error
+
+
+def _patches(folder: Path) -> frozenset[str]:
+    """Returns the real paths of the patches that the kustomization of a folder names."""
+    files = filter(os.path.isfile, (str(folder / name) for name in _KUSTOMIZATIONS))
+    documents = (document for file in files for document in load(file, lambda _: None))
+    paths = (path for document in documents for path in _patch_paths(document.data))
+    return frozenset(os.path.realpath(folder / path) for path in paths)
+
+
+def _patch_paths(kustomization: Mapping[str, Any]) -> Iterator[str]:
+    for key in ("patches", "patchesStrategicMerge", "patchesJson6902"):
+        entries = kustomization.get(key)
+        for entry in entries if isinstance(entries, list) else ():
+            path = entry.get("path") if isinstance(entry, Mapping) else entry
+            if isinstance(path, str) and path.isprintable():  # else it is the patch itself
+                yield path

@@ -1,0 +1,140 @@
+"""The checks of ``dra doctor`` for programs that do not do their work: drivers and the operator."""
+
+from __future__ import annotations
+
+import json
+import re
+from collections import defaultdict
+from collections.abc import Collection, Iterator
+from dataclasses import dataclass
+from datetime import timedelta
+from typing import Final
+
+from dra_core import times
+from dra_core.cluster import driver_pods
+from dra_core.control.maintenance import OPERATOR_LEASE
+from dra_core.doctor.findings import Code, Finding
+from dra_core.doctor.view import View, writes
+from dra_core.errors import listed
+from dra_core.pools.pool_state import in_use
+from dra_core.wire import JSON
+
+_PLUGIN_FOLDER: Final = re.compile(r"/plugins/([a-z0-9-]+(?:\.[a-z0-9-]+)+)$")
+#: Phases of a DeviceMaintenance in which nothing is left to do.
+_AT_REST: Final = ("Done", "DryRun", "Refused")
+
+
+@dataclass(frozen=True, slots=True)
+class Installation:
+    """The pods of one DaemonSet. ``drivers`` are those that it may be."""
+
+    subject: str
+    pods: list[JSON]
+    drivers: frozenset[str]
+
+
+def installations(view: View) -> list[Installation]:
+    groups: dict[str, list[JSON]] = defaultdict(list)
+    for (namespace, name), pod in view.cluster.objects.get("Pod", {}).items():
+        if driver_pods.is_driver(pod) and pod["spec"].get("nodeName"):
+            owner = (pod["metadata"].get("ownerReferences") or [{"kind": "Pod", "name": name}])[0]
+            groups[f"{owner['kind']} {namespace}/{owner['name']}"].append(pod)
+    known = {pool.id[0] for pool in view.cluster.devices.pools()} | {d for d, _ in _in_use(view)}
+    named = {subject: _named(pods[0], known) for subject, pods in groups.items()}
+    others = frozenset(known.difference(*named.values()))
+    return [Installation(key, pods, named[key] or others) for key, pods in groups.items()]
+
+
+def _named(pod: JSON, known: Collection[str]) -> frozenset[str]:
+    """Returns the drivers that a pod names in its folders or settings, or by their vendor."""
+    folders = map(_PLUGIN_FOLDER.search, driver_pods.host_paths(pod))
+    words = set(re.split(r"[^\w.-]+", json.dumps(pod["spec"].get("containers"))))
+    images = set(re.split(r"[^a-z0-9]+", driver_pods.programs(pod)))
+
+    def is_in_image(driver: str) -> bool:
+        labels = driver.split(".")
+        return "".join(labels) in images or bool(images & set(labels[-2:-1]) - {"dra", "k8s"})
+
+    exact = {match[1] for match in folders if match} or words.intersection(known)
+    return frozenset(exact or filter(is_in_image, known))
+
+
+def is_running(pod: JSON) -> bool:
+    status = pod.get("status") or {}
+    waits = any("waiting" in (c.get("state") or ()) for c in status.get("containerStatuses") or ())
+    return status.get("phase") == "Running" and not waits
+
+
+def _in_use(view: View) -> set[tuple[str, str]]:
+    """Returns the pools of which claims have devices."""
+    statuses = (
+        c.get("status") or {} for c in view.cluster.objects.get("ResourceClaim", {}).values()
+    )
+    return {d[:2] for status in statuses for d, _ in in_use(status.get("allocation") or {})}
+
+
+def empty_drivers(view: View) -> Iterator[Finding]:
+    """Reports drivers whose slices are all empty. On some nodes, that is normal."""
+    pools = defaultdict(list)
+    for pool in view.cluster.devices.pools():
+        pools[pool.id[0]].append(pool)
+    used = {driver for driver, _ in _in_use(view)}
+    for driver, own in pools.items():
+        if driver in used or any(pool.devices or pool.problems for pool in own):
+            continue
+        if view.lasts(item.metadata.creation_timestamp for pool in own for item in pool.slices):
+            text = f"publishes no device in any of its pools: {listed(p.id[1] for p in own)}"
+            yield Finding(Code.DRIVER_EMPTY, f"driver {driver}", text)
+
+
+def silent_drivers(view: View) -> Iterator[Finding]:
+    """Reports drivers that run on a node, and have no slice for it."""
+    # A pool is mostly named after its node, and may vanish while all its devices are in use.
+    heard: set[tuple[str, str | None]] = set(_in_use(view))
+    for pool in view.cluster.devices.pools():
+        heard.update((pool.id[0], s.spec.node_name) for s in view.cluster.devices.slices(pool.id))
+    for found in installations(view):
+        nodes = sorted(
+            node
+            for pod in found.pods
+            for node in [pod["spec"]["nodeName"]]
+            if is_running(pod)
+            and view.lasts(
+                [pod["status"].get("startTime"), pod["metadata"].get("creationTimestamp")]
+            )
+            and not any((d, node) in heard or (d, None) in heard for d in found.drivers)
+        )
+        if nodes:
+            text = f"a DRA driver runs, but publishes no ResourceSlice for {listed(nodes)}"
+            yield Finding(Code.DRIVER_SILENT, found.subject, text)
+
+
+def operator(view: View) -> Iterator[Finding]:
+    """Reports objects that the operator has not seen, or on which it has stopped working."""
+    stopped = _stopped_at(view)
+    for kind in ("DeviceMaintenance", "DeviceRepairPolicy"):
+        for (_, name), item in view.cluster.objects.get(kind, {}).items():
+            metadata, status = item["metadata"], item.get("status") or {}
+            generation = metadata.get("generation", 0)
+            is_seen = status and status.get("observedGeneration", generation) >= generation
+            if (deleted := metadata.get("deletionTimestamp")) and view.lasts([deleted]):
+                text = f"was deleted at {deleted}, but no operator has cleaned up"
+            elif not is_seen and view.lasts(writes(metadata)):
+                text = "no operator has acted on it" + " since it was changed" * bool(status)
+            elif stopped and status.get("phase") not in _AT_REST:
+                text = f"waits for the operator, which has not renewed its Lease since {stopped}"
+            else:
+                continue
+            yield Finding(Code.OPERATOR_MISSING, f"{kind} {name}", text)
+
+
+def _stopped_at(view: View) -> str:
+    """Returns when the operator last renewed its Lease, if that has expired. Otherwise ""."""
+    leases = view.cluster.objects.get("Lease", {})
+    specs = [item.get("spec") or {} for (_, name), item in leases.items() if name == OPERATOR_LEASE]
+    if not specs or not all(spec.get("renewTime") for spec in specs):
+        return ""
+    spec = max(specs, key=lambda spec: times.parse(spec["renewTime"]))
+    end = times.parse(spec["renewTime"]) + timedelta(seconds=spec.get("leaseDurationSeconds", 0))
+    # In a dump, every Lease expires.
+    return spec["renewTime"] if view.cluster.whole and view.lasts([end]) else ""

@@ -1,0 +1,130 @@
+"""Checks a DeviceMaintenance or a DeviceRepairPolicy as the API server and the operator do."""
+
+from __future__ import annotations
+
+import difflib
+import re
+from collections.abc import Iterator, Mapping
+from typing import Any, Final
+
+from dra_core import times
+from dra_core.cel import CompileError, compile_selector
+from dra_core.control import maintenance, repair
+from dra_core.errors import InvalidValue, shorten
+from dra_core.lint.codes import Code
+from dra_core.schema import types
+from dra_core.schema.servers import Server
+from dra_core.validation import metadata, problems
+from dra_core.validation.decoding import Reader
+from dra_core.validation.problems import ErrorType, Path, Problem
+from dra_core.validation.unknown_fields import without_unknown
+
+_API: Final = maintenance.KIND["apiVersion"]
+_KINDS: Final = (maintenance.KIND["kind"], repair.KIND["kind"])
+_TYPES: Final[Mapping[str, tuple[type, str]]] = {
+    "object": (dict, "an object"),
+    "array": (list, "a list"),
+    "string": (str, "a string"),
+    "integer": (int, "an integer"),
+    "boolean": (bool, "true or false"),
+}
+_UNITS: Final = {"Length": "characters", "Items": "items", "Properties": "fields"}
+#: Field, code and message.
+Error = tuple[str, str, str]
+Schema = Mapping[str, Any]
+
+
+def kind_of(obj: Mapping[str, Any]) -> str | None:
+    """Returns which of dragoman's kinds the object is, or is meant to be."""
+    group = str(obj.get("apiVersion")).partition("/")[0]
+    if not difflib.get_close_matches(group, [maintenance.GROUP], cutoff=0.85):
+        return None
+    return next(iter(difflib.get_close_matches(str(obj.get("kind")), _KINDS, 1, 0.8)), None)
+
+
+def errors(obj: Mapping[str, Any], kind: str, schema: Schema, server: Server) -> Iterator[Error]:
+    """``schema`` is the ``openAPIV3Schema`` in the CustomResourceDefinition of the kind."""
+    for field, right in (("apiVersion", _API), ("kind", kind)):
+        if obj.get(field) != right:
+            yield field, Code.UNDECODABLE, f"{shorten(obj.get(field))} does not exist; use {right}"
+    yield from _metadata(obj.get("metadata") or {}, schema["properties"]["metadata"], server)
+    body = {key: value for key, value in obj.items() if key not in ("metadata", "status")}
+    found = list(_value(schema, body, Path()))
+    yield from found
+    if kind == repair.KIND["kind"] and not found:
+        try:
+            repair.Spec.read({"metadata": {}, "spec": obj["spec"]})
+        except InvalidValue as error:
+            field, text = re.split(":? ", str(error), maxsplit=1)
+            yield field, ErrorType.INVALID.value, text
+
+
+def _error(problem: Problem) -> Error:
+    return problem.field, problem.type.value, problem.detail
+
+
+def _metadata(given: object, schema: Schema, server: Server) -> Iterator[Error]:
+    any_object = {"apiVersion": "v1", "kind": "Namespace", "metadata": given}
+    known, unknown = without_unknown(any_object, server)
+    yield from ((problem.field, Code.UNKNOWN_FIELD, problem.detail) for problem in unknown)
+    reader, path = Reader(server.minor), Path("metadata")
+    read = reader.read(types.OBJECT_META, known["metadata"], path)
+    yield from map(_error, reader.problems or metadata.created_metadata(read, server))
+    if name := read.get("name"):
+        yield from map(_error, _limits(schema["properties"]["name"], name, path.child("name")))
+
+
+def _value(schema: Schema, value: Any, path: Path) -> Iterator[Error]:
+    wanted, text = _TYPES.get(schema.get("type", ""), (type(value), ""))
+    if value is None or (value in ("", []) and not str(path).endswith(("]", "spec.reason"))):
+        yield _error(problems.required(path, "is empty; give it a value, or leave it out"))
+    elif type(value) is not wanted:
+        yield str(path), Code.UNDECODABLE, f"must be {text}, not {shorten(value)}"
+    elif wrong := [*_limits(schema, value, path), *_format(schema, value, path)]:
+        yield _error(wrong[0])
+    elif isinstance(value, list):
+        for number, item in enumerate(value):
+            yield from _value(schema.get("items", {}), item, path.index(number))
+    elif isinstance(value, dict):
+        yield from _fields(schema, value, path)
+
+
+def _fields(schema: Schema, value: Mapping[str, Any], path: Path) -> Iterator[Error]:
+    known, meant = schema.get("properties", {}), set[str]()
+    for name, item in value.items():
+        if name in known:
+            yield from _value(known[name], item, path.child(name))
+            continue
+        close = difflib.get_close_matches(name, known, 1)
+        hint = f", did you mean {close[0]!r}?" if close else f"; use one of: {', '.join(known)}"
+        meant.update(close)
+        yield str(path.child(name)), Code.UNKNOWN_FIELD, f"unknown field{hint}"
+    for name in schema.get("required", ()):
+        if name not in value and name not in meant:
+            yield _error(problems.required(path.child(name)))
+
+
+def _limits(schema: Schema, value: Any, path: Path) -> Iterator[Problem]:
+    if "minimum" in schema and not schema["minimum"] <= value <= schema["maximum"]:
+        yield problems.invalid(path, value, f"must be {schema['minimum']} to {schema['maximum']}")
+    for name, unit in _UNITS.items():
+        if (least := schema.get(f"min{name}")) and len(value) < least:
+            yield problems.invalid(path, value, f"must have at least {least} {unit}")
+        if (most := schema.get(f"max{name}")) and len(value) > most:
+            yield problems.invalid(path, value, f"must have at most {most} {unit}")
+
+
+def _format(schema: Schema, value: Any, path: Path) -> Iterator[Problem]:
+    if (pattern := schema.get("pattern")) and not re.fullmatch(pattern, value):
+        rule = "is not a duration such as 90s or 1h30m" if "[hms]" in pattern else ""
+        yield problems.invalid(path, value, rule or f"must match {pattern}")
+    if schema.get("format") == "date-time":
+        try:
+            times.parse(value.upper())
+        except ValueError:
+            yield problems.invalid(path, value, "must have the format 2026-01-31T23:59:59Z")
+    if str(path).endswith(".expression"):
+        try:
+            compile_selector(value)
+        except CompileError as error:
+            yield problems.invalid(path, value, f"does not compile: {error.summary}")

@@ -1,0 +1,166 @@
+"""Which of the checked objects belong together.
+
+A repository is not one cluster: ``dev/`` and ``prod/`` use the same names, and what a chart or an
+operator installs is missing. So a name means the object in the nearest file, and that something is
+missing is said only of objects in one folder, or in files that the user has named.
+"""
+
+from __future__ import annotations
+
+from collections import defaultdict
+from collections.abc import Callable, Hashable, Iterable, Iterator, Mapping, Sequence
+from dataclasses import dataclass
+from functools import cached_property
+from typing import Generic, TypeVar
+
+from dra_core.model.requests import DeviceClass
+from dra_core.model.slices import ResourceSlice
+from dra_core.model.taints import DeviceTaint, DeviceTaintRule
+from dra_core.wire import AnyObject
+
+T = TypeVar("T")
+
+
+@dataclass(frozen=True, slots=True)
+class Source:
+    """The file of an object. ``in_tree`` if it was found in a folder, and not named itself."""
+
+    path: tuple[str, ...] = ()
+    in_tree: bool = False
+
+    @property
+    def group(self) -> tuple[str, ...] | None:
+        """Its folder; None for all named files, which are meant for one cluster."""
+        return self.path[:-1] if self.in_tree else None
+
+
+class Nearest(Generic[T]):
+    """Finds what has a key in the same file, or else below the closest folder that has any."""
+
+    def __init__(self) -> None:
+        self._below: dict[tuple[Hashable, tuple[str, ...]], list[T]] = defaultdict(list)
+
+    def add(self, key: Hashable, source: Source, item: T) -> None:
+        for length in range(len(source.path) + 1):
+            self._below[key, source.path[:length]].append(item)
+
+    def find(self, key: Hashable, source: Source) -> tuple[int, Sequence[T]]:
+        """Also returns how many parts the paths have in common, or -1."""
+        for length in range(len(source.path), -1, -1):
+            if found := self._below.get((key, source.path[:length])):
+                return length, found
+        return -1, ()
+
+
+@dataclass(frozen=True, eq=False)
+class Published:
+    """The slices and rules that stand for one cluster."""
+
+    objects: Sequence[ResourceSlice | DeviceTaintRule]
+
+    @cached_property
+    def slices(self) -> list[ResourceSlice]:
+        return [item for item in self.objects if isinstance(item, ResourceSlice)]
+
+    @cached_property
+    def drivers(self) -> frozenset[str]:
+        return frozenset(item.spec.driver for item in self.slices)
+
+    @cached_property
+    def taints(self) -> list[DeviceTaint]:
+        found = [item.spec.taint for item in self.objects if isinstance(item, DeviceTaintRule)]
+        found += [t for item in self.slices for device in item.spec.devices for t in device.taints]
+        return list({(taint.key, taint.value, taint.effect): taint for taint in found}.values())
+
+    @cached_property
+    def attributes(self) -> frozenset[str]:
+        return frozenset(
+            name if "/" in name else f"{item.spec.driver}/{name}"
+            for item in self.slices
+            for device in item.spec.devices
+            for name in device.attributes
+        )
+
+    @cached_property
+    def node_resources(self) -> Mapping[str, set[str]]:
+        """By driver: the resources of the node, such as cpu, that its devices need."""
+        found: dict[str, set[str]] = defaultdict(set)
+        for item in self.slices:
+            for device in item.spec.devices:
+                found[item.spec.driver] |= {*device.node_allocatable, *device.node_allocatable_136}
+        return found
+
+
+class Tree:
+    def __init__(self, objects: Sequence[AnyObject], sources: Sequence[Source] = ()) -> None:
+        """Without ``sources``, all objects are in one file."""
+        self._sources = dict(zip(map(id, objects), sources, strict=False))
+        self._classes, self._slices = Nearest[DeviceClass](), Nearest[ResourceSlice]()
+        #: The names of all classes, and of those read from a cluster by :attr:`Source.group`.
+        self.class_names: set[str] = set()
+        self._of_cluster: dict[object, set[str]] = defaultdict(set)
+        groups: dict[object, list[ResourceSlice | DeviceTaintRule]] = defaultdict(list)
+        for item in objects:
+            source = self.source(item)
+            if isinstance(item, DeviceClass):
+                self._classes.add(item.metadata.name, source, item)
+                self.class_names.add(item.metadata.name)
+                if item.metadata.uid:
+                    self._of_cluster[source.group].add(item.metadata.name)
+            elif isinstance(item, ResourceSlice | DeviceTaintRule):
+                groups[source.group].append(item)
+            if isinstance(item, ResourceSlice):
+                self._slices.add(None, source, item)
+        self._groups = {group: Published(found) for group, found in groups.items()}
+        self._distant: dict[int, Published] = {id(()): Published(())}
+        self._agreed: dict[int, DeviceClass | None] = {id(()): None}
+
+    def source(self, item: AnyObject) -> Source:
+        return self._sources.get(id(item)) or Source()
+
+    def device_class(self, name: str, source: Source) -> DeviceClass | None:
+        """Returns None if it is not given, or if equally near ones select different devices."""
+        _, found = self._classes.find(name, source)
+        if id(found) not in self._agreed:
+            same = all(item.spec.selectors == found[0].spec.selectors for item in found)
+            self._agreed[id(found)] = found[0] if same else None
+        return self._agreed[id(found)]
+
+    def classes_of_cluster(self, source: Source) -> set[str]:
+        """Returns the names of the classes that were read from the cluster of this file."""
+        return self._of_cluster.get(source.group) or self._of_cluster.get(None) or set()
+
+    def published(self, source: Source) -> Published:
+        """Returns what is given as the state of the cluster of this file."""
+        found = [self._groups[g] for g in (source.group, None) if g in self._groups]
+        return next((item for item in found if item.slices), (*found, self._distant[id(())])[0])
+
+    def examples(self, source: Source) -> Published:
+        """Returns the nearest slices: such devices exist, but the cluster may have others."""
+        if (own := self.published(source)).slices:
+            return own
+        _, found = self._slices.find(None, source)
+        return self._distant.setdefault(id(found), Published(found))
+
+    def pools(self, slices: Iterable[ResourceSlice]) -> Iterator[list[ResourceSlice]]:
+        """Yields the slices of each pool. Several folders or files can each have all of one."""
+        for whole in _split(slices, lambda item: (item.spec.driver, item.spec.pool.name)):
+            rest: list[ResourceSlice] = []
+            for folder in _split(whole, lambda item: self.source(item).group):
+                repeated = len({item.metadata.name for item in folder}) < len(folder)
+                for part in _split(folder, self.source) if repeated else [folder]:
+                    if len(part) >= max(item.spec.pool.slice_count for item in part):
+                        yield part
+                    else:
+                        rest += part
+            if len({item.metadata.name for item in rest}) < len(rest):
+                yield from _split(rest, lambda item: self.source(item).path[:-1])
+            elif rest:
+                yield rest
+
+
+def _split(items: Iterable[T], key: Callable[[T], Hashable]) -> Iterable[list[T]]:
+    found: dict[Hashable, list[T]] = defaultdict(list)
+    for item in items:
+        found[key(item)].append(item)
+    return found.values()

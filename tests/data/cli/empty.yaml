@@ -1,0 +1,1 @@
+# Source: chart/templates/claim.yaml

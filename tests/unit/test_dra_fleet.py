@@ -1,0 +1,199 @@
+"""``dra devices`` and ``dra doctor`` on the files of a fleet."""
+
+from __future__ import annotations
+
+import csv
+import re
+
+import pytest
+import yaml
+
+from dra_core.quantity import Quantity
+from dra_testing.command_line import CASES, VENDORS, claim_of, dra, resource, resource_slice, write
+
+USED = CASES / "used-and-tainted.yaml"
+OLD = "2020-01-31T08:00:00Z"
+
+
+def published(file):
+    """The values of each device, as an API server returns them: 16384Mi becomes 16Gi."""
+    slices = [i for i in yaml.safe_load(file.read_text())["items"] if i["kind"] == "ResourceSlice"]
+    return {
+        (item["spec"]["pool"]["name"], device["name"]): {
+            name: str(Quantity.from_json(value["value"]))
+            if "value" in value
+            else next(iter(value.values()))
+            for name, value in (device["attributes"] | device.get("capacity", {})).items()
+        }
+        for item in slices
+        for device in item["spec"].get("devices", ())
+    }
+
+
+@pytest.mark.parametrize("file", sorted(VENDORS.glob("*.yaml")), ids=lambda file: file.stem)
+def test_every_format_has_the_values_as_published(file, tmp_path):
+    values = published(file)
+    names = sorted({name for device in values.values() for name in device})
+    text = {
+        key: {n: str(v).lower() if isinstance(v, bool) else str(v) for n, v in device.items()}
+        for key, device in values.items()
+    }
+
+    def printed(output):
+        return dra("devices", "-f", file, "-L", ",".join(names), "-o", output)
+
+    data = printed("json").json()
+    found = {(d["pool"], d["device"]): d["attributes"] | d["capacity"] for d in data["devices"]}
+    assert found == values
+    assert yaml.safe_load(printed("yaml").out) == data
+    for row in csv.DictReader(printed("csv").out.splitlines()):
+        assert text[row["pool"], row["device"]].items() <= row.items()
+    for output in ("text", "wide"):
+        for line in printed(output).out.splitlines()[1:-1]:
+            cells = re.split("  +", line)
+            assert set(text[cells[1], cells[2]].values()) - {""} <= set(cells)
+    dra("devices", "-f", file, "--html", tmp_path / "map.html")
+    assert "Version(" not in (tmp_path / "map.html").read_text()
+
+
+@pytest.mark.parametrize("name", ["array", "array/slices.json"])
+def test_an_array_of_slices_without_claims_is_not_free(name):
+    done = dra("devices", "-f", CASES / name)
+    assert (done.status, done.rows[-1]) == (0, "2 devices: 2 unknown")
+    assert "no ResourceClaims" in done.err
+    report = dra("devices", "-f", CASES / name, "--free", "-ojson").json()
+    assert (report["devices"], len(report["notRead"])) == ([], 1)
+
+
+def test_a_used_and_tainted_device_is_both():
+    rows = dra("devices", "-f", USED).rows
+    assert rows[1].startswith("gpu.example.com node-1 gpu-0 used,tainted ")
+    assert rows[2].startswith("1 devices: 1 used, 1 tainted")
+    for state in ("used", "tainted"):
+        report = dra("devices", "-f", USED, "--state", state, "-ojson").json()
+        assert [device["state"] for device in report["devices"]] == ["used"]
+        assert (report["states"][state], sum(report["totals"].values())) == (1, 1)
+    assert ",gpu-0,used," in dra("devices", "-f", USED, "-ocsv").out
+    assert dra("devices", "-f", USED, "--by=node").rows[1] == "node-1 gpu.example.com 1 0 1 1"
+
+
+@pytest.mark.parametrize("command", ["doctor", "explain pod train-0", "devices"])
+def test_the_health_in_the_status_of_a_pod_is_shown(command):
+    assert "Unhealthy" in dra(*command.split(), "-f", CASES / "unhealthy-in-pod-status.yaml").out
+
+
+def totals(by, *arguments):
+    groups = dra("devices", "--by", by, "-ojson", *arguments).json()["groups"]
+    return {g.pop(by): {k: v for k, v in g.items() if v and k != "driver"} for g in groups}
+
+
+def test_partitions_are_not_added_up():
+    mig = {"devices": 1, "shared": 1, "partitions": 6}
+    for by, key in {
+        "node": "mig",
+        "model": "NVIDIA A100-PCIE-40GB",
+        "namespace": "default",
+    }.items():
+        assert totals(by, "-f", VENDORS / "mig.yaml") == {key: mig}
+    assert totals("pool", "-f", VENDORS / "mig.yaml", "--free") == {"mig": mig}
+    assert totals("node", "-f", VENDORS / "amd.yaml") == {
+        "mi300x": {"devices": 2, "free": 1, "used": 1},
+        "mi300x-cpx": {"devices": 1, "free": 1, "partitions": 2},
+    }
+
+
+def test_devices_that_share_a_link_or_can_be_combined_stay_apart(tmp_path):
+    def device(name, *sets):
+        used = [{"counterSet": item, "counters": {"n": {"value": "1"}}} for item in sets]
+        return {"name": name, "consumesCounters": used}
+
+    devices = device("a", "a"), device("b", "b"), device("ab", "a", "b", "link")
+    file = write(tmp_path / "a.yaml", resource_slice("n", *devices))
+    assert totals("node", "-f", file)["n"]["devices"] == 2
+
+
+def test_free_lists_what_a_claim_can_get():
+    files = [f"-f{VENDORS / name}.yaml" for name in ("cpu", "intel")]
+    rows = dra("devices", *files, "--free", "--no-headers").rows
+    assert [row.split()[2] for row in rows] == [
+        "cpudevnuma000",
+        "cpudevnuma001",
+        "0000-1a-00-0-0x56c0",
+    ]
+
+
+@pytest.mark.parametrize(
+    ("flag", "meant"),
+    [
+        ("--node=h10", "h100"),
+        ("--pool=A100", "a100"),
+        ("--driver=nvidia", "gpu.nvidia.com"),
+        ("--namespace=defualt", "default"),
+        ("--class=mig.nvdia.com", "mig.nvidia.com"),
+        ("-Lproductname", "productName"),
+    ],
+)
+def test_a_name_that_matches_nothing_gets_a_suggestion(flag, meant):
+    assert f"did you mean {meant!r}?" in dra("devices", "-f", VENDORS / "nvidia.yaml", flag).err
+
+
+def doctor(tmp_path, *objects):
+    others = resource("DeviceClass", "any", {})
+    done = dra("doctor", "-f", write(tmp_path / "a.yaml", others, *objects), "-ojson")
+    ignored = ("class-empty", "claim-unused")
+    return {f["code"]: f for f in done.json()["findings"] if f["code"] not in ignored}
+
+
+def driver_pod(node, image="registry.example/nvidia/driver:1", paths=("/var/run/cdi",), **status):
+    volumes = [{"hostPath": {"path": p}} for p in ("/var/lib/kubelet/plugins_registry", *paths)]
+    spec = {"nodeName": node, "containers": [{"name": "c", "image": image}], "volumes": volumes}
+    owners = [{"kind": "DaemonSet", "name": "plugin"}]
+    status = {"phase": "Running", "startTime": OLD} | status
+    return resource("Pod", f"plugin-{node}", spec, "v1", ownerReferences=owners, status=status)
+
+
+def test_a_driver_that_runs_and_publishes_nothing(tmp_path):
+    gpu = resource_slice("a", {"name": "d"}, driver="gpu.nvidia.com")
+    nic = resource_slice("b", {"name": "d"}, driver="dra.net")
+    (found,) = doctor(tmp_path, gpu, nic, driver_pod("a"), driver_pod("b")).values()
+    assert (found["code"], found["object"]) == ("driver-silent", "DaemonSet default/plugin")
+    assert found["text"].endswith(" for b")
+    assert list(doctor(tmp_path, driver_pod("a", "unknown"))) == ["driver-silent"]
+    no_hardware = resource_slice("b", driver="gpu.nvidia.com")
+    assert list(doctor(tmp_path, no_hardware, driver_pod("b"))) == ["driver-empty"]
+    assert not doctor(tmp_path, gpu, no_hardware, driver_pod("b"))
+    assert not doctor(tmp_path, gpu, driver_pod("b", "csi-node-driver-registrar", ()))
+    assert not doctor(tmp_path, gpu, driver_pod("b", startTime="2999-01-01T00:00:00Z"))
+
+
+def test_a_nic_in_use_may_be_unpublished(tmp_path):
+    def severities(*objects):
+        return [found["severity"] for found in doctor(tmp_path, *objects).values()]
+
+    claim, elsewhere = (
+        claim_of("nic.io/a/eth1"),
+        resource_slice("b", {"name": "d"}, driver="nic.io"),
+    )
+    assert severities(claim, resource_slice("a", driver="nic.io")) == ["info"]
+    assert severities(claim, elsewhere) == ["error"]
+    moved = {"driver": "nic.io", "pool": "a", "device": "eth1", "networkData": {"ips": ["::1/64"]}}
+    claim["status"]["devices"] = [moved]
+    assert severities(claim, elsewhere, driver_pod("a")) == severities(claim, elsewhere) == ["info"]
+    assert severities(claim, elsewhere, driver_pod("a", phase="Pending")) == ["error"]
+
+
+@pytest.mark.parametrize("kind", ["DeviceMaintenance", "DeviceRepairPolicy"])
+@pytest.mark.parametrize(
+    ("more", "is_found"),
+    [
+        ({}, True),
+        ({"creationTimestamp": "2999-01-01T00:00:00Z"}, False),
+        ({"status": {"observedGeneration": 2, "phase": "Draining"}}, False),
+        ({"status": {"observedGeneration": 1, "phase": "DryRun"}}, True),
+        ({"status": {"observedGeneration": 2}, "deletionTimestamp": OLD}, True),
+    ],
+)
+def test_an_object_without_an_operator(tmp_path, kind, more, is_found):
+    metadata = {"creationTimestamp": OLD, "generation": 2} | more
+    item = resource(kind, "m", {}, "dragoman.internal/v1alpha1", **metadata)
+    assert list(doctor(tmp_path, item)) == ["operator-missing"] * is_found
