@@ -114,8 +114,9 @@ def test_devices_that_share_a_link_or_can_be_combined_stay_apart(tmp_path):
 
 def test_free_lists_what_a_claim_can_get():
     files = [f"-f{VENDORS / name}.yaml" for name in ("cpu", "intel")]
-    rows = dra("devices", *files, "--free", "--no-headers").rows
-    assert [row.split()[2] for row in rows] == [
+    done = dra("devices", *files, "--free", "--no-headers")
+    assert "no DeviceTaintRules" in done.err
+    assert [row.split()[2] for row in done.rows] == [
         "cpudevnuma000",
         "cpudevnuma001",
         "0000-1a-00-0-0x56c0",

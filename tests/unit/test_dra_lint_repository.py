@@ -126,7 +126,8 @@ def test_a_template_that_a_controller_creates():
 def test_patches_and_templates_are_left_out_and_named(entry):
     files(prod_kustomization=[entry], p_a=[pod(used="other")], p_b=[pod(used="other")])
     files(chart_Chart=["name: a"], chart_templates_a=["{{ if }}"])
-    write(Path("node_modules/a.yaml"), "[")
+    for name in ("node_modules/a.yaml", "vendor/modules.txt", "vendor/a.yml", "a.tmpl.yaml"):
+        write(Path(name), "[${A}")
     done = dra("lint", ".")
     assert (done.status, [row.split(":")[0] for row in done.rows]) == (1, ["p/b.yaml"])
     assert "p/a.yaml: patches of kustomize are not checked" in done.err
@@ -157,6 +158,11 @@ def test_pod_specs_in_any_kind(kind, path):
     assert found(pod_spec(used="gup")) == [(f"{at}.name", '"name": "gup",')]
     assert found(pod_spec(request="x")) == [(f"{at}.request", '"request": "x"')]
     assert found({"resourceClaim": [], "containers": []})[0][0] == "resourceClaim"
+
+
+def test_a_misspelt_field_of_a_pod_is_one_finding():
+    files(a=[pod(resourceClaimTemplate="t")])
+    assert codes() == [("a.yaml", "UnknownField")]
 
 
 def test_a_version_that_is_not_served_by_default():

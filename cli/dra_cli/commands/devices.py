@@ -174,6 +174,11 @@ def _read_files(files: Sequence[str], snapshot: ClusterSnapshot, notice: snapsho
         notice("the files contain no ResourceClaims: which devices are in use is unknown")
     elif not snapshot.has_all_claims:
         notice("the snapshot has the claims of one namespace only: others may use more devices")
+    with cluster.valid("the files"):
+        if not snapshot.knows("DeviceTaintRule") and any(
+            d.has_room for d in list_devices(snapshot)
+        ):
+            notice("the files contain no DeviceTaintRules: a device that one taints appears free")
 
 
 def _remark(

@@ -128,7 +128,9 @@ def _pod_errors(obj: Mapping[str, Any], server: Server) -> Iterator[custom_resou
     for path, part in pod_lint.parts(obj):
         known, unknown = without_unknown(part, server)
         yield from ((_moved(p.field, path), Code.UNKNOWN_FIELD, p.detail) for p in unknown)
-        yield from ((_moved(p.field, path), p.type.value, p.detail) for p in pods.validate(known))
+        misspelt = {p.field.rpartition(".")[0] for p in unknown}  # what it lacks is no news
+        wrong = (p for p in pods.validate(known) if p.field not in misspelt)
+        yield from ((_moved(p.field, path), p.type.value, p.detail) for p in wrong)
 
 
 def _moved(at: str, spec: str) -> str:
