@@ -122,7 +122,7 @@ def test_copies_are_one_row_and_an_unplugged_one_is_reported(cluster, short_path
     assert len(cluster.dra("devices", "-o", "csv")[1].splitlines()) == 4
 
     configure("/dev/unplugged")
-    removed = "zero used 0 of 1 copies free; removed from its node, but the cluster has no device"
-    wait_for("it is marked", lambda: rows() == [f"{removed} taints"], 60.0)
+    removed = "zero used,tainted 0 of 1 copies free; removed from its node, but the cluster has no"
+    wait_for("it is marked", lambda: rows() == [f"{removed} device taints"], 60.0)
     assert "zero-share-2 of claim default/c" in cluster.dra("doctor")[1]
     assert "device-removed" in cluster.dra("doctor", "-o", "json")[1]

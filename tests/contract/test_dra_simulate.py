@@ -262,5 +262,6 @@ def test_a_snapshot_has_the_answers_of_the_cluster_and_no_secrets(
     assert dra(*lost, "-f", file, status=1) == dra(*lost, status=1)
     main(["doctor", "-f", str(file)])
     printed = capsys.readouterr()
-    assert (printed.out.startswith("Kubernetes 1."), printed.err) == (True, "")
+    assert printed.out.startswith("Kubernetes 1.")
+    assert printed.err == "dra: a snapshot does not tell whether drivers and the operator run\n"
     remove(harness)
