@@ -26,6 +26,7 @@ def wrong_type(value: object) -> str:
 
 
 def _problems(value: Any, kind: Any, path: str) -> Iterator[str]:
+    kind = getattr(kind, "__supertype__", kind)  # of a NewType
     origin, arguments = typing.get_origin(kind), typing.get_args(kind)
     if origin in (types.UnionType, typing.Union):
         found = [next(_problems(value, member, path), "") for member in arguments]
