@@ -10,6 +10,8 @@ import json
 import re
 from collections.abc import Mapping
 from datetime import UTC, datetime
+from functools import lru_cache
+from itertools import repeat
 from typing import Any, Final
 
 from dra_core.errors import InvalidQuantity
@@ -61,7 +63,7 @@ class Reader:
     def _object(self, shape: Struct | MapOf, value: Any, path: Path) -> Any:
         if not isinstance(value, dict):
             return self._wrong(path, value, "an object", {})
-        if any(not isinstance(key, str) for key in value):
+        if not all(map(isinstance, value, repeat(str))):
             return self._wrong(path, value, "an object with strings as keys", {})
         if isinstance(shape, MapOf):
             return {k: self.read(shape.item, item, path.key(k)) for k, item in value.items()}
@@ -69,14 +71,11 @@ class Reader:
 
     def _struct(self, shape: Struct, value: Mapping[str, Any], path: Path) -> JSON:
         result: JSON = {}
-        for name, field in shape.fields.items():
+        for name, field in _fields_for(shape, self.minor, tuple(value)):
             given = value.get(name)
             if given is None and self.minor < field.optional_since:
                 given = _zero(field.shape)
-            if given is None and field.presence is Presence.POINTER:
-                continue  # only to save time: most optional fields are not set
-            if field.since <= self.minor <= field.until:
-                self._field(result, name, field, given, path)
+            self._field(result, name, field, given, path)
         if shape.fill:
             shape.fill(result)
         return result
@@ -145,6 +144,17 @@ class Reader:
         detail = f"must be {expected}, not {_json_type(value)}"
         self.problems.append(Problem(str(path), ErrorType.TYPE_INVALID, detail))
         return instead
+
+
+@lru_cache(maxsize=1024)
+def _fields_for(shape: Struct, minor: int, keys: tuple[str, ...]) -> list[tuple[str, Field]]:
+    """Returns the fields that an object with these keys can have after decoding."""
+    return [
+        (name, field)
+        for name, field in shape.fields.items()
+        if field.exists_in(minor)
+        and (name in keys or field.presence is not Presence.POINTER or minor < field.optional_since)
+    ]
 
 
 def _zero(shape: Shape) -> Any:

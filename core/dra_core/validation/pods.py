@@ -19,7 +19,7 @@ from dra_core.validation.problems import (
 )
 
 
-@dataclass(frozen=True, slots=True)
+@dataclass(frozen=True, slots=True, eq=False)
 class Part(Struct):
     """A partial schema of a pod or workload: it describes only the fields that refer to claims."""
 

@@ -10,6 +10,7 @@ from __future__ import annotations
 from collections.abc import Callable, Mapping
 from dataclasses import dataclass
 from datetime import UTC, datetime
+from functools import lru_cache
 from typing import Any, Final, Generic, Protocol, TypeVar
 
 from dra_core import times
@@ -153,16 +154,27 @@ class Record(Generic[T]):
         self.model = model
         self.fields = fields
         self._names = frozenset(field.json_name for field in fields)
+        # Most objects of a kind have the same few fields.
+        self._plan = lru_cache(maxsize=64)(self._fields_for)
+
+    def _fields_for(self, keys: tuple[str, ...]) -> tuple[list[str], list[tuple[Field, object]]]:
+        """Returns the unknown keys, and the fields to read, with their type if it is a scalar."""
+        return [key for key in keys if key not in self._names], [
+            (field, field.codec.kind if isinstance(field.codec, Plain) else None)
+            for field in self.fields
+            if field.required or field.json_name in keys
+        ]
 
     def read(self, data: object, where: str) -> T:
         if not isinstance(data, OBJECT):
             raise wrong_type(where, data, "an object")
-        values: dict[str, Any] = {"unknown": {}}
-        if not self._names.issuperset(data):
-            values["unknown"] = {k: v for k, v in data.items() if k not in self._names}
-        for field in self.fields:
+        unknown, fields = self._plan(tuple(data))
+        values: dict[str, Any] = {"unknown": {key: data[key] for key in unknown} if unknown else {}}
+        for field, scalar in fields:
             raw = data.get(field.json_name)
-            if raw is not None or field.required:
+            if type(raw) is scalar:
+                values[field.name] = raw
+            elif raw is not None or field.required:
                 place = f"{where}.{field.json_name}" if where else field.json_name
                 if raw is None:
                     raise InvalidObject(f"{place} is missing")
