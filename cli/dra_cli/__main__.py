@@ -8,10 +8,12 @@ import sys
 
 def main() -> int:
     # In a large cluster, garbage collection takes a third of the time and frees nothing.
-    if sys.argv[1:2] in (["doctor"], ["explain"]):
+    command = sys.argv[1:2]
+    watches = any(word.startswith("-") and "w" in word for word in sys.argv)  # or may
+    if command in (["doctor"], ["explain"]) or (command == ["devices"] and not watches):
         gc.disable()
-    elif sys.argv[1:2] == ["devices"]:
-        gc.set_threshold(1_000_000)  # with --watch it runs for long
+    elif command not in (["sandbox"], ["demo"]):
+        gc.set_threshold(1_000_000)  # it may run for long
     try:
         from dra_cli.app import main as run  # noqa: PLC0415 - its imports may fail
 

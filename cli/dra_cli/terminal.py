@@ -101,6 +101,9 @@ def csv_line(cells: Iterable[str]) -> str:
 
 
 def table(rows: Sequence[Sequence[str]]) -> Iterator[Line]:
+    if not _is_terminal(sys.stdout) and all(map(_is_simple, map("".join, rows))):
+        form = "  ".join(f"%-{max(map(len, column))}s" for column in zip(*rows, strict=True))
+        return ((form % tuple(row)).rstrip(" ") for row in rows)
     columns = widths(rows)
     return (aligned(row, columns) for row in rows)
 
@@ -122,6 +125,10 @@ def _is_number(value: str) -> bool:
     return _NUMBER.fullmatch(value) is not None
 
 
+def _is_simple(cell: str) -> bool:
+    return cell.isascii() and cell.isprintable()
+
+
 def _width(cell: str) -> int:
     cell = plain(cell)
     if cell.isascii():
@@ -137,7 +144,10 @@ def _rendered(item: Line, *, colors: bool) -> str:
             click.style(plain(p), fg=p.color) if isinstance(p, Colored) and p.color else plain(p)
             for p in parts
         )
-    whole = _COMMAND.sub(r"\\x23", plain("".join(parts)))
+    whole = plain("".join(parts))
+    if "##" not in whole and "::" not in whole:
+        return whole
+    whole = _COMMAND.sub(r"\\x23", whole)
     return whole if isinstance(item, Annotation) else _LEADING_COMMAND.sub(r"\1\\x3a", whole)
 
 

@@ -57,6 +57,8 @@ class ListedDevice:
 
     @property
     def states(self) -> tuple[State, ...]:
+        if not self.marks:
+            return (self.state,)
         return (self.state, *(mark for mark in self.marks if mark is not self.state))
 
     @property
@@ -100,6 +102,8 @@ def without_copies(found: Sequence[ListedDevice]) -> list[ListedDevice]:
 def _folded(group: Sequence[ListedDevice]) -> Sequence[ListedDevice]:
     first = group[0].published
     name = original_name(first.id.device)
+    if len(group) == 1 and name == first.id.device:
+        return group
     copies = [item for item in group if item.published.id.device != name]
     hardware = [_without_mark(item.published.device.attributes) for item in group]
     if not copies or any(attributes != hardware[0] for attributes in hardware):
@@ -172,7 +176,6 @@ def _listed(
 ) -> ListedDevice:
     devices = cluster.devices
     claims = tuple(devices.claims(published.id))
-    pods = tuple(dict.fromkeys(pod for claim in claims for pod in _pods(claim, cluster)))
     taints = tuple(
         str(taint)
         for taint, _ in devices.taints_of(published)
@@ -180,6 +183,9 @@ def _listed(
     )
     if published.device.attributes.get(REMOVED_ATTRIBUTE) is True:
         taints = ("removed from its node, but the cluster has no device taints", *taints)
+    if not (claims or taints or pool.problems or published.device.consumes_counters):
+        return ListedDevice(published, State.FREE, (), (), ())
+    pods = tuple(dict.fromkeys(pod for claim in claims for pod in _pods(claim, cluster)))
     drained = {text.startswith(f"{maintenance.TAINT_KEY}=") for text in taints}
     marks = (State.MAINTENANCE,) * (True in drained) + (State.TAINTED,) * (False in drained)
     if claims:
