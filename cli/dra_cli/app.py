@@ -10,6 +10,7 @@ import errno
 import importlib
 import sys
 from collections.abc import Sequence
+from typing import TYPE_CHECKING, Any
 
 import click
 
@@ -18,27 +19,51 @@ from dra_cli.inputs.connection import connection_error, without_booleans
 from dra_core import __version__
 from dra_core.errors import DraError
 
+if TYPE_CHECKING:
+    from click.shell_completion import CompletionItem
+
 PROGRAM = "dra"
 _USAGE = 2
 _INTERRUPTED = 130
-#: The module in ``commands`` that has each command.
-_MODULES = {
-    "cel": "cel",
-    "cordon": "drain",
-    "demo": "sandbox",
-    "devices": "devices",
-    "doctor": "doctor",
-    "drain": "drain",
-    "explain": "explain",
-    "host": "host",
-    "lint": "lint",
-    "new-driver": "new_driver",
-    "sandbox": "sandbox",
-    "simulate": "simulate",
-    "snapshot": "snapshot",
-    "state": "state",
-    "uncordon": "drain",
-    "undrain": "drain",
+#: For each command: its module in ``commands``, and the first sentence of its help.
+_COMMANDS = {
+    "cel": ("cel", "Evaluate a CEL EXPRESSION as the scheduler does."),
+    "cordon": ("drain", "Keep new pods away from devices, and leave the pods that use them alone."),
+    "demo": ("sandbox", "Run a half-minute demo of DRA with simulated devices."),
+    "devices": (
+        "devices",
+        "List the devices of the cluster: which are free, and which pods use the others.",
+    ),
+    "doctor": (
+        "doctor",
+        "Find out what is wrong with the devices of a cluster, and how to repair it.",
+    ),
+    "drain": (
+        "drain",
+        "Take devices out of service, and evict their pods within PodDisruptionBudgets.",
+    ),
+    "explain": ("explain", "Explain why pods or a ResourceClaim get no devices."),
+    "host": ("host", "Offer host devices to pods: /dev/fuse, render nodes, USB sticks."),
+    "lint": ("lint", "Validate resource.k8s.io objects without a cluster."),
+    "new-driver": ("new_driver", "Write the project of a new DRA driver."),
+    "sandbox": (
+        "sandbox",
+        "Try DRA drivers on an embedded Kubernetes, without root privileges or containers.",
+    ),
+    "simulate": (
+        "simulate",
+        "Tell whether workloads would run, on which nodes and devices, and how many replicas fit.",
+    ),
+    "snapshot": (
+        "snapshot",
+        "Write all that explain, simulate, devices and doctor read of a cluster to one file.",
+    ),
+    "state": ("state", "Inspect and repair a driver's records of prepared claims."),
+    "uncordon": (
+        "drain",
+        "Put cordoned or drained devices back into service. The same as dra undrain.",
+    ),
+    "undrain": ("drain", "Put drained or cordoned devices back into service."),
 }
 #: Commands that run drivers, or lock their files.
 _NOT_ON = {"darwin": ("demo", "sandbox"), "win32": ("demo", "sandbox", "state")}
@@ -93,15 +118,24 @@ def _print_error(text: str) -> int:
 class _Commands(click.Group):
     """A command group that imports a command only when it is used, to reduce startup time."""
 
-    def list_commands(self, ctx: click.Context) -> list[str]:
-        return sorted({*super().list_commands(ctx), *_MODULES})
+    def __init__(self, *args: Any, **named: Any) -> None:
+        super().__init__(*args, **named)
+        # Lists of commands and suggestions for a misspelt one need no more than these stand-ins.
+        for name, (_, summary) in _COMMANDS.items():
+            self.add_command(click.Command(name, help=summary))
 
     def get_command(self, ctx: click.Context, cmd_name: str) -> click.Command | None:
-        # For an unknown name click needs all commands, to suggest one.
-        for name in [cmd_name] if cmd_name in _MODULES else _MODULES:
-            module = importlib.import_module(f"dra_cli.commands.{_MODULES[name]}")
-            self.add_command(getattr(module, name.replace("-", "_")))
+        if cmd_name in _COMMANDS:
+            module = importlib.import_module(f"dra_cli.commands.{_COMMANDS[cmd_name][0]}")
+            self.add_command(getattr(module, cmd_name.replace("-", "_")))
         return super().get_command(ctx, cmd_name)
+
+    def format_commands(self, ctx: click.Context, formatter: click.HelpFormatter) -> None:
+        click.Group(commands=self.commands).format_commands(ctx, formatter)
+
+    def shell_complete(self, ctx: click.Context, incomplete: str) -> list[CompletionItem]:
+        listing = click.Group(commands=self.commands, params=self.params)
+        return listing.shell_complete(click.Context(listing, ctx), incomplete)
 
     def parse_args(self, ctx: click.Context, args: list[str]) -> list[str]:
         """Moves flags from before the command behind it: ``-n ml explain`` is ``explain -n ml``."""
@@ -111,7 +145,7 @@ class _Commands(click.Group):
             if flag in ("-h", "--help", "--version", "--"):
                 return super().parse_args(ctx, args)
             has_value = "=" in flag or (len(flag) > 2 and not flag.startswith("--"))
-            is_last = at + 1 < len(args) and args[at + 1] in _MODULES and args[at + 2 :] == []
+            is_last = at + 1 < len(args) and args[at + 1] in _COMMANDS and args[at + 2 :] == []
             at += 1 if has_value or is_last or flag in _SWITCHES else 2
         moved = [args[at], *args[:at], *args[at + 1 :]] if at < len(args) else args
         return super().parse_args(ctx, moved)
@@ -129,7 +163,7 @@ class _Commands(click.Group):
     cls=_Commands,
     context_settings={"help_option_names": ["-h", "--help"], "max_content_width": 100},
 )
-@click.version_option(package_name="dragoman", prog_name=PROGRAM)
+@click.version_option(__version__, prog_name=PROGRAM)
 @click.pass_context
 def cli(context: click.Context) -> None:
     """Check and try Dynamic Resource Allocation (DRA) for Kubernetes.

@@ -6,7 +6,6 @@ import os
 from collections.abc import Iterator, Mapping, Sequence
 from dataclasses import dataclass, field
 from functools import cache
-from importlib import resources
 from pathlib import Path
 from typing import Any, Final
 
@@ -69,6 +68,8 @@ def read(names: Sequence[str], report: ErrorHandler, exclude: Sequence[str]) -> 
 
 def schema_of(kind: str) -> Mapping[str, Any]:
     """Returns the schema in the CustomResourceDefinition of one of dragoman's kinds."""
+    from importlib import resources  # noqa: PLC0415 - slow, rarely needed
+
     text = resources.files("dra_sandbox").joinpath(f"{kind.lower()}.yaml").read_text("utf-8")
     definition: Any = next(yaml_values.values(text)).data
     return dict(definition["spec"]["versions"][0]["schema"]["openAPIV3Schema"])

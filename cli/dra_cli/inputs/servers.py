@@ -3,15 +3,16 @@
 from __future__ import annotations
 
 from collections.abc import Callable
-from typing import Final
+from typing import TYPE_CHECKING, Final
 
 import click
 
 from dra_cli import terminal
-from dra_core.allocation.gates import default_off
-from dra_core.cluster.snapshot import ClusterSnapshot
 from dra_core.errors import InvalidValue
 from dra_core.schema.servers import DEFAULT_MINOR, GATES, Server, newer_notice, server
+
+if TYPE_CHECKING:
+    from dra_core.cluster.snapshot import ClusterSnapshot
 
 _VERSIONS: Final = tuple(f"1.{minor}" for minor in sorted(GATES))
 
@@ -38,6 +39,8 @@ def gates_off(gates: str, minor: int = DEFAULT_MINOR) -> frozenset[str]:
 
     Raises InvalidValue for an unknown feature gate.
     """
+    from dra_core.allocation.gates import default_off  # noqa: PLC0415 - dra lint needs none
+
     known = _parsed(gates)
     server(_VERSIONS[-1], dict.fromkeys(known, True))  # older versions can have them off
     return default_off(minor).difference(known) | {gate for gate, on in known.items() if not on}

@@ -9,7 +9,6 @@ from typing import Any, Final
 
 from dra_core import times
 from dra_core.cel import CompileError, compile_selector
-from dra_core.control import maintenance, repair
 from dra_core.errors import InvalidValue, shorten
 from dra_core.lint.codes import Code
 from dra_core.schema import types
@@ -19,8 +18,9 @@ from dra_core.validation.decoding import Reader
 from dra_core.validation.problems import ErrorType, Path, Problem
 from dra_core.validation.unknown_fields import without_unknown
 
-_API: Final = maintenance.KIND["apiVersion"]
-_KINDS: Final = (maintenance.KIND["kind"], repair.KIND["kind"])
+#: As in :mod:`dra_core.control`, which takes long to import and which few files need.
+_GROUP, _REPAIR = "dragoman.internal", "DeviceRepairPolicy"
+_API, _KINDS = f"{_GROUP}/v1alpha1", ("DeviceMaintenance", _REPAIR)
 _TYPES: Final[Mapping[str, tuple[type, str]]] = {
     "object": (dict, "an object"),
     "array": (list, "a list"),
@@ -37,7 +37,7 @@ Schema = Mapping[str, Any]
 def kind_of(obj: Mapping[str, Any]) -> str | None:
     """Returns which of dragoman's kinds the object is, or is meant to be."""
     group = str(obj.get("apiVersion")).partition("/")[0]
-    if not difflib.get_close_matches(group, [maintenance.GROUP], cutoff=0.85):
+    if not difflib.get_close_matches(group, [_GROUP], cutoff=0.85):
         return None
     return next(iter(difflib.get_close_matches(str(obj.get("kind")), _KINDS, 1, 0.8)), None)
 
@@ -51,7 +51,9 @@ def errors(obj: Mapping[str, Any], kind: str, schema: Schema, server: Server) ->
     body = {key: value for key, value in obj.items() if key not in ("metadata", "status")}
     found = list(_value(schema, body, Path()))
     yield from found
-    if kind == repair.KIND["kind"] and not found:
+    if kind == _REPAIR and not found:
+        from dra_core.control import repair  # noqa: PLC0415 - see above
+
         try:
             repair.Spec.read({"metadata": {}, "spec": obj["spec"]})
         except InvalidValue as error:
