@@ -424,7 +424,6 @@ HOSTILE: dict[str, tuple[str | bytes, str]] = {
     "a key twice": (CLASS + "kind: Pod\n", "duplicate key 'kind'"),
     "a Python object": ("a: !!python/object/apply:os.system [id]", "is not valid YAML"),
     "half a document": (CLASS[:-5] + "[", "is not valid YAML"),
-    "65 MiB": (b"# " + b"x" * (65 * 2**20), "larger than 64 MiB"),
 }
 
 

@@ -10,7 +10,6 @@ from typing import Any
 import pytest
 
 from dra_cli.inputs.cluster import Subject, find, read_files
-from dra_cli.inputs.documents import MANIFESTS
 from dra_core.allocation.reasons import Code, Finding
 from dra_core.cluster.progress import explain_claim, explain_pod
 from dra_core.cluster.snapshot import ClusterSnapshot
@@ -840,10 +839,9 @@ def test_manifests_are_explained_without_the_objects_of_a_cluster(version: str) 
 
 
 def test_the_output_of_kubectl_for_a_large_cluster_is_read(tmp_path: Path) -> None:
-    """``dra lint`` rejects manifests of this size."""
     file = tmp_path / "cluster.json"
     items = [node(), resource_slice({"name": "a"}), resource_claim("mine", wanted())]
-    file.write_text(json.dumps({"kind": "List", "items": items}) + " " * MANIFESTS.size)
+    file.write_text(json.dumps({"kind": "List", "items": items}) + " " * 2**26)
     cluster, subject = ClusterSnapshot(whole=False), Subject("ResourceClaim", "default", "mine")
     read_files([str(file)], cluster, pytest.fail)
     assert find(subject, cluster) == items[-1]

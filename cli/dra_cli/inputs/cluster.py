@@ -9,7 +9,7 @@ from typing import TYPE_CHECKING, Final
 
 from dra_cli.inputs import api_facts, options
 from dra_cli.inputs.connection import server_options
-from dra_cli.inputs.documents import CLUSTER, Document, load
+from dra_cli.inputs.documents import Document, load
 from dra_core.allocation.nodes import requests
 from dra_core.cluster import circumstances, workloads
 from dra_core.cluster.snapshot import ClusterSnapshot, namespace_of
@@ -126,7 +126,7 @@ def valid(source: str) -> Iterator[None]:
 
 
 def documents(files: Sequence[str]) -> Iterator[Document]:
-    return (document for name in files for document in load(name, limits=CLUSTER))
+    return (document for name in files for document in load(name))
 
 
 def in_namespace(document: Document, namespace: str) -> Document:

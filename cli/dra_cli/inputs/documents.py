@@ -6,12 +6,12 @@ An error in one file or document does not prevent reading the others.
 from __future__ import annotations
 
 import codecs
+import gc
 import os
 import stat
 import sys
 from collections.abc import Callable, Iterator, Mapping, Sequence
 from dataclasses import dataclass
-from itertools import chain
 from pathlib import Path
 from typing import Any, BinaryIO, Final, NoReturn
 
@@ -21,7 +21,12 @@ from dra_cli.inputs.lines import Place
 from dra_core.errors import InvalidValue
 from dra_core.wire.versions import GROUP
 
+#: The limits of all commands: bytes of a file; levels and values of a document; and the values that
+#: aliases add to it, with which a few lines could cost as much as a large cluster.
+MAX_SIZE: Final = 512 * 2**20
 MAX_DEPTH: Final = 100
+MAX_VALUES: Final = 50_000_000
+MAX_ALIASED: Final = 4_000_000
 STANDARD_INPUT: Final = "standard input"
 _NESTED: Final = (dict, list)
 _SUFFIXES: Final = (".yaml", ".yml", ".json")
@@ -32,19 +37,6 @@ _ENCODINGS: Final = {
     codecs.BOM_UTF16_LE: "utf-16-le",
     codecs.BOM_UTF16_BE: "utf-16-be",
 }
-
-
-@dataclass(frozen=True, slots=True)
-class Limits:
-    """Limits on input: bytes per file, and values per document after YAML aliases are expanded."""
-
-    size: int
-    values: int
-
-
-MANIFESTS: Final = Limits(64 * 2**20, 4_000_000)
-#: For the output of ``kubectl get -o json``.
-CLUSTER: Final = Limits(512 * 2**20, 50_000_000)
 
 #: Called with an error that names the file or document.
 ErrorHandler = Callable[[InvalidValue], None]
@@ -67,7 +59,6 @@ def load(
     where: str,
     report: ErrorHandler = _raise,
     exclude: Sequence[str] = (),
-    limits: Limits = MANIFESTS,
     wanted: Callable[[Path], bool] = lambda _: True,
 ) -> Iterator[Document]:
     """Yields the Kubernetes objects in a file, a folder, or standard input (``-``).
@@ -78,15 +69,15 @@ def load(
     """
     if where == "-":
         # Without progress: it would garble what a user types, or a program before the pipe asks.
-        yield from _parsed(STANDARD_INPUT, standard_input().read(limits.size + 1), report, limits)
+        yield from _parsed(STANDARD_INPUT, _text(standard_input()), report)
     elif os.path.isdir(where):  # noqa: PTH112 - Path.is_dir() can raise
         files = sorted(_files(where, report, exclude))
         if not files:
             report(InvalidValue(f"{where}: contains no files with suffix {', '.join(_SUFFIXES)}"))
         for file in filter(wanted, files):
-            yield from _file(file, report, limits, mixed=True)
+            yield from _file(file, report, mixed=True)
     elif wanted(Path(where)):
-        yield from _file(Path(where), report, limits)
+        yield from _file(Path(where), report)
 
 
 def standard_input() -> BinaryIO:
@@ -129,31 +120,30 @@ def _excluded(path: Path, patterns: Sequence[str]) -> bool:
     return any(path.match(pattern) for pattern in plain if Path(pattern).parts)
 
 
-def _file(
-    path: Path, report: ErrorHandler, limits: Limits, *, mixed: bool = False
-) -> Iterator[Document]:
+def _file(path: Path, report: ErrorHandler, *, mixed: bool = False) -> Iterator[Document]:
     name = os.fsencode(path).decode(errors="backslashreplace")
     try:
         with terminal.progress(f"reading {name}"), path.open("rb") as file:
-            content = file.read(limits.size + 1)
+            content = _text(file)
     except OSError as error:
         report(InvalidValue(f"{name}: {error.strerror}"))
     else:
-        yield from _parsed(name, content, report, limits, mixed=mixed)
+        yield from _parsed(name, content, report, mixed=mixed)
 
 
 def _parsed(
-    source: str, content: bytes, report: ErrorHandler, limits: Limits, *, mixed: bool = False
+    source: str, content: str | InvalidValue, report: ErrorHandler, *, mixed: bool = False
 ) -> Iterator[Document]:
-    try:
-        with terminal.progress(f"reading {source}"):
-            found = list(yaml_values.values(_text(content, limits)))
-    except InvalidValue as error:
-        report(InvalidValue(f"{source}: {error}"))
+    if isinstance(content, InvalidValue):
+        report(InvalidValue(f"{source}: {content}"))
         return
-    for number, (value, text, line) in enumerate(found, start=1):
+    with terminal.progress(f"reading {source}"):
+        found = list(yaml_values.values(content))
+    for number, (value, text, line, has_aliases) in enumerate(found, start=1):
         name = source if len(found) == 1 else f"{source}, document {number}"
-        if reason := str(value) if isinstance(value, InvalidValue) else _excess(value, limits):
+        if isinstance(value, InvalidValue):
+            report(InvalidValue(f"{name}: {value}"))
+        elif reason := _excess(value, has_aliases=has_aliases):
             report(InvalidValue(f"{name}: {reason}"))
         elif isinstance(value, list) and (not value or any(map(_is_object, value))):
             for index, item in enumerate(value):  # as from `jq .items`
@@ -167,54 +157,63 @@ def _is_object(value: object) -> bool:
     return isinstance(value, Mapping) and {"apiVersion", "kind", "metadata"} <= value.keys()
 
 
-def _text(content: bytes, limits: Limits) -> str:
-    if len(content) > limits.size:
-        raise InvalidValue(f"the file is larger than {limits.size // 2**20} MiB; split it")
+def _text(file: BinaryIO) -> str | InvalidValue:
+    content = file.read(MAX_SIZE + 1)
+    if len(content) > MAX_SIZE:
+        return InvalidValue(f"the file is larger than {MAX_SIZE // 2**20} MiB; split it")
     mark = next((mark for mark in _ENCODINGS if content.startswith(mark)), b"")
     try:
         return content[len(mark) :].decode(_ENCODINGS.get(mark, "utf-8"))
     except UnicodeDecodeError as error:
         encoding = error.encoding.upper()
-        raise InvalidValue(f"the file is not valid {encoding} (byte {error.start})") from error
+        return InvalidValue(f"the file is not valid {encoding} (byte {error.start})")
 
 
-def _is_within(data: object, limits: Limits) -> bool:
-    level: list[Any] = [data]
-    count = 1
-    for _ in range(MAX_DEPTH + 1):
-        level = [value for value in level if isinstance(value, _NESTED)]
-        count += sum(map(len, level))
-        if not level or count > limits.values:
-            return count <= limits.values
-        level = list(chain.from_iterable(v.values() if isinstance(v, dict) else v for v in level))
-    return False
+def _is_within(tree: object) -> bool:
+    """Checks a document without aliases, level by level."""
+    level, count = [tree], 1
+    for _ in range(MAX_DEPTH):
+        level = gc.get_referents(*level)  # the values of all lists and dicts, without a loop
+        count += len(level)
+        if not level:
+            break
+    return count <= MAX_VALUES and not any(isinstance(value, _NESTED) for value in level)
 
 
-def _excess(data: object, limits: Limits) -> str:
+def _excess(data: object, *, has_aliases: bool) -> str:
     """Returns an error message if a parsed document is too large or too deeply nested, else ""."""
-    if _is_within(data, limits):
+    if not has_aliases and _is_within(data):
         return ""
-    sizes: dict[int, int] = {}
+    #: The values and levels of each collection.
+    measures: dict[int, tuple[int, int]] = {}
+    written = 1
 
-    def size(value: object, depth: int) -> int:
-        if not isinstance(value, _NESTED):
-            return 1
-        if depth > MAX_DEPTH:
+    def measure(value: Any, depth: int) -> tuple[int, int]:
+        nonlocal written
+        known = measures.get(id(value))
+        if known is None and depth <= MAX_DEPTH:
+            measures[id(value)] = 0, 0
+            written += len(value)
+            size, levels = 1 + len(value), 0
+            for part in value.values() if isinstance(value, dict) else value:
+                if isinstance(part, _NESTED):
+                    inner, below = measure(part, depth + 1)
+                    size, levels = size + inner - 1, max(levels, below)
+            known = measures[id(value)] = size, levels + 1
+        if known is None or depth + known[1] - 1 > MAX_DEPTH:
             raise InvalidValue(f"the document is nested deeper than {MAX_DEPTH} levels")
-        known = sizes.get(id(value))
-        if known is None:
-            sizes[id(value)] = 0
-            parts = value.values() if isinstance(value, dict) else value
-            known = sizes[id(value)] = 1 + sum(size(part, depth + 1) for part in parts)
-        if not known:
+        if not known[0]:
             raise InvalidValue("the document contains a recursive YAML alias")
         return known
 
     try:
-        size(data, 1)
+        size = measure(data, 1)[0] if isinstance(data, _NESTED) else 1
     except InvalidValue as error:
         return str(error)
-    return f"the document has more than {limits.values} values after expanding YAML aliases"
+    if size - written > MAX_ALIASED:
+        most = f"more than {MAX_ALIASED} additional values"
+        return f"the document has {most} after expanding YAML aliases"
+    return f"the document has more than {MAX_VALUES} values; split it" if size > MAX_VALUES else ""
 
 
 def _objects(source: str, data: object, place: Place, report: ErrorHandler) -> Iterator[Document]:

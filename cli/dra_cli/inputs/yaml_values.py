@@ -6,6 +6,7 @@ PyYAML reads some unquoted values differently from kubectl, for which ``0000:01:
 
 from __future__ import annotations
 
+import contextlib
 import json
 import math
 import re
@@ -18,12 +19,17 @@ from dra_core.errors import InvalidValue
 
 _Loader: Any = getattr(yaml, "CSafeLoader", yaml.SafeLoader)
 _TAG: Final = "tag:yaml.org,2002:"
-_SEPARATOR: Final = re.compile(r"^---(?=\s|\Z)", re.MULTILINE)
+_SEPARATOR: Final = re.compile(r"\n---(?=\s|\Z)")
+_EMPTY: Final = re.compile(r"(?:---)?\s*")
 _BEHIND: Final = re.compile(r"---[ \t]+[^\s#]")
 _JSON_BEGIN: Final = re.compile(r"(?:---)?\s*(?=[{\[])")
 _SPACE: Final = re.compile(r"\s*")
 _INT64: Final = 2**63
 _SURROGATE: Final = re.compile(r"[\ud800-\udfff]")
+_ESCAPED_SURROGATE: Final = re.compile(r"\\u[dD][89a-fA-F]")
+#: Deeper documents are left to the loader, which refuses them before the stack overflows.
+_USUAL_DEPTH: Final = 100
+_MERGE: Final = object()
 _TRUE: Final = ("y", "yes", "true", "on")
 _FALSE: Final = ("n", "no", "false", "off")
 _FLOAT: Final = (
@@ -68,9 +74,16 @@ class _Strict(_Loader):  # type: ignore[misc]
             if key.value in seen and key.tag != f"{_TAG}merge":
                 raise _NodeError(key, f"duplicate key {key.value!r} in a mapping")
             seen.add(key.value)
-        if any(key.tag == f"{_TAG}merge" for key, _ in node.value):
-            super().flatten_mapping(node)
-            node.value = list({key.value: (key, value) for key, value in node.value}.values())
+        merges = [value for key, value in node.value if key.tag == f"{_TAG}merge"]
+        if merges:
+            own = {key.value: (key, v) for key, v in node.value if key.tag != f"{_TAG}merge"}
+            super().flatten_mapping(node)  # checks them, but lets any mapping of a list win
+            merged: dict[str, Any] = {}
+            for merge in reversed(merges):
+                for other in merge.value if isinstance(merge, yaml.SequenceNode) else [merge]:
+                    for pair in other.value:
+                        merged.setdefault(pair[0].value, pair)
+            node.value = list((merged | own).values())
 
     def construct_yaml_float(self, node: Any) -> float | str:
         """Parses a YAML float like kubectl: ``1e3`` becomes an integer, ``1e999`` a string."""
@@ -114,6 +127,8 @@ class Value(NamedTuple):
     data: object
     text: str
     line: int
+    #: Whether ``data`` may contain one object several times, or itself.
+    has_aliases: bool = False
 
 
 def values(text: str) -> Iterator[Value]:
@@ -132,11 +147,10 @@ def values(text: str) -> Iterator[Value]:
 def _documents(text: str) -> Iterator[tuple[int, str]]:
     begin = line = 0
     for separator in _SEPARATOR.finditer(text):
-        end = separator.start()
-        if end > begin:
-            yield line, text[begin:end]
-            line += text.count("\n", begin, end)
-            begin = end
+        end = separator.start() + 1
+        yield line, text[begin:end]
+        line += text.count("\n", begin, end)
+        begin = end
     yield line, text[begin:]
 
 
@@ -148,9 +162,102 @@ def _read(text: str, line: int) -> list[Value]:
             return list(_json(text, begin.end(), line))
         except (ValueError, RecursionError):
             pass  # it may be YAML in braces
-    if not text.removeprefix("---").strip():
+    if _EMPTY.fullmatch(text):
         return []
-    return [Value(data, text, line) for data in yaml.load_all(text, Loader=_Strict)]
+    with contextlib.suppress(_UnusualError):
+        return list(_from_events(text, line))
+    return [Value(data, text, line, True) for data in yaml.load_all(text, Loader=_Strict)]
+
+
+class _UnusualError(Exception):
+    """The document has a tag, a key that is no string, or a mistake that the loader describes."""
+
+
+class _PlainValues(dict[str, object]):
+    """The values of unquoted scalars. Each is converted once, and equal strings share memory."""
+
+    def __init__(self, loader: _Strict) -> None:
+        super().__init__({"<<": _MERGE})
+        self._loader = loader
+
+    def __missing__(self, text: str) -> object:
+        tag = self._loader.resolve(yaml.ScalarNode, text, (True, False))
+        try:
+            value = self._loader.yaml_constructors[tag](self._loader, yaml.ScalarNode(tag, text))
+        except (ValueError, LookupError) as error:
+            raise _UnusualError from error
+        self[text] = value
+        return value
+
+
+def _from_events(text: str, line: int) -> Iterator[Value]:  # noqa: C901, PLR0912 - calls are slow
+    """Gives the loader's result without its tree of nodes, which takes five times the memory."""
+    loader = _Strict(text)
+    plain = _PlainValues(loader)
+    anchors: dict[str, object] = {}
+    #: For each open collection: the items of its parent, and its anchor.
+    stack: list[tuple[list[Any], str | None]] = []
+    #: Those of the innermost collection; of a mapping, keys and values in turn.
+    items: list[Any] = []
+    merges, has_aliases = 0, False
+    for event in iter(loader.get_event, None):
+        kind = type(event)
+        if kind is yaml.ScalarEvent:
+            if event.tag:
+                raise _UnusualError
+            value, anchor = plain[event.value] if event.implicit[0] else event.value, event.anchor
+            merges += value is _MERGE
+        elif kind is yaml.MappingStartEvent or kind is yaml.SequenceStartEvent:
+            if event.tag or len(stack) > _USUAL_DEPTH:
+                raise _UnusualError
+            stack.append((items, event.anchor))
+            items = []
+            continue
+        elif kind is yaml.MappingEndEvent:
+            value = _mapping(items)
+            if merges and _MERGE in value:
+                value, merges = _merged(value), merges - 1
+            items, anchor = stack.pop()
+        elif kind is yaml.SequenceEndEvent:
+            value = items
+            items, anchor = stack.pop()
+        elif kind is yaml.AliasEvent:
+            value, anchor, has_aliases = anchors.get(event.anchor, _MERGE), None, True
+            if value is _MERGE:  # also if the alias is within its own anchor
+                raise _UnusualError
+        else:
+            if merges:  # "<<" was no key
+                raise _UnusualError
+            if items:
+                yield Value(items.pop(), text, line, has_aliases)
+            anchors.clear()
+            continue
+        if anchor:
+            if anchor in anchors or any(anchor == outer for _, outer in stack):
+                raise _UnusualError
+            anchors[anchor] = value
+        items.append(value)
+
+
+def _mapping(items: list[Any]) -> dict[Any, Any]:
+    found = {}
+    pairs = iter(items)
+    for key in pairs:
+        if (type(key) is not str and key is not _MERGE) or key in found:
+            raise _UnusualError
+        found[key] = next(pairs)
+    return found
+
+
+def _merged(own: dict[Any, Any]) -> dict[str, Any]:
+    others = own.pop(_MERGE)
+    found: dict[str, Any] = {}
+    for other in others if isinstance(others, list) else [others]:
+        if not isinstance(other, dict) or "<<" in other or "<<" in own:
+            raise _UnusualError
+        for key, value in other.items():
+            found.setdefault(key, value)
+    return found | own
 
 
 def _json(text: str, begin: int, line: int) -> Iterator[Value]:
@@ -162,7 +269,8 @@ def _json(text: str, begin: int, line: int) -> Iterator[Value]:
         space = _SPACE.match(text, end)
         counted, begin = begin, space.end() if space else end
         own = text[counted:begin]
-        yield Value(replace_surrogates(value) if "\\u" in own else value, own, line)
+        has_surrogates = "\\" in own and _ESCAPED_SURROGATE.search(own)
+        yield Value(replace_surrogates(value) if has_surrogates else value, own, line)
 
 
 def _object(pairs: list[tuple[str, object]]) -> dict[str, object]:
