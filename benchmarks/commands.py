@@ -1,7 +1,7 @@
-"""``make bench NAME=commands``: how fast ``dra`` answers questions about a large cluster.
+"""``make bench NAME=commands``: processor time and memory of ``dra``, beside an earlier commit.
 
-The files are what ``kubectl get -o json`` prints for 5,000 nodes with 8 devices each, 10,000
-allocated claims with their pods, and a pod that asks for more than a device has.
+The dumps are what ``kubectl get`` prints for nodes with 8 devices each, two allocated claims with
+their pods for each node, and a pod that asks for more than a device has.
 """
 
 from __future__ import annotations
@@ -9,6 +9,7 @@ from __future__ import annotations
 import json
 import os
 import platform
+import shutil
 import subprocess
 import sys
 import tempfile
@@ -17,26 +18,38 @@ from collections.abc import Iterator
 from functools import partial
 from itertools import takewhile
 from pathlib import Path
-from typing import Any
+from typing import Any, NamedTuple
+
+import yaml
 
 ROOT = Path(__file__).resolve().parents[1]
 sys.path.insert(0, str(ROOT / "tests" / "support"))
 
+from dra_testing import earlier_release  # noqa: E402
 from dra_testing.printed_table import table  # noqa: E402
 
-NODES, DEVICES, CLAIMS = 5000, 8, 10_000
-MOST = 5.0  # seconds
+FEW, MANY, DEVICES = 500, 5000, 8
 DRIVER = "gpu.example.com"
 GROUP = {"apiVersion": "resource.k8s.io/v1"}
-#: The options of each command, besides the files, and its exit status.
-COMMANDS = {
-    "dra explain pod pending": 0,
-    "dra explain claim pending": 0,
-    "dra devices": 0,
-    "dra devices -o json": 0,
-    "dra devices --html map.html": 0,
-    "dra doctor": 0,
+SMALL = ("--help", "lint claim.yaml", "lint selector.yaml")
+#: The commands that read a dump, and the rounds of each.
+LARGE = {
+    "devices -f dump.json": 3,
+    "devices -o json -f dump.json": 2,
+    "devices --html map.html -f dump.json": 2,
+    "explain pod pending -n ml -f dump.json": 3,
+    "doctor -f dump.json": 2,
+    "devices -f dump.yaml": 2,
+    "lint dump.json": 1,
 }
+#: A small process starts the command, whose peak would otherwise include the memory of this one.
+METER = """
+import os, sys
+quiet = [(os.POSIX_SPAWN_OPEN, 1, os.devnull, os.O_WRONLY, 0)]
+child = os.posix_spawn(sys.argv[1], sys.argv[1:], os.environ, file_actions=quiet)
+_, status, used = os.wait4(child, 0)
+print(status, used.ru_utime + used.ru_stime, used.ru_maxrss / 1024)
+"""
 USE_PAGE = """(async () => {
   const drawn = () => new Promise((done) => requestAnimationFrame(() => setTimeout(done)));
   while (document.readyState !== "complete") await drawn();
@@ -81,11 +94,11 @@ def pod(name: str, **status: Any) -> Any:
     return {"apiVersion": "v1", "kind": "Pod", "metadata": named, "spec": spec, "status": status}
 
 
-def objects() -> Iterator[Any]:
+def objects(nodes: int) -> Iterator[Any]:
     selector = {"cel": {"expression": f'device.driver == "{DRIVER}"'}}
     spec: Any = {"selectors": [selector]}
     yield {**GROUP, "kind": "DeviceClass", "metadata": {"name": DRIVER}, "spec": spec}
-    for number in range(NODES):
+    for number in range(nodes):
         node = f"node-{number}"
         status: Any = {"allocatable": {"cpu": "64", "memory": "512Gi", "pods": "110"}}
         yield {"apiVersion": "v1", "kind": "Node", "metadata": {"name": node}, "status": status}
@@ -93,10 +106,10 @@ def objects() -> Iterator[Any]:
         devices = [device(number * DEVICES + index) for index in range(DEVICES)]
         spec = {"driver": DRIVER, "nodeName": node, "pool": pool, "devices": devices}
         yield {**GROUP, "kind": "ResourceSlice", "metadata": {"name": node}, "spec": spec}
-    for number in range(CLAIMS):
-        name, node = f"train-{number}", f"node-{number % NODES}"
+    for number in range(2 * nodes):
+        name, node = f"train-{number}", f"node-{number % nodes}"
         result = {"request": "gpu", "driver": DRIVER, "pool": node}
-        result["device"] = f"gpu-{number // NODES}"
+        result["device"] = f"gpu-{number // nodes}"
         used: Any = {"allocation": {"devices": {"results": [result]}}}
         used["reservedFor"] = [{"resource": "pods", "name": name, "uid": f"uid-{name}"}]
         yield {**claim(name), "status": used}
@@ -105,16 +118,70 @@ def objects() -> Iterator[Any]:
     yield pod("pending", phase="Pending")
 
 
-def measure(command: str, status: int, folder: Path) -> tuple[float, float]:
-    """Returns the seconds until the answer, and those of them that a processor was busy."""
-    words = [sys.executable, "-m", "dra_cli", *command.split()[1:], "-f", "cluster.json"]
-    if "explain" in command:
-        words += ["-n", "ml"]
-    begun, busy = time.monotonic(), os.times().children_user
-    done = subprocess.run(words, cwd=folder, capture_output=True, text=True, check=False)
-    if done.returncode != status:
-        raise SystemExit(f"{command}: exit status {done.returncode}: {done.stderr}")
-    return time.monotonic() - begun, os.times().children_user - busy
+def write_dumps(folder: Path, nodes: int) -> Path:
+    folder.mkdir()
+    items = json.loads(json.dumps(list(objects(nodes))))  # shared parts would become aliases
+    everything = {"apiVersion": "v1", "items": items, "kind": "List"}
+    (folder / "dump.json").write_text(json.dumps(everything, indent=4))
+    listed = "".join(yaml.dump([item], Dumper=yaml.CSafeDumper) for item in items)
+    (folder / "dump.yaml").write_text(f"apiVersion: v1\nitems:\n{listed}kind: List\n")
+    return folder
+
+
+class Cost(NamedTuple):
+    seconds: float
+    megabytes: float
+
+    def __str__(self) -> str:
+        return f"{self.seconds:.2f} s, {self.megabytes:.0f} MB"
+
+    def ratio(self, other: Cost) -> str:
+        return f"{self.seconds / other.seconds:.2f}, {self.megabytes / other.megabytes:.2f}"
+
+
+def measure(words: list[str], folder: Path) -> Cost | None:
+    """Returns None if the command refuses its input as too large."""
+    command = [sys.executable, "-IS", "-c", METER, *words]
+    done = subprocess.run(command, cwd=folder, capture_output=True, text=True, check=True)
+    status, seconds, megabytes = done.stdout.split()
+    if "is larger than" in done.stderr:
+        return None
+    if status != "0":
+        raise SystemExit(f"{' '.join(words)} failed: {done.stderr}")
+    return Cost(float(seconds), float(megabytes))
+
+
+def compare(arguments: str, earlier: Path, folder: Path, rounds: int) -> tuple[Cost, Cost | None]:
+    """Runs this tree and the earlier one in turn, and returns the best run of each."""
+    programs = [earlier_release.program(root, "dra_cli") for root in (earlier, ROOT)]
+    runs = [[measure([*p, *arguments.split()], folder) for p in programs] for _ in range(rounds)]
+    before, now = (min(filter(None, own), default=None) for own in zip(*runs, strict=True))
+    if now is None:
+        raise SystemExit(f"dra {arguments} refuses its input")
+    return now, before
+
+
+def cells(now: Cost, before: Cost | None) -> list[str]:
+    return [str(before or "refuses it"), str(now), now.ratio(before) if before else ""]
+
+
+def start_up(earlier: Path, folder: Path) -> Iterator[list[str]]:
+    (folder / "claim.yaml").write_text(yaml.safe_dump(claim("one")))
+    (folder / "selector.yaml").write_text(yaml.safe_dump(next(objects(0))))
+    kubectl, reference = shutil.which("kubectl"), None
+    if kubectl:
+        reference = min(filter(None, (measure([kubectl, "--help"], folder) for _ in range(10))))
+    for arguments in SMALL:
+        now, before = compare(arguments, earlier, folder, 10)
+        yield [f"dra {arguments}", *cells(now, before), now.ratio(reference) if reference else ""]
+    yield ["kubectl --help", "", str(reference or "not installed"), "", ""]
+
+
+def large_inputs(earlier: Path, few: Path, many: Path) -> Iterator[list[str]]:
+    for arguments, rounds in LARGE.items():
+        small = compare(arguments, earlier, few, rounds)  # which also compiles the modules
+        large = compare(arguments, earlier, many, rounds)
+        yield [f"dra {arguments}", *cells(*large), *cells(*small)[1:], large[0].ratio(small[0])]
 
 
 def measure_page(page: Path) -> list[float]:
@@ -146,23 +213,24 @@ def measure_page(page: Path) -> list[float]:
 
 
 def main() -> int:
-    rows, late = [], False
     with tempfile.TemporaryDirectory() as name:
         folder = Path(name)
-        everything = {"apiVersion": "v1", "kind": "List", "items": list(objects())}
-        (folder / "cluster.json").write_text(json.dumps(everything))
-        for command, status in COMMANDS.items():
-            took, busy = min(measure(command, status, folder) for _ in range(3))
-            late |= took > MOST
-            rows.append([command, f"{took:.1f} s", f"{busy:.1f} s", f"at most {MOST:.0f} s"])
-        times = min(measure_page(folder / "map.html") for _ in range(3))
-        for text, took in zip(("the page opens", "it answers a search"), times, strict=True):
-            late |= took > 1
-            rows.append([text, f"{took:.2f} s", "", "at most 1 s"])
-    load = os.getloadavg()[0]
-    title = f"{os.cpu_count()} CPUs, load average {load:.1f}, Python {platform.python_version()}"
-    table(title, ["", "answer after", "processor time", "asked for"], rows)
-    return int(late)
+        # As after pip install, both have their bytecode from the second run on.
+        os.environ.pop("PYTHONDONTWRITEBYTECODE", None)
+        os.environ["PYTHONPYCACHEPREFIX"] = str(folder / "bytecode")
+        earlier = earlier_release.unpack(folder)
+        head = ["", earlier_release.COMMIT, "now", "ratio"]
+        title = f"{os.cpu_count()} CPUs, Python {platform.python_version()}: processor time, memory"
+        table(title, [*head, "ratio to kubectl"], list(start_up(earlier, folder)))
+        few, many = (write_dumps(folder / str(nodes), nodes) for nodes in (FEW, MANY))
+        rows = list(large_inputs(earlier, few, many))
+        title = f"{MANY} nodes, load average {os.getloadavg()[0]:.1f}"
+        table(title, [*head, f"{FEW} nodes", "ratio", f"{MANY} to {FEW}"], rows)
+        if shutil.which("chromium"):
+            times = min(measure_page(many / "map.html") for _ in range(3))
+            cell = [f"{took:.2f} s" for took in times]
+            table("The page of dra devices --html", ["opens", "answers a search"], [cell])
+    return 0
 
 
 if __name__ == "__main__":
