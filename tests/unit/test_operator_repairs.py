@@ -2,11 +2,12 @@
 
 import json
 import random
+from unittest.mock import Mock
 
 import pytest
 
-from dra_core.control.repair import Spec
-from dra_core.errors import InvalidValue
+from dra_core.control.repair import LABEL, Spec
+from dra_core.errors import ApiForbidden, ApiUnavailable, InvalidValue
 from dra_testing.repair_world import KEY, SPEC, World
 from dra_testing.soak import FACTOR
 
@@ -170,11 +171,102 @@ def test_a_test_that_is_added_later_is_passed_before_the_return():
 def test_a_card_under_somebody_elses_maintenance_is_left_alone():
     world = World(1)
     device = {"driver": "gpu.example.com", "pool": "node", "device": "gpu-0-1"}
-    world.drains["firmware"] = {"spec": {"devices": [device]}}
+    world.drains["firmware"] = {"metadata": {}, "spec": {"devices": [device]}}
     world.fail(GPU)
     world.run(10)
     assert "left alone, since DeviceMaintenance firmware has it" in world.status["message"]
     assert not world.created
+
+
+def test_of_two_policies_that_notice_a_fault_together_only_one_repairs():
+    world = World(1)
+    world.fail(GPU)
+    while not world.phases():
+        world.run(1)
+    device = {"driver": "gpu.example.com", "pool": "node", "device": "gpu-0-1"}
+    metadata = {"labels": {LABEL: "other"}}
+    world.drains["repair-other"] = {"metadata": metadata, "spec": {"devices": [device]}}
+    world.run(10)
+    assert not world.created
+    assert "left alone, since DeviceMaintenance repair-other has it" in world.status["message"]
+    assert "another DeviceMaintenance" in world.events.record.call_args.args[3]
+
+
+def test_a_policy_that_is_deleted_and_made_again_counts_the_devices_that_it_left_out():
+    world = World(2)
+    world.fail(GPU)
+    world.run(10, lambda _: None)
+    del world.policy["status"]
+    world.restart()
+    world.fail("gpu-1-0")
+    world.run(10)
+    assert world.most_out == 1
+    assert world.status["message"].startswith("1 device out of service, and maxUnavailable")
+    assert f"dra uncordon --name {min(world.drains)}" in " ".join(world.status["details"])
+    world.drains.clear()
+    world.run(10)
+    assert world.phases()
+
+
+def test_after_a_return_by_hand_no_repair_begins_beside_the_pod_of_the_last():
+    world = World(1)
+    world.fail(GPU)
+    world.run(10, lambda _: None)
+    ((name, pod),) = world.jobs.items()
+    world.drains.clear()
+    world.rules.clear()
+    for _ in range(10):  # the pod takes its time to end
+        world.seconds += 1
+        world.sync()
+        world.step()
+    assert not world.drains
+    assert name in message(world)
+    assert "deletionTimestamp" in pod["metadata"]
+    world.run(5)
+    assert world.drains
+
+
+@pytest.mark.parametrize(
+    ("call", "error"),
+    [("create_pod", ApiUnavailable), ("slices", ApiForbidden), ("maintenances", ApiUnavailable)],
+)
+def test_a_request_that_keeps_failing_is_named_in_the_status(call, error):
+    world = World(1)
+    setattr(world, call, Mock(side_effect=error("no webhook")))
+    world.fail(GPU)
+    world.run(5)
+    assert "RepairRefused" not in reasons(world), "it may be a short outage"
+    world.run(15)
+    assert world.status["phase"] == "Refused"
+    assert "no webhook" in world.status["message"]
+    delattr(world, call)
+    world.run(30, repaired_by_pod(world))
+    assert (world.phases(), world.violations) == ({GPU: "Returned"}, [])
+
+
+@pytest.mark.parametrize(
+    ("spec", "text"),
+    [
+        ({"test": SPEC["test"] | {"deviceClassName": "gpus"}}, "there is no DeviceClass 'gpus'"),
+        ({"devices": [{"driver": "gpu.exmaple.com"}]}, "no published device matches spec.devices"),
+        ({"together": {"attributes": ["crad"]}}, "no device has the attribute crad"),
+    ],
+)
+def test_a_name_that_matches_nothing_is_reported_before_a_device_fails(spec, text):
+    world = World(1, **spec)
+    world.run(2)
+    assert text in world.status["message"]
+
+
+def test_a_repair_that_is_given_up_says_why_its_pod_never_started():
+    world = World(1, attempts=1)
+    world.fail(GPU)
+    world.run(10, lambda _: None)
+    (pod,) = world.jobs.values()
+    waiting = {"state": {"waiting": {"reason": "ImagePullBackOff"}}}
+    pod["status"] = {"phase": "Pending", "containerStatuses": [waiting]}
+    world.run(40)
+    assert "did not end within 20 s; it was pending: ImagePullBackOff" in message(world)
 
 
 @pytest.mark.parametrize(

@@ -96,7 +96,7 @@ dra-operator:
   RepairCancelled:
     type: Normal
     object: DeviceRepairPolicy
-    meaning: The DeviceMaintenance of a repair was deleted, so the device is back in service.
+    meaning: The DeviceMaintenance of a repair was deleted, so the device is back in service; or another one got the device first.
   RepairDraining:
     type: Warning
     object: DeviceRepairPolicy

@@ -12,6 +12,10 @@ rules:
   - apiGroups: [dragoman.internal]
     resources: [devicemaintenances]
     verbs: [create, delete]
+  # No device is drained for a test whose class does not exist.
+  - apiGroups: [resource.k8s.io]
+    resources: [deviceclasses]
+    verbs: [get]
 ---
 apiVersion: rbac.authorization.k8s.io/v1
 kind: ClusterRoleBinding

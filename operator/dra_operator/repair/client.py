@@ -4,6 +4,7 @@ from __future__ import annotations
 
 import contextlib
 from collections.abc import Iterator
+from urllib.parse import quote
 
 from dra_core.control import maintenance
 from dra_core.control.repair import LABEL, PATH, Policy
@@ -70,6 +71,13 @@ class RepairClient:
                 f"there is no PodTemplate {name!r} in namespace {self._namespace}; create it there"
             ) from error
         return template
+
+    def has_class(self, name: str) -> bool:
+        try:
+            self._api.request("GET", f"{RESOURCES}/deviceclasses/{quote(name, safe='')}")
+        except ApiNotFound:
+            return False
+        return True
 
     def create_pod(self, body: JSON, *, dry_run: bool = False) -> JSON:
         return self._api.request("POST", self._pods, {"dryRun": "All"} if dry_run else None, body)

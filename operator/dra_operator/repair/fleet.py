@@ -27,6 +27,11 @@ class _Member:
     selected: bool
     links: tuple[str, ...]
 
+    @property
+    def has_attribute(self) -> bool:
+        """Whether it has one of ``spec.together.attributes``."""
+        return any(link.startswith("=") for link in self.links)
+
 
 @dataclass(frozen=True, slots=True)
 class Fault:
@@ -57,9 +62,16 @@ class Fleet:
         #: When each fault in the status of a pod was first seen; that has no time.
         self._unhealthy_since: dict[DeviceId, datetime] = {}
 
-    @property
-    def error(self) -> str:
-        return min(self._errors.values(), default="")
+    def warnings(self) -> Iterator[str]:
+        """Yields signs of a mistake in the policy, such as a misspelt name."""
+        parts = (part for pool in self._slices.values() for part in pool.values())
+        names = self._spec.attributes
+        if self._errors:
+            yield min(self._errors.values())
+        elif not self.size():
+            yield "no published device matches spec.devices"
+        elif names and not any(m.has_attribute for part in parts for m in part.values()):
+            yield f"spec.together.attributes: no device has the attribute {' or '.join(names)}"
 
     def update(self, uid: str, devices: Sequence[PublishedDevice]) -> None:
         self._errors.pop(uid, None)

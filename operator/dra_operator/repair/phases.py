@@ -17,6 +17,7 @@ from dra_core.allocation.devices import PublishedDevice
 from dra_core.control import maintenance, repair_pods
 from dra_core.control.repair import Job, Phase, Repair, Spec
 from dra_core.errors import ApiError, InvalidValue
+from dra_core.model.devices import DeviceId
 from dra_core.wire import JSON
 from dra_operator.cache.cluster import ClusterCache
 from dra_operator.cache.store import devices_of
@@ -24,8 +25,21 @@ from dra_operator.repair.client import RepairClient
 
 #: Seconds that the kubelet gets to end a pod at its time limit. That keeps its log.
 _GRACE: Final = 10
+_ENDED: Final = ("Succeeded", "Failed")
 #: Keys of the taints that dragoman's drivers give to a failed device.
 _DRIVER_FAULTS: Final = ("/unhealthy", "/removed")
+#: In the message of a repair, before the reason why its pod has not started.
+_PENDING: Final = " pending: "
+
+
+def holders(maintenances: Mapping[str, JSON]) -> dict[DeviceId, str]:
+    """Returns the devices that a DeviceMaintenance names; they may have no taint yet."""
+    return {
+        DeviceId._make(map(item.get, DeviceId._fields)): name
+        for name, data in maintenances.items()
+        if not data["spec"].get("dryRun")
+        for item in data["spec"]["devices"]
+    }
 
 
 @dataclass(frozen=True, slots=True)
@@ -41,14 +55,16 @@ class Round:
     pods: Mapping[str, JSON]
 
     def advance(self, repair: Repair) -> Repair | None:
-        """Returns the repair as it is to be stored; None if somebody has ended it by hand."""
+        """Returns the repair as it is to be stored; None if it was ended by hand, or must yield."""
         found = self.maintenances.get(repair.name)
         try:
             if repair.phase is Phase.RETURNING:
                 return self._return(repair)
             if found is None and repair.maintenance_uid:
-                return None
+                return self._cancel(repair)
             if not repair.maintenance_uid:
+                if not found and holders(self.maintenances).keys() & repair.device_ids:
+                    return None  # another policy has noticed the fault at the same time
                 body = repair.maintenance(self.policy, self.spec)
                 found = found or self.client.create_maintenance(body)
                 return replace(repair, maintenance_uid=found["metadata"]["uid"])
@@ -61,6 +77,15 @@ class Round:
             return steps[repair.phase](repair) if repair.phase in steps else repair
         except (ApiError, InvalidValue) as error:
             return replace(repair, message=str(error))
+
+    def _cancel(self, repair: Repair) -> Repair | None:
+        """It keeps its place until its pod has ended, so that no other repair runs beside that."""
+        pod = self.pods.get(repair.pod_name)
+        if pod is None or _phase(pod) in _ENDED:
+            return None
+        if "deletionTimestamp" not in pod["metadata"]:
+            self.client.delete_pod(repair.pod_name)
+        return replace(repair, message=f"returned by hand; pod {repair.pod_name} is terminating")
 
     def _in_use(self, repair: Repair) -> str:
         """Returns what the drain waits for, or "" if the devices are tainted and unused."""
@@ -111,15 +136,21 @@ class Round:
         job, testing = self._job(repair), repair.phase is Phase.TESTING
         seconds = pod["spec"].get("activeDeadlineSeconds", 0) if pod else job and job.timeout
         late = self.now >= times.add_seconds(repair.since, (seconds or 0) + _GRACE)
-        if pod and _phase(pod) not in ("Succeeded", "Failed"):
-            if late and "deletionTimestamp" not in pod["metadata"]:
+        # A pod that never started has no log, and is deleted. Only the message keeps the reason.
+        stuck = repair.message.partition(_PENDING)[2] if late else ""
+        was = f"; it was{_PENDING}{stuck}" * bool(stuck)
+        if pod and _phase(pod) not in _ENDED:
+            if "deletionTimestamp" in pod["metadata"]:
+                return replace(repair, message=f"pod {repair.pod_name} is terminating{was}")
+            if late:
                 self.client.delete_pod(repair.pod_name)
             return replace(repair, message=f"pod {repair.pod_name} {_describe(pod)}")
         if testing and not self.client.delete_claim(repair.pod_name):
-            return replace(repair, message=f"claim {repair.pod_name} is being deleted")
+            return replace(repair, message=f"claim {repair.pod_name} is being deleted{was}")
         if pod is None or _phase(pod) == "Failed":
             gone = f"did not end within {seconds} s" if late else "was deleted"
-            return self._retry(repair, f"pod {repair.pod_name} {_describe(pod) if pod else gone}")
+            how = _describe(pod) if pod else gone
+            return self._retry(repair, f"pod {repair.pod_name} {how}{was}")
         if testing:
             return repair.enter(Phase.RECOVERING, self.now, tested=True)
         return self._repaired(repair)
@@ -187,8 +218,6 @@ def _describe(pod: JSON) -> str:
         if status.get("reason") == "DeadlineExceeded":
             return f"did not end within {pod['spec']['activeDeadlineSeconds']} s"
         return f"failed: {status.get('reason') or f'exit code {max(codes, default=1)}'}"
-    if "deletionTimestamp" in pod["metadata"]:
-        return "is terminating"
     reasons = [state["waiting"].get("reason") for state in states if "waiting" in state]
     reasons += [c.get("message") for c in status.get("conditions", ()) if c["status"] == "False"]
     why = next(filter(None, reasons), "")

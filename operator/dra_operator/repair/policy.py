@@ -19,6 +19,7 @@ from dra_core.control import maintenance, repair_pods
 from dra_core.control.repair import (
     DEVICES_MAX,
     KIND,
+    LABEL,
     RETURNED_MAX,
     Phase,
     Policy,
@@ -36,7 +37,7 @@ from dra_operator.process.interfaces import Clock, EventRecorder, OwnObject
 from dra_operator.process.metrics import Metrics
 from dra_operator.repair.client import RepairClient
 from dra_operator.repair.fleet import Fault, Fleet
-from dra_operator.repair.phases import Round
+from dra_operator.repair.phases import Round, holders
 from dra_service.kube.events import truncate
 
 _log = structlog.get_logger(__name__)
@@ -45,6 +46,8 @@ _log = structlog.get_logger(__name__)
 _WAITING, _IDLE = 3.0, 60.0
 #: Seconds for which a check of the templates holds.
 _RECHECK: Final = 10.0
+#: Seconds for which requests may fail before the status says so.
+_OUTAGE: Final = 10.0
 _AT_REST: Final = (Phase.RECOVERING, Phase.FAILED, Phase.RETURNED)
 _EVENTS: Final = {
     Phase.DRAINING: ("Warning", "RepairDraining"),
@@ -79,6 +82,8 @@ class Outcome:
     limit: int = 0
     #: Failed devices that the brake holds back.
     waiting: int = 0
+    #: Devices that an earlier policy of this name has left out of service.
+    inherited: int = 0
     details: list[str] = field(default_factory=list)
 
     @property
@@ -97,6 +102,7 @@ class PolicyRunner:
         self._checked: tuple[float, str] | None = None
         #: While the faults are these, no request is needed until this time.
         self._idle: tuple[float, list[Fault]] | None = None
+        self._failing_since: float | None = None
         self.outcome = Outcome([])
 
     def wake(self) -> None:
@@ -117,11 +123,17 @@ class PolicyRunner:
         if policy.spec and not outcome.refusal:
             try:
                 fleet = self._load(policy.spec, policy.generation)
-            except InvalidValue as error:
-                outcome.refusal = str(error)
-            else:
                 faults = self._faults()
                 self._reconcile(policy, policy.spec, fleet, faults, outcome)
+                self._failing_since = None
+            except InvalidValue as error:
+                outcome.refusal = str(error)
+            except ApiError as error:
+                if self._failing_since is None:
+                    self._failing_since = d.clock.monotonic()
+                if d.clock.monotonic() < self._failing_since + _OUTAGE:
+                    raise
+                outcome.refusal = f"a request keeps failing: {error}"
         self._write(policy, outcome)
         self.outcome = outcome
         frozen = outcome.dry_run or not self.fleet
@@ -148,7 +160,7 @@ class PolicyRunner:
     ) -> None:
         d, now = self._dependencies, self._dependencies.clock.now().replace(microsecond=0)
         outcome.dry_run, outcome.limit = spec.dry_run, spec.limit(fleet.size())
-        outcome.details += [fleet.error] * bool(fleet.error)
+        outcome.details += fleet.warnings()
         maintenances = d.client.maintenances() if faults or outcome.out else {}
         before = {device for repair in outcome.out for device in repair.device_ids}
         if outcome.out and not spec.dry_run:
@@ -163,6 +175,14 @@ class PolicyRunner:
         returned = [r for r in outcome.repairs if r.phase is Phase.RETURNED and r.since > oldest]
         outcome.repairs = outcome.out + sorted(returned, key=lambda r: r.since)[-RETURNED_MAX:]
         outcome.refusal = self._check_templates(policy.name, spec)
+        own = {repair.name for repair in policy.repairs}
+        for name in sorted(maintenances.keys() - own):
+            if (maintenances[name]["metadata"].get("labels") or {}).get(LABEL) == policy.name:
+                outcome.inherited += 1
+                outcome.details.append(
+                    "an earlier policy of this name left a device out, which counts towards "
+                    f"maxUnavailable; to return it, run: dra uncordon --name {name}"
+                )
         new = [fault for fault in faults if before.isdisjoint(fault.group)]
         if not outcome.refusal:
             self._admit(policy, self._startable(new, maintenances, outcome), now, outcome)
@@ -171,13 +191,7 @@ class PolicyRunner:
         self, faults: Sequence[Fault], maintenances: Mapping[str, JSON], outcome: Outcome
     ) -> list[Fault]:
         """Leaves out the devices that an admin or another policy has taken out of service."""
-        named = {
-            DeviceId._make(map(item.get, DeviceId._fields)): name
-            for name, data in maintenances.items()
-            if not data["spec"].get("dryRun")
-            for item in data["spec"]["devices"]
-        }
-        found = []
+        named, found = holders(maintenances), []
         with self._dependencies.cache() as cache:
             for fault in faults:
                 taints = (item.taint for device in fault.group for item in cache.taints_of(device))
@@ -199,7 +213,7 @@ class PolicyRunner:
     def _admit(
         self, policy: Policy, faults: Sequence[Fault], now: datetime, outcome: Outcome
     ) -> None:
-        room = max(0, outcome.limit - len(outcome.out))
+        room = max(0, outcome.limit - len(outcome.out) - outcome.inherited)
         outcome.waiting = len(faults[room:])
         for fault in faults[:room]:
             if outcome.dry_run:
@@ -237,7 +251,12 @@ class PolicyRunner:
                 DeviceId._make(("driver", "pool", "device")),
                 *("node", (), "", "check", Phase.TESTING, times.FIRST),
             )
-            problem = ""
+            problem, name = "", spec.test.device_class if spec.test else ""
+            if name and not client.has_class(name):
+                problem = (
+                    "no new repair starts: spec.test.deviceClassName: there is no DeviceClass "
+                    f"{name!r}; see kubectl get deviceclasses"
+                )
             for part, job in (("test", spec.test), ("repair", spec.repair)):
                 try:
                     if job:
@@ -267,6 +286,8 @@ class PolicyRunner:
             if phases.get(repair.name) not in (None, Phase.RETURNED):
                 d.metrics.repairs_finished_total.labels(result="cancelled").inc()
                 note = f"{repair.device}: DeviceMaintenance {repair.name} was deleted"
+                if not repair.maintenance_uid:
+                    note = f"{repair.device}: left alone, since another DeviceMaintenance has it"
                 d.events.record(self._subject, "Normal", "RepairCancelled", note)
         if new["phase"] != policy.status.get("phase") and new["phase"] in ("Braking", "Refused"):
             reason = "RepairRefused" if outcome.refusal else "RepairBraking"
@@ -297,8 +318,8 @@ def _status(policy: Policy, outcome: Outcome, now: datetime) -> JSON:
     elif outcome.waiting:
         phase = "Braking"
         message = (
-            f"{counted(len(out), 'device')} out of service, and maxUnavailable allows "
-            f"{outcome.limit}; {outcome.waiting} more failed"
+            f"{counted(len(out) + outcome.inherited, 'device')} out of service, and "
+            f"maxUnavailable allows {outcome.limit}; {outcome.waiting} more failed"
         )
     else:
         phase = "Repairing" if len(out) > failed else "Watching"

@@ -259,6 +259,10 @@ class World:
                 raise ApiNotFound(f"there is no PodTemplate {name!r}")
             return {"spec": {"containers": [{"name": name}]}}
 
+    def has_class(self, name):
+        with self._request():
+            return name == "gpu"
+
     def create_pod(self, body, *, dry_run=False):
         with self._request():
             if dry_run:
