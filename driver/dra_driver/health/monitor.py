@@ -64,6 +64,8 @@ class HealthMonitor:
         self._report = report
         self._metrics = metrics
         self._pools: Sequence[Pool] = ()
+        #: Whether ``pools()`` has succeeded. A check that began before knows no devices.
+        self._discovered = False
         self._tainted = faults.tainted()
         self._has_pools, self._has_health = threading.Event(), threading.Event()
         self._wake, self._stopping = threading.Event(), threading.Event()
@@ -76,13 +78,12 @@ class HealthMonitor:
         """Returns the driver's pools with taints. Not even the first ones offer a broken device."""
         try:
             self._pools = list(self._driver.pools())
+            first, self._discovered = not self._discovered, True
+            self.refresh()
         finally:
-            first = not self._has_pools.is_set()
             self._has_pools.set()
         if first:
             self._has_health.wait(_START)
-        else:
-            self.refresh()
         tainted = self._tainted
         return [self._with_taints(pool, tainted) for pool in self._pools]
 
@@ -111,8 +112,10 @@ class HealthMonitor:
         self._has_pools.wait(_START)
         while not self._stopping.is_set():
             self._wake.clear()
+            discovered = self._discovered
             self._check()
-            self._has_health.set()
+            if discovered:
+                self._has_health.set()
             if self._wake.wait(self._interval):
                 self._stopping.wait(_MIN_INTERVAL)
 
