@@ -29,6 +29,7 @@ CAUSES: dict[str, tuple[str, dict[str, str], int, int]] = {
     "DevicesUnhealthy": ("devices_unhealthy", {"driver": "gpu.example.com"}, 0, 3),
     "DeviceRepairsBraking": ("repairs_waiting", {"policy": "gpus"}, 0, 3),
     "DeviceRepairsFailed": ("repairs", {"policy": "gpus", "phase": "Failed"}, 0, 3),
+    "DeviceRepairsStuck": ("repairs", {"policy": "gpus", "phase": "Recovering"}, 0, 3),
     "DeviceDriverMissing": ("pods_without_driver", {}, 0, 3),
     "EvictedPodsStuck": ("pods_stuck", {}, 0, 3),
     "DeviceOperatorBlind": ("unwatched", {"resource": "pods"}, 0, 1),

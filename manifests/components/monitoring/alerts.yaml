@@ -58,6 +58,15 @@ spec:
             description: >-
               A repair was given up, or the policy is refused. `kubectl describe devicerepairpolicy
               {{ $labels.policy }}` says why. `kubectl dra uncordon` returns a device that was repaired by hand.
+        - alert: DeviceRepairsStuck
+          expr: max by (policy, phase) (dra_operator_repairs{phase!="Failed"}) > 0
+          for: 75m
+          labels: {severity: warning}
+          annotations:
+            summary: Repairs of policy {{ $labels.policy }} stay in phase {{ $labels.phase }}.
+            description: >-
+              Their devices are out of service, and count towards the brake. `kubectl describe devicerepairpolicy
+              {{ $labels.policy }}` says what they wait for. `kubectl dra uncordon` returns a device by hand.
         - alert: DeviceDriverMissing
           expr: max(dra_operator_pods_without_driver) > 0
           for: 5m
