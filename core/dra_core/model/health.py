@@ -42,6 +42,9 @@ class Health:
             raise InvalidValue(
                 f"effect {self.effect!r} is not valid; use 'NoSchedule', 'NoExecute' or 'None'"
             )
+        # Libraries give codes as numbers. An error here would leave the failed device in service.
+        code: object = self.value
+        object.__setattr__(self, "value", "" if code is None else str(code))
         if not _TAINT_VALUE.fullmatch(self.value):
             raise InvalidValue(
                 f"taint value {self.value!r} is not valid; use at most 63 letters, digits, '-', "

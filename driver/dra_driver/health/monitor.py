@@ -73,6 +73,7 @@ class HealthMonitor:
         self._states: Mapping[Key, Health] = {}
         self._began: float | None = None
         self._error = ""
+        self._strays: list[str] = []
 
     def pools(self) -> Sequence[Pool]:
         """Returns the driver's pools with taints. Not even the first ones offer a broken device."""
@@ -184,9 +185,11 @@ class HealthMonitor:
             raise InvalidValue(
                 f"health() must return a dict of device names and Health, not {answer!r:.40}"
             )
-        given = dict(answer)
+        given, discovered = dict(answer), self._discovered
+        strays = {k for k, h in given.items() if isinstance(h, Health) and h.state == UNHEALTHY}
 
         def find(pool: str, name: str) -> Health | None:
+            strays.difference_update(((pool, name), name))
             found = given.get((pool, name), given.get(name))
             if found is None or isinstance(found, Health):
                 return found
@@ -197,6 +200,10 @@ class HealthMonitor:
             others = [DeviceName(n) for (p, n), h in states.items() if p == pool.name and not h]
             for name, origin in forms.origins(pool, others).items():
                 states[pool.name, name] = find(pool.name, origin.device.name)
+        if discovered and (names := sorted(map(str, strays))) != self._strays:
+            self._strays = names
+            if names:
+                _log.warning("unhealthy devices are in no pool, and ignored", names=names[:10])
         return {key: health or _NOT_REPORTED for key, health in states.items()}
 
     def _announce(self, states: Mapping[Key, Health]) -> None:
