@@ -163,7 +163,7 @@ def test_an_unreachable_manager_is_retried(manager: FabricProcess, attacher: Att
         (
             {DRIVER: "unknown"},
             {},
-            "--attacher fabric.example.com=unknown: unknown attacher; installed: fabric",
+            "--attacher fabric.example.com=unknown: unknown attacher; installed: delay, fabric",
         ),
         ({}, {DRIVER: {"url": "x"}}, "also needs --attacher"),
         ({DRIVER: "fabric"}, {DRIVER: {"url": "x"}}, "'x' is not valid; use http://HOST:PORT"),

@@ -5,6 +5,7 @@ holders, the scheduler cannot give out more shares than are left,
 and an idle driver lists no claims.
 """
 
+import asyncio
 import itertools
 import json
 import shutil
@@ -69,6 +70,9 @@ class Claims:
     def __init__(self):
         self.items, self.lists = {}, 0
 
+    def get(self, path):
+        return self.request("GET", path)
+
     def request(self, _method, path):
         name = path.rpartition("/")[2]
         if name not in self.items:
@@ -108,6 +112,7 @@ class Instance:
             metrics=metrics.Metrics(),
         )
         self.claims.open()
+        self.claims.start(lambda *_: None)
         self.discovery = Discovery(
             profile.pools, print, rescan=60, on_pools=self.claims.hardware.set_pools, clock=clock
         )
@@ -291,7 +296,7 @@ class Node(RuleBasedStateMachine):
     def call(self, method, uid, instance):
         preparer = self.instances[instance % len(self.instances)].claims.preparer
         claim = ClaimReference("default", uid, uid)
-        error = str(getattr(preparer, method)([claim], 30.0, lambda: True)[uid].error or "")
+        error = asyncio.run(getattr(preparer, method)([claim], 30.0, lambda: True))[uid].error
         unplugged = self.wanted[uid][0] not in self.present and "not plugged in" in error
         held = any(other != uid and other in error for other in self.prepared)
         assert not error or unplugged or held, error

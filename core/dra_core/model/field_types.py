@@ -22,7 +22,10 @@ _HOW: Final = {
 
 def wrong_type(value: object) -> str:
     """Describes the first field below a dataclass that has the wrong type; "" if there is none."""
-    return next(_problems(value, type(value), ""), "")
+    try:
+        return next(_problems(value, type(value), ""), "")
+    except Exception:  # noqa: BLE001 - a vendor's object; the caller reports the first error instead
+        return ""
 
 
 def _problems(value: Any, kind: Any, path: str) -> Iterator[str]:
