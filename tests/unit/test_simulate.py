@@ -177,3 +177,14 @@ def test_without_a_node_or_device_its_pods_look_for_another(simulate: Simulator)
     assert "2 devices are named 'd0'" in simulate.run(objects, "--without", "d0", status=2)[-1]
     assert "no node or device 'x'" in simulate.run(objects, "--without", "x", status=2)[-1]
     assert "no workload" in simulate.run(objects, status=2)[-1]
+
+
+def test_a_misspelt_field_is_named(tmp_path: Path, capsys: pytest.CaptureFixture[str]) -> None:
+    asked = {"name": "gpu", "exactly": {"deviceClassName": GPU, "cuont": 2}}
+    claim = resource("ResourceClaim", "two", {"devices": {"requests": [asked]}})
+    spec = {"containers": [{"name": "main", "image": "busybox"}]}
+    pod = {"apiVersion": "v1", "kind": "Pod", "metadata": {"name": "p"}, "spec": spec}
+    objects = [*ORDINARY["1 of 8 GPUs"][0]["objects"], claim, pod]
+    (tmp_path / "a.json").write_text(json.dumps({"kind": "List", "items": objects}))
+    main(["simulate", "-f", str(tmp_path / "a.json")])
+    assert "ResourceClaim two: spec.devices.requests[0].exactly.cuont" in capsys.readouterr().err

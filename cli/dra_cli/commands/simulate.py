@@ -20,7 +20,8 @@ from dra_core.cluster.simulation import Simulation
 from dra_core.cluster.snapshot import HEADER, ClusterSnapshot, namespace_of
 from dra_core.cluster.waiting import is_pending
 from dra_core.errors import InvalidValue
-from dra_core.schema.servers import DEFAULT_MINOR
+from dra_core.schema.servers import DEFAULT_MINOR, server
+from dra_core.validation.unknown_fields import without_unknown
 from dra_core.wire import JSON
 
 #: Files with one of these kinds describe a cluster.
@@ -81,6 +82,7 @@ def simulate(
     snapshot, manifests = _read(files, namespace or "", connection)
     set_scheduler(snapshot, kubernetes_version, feature_gates)
     with cluster.valid("the objects"):
+        _warn_of_unknown_fields(manifests, snapshot.minor)
         wanted = _wanted(manifests, snapshot, pending=not without)
         if not wanted and not without:
             raise InvalidValue("the files contain no workload, and no pod that lacks a node")
@@ -120,6 +122,17 @@ def _read(
     ):
         terminal.notice(text)
     return snapshot, [dict(item.data) for item in manifests]
+
+
+def _warn_of_unknown_fields(manifests: Sequence[JSON], minor: int) -> None:
+    """Without a misspelt ``count``, say, a workload would seem to fit."""
+    target = server(f"1.{max(minor, DEFAULT_MINOR)}")
+    for item in manifests:
+        metadata = item.get("metadata") or {}
+        if item.get("kind") not in _OF_CLUSTER and not metadata.get("uid"):
+            for problem in without_unknown(item, target)[1]:
+                name = f"{item['kind']} {metadata.get('name')}"
+                terminal.notice(f"{name}: {problem.field} is ignored: {problem.detail}")
 
 
 def _exists(document: Document, snapshot: ClusterSnapshot) -> bool:
