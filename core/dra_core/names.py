@@ -5,7 +5,6 @@ Sources: field rules of resource.k8s.io, the CDI specification, unix(7).
 
 from __future__ import annotations
 
-import hashlib
 import re
 from typing import TYPE_CHECKING, Final, NewType, TypeAlias
 
@@ -99,6 +98,8 @@ def check_cdi_device(value: str) -> str:
 
 
 def _digest(text: str, length: int = 8) -> str:
+    import hashlib  # noqa: PLC0415 - OpenSSL takes 4 MB, and most commands need none
+
     return hashlib.sha256(text.encode()).hexdigest()[:length]
 
 
