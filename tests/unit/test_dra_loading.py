@@ -14,6 +14,9 @@ import yaml
 
 from dra_cli import app
 from dra_cli.inputs import documents, yaml_values
+from dra_core import wire
+from dra_core.allocation.published import PublishedSlice
+from dra_core.cel import CelError
 
 ROOT = Path(__file__).resolve().parents[2]
 CLASS = "apiVersion: resource.k8s.io/v1\nkind: DeviceClass\nmetadata: {name: gpu}\nspec: {}\n"
@@ -146,3 +149,27 @@ def test_the_quick_reader_of_yaml_agrees_with_the_loader(monkeypatch):
     quick = read()
     monkeypatch.setattr(yaml_values, "_from_events", unusual)
     assert quick == read()
+
+
+@pytest.mark.parametrize(
+    ("expression", "expected"),
+    [
+        ('device.driver == "a.io"', [True, True, None]),
+        ('device.driver == "b.io"', [False, False, None]),
+        ('device.attributes["a.io"].driver == "x"', [True, False, None]),
+        ('[device].all(d, d.attributes["a.io"].driver == "x")', [True, False, None]),
+    ],
+)
+def test_a_selector_of_the_driver_alone_still_fails_for_an_unreadable_device(expression, expected):
+    def selected(device):
+        try:
+            return device.is_selected_by(expression)
+        except CelError:
+            return None
+
+    values = [{"string": "x"}, {"string": "y"}, {"version": "one"}]
+    devices = [{"name": f"d{n}", "attributes": {"driver": v}} for n, v in enumerate(values)]
+    pool = {"name": "p", "generation": 1, "resourceSliceCount": 1}
+    spec = {"driver": "a.io", "pool": pool, "allNodes": True, "devices": devices}
+    item = {"apiVersion": wire.API_VERSION, "kind": "ResourceSlice", "metadata": {}, "spec": spec}
+    assert list(map(selected, PublishedSlice(wire.read(item)).devices)) == expected

@@ -4,12 +4,13 @@ from __future__ import annotations
 
 from collections.abc import Collection, Mapping, Sequence
 from dataclasses import dataclass, field, replace
+from functools import lru_cache
 from typing import Any
 
 from dra_core.allocation import gates
 from dra_core.allocation.counters import Counters, consumed_counters
 from dra_core.allocation.nodes import declares, matches_node
-from dra_core.cel import Candidate, compile_selector
+from dra_core.cel import Candidate, compile_selector, device_input, is_readable
 from dra_core.model.devices import Device, DeviceId
 from dra_core.model.nodes import NodeSelector
 from dra_core.model.slices import ResourceSlice, SliceSpec
@@ -36,7 +37,11 @@ class PublishedDevice:
         """Returns whether the CEL expression selects the device. Raises CelError if it fails."""
         known = self._selected.get(expression)
         if known is None:
-            known = compile_selector(expression).matches(self.candidate.input)
+            program = compile_selector(expression)
+            if program.reads_only_driver and is_readable(self.device):  # as most classes do
+                known = _selects_driver(expression, self.id.driver)
+            else:
+                known = program.matches(self.candidate.input)
             self._selected[expression] = known
         return known
 
@@ -50,6 +55,11 @@ class PublishedDevice:
         if self.slice.skip_node_operations and not declares(node, gates.NODE_OPERATIONS):
             return False
         return is_for(self.device if self.slice.per_device_node_selection else self.slice, node)
+
+
+@lru_cache(maxsize=256)
+def _selects_driver(expression: str, driver: DriverName) -> bool:
+    return compile_selector(expression).matches(device_input(driver, Device("any")))
 
 
 def is_for(where: Device | SliceSpec, node: Mapping[str, Any]) -> bool:

@@ -17,7 +17,7 @@ compiled, google-re2 with the first regular expression.
 
 from dra_core.cel.check.environment import Environment, ExpressionKind
 from dra_core.cel.derived import Candidate, DerivedAttributes
-from dra_core.cel.devices import DeviceField, DeviceInput, device_input, similar_field
+from dra_core.cel.devices import DeviceField, DeviceInput, device_input, is_readable, similar_field
 from dra_core.cel.errors import (
     CelError,
     CompileError,
@@ -48,5 +48,6 @@ __all__ = [
     "compile_selector",
     "conjuncts",
     "device_input",
+    "is_readable",
     "similar_field",
 ]

@@ -94,6 +94,17 @@ def device_input(driver: str, device: Device) -> DeviceInput:
     return DeviceInput(root)
 
 
+def is_readable(device: Device) -> bool:
+    """Returns whether :func:`device_input` succeeds, in a fraction of its time."""
+    try:
+        for name, value in device.attributes.items():
+            if type(value) is not str:
+                _attribute(name, value)
+    except EvaluationFailed:
+        return False
+    return True
+
+
 def attribute_value(value: Value) -> AttributeValue:
     """Converts a CEL result to an attribute. Raises ``EvaluationFailed`` for unsupported types."""
     if type(value) is list:

@@ -18,7 +18,7 @@ from dra_core.cel.evaluate.limits import (
     Deadline,
     with_deep_stack,
 )
-from dra_core.cel.references import referenced_fields
+from dra_core.cel.references import reads_only_driver, referenced_fields
 from dra_core.cel.values import Optional, Value, type_of
 from dra_core.model.devices import AttributeValue
 
@@ -55,6 +55,11 @@ class Program:
     def referenced_fields(self) -> tuple[DeviceField, ...]:
         """Returns the attributes and capacities whose names appear in the expression."""
         return referenced_fields(self._compiled.checked.root)
+
+    @functools.cached_property
+    def reads_only_driver(self) -> bool:
+        """Returns whether all devices of a driver give the same result, if CEL can read them."""
+        return reads_only_driver(self._compiled.checked.root)
 
     def offset_of(self, error: EvaluationFailed) -> int | None:
         """Returns the error's position in the expression in code points, or None if unknown."""

@@ -18,6 +18,20 @@ def referenced_fields(root: Node) -> tuple[DeviceField, ...]:
     return tuple(found)
 
 
+def reads_only_driver(node: Node) -> bool:
+    """Returns whether the expression has no variable other than ``device.driver``."""
+    pending = [node]
+    while pending:
+        node = pending.pop()
+        if isinstance(node, Ident):
+            return False
+        if not (isinstance(node, Select) and node.field == "driver"):
+            pending.extend(children(node))
+        elif not isinstance(node.operand, Ident):
+            return False
+    return True
+
+
 def _device_field(node: Node) -> DeviceField | None:
     identifier, domain_map = _key_and_container(node)
     domain, owner = _key_and_container(domain_map)
