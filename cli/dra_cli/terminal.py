@@ -15,6 +15,7 @@ import threading
 import time
 import unicodedata
 from collections.abc import Iterable, Iterator, Sequence
+from itertools import islice
 from typing import Any, Final, Self, TextIO
 
 import click
@@ -86,7 +87,7 @@ def data(value: Any, output: str) -> None:
 
 def serialized(value: Any, output: str, indent: int | None = 2) -> str:
     """Returns JSON or YAML in printable ASCII, from which a parser gets each string unchanged."""
-    written = _yaml(value) if output == "yaml" else json.dumps(value, indent=indent) + "\n"
+    written = _yaml(value) if output == "yaml" else _json(value, indent)
     return _COMMAND.sub(r"\\u0023", written)
 
 
@@ -149,6 +150,14 @@ def _rendered(item: Line, *, colors: bool) -> str:
         return whole
     whole = _COMMAND.sub(r"\\x23", whole)
     return whole if isinstance(item, Annotation) else _LEADING_COMMAND.sub(r"\1\\x3a", whole)
+
+
+def _json(value: Any, indent: int | None) -> str:
+    if indent is None:
+        return json.dumps(value) + "\n"
+    # json.dumps() would keep all small parts until the end, in far more memory than the text.
+    parts = json.JSONEncoder(indent=indent).iterencode(value)
+    return "".join([*iter(lambda: "".join(islice(parts, 10_000)), ""), "\n"])
 
 
 def _yaml(value: Any) -> str:
