@@ -227,11 +227,12 @@ def _checked(
         found.append(finding("warning", "apiVersion", Code.VERSION_NOT_SERVED, detail))
     try:
         data = wire.to_v1(known)
-        if wrong := gates.wrong_types(kind, data, server=target):
+        decoded, wrong = gates.read(kind, data, target)
+        if wrong:
             found += [finding("error", p.field, Code.UNDECODABLE, p.detail) for p in wrong]
             return found, None
         problems = objects.validate_create(data, target, admin_namespace=admin)
-        kept = gates.drop_disabled(kind, data, None, target)
+        kept = gates.drop_disabled(kind, data, None, target, decoded=decoded)
     except InvalidObject as error:
         return [*found, finding("error", "", Code.UNDECODABLE, str(error))], None
     found += [

@@ -56,13 +56,15 @@ def drop_disabled(
     server: Server,
     *,
     subresource: str = "",
+    decoded: JSON | None = None,
 ) -> JSON:
     """Returns the object with spec and status as the API server would store them.
 
     ``old`` is the stored object, or None for a create. A missing ``timeAdded`` of a taint stays
-    missing, though the API server would set it.
+    missing, though the API server would set it. ``decoded`` is the result of :func:`read` for
+    ``obj``, if the caller has it and needs it no longer.
     """
-    new, _ = read(kind, obj, server)
+    new = read(kind, obj, server)[0] if decoded is None else decoded
     before, _ = read(kind, old, server) if old is not None else ({}, [])
     if subresource == "status":
         new = {**new, "spec": before.get("spec", {})}
