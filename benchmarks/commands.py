@@ -179,7 +179,7 @@ def start_up(earlier: Path, folder: Path) -> Iterator[list[str]]:
 
 def large_inputs(earlier: Path, few: Path, many: Path) -> Iterator[list[str]]:
     for arguments, rounds in LARGE.items():
-        small = compare(arguments, earlier, few, rounds)  # which also compiles the modules
+        small = compare(arguments, earlier, few, 2 * rounds)  # also compiles the modules
         large = compare(arguments, earlier, many, rounds)
         yield [f"dra {arguments}", *cells(*large), *cells(*small)[1:], large[0].ratio(small[0])]
 
