@@ -14,6 +14,7 @@ from typing import TYPE_CHECKING, Any
 
 import pytest
 
+from dra_protos import dra_v1_pb2, dra_v1_pb2_grpc
 from dra_testing.driver_harness import (
     VENDOR,
     VENDOR_PROGRAM,
@@ -24,6 +25,7 @@ from dra_testing.driver_harness import (
     open_gate,
 )
 from dra_testing.driver_process import DriverProcess
+from dra_testing.kubelet import channel
 from dra_testing.vendor_driver import SECRET
 from testcluster import kubeconfig
 from testcluster.polling import wait_for
@@ -418,15 +420,20 @@ def test_130_calls_that_hang_leave_the_driver_alive(
     )
     driver = started(start_driver(*arguments, **VENDOR_PROGRAM))
     slow, gate = make(vendor, Result("slow-a", VENDOR)), vendor.gate("a")
-    with concurrent.futures.ThreadPoolExecutor(130) as callers:
-        calls = [callers.submit(vendor.kubelet().prepare, slow, timeout=45.0) for _ in range(130)]
+    named = dra_v1_pb2.Claim(namespace=slow[0], name=slow[1], uid=slow[2])
+    request = dra_v1_pb2.NodePrepareResourcesRequest(claims=[named])
+    with channel(vendor.service()) as opened:
+        prepare = dra_v1_pb2_grpc.DRAPluginStub(opened).NodePrepareResources
+        calls = [prepare.future(request, timeout=45.0) for _ in range(130)]
         try:
+            # It follows the others on their connection.
+            assert not prepare(dra_v1_pb2.NodePrepareResourcesRequest(), timeout=20.0).claims
             wait_for("the vendor's call hangs", vendor.calls)
             assert driver.get("/healthz")[0] == 200
             assert not any(call.done() for call in calls)
         finally:
             open_gate(gate)
-    assert [call.result()[slow[2]].error for call in calls].count("") == 130
+        assert [call.result().claims[slow[2]].error for call in calls] == [""] * 130
     counted = 'dra_driver_claim_operation_seconds_count{operation="prepare",result="done"} 1.0'
     wait_for("the histogram", lambda: counted in driver.get("/metrics")[1])
     vendor.kubelet().unprepare(slow)

@@ -624,7 +624,7 @@ def test_costly_selectors_beside_many_devices_end() -> None:
     """The cost is below the limit for each device, but there are many devices."""
     many = [slice_(f"p{n}", DRIVER, [{"name": f"d{i}"} for i in range(128)]) for n in range(40)]
     began = process_figures.children_processor()
-    found = findings(*many, claim(loops(5)), claim("false"))
+    found = findings(*many, wrapped("DeviceClass", "gpu", {}), claim(loops(5)), claim("false"))
     assert process_figures.children_processor() - began < 30.0
     assert {f["type"] for f in found} == {"selector-timeout"}
     assert "of 5120 devices only: time limit exceeded" in found[0]["message"]

@@ -93,7 +93,8 @@ def test_an_incomplete_environment_is_replaced(project: Path, left: str) -> None
 @pytest.mark.parametrize("pages", ["README.md", "docs/*.md"])
 def test_the_documented_pip_commands_need_no_release(pages: str) -> None:
     text = "".join(page.read_text() for page in ROOT.glob(pages))
-    wanted = re.findall(r"pip install '?([^'`\s]+)", text)
+    # With -e, a page installs the project that `dra new-driver` has written.
+    wanted = re.findall(r"pip install (?!-e )'?([^'`\s]+)", text)
     offline = ["--no-index", "--no-deps", "--no-build-isolation", "--ignore-installed"]
     command = [sys.executable, "-m", "pip", "install", "--dry-run", *offline]
     assert wanted

@@ -75,6 +75,8 @@ def test_random_requests_get_the_same_answers(servers: Servers, name: str) -> No
         path = resources(37)[name].path
         assert [server.api.call("GET", path).code for server in (real, ours)] == [404, 404]
         return
+    if name.startswith("events"):  # a starting API server may record one about its own Service
+        real.api.ok("DELETE", "/api/v1/namespaces/default/events")
     found = compared(Pair(real, ours, resources(minor)[name]), resources(minor)[name], COUNT)
     assert not found, f"DRAGOMAN_SEED={SEED}: {len(found)} of {COUNT}\n" + "\n".join(found[:5])
 
