@@ -119,6 +119,18 @@ def test_a_fault_known_from_a_pod_needs_a_repair_or_a_test_to_end():
     assert "no repair and no test" in message(world)
 
 
+def test_an_unused_device_is_not_repaired_before_it_is_tainted():
+    world = World(1)
+    world.fail(GPU)
+    for _ in range(15):
+        world.seconds += 1
+        for item in world.drains.values():
+            item["status"] = {"observedGeneration": 1, "phase": "Pending", "message": "tainting"}
+        world.sync()
+        world.step()
+    assert (world.phases(), message(world), world.jobs) == ({GPU: "Draining"}, "tainting", {})
+
+
 def test_pods_may_finish_and_the_maintenance_has_the_deadline():
     world = World(1, drain={"evict": False, "deadline": "1h"})
     world.users[GPU] = True
