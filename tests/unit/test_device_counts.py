@@ -6,24 +6,46 @@ import gc
 import re
 import time
 import tracemalloc
+from collections import Counter
+from datetime import UTC, datetime
 from typing import Any
 
-from dra_operator.cache.cluster import NO_PODS
-from dra_operator.cache.store import Change
+import pytest
+
+from dra_core.cluster.inventory import list_devices
+from dra_core.cluster.snapshot import ClusterSnapshot
+from dra_core.control.maintenance import TAINT_KEY
+from dra_core.model.devices import REMOVED_ATTRIBUTE, DeviceId
+from dra_core.wire.codec import Record
+from dra_operator.cache.cluster import ClusterCache
+from dra_operator.cache.store import Store
 from dra_operator.controllers import device_counts
 from dra_operator.controllers.device_counts import SERIES_MAX
 from dra_operator.process.metrics import Metrics
+from dra_operator.process.resources import CLAIMS, RULES, SLICES
+from dra_testing.random_clusters import GPU, NIC, RandomCluster
 
 DRIVER = "gpu.example.com"
+PLURALS = {"ResourceSlice": SLICES, "ResourceClaim": CLAIMS, "DeviceTaintRule": RULES}
 
 
 class DeviceCounts(device_counts.DeviceCounts):
-    def change(self, uid: str, data: dict[str, Any] | None) -> None:
-        self.changed(Change("", uid, None, NO_PODS, data=data))
+    def __init__(self, metrics: Metrics) -> None:
+        self.store = Store(ClusterCache(lambda: datetime.now(UTC)), metrics)
+        super().__init__(self.store, metrics)
+
+    def change(self, uid: str, data: dict[str, Any]) -> None:
+        data = data | {"metadata": data["metadata"] | {"uid": uid}}
+        self.store.handle(PLURALS[data["kind"]], "MODIFIED", data)
 
     def remove(self, uids: list[str]) -> None:
-        for uid in uids:
-            self.change(uid, None)
+        for plural in PLURALS.values():
+            self.store.remove(plural, uids)
+
+
+def states(registry: Metrics) -> dict[tuple[str, str], int]:
+    found = re.findall(r'_devices{driver="(.*)",state="(\w+)"} ([1-9]\d*)', registry.text())
+    return {(driver, state): int(count) for driver, state, count in found}
 
 
 def an_object(kind: str, name: str, **fields: Any) -> dict[str, Any]:
@@ -62,6 +84,8 @@ def test_time_series_are_limited_and_only_one_instance_has_them() -> None:
     assert (len(in_use), sum(map(int, in_use))) == (SERIES_MAX, devices)
     counts.report(export=False)
     assert "dra_operator_devices" not in registry.text()
+    counts.report(export=True)
+    assert states(registry) == {(DRIVER, "used"): devices}
 
 
 def test_the_deletion_of_an_object_can_arrive_after_its_successor() -> None:
@@ -80,6 +104,8 @@ def test_the_deletion_of_an_object_can_arrive_after_its_successor() -> None:
 def test_objects_that_are_gone_take_no_memory() -> None:
     """An operator runs for months, and each pod can have claims of its own."""
     counts = DeviceCounts(Metrics())
+    counts.store.progress.is_synced(SLICES, 0)
+    counts.store.progress.is_synced(CLAIMS, 0)
 
     def come_and_go(numbers: range) -> int:
         for number in numbers:
@@ -151,3 +177,78 @@ def test_devices_that_can_be_allocated_count_as_free() -> None:
     counts.report(export=True)
     found = re.findall(r'state="(\w+)"} ([1-9])', registry.text())
     assert dict(found) == {"used": "1", "blocked": "1", "free": "2"}
+
+
+def test_the_counts_follow_dra_devices_through_any_changes() -> None:
+    seen = set()
+    for seed in range(60):
+        cluster, registry = RandomCluster(f"counts/{seed}"), Metrics()
+        counts, dice = DeviceCounts(registry), cluster.dice
+        objects = [item for item in cluster.objects if item["kind"] in PLURALS]
+        for number in range(3):
+            wanted = {"driver": dice.choice((GPU, NIC)), "pool": "node-0", "device": "d1"}
+            selector = dict(dice.sample(sorted(wanted.items()), dice.randint(0, 3)))
+            key = dice.choice(("k", TAINT_KEY))
+            taint = {"key": key, "value": "v", "effect": "NoSchedule"}
+            spec = {"deviceSelector": selector, "taint": taint}
+            objects.append(an_object("DeviceTaintRule", f"rule-{number}", spec=spec))
+        present = {}
+        for _ in range(8):
+            for item in dice.sample(objects, len(objects) // 3):
+                name = item["metadata"]["name"]
+                if name in present and dice.random() < 0.4:
+                    del present[name]
+                    counts.remove([name])
+                else:
+                    present[name] = item
+                    counts.change(name, item)
+            counts.report(export=True)
+            snapshot = ClusterSnapshot(whole=True)
+            snapshot.add(present.values())
+            listed = Counter((d.published.id.driver, d.state.value) for d in list_devices(snapshot))
+            assert states(registry) == listed, seed
+            seen |= {state for _, state in listed}
+    assert seen == {"free", "shared", "used", "tainted", "maintenance", "blocked"}
+
+
+def test_counting_decodes_nothing_and_reads_only_pools_that_changed(
+    monkeypatch: pytest.MonkeyPatch,
+) -> None:
+    registry, other = Metrics(), a_slice(5)
+    other["spec"]["pool"]["name"] = "other"
+    counts = DeviceCounts(registry)
+    counts.change("other", other)
+    counts.change("slice", a_slice(2))
+    counts.report(export=True)
+    counts.change("claim", a_claim(0))
+    counts.change("other", other)
+    read, objects_of = [], counts.store.cluster.objects_of
+    monkeypatch.delattr(Record, "read")
+    monkeypatch.setattr(
+        counts.store.cluster, "objects_of", lambda pool: read.append(pool) or objects_of(pool)
+    )
+    counts.report(export=True)
+    assert states(registry) == {(DRIVER, "used"): 1, (DRIVER, "free"): 6}
+    assert read == [(DRIVER, "p")]
+
+
+def test_a_removed_device_is_not_free_in_a_cluster_without_taints() -> None:
+    registry, published = Metrics(), a_slice(2)
+    published["spec"]["devices"][0]["attributes"] = {REMOVED_ATTRIBUTE: {"bool": True}}
+    counts = DeviceCounts(registry)
+    counts.change("slice", published)
+    counts.report(export=True)
+    assert states(registry) == {(DRIVER, "tainted"): 1, (DRIVER, "free"): 1}
+
+
+def test_a_slice_with_unreadable_counters_is_not_counted_but_its_taints_apply() -> None:
+    registry, published = Metrics(), a_slice(2)
+    device = published["spec"]["devices"][0]
+    device["consumesCounters"] = [{"counterSet": "card", "counters": {"memory": "much"}}]
+    device["taints"] = [{"key": "k", "effect": "NoExecute"}]
+    counts = DeviceCounts(registry)
+    counts.change("slice", published)
+    counts.report(export=True)
+    assert states(registry) == {}
+    (applies,) = counts.store.cluster.taints_of(DeviceId(DRIVER, "p", "gpu-0"))
+    assert applies.taint.key == "k"

@@ -3,7 +3,7 @@
 from __future__ import annotations
 
 from collections import Counter
-from collections.abc import Callable, Iterator
+from collections.abc import Callable, Iterable, Iterator
 from dataclasses import replace
 from typing import Final
 
@@ -20,6 +20,7 @@ from dra_core.allocation.published import (
     whole_pool,
 )
 from dra_core.cel import DeviceField
+from dra_core.model.claims import AllocationResult
 from dra_core.model.devices import Device, DeviceId
 from dra_core.model.slices import ResourceSlice
 from dra_core.model.taints import DeviceTaint, DeviceTaintRule
@@ -92,7 +93,11 @@ class Devices:
             return
         found = wire.read(item)
         assert isinstance(found, ResourceSlice)  # noqa: S101 - for the type checker
-        pool = found.spec.driver, found.spec.pool.name
+        self.add_slice(found)
+
+    def add_slice(self, found: ResourceSlice) -> None:
+        """Adds a slice whose name is not known yet."""
+        name, pool = found.metadata.name, (found.spec.driver, found.spec.pool.name)
         self._pool_of_slice[name] = pool
         self._slices.setdefault(pool, {})[name] = PublishedSlice(found)
         if found.spec.shared_counters:
@@ -129,6 +134,15 @@ class Devices:
 
         ``claim`` is any text that identifies the claim.
         """
+        used = pool_state.in_use(allocation)
+        return self._set_use(claim, [(device, _consumed(result)) for device, result in used])
+
+    def set_results(self, claim: str, results: Iterable[AllocationResult]) -> None:
+        """Like :meth:`set_allocation`, for results that are already decoded."""
+        used = (result for result in results if not result.admin_access)
+        self._set_use(claim, [(result.device_id, _share(result)) for result in used])
+
+    def _set_use(self, claim: str, current: list[tuple[DeviceId, Counter[str] | None]]) -> bool:
         before = self._allocations.pop(claim, [])
         for device, amounts in before:
             self._use_changed(device[:2])
@@ -139,7 +153,6 @@ class Devices:
                     del self._shares[device], self._consumed[device]
             elif self._in_use.get(device) == claim:
                 del self._in_use[device]
-        current = [(device, _consumed(result)) for device, result in pool_state.in_use(allocation)]
         for device, amounts in current:
             self._use_changed(device[:2])
             if amounts is None:
@@ -321,6 +334,12 @@ def _varies(item: ResourceSlice) -> bool:
         for counter in counters.values()
         for name in ("valueFrom", "consumptionPolicy")
     )
+
+
+def _share(result: AllocationResult) -> Counter[str] | None:
+    if result.share_id is None:
+        return None
+    return Counter({name: amount.nanos for name, amount in result.consumed_capacity.items()})
 
 
 def _consumed(result: JSON) -> Counter[str] | None:

@@ -3,7 +3,6 @@
 from __future__ import annotations
 
 import enum
-from collections import Counter
 from collections.abc import Iterator, Mapping, Sequence
 from dataclasses import dataclass, replace
 from typing import Final
@@ -16,8 +15,7 @@ from dra_core.cluster.snapshot import ClusterSnapshot
 from dra_core.control import maintenance
 from dra_core.model.devices import REMOVED_ATTRIBUTE
 from dra_core.model.taints import Effect
-from dra_core.names import DriverName, original_name
-from dra_core.wire import JSON
+from dra_core.names import original_name
 
 #: Attributes in which drivers name the model, the best first.
 _MODELS: Final = ("productName", "model", "modelName", "product", "accelerator", "pciDevice")
@@ -82,7 +80,11 @@ def list_devices(cluster: ClusterSnapshot) -> Iterator[ListedDevice]:
     is_sure = cluster.knows("ResourceClaim") and cluster.has_all_claims
     for pool in cluster.devices.pools():
         for published in pool.devices:
-            found = _listed(published, pool, cluster)
+            found = describe(published, pool, cluster.devices)
+            if claims := found.claims:
+                pods = dict.fromkeys(pod for claim in claims for pod in _pods(claim, cluster))
+                notes = (*_attachment(published, claims[0], cluster), *found.notes)
+                found = replace(found, pods=tuple(pods), notes=notes)
             if found.state is State.FREE and not is_sure:
                 found = replace(found, state=State.UNKNOWN)
             if note := unhealthy.get(published.id):
@@ -130,51 +132,8 @@ def _without_mark(attributes: Mapping[str, object]) -> dict[str, object]:
     return {name: value for name, value in attributes.items() if name != REMOVED_ATTRIBUTE}
 
 
-@dataclass(frozen=True, slots=True)
-class Counts:
-    """Numbers of devices for the operator's metrics.
-
-    ``states`` counts all devices by driver and state. ``in_use`` counts allocated devices by the
-    claim's namespace and the request's DeviceClass. A shared device counts once in each namespace.
-    """
-
-    states: Counter[tuple[DriverName, State]]
-    in_use: Counter[tuple[str, str]]
-
-
-def count_devices(cluster: ClusterSnapshot) -> Counts:
-    states: Counter[tuple[DriverName, State]] = Counter()
-    in_use: Counter[tuple[str, str]] = Counter()
-    for found in list_devices(cluster):
-        states[found.published.id.driver, found.state] += 1
-        in_use.update({use for claim in found.claims for use in _uses(found, claim, cluster)})
-    return Counts(states, in_use)
-
-
-def _uses(found: ListedDevice, claim: str, cluster: ClusterSnapshot) -> Iterator[tuple[str, str]]:
-    namespace, _, name = claim.partition("/")
-    item = cluster.objects["ResourceClaim"][namespace, name]
-    classes = requested_classes(item)
-    for result in item["status"]["allocation"]["devices"]["results"]:
-        if (result["driver"], result["pool"], result["device"]) == found.published.id:
-            yield namespace, classes.get(result["request"], "")
-
-
-def requested_classes(claim: JSON) -> dict[str, str]:
-    """Maps each request name, as it appears in allocation results, to its DeviceClass."""
-    found = {}
-    for request in (claim["spec"].get("devices") or {}).get("requests") or []:
-        if exactly := request.get("exactly"):
-            found[request["name"]] = exactly["deviceClassName"]
-        for option in request.get("firstAvailable") or []:
-            found[f"{request['name']}/{option['name']}"] = option["deviceClassName"]
-    return found
-
-
-def _listed(
-    published: PublishedDevice, pool: PublishedPool, cluster: ClusterSnapshot
-) -> ListedDevice:
-    devices = cluster.devices
+def describe(published: PublishedDevice, pool: PublishedPool, devices: Devices) -> ListedDevice:
+    """Returns a device's state and claims, without what only pods and a claim's status tell."""
     claims = tuple(devices.claims(published.id))
     taints = tuple(
         str(taint)
@@ -185,23 +144,20 @@ def _listed(
         taints = ("removed from its node, but the cluster has no device taints", *taints)
     if not (claims or taints or pool.problems or published.device.consumes_counters):
         return ListedDevice(published, State.FREE, (), (), ())
-    pods = tuple(dict.fromkeys(pod for claim in claims for pod in _pods(claim, cluster)))
     drained = {text.startswith(f"{maintenance.TAINT_KEY}=") for text in taints}
     marks = (State.MAINTENANCE,) * (True in drained) + (State.TAINTED,) * (False in drained)
     if claims:
         left = _capacity_left(published, devices)
         shared = devices.has_shares(published) and all(amount for _, amount in left)
         notes = tuple(f"{text} left" for text, _ in left)
-        attached = _attachment(published, claims[0], cluster)
         state = State.SHARED if shared else State.USED
-        notes = (*notes, *attached)
     elif State.MAINTENANCE in marks:
         state, notes = State.MAINTENANCE, ()
     elif notes := (*pool.problems, *_exclusions(published, devices)):
         state = State.BLOCKED
     else:
         state = State.TAINTED if taints else State.FREE
-    return ListedDevice(published, state, claims, pods, (*notes, *taints), marks=marks)
+    return ListedDevice(published, state, claims, (), (*notes, *taints), marks=marks)
 
 
 def _pods(claim: str, cluster: ClusterSnapshot) -> Iterator[str]:

@@ -1,4 +1,4 @@
-"""Pods, claims and slices with only the fields that evictions and attachments need.
+"""Pods, claims and slices with only the fields that the operator needs.
 
 Whole objects of a large cluster would need too much memory. :mod:`dra_core.wire.reduced` reads JSON
 data into these types.
@@ -11,8 +11,10 @@ from dataclasses import dataclass
 from datetime import datetime
 
 from dra_core.model.claims import AllocationResult, Consumer, DeviceStatus
+from dra_core.model.devices import Device
 from dra_core.model.health import UnhealthyResource
 from dra_core.model.objects import empty_map
+from dra_core.model.slices import CounterSet
 from dra_core.model.taints import DeviceTaint
 from dra_core.names import ClaimUID, DeviceName, DriverName, PodUID, PoolName
 
@@ -56,6 +58,12 @@ class Pod:
     controller: str = ""
     #: Empty once the pod has finished, since the kubelet then stops updating its status.
     unhealthy: tuple[UnhealthyResource, ...] = ()
+    #: Whether it has scheduling gates.
+    gated: bool = False
+
+    @property
+    def waits_for_scheduler(self) -> bool:
+        return not (self.node or self.deleting or self.finished or self.gated)
 
     def __str__(self) -> str:
         return f"{self.namespace}/{self.name}"
@@ -71,7 +79,7 @@ class Controller:
 
 @dataclass(frozen=True, slots=True)
 class ClaimInUse:
-    """The fields of a ResourceClaim that evictions and attachments need.
+    """The fields of a ResourceClaim that evictions, attachments and the device metrics need.
 
     ``node``, ``allocated_at`` and ``devices`` are set only if an allocated device has binding
     conditions. ``node`` is also empty if the allocation allows several nodes.
@@ -87,6 +95,8 @@ class ClaimInUse:
     allocated_at: datetime | None = None
     #: The items of ``status.devices``, with only their conditions.
     devices: tuple[DeviceStatus, ...] = ()
+    #: Each request, named as in ``results``, with its DeviceClass.
+    classes: tuple[tuple[str, str], ...] = ()
 
     def __str__(self) -> str:
         return f"{self.namespace}/{self.name}"
@@ -94,7 +104,7 @@ class ClaimInUse:
 
 @dataclass(frozen=True, slots=True)
 class SliceTaints:
-    """The fields of a ResourceSlice that are needed to decide which pods to evict.
+    """The fields of a ResourceSlice that decide which pods to evict and which devices are free.
 
     ``devices`` names all devices of the slice. ``taints`` maps each tainted device to its taints.
     """
@@ -107,3 +117,8 @@ class SliceTaints:
     slice_count: int
     devices: frozenset[DeviceName] = frozenset()
     taints: Mapping[DeviceName, tuple[DeviceTaint, ...]] = empty_map()
+    counter_sets: tuple[CounterSet, ...] = ()
+    #: The devices that are shareable, consume counters or were removed, with only those fields.
+    details: Mapping[DeviceName, Device] = empty_map()
+    #: Why ``counter_sets`` and ``details`` could not be read. The taints count all the same.
+    unreadable: str = ""

@@ -154,27 +154,42 @@ class Rules:
 
     def __init__(self) -> None:
         self.by_key: dict[str, DeviceTaintRule] = {}
-        self._keys: dict[Selection | None, set[str]] = {}
+        #: By the driver and pool that they select, then by the device.
+        self._keys: dict[tuple[str | None, str | None], dict[str | None, set[str]]] = {}
 
     def add(self, key: str, rule: DeviceTaintRule) -> None:
         self.pop(key)
         self.by_key[key] = rule
-        self._keys.setdefault(selection(rule.spec), set()).add(key)
+        if selected := selection(rule.spec):
+            self._keys.setdefault(selected[:2], {}).setdefault(selected[2], set()).add(key)
 
     def pop(self, key: str) -> DeviceTaintRule | None:
         rule = self.by_key.pop(key, None)
-        if rule is not None:
-            keys = self._keys.pop(selected := selection(rule.spec))
-            keys.remove(key)
-            if keys:
-                self._keys[selected] = keys
+        if rule is not None and (selected := selection(rule.spec)):
+            pool, name = selected[:2], selected[2]
+            self._keys[pool][name].remove(key)
+            if not self._keys[pool][name]:
+                del self._keys[pool][name]
+            if not self._keys[pool]:
+                del self._keys[pool]
         return rule
 
     def selecting(self, device: DeviceId) -> list[str]:
         """Returns the sorted keys (name or UID) of the DeviceTaintRules that select the device."""
         if not self._keys:
             return []
-        return sorted([key for one in _selections(device) for key in self._keys.get(one, ())])
+        found = self._by_device(device.driver, device.pool)
+        names = device.device, None
+        return sorted([key for keys in found for name in names for key in keys.get(name, ())])
+
+    def for_pool(self, driver: str, pool: str) -> list[str]:
+        """Returns the keys of the DeviceTaintRules that can select a device of the pool."""
+        found = self._by_device(driver, pool)
+        return [key for by_name in found for keys in by_name.values() for key in keys]
+
+    def _by_device(self, driver: str, pool: str) -> list[dict[str | None, set[str]]]:
+        pools = (driver, pool), (driver, None), (None, pool), (None, None)
+        return [self._keys[one] for one in pools if one in self._keys]
 
 
 def single_device(spec: RuleSpec) -> DeviceId | None:

@@ -11,8 +11,10 @@ from collections.abc import Mapping
 from datetime import datetime
 from typing import Any, Final
 
+from dra_core.errors import InvalidObject
 from dra_core.model import usage
 from dra_core.model.claims import Allocation
+from dra_core.model.devices import REMOVED_ATTRIBUTE
 from dra_core.model.health import UNHEALTHY, UnhealthyResource
 from dra_core.model.nodes import NodeSelector
 from dra_core.model.objects import Metadata
@@ -32,12 +34,12 @@ HELD: Final = "Held"
 _CONDITION: Final = ("type", "status", "reason", "observedGeneration")
 _RESULT: Final = (
     *("request", "driver", "pool", "device", "adminAccess", "tolerations", "shareID"),
-    *("bindingConditions", "bindingFailureConditions"),
+    *("consumedCapacity", "bindingConditions", "bindingFailureConditions"),
 )
 _DEVICE: Final = ("driver", "pool", "device", "shareID", "conditions")
-#: What decides whether a device is free. Its attributes, most of its size, do not.
 _SHAREABLE: Final = "allowMultipleAllocations"
-_LISTED: Final = ("name", "taints", "consumesCounters", _SHAREABLE)
+_DETAILS: Final = ("name", "consumesCounters", _SHAREABLE)
+_COUNTER_SETS: Final = ListOf(tables.COUNTER_SET)
 _TAINTS: Final = ListOf(tables.TAINT)
 _STRINGS: Final = ListOf(STRING)
 _FINISHED: Final = frozenset({"Succeeded", "Failed"})
@@ -69,7 +71,20 @@ def claim(data: Mapping[str, Any]) -> usage.ClaimInUse:
         node=single_node(allocated.node_selector),
         allocated_at=allocated.allocation_timestamp,
         devices=read.devices,
+        classes=_classes(v1),
     )
+
+
+def _classes(v1: JSON) -> tuple[tuple[str, str], ...]:
+    devices = _object(_object(v1.get("spec"), "spec").get("devices"), "spec.devices")
+    found = []
+    for request in _list(devices.get("requests"), "spec.devices.requests"):
+        name = _text(request, "name")
+        if exactly := _object(request.get("exactly"), "exactly"):
+            found.append((name, _text(exactly, "deviceClassName")))
+        options = _list(request.get("firstAvailable"), "firstAvailable")
+        found += [(f"{name}/{_text(o, 'name')}", _text(o, "deviceClassName")) for o in options]
+    return tuple((sys.intern(name), sys.intern(of)) for name, of in found)
 
 
 def single_node(selector: NodeSelector | None) -> str:
@@ -98,6 +113,10 @@ def resource_slice(data: Mapping[str, Any]) -> usage.SliceTaints:
         devices.add(name)
         if device.get("taints"):
             taints[name] = _TAINTS.read(device["taints"], f"{where}.taints")
+    try:
+        sharing = _sharing(spec)
+    except InvalidObject as error:  # e.g. counters of a later Kubernetes
+        sharing = {"unreadable": str(error)}
     return usage.SliceTaints(
         name=metadata.name,
         uid=metadata.uid,
@@ -107,26 +126,25 @@ def resource_slice(data: Mapping[str, Any]) -> usage.SliceTaints:
         slice_count=pool.slice_count,
         devices=frozenset(devices),
         taints=taints,
+        **sharing,
     )
 
 
-def listed(data: Mapping[str, Any]) -> JSON:
-    """Converts an object to v1, and keeps only the fields needed to count free devices."""
-    v1 = to_v1(data)
-    item = v1 | {"metadata": _only(_object(v1.get("metadata"), "metadata"), _METADATA)}
-    spec = _object(v1.get("spec"), "spec")
-    if v1.get("kind") == "ResourceSlice":
-        devices = [
-            _only(device, (*_LISTED, *(["capacity"] if device.get(_SHAREABLE) else [])))
-            for device in _list(spec.get("devices"), "spec.devices")
-        ]
-        shared = _only(spec, ("driver", "pool", "sharedCounters"))
-        return item | {"spec": shared | {"devices": devices}}
-    if v1.get("kind") == "ResourceClaim":
-        requests = _only(_object(spec.get("devices"), "spec.devices"), ("requests",))
-        status = _only(_object(v1.get("status"), "status"), ("allocation",))
-        return item | {"spec": {"devices": requests}, "status": status}
-    return item
+def _sharing(spec: JSON) -> dict[str, Any]:
+    """Reads what decides, beside claims and taints, whether the devices of a slice are free."""
+    found: dict[str, Any] = {}
+    if spec.get("sharedCounters"):
+        found["counter_sets"] = _COUNTER_SETS.read(spec["sharedCounters"], "spec.sharedCounters")
+    for index, device in enumerate(spec.get("devices") or ()):
+        attributes = _object(device.get("attributes"), "attributes")
+        is_removed = REMOVED_ATTRIBUTE in attributes
+        if is_removed or device.get(_SHAREABLE) or device.get("consumesCounters"):
+            kept = _only(device, (*_DETAILS, "capacity") if device.get(_SHAREABLE) else _DETAILS)
+            if is_removed:
+                kept["attributes"] = _only(attributes, (REMOVED_ATTRIBUTE,))
+            read = tables.DEVICE.read(kept, f"spec.devices[{index}]")
+            found.setdefault("details", {})[read.name] = read
+    return found
 
 
 def rule(data: Mapping[str, Any]) -> DeviceTaintRule:
@@ -177,6 +195,7 @@ def pod(data: Mapping[str, Any]) -> usage.Pod:
         pending_since=_pending_since(spec, status),
         controller=sys.intern(controller.kind) if controller else "",
         unhealthy=unhealthy(data),
+        gated=bool(spec.get("schedulingGates")),
     )
 
 

@@ -8,11 +8,12 @@ object and of a new one with the same name can arrive in any order. Not thread-s
 
 from __future__ import annotations
 
-from collections.abc import Callable, Collection, Iterable, Iterator
+from collections.abc import Callable, Collection, Iterable, Iterator, Mapping
 from dataclasses import dataclass, replace
 from datetime import datetime, timedelta
 from typing import Final, TypeVar
 
+from dra_core.cluster.counts import PoolObjects
 from dra_core.control import eviction
 from dra_core.control.eviction import EvictionDecision
 from dra_core.control.maintenance import Use
@@ -89,13 +90,19 @@ class ClusterCache:
         return self._selected_by(self._rules.pop(uid))
 
     def uids(self, plural: str) -> frozenset[str]:
-        objects: dict[str, Iterable[str]] = {
+        return frozenset(self._objects(plural))
+
+    def find(self, plural: str, uid: str) -> CachedObject | None:
+        return self._objects(plural).get(uid)
+
+    def _objects(self, plural: str) -> Mapping[str, CachedObject]:
+        objects: dict[str, Mapping[str, CachedObject]] = {
             PODS: self.pods,
             CLAIMS: self._claims,
             SLICES: self._slices,
             RULES: self._rules.by_key,
         }
-        return frozenset(objects[plural])
+        return objects[plural]
 
     def _update_pod(self, pod: Pod) -> PodUIDs:
         before = self.pods.get(pod.uid)
@@ -301,6 +308,15 @@ class ClusterCache:
 
     def is_published(self, pool: Pool) -> bool:
         return pool in self._slices_by_pool
+
+    def published_pools(self, selection: Selection) -> list[Pool]:
+        return _pools(self._slices_by_pool, selection)
+
+    def objects_of(self, pool: Pool) -> PoolObjects:
+        """Returns objects that never change, so they can be read without the lock."""
+        slices = [self._slices[uid] for uid in self._slices_by_pool.get(pool, ())]
+        rules = (self._rules.by_key[uid] for uid in self._rules.for_pool(*pool))
+        return PoolObjects(slices, self._claims_with(self._allocated((*pool, None))), list(rules))
 
     def rules(self) -> list[DeviceTaintRule]:
         return list(self._rules.by_key.values())

@@ -49,6 +49,8 @@ class Change:
     listed: bool = False
     #: The whole object in version v1, for fields that the store does not keep. It is large.
     data: Mapping[str, Any] | None = None
+    #: What the store had for this UID until now.
+    before: CachedObject | None = None
 
     @cached_property
     def devices(self) -> Sequence[PublishedDevice]:
@@ -126,14 +128,17 @@ class Store:
         self, item: CachedObject, *, listed: bool = False, data: Mapping[str, Any] | None = None
     ) -> None:
         uid = item.metadata.uid if isinstance(item, DeviceTaintRule) else item.uid
+        plural = _PLURALS[type(item)]
         with self.lock:
-            pods = self.cluster.update(item)
-            self._notify(Change(_PLURALS[type(item)], uid, item, pods, listed, data))
+            before = self.cluster.find(plural, uid)
+            self._notify(Change(plural, uid, item, self.cluster.update(item), listed, data, before))
 
     def remove(self, plural: str, uids: Iterable[str]) -> None:
         with self.lock:
             for uid in uids:
-                self._notify(Change(plural, uid, None, self.cluster.remove(plural, uid)))
+                before = self.cluster.find(plural, uid)
+                pods = self.cluster.remove(plural, uid)
+                self._notify(Change(plural, uid, None, pods, before=before))
 
     def _notify(self, change: Change) -> None:
         for boundary, subscriber in self._subscribers[change.plural]:

@@ -1,0 +1,72 @@
+"""Counts the devices of one pool by state and by user, as ``dra devices`` lists them."""
+
+from __future__ import annotations
+
+from collections import Counter
+from collections.abc import Sequence
+from dataclasses import dataclass, replace
+
+from dra_core.allocation.devices import Devices
+from dra_core.cluster import inventory
+from dra_core.model.devices import Device
+from dra_core.model.objects import Metadata
+from dra_core.model.slices import ResourcePool, ResourceSlice, SliceSpec
+from dra_core.model.taints import DeviceTaintRule
+from dra_core.model.usage import ClaimInUse, SliceTaints
+
+
+@dataclass(frozen=True, slots=True)
+class PoolObjects:
+    """The slices of a pool, and the claims and rules that name its devices."""
+
+    slices: Sequence[SliceTaints]
+    claims: Sequence[ClaimInUse]
+    rules: Sequence[DeviceTaintRule]
+
+
+@dataclass(frozen=True, slots=True)
+class Counts:
+    """Numbers of devices.
+
+    ``states`` counts all devices by driver and state. ``in_use`` counts allocated devices by the
+    claim's namespace and the request's DeviceClass. A shared device counts once in each namespace.
+    """
+
+    states: Counter[tuple[str, str]]
+    in_use: Counter[tuple[str, str]]
+
+
+def count_devices(objects: PoolObjects) -> Counts:
+    devices = Devices()
+    # A deleted slice can still be there beside its successor of the same name.
+    by_name = {item.name: item for item in sorted(objects.slices, key=lambda s: s.generation)}
+    for item in by_name.values():
+        devices.add_slice(_as_slice(item))
+    for rule in objects.rules:
+        devices.rules.add(rule.metadata.uid, rule)
+    users: dict[tuple[str, str, str], set[tuple[str, str]]] = {}
+    for claim in objects.claims:
+        devices.set_results(claim.uid, claim.results)
+        classes = dict(claim.classes)
+        for result in (result for result in claim.results if not result.admin_access):
+            user = claim.namespace, classes.get(result.request, "")
+            users.setdefault(result.device_id, set()).add(user)
+    counts = Counts(Counter(), Counter())
+    for pool in devices.pools():
+        for published in pool.devices:
+            state = inventory.describe(published, pool, devices).state
+            counts.states[published.id.driver, state.value] += 1
+            if published.id in users:
+                counts.in_use.update(users[published.id])
+    return counts
+
+
+def _as_slice(item: SliceTaints) -> ResourceSlice:
+    devices = {name: item.details.get(name) or Device(name) for name in item.devices}
+    for name, taints in item.taints.items():
+        devices[name] = replace(devices[name], taints=taints)
+    pool = ResourcePool(item.pool, item.generation, item.slice_count)
+    spec = SliceSpec(
+        item.driver, pool, devices=tuple(devices.values()), shared_counters=item.counter_sets
+    )
+    return ResourceSlice(Metadata(name=item.name), spec)
