@@ -219,7 +219,8 @@ def test_a_claim_can_have_devices_of_two_drivers(
 def test_a_new_operator_continues_after_a_crash(
     cluster: Cluster, fabric: FabricProcess, harness: AttachingHarness, tmp_path: Path, state: str
 ) -> None:
-    harness.slice(2)
+    # One may refuse, and one may reach its deadline while no operator leads.
+    harness.slice(3)
     fabric.client.update_settings(latency=5)
     if state == "failed":
         fabric.client.add_fault(operation="attach", kind="refuse", device="fab-0", count=100)
