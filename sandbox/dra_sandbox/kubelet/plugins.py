@@ -167,6 +167,11 @@ class Plugins:
             responses = (await getattr(plugin.stub, method)(request, timeout=_CLAIM_TIMEOUT)).claims
         except grpc.aio.AioRpcError as error:
             raise PreparationFailed(f"{driver}: {method}: {error.details()}") from error
+        except asyncio.CancelledError:
+            if (task := asyncio.current_task()) and task.cancelling():
+                raise
+            # Closing a channel cancels its calls, which must not end the pod's task.
+            raise PreparationFailed(f"{driver}: {method}: the driver was unregistered") from None
         if uid not in responses:
             raise PreparationFailed(f"{driver}: {method}: no response for claim {uid}")
         if responses[uid].error:
