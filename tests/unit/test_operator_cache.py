@@ -6,6 +6,7 @@ import time
 from dataclasses import replace
 from datetime import UTC, datetime, timedelta
 from typing import Any
+from unittest.mock import Mock
 
 import pytest
 
@@ -14,6 +15,7 @@ from dra_core.model.objects import Metadata
 from dra_core.model.taints import DeviceTaint, DeviceTaintRule, DeviceTaintSelector, RuleSpec
 from dra_core.model.usage import ClaimInUse, Controller, Pod, PodClaim, SliceTaints
 from dra_core.names import ClaimUID, DeviceName, DriverName, PodUID, PoolName
+from dra_core.pools import taints
 from dra_core.pools.taints import Rules
 from dra_operator.cache.cluster import NO_PODS, ClusterCache, RulePreview
 from dra_operator.process.resources import CLAIMS, PODS, RULES, SLICES
@@ -194,3 +196,14 @@ def test_a_rule_for_one_device_does_not_visit_the_other_devices_of_its_pool() ->
         assert cache.update(rule) == {name}
         assert cache.preview(rule) == RulePreview(published=1, allocated=1, pods=1, namespaces=1)
     assert time.process_time() - before < 2.0
+
+
+def test_a_large_pool_without_taints_is_not_read_for_each_slice(monkeypatch: Any) -> None:
+    cache, counted = cluster(a_pod(), a_claim("u1")), Mock(wraps=taints.pool_taints)
+    monkeypatch.setattr(taints, "pool_taints", counted)
+    for number in range(100):
+        cache.update(a_slice(uid=f"s{number}", count=100))
+    assert counted.call_count == 1
+    assert cache.update(a_slice("d", uid="s7", count=100)) == {"u1"}
+    assert cache.update(a_slice(uid="s7", count=100)) == {"u1"}
+    assert evict_at(cache) is None

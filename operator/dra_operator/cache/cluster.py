@@ -66,6 +66,7 @@ class ClusterCache:
         self._pods_by_claim: dict[NamespacedName, set[PodUID]] = {}
         self._claims_by_device: dict[Pool, dict[str, set[str]]] = {}
         self._slices_by_pool: dict[Pool, set[str]] = {}
+        self._tainted_slices: dict[Pool, set[str]] = {}
         self._taints_by_pool: dict[Pool, taints.Taints] = {}
 
     # -- updates
@@ -169,6 +170,10 @@ class ClusterCache:
             return NO_PODS
         self._slices[item.uid] = item
         self._slices_by_pool.setdefault((item.driver, item.pool), set()).add(item.uid)
+        if item.taints:
+            self._tainted_slices.setdefault((item.driver, item.pool), set()).add(item.uid)
+        else:
+            discard(self._tainted_slices, (item.driver, item.pool), item.uid)
         return self._pool_changed((item.driver, item.pool))
 
     def _remove_slice(self, uid: str) -> PodUIDs:
@@ -176,11 +181,14 @@ class ClusterCache:
         if item is None:
             return NO_PODS
         discard(self._slices_by_pool, (item.driver, item.pool), uid)
+        discard(self._tainted_slices, (item.driver, item.pool), uid)
         return self._pool_changed((item.driver, item.pool))
 
     def _pool_changed(self, pool: Pool) -> PodUIDs:
-        slices = [self._slices[uid] for uid in self._slices_by_pool.get(pool, ())]
         old = self._taints_by_pool.get(pool)
+        if old == {} and pool in self._slices_by_pool and pool not in self._tainted_slices:
+            return NO_PODS  # reading thousands of slices for each of them would delay the start
+        slices = [self._slices[uid] for uid in self._slices_by_pool.get(pool, ())]
         new = taints.pool_taints(slices, old, self._now())
         if slices:
             self._taints_by_pool[pool] = new
