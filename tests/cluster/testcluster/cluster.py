@@ -158,6 +158,8 @@ class Cluster:
         identity = self.components()[component]
         if identity and processes.stop([identity], grace=0 if kill else 10):
             raise ClusterError(f"{component} (pid {identity.pid}) does not end")
+        if identity:
+            wait_for(f"all threads of {component} end", lambda: processes.is_closed(identity))
 
     def restart_control_plane(self, gates: str) -> None:
         """Restart API server, controller manager and scheduler with other feature gates."""

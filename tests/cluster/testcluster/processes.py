@@ -82,6 +82,15 @@ def alive(identity: Identity | None) -> bool:
     return False
 
 
+def is_closed(ended: Identity) -> bool:
+    """Whether the ports of an ended process are free: a zombie's other threads can hold them."""
+    try:
+        threads = [path.name for path in Path(f"/proc/{ended.pid}/task").iterdir()]
+    except (FileNotFoundError, ProcessLookupError):
+        return True
+    return len(threads) <= 1
+
+
 @contextmanager
 def signals_held() -> Iterator[None]:
     """Delay SIGINT, SIGTERM and SIGHUP until the end of the block.
