@@ -29,6 +29,8 @@ _NOT_PUBLISHED: Final = (
     "device rejected",
     "without unsupported features",
 )
+#: The driver logs this once, when it has been through all its pools.
+_SYNCHRONIZED: Final = "slices synchronized"
 _SIDE_BY_SIDE: Final = 4
 
 
@@ -132,18 +134,23 @@ class _Run:
         self.sandbox = sandbox
         self._settings = settings
         if not sandbox.programs():
-            sandbox.run_driver(_NODE, settings.PROFILE, settings.OPTIONS)
+            sandbox.run_driver(
+                _NODE, settings.PROFILE, settings.OPTIONS, arguments=["--log-level=info"]
+            )
         (self._program,) = sandbox.programs()
         self._began = len(sandbox.log(self._program))
-        sandbox.wait(
-            "the driver publishes a device",
-            lambda: self.devices() or self.logged(*_NOT_PUBLISHED, since=0),
-        )
+        sandbox.wait("the driver publishes a device", self._settled)
         assert self.devices(), f"no device is published: {self.logged(*_NOT_PUBLISHED, since=0)}"
         self._driver = sandbox.objects("ResourceSlice")[0]["spec"]["driver"]
         self.socket = sandbox.node(_NODE).plugins / self._driver / "dra.sock"
         selector = {"cel": {"expression": f"device.driver == '{self._driver}'"}}
         sandbox.apply(_object(_API, "DeviceClass", "any", {"selectors": [selector]}))
+
+    def _settled(self) -> bool:
+        """Whether slices and log are complete. Pools are checked and written one after another."""
+        if _SYNCHRONIZED in self.sandbox.log(self._program):
+            return bool(self.devices() or self.logged(*_NOT_PUBLISHED, since=0))
+        return bool(self.logged("discovery failed", since=0))
 
     def devices(self) -> set[tuple[str, str]]:
         specs = [item["spec"] for item in self.sandbox.objects("ResourceSlice")]

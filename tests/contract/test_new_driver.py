@@ -22,10 +22,16 @@ from dra_sandbox.conformance import Conformance
 from my_chip_driver import MyChipDriver as Good
 
 
-class Invalid(Good):
+class InvalidFirst(Good):  # the log has the fault well before a slice has a device
     def pools(self):
-        (pool,) = super().pools()
-        return [api.Pool(pool.name, (*pool.devices, api.Device("Not_Valid")))]
+        bad = [api.Pool(f"a-{n}", (api.Device("Not_Valid"),)) for n in range(20)]
+        return [*bad, *super().pools()]
+
+
+class InvalidLast(Good):  # and the other way round
+    def pools(self):
+        good = [api.Pool(f"a-{n}", (api.Device("valid"),)) for n in range(20)]
+        return [*good, api.Pool("z", (api.Device("Not_Valid"),))]
 
 
 class Once(Good):
@@ -135,7 +141,8 @@ def test_the_chart_accepts_its_values(project):
 @pytest.mark.parametrize(
     ("driver", "test", "message"),
     [
-        ("Invalid", "valid", "device rejected"),
+        ("InvalidFirst", "valid", "device rejected"),
+        ("InvalidLast", "valid", "device rejected"),
         ("Once", "twice", "exists already"),
         ("Strict", "unknown", "unprepare() raised an exception"),
         ("Forgetful", "restart", "KeyError"),

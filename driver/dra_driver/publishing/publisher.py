@@ -124,7 +124,7 @@ class Publisher:
             clock,
             strict=strict,
         )
-        self._withdrawing = self._version_known = False
+        self._withdrawing = self._version_known = self._synchronized = False
         self._last_error = "the pools are not published yet"
         #: Set after :meth:`withdraw`, once this publisher has no slices in the cluster.
         self.withdrawn = threading.Event()
@@ -269,6 +269,9 @@ class Publisher:
             return wait
         if not self._names.confirm():
             return 0.0
+        if not self._synchronized and not self._stopping.is_set():
+            self._synchronized = True
+            _log.info("slices synchronized", pools=len(pools))
         waits = (self._retention.usage.next_check, self.features.next_retry())
         return min((seconds for seconds in waits if seconds is not None), default=None)
 
