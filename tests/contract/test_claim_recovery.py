@@ -205,6 +205,12 @@ def test_what_is_no_record_stops_nothing_and_holds_nothing(node):
     assert node.prepare(node.claim("plain-1", "plain-2")) == ""
 
 
+def result_of(call, claim):
+    """The log has the end of an operation a moment before calls get its result."""
+    (error,) = wait_for("the result", lambda: [e for e in [call(claim)] if "still run" not in e])
+    return error
+
+
 def test_the_next_call_gets_the_result_of_a_slow_unprepare(node):
     driver = node.start("--claim-timeout=1", "--option=seconds=1.5")
     claim, unknown = node.claim("plain-0"), ("default", "unknown", str(uuid.uuid4()))
@@ -214,7 +220,7 @@ def test_the_next_call_gets_the_result_of_a_slow_unprepare(node):
     assert all("still running" in answer.error for answer in answers.values())
     driver.wait_for("claim operation completed", count=3)
 
-    assert [node.unprepare(claim), node.unprepare(unknown)] == ["", ""]
+    assert [result_of(node.unprepare, one) for one in (claim, unknown)] == ["", ""]
     assert len(node.harness.calls()) == 3
     assert node.prepare(claim) == ""
     assert "still running" in node.unprepare(claim), "the result is not used twice"
@@ -228,7 +234,7 @@ def test_the_next_call_gets_the_result_of_a_slow_prepare(node, error):
     gate.write_text(error)
     driver.wait_for("claim operation failed" if error else "claim operation completed")
 
-    assert node.prepare(claim).rpartition(": ")[2] == error
+    assert result_of(node.prepare, claim).rpartition(": ")[2] == error
 
     assert node.harness.calls().count(f"prepare {claim[2]}") == 1
     gate.unlink()

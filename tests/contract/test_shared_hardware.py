@@ -46,6 +46,12 @@ def as_first_records(path):
     rewrite(path, lambda data: [data.pop(key) for key in list(data) if key not in first])
 
 
+def lose(node, device):
+    """Also from published.json, which gets the devices of records soon, even without slices."""
+    (node.harness.folder / "hidden").write_text(device)
+    (node.harness.plugin_dir / "published.json").unlink(missing_ok=True)
+
+
 def test_partitions_are_refused_if_they_overrun_a_counter(node):
     node.start(CARD)
     whole, quarter = node.claim("part-whole"), node.claim("part-quarter")
@@ -97,8 +103,7 @@ def test_the_record_keeps_the_counters_of_a_partition_that_is_no_longer_reported
     driver = node.start(CARD)
     assert node.prepare(held) == ""
     driver.kill()
-    (node.harness.plugin_dir / "published.json").unlink(missing_ok=True)
-    (node.harness.folder / "hidden").write_text("part-half-0")
+    lose(node, "part-half-0")
 
     node.start(CARD)
 
@@ -112,7 +117,7 @@ def test_a_partition_that_only_a_record_knows_is_published_as_removed(node):
     driver = node.start(CARD)
     assert node.prepare(held) == ""
     driver.kill()
-    (node.harness.folder / "hidden").write_text("part-half-0")
+    lose(node, "part-half-0")
     node.register()
 
     node.start(CARD, "--on-stop=withdraw")
@@ -131,7 +136,7 @@ def test_unknown_counters_count_as_taken(node):
     assert node.prepare(held) == ""
     driver.kill()
     as_first_records(node.harness.record(held[2]))
-    (node.harness.folder / "hidden").write_text("part-half-0")
+    lose(node, "part-half-0")
 
     driver = node.start(CARD)
 
