@@ -1,6 +1,6 @@
 """A device fits a claim exactly if it does for ``structured.NewAllocator`` of Kubernetes 1.37.2.
 
-That allocator runs in the Go program of ``tests/oracle``. The pairs are new on each run;
+That allocator runs in the Go program of ``tests/oracle``. ``make soak`` draws new pairs;
 ``DRAGOMAN_SEED`` repeats an earlier run.
 
 Two differences are known and not among the pairs. The allocator uses an old generation of a pool if

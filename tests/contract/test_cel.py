@@ -1,8 +1,8 @@
 """CEL: values, errors, types and costs are those of Kubernetes, expression by expression.
 
 They are compared with ``k8s.io/dynamic-resource-allocation/cel`` v0.37.2 in the Go program of
-``tests/oracle``. Expressions are new on each run; ``DRAGOMAN_SEED`` brings back those of an earlier
-one.
+``tests/oracle``. Expressions are new on each long run; ``DRAGOMAN_SEED`` brings back those of an
+earlier one.
 """
 
 from __future__ import annotations

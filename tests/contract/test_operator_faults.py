@@ -8,6 +8,7 @@ from __future__ import annotations
 import contextlib
 import datetime as dt
 import json
+import os
 import random
 import shutil
 import time
@@ -412,7 +413,8 @@ def test_the_operator_recovers_from_refusals_errors_and_broken_watches(
     harness: EvictionHarness,
 ) -> None:
     """Each fault affects all requests for some seconds. Long runs inject all faults."""
-    others = list(FAULTS) if SOAK else random.sample(list(FAULTS), 1)
+    rng = random.Random(os.environ["DRAGOMAN_SEED"])
+    others = list(FAULTS) if SOAK else rng.sample(list(FAULTS), 1)
     faults = {"401": {"status": 401}} | {name: FAULTS[name] for name in others}
     with proxied(harness) as (proxy, operator):
         for name, action in faults.items():

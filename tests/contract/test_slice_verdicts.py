@@ -1,6 +1,6 @@
 """Offline verdicts on ResourceSlices equal those of API servers 1.37.2, 1.36.3, gates on and off.
 
-Each run takes fresh seeds; a failure prints the seed and the change that made the object, and
+Long runs take fresh seeds; a failure prints the seed and the change that made the object, and
 ``DRAGOMAN_SEED=…`` runs the same objects again.
 """
 

@@ -7,7 +7,7 @@ comparison also runs without Go; after a change of the list, in that folder::
     go run -mod=readonly . < ../../../data/values/questions.jsonl \
         > ../../../data/values/answers-0.37.2.jsonl
 
-With Go, random questions are put to both with a fresh seed: 2,000 of each kind.
+With Go, random questions are put to both: 2,000 of each kind.
 ``DRAGOMAN_SEED`` repeats a run. Of a refusal only the verdict is
 compared, not the wording.
 """

@@ -223,6 +223,7 @@ _FORMS: Final = {
 _KINDS: Final = ("int", "uint", "double", "bool", "string", "ints", "strings", "map", "timestamp")
 
 
+@pytest.mark.soak
 @pytest.mark.parametrize("seed", [SEED], ids=[f"seed-{SEED}"])
 def test_values_are_those_of_cel_python(
     theirs: Evaluate, device: DeviceInput, seed: int, capfd: pytest.CaptureFixture[str]

@@ -313,6 +313,7 @@ TestMachine.settings = settings(
     stateful_step_count=40,
     deadline=None,
     database=None,
+    derandomize=FACTOR == 1,
     # Shrinking takes minutes.
     phases=tuple(Phase) if FACTOR > 1 else (Phase.generate,),
     report_multiple_bugs=FACTOR > 1,

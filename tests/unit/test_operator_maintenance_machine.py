@@ -257,5 +257,6 @@ TestMachine.settings = settings(
     stateful_step_count=30,
     deadline=None,
     database=None,
+    derandomize=FACTOR == 1,
     phases=(Phase.generate,),  # shrinking takes minutes
 )

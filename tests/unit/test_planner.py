@@ -524,6 +524,7 @@ def test_a_missing_slice_of_a_pool_that_moves_to_other_nodes(
     cluster.converge(wanted)
 
 
+@pytest.mark.soak
 @pytest.mark.parametrize("strict", [False, True], ids=["", "strict"])
 @pytest.mark.parametrize("turn", range(3))
 def test_at_no_moment_complete_and_wrong(turn: int, strict: bool) -> None:

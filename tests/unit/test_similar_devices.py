@@ -2,6 +2,7 @@
 
 from __future__ import annotations
 
+import os
 import random
 from dataclasses import replace
 
@@ -104,8 +105,9 @@ def altered(rng: random.Random, device: Device) -> Device:
     return replace(device, name=name, attributes=found)
 
 
+@pytest.mark.soak
 def test_random_devices_get_the_same_verdict_as_alone() -> None:
-    seed = random.randrange(2**32)
+    seed = os.environ["DRAGOMAN_SEED"]
     rng = random.Random(seed)
     alike = refused = 0
     for number in range(600):

@@ -64,9 +64,10 @@ def pytest_addoption(parser: pytest.Parser) -> None:
 def pytest_configure(config: pytest.Config) -> None:
     config.stash[_WHOLE] = run = _Run()
     config.pluginmanager.register(run, "run")
-    # Seeds stand in names of tests, which have to be the same for all workers.
-    seed = str(random.SystemRandom().randrange(10**6))
-    os.environ.setdefault("DRAGOMAN_SEED", seed)
+    # Only long runs draw a seed, so that CI fails for a change and not for a lucky find. Seeds
+    # stand in names of tests, which have to be the same for all workers.
+    seed = random.SystemRandom().randrange(10**6) if "DRAGOMAN_SOAK" in os.environ else 1
+    os.environ.setdefault("DRAGOMAN_SEED", str(seed))
 
 
 def pytest_report_header() -> str:
