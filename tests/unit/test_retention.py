@@ -146,6 +146,19 @@ def test_a_record_that_was_removed_is_written_again(
     assert tainted(harness) == ["a/x"]
 
 
+def test_a_driver_that_stops_during_a_write_records_it(harness, monkeypatch) -> None:
+    create = harness.api.create
+    with monkeypatch.context() as patch:
+        patch.setattr(harness.api, "create", lambda body: harness.publisher.stop() or create(body))
+        harness.publish(pool("a", "x", "y"), pool("b", "z"))
+    assert [item["spec"]["pool"]["name"] for item in harness.api.items.values()] == ["a"]
+    harness.allocated = {identity("a", "x")}
+    harness.api.items.clear()
+    harness.start()
+    harness.publish(pool("a", "y"))
+    assert tainted(harness) == ["a/x"]
+
+
 def test_a_record_that_missed_changes_of_taints_evicts_nobody(harness, tmp_path) -> None:
     """The first release with this file wrote it only when names or counters changed."""
     taints = (DeviceTaint("a/hot", "NoSchedule"), DeviceTaint("a/broken", "NoExecute"))

@@ -269,7 +269,7 @@ class Publisher:
             return wait
         if not self._names.confirm():
             return 0.0
-        if not self._synchronized and not self._stopping.is_set():
+        if not self._synchronized:
             self._synchronized = True
             _log.info("slices synchronized", pools=len(pools))
         waits = (self._retention.usage.next_check, self.features.next_retry())
@@ -295,7 +295,8 @@ class Publisher:
         delay = math.inf
         for name, task in tasks.items():
             if self._stopping.is_set():
-                return None
+                delay = 0.0  # not done, but what is written must still be remembered
+                break
             made = self._writer.writes_made
             try:
                 task()
