@@ -268,7 +268,7 @@ def kill_at_a_write(harness: PublishingHarness, number: int) -> Rule:
 @pytest.mark.soak
 def test_random_changes_leave_no_wrong_pool(harness: PublishingHarness) -> None:
     """Pools of up to 1,000 devices, with taints; faults and crashes on the way."""
-    seed = int(os.environ["DRAGOMAN_SEED"])
+    seed = int(os.environ.get("DRAGOMAN_CHANGES_SEED") or os.environ["DRAGOMAN_SEED"])
     rng = random.Random(seed)
     pool = RandomPool(rng)
     harness.start(pool.devices)
