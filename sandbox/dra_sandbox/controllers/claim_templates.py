@@ -38,10 +38,13 @@ class ClaimTemplates:
         self._templates = informers.get(_TEMPLATES, self._template_changed)
         self._made = ControlledObjects(self._claims)
         self._reported: dict[str, str] = {}
+        #: Pods that have a node, and their claims that are missing or not allocated yet.
+        self._waiting: dict[Key, set[Key]] = {}
 
     def _pod_changed(self, kind: str, pod: JSON) -> None:
         if kind == "DELETED":
             self._reported.pop(pod["metadata"]["uid"], None)
+            self._waiting.pop(key(pod), None)
         elif pod["spec"].get("resourceClaims"):
             self._reconciler.request(key(pod))
 
@@ -49,6 +52,9 @@ class ClaimTemplates:
         owner = controller_of(claim)
         if kind == "DELETED" and owner.get("kind") == "Pod":
             self._reconciler.request((claim["metadata"]["namespace"], owner["name"]))
+        for pod, claims in self._waiting.items():
+            if key(claim) in claims:
+                self._reconciler.request(pod)
 
     def _template_changed(self, _kind: str, template: JSON) -> None:
         namespace, name = key(template)
@@ -60,6 +66,7 @@ class ClaimTemplates:
                 self._reconciler.request(key(pod))
 
     async def _reconcile(self, name: Key) -> None:
+        self._waiting.pop(name, None)
         pod = self._pods.objects.get(name)
         if pod is None or is_deleting(pod) or is_finished(pod):
             return
@@ -112,9 +119,11 @@ class ClaimTemplates:
     async def _reserve(self, pod: JSON) -> None:
         """Reserve the claims of a pod that has ``spec.nodeName`` and so bypassed the scheduler."""
         for claim_name in claim_names(pod):
-            claim = self._claims.objects.get((pod["metadata"]["namespace"], claim_name))
-            status = (claim or {}).get("status") or {}
-            if claim and status.get("allocation") and not is_reserved_for(claim, pod):
+            name = pod["metadata"]["namespace"], claim_name
+            claim = self._claims.objects.get(name)
+            if not claim or not (claim.get("status") or {}).get("allocation"):
+                self._waiting.setdefault(key(pod), set()).add(name)
+            elif not is_reserved_for(claim, pod):
                 await self._claims.update_status(claim, with_reservation(claim, pod))
 
 

@@ -52,6 +52,28 @@ class SchedulingTests:
         here = {"key": "metadata.name", "operator": "In", "values": [node]}
         assert allocation["nodeSelector"] == {"nodeSelectorTerms": [{"matchFields": [here]}]}
 
+    @pytest.mark.parametrize("claim_exists", [True, False])
+    def test_a_pod_that_names_its_node_gets_a_claim_that_is_allocated_later(
+        self, harness: Harness, claim_exists: bool
+    ) -> None:
+        node = harness.node()
+        harness.slice(node, "gpu-0")
+        harness.template("unused", harness.request())
+        shared = {"name": "gpu", "resourceClaimName": "shared"}
+        if claim_exists:
+            harness.claim("shared", harness.request())
+        harness.pod("placed", shared, from_template("unused", "other"), nodeName=node)
+        wait_for("the controller has handled the pod", lambda: harness.claims_of("placed"))
+        if not claim_exists:
+            harness.claim("shared", harness.request())
+        harness.pod("scheduled", shared)
+
+        def users() -> set[str]:
+            status = harness.read("resourceclaims", "shared")["status"]
+            return {user["name"] for user in status["reservedFor"]}
+
+        wait_for("both pods have the claim", lambda: users() == {"placed", "scheduled"})
+
     def test_a_device_is_free_after_its_last_pod_has_ended(self, harness: Harness) -> None:
         harness.slice(harness.node(), "gpu-0")
         harness.claim("shared", harness.request())
