@@ -13,6 +13,7 @@ import pytest
 from dra_cli.app import main
 from dra_sandbox.sandbox import Sandbox
 from dra_testing.scheduling_harness import RESOURCES, Harness, from_template, pod_spec
+from dra_testing.slices import declare_node_allocatable
 from testcluster.cluster import Cluster
 from testcluster.fixtures import unique_name
 from testcluster.polling import wait_for
@@ -145,11 +146,8 @@ def prepared(harness: Harness, name: str) -> Any:
     nodes, requests, more, fitting = WORKLOADS[name]
     for number, devices in enumerate(nodes):
         named = ({"name": f"d{i}", **device} for i, device in enumerate(devices))
-        node, status = (
-            harness.node(f"n{number}"),
-            {"declaredFeatures": ["DRANodeAllocatableResources"]},
-        )
-        harness.api("PATCH", f"/api/v1/nodes/{node}/status", {"status": status})
+        node = harness.node(f"n{number}")
+        declare_node_allocatable(harness.api, node)
         harness.slice(node, *named)
     if not requests:
         path = f"{RESOURCES}/deviceclasses/{harness.driver}"

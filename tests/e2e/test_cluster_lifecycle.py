@@ -14,6 +14,7 @@ from typing import Any
 
 import pytest
 
+from dra_testing.slices import declare_node_allocatable
 from testcluster import cgroups, network, paths, processes, record, start, teardown
 from testcluster.cluster import Cluster
 from testcluster.errors import ApiError, ClusterError
@@ -136,10 +137,9 @@ def node_by_hand(cluster: Cluster) -> Iterator[str]:
     feature.
     """
     node = {"apiVersion": "v1", "kind": "Node", "metadata": {"name": "by-hand"}}
-    features = {"status": {"declaredFeatures": ["DRANodeAllocatableResources"]}}
     cluster.api("POST", "/api/v1/nodes", node)
     try:
-        cluster.api("PATCH", "/api/v1/nodes/by-hand/status", features)
+        declare_node_allocatable(cluster.api, "by-hand")
         yield "by-hand"
     finally:
         cluster.api("DELETE", "/api/v1/nodes/by-hand")

@@ -14,7 +14,13 @@ from typing import Any
 from dra_testing.driver_harness import VENDOR_PROGRAM
 from dra_testing.driver_process import DriverProcess
 from dra_testing.fault_proxy import FaultProxy
-from dra_testing.slices import Watcher, driver_kubeconfig, make_node, slices_of
+from dra_testing.slices import (
+    Watcher,
+    declare_node_allocatable,
+    driver_kubeconfig,
+    make_node,
+    slices_of,
+)
 from testcluster.cluster import Cluster
 from testcluster.polling import wait_for
 
@@ -112,9 +118,7 @@ class PublishingHarness:
 
     def declare_feature(self) -> None:
         """Declare ``FEATURE`` for the Node, as a kubelet does."""
-        path = f"/api/v1/nodes/{self.node}/status"
-        patch = {"status": {"declaredFeatures": [FEATURE]}}
-        self.cluster.api("PATCH", path, patch, patch="merge")
+        declare_node_allocatable(self.cluster.api, self.node)
 
     def slices(self) -> list[JSON]:
         """The slices of this node, by name."""

@@ -4,6 +4,7 @@ from __future__ import annotations
 
 import threading
 import time
+from collections.abc import Callable
 from dataclasses import dataclass
 from pathlib import Path
 from typing import Any
@@ -12,6 +13,7 @@ from dra_core import wire
 from dra_core.errors import ApiError
 from dra_service.kube.client import ApiClient
 from dra_service.kube.watch import list_all, watch
+from testcluster import errors
 from testcluster.cluster import Cluster
 from testcluster.polling import wait_for
 
@@ -29,6 +31,28 @@ def driver_kubeconfig(cluster: Cluster, node: str | None) -> Path:
 def make_node(cluster: Cluster, name: str) -> None:
     """A Node object without a kubelet."""
     cluster.api("POST", "/api/v1/nodes", {"metadata": {"name": name}})
+
+
+def declare_node_allocatable(api: Callable[..., Any], node: str) -> None:
+    """Declare the feature for a Node, as a kubelet does, and wait until its slices may use it.
+
+    Admission reads Nodes from a cache, which follows the write.
+    """
+    status = {"declaredFeatures": ["DRANodeAllocatableResources"]}
+    api("PATCH", f"/api/v1/nodes/{node}/status", {"status": status})
+    mapped = {"cpu": {"mapping": {"deviceMultiplier": "1"}}}
+    spec = {
+        "driver": "probe.example.com",
+        "nodeName": node,
+        "pool": {"name": "probe", "generation": 1, "resourceSliceCount": 1},
+        "devices": [{"name": "probe", "nodeAllocatableResources": mapped}],
+    }
+    probe = {"metadata": {"name": "probe"}, "spec": spec}
+    wait_for(
+        f"admission knows the features of node {node}",
+        lambda: api("POST", f"{_PATH}?dryRun=All", probe),
+        forgiving=(errors.ApiError,),
+    )
 
 
 def slices_of(cluster: Cluster, driver: str) -> list[dict[str, Any]]:
