@@ -14,6 +14,7 @@ import yaml
 
 from dra_driver import api
 from dra_sandbox.cluster import Cluster
+from dra_testing import pods
 from dra_testing.driver_process import DriverProcess
 
 FOLDER = Path(__file__).resolve().parents[3] / "manifests" / "examples"
@@ -65,6 +66,22 @@ class Example:
                 with contextlib.suppress(*[api.DraError] if kind == "Namespace" else []):
                     cluster.delete(kind, name, namespace, 0 if kind == "Namespace" else 60)
             cluster.wait("no claim is left", lambda: not cluster.objects("resourceclaims"))
+            _wait_for_scheduler(cluster)
+
+
+def _wait_for_scheduler(cluster: Cluster):
+    """Returns when the scheduler knows that all devices are free: the READMEs name the first ones.
+
+    It gets the changes of claims in order, so it knows that once it has read a newer claim.
+    """
+    cluster.apply(pods.claim("last", pods.request("r", "no-such-class")))
+    cluster.apply(pods.pod("last", {"c": {"resourceClaimName": "last"}}, {"main": ["c"]}))
+    cluster.wait(
+        "the scheduler has read the claim",
+        lambda: "no-such-class" in json.dumps(cluster.get("Pod", "last")["status"]),
+    )
+    cluster.delete("Pod", "last")
+    cluster.delete("ResourceClaim", "last")
 
 
 def _namespace(item):
