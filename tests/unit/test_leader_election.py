@@ -172,3 +172,23 @@ def test_a_lease_keeps_the_labels_and_annotations_by_which_helm_owns_it() -> Non
     client = LeaseClient(api, "default", "lease")
     client.write("b", client.write("a", client.read(), 15), 15)
     assert metadata.items() <= api.stored["metadata"].items()
+
+
+def test_a_deleted_lease_is_created_again_by_the_leader_after_one_round(server, a, b):
+    """An uninstall deletes the Lease just before the pods are told to stop."""
+    run(server, 20, a, b)
+    server.lease = None
+    run(server, 2, b, a)
+    assert server.lease is None
+    run(server, 2, b, a)
+    assert server.lease.holder == "a"
+    assert (a.is_leader, a.changes) == (True, 1)
+
+
+def test_a_deleted_lease_of_a_suspended_leader_is_taken_once_it_has_expired(server, a, b):
+    run(server, 20, a, b)
+    server.lease = None
+    run(server, 14, b)
+    assert not b.is_leader
+    run(server, 4, b)
+    assert [a.is_leader, b.is_leader] == [False, True]

@@ -114,6 +114,8 @@ class LeaderElection:
         self._changed = changed
         self._seen: LeaseRecord | None = None
         self._seen_at = 0.0
+        #: When the Lease was first missing, if it was deleted.
+        self._missing_since: float | None = None
         self._leader_until = float("-inf")
         self._terms = 0
         self._was_leader = False
@@ -160,6 +162,8 @@ class LeaderElection:
     def _acquire_or_renew(self) -> None:
         started = self._monotonic()
         found = self._lease.read()
+        if self._was_just_deleted(found, started):
+            return
         if found != self._seen:
             self._seen, self._seen_at = found, started
         if found is not None and found.holder and found.holder != self._identity:
@@ -177,6 +181,19 @@ class LeaderElection:
                 seconds=seconds,
                 limit_seconds=_TRUST,
             )
+
+    def _was_just_deleted(self, found: LeaseRecord | None, now: float) -> bool:
+        """Returns whether to wait before the Lease is created again.
+
+        The leader waits one round, since an uninstall deletes the Lease before the pods stop.
+        Others wait until it would have expired, since the leader still relies on it.
+        """
+        if found is not None or self._seen is None:
+            self._missing_since = None
+            return False
+        if self._missing_since is None:
+            self._missing_since = now
+        return now < self._missing_since + (_RETRY if self.is_leader else _DURATION)
 
     def _report_change(self) -> None:
         is_leader = self.is_leader
