@@ -24,13 +24,22 @@ class Nodes:
         self.run = self._reconciler.run
         self._nodes = informers.get(_NODES, self._node_changed)
         self._pods = informers.get(PODS, self._pod_changed)
+        #: A pod may be bound to one of these nodes, or be seen there, after the node has gone.
+        self._deleted: set[str] = set()
 
-    def _node_changed(self, _kind: str, node: JSON) -> None:
-        self._reconciler.request(node["metadata"]["name"])
+    def _node_changed(self, kind: str, node: JSON) -> None:
+        name = node["metadata"]["name"]
+        if kind == "DELETED":
+            self._deleted.add(name)
+        else:
+            self._deleted.discard(name)
+        self._reconciler.request(name)
 
     def _pod_changed(self, kind: str, pod: JSON) -> None:
         node = pod["spec"].get("nodeName")
-        if kind == "ADDED" and node and ("", node) not in self._nodes.objects:
+        if kind == "MODIFIED" and node in self._deleted:
+            self._reconciler.request(node)
+        elif kind != "DELETED" and node and ("", node) not in self._nodes.objects:
             self._reconciler.request(node, after=_QUARANTINE)
 
     async def _reconcile(self, name: str) -> None:

@@ -234,7 +234,11 @@ class SchedulingTests:
         harness.template("one", harness.request())
         harness.pod("user", from_template("one"))
         assert harness.devices("user") == {"gpu": "gpu-0"}
-        events = wait_for("an Event", lambda: harness.events("FailedResourceClaimCreation"))
+
+        def about_absent() -> list[str]:  # the controller may also see other pods before templates
+            return [e for e in harness.events("FailedResourceClaimCreation") if "absent" in e]
+
+        events = wait_for("an Event", about_absent)
         assert events == ["PodResourceClaim gpu: ResourceClaimTemplate 'absent' not found"]
 
     def test_a_deployment_replaces_pods_as_far_as_its_budget_allows(self, harness: Harness) -> None:
@@ -344,6 +348,17 @@ class SchedulingTests:
         harness.api("PATCH", held, {"metadata": {"finalizers": None}})
         wait_for("the owner is deleted", lambda: harness.found(third) is None)
         assert harness.found(shared)
+
+    def test_a_pod_that_is_bound_to_a_deleted_node_is_deleted(self, harness: Harness) -> None:
+        node = harness.node()
+        harness.pod("first", nodeSelector={"harness": harness.name})
+        harness.pod("late", schedulerName="by-hand")
+        harness.wait_scheduled("first")
+        harness.api("DELETE", f"/api/v1/nodes/{node}")
+        wait_for("the controller has seen it", lambda: harness.read("pods", "first") is None)
+        binding = {"metadata": {"name": "late"}, "target": {"kind": "Node", "name": node}}
+        harness.api("POST", f"/api/v1/namespaces/{harness.name}/pods/late/binding", binding)
+        wait_for("the late pod is deleted", lambda: harness.read("pods", "late") is None)
 
     def test_a_deleted_namespace_or_node_leaves_no_objects(self, harness: Harness) -> None:
         node = harness.node()
