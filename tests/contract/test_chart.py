@@ -288,7 +288,11 @@ def wait_for_pods(cluster, count):
 def test_releases_live_side_by_side_and_leave_nothing(cluster):
     kinds = ",".join({kind for kind, _ in objects(template(sets={"zigbee": ZIGBEE}))})
     wait_for("the namespace is set up", lambda: len(names(cluster, "sa,cm", "-n", NAMESPACE)) == 2)
-    before = names(cluster, kinds, "-n", NAMESPACE) | names(cluster, "roles,rolebindings")
+
+    def present():
+        return names(cluster, kinds, "-n", NAMESPACE) | names(cluster, "roles,rolebindings")
+
+    before = present()
     assert "limits: {devic.es/fuse: 1}" in helm.install(cluster, sets={"zigbee": ZIGBEE})
     with pytest.raises(ClusterError, match="cannot be imported"):
         helm.install(cluster, release="widgets", driver=VENDOR["driver"])
@@ -330,8 +334,12 @@ def test_releases_live_side_by_side_and_leave_nothing(cluster):
     assert publishes("widgets-dragoman-driver", "widgets.example.com") == "allowed"
     helm.run(cluster, "uninstall", "widgets")
     wait_for_pods(cluster, 0)
-    after = names(cluster, kinds, "-n", NAMESPACE) | names(cluster, "roles,rolebindings")
-    assert after == before
+
+    def is_as_before():
+        assert present() == before
+        return True
+
+    wait_for("the server has removed the CRDs, too", is_as_before)
 
 
 def test_the_notes_show_a_claim_where_limits_do_not_work(tmp_path):

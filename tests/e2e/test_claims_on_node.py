@@ -5,7 +5,7 @@ from __future__ import annotations
 import pytest
 
 from dra_testing.driver_harness import VENDOR, VENDOR_PROGRAM
-from dra_testing.pods import Namespace, device_class, pod, request, template
+from dra_testing.pods import CLAIM_NOT_READABLE_YET, Namespace, device_class, pod, request, template
 from dra_testing.slices import driver_kubeconfig, slices_of
 from testcluster.polling import wait_for
 
@@ -67,10 +67,11 @@ def test_a_partition_waits_for_the_card_of_a_pod_that_was_deleted_by_force(names
 
     def refusals():
         events = namespace.get("events")["items"]
-        return [e["message"] for e in events if e["reason"] == "FailedPrepareDynamicResources"]
+        failures = [e["message"] for e in events if e["reason"] == "FailedPrepareDynamicResources"]
+        return [message for message in failures if CLAIM_NOT_READABLE_YET not in message]
 
     try:
-        message = wait_for("the kubelet reports the refusal", refusals, 60.0, interval=0.5)[0]
+        message = wait_for("the kubelet reports the refusal", refusals, 120.0, interval=0.5)[0]
     finally:
         (tmp_path / "busy").unlink()
     assert "part-half-0 needs 2 of counter 'slots'" in message

@@ -11,7 +11,7 @@ from pathlib import Path
 import pytest
 import yaml
 
-from dra_testing.pods import Namespace, pod, request, template
+from dra_testing.pods import CLAIM_NOT_READABLE_YET, Namespace, pod, request, template
 from testcluster import helm, installation, paths
 from testcluster.driver_image import IMAGE, ensure_driver_image
 from testcluster.fixtures import running
@@ -116,5 +116,7 @@ def test_pods_keep_their_devices(cluster):
         del containers[earlier]
     namespace.delete("pod", *containers)
     assert not list(cluster.node.cdi_dir.iterdir())
-    reasons = {event["reason"] for event in namespace.get("events")["items"]}
-    assert "FailedPrepareDynamicResources" not in reasons
+    events = [
+        e for e in namespace.get("events")["items"] if CLAIM_NOT_READABLE_YET not in e["message"]
+    ]
+    assert "FailedPrepareDynamicResources" not in {event["reason"] for event in events}

@@ -103,7 +103,7 @@ class NamespaceHarness:
     def _events(self, about: str, namespace: str = "") -> list[dict[str, Any]]:
         path = f"/apis/events.k8s.io/v1/namespaces/{namespace or self.name}/events"
         return [
-            e for e in self.cluster.api("GET", path)["items"] if e["regarding"]["name"] == about
+            e for e in self.cluster.api("GET", path)["items"] if e["regarding"].get("name") == about
         ]
 
 

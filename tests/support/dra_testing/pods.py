@@ -9,6 +9,9 @@ from typing import Any, Protocol
 from testcluster.polling import wait_for
 
 IMAGE = "localhost/busybox:1"
+#: In an Event of the kubelet, if it asks for a claim before the API server's authorizer has seen
+#: that the pod is on its node. The kubelet tries again.
+CLAIM_NOT_READABLE_YET = "no relationship found between node"
 _API = "resource.k8s.io/v1"
 
 

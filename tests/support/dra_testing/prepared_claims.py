@@ -89,7 +89,7 @@ class Node:
     def event_reasons(self) -> list[str]:
         """Of the Events about this node."""
         items = self.cluster.api("GET", "/apis/events.k8s.io/v1/namespaces/default/events")["items"]
-        return [e["reason"] for e in items if e["regarding"]["name"] == self.harness.node]
+        return [e["reason"] for e in items if e["regarding"].get("name") == self.harness.node]
 
     def reboot(self, boot_id: str = "an earlier boot") -> None:
         """Make the records of a stopped driver look as after a reboot; the CDI folder is empty."""

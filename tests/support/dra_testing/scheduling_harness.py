@@ -5,6 +5,7 @@ from __future__ import annotations
 import asyncio
 import contextlib
 import itertools
+import selectors
 import threading
 from collections.abc import Callable, Iterator
 from typing import Any, Protocol
@@ -32,7 +33,8 @@ class Call(Protocol):
 @contextlib.contextmanager
 def running(connect: Callable[[], AsyncApiClient]) -> Iterator[None]:
     """Run scheduler and controllers in a new thread, which calls ``connect``."""
-    loop = asyncio.new_event_loop()
+    selector = selectors.DefaultSelector()
+    loop = asyncio.SelectorEventLoop(selector)
 
     async def run() -> None:
         async with connect() as api, asyncio.TaskGroup() as group:
@@ -40,7 +42,7 @@ def running(connect: Callable[[], AsyncApiClient]) -> Iterator[None]:
             group.create_task(scheduler.run(api, binding_timeout=BINDING_TIMEOUT))
 
     main = loop.create_task(run())
-    thread = threading.Thread(target=_run, args=(loop, main), name="sandbox parts")
+    thread = threading.Thread(target=_run, args=(loop, main, selector), name="sandbox parts")
     thread.start()
     try:
         yield
@@ -50,9 +52,16 @@ def running(connect: Callable[[], AsyncApiClient]) -> Iterator[None]:
         thread.join()
 
 
-def _run(loop: asyncio.AbstractEventLoop, main: asyncio.Task[None]) -> None:
-    with contextlib.closing(loop), contextlib.suppress(asyncio.CancelledError):
-        loop.run_until_complete(main)
+def _run(
+    loop: asyncio.AbstractEventLoop, main: asyncio.Task[None], selector: selectors.BaseSelector
+) -> None:
+    own_sockets = len(selector.get_map())
+    with contextlib.closing(loop):
+        with contextlib.suppress(asyncio.CancelledError):
+            loop.run_until_complete(main)
+        # A TLS connection is closed when the server has confirmed it, or after 30 s.
+        while len(selector.get_map()) > own_sockets:
+            loop.run_until_complete(asyncio.sleep(0.05))
 
 
 class Harness:
