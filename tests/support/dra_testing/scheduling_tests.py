@@ -8,7 +8,7 @@ import pytest
 
 from dra_testing import pods
 from dra_testing.scheduling_harness import RESOURCES, Harness, from_template, pod_spec
-from testcluster.errors import ApiError
+from testcluster.errors import ApiError, NotFound
 from testcluster.polling import wait_for
 
 FINALIZER = "resource.kubernetes.io/delete-protection"
@@ -273,9 +273,14 @@ class SchedulingTests:
         harness.api("DELETE", deployment, {"propagationPolicy": "Foreground"})
         wait_for("its pods are being deleted", lambda: not harness.pods())
         assert harness.found(deployment)
-        for name in left:
-            harness.delete_pod(name)
-        wait_for("the deployment is deleted", lambda: harness.found(deployment) is None)
+
+        def is_deleted() -> bool:  # a ReplicaSet may replace pods until it sees its own deletion
+            for pod in harness.api("GET", f"/api/v1/namespaces/{harness.name}/pods")["items"]:
+                if "deletionTimestamp" in pod["metadata"]:
+                    harness.delete_pod(pod["metadata"]["name"])
+            return harness.found(deployment) is None
+
+        wait_for("the deployment is deleted", is_deleted, forgiving=(NotFound,))
 
     def test_a_new_version_of_a_deployment_replaces_the_old_one(self, harness: Harness) -> None:
         """There are as many devices as pods: an old pod must end before a new one can run."""
