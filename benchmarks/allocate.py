@@ -14,8 +14,8 @@ from typing import Any
 ROOT = Path(__file__).resolve().parents[1]
 sys.path[:0] = [str(ROOT / "tests" / "cluster"), str(ROOT / "tests" / "support")]
 
-from dra_core.allocation import effort  # noqa: E402
-from dra_core.allocation.search import Answer, allocate  # noqa: E402
+from dra_core.allocation.allocator.search import Answer, allocate  # noqa: E402
+from dra_core.allocation.explaining import effort  # noqa: E402
 from dra_core.cluster.snapshot import ClusterSnapshot  # noqa: E402
 from dra_core.wire import claim_from_json  # noqa: E402
 from dra_testing.cel_oracle import Oracle  # noqa: E402

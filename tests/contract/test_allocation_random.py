@@ -17,7 +17,7 @@ from typing import Any, Final
 import pytest
 
 from dra_cli.commands.simulate_batch import allocations
-from dra_core.allocation import gates, search
+from dra_core.allocation.allocator import gates, search
 from dra_core.allocation.reasons import Aborted, AllocatorFailed, Code, Finding
 from dra_core.cluster.progress import explain_pod
 from dra_core.cluster.snapshot import ClusterSnapshot

@@ -18,11 +18,11 @@ from typing import Any, Final
 import pytest
 
 from dra_core import wire
-from dra_core.allocation.devices import Devices
-from dra_core.allocation.explanation import explain_claims
-from dra_core.allocation.places import Places
+from dra_core.allocation.allocator.devices import Devices
+from dra_core.allocation.allocator.search import search
+from dra_core.allocation.explaining.explanation import explain_claims
+from dra_core.allocation.placement.places import Places
 from dra_core.allocation.reasons import Code, Unschedulable
-from dra_core.allocation.search import search
 from dra_core.wire import claim_from_json
 from dra_testing.allocation_pairs import ALWAYS, FEATURES, GATES, NODE, Pair, pairs
 from dra_testing.cel_oracle import Oracle

@@ -10,7 +10,7 @@ from unittest.mock import Mock
 import pytest
 
 from dra_core import wire
-from dra_core.allocation.nodes import requests
+from dra_core.allocation.placement.nodes import requests
 from dra_core.cluster.snapshot import ClusterSnapshot
 from dra_core.schema.servers import server
 from dra_core.validation.objects import validate_create

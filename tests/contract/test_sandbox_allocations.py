@@ -13,10 +13,10 @@ from typing import Any
 
 import pytest
 
-from dra_core.allocation.devices import Devices
+from dra_core.allocation.allocator.devices import Devices
+from dra_core.allocation.allocator.results import allocation_of
+from dra_core.allocation.allocator.search import search
 from dra_core.allocation.reasons import Unschedulable
-from dra_core.allocation.results import allocation_of
-from dra_core.allocation.search import search
 from dra_core.wire import claim_from_json, read, tables
 from dra_testing.random_claims import Case
 from dra_testing.scheduling_harness import RESOURCES, Harness

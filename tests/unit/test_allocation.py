@@ -6,10 +6,10 @@ from typing import Any
 
 import pytest
 
-from dra_core.allocation import capacity
-from dra_core.allocation.devices import Devices
+from dra_core.allocation.allocator import capacity
+from dra_core.allocation.allocator.devices import Devices
+from dra_core.allocation.allocator.search import search
 from dra_core.allocation.reasons import Unschedulable
-from dra_core.allocation.search import search
 from dra_core.model.devices import Device
 from dra_core.model.objects import Metadata
 from dra_core.model.requests import CapacityRequirements, DeviceClass, ExactRequest

@@ -15,7 +15,7 @@ import yaml
 from dra_cli import app
 from dra_cli.inputs import documents, yaml_values
 from dra_core import wire
-from dra_core.allocation.published import PublishedSlice
+from dra_core.allocation.allocator.published import PublishedSlice
 from dra_core.cel import CelError
 
 ROOT = Path(__file__).resolve().parents[2]

@@ -11,7 +11,7 @@ import pytest
 import yaml
 
 from dra_cli.app import main
-from dra_core.allocation.request_trials import similar_classes
+from dra_core.allocation.explaining.request_trials import similar_classes
 
 DATA = Path(__file__).parents[1] / "data" / "explain"
 

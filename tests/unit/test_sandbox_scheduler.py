@@ -8,10 +8,11 @@ from typing import Any
 
 import pytest
 
-from dra_core.allocation.devices import Devices
-from dra_core.allocation.nodes import check_node, matches_node
+from dra_core.allocation.allocator.devices import Devices
+from dra_core.allocation.allocator.node_selectors import matches_node
+from dra_core.allocation.allocator.search import search
+from dra_core.allocation.placement.nodes import check_node
 from dra_core.allocation.reasons import SelectorFailed, Unschedulable
-from dra_core.allocation.search import search
 from dra_core.wire import claim_from_json, read, tables
 from dra_sandbox.scheduler.nodes import Usage
 from dra_sandbox.scheduler.placement import place

@@ -9,9 +9,9 @@ from typing import Any
 import pytest
 
 from dra_cli.app import main
-from dra_core.allocation import effort
+from dra_core.allocation.allocator.search import Answer, allocate
+from dra_core.allocation.explaining import effort
 from dra_core.allocation.reasons import SearchStopped
-from dra_core.allocation.search import Answer, allocate
 from dra_core.cluster.snapshot import ClusterSnapshot
 from dra_core.wire import claim_from_json
 from dra_testing.hard_claims import HARD, ORDINARY, aligned, devices, line, request

@@ -14,7 +14,7 @@ from dra_cli.inputs.cluster import Subject
 from dra_cli.inputs.connection import connect, connection_error
 from dra_cli.inputs.servers import scheduler_options, set_scheduler
 from dra_cli.outputs import explanations
-from dra_core.allocation.neighbours import labels_of, selects
+from dra_core.allocation.placement.neighbours import labels_of, selects
 from dra_core.allocation.reasons import Code, Finding
 from dra_core.cluster import workloads
 from dra_core.cluster.progress import explain_claim, explain_pod

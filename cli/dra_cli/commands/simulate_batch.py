@@ -11,10 +11,10 @@ from typing import Any, Final
 
 from dra_cli import terminal
 from dra_cli.inputs import cluster, json_lines
-from dra_core.allocation import gates
+from dra_core.allocation.allocator import gates
+from dra_core.allocation.allocator.results import allocation_of
+from dra_core.allocation.allocator.search import CHECKS_MAX, allocate
 from dra_core.allocation.reasons import AllocatorFailed
-from dra_core.allocation.results import allocation_of
-from dra_core.allocation.search import CHECKS_MAX, allocate
 from dra_core.cluster.snapshot import ClusterSnapshot, namespace_of
 from dra_core.errors import DraError, InvalidValue, listed
 from dra_core.model.claims import Claim

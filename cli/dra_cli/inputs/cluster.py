@@ -10,7 +10,7 @@ from typing import TYPE_CHECKING, Final
 from dra_cli.inputs import api_facts, options
 from dra_cli.inputs.connection import server_options
 from dra_cli.inputs.documents import Document, load
-from dra_core.allocation.nodes import requests
+from dra_core.allocation.placement.nodes import requests
 from dra_core.cluster import circumstances, workloads
 from dra_core.cluster.snapshot import ClusterSnapshot, namespace_of
 from dra_core.errors import ApiForbidden, ApiNotFound, InvalidObject, InvalidValue, listed

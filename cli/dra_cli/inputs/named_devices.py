@@ -6,7 +6,7 @@ import re
 from collections.abc import Collection, Iterator, Sequence
 from typing import Final
 
-from dra_core.allocation.devices import PublishedDevice, PublishedPool
+from dra_core.allocation.allocator.devices import PublishedDevice, PublishedPool
 from dra_core.cluster.snapshot import ClusterSnapshot
 from dra_core.control.maintenance import TAINT_KEY, Selector
 from dra_core.errors import InvalidValue

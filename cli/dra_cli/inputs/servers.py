@@ -39,7 +39,7 @@ def gates_off(gates: str, minor: int = DEFAULT_MINOR) -> frozenset[str]:
 
     Raises InvalidValue for an unknown feature gate.
     """
-    from dra_core.allocation.gates import default_off  # noqa: PLC0415 - dra lint needs none
+    from dra_core.allocation.allocator.gates import default_off  # noqa: PLC0415 - dra lint needs none
 
     known = _parsed(gates)
     server(_VERSIONS[-1], dict.fromkeys(known, True))  # older versions can have them off

@@ -11,7 +11,7 @@ from collections.abc import Callable, Iterable, Sequence
 from dataclasses import dataclass
 from typing import Final, NamedTuple
 
-from dra_core.allocation.counters import consumed_counters, incompatible
+from dra_core.allocation.allocator.counters import consumed_counters, incompatible
 from dra_core.model.claims import AllocationResult
 from dra_core.model.devices import Device, DeviceId
 from dra_core.model.nodes import NodeSelector

@@ -5,8 +5,8 @@ from __future__ import annotations
 from collections.abc import Iterable, Iterator, Sequence
 from typing import Final
 
-from dra_core.allocation.nodes import offered, requests
-from dra_core.allocation.places import Places
+from dra_core.allocation.placement.nodes import offered, requests
+from dra_core.allocation.placement.places import Places
 from dra_core.allocation.reasons import Code, Finding
 from dra_core.cluster.snapshot import ClusterSnapshot, namespace_of
 from dra_core.errors import listed

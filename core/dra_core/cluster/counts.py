@@ -6,7 +6,7 @@ from collections import Counter
 from collections.abc import Sequence
 from dataclasses import dataclass, replace
 
-from dra_core.allocation.devices import Devices
+from dra_core.allocation.allocator.devices import Devices
 from dra_core.cluster import inventory
 from dra_core.model.devices import Device
 from dra_core.model.objects import Metadata

@@ -7,9 +7,9 @@ from collections.abc import Iterator, Mapping, Sequence
 from dataclasses import dataclass, replace
 from typing import Final
 
-from dra_core.allocation.capacity import of_nanos
-from dra_core.allocation.counters import counter_shortage, incompatible
-from dra_core.allocation.devices import Devices, PublishedDevice, PublishedPool
+from dra_core.allocation.allocator.capacity import of_nanos
+from dra_core.allocation.allocator.counters import counter_shortage, incompatible
+from dra_core.allocation.allocator.devices import Devices, PublishedDevice, PublishedPool
 from dra_core.cluster import health
 from dra_core.cluster.snapshot import ClusterSnapshot
 from dra_core.control import maintenance

@@ -7,9 +7,9 @@ from collections.abc import Iterator
 from dataclasses import dataclass
 from typing import Any
 
-from dra_core.allocation import gates
-from dra_core.allocation.node_resources import replaces_requests
-from dra_core.allocation.places import Places, places_for
+from dra_core.allocation.allocator import gates
+from dra_core.allocation.placement.node_resources import replaces_requests
+from dra_core.allocation.placement.places import Places, places_for
 from dra_core.allocation.reasons import Code, Finding
 from dra_core.cluster.snapshot import ClusterSnapshot, namespace_of
 from dra_core.model.claims import PODS_MAX, Claim

@@ -12,19 +12,14 @@ from collections.abc import Iterable, Iterator, Sequence
 from dataclasses import replace
 from typing import Final
 
-from dra_core.allocation import pod_changes
-from dra_core.allocation.explanation import explain_claims
-from dra_core.allocation.extended_resources import dropped_name
-from dra_core.allocation.nodes import (
-    allocatable_of,
-    matches_node,
-    missing_labels,
-    requests,
-    unknown_node,
-)
-from dra_core.allocation.places import Places, places_for
+from dra_core.allocation.allocator.node_selectors import matches_node, unknown_node
+from dra_core.allocation.explaining import pod_changes
+from dra_core.allocation.explaining.explanation import explain_claims
+from dra_core.allocation.explaining.trials import Trials
+from dra_core.allocation.placement.extended_resources import dropped_name
+from dra_core.allocation.placement.nodes import allocatable_of, missing_labels, requests
+from dra_core.allocation.placement.places import Places, places_for
 from dra_core.allocation.reasons import Code, Finding
-from dra_core.allocation.trials import Trials
 from dra_core.cluster import circumstances, health
 from dra_core.cluster.former_plugins import blocked_by_former_plugin
 from dra_core.cluster.pod_claims import PodClaims, find_claim, pod_claims, unknown

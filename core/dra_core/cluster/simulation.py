@@ -10,11 +10,12 @@ from dataclasses import dataclass, field, replace
 from typing import Final
 
 from dra_core import wire
-from dra_core.allocation.explanation import slow_search
-from dra_core.allocation.neighbours import follows_others
-from dra_core.allocation.node_resources import with_statuses
-from dra_core.allocation.nodes import check_node, offered, requests, shortages
-from dra_core.allocation.places import COMPARED, Attempt, Result
+from dra_core.allocation.allocator.results import allocation_of
+from dra_core.allocation.explaining.explanation import slow_search
+from dra_core.allocation.placement.neighbours import follows_others
+from dra_core.allocation.placement.node_resources import with_statuses
+from dra_core.allocation.placement.nodes import check_node, offered, requests, shortages
+from dra_core.allocation.placement.places import COMPARED, Attempt, Result
 from dra_core.allocation.reasons import (
     Aborted,
     AllocatorFailed,
@@ -23,7 +24,6 @@ from dra_core.allocation.reasons import (
     SearchStopped,
     Unschedulable,
 )
-from dra_core.allocation.results import allocation_of
 from dra_core.cluster import workloads
 from dra_core.cluster.pod_claims import pod_claims
 from dra_core.cluster.progress import explain_pod

@@ -6,10 +6,10 @@ from collections.abc import Iterable
 from typing import Final
 
 from dra_core import wire
-from dra_core.allocation.devices import Devices
-from dra_core.allocation.gates import DEFAULT_OFF
-from dra_core.allocation.nodes import unknown_node
-from dra_core.allocation.places import Fleet
+from dra_core.allocation.allocator.devices import Devices
+from dra_core.allocation.allocator.gates import DEFAULT_OFF
+from dra_core.allocation.allocator.node_selectors import unknown_node
+from dra_core.allocation.placement.places import Fleet
 from dra_core.errors import listed
 from dra_core.model.requests import DeviceClass
 from dra_core.wire import JSON

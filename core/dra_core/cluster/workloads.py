@@ -5,8 +5,8 @@ from __future__ import annotations
 from collections.abc import Iterable
 from typing import Final
 
-from dra_core.allocation.neighbours import labels_of, selects
-from dra_core.allocation.nodes import container_requests, containers_of
+from dra_core.allocation.placement.neighbours import labels_of, selects
+from dra_core.allocation.placement.nodes import container_requests, containers_of
 from dra_core.cluster.snapshot import ClusterSnapshot, has_ended, namespace_of
 from dra_core.wire import JSON
 

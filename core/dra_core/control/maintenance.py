@@ -11,7 +11,7 @@ from datetime import datetime
 from typing import Any, Final, Self
 
 from dra_core import times
-from dra_core.allocation.devices import PublishedDevice
+from dra_core.allocation.allocator.devices import PublishedDevice
 from dra_core.control.eviction import JOINED_CLAIM, SCHEDULER_DELAY, TAINT_IGNORED, outlasts
 from dra_core.model.devices import DeviceId
 from dra_core.model.taints import DeviceTaint, DeviceTaintRule, Effect

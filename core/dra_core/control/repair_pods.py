@@ -7,7 +7,7 @@ from collections.abc import Collection, Iterator, Mapping, Sequence
 from copy import deepcopy
 from typing import Any, Final
 
-from dra_core.allocation.devices import PublishedDevice
+from dra_core.allocation.allocator.devices import PublishedDevice
 from dra_core.control import maintenance
 from dra_core.control.repair import LABEL, Job, Repair
 from dra_core.errors import InvalidValue

@@ -6,8 +6,8 @@ from collections import Counter, defaultdict
 from collections.abc import Iterator
 from typing import Final
 
-from dra_core.allocation.devices import PublishedDevice
-from dra_core.allocation.nodes import allocatable_of
+from dra_core.allocation.allocator.devices import PublishedDevice
+from dra_core.allocation.placement.nodes import allocatable_of
 from dra_core.cel import CelError
 from dra_core.doctor.findings import Code, Finding
 from dra_core.doctor.view import View, writes

@@ -8,7 +8,7 @@ from datetime import datetime
 from typing import Any
 
 from dra_core import times
-from dra_core.allocation.devices import PublishedDevice
+from dra_core.allocation.allocator.devices import PublishedDevice
 from dra_core.cluster.snapshot import ClusterSnapshot
 from dra_core.model.objects import empty_map
 

@@ -20,7 +20,7 @@ from typing import Final
 import structlog
 
 from dra_core import names
-from dra_core.allocation import nodes
+from dra_core.allocation.allocator.node_selectors import matches_node, unknown_node
 from dra_core.claims import cdi, exclusivity, records
 from dra_core.claims.device_details import NO_DETAILS, Details
 from dra_core.claims.records import ClaimRecord
@@ -150,9 +150,9 @@ class Preparer:
         selector = claim.allocation and claim.allocation.node_selector
         if not selector:
             return None
-        if not nodes.matches_node(selector, nodes.unknown_node(self._node)):
+        if not matches_node(selector, unknown_node(self._node)):
             return False
-        return None if nodes.matches_node(selector, nodes.unknown_node("")) else True
+        return None if matches_node(selector, unknown_node("")) else True
 
     def set_up(self, claim: Claim, *, unconfirmed: bool = False) -> Prepared:
         """Prepare a claim, unless its record says that it is prepared."""

@@ -12,7 +12,7 @@ from typing import Any, Final
 
 import structlog
 
-from dra_core.allocation.devices import Devices, PublishedDevice
+from dra_core.allocation.allocator.devices import Devices, PublishedDevice
 from dra_core.errors import InvalidObject
 from dra_core.model.taints import DeviceTaintRule
 from dra_core.model.usage import ClaimInUse, Pod, SliceTaints

@@ -8,7 +8,7 @@ from __future__ import annotations
 
 from collections.abc import Sequence
 
-from dra_core.allocation.devices import PublishedDevice
+from dra_core.allocation.allocator.devices import PublishedDevice
 from dra_core.cel import CelError, compile_selector
 from dra_core.control.maintenance import Selector
 from dra_core.errors import InvalidValue

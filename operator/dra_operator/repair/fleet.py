@@ -8,7 +8,7 @@ from datetime import datetime
 from typing import Final
 
 from dra_core import times
-from dra_core.allocation.devices import PublishedDevice
+from dra_core.allocation.allocator.devices import PublishedDevice
 from dra_core.cel import CelError, compile_selector
 from dra_core.control.repair import Spec
 from dra_core.errors import InvalidValue

@@ -13,7 +13,7 @@ from datetime import datetime
 from typing import Final
 
 from dra_core import times
-from dra_core.allocation.devices import PublishedDevice
+from dra_core.allocation.allocator.devices import PublishedDevice
 from dra_core.control import maintenance, repair_pods
 from dra_core.control.repair import Job, Phase, Repair, Spec
 from dra_core.errors import ApiError, InvalidValue

@@ -5,7 +5,7 @@ from __future__ import annotations
 from collections.abc import Callable
 from typing import Final
 
-from dra_core.allocation import gates
+from dra_core.allocation.allocator import gates
 from dra_core.cluster.snapshot import ClusterSnapshot
 from dra_core.schema.servers import Server
 from dra_sandbox.client import JSON, Informers

@@ -4,7 +4,7 @@ from __future__ import annotations
 
 from typing import Final
 
-from dra_core.allocation.extended_resources import ExtendedClaim
+from dra_core.allocation.placement.extended_resources import ExtendedClaim
 from dra_core.allocation.reasons import Unschedulable
 from dra_sandbox.client import JSON, STRATEGIC_PATCH, Informer
 from dra_sandbox.objects import claim_for

@@ -8,12 +8,12 @@ from collections.abc import Mapping, Sequence
 from dataclasses import dataclass
 from datetime import UTC, datetime
 
-from dra_core.allocation.extended_resources import ExtendedClaim
-from dra_core.allocation.places import COMPARED, Attempt, Places, places_for
+from dra_core.allocation.allocator.requests import options
+from dra_core.allocation.allocator.results import allocation_of
+from dra_core.allocation.allocator.search import why_not
+from dra_core.allocation.placement.extended_resources import ExtendedClaim
+from dra_core.allocation.placement.places import COMPARED, Attempt, Places, places_for
 from dra_core.allocation.reasons import Aborted, Unschedulable
-from dra_core.allocation.requests import options
-from dra_core.allocation.results import allocation_of
-from dra_core.allocation.search import why_not
 from dra_core.model.claims import Claim
 from dra_core.wire import tables
 from dra_sandbox.client import JSON

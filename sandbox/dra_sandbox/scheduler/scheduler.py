@@ -9,8 +9,12 @@ from typing import Final
 
 import structlog
 
-from dra_core.allocation import gates
-from dra_core.allocation.node_resources import replaces_requests, status_for, with_statuses
+from dra_core.allocation.allocator import gates
+from dra_core.allocation.placement.node_resources import (
+    replaces_requests,
+    status_for,
+    with_statuses,
+)
 from dra_core.allocation.reasons import Unschedulable
 from dra_core.errors import ApiError, ApiNotFound, DraError, InvalidValue
 from dra_core.model.claims import PODS_MAX

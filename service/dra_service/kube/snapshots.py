@@ -6,7 +6,7 @@ import contextlib
 from collections.abc import Callable, Iterable, Iterator, Mapping
 from typing import TYPE_CHECKING, Any, Final
 
-from dra_core.allocation.gates import DEFAULT_OFF, default_off
+from dra_core.allocation.allocator.gates import DEFAULT_OFF, default_off
 from dra_core.cluster.driver_pods import is_driver
 from dra_core.cluster.former_plugins import blocked_resource
 from dra_core.cluster.snapshot import ClusterSnapshot

@@ -8,9 +8,9 @@ from dataclasses import replace
 from typing import Final
 
 from dra_core import wire
-from dra_core.allocation import gates
-from dra_core.allocation.counters import Counters, consumed_counters
-from dra_core.allocation.published import (
+from dra_core.allocation.allocator import gates
+from dra_core.allocation.allocator.counters import Counters, consumed_counters
+from dra_core.allocation.allocator.published import (
     NodePool,
     PoolId,
     PublishedDevice,

@@ -7,9 +7,9 @@ from dataclasses import dataclass, field, replace
 from functools import lru_cache
 from typing import Any
 
-from dra_core.allocation import gates
-from dra_core.allocation.counters import Counters, consumed_counters
-from dra_core.allocation.nodes import declares, matches_node
+from dra_core.allocation.allocator import gates
+from dra_core.allocation.allocator.counters import Counters, consumed_counters
+from dra_core.allocation.allocator.node_selectors import declares, matches_node
 from dra_core.cel import Candidate, compile_selector, device_input, is_readable
 from dra_core.model.devices import Device, DeviceId
 from dra_core.model.nodes import NodeSelector

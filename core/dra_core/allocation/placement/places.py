@@ -8,12 +8,19 @@ from collections.abc import Iterable, Iterator, Mapping, Sequence
 from dataclasses import dataclass, field
 from typing import Final
 
-from dra_core.allocation import gates, node_resources
-from dra_core.allocation.devices import Devices, PublishedDevice
-from dra_core.allocation.extended_resources import ExtendedClaim, backed_resources, extended_claim
-from dra_core.allocation.neighbours import Neighbours, repels
-from dra_core.allocation.nodes import Amounts, check_node, matches_node, offered, requests
-from dra_core.allocation.offers import KnownOptions
+from dra_core.allocation.allocator import gates
+from dra_core.allocation.allocator.devices import Devices, PublishedDevice
+from dra_core.allocation.allocator.node_selectors import matches_node
+from dra_core.allocation.allocator.offers import KnownOptions
+from dra_core.allocation.allocator.search import CHECKS_MAX, Answer, allocate
+from dra_core.allocation.placement import node_resources
+from dra_core.allocation.placement.extended_resources import (
+    ExtendedClaim,
+    backed_resources,
+    extended_claim,
+)
+from dra_core.allocation.placement.neighbours import Neighbours, repels
+from dra_core.allocation.placement.nodes import Amounts, check_node, offered, requests
 from dra_core.allocation.reasons import (
     Aborted,
     AllocatorFailed,
@@ -22,7 +29,6 @@ from dra_core.allocation.reasons import (
     SearchStopped,
     Unschedulable,
 )
-from dra_core.allocation.search import CHECKS_MAX, Answer, allocate
 from dra_core.model.claims import Claim
 from dra_core.model.requests import DeviceClass
 from dra_core.wire import JSON

@@ -7,7 +7,7 @@ from collections.abc import Iterator, Mapping
 from dataclasses import replace
 from typing import Final
 
-from dra_core.allocation import gates
+from dra_core.allocation.allocator import gates
 from dra_core.allocation.reasons import Aborted, Code, Reason
 from dra_core.model.devices import Capacity, Device, RequestPolicy, RequestRange
 from dra_core.model.requests import ExactRequest

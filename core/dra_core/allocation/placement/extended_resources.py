@@ -9,7 +9,7 @@ from dataclasses import dataclass
 from typing import Final
 
 from dra_core import times, wire
-from dra_core.allocation.nodes import container_requests, containers_of
+from dra_core.allocation.placement.nodes import container_requests, containers_of
 from dra_core.allocation.reasons import Code, Finding
 from dra_core.model.claims import Claim
 from dra_core.model.requests import DeviceClass

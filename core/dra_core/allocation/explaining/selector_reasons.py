@@ -10,9 +10,9 @@ from dataclasses import replace
 from itertools import chain
 from typing import Final
 
-from dra_core.allocation.devices import Devices, PublishedDevice
+from dra_core.allocation.allocator.devices import Devices, PublishedDevice
+from dra_core.allocation.allocator.requests import Option
 from dra_core.allocation.reasons import Code, Reason
-from dra_core.allocation.requests import Option
 from dra_core.cel import (
     CelError,
     CompileError,

@@ -4,7 +4,15 @@ from __future__ import annotations
 
 from collections.abc import Hashable
 
-from dra_core.allocation.offers import FIRST_ONLY, Budget, Offer, Problem, Rule, Values, Wish
+from dra_core.allocation.allocator.offers import (
+    FIRST_ONLY,
+    Budget,
+    Offer,
+    Problem,
+    Rule,
+    Values,
+    Wish,
+)
 from dra_core.allocation.reasons import Aborted
 
 _Undo = tuple[list[tuple[Budget, int]], list[tuple[Hashable, Values | None]]]

@@ -7,9 +7,9 @@ from collections.abc import Iterable, Iterator, Mapping, Sequence
 from dataclasses import dataclass, replace
 from typing import Final
 
-from dra_core.allocation import capacity, gates
-from dra_core.allocation.counters import counter_shortage, incompatible
-from dra_core.allocation.devices import Devices, PublishedDevice
+from dra_core.allocation.allocator import capacity, gates
+from dra_core.allocation.allocator.counters import counter_shortage, incompatible
+from dra_core.allocation.allocator.devices import Devices, PublishedDevice
 from dra_core.allocation.reasons import Aborted, Code, Reason
 from dra_core.cel import CelError, DerivedAttributes
 from dra_core.model.claims import Claim

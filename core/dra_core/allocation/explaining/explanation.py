@@ -10,18 +10,18 @@ from collections.abc import Iterator, Sequence
 from dataclasses import replace
 from typing import Final
 
-from dra_core.allocation import effort, pod_changes
-from dra_core.allocation.combinations import explain_together, remedies
-from dra_core.allocation.devices import PublishedDevice
-from dra_core.allocation.extended_resources import CLAIM_NAME
-from dra_core.allocation.groups import Group, grouped
-from dra_core.allocation.places import COMPARED, Places, Result
+from dra_core.allocation.allocator.devices import PublishedDevice
+from dra_core.allocation.allocator.requests import Option, options
+from dra_core.allocation.allocator.search import TIMED_OUT
+from dra_core.allocation.explaining import effort, pod_changes
+from dra_core.allocation.explaining.combinations import explain_together, remedies
+from dra_core.allocation.explaining.groups import Group, grouped
+from dra_core.allocation.explaining.request_trials import RequestTrials, similar_classes
+from dra_core.allocation.explaining.selector_reasons import names_driver, not_of_class
+from dra_core.allocation.explaining.trials import Trials, with_devices
+from dra_core.allocation.placement.extended_resources import CLAIM_NAME
+from dra_core.allocation.placement.places import COMPARED, Places, Result
 from dra_core.allocation.reasons import Code, Finding, SelectorFailed, Unschedulable
-from dra_core.allocation.request_trials import RequestTrials, similar_classes
-from dra_core.allocation.requests import Option, options
-from dra_core.allocation.search import TIMED_OUT
-from dra_core.allocation.selector_reasons import names_driver, not_of_class
-from dra_core.allocation.trials import Trials, with_devices
 from dra_core.errors import InvalidValue, listed
 from dra_core.model.claims import DEVICES_MAX, Claim
 from dra_core.model.requests import DeviceClaim, DeviceRequest, ExactRequest

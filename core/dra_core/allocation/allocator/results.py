@@ -6,8 +6,8 @@ from collections.abc import Callable, Iterator, Sequence
 from dataclasses import replace
 from datetime import datetime
 
+from dra_core.allocation.allocator.search import Choice
 from dra_core.allocation.reasons import Aborted
-from dra_core.allocation.search import Choice
 from dra_core.model.claims import Allocation, AllocationResult, Claim, DeviceAllocation
 from dra_core.model.nodes import NodeSelector, NodeSelectorRequirement, NodeSelectorTerm
 from dra_core.model.requests import DeviceConfiguration

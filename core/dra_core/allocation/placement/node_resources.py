@@ -8,9 +8,9 @@ from __future__ import annotations
 from collections.abc import Iterator, Mapping, Sequence
 from typing import Final
 
-from dra_core.allocation.capacity import of_nanos
-from dra_core.allocation.devices import PublishedDevice
-from dra_core.allocation.nodes import (
+from dra_core.allocation.allocator.capacity import of_nanos
+from dra_core.allocation.allocator.devices import PublishedDevice
+from dra_core.allocation.placement.nodes import (
     Amounts,
     allocatable_of,
     containers_of,

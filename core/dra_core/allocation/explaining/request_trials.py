@@ -10,16 +10,16 @@ from collections.abc import Callable, Iterable, Iterator, Sequence
 from dataclasses import replace
 
 from dra_core import wire
-from dra_core.allocation import pod_changes
-from dra_core.allocation.changes import changes
-from dra_core.allocation.devices import PublishedDevice
-from dra_core.allocation.extended_resources import CLAIM_NAME
-from dra_core.allocation.groups import Group
-from dra_core.allocation.places import COMPARED, Places, Result
+from dra_core.allocation.allocator.devices import PublishedDevice
+from dra_core.allocation.allocator.requests import Option
+from dra_core.allocation.explaining import pod_changes
+from dra_core.allocation.explaining.changes import changes
+from dra_core.allocation.explaining.groups import Group
+from dra_core.allocation.explaining.selector_reasons import is_of_kind
+from dra_core.allocation.explaining.trials import Edit, Trials, request_edit, with_devices
+from dra_core.allocation.placement.extended_resources import CLAIM_NAME
+from dra_core.allocation.placement.places import COMPARED, Places, Result
 from dra_core.allocation.reasons import Code, Finding
-from dra_core.allocation.requests import Option
-from dra_core.allocation.selector_reasons import is_of_kind
-from dra_core.allocation.trials import Edit, Trials, request_edit, with_devices
 from dra_core.model.claims import Claim
 from dra_core.model.requests import DeviceClaim, DeviceRequest, ExactRequest
 from dra_core.wire import JSON

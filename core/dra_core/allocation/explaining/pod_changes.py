@@ -5,8 +5,9 @@ from __future__ import annotations
 from collections.abc import Iterator
 from typing import Final
 
-from dra_core.allocation.capacity import of_nanos
-from dra_core.allocation.nodes import (
+from dra_core.allocation.allocator.capacity import of_nanos
+from dra_core.allocation.explaining.trials import Edit
+from dra_core.allocation.placement.nodes import (
     allocatable_of,
     container_requests,
     has_affinity,
@@ -14,9 +15,8 @@ from dra_core.allocation.nodes import (
     shortages,
     untolerated,
 )
-from dra_core.allocation.places import Places
+from dra_core.allocation.placement.places import Places
 from dra_core.allocation.reasons import Code, Finding
-from dra_core.allocation.trials import Edit
 from dra_core.errors import listed
 from dra_core.quantity import Quantity
 from dra_core.wire import JSON

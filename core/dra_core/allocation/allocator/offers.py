@@ -10,12 +10,12 @@ from collections.abc import Hashable, Mapping, Sequence
 from dataclasses import dataclass, field
 from typing import Final
 
-from dra_core.allocation import capacity, gates
-from dra_core.allocation.devices import Devices
-from dra_core.allocation.nodes import declares
-from dra_core.allocation.published import NodePool, PublishedDevice, is_for
+from dra_core.allocation.allocator import capacity, gates
+from dra_core.allocation.allocator.devices import Devices
+from dra_core.allocation.allocator.node_selectors import declares
+from dra_core.allocation.allocator.published import NodePool, PublishedDevice, is_for
+from dra_core.allocation.allocator.requests import Option, options, taints
 from dra_core.allocation.reasons import Aborted, AllocatorFailed, SelectorFailed
-from dra_core.allocation.requests import Option, options, taints
 from dra_core.cel import CelError
 from dra_core.errors import InvalidValue
 from dra_core.model.claims import DEVICES_MAX, Claim

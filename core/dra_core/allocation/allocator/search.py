@@ -14,10 +14,12 @@ from collections.abc import Hashable, Iterator, Mapping, Sequence
 from dataclasses import dataclass
 from typing import Final
 
-from dra_core.allocation.bounds import Need, can_fit
-from dra_core.allocation.chosen import Chosen
-from dra_core.allocation.devices import Devices, PublishedDevice
-from dra_core.allocation.offers import FIRST_ONLY, KnownOptions, Offer, Problem, Wish
+from dra_core.allocation.allocator.bounds import Need, can_fit
+from dra_core.allocation.allocator.chosen import Chosen
+from dra_core.allocation.allocator.devices import Devices, PublishedDevice
+from dra_core.allocation.allocator.offers import FIRST_ONLY, KnownOptions, Offer, Problem, Wish
+from dra_core.allocation.allocator.requests import Option, refusals
+from dra_core.allocation.allocator.symmetry import Symmetry
 from dra_core.allocation.reasons import (
     Aborted,
     AllocatorFailed,
@@ -25,8 +27,6 @@ from dra_core.allocation.reasons import (
     SearchStopped,
     Unschedulable,
 )
-from dra_core.allocation.requests import Option, refusals
-from dra_core.allocation.symmetry import Symmetry
 from dra_core.cel import CelError
 from dra_core.model.claims import DEVICES_MAX, Claim
 from dra_core.model.requests import DeviceClass

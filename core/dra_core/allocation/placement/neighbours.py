@@ -9,7 +9,8 @@ from collections import Counter
 from collections.abc import Iterator, Mapping, Sequence
 from typing import Final
 
-from dra_core.allocation.nodes import containers_of, has_affinity, holds, untolerated
+from dra_core.allocation.allocator.node_selectors import holds
+from dra_core.allocation.placement.nodes import containers_of, has_affinity, untolerated
 from dra_core.model.nodes import NodeSelectorRequirement
 from dra_core.wire import JSON
 

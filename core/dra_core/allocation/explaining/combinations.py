@@ -10,18 +10,18 @@ from collections.abc import Iterator, Sequence
 from dataclasses import replace
 from typing import Final
 
-from dra_core.allocation import pod_changes
-from dra_core.allocation.devices import PublishedDevice
-from dra_core.allocation.groups import grouped
-from dra_core.allocation.nodes import container_requests, containers_of
-from dra_core.allocation.offers import items
-from dra_core.allocation.places import Result
+from dra_core.allocation.allocator.devices import PublishedDevice
+from dra_core.allocation.allocator.offers import items
+from dra_core.allocation.allocator.requests import Option, options
+from dra_core.allocation.allocator.search import TIMED_OUT
+from dra_core.allocation.explaining import pod_changes
+from dra_core.allocation.explaining.groups import grouped
+from dra_core.allocation.explaining.request_trials import count_edit
+from dra_core.allocation.explaining.selector_reasons import value_text
+from dra_core.allocation.explaining.trials import Edit, Trials
+from dra_core.allocation.placement.nodes import container_requests, containers_of
+from dra_core.allocation.placement.places import Result
 from dra_core.allocation.reasons import Code, Finding, SelectorFailed
-from dra_core.allocation.request_trials import count_edit
-from dra_core.allocation.requests import Option, options
-from dra_core.allocation.search import TIMED_OUT
-from dra_core.allocation.selector_reasons import value_text
-from dra_core.allocation.trials import Edit, Trials
 from dra_core.cel import CelError
 from dra_core.errors import listed
 from dra_core.model.claims import DEVICES_MAX, Claim

@@ -7,7 +7,8 @@ from collections.abc import Callable, Iterator, Sequence
 from dataclasses import replace
 from typing import Final
 
-from dra_core.allocation import capacity, selector_changes
+from dra_core.allocation.allocator import capacity
+from dra_core.allocation.explaining import selector_changes
 from dra_core.allocation.reasons import Change, Code, Reason
 from dra_core.model.requests import CapacityRequirements, ExactRequest
 from dra_core.model.taints import DeviceToleration

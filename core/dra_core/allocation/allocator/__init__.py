@@ -1,0 +1,1 @@
+"""Chooses devices for the claims of a pod on one node, as Kubernetes' ``structured`` does."""
