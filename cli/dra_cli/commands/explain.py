@@ -19,9 +19,10 @@ from dra_core.allocation.reasons import Code, Finding
 from dra_core.cluster import workloads
 from dra_core.cluster.progress import explain_claim, explain_pod
 from dra_core.cluster.snapshot import ClusterSnapshot, namespace_of
-from dra_core.cluster.waiting import explain_waiting, explain_workload, is_pending
+from dra_core.cluster.waiting import explain_waiting, explain_workload
 from dra_core.errors import DraError, InvalidValue
 from dra_core.wire import JSON
+from dra_core.wire.pods import is_pending
 
 if TYPE_CHECKING:
     from dra_service.kube.client import ApiClient

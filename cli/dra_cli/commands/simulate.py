@@ -18,11 +18,11 @@ from dra_cli.outputs import simulations
 from dra_core.cluster import workloads
 from dra_core.cluster.simulation import Simulation
 from dra_core.cluster.snapshot import HEADER, ClusterSnapshot, namespace_of
-from dra_core.cluster.waiting import is_pending
 from dra_core.errors import InvalidValue
 from dra_core.schema.servers import DEFAULT_MINOR, server
 from dra_core.validation.unknown_fields import without_unknown
 from dra_core.wire import JSON
+from dra_core.wire.pods import is_pending, node_of
 
 #: Files with one of these kinds describe a cluster.
 _OF_CLUSTER: Final = (HEADER["kind"], "ResourceSlice", "Node")
@@ -162,14 +162,14 @@ def _wanted(manifests: Sequence[JSON], snapshot: ClusterSnapshot, *, pending: bo
 
 def _is_new(pod: JSON) -> bool:
     is_stored = bool(pod["metadata"].get("uid") or pod.get("status"))
-    return is_pending(pod) and not (pod["spec"].get("nodeName") and is_stored)
+    return is_pending(pod) and not (node_of(pod) and is_stored)
 
 
 def _replace(wanted: Sequence[JSON], simulation: Simulation) -> None:
     for item in wanted:
         pods = workloads.pods_of(item, simulation.cluster)
         simulation.evict(pods)
-        if running := sum(bool(pod["spec"].get("nodeName") and pod.get("status")) for pod in pods):
+        if running := sum(bool(node_of(pod) and pod.get("status")) for pod in pods):
             terminal.notice(
                 f"{workloads.title(item)} runs already: {running} pod(s) count as replaced"
             )

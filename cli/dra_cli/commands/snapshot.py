@@ -17,10 +17,10 @@ from dra_cli.inputs.connection import connect, server_options
 from dra_core import __version__, wire
 from dra_core.cluster import workloads
 from dra_core.cluster.snapshot import HEADER, ClusterSnapshot, namespace_of
-from dra_core.cluster.waiting import is_pending
 from dra_core.cluster.workloads import only, reduced_metadata
 from dra_core.errors import ApiForbidden, ApiNotFound, InvalidValue
 from dra_core.wire import JSON
+from dra_core.wire.pods import is_pending
 from dra_service.kube import snapshots
 
 if TYPE_CHECKING:

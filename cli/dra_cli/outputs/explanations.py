@@ -9,6 +9,7 @@ from typing import Any, Final
 import yaml
 
 from dra_core.allocation.reasons import Code, Finding
+from dra_core.wire.pods import generated_claims
 
 #: More requests that fit are not listed one by one.
 _FITTING: Final = 4
@@ -33,7 +34,7 @@ def how_to_apply(finding: Finding, subject: Mapping[str, Any]) -> Iterator[str]:
     entries = (subject.get("spec") or {}).get("resourceClaims") or []
     templates = {entry["name"]: entry.get("resourceClaimTemplateName") for entry in entries}
     objects = {entry.get("resourceClaimName"): "" for entry in entries}
-    for made in (subject.get("status") or {}).get("resourceClaimStatuses") or []:
+    for made in generated_claims(subject):
         objects[made.get("resourceClaimName")] = templates.get(made["name"]) or ""
     for claim in dict.fromkeys(_changed_claims(finding)):
         if (template := objects.get(claim)) is not None:

@@ -12,18 +12,20 @@ from typing import Final
 from dra_core.cluster.snapshot import ClusterSnapshot
 from dra_core.errors import listed
 from dra_core.wire import JSON
+from dra_core.wire.pods import (
+    container_states,
+    containers_of,
+    extended_claim_status,
+    has_ended,
+    node_of,
+)
 
 _MESSAGE: Final = re.compile(r"endpoint not found in cache for a registered resource: ([\w./-]+)")
 
 
 def blocked_resource(pod: JSON) -> str | None:
     """Returns the extended resource for which a container of the pod waits in this way."""
-    status = pod.get("status") or {}
-    containers = [
-        *(status.get("initContainerStatuses") or ()),
-        *(status.get("containerStatuses") or ()),
-    ]
-    waits = (((item.get("state") or {}).get("waiting") or {}).get("message") for item in containers)
+    waits = ((state.get("waiting") or {}).get("message") for state in container_states(pod))
     match = next(filter(None, (_MESSAGE.search(text or "") for text in waits)), None)
     return match[1] if match else None
 
@@ -33,14 +35,14 @@ def blocked_by_former_plugin(pod: JSON, cluster: ClusterSnapshot) -> str | None:
     resource = blocked_resource(pod)
     if resource is None:
         return None
-    node = pod["spec"].get("nodeName")
+    node = node_of(pod)
     cause = (
         f"the kubelet of {node} still takes {resource} for a resource of a removed device plugin"
     )
     holders = [
         "/".join(key)
         for key, other in cluster.objects.get("Pod", {}).items()
-        if other["spec"].get("nodeName") == node and _has_from_plugin(other, resource)
+        if node_of(other) == node and _has_from_plugin(other, resource)
     ]
     if holders:
         return f"{cause}; delete the pods that got it from the plugin: {listed(holders)}"
@@ -52,12 +54,10 @@ def blocked_by_former_plugin(pod: JSON, cluster: ClusterSnapshot) -> str | None:
 
 
 def _has_from_plugin(pod: JSON, resource: str) -> bool:
-    spec, status = pod["spec"], pod.get("status") or {}
-    mappings = (status.get("extendedResourceClaimStatus") or {}).get("requestMappings") or ()
-    containers = [*(spec.get("initContainers") or ()), *(spec.get("containers") or ())]
-    limits = ((item.get("resources") or {}).get("limits") or {} for item in containers)
+    mappings = extended_claim_status(pod).get("requestMappings") or ()
+    limits = ((item.get("resources") or {}).get("limits") or {} for item in containers_of(pod))
     return (
-        status.get("phase") not in ("Succeeded", "Failed")
+        not has_ended(pod)
         and any(str(item.get(resource, 0)) != "0" for item in limits)
         and all(mapping.get("resourceName") != resource for mapping in mappings)
     )

@@ -14,6 +14,7 @@ from dra_core.allocation.reasons import Code, Finding
 from dra_core.cluster.snapshot import ClusterSnapshot, namespace_of
 from dra_core.model.claims import PODS_MAX, Claim
 from dra_core.wire import JSON, claim_from_json, to_v1
+from dra_core.wire.pods import status_of
 
 
 @dataclass(frozen=True, slots=True)
@@ -36,7 +37,7 @@ class PodClaims:
 
 def pod_claims(pod: JSON, cluster: ClusterSnapshot, *, planned: bool = False) -> PodClaims:
     """For a ``planned`` pod, and one in files, makes up the claims of its templates."""
-    status = pod.get("status") or {}
+    status = status_of(pod)
     statuses = list(status.get("resourceClaimStatuses") or [])
     found: dict[str, Claim | Finding] = {}
     for entry, claim in _claims(pod, cluster, planned=planned or not cluster.whole):
@@ -56,7 +57,7 @@ def _claims(
     pod: JSON, cluster: ClusterSnapshot, *, planned: bool
 ) -> Iterator[tuple[str, Claim | Finding]]:
     """Yields each claim, or a Finding if it is missing; with the entry's name if it is made up."""
-    namespace, status = namespace_of(pod), pod.get("status") or {}
+    namespace, status = namespace_of(pod), status_of(pod)
     made = {
         item["name"]: item.get("resourceClaimName")
         for item in status.get("resourceClaimStatuses") or []

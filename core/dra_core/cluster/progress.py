@@ -28,6 +28,7 @@ from dra_core.control.binding import binding_state
 from dra_core.errors import listed
 from dra_core.model.claims import AllocationResult, Claim
 from dra_core.wire import JSON
+from dra_core.wire.pods import claim_names, condition_of, has_ended, is_deleting, node_of, phase_of
 
 #: What a scheduler says if it finds no devices.
 _NO_DEVICES: Final = (
@@ -42,16 +43,15 @@ def explain_pod(pod: JSON, cluster: ClusterSnapshot, *, planned: bool = False) -
 
     A ``planned`` pod does not exist yet. Raises InvalidObject if one of its claims is malformed.
     """
-    metadata, spec, status = pod["metadata"], pod["spec"], pod.get("status") or {}
+    metadata, spec, phase = pod["metadata"], pod["spec"], phase_of(pod)
     name = f"pod {metadata.get('namespace') or 'default'}/{metadata['name']}"
-    phase = status.get("phase") or "Pending"
-    if "deletionTimestamp" in metadata:
-        return _deleted(name, status)
-    if phase in ("Succeeded", "Failed"):
+    if is_deleting(pod):
+        return _deleted(name, pod)
+    if has_ended(pod):
         text = f"{name} has ended ({phase}); its devices are free for other pods"
         return Finding(Code.POD_FINISHED, text, {"phase": phase})
     claims = pod_claims(pod, cluster, planned=planned or bool(spec.get("schedulingGates")))
-    if spec.get("nodeName"):
+    if node_of(pod):
         return _on_node(name, claims, cluster)
     details = [*_pending(claims, cluster), *circumstances.autoscaler(pod, cluster)]
     if gates := [gate["name"] for gate in spec.get("schedulingGates") or []]:
@@ -66,11 +66,11 @@ def explain_pod(pod: JSON, cluster: ClusterSnapshot, *, planned: bool = False) -
     return Finding(Code.POD_PENDING, f"{name} is pending", details=tuple(details))
 
 
-def _deleted(name: str, status: JSON) -> Finding:
-    for condition in status.get("conditions") or []:
-        if condition.get("type") == "DisruptionTarget" and condition.get("status") == "True":
-            text = f"{name} is being evicted: {condition.get('message') or condition.get('reason')}"
-            return Finding(Code.POD_EVICTED, text)
+def _deleted(name: str, pod: JSON) -> Finding:
+    condition = condition_of(pod, "DisruptionTarget")
+    if condition.get("status") == "True":
+        text = f"{name} is being evicted: {condition.get('message') or condition.get('reason')}"
+        return Finding(Code.POD_EVICTED, text)
     return Finding(Code.POD_DELETED, f"{name} is being deleted")
 
 
@@ -89,7 +89,7 @@ def _on_node(name: str, wanted: PodClaims, cluster: ClusterSnapshot) -> Finding:
         for item in health.of_pod(pod, cluster)
     )
     devices += faults
-    if (pod.get("status") or {}).get("phase") == "Running":
+    if phase_of(pod) == "Running":
         text = f"{name} runs on {node}" + ", but a device is unhealthy" * bool(faults)
         return Finding(Code.POD_RUNNING, text, {"node": node}, devices)
     if obstacles := tuple(_not_scheduled(wanted, cluster)):
@@ -234,12 +234,10 @@ def _unknown_resources(pod: JSON, places: Places, cluster: ClusterSnapshot) -> I
 
 
 def _said(pod: JSON) -> str:
-    conditions = (pod.get("status") or {}).get("conditions") or []
-    found = [c.get("message") for c in conditions if c.get("type") == "PodScheduled"]
     name = pod["spec"].get("schedulerName") or "default-scheduler"
     who = "the scheduler" if name == "default-scheduler" else f"scheduler {name}"
-    if any(found):
-        return f"{who} says: {found[0]}"
+    if said := condition_of(pod, "PodScheduled").get("message"):
+        return f"{who} says: {said}"
     doubt = "" if name == "default-scheduler" else "; does it run, and does it support DRA?"
     return f"{who} has not reported a reason{doubt}"
 
@@ -362,18 +360,10 @@ def explain_claim(claim: JSON, cluster: ClusterSnapshot) -> Finding:
 
 def _pods_of(claim: Claim, namespace: str, cluster: ClusterSnapshot) -> list[str]:
     """Returns the names of pods that refer to the claim and have not ended."""
-    found = []
-    for (space, name), pod in cluster.objects.get("Pod", {}).items():
-        status = pod.get("status") or {}
-        named = [
-            *(pod["spec"].get("resourceClaims") or []),
-            *(status.get("resourceClaimStatuses") or []),
-        ]
-        waits = status.get("phase") not in ("Succeeded", "Failed")
-        if (
-            space == namespace
-            and waits
-            and claim.metadata.name in {entry.get("resourceClaimName") for entry in named}
-        ):
-            found.append(name)
-    return found
+    return [
+        name
+        for (space, name), pod in cluster.objects.get("Pod", {}).items()
+        if space == namespace
+        and not has_ended(pod)
+        and claim.metadata.name in claim_names(pod).values()
+    ]

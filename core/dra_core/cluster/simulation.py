@@ -27,12 +27,13 @@ from dra_core.allocation.reasons import (
 from dra_core.cluster import workloads
 from dra_core.cluster.pod_claims import pod_claims
 from dra_core.cluster.progress import explain_pod
-from dra_core.cluster.snapshot import ClusterSnapshot, has_ended, namespace_of
+from dra_core.cluster.snapshot import ClusterSnapshot, namespace_of
 from dra_core.model.claims import Claim
 from dra_core.model.devices import DeviceId
 from dra_core.model.taints import DeviceTaint
 from dra_core.pools.taints import tolerates
 from dra_core.wire import JSON, tables
+from dra_core.wire.pods import generated_claims, has_ended, is_deleting
 
 #: Further replicas are counted up to this number.
 ROOM_MAX: Final = 1000
@@ -182,12 +183,12 @@ class Simulation:
                 self.cluster.change("MODIFIED", claim | {"status": status})
         for pod in evicted.values():
             self.cluster.change("DELETED", pod)
-        alive = (pod for pod in evicted.values() if "deletionTimestamp" not in pod["metadata"])
+        alive = (pod for pod in evicted.values() if not is_deleting(pod))
         return [self._recreated(pod) for pod in alive]
 
     def _recreated(self, pod: JSON) -> JSON:
         """If the template of a claim is unknown, the new pod uses the old claim."""
-        statuses = (pod.get("status") or {}).get("resourceClaimStatuses") or []
+        statuses = generated_claims(pod)
         made = {item["name"]: item.get("resourceClaimName") for item in statuses}
         entries = [
             entry

@@ -13,6 +13,7 @@ from dra_core.allocation.placement.places import Fleet
 from dra_core.errors import listed
 from dra_core.model.requests import DeviceClass
 from dra_core.wire import JSON
+from dra_core.wire.pods import has_ended, node_of
 
 #: Namespace and name.
 Key = tuple[str, str]
@@ -22,10 +23,6 @@ HEADER: Final = {"apiVersion": "dragoman.internal/v1", "kind": "ClusterSnapshot"
 
 def namespace_of(item: JSON) -> str:
     return str((item.get("metadata") or {}).get("namespace") or "default")
-
-
-def has_ended(pod: JSON) -> bool:
-    return (pod.get("status") or {}).get("phase") in ("Succeeded", "Failed")
 
 
 class ClusterSnapshot:
@@ -155,7 +152,7 @@ class ClusterSnapshot:
 
     @staticmethod
     def _add_pod(fleet: Fleet, pod: JSON) -> None:
-        if pod["spec"].get("nodeName") and not has_ended(pod):
+        if node_of(pod) and not has_ended(pod):
             fleet.add(pod)
 
     def events(self, pod: JSON) -> list[JSON]:

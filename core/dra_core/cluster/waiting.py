@@ -13,6 +13,7 @@ from dra_core.cluster.progress import explain_pod
 from dra_core.cluster.snapshot import ClusterSnapshot, namespace_of
 from dra_core.errors import InvalidValue, listed
 from dra_core.wire import JSON
+from dra_core.wire.pods import claim_names, extended_claim_status, is_pending, node_of
 
 #: Their texts differ from pod to pod, though the reason is the same.
 _QUOTES: Final = frozenset({Code.SCHEDULER, Code.AUTOSCALER, Code.QUEUED, Code.ALLOCATED})
@@ -52,11 +53,6 @@ def _pods(count: int) -> str:
     return f"{count or 'no'} pod{'s' * (count > 1)}"
 
 
-def is_pending(pod: JSON) -> bool:
-    phase = (pod.get("status") or {}).get("phase") or "Pending"
-    return phase == "Pending" and "deletionTimestamp" not in pod["metadata"]
-
-
 def _groups(
     pods: Sequence[JSON], cluster: ClusterSnapshot, *, devices_only: bool
 ) -> tuple[Finding, ...]:
@@ -66,8 +62,11 @@ def _groups(
     for pod in pods:
         if devices_only and not workloads.uses_devices(pod):
             continue
-        name, claims = f"{namespace_of(pod)}/{pod['metadata']['name']}", _claims(pod)
-        shape = name if pod["spec"].get("nodeName") else _shape(pod, claims, cluster)
+        name, claims = (
+            f"{namespace_of(pod)}/{pod['metadata']['name']}",
+            [*claim_names(pod).values()],
+        )
+        shape = name if node_of(pod) else _shape(pod, claims, cluster)
         if shape not in known:
             found = _explained(pod, cluster)
             own = "|".join(map(re.escape, sorted([name, *claims], key=len, reverse=True)))
@@ -95,12 +94,6 @@ def _explained(pod: JSON, cluster: ClusterSnapshot) -> Finding:
         return Finding(Code.INVALID_REQUEST, f"{name} cannot be explained: {error}")
 
 
-def _claims(pod: JSON) -> list[str]:
-    made = (pod.get("status") or {}).get("resourceClaimStatuses") or []
-    entries = [*(pod["spec"].get("resourceClaims") or []), *made]
-    return [name for entry in entries if (name := entry.get("resourceClaimName"))]
-
-
 def _shape(pod: JSON, claims: Sequence[str], cluster: ClusterSnapshot) -> str:
     """Returns a text that is the same for pods with the same explanation, such as replicas."""
     found = (cluster.find("ResourceClaim", namespace_of(pod), name) for name in claims)
@@ -109,7 +102,7 @@ def _shape(pod: JSON, claims: Sequence[str], cluster: ClusterSnapshot) -> str:
     ]
     reduced = workloads.reduced_pod(pod)
     labels = reduced["metadata"].get("labels") if reduced["spec"].get("affinity") else None
-    made = (pod.get("status") or {}).get("extendedResourceClaimStatus")
+    made = extended_claim_status(pod)
     return json.dumps([namespace_of(pod), reduced["spec"], labels, made, parts], default=str)
 
 

@@ -6,9 +6,10 @@ from collections.abc import Iterable
 from typing import Final
 
 from dra_core.allocation.placement.neighbours import labels_of, selects
-from dra_core.allocation.placement.nodes import container_requests, containers_of
-from dra_core.cluster.snapshot import ClusterSnapshot, has_ended, namespace_of
+from dra_core.allocation.placement.nodes import container_requests
+from dra_core.cluster.snapshot import ClusterSnapshot, namespace_of
 from dra_core.wire import JSON
+from dra_core.wire.pods import containers_of, has_ended, status_of
 
 #: The API group and version of each kind of workload.
 KINDS: Final = {
@@ -122,7 +123,7 @@ def reduced_pod(pod: JSON) -> JSON:
     for name in pod["spec"].keys() & {"containers", "initContainers"}:
         fields = ("name", "resources", "restartPolicy", "ports")
         spec[name] = [only(container, fields) for container in pod["spec"][name] or []]
-    for name in (pod.get("status") or {}).keys() & {"containerStatuses", "initContainerStatuses"}:
+    for name in status_of(pod).keys() & {"containerStatuses", "initContainerStatuses"}:
         status[name] = list(filter(None, map(_container_status, pod["status"][name] or [])))
     found = only(pod, ("apiVersion", "kind")) | {"metadata": only(pod.get("metadata"), _METADATA)}
     return found | {"spec": spec} | ({"status": status} if status else {})

@@ -19,9 +19,9 @@ from dra_core.model.taints import Effect
 from dra_core.pools.pool_state import in_use
 from dra_core.pools.taints import tolerates
 from dra_core.wire import JSON
+from dra_core.wire.pods import condition_of, has_condition, has_ended, phase_of
 from dra_core.wire.tables import ALLOCATION
 
-_FINISHED = ("Succeeded", "Failed")
 #: The names of DraNet and the SR-IOV driver, which move a NIC into its pod.
 _NETWORK = re.compile(r"^dra\.net$|^sriovnetwork\.")
 
@@ -46,7 +46,7 @@ def _users(view: View, namespace: str, status: JSON) -> Iterator[JSON]:
     for user in status.get("reservedFor") or []:
         if user.get("resource") == "pods":
             pod = view.cluster.find("Pod", namespace, user["name"])
-            if pod is None or (pod.get("status") or {}).get("phase") in _FINISHED:
+            if pod is None or has_ended(pod):
                 continue
             if pod["metadata"].get("uid", user.get("uid")) != user.get("uid"):
                 continue
@@ -158,16 +158,10 @@ def _is_about(event: JSON, pod: JSON) -> bool:
     return event["involvedObject"].get("uid") in (None, "", uid)
 
 
-def _conditions(pod: JSON) -> dict[str, JSON]:
-    return {item["type"]: item for item in (pod.get("status") or {}).get("conditions") or []}
-
-
 def _waits(pod: JSON) -> bool:
-    started = _conditions(pod).get("PodReadyToStartContainers", {}).get("status") == "True"
-    return (pod.get("status") or {}).get("phase") == "Pending" and not started
+    return phase_of(pod) == "Pending" and not has_condition(pod, "PodReadyToStartContainers")
 
 
 def _scheduled(pod: JSON) -> str | None:
-    condition = _conditions(pod).get("PodScheduled", {})
-    found: str | None = condition.get("lastTransitionTime")
+    found: str | None = condition_of(pod, "PodScheduled").get("lastTransitionTime")
     return found or pod["metadata"].get("creationTimestamp")

@@ -18,6 +18,7 @@ from dra_core.doctor.view import View, writes
 from dra_core.errors import listed
 from dra_core.pools.pool_state import in_use
 from dra_core.wire import JSON
+from dra_core.wire.pods import container_states, node_of, phase_of
 
 _PLUGIN_FOLDER: Final = re.compile(r"/plugins/([a-z0-9-]+(?:\.[a-z0-9-]+)+)$")
 #: Phases of a DeviceMaintenance in which nothing is left to do.
@@ -36,7 +37,7 @@ class Installation:
 def installations(view: View) -> list[Installation]:
     groups: dict[str, list[JSON]] = defaultdict(list)
     for (namespace, name), pod in view.cluster.objects.get("Pod", {}).items():
-        if driver_pods.is_driver(pod) and pod["spec"].get("nodeName"):
+        if driver_pods.is_driver(pod) and node_of(pod):
             owner = (pod["metadata"].get("ownerReferences") or [{"kind": "Pod", "name": name}])[0]
             groups[f"{owner['kind']} {namespace}/{owner['name']}"].append(pod)
     known = {pool.id[0] for pool in view.cluster.devices.pools()} | {d for d, _ in _in_use(view)}
@@ -60,9 +61,7 @@ def _named(pod: JSON, known: Collection[str]) -> frozenset[str]:
 
 
 def is_running(pod: JSON) -> bool:
-    status = pod.get("status") or {}
-    waits = any("waiting" in (c.get("state") or ()) for c in status.get("containerStatuses") or ())
-    return status.get("phase") == "Running" and not waits
+    return phase_of(pod) == "Running" and all("waiting" not in s for s in container_states(pod))
 
 
 def _in_use(view: View) -> set[tuple[str, str]]:

@@ -22,6 +22,7 @@ from dra_core.model.taints import DeviceTaintRule
 from dra_core.names import ClaimUID, DeviceName, DriverName, PodUID
 from dra_core.wire import tables
 from dra_core.wire.codec import INT, JSON, STRING, TIME, ListOf, wrong_type
+from dra_core.wire.pods import has_ended
 from dra_core.wire.versions import to_v1
 
 _METADATA: Final = ("name", "namespace", "uid", "generation", "creationTimestamp")
@@ -42,7 +43,6 @@ _DETAILS: Final = ("name", "consumesCounters", _SHAREABLE)
 _COUNTER_SETS: Final = ListOf(tables.COUNTER_SET)
 _TAINTS: Final = ListOf(tables.TAINT)
 _STRINGS: Final = ListOf(STRING)
-_FINISHED: Final = frozenset({"Succeeded", "Failed"})
 
 
 def claim(data: Mapping[str, Any]) -> usage.ClaimInUse:
@@ -190,7 +190,7 @@ def pod(data: Mapping[str, Any]) -> usage.Pod:
         evicted=deleting and _disrupted(status),
         grace_seconds=INT.read(grace, "metadata.deletionGracePeriodSeconds") if deleting else 0,
         finalizers=_STRINGS.read(whole.get("finalizers") or [], "finalizers") if deleting else (),
-        finished=status.get("phase") in _FINISHED,
+        finished=has_ended(data),
         group=_text(group, "podGroupName"),
         pending_since=_pending_since(spec, status),
         controller=sys.intern(controller.kind) if controller else "",
@@ -210,7 +210,7 @@ def unhealthy(data: Mapping[str, Any]) -> tuple[UnhealthyResource, ...]:
         for resource in _list(item.get("resources"), "allocatedResourcesStatus.resources")
         if resource.get("health") == UNHEALTHY and _text(item, "name").startswith("claim:")
     ]
-    if not found or status.get("phase") in _FINISHED:
+    if not found or has_ended(data):
         return ()
     given = _list(_object(data.get("spec"), "spec").get("resourceClaims"), "spec.resourceClaims")
     given = [*given, *_list(status.get("resourceClaimStatuses"), "status.resourceClaimStatuses")]

@@ -8,6 +8,7 @@ from collections.abc import Iterator, Sequence
 from dra_core.control.maintenance import PATH, Maintenance, Selector
 from dra_core.errors import ApiConflict, ApiNotFound
 from dra_core.model.usage import Pod
+from dra_core.wire.pods import has_condition
 from dra_operator.process.resources import RULES, SLICES, PathResolver, api_version, collection
 from dra_service.kube.client import JSON, MERGE, ApiClient
 from dra_service.kube.snapshots import list_objects
@@ -62,7 +63,9 @@ class MaintenanceClient:
                 continue
             query = {"labelSelector": _label_selector(selector)}
             covered = list_objects(self._api, f"/api/v1/namespaces/{namespace}/pods", "Pod", query)
-            needed = sum(pod["metadata"]["uid"] in uids and _is_ready(pod) for pod in covered)
+            needed = sum(
+                pod["metadata"]["uid"] in uids and has_condition(pod, "Ready") for pod in covered
+            )
             if needed > allowed:
                 return (
                     f"the pods are evicted together, but PodDisruptionBudget "
@@ -79,8 +82,3 @@ def _label_selector(selector: JSON) -> str:
         for term in selector.get("matchExpressions") or []
     ]
     return ",".join(terms)
-
-
-def _is_ready(pod: JSON) -> bool:
-    conditions = pod["status"].get("conditions") or []
-    return any((item["type"], item["status"]) == ("Ready", "True") for item in conditions)

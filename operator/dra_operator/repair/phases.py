@@ -19,13 +19,13 @@ from dra_core.control.repair import Job, Phase, Repair, Spec
 from dra_core.errors import ApiError, InvalidValue
 from dra_core.model.devices import DeviceId
 from dra_core.wire import JSON
+from dra_core.wire.pods import container_states, has_ended, is_deleting, phase_of, status_of
 from dra_operator.cache.cluster import ClusterCache
 from dra_operator.cache.store import devices_of
 from dra_operator.repair.client import RepairClient
 
 #: Seconds that the kubelet gets to end a pod at its time limit. That keeps its log.
 _GRACE: Final = 10
-_ENDED: Final = ("Succeeded", "Failed")
 #: Keys of the taints that dragoman's drivers give to a failed device.
 _DRIVER_FAULTS: Final = ("/unhealthy", "/removed")
 #: In the message of a repair, before the reason why its pod has not started.
@@ -81,9 +81,9 @@ class Round:
     def _cancel(self, repair: Repair) -> Repair | None:
         """It keeps its place until its pod has ended, so that no other repair runs beside that."""
         pod = self.pods.get(repair.pod_name)
-        if pod is None or _phase(pod) in _ENDED:
+        if pod is None or has_ended(pod):
             return None
-        if "deletionTimestamp" not in pod["metadata"]:
+        if not is_deleting(pod):
             self.client.delete_pod(repair.pod_name)
         return replace(repair, message=f"returned by hand; pod {repair.pod_name} is terminating")
 
@@ -139,15 +139,15 @@ class Round:
         # A pod that never started has no log, and is deleted. Only the message keeps the reason.
         stuck = repair.message.partition(_PENDING)[2] if late else ""
         was = f"; it was{_PENDING}{stuck}" * bool(stuck)
-        if pod and _phase(pod) not in _ENDED:
-            if "deletionTimestamp" in pod["metadata"]:
+        if pod and not has_ended(pod):
+            if is_deleting(pod):
                 return replace(repair, message=f"pod {repair.pod_name} is terminating{was}")
             if late:
                 self.client.delete_pod(repair.pod_name)
             return replace(repair, message=f"pod {repair.pod_name} {_describe(pod)}")
         if testing and not self.client.delete_claim(repair.pod_name):
             return replace(repair, message=f"claim {repair.pod_name} is being deleted{was}")
-        if pod is None or _phase(pod) == "Failed":
+        if pod is None or phase_of(pod) == "Failed":
             gone = f"did not end within {seconds} s" if late else "was deleted"
             how = _describe(pod) if pod else gone
             return self._retry(repair, f"pod {repair.pod_name} {how}{was}")
@@ -205,15 +205,9 @@ class Round:
         return repair.enter(Phase.RETURNED, self.now, "back in service", devices=())
 
 
-def _phase(pod: JSON) -> str:
-    return str((pod.get("status") or {}).get("phase", "Pending"))
-
-
 def _describe(pod: JSON) -> str:
-    status = pod.get("status") or {}
-    containers = (*status.get("initContainerStatuses", ()), *status.get("containerStatuses", ()))
-    states = [container.get("state") or {} for container in containers]
-    if _phase(pod) == "Failed":
+    status, states = status_of(pod), container_states(pod)
+    if phase_of(pod) == "Failed":
         codes = (state["terminated"]["exitCode"] for state in states if "terminated" in state)
         if status.get("reason") == "DeadlineExceeded":
             return f"did not end within {pod['spec']['activeDeadlineSeconds']} s"
@@ -221,4 +215,4 @@ def _describe(pod: JSON) -> str:
     reasons = [state["waiting"].get("reason") for state in states if "waiting" in state]
     reasons += [c.get("message") for c in status.get("conditions", ()) if c["status"] == "False"]
     why = next(filter(None, reasons), "")
-    return "runs" if _phase(pod) == "Running" else f"is pending{f': {why}' * bool(why)}"
+    return "runs" if phase_of(pod) == "Running" else f"is pending{f': {why}' * bool(why)}"

@@ -19,7 +19,7 @@ from dra_core.allocation.explaining.groups import grouped
 from dra_core.allocation.explaining.request_trials import count_edit
 from dra_core.allocation.explaining.selector_reasons import value_text
 from dra_core.allocation.explaining.trials import Edit, Trials
-from dra_core.allocation.placement.nodes import container_requests, containers_of
+from dra_core.allocation.placement.nodes import container_requests
 from dra_core.allocation.placement.places import Result
 from dra_core.allocation.reasons import Code, Finding, SelectorFailed
 from dra_core.cel import CelError
@@ -27,6 +27,7 @@ from dra_core.errors import listed
 from dra_core.model.claims import DEVICES_MAX, Claim
 from dra_core.model.devices import AttributeValue
 from dra_core.model.requests import DeviceClaim, DeviceConstraint
+from dra_core.wire.pods import containers_of
 
 #: For how many nodes that the pod cannot run on a change of the pod is tried.
 _POD_NODES: Final = 10

@@ -9,11 +9,12 @@ from dataclasses import dataclass
 from typing import Final
 
 from dra_core import times, wire
-from dra_core.allocation.placement.nodes import container_requests, containers_of
+from dra_core.allocation.placement.nodes import container_requests
 from dra_core.allocation.reasons import Code, Finding
 from dra_core.model.claims import Claim
 from dra_core.model.requests import DeviceClass
 from dra_core.wire import JSON
+from dra_core.wire.pods import containers_of
 
 #: Each DeviceClass also backs the extended resource with this prefix and the class's name.
 _PREFIX: Final = "deviceclass.resource.kubernetes.io/"

@@ -10,9 +10,10 @@ from collections.abc import Iterator, Mapping, Sequence
 from typing import Final
 
 from dra_core.allocation.allocator.node_selectors import holds
-from dra_core.allocation.placement.nodes import containers_of, has_affinity, untolerated
+from dra_core.allocation.placement.nodes import has_affinity, untolerated
 from dra_core.model.nodes import NodeSelectorRequirement
 from dra_core.wire import JSON
+from dra_core.wire.pods import containers_of, is_deleting
 
 _REQUIRED: Final = "requiredDuringSchedulingIgnoredDuringExecution"
 
@@ -133,7 +134,7 @@ class Neighbours:
         counts = Counter(dict.fromkeys(domains.values(), 0))
         for other in self._pods:
             domain = domains.get(other["spec"]["nodeName"])
-            if domain is not None and "deletionTimestamp" not in other["metadata"]:
+            if domain is not None and not is_deleting(other):
                 counts[domain] += _applies(constraint, pod, other)
         return counts
 

@@ -13,13 +13,13 @@ from dra_core.allocation.allocator.devices import PublishedDevice
 from dra_core.allocation.placement.nodes import (
     Amounts,
     allocatable_of,
-    containers_of,
     parts_requests,
     requests,
     shortages,
 )
 from dra_core.quantity import Quantity
 from dra_core.wire import JSON
+from dra_core.wire.pods import claim_names, containers_of, status_of
 
 _NONE: Final = Quantity.parse("0")
 _ONE: Final = Quantity.parse("1")
@@ -52,7 +52,7 @@ def statuses(pod: JSON | None, claims: Mapping[str, Sequence[Use]]) -> list[JSON
 
 
 def with_statuses(pod: JSON, found: Sequence[JSON]) -> JSON:
-    return {**pod, "status": {**(pod.get("status") or {}), _FIELD: list(found)}} if found else pod
+    return {**pod, "status": {**status_of(pod), _FIELD: list(found)}} if found else pod
 
 
 def status_for(found: Sequence[JSON], minor: int) -> JSON:
@@ -137,9 +137,7 @@ def _needs(
 def _containers(pod: JSON | None, claim: str) -> list[str]:
     if pod is None:
         return [""]
-    spec, status = pod["spec"], pod.get("status") or {}
-    entries = [*(spec.get("resourceClaims") or []), *(status.get("resourceClaimStatuses") or [])]
-    names = {entry["name"] for entry in entries if entry.get("resourceClaimName") == claim}
+    names = {entry for entry, name in claim_names(pod).items() if name == claim}
     return [
         container["name"]
         for container in containers_of(pod)

@@ -13,6 +13,7 @@ from dra_core.model.taints import DeviceTaint, DeviceToleration
 from dra_core.pools.taints import tolerates
 from dra_core.quantity import Quantity
 from dra_core.wire import JSON, tables
+from dra_core.wire.pods import status_of
 
 _CORDONED: Final = {"key": "node.kubernetes.io/unschedulable", "effect": "NoSchedule"}
 #: Amounts by resource name, in units of 10^-9.
@@ -123,7 +124,7 @@ def parts_requests(pod: JSON) -> Amounts:
 
 def _devices_requests(pod: JSON) -> Amounts:
     total: Amounts = Counter()
-    status = pod.get("status") or {}
+    status = status_of(pod)
     for extra in status.get("extraNodeAllocatableResources") or []:
         if not extra.get("containerName"):  # the total of the pod
             for name, text in (extra.get("requests") or {}).items():
@@ -137,10 +138,6 @@ def _devices_requests(pod: JSON) -> Amounts:
         for name, text in (claim.get("resources") or {}).items():  # 1.36
             total[name] += Quantity.from_json(text).nanos
     return total
-
-
-def containers_of(pod: JSON) -> list[JSON]:
-    return [*(pod["spec"].get("initContainers") or []), *pod["spec"]["containers"]]
 
 
 def container_requests(container: JSON) -> dict[str, Quantity]:

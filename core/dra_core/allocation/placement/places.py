@@ -32,6 +32,7 @@ from dra_core.allocation.reasons import (
 from dra_core.model.claims import Claim
 from dra_core.model.requests import DeviceClass
 from dra_core.wire import JSON
+from dra_core.wire.pods import extended_claim_status
 
 #: After so many searches that were stopped, no more nodes are searched.
 _STOPPED_MAX: Final = 3
@@ -232,7 +233,7 @@ def places_for(
     if pod is None:
         return Places(devices, classes, fleet.nodes, {}, None, fleet)
     backed = {} if gates.EXTENDED in devices.gates_off else backed_resources(pod, classes)
-    made = (pod.get("status") or {}).get("extendedResourceClaimStatus") or {}
+    made = extended_claim_status(pod)
     served = {*backed, *(item["resourceName"] for item in made.get("requestMappings") or [])}
     needs, neighbours = requests(pod), Neighbours(pod, fleet.nodes, fleet.pods, fleet.repelling)
     nodes, refused = {}, {}

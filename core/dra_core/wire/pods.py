@@ -1,0 +1,77 @@
+"""Answers the common questions about a pod that is JSON data.
+
+Pods from files can lack ``status``, and any optional field can be null.
+"""
+
+from __future__ import annotations
+
+from collections.abc import Mapping
+from typing import Any
+
+from dra_core.wire.codec import JSON
+
+
+def status_of(pod: Mapping[str, Any]) -> JSON:
+    return pod.get("status") or {}
+
+
+def phase_of(pod: Mapping[str, Any]) -> str:
+    """Returns ``status.phase``. A pod that has none yet is Pending."""
+    return status_of(pod).get("phase") or "Pending"
+
+
+def has_ended(pod: Mapping[str, Any]) -> bool:
+    return phase_of(pod) in ("Succeeded", "Failed")
+
+
+def is_deleting(pod: Mapping[str, Any]) -> bool:
+    return pod["metadata"].get("deletionTimestamp") is not None
+
+
+def is_pending(pod: Mapping[str, Any]) -> bool:
+    """Returns whether the pod waits to start. One that is being deleted does not."""
+    return phase_of(pod) == "Pending" and not is_deleting(pod)
+
+
+def node_of(pod: Mapping[str, Any]) -> str:
+    """Returns the name of the pod's node, or "" if it has none yet."""
+    return pod["spec"].get("nodeName") or ""
+
+
+def condition_of(pod: Mapping[str, Any], kind: str) -> JSON:
+    """Returns the condition whose ``type`` is ``kind``, or an empty dictionary."""
+    conditions = status_of(pod).get("conditions") or ()
+    return next((item for item in conditions if item.get("type") == kind), {})
+
+
+def has_condition(pod: Mapping[str, Any], kind: str) -> bool:
+    """Returns whether the condition whose ``type`` is ``kind`` is "True"."""
+    return condition_of(pod, kind).get("status") == "True"
+
+
+def containers_of(pod: Mapping[str, Any]) -> list[JSON]:
+    """Returns the init containers, and then the others."""
+    spec = pod["spec"]
+    return [*(spec.get("initContainers") or ()), *(spec.get("containers") or ())]
+
+
+def container_states(pod: Mapping[str, Any]) -> list[JSON]:
+    """Returns the ``state`` of each container, in the order of :func:`containers_of`."""
+    status, parts = status_of(pod), ("initContainerStatuses", "containerStatuses")
+    return [item.get("state") or {} for part in parts for item in status.get(part) or ()]
+
+
+def generated_claims(pod: Mapping[str, Any]) -> list[JSON]:
+    """Returns the entries of the status that name the claims which were made from templates."""
+    return status_of(pod).get("resourceClaimStatuses") or []
+
+
+def extended_claim_status(pod: Mapping[str, Any]) -> JSON:
+    """Returns what the status says of the claim for extended resources, or an empty dictionary."""
+    return status_of(pod).get("extendedResourceClaimStatus") or {}
+
+
+def claim_names(pod: Mapping[str, Any]) -> dict[str, str]:
+    """Maps each entry of ``spec.resourceClaims`` whose claim is known to the name of that claim."""
+    entries = [*(pod["spec"].get("resourceClaims") or ()), *generated_claims(pod)]
+    return {item["name"]: name for item in entries if (name := item.get("resourceClaimName"))}
