@@ -1,4 +1,4 @@
-"""``dra cel`` as a process: values, places of errors, batches, and hostile expressions."""
+"""``dra cel``: values, places of errors, batches, and hostile expressions."""
 
 from __future__ import annotations
 
@@ -15,8 +15,9 @@ from typing import Any, Self
 
 import pytest
 
-from dra_testing import cel_golden, cel_hostile, process_figures
+from dra_testing import cel_golden, cel_hostile
 from dra_testing.cel_compare import verdict
+from dra_testing.command_line import run as dra
 
 JSON = dict[str, Any]
 GIB = 2**30
@@ -39,20 +40,6 @@ capacity:
   cores: 108
   share: 1.5
 """
-
-
-def dra(*arguments: str, stdin: str | bytes = b"") -> subprocess.CompletedProcess[str]:
-    """A run, in at most a minute."""
-    done = subprocess.run(
-        [sys.executable, "-m", "dra_cli", *arguments],
-        input=stdin.encode() if isinstance(stdin, str) else stdin,
-        capture_output=True,
-        timeout=60,
-        check=False,
-    )
-    return subprocess.CompletedProcess(
-        done.args, done.returncode, done.stdout.decode(), done.stderr.decode()
-    )
 
 
 def cel(*arguments: str, device: str | None = None) -> subprocess.CompletedProcess[str]:
@@ -386,11 +373,9 @@ class TestSlices:
     def test_thousands_of_devices_come_quickly_and_as_they_are_found(self) -> None:
         slices = [slice_(f"p{n}", *(gpu(f"d{i}") for i in range(128))) for n in range(40)]
         text = "\n---\n".join(map(json.dumps, slices))
-        began = process_figures.children_processor()
+        began = time.process_time()
         done = dra("cel", f"{OWN}.model == 'x'", "-f", "-", stdin=text)
-        assert (
-            process_figures.children_processor() - began < 5120 / 1000 + 10
-        )  # the rest is reading YAML
+        assert time.process_time() - began < 5120 / 1000 + 10  # the rest is reading YAML
         assert done.stdout.endswith("0 of 5120 devices match, 5120 errors\n")
         assert "and 5119 more: no such key: model" in done.stdout
         assert done.stdout.count("\n") == 5120 + 6
@@ -618,7 +603,7 @@ class TestBatch:
         file = tmp_path / "questions.jsonl"
         questions = [{**c, "device": data["devices"][c["device"]]} for c in data["cases"]]
         file.write_text("".join(json.dumps(question) + "\n" for question in questions))
-        done = dra("cel", "--batch", str(file))
+        done = dra("cel", "--batch", str(file), "--timeout=60", process=True)
         answers = [json.loads(line) for line in done.stdout.splitlines()]
         assert len(answers) == 204
         assert done.returncode == 1
@@ -651,7 +636,7 @@ class TestBatch:
         ]
 
     def test_a_last_line_without_an_end(self) -> None:
-        done = dra("cel", "--batch", "-", stdin='{"expression": "true"}')
+        done = dra("cel", "--batch", "-", stdin='{"expression": "true"}', process=True)
         assert json.loads(done.stdout)["match"] is True
 
     def test_characters_of_every_kind(self) -> None:
@@ -681,9 +666,9 @@ class TestBatch:
             {"id": n, "expression": f'{OWN}.model == "{n % 50}"', "device": device}
             for n in range(10_000)
         ]
-        began = process_figures.children_processor()
+        began = time.process_time()
         answers, status = batch(questions)
-        assert process_figures.children_processor() - began < 10.0
+        assert time.process_time() - began < 10.0
         assert ([a["id"] for a in answers], status) == (list(range(10_000)), 0)
 
 
@@ -826,9 +811,9 @@ class TestHostile:
         ],
     )
     def test_the_limit_of_costs_ends_it(self, expression: str, error: str) -> None:
-        began = process_figures.children_processor()
+        began = time.process_time()
         found = answered(expression)
-        assert process_figures.children_processor() - began < 10.0
+        assert time.process_time() - began < 10.0
         assert error in found["evalError"]
 
     @pytest.mark.parametrize("character", ["a", "\u00fc", "\U0001f600"])

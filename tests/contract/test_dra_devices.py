@@ -13,7 +13,7 @@ from typing import Any
 
 import pytest
 
-from dra_testing import operator_harness
+from dra_testing import command_line, operator_harness
 from dra_testing.fault_proxy import FaultProxy
 from dra_testing.scheduling_harness import RESOURCES, Harness, from_template
 from testcluster.cluster import Cluster
@@ -51,8 +51,7 @@ def publish(harness: Harness, node: str) -> None:
 
 
 def run(cluster: Cluster, *arguments: str) -> str:
-    command = [sys.executable, "-m", "dra_cli", "devices", f"--kubeconfig={cluster.kubeconfig}"]
-    done = subprocess.run([*command, *arguments], capture_output=True, text=True, check=False)
+    done = command_line.run("devices", f"--kubeconfig={cluster.kubeconfig}", *arguments)
     assert done.returncode == 0, done.stderr
     return done.stdout
 

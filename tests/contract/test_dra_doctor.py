@@ -7,8 +7,6 @@ import os
 import re
 import signal
 import socket
-import subprocess
-import sys
 import tempfile
 from collections.abc import Iterator
 from importlib.resources import files
@@ -20,7 +18,7 @@ import yaml
 
 from dra_core.control import maintenance
 from dra_sandbox.sandbox import NodeFolders, Sandbox
-from dra_testing import operator_harness
+from dra_testing import command_line, operator_harness
 from dra_testing.command_line import resource
 from dra_testing.scheduling_harness import RESOURCES, Harness, from_template, pod_spec
 from testcluster.api import Api
@@ -33,8 +31,7 @@ BUS = "resource.kubernetes.io/pciBusID"
 
 def doctor(*arguments: str) -> tuple[dict[str, Any], int]:
     """The report as JSON, and the exit status."""
-    command = [sys.executable, "-m", "dra_cli", "doctor", "-o", "json", "--min-age=0", *arguments]
-    done = subprocess.run(command, capture_output=True, text=True, timeout=60, check=False)
+    done = command_line.run("doctor", "-o", "json", "--min-age=0", *arguments)
     assert done.stdout, done.stderr
     return json.loads(done.stdout), done.returncode
 

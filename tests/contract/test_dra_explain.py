@@ -16,6 +16,7 @@ import pytest
 
 from dra_core.cluster.progress import explain_pod
 from dra_core.cluster.snapshot import ClusterSnapshot
+from dra_testing import command_line
 from dra_testing.mistakes import Mistake, mistakes, suggested
 from dra_testing.scheduling_harness import RESOURCES, Harness, from_template
 from testcluster.cluster import Cluster
@@ -38,9 +39,8 @@ class Explained:
         self.node = self.harness.node()
 
     def run(self, *arguments: str) -> subprocess.CompletedProcess[str]:
-        command = [sys.executable, "-m", "dra_cli", "explain", *arguments]
-        command += ["-n", self.harness.name, "--kubeconfig", str(self.cluster.kubeconfig)]
-        return subprocess.run(command, capture_output=True, text=True, timeout=60, check=False)
+        where = ["-n", self.harness.name, "--kubeconfig", str(self.cluster.kubeconfig)]
+        return command_line.run("explain", *arguments, *where)
 
     def pod(self, name: str, *texts: str) -> list[str]:
         """Wait until the explanation contains these texts; returns its lines."""

@@ -1,4 +1,4 @@
-"""``dra lint`` as a process: verdicts, exit statuses, JSON, and hostile input."""
+"""``dra lint``: verdicts, exit statuses, JSON, and hostile input."""
 
 from __future__ import annotations
 
@@ -6,6 +6,7 @@ import json
 import resource
 import subprocess
 import sys
+import time
 from importlib import metadata
 from pathlib import Path
 from typing import Any
@@ -13,29 +14,16 @@ from typing import Any
 import pytest
 
 from dra_testing import process_figures
+from dra_testing.command_line import run as dra
 
 ROOT = Path(__file__).parents[2]
 GIB = 2**30
 
 
-def dra(
-    *arguments: str, stdin: bytes = b"", timeout: float = 60.0
+def lint(
+    content: str | bytes, *arguments: str, process: bool = False
 ) -> subprocess.CompletedProcess[str]:
-    done = subprocess.run(
-        [sys.executable, "-m", "dra_cli", *arguments],
-        input=stdin,
-        capture_output=True,
-        timeout=timeout,
-        check=False,
-    )
-    return subprocess.CompletedProcess(
-        done.args, done.returncode, done.stdout.decode(), done.stderr.decode()
-    )
-
-
-def lint(content: str | bytes, *arguments: str) -> subprocess.CompletedProcess[str]:
-    data = content.encode() if isinstance(content, str) else content
-    return dra("lint", "-f", "-", *arguments, stdin=data)
+    return dra("lint", "-f", "-", *arguments, stdin=content, process=process)
 
 
 CLASS = """\
@@ -54,7 +42,7 @@ def test_the_manifests_of_this_project_are_clean() -> None:
 
 
 def test_an_error_has_the_path_and_type_of_the_api_server() -> None:
-    done = lint(CLASS.replace("name: gpu", "name: Gpu_1"))
+    done = lint(CLASS.replace("name: gpu", "name: Gpu_1"), process=True)
     assert done.returncode == 1
     (line,) = done.stdout.splitlines()
     assert line.startswith("standard input:3: error: DeviceClass Gpu_1: metadata.name: ")
@@ -77,7 +65,7 @@ def test_a_full_disk_under_standard_error_is_status_2() -> None:
 
 
 def test_version_is_that_of_the_package() -> None:
-    done = dra("version")
+    done = dra("version", process=True)
     assert (done.returncode, done.stdout) == (0, f"dra, version {metadata.version('dragoman')}\n")
 
 
@@ -286,6 +274,7 @@ def test_a_pod_that_names_a_missing_claim(namespace: str, name: str, warning: st
     assert warning in done.stdout if warning else not done.stdout
 
 
+@pytest.mark.slow
 def test_18_mib_of_slices_are_checked() -> None:
     attributes = {f"attribute{n}": {"string": "x" * 64} for n in range(8)}
     devices = [{"name": f"gpu-{n}", "attributes": attributes} for n in range(128)]
@@ -432,7 +421,7 @@ def test_hostile_input_is_one_line_in_bounded_time_and_memory(name: str) -> None
     content, message = HOSTILE[name]
     before = resource.getrusage(resource.RUSAGE_CHILDREN).ru_maxrss
     began = process_figures.children_processor()
-    done = lint(content)
+    done = lint(content, process=True)
     assert process_figures.children_processor() - began < 10.0
     assert max(before, resource.getrusage(resource.RUSAGE_CHILDREN).ru_maxrss) * 1024 < GIB
     assert "Traceback" not in done.stderr
@@ -447,7 +436,7 @@ def test_ten_megabytes_of_objects_take_bounded_time_and_memory() -> None:
     text = "---\n".join(CLASS.replace("gpu", f"gpu-{n}") for n in range(120_000))
     assert len(text) > 9 * 10**6
     before = resource.getrusage(resource.RUSAGE_CHILDREN).ru_utime
-    done = dra("lint", "-f", "-", stdin=text.encode(), timeout=240.0)
+    done = lint(text, process=True)
     assert resource.getrusage(resource.RUSAGE_CHILDREN).ru_utime - before < 90.0
     assert done.returncode == 0, done.stderr
     assert "120000 objects" in done.stderr
@@ -623,9 +612,9 @@ def test_derived_attributes_are_too_costly_together() -> None:
 def test_costly_selectors_beside_many_devices_end() -> None:
     """The cost is below the limit for each device, but there are many devices."""
     many = [slice_(f"p{n}", DRIVER, [{"name": f"d{i}"} for i in range(128)]) for n in range(40)]
-    began = process_figures.children_processor()
+    began = time.process_time()
     found = findings(*many, wrapped("DeviceClass", "gpu", {}), claim(loops(5)), claim("false"))
-    assert process_figures.children_processor() - began < 30.0
+    assert time.process_time() - began < 30.0
     assert {f["type"] for f in found} == {"selector-timeout"}
     assert "of 5120 devices only: time limit exceeded" in found[0]["message"]
 

@@ -2,6 +2,7 @@
 
 from __future__ import annotations
 
+import contextlib
 import json
 import os
 import subprocess
@@ -10,6 +11,8 @@ from pathlib import Path
 from typing import Any
 
 import pytest
+
+from dra_testing import command_line
 
 BAD_NAME = """\
 apiVersion: resource.k8s.io/v1
@@ -24,6 +27,9 @@ HELM = "{{- if .Values.gpu }}\nkind: DeviceClass\nmetadata: {name: {{ .Values.gp
 def lint(
     folder: Path, *arguments: str, prefix: tuple[str, ...] = ()
 ) -> subprocess.CompletedProcess[str]:
+    if not prefix:
+        with contextlib.chdir(folder):
+            return command_line.run("lint", "-f", ".", *arguments)
     command = [*prefix, sys.executable, "-m", "dra_cli", "lint", "-f", ".", *arguments]
     return subprocess.run(
         command, cwd=folder, capture_output=True, text=True, timeout=60, check=False

@@ -23,8 +23,7 @@ import pytest
 
 from dra_driver.profiles.gpu import GpuProfile
 from dra_testing.driver_harness import VENDOR, VENDOR_PROGRAM, DriverHarness, run_to_end
-from dra_testing.driver_process import PROGRAM, DriverProcess, plain_environment
-from dra_testing.forked_drivers import ForkedDrivers
+from dra_testing.driver_process import PROGRAM, DriverProcess
 from testcluster import kubeconfig
 from testcluster.polling import wait_for
 
@@ -238,7 +237,7 @@ WRONG_ALONE: dict[str, Wrong] = {
 ALL = WRONG | WRONG_ALONE | {f"file: {text}": _config(f"{text}\n") for text in WRONG_KINDS}
 
 
-def outcome(wrong: Wrong, forked: ForkedDrivers) -> tuple[subprocess.CompletedProcess[str], str]:
+def outcome(wrong: Wrong) -> tuple[subprocess.CompletedProcess[str], str]:
     """Run the driver; returns its result, and the folder that it used."""
     with tempfile.TemporaryDirectory(prefix="drv") as name:
         folder = Path(name)
@@ -265,9 +264,7 @@ def outcome(wrong: Wrong, forked: ForkedDrivers) -> tuple[subprocess.CompletedPr
         if wrong.read_only:
             (folder / wrong.read_only).mkdir()
             return run_to_end(given, program=read_only(folder / wrong.read_only)), name
-        if wrong.environment:
-            return run_to_end(given, {k: fill(v) for k, v in wrong.environment.items()}), name
-        return forked.run(given), name
+        return run_to_end(given, {k: fill(v) for k, v in wrong.environment.items()}), name
 
 
 def read_only(folder: Path) -> list[str]:
@@ -277,16 +274,9 @@ def read_only(folder: Path) -> list[str]:
     return ["unshare", "--mount", *more, "sh", "-c", f'{mount} && exec "$@"', "sh", *PROGRAM]
 
 
-@pytest.fixture(scope="module")
-def forked() -> Iterator[ForkedDrivers]:
-    drivers = ForkedDrivers(plain_environment(VENDOR_PROGRAM["environment"]))
-    yield drivers
-    drivers.close()
-
-
-def refusal(wrong: Wrong, forked: ForkedDrivers) -> str:
+def refusal(wrong: Wrong) -> str:
     """The message of the driver, with ``<tmp>`` for the folder."""
-    done, folder = outcome(wrong, forked)
+    done, folder = outcome(wrong)
     assert "Traceback" not in done.stderr, done.stderr
     assert done.returncode == 2, done.stderr
     assert done.stdout == ""
@@ -300,10 +290,8 @@ def refusal(wrong: Wrong, forked: ForkedDrivers) -> str:
 
 
 @pytest.mark.parametrize("name", WRONG)
-def test_an_invalid_setting_is_reported_on_one_line_with_status_2(
-    name: str, forked: ForkedDrivers
-) -> None:
-    assert refusal(ALL[name], forked) == json.loads(GOLDEN.read_text())[name]
+def test_an_invalid_setting_is_reported_on_one_line_with_status_2(name: str) -> None:
+    assert refusal(ALL[name]) == json.loads(GOLDEN.read_text())[name]
 
 
 def test_the_golden_file_has_no_other_lines() -> None:
@@ -311,15 +299,13 @@ def test_the_golden_file_has_no_other_lines() -> None:
 
 
 @pytest.mark.parametrize("name", WRONG_ALONE)
-def test_an_unusual_setting_is_reported_on_one_line_with_status_2(
-    name: str, forked: ForkedDrivers
-) -> None:
-    assert refusal(ALL[name], forked)
+def test_an_unusual_setting_is_reported_on_one_line_with_status_2(name: str) -> None:
+    assert refusal(ALL[name])
 
 
 @pytest.mark.parametrize("text", WRONG_KINDS)
-def test_a_value_of_the_wrong_type_in_the_file_is_named(text: str, forked: ForkedDrivers) -> None:
-    assert WRONG_KINDS[text] in refusal(ALL[f"file: {text}"], forked)
+def test_a_value_of_the_wrong_type_in_the_file_is_named(text: str) -> None:
+    assert WRONG_KINDS[text] in refusal(ALL[f"file: {text}"])
 
 
 def test_settings_without_a_value_in_the_file_have_their_defaults(
@@ -451,7 +437,7 @@ def test_with_umask_0_only_the_owner_may_write(short_path: Path, start_driver: S
 
 
 def test_version_is_that_of_the_package() -> None:
-    done = run_to_end(["--version"])
+    done = run_to_end(["--version"], program=("env", *PROGRAM))  # in a new interpreter
     assert done.returncode == 0
     assert done.stderr == ""
     assert importlib.metadata.version("dragoman") in done.stdout

@@ -24,7 +24,7 @@ from dra_core.control.maintenance import KIND, PATH, TAINT_KEY, Maintenance
 from dra_core.model.devices import DeviceId
 from dra_core.model.taints import Effect
 from dra_sandbox.sandbox import Sandbox
-from dra_testing import operator_harness
+from dra_testing import command_line, operator_harness
 from dra_testing.scheduling_harness import RESOURCES, Harness, from_template, pod_spec
 from testcluster import fixtures
 from testcluster.cluster import Cluster
@@ -131,18 +131,19 @@ class Admin(Harness):
 
     def dra(self, *arguments: str, status: int = 0, typed: str | None = None) -> str:
         """With ``typed``, standard input is a terminal on which a user has typed this line."""
-        command = [sys.executable, "-m", "dra_cli", *arguments]
-        command.append(f"--kubeconfig={self.cluster.kubeconfig}")
-        with contextlib.ExitStack() as stack:
-            stdin = subprocess.DEVNULL
-            if typed is not None:
+        arguments += (f"--kubeconfig={self.cluster.kubeconfig}",)
+        if typed is None:
+            done = command_line.run(*arguments)
+        else:
+            command = [sys.executable, "-m", "dra_cli", *arguments]
+            with contextlib.ExitStack() as stack:
                 keyboard, stdin = os.openpty()
                 stack.callback(os.close, keyboard)
                 stack.callback(os.close, stdin)
                 os.write(keyboard, f"{typed}\n".encode())
-            done = subprocess.run(
-                command, stdin=stdin, capture_output=True, text=True, timeout=240, check=False
-            )
+                done = subprocess.run(
+                    command, stdin=stdin, capture_output=True, text=True, timeout=240, check=False
+                )
         assert done.returncode == status, done.stdout + done.stderr
         return done.stdout + done.stderr
 

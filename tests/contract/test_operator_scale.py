@@ -85,7 +85,8 @@ def test_objects_are_listed_in_pages_within_limits_of_time_and_memory(
     harness.make_slices(SLICES)
     since, begun = audit.position(), time.monotonic()
     arguments = ("--mode=evict", "--pool-share=1", "--hold-share=1")
-    with operator_harness.Operator(cluster, tmp_path / "log", *arguments) as operator:
+    log = tmp_path / "log"
+    with operator_harness.Operator(cluster, log, *arguments, prefix=["env"]) as operator:
         operator.wait_ready()
         assert time.monotonic() - begun < MOST_TIME
         assert process_figures.peak(operator.pid) < MOST_MEMORY

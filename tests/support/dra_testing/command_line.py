@@ -2,11 +2,13 @@
 
 from __future__ import annotations
 
-import contextlib
 import io
 import json
+import subprocess
+import sys
 from pathlib import Path
 from typing import Any, NamedTuple
+from unittest import mock
 
 from dra_cli import app
 
@@ -27,11 +29,29 @@ class Result(NamedTuple):
         return json.loads(self.out)
 
 
-def dra(*arguments: object) -> Result:
-    out, err = io.StringIO(), io.StringIO()
-    with contextlib.redirect_stdout(out), contextlib.redirect_stderr(err):
+def dra(*arguments: object, stdin: str | bytes = b"") -> Result:
+    buffers = io.BytesIO(_bytes(stdin)), io.BytesIO(), io.BytesIO()
+    given, out, err = (io.TextIOWrapper(item, "utf-8", write_through=True) for item in buffers)
+    with mock.patch.multiple(sys, stdin=given, stdout=out, stderr=err):
         status = app.main(list(map(str, arguments)))
-    return Result(status, out.getvalue(), err.getvalue())
+    return Result(status, buffers[1].getvalue().decode(), buffers[2].getvalue().decode())
+
+
+def run(
+    *arguments: str, stdin: str | bytes = b"", process: bool = False
+) -> subprocess.CompletedProcess[str]:
+    """Like :func:`dra`. With ``process`` it starts the program, as for limits of time or memory."""
+    if not process:
+        return subprocess.CompletedProcess(arguments, *dra(*arguments, stdin=stdin))
+    command = [sys.executable, "-m", "dra_cli", *arguments]
+    done = subprocess.run(command, input=_bytes(stdin), capture_output=True, check=False)
+    return subprocess.CompletedProcess(
+        arguments, done.returncode, done.stdout.decode(), done.stderr.decode()
+    )
+
+
+def _bytes(text: str | bytes) -> bytes:
+    return text.encode() if isinstance(text, str) else text
 
 
 def write(file: Path, *objects: Any) -> Path:

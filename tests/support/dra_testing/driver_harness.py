@@ -7,6 +7,7 @@ import os
 import socket
 import subprocess
 import sys
+import tempfile
 import threading
 import uuid
 from collections.abc import Mapping, Sequence
@@ -14,6 +15,7 @@ from dataclasses import dataclass, field
 from pathlib import Path
 from typing import Any
 
+from dra_testing import forks
 from dra_testing.driver_process import PROGRAM, plain_environment
 from dra_testing.kubelet import Kubelet
 from testcluster import build, kubeconfig
@@ -43,15 +45,16 @@ def run_to_end(
     program: Sequence[str] = PROGRAM,
 ) -> subprocess.CompletedProcess[str]:
     """Run a driver that ends by itself, and capture its output."""
-    return subprocess.run(
-        [*program, *arguments],
-        env=plain_environment(environment),
-        stdin=subprocess.DEVNULL,
-        capture_output=True,
-        text=True,
-        timeout=20,
-        check=False,
-    )
+    command = [*program, *arguments]
+    with tempfile.TemporaryDirectory(prefix="run") as folder:
+        out, err = Path(folder, "stdout"), Path(folder, "stderr")
+        process = forks.start(command, plain_environment(environment), out, err)
+        try:
+            status = process.wait(20)
+        finally:
+            process.kill()
+            process.wait()
+        return subprocess.CompletedProcess(command, status, out.read_text(), err.read_text())
 
 
 class SilentServer:

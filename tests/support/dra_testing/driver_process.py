@@ -15,6 +15,7 @@ from collections.abc import Mapping, Sequence
 from pathlib import Path
 from typing import Any, Self
 
+from dra_testing import forks
 from testcluster.polling import wait_for
 
 PROGRAM = (sys.executable, "-m", "dra_driver")
@@ -41,14 +42,7 @@ class DriverProcess:
         self._log = log
         # A process that is killed leaves its temporary files.
         own = {"TMPDIR": str(log.parent), **(environment or {})}
-        with log.open("ab") as file:
-            self.process = subprocess.Popen(
-                [*program, *arguments],
-                stdin=subprocess.DEVNULL,
-                stdout=file,
-                stderr=file,
-                env=plain_environment(own),
-            )
+        self.process = forks.start([*program, *arguments], plain_environment(own), log, log)
 
     def __enter__(self) -> Self:
         return self
