@@ -14,7 +14,7 @@ from typing import Final
 import structlog
 
 from dra_core.claims import device_details
-from dra_core.errors import ApiForbidden, ApiInvalid, ClaimGone, DraError, ThreadLimitReached
+from dra_core.errors import ApiForbidden, ClaimGone, DraError, ThreadLimitReached
 from dra_core.model.claims import ClaimReference
 from dra_core.names import DriverName, NodeName
 from dra_driver.claims.claim_client import ClaimClient
@@ -25,6 +25,8 @@ from dra_service.process.backoff import Backoff
 _log = structlog.get_logger(__name__)
 
 _RETRIES: Final = Backoff(0.2, 60.0)
+#: After this many failures, an error that might have been temporary is reported too.
+_PATIENCE: Final = 5
 
 
 class DeviceStatuses:
@@ -49,6 +51,7 @@ class DeviceStatuses:
         self._due: dict[ClaimReference, tuple[float, int]] = {}
         self._running = False
         self._stopping = False
+        #: Whether the missing permission was reported. It is missing for all claims.
         self._reported = False
 
     def update(self, claim: ClaimReference) -> None:
@@ -106,15 +109,18 @@ class DeviceStatuses:
         text = str(error) if isinstance(error, DraError) else repr(error)
         if failures & (failures - 1) == 0:  # ever more rarely
             _log.warning("failed to write device status", claim=str(claim), error=text)
-        if isinstance(error, ApiForbidden | ApiInvalid) and not self._reported:
-            self._reported = True
+        forbidden = isinstance(error, ApiForbidden)
+        temporary = isinstance(error, DraError) and error.retryable
+        due = failures == _PATIENCE or (failures == 1 and not temporary)
+        if not self._reported if forbidden else due:
+            self._reported |= forbidden
             advice = (
                 "; set driver.allowDeviceStatus in the chart, or add components/driver-conditions"
             )
             self._report(
                 "DeviceStatusFailed",
                 f"cannot write status.devices of claim {claim}"
-                f"{advice if isinstance(error, ApiForbidden) else ''}: {text}",
+                f"{advice if forbidden else ''}: {text}",
             )
         with self._changed:
             self._due.setdefault(claim, (time.monotonic() + _RETRIES.delay(failures), failures))

@@ -106,7 +106,7 @@ class Endpoints:
         if not request.query.get("fieldManager"):
             detail = "fieldManager: Required value: is required for apply patch"
             raise statuses.invalid_options("PatchOptions", detail)
-        config = parse_body(request.body)
+        config = parse_body(request.body, applied=True)
         options = dataclasses.replace(request.write_options(), applied=True)
         if not target.subresource and self._is_missing(target):
             new = patching.applied(self._types, target, None, config, options)

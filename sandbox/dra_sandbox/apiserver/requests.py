@@ -96,10 +96,12 @@ class Request:
         )
 
 
-def parse_body(body: bytes) -> Any:
+def parse_body(body: bytes, *, applied: bool = False) -> Any:
     """Parse a request body in JSON or YAML. Raises StatusError (400) if it is malformed."""
     try:
         if body.lstrip()[:1] in {b"{", b"["}:
+            if applied:  # kube-apiserver reads it as YAML, which refuses some escapes of JSON
+                list(yaml.scan(body, Loader=_Loader))
             return json.loads(body)
         return yaml.load(body, Loader=_WithoutTimes)  # noqa: S506 (a SafeLoader)
     except (ValueError, yaml.YAMLError, RecursionError) as error:

@@ -8,6 +8,7 @@ from __future__ import annotations
 
 import contextlib
 import json
+import re
 import socket
 import ssl
 import time
@@ -39,6 +40,8 @@ STRATEGIC: Final = "application/strategic-merge-patch+json"
 METADATA_ONLY: Final = (
     "application/json;as=PartialObjectMetadataList;g=meta.k8s.io;v=v1,application/json"
 )
+#: Characters that JSON allows in a string, and YAML refuses or takes for the end of a line.
+_ESCAPED_IN_YAML: Final = re.compile(r"[\x7f-\x9f\u2028\u2029\ufeff\ufffe\uffff]")
 #: Timeouts in seconds: to connect, and to receive a complete response.
 _CONNECT, _ANSWER = 5.0, 20.0
 #: Connections that are kept open for parallel requests.
@@ -168,7 +171,7 @@ class ApiClient:
         """
         what = f"{method} {path}"
         url = self.url + path + ("?" + urlencode(query) if query else "")
-        data = None if body is None else json.dumps(body).encode()
+        data = None if body is None else _encoded(body, content)
         fixed = {"Accept": accept, "User-Agent": self.user_agent}
         fixed |= {} if body is None else {"Content-Type": content}
         retries, renewed = self.retries, False
@@ -216,6 +219,15 @@ class ApiClient:
             proxy = urlsplit(self.credentials.proxy).netloc.rpartition("@")[2]
             way = f"{self.url} through the proxy {proxy}" if proxy else self.url
             raise kind(f"{what}: no answer from {way}: {_cause(error)}") from error
+
+
+def _encoded(body: Mapping[str, Any], content: str) -> bytes:
+    """An apply patch is read as YAML, which refuses surrogates even as a pair of escapes."""
+    if content != APPLY:
+        return json.dumps(body).encode()
+    units = json.dumps(body, ensure_ascii=False).encode("utf-16", "surrogatepass")
+    text = units.decode("utf-16", "replace")
+    return _ESCAPED_IN_YAML.sub(lambda found: f"\\u{ord(found[0]):04x}", text).encode()
 
 
 def _socket_options() -> list[tuple[int, int, int]]:
