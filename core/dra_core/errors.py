@@ -32,13 +32,32 @@
 
 from __future__ import annotations
 
+import re
 from collections.abc import Iterable
-from typing import ClassVar
+from typing import ClassVar, Final
+
+#: Control characters, except tab and line feed.
+_CONTROL: Final = re.compile(r"[\x00-\x08\x0b-\x1f\x7f-\x9f]+")
 
 
 def shorten(value: object, limit: int = 80) -> str:
     text = repr(value)
     return text if len(text) <= limit else f"{text[: limit - 3]}..."
+
+
+def printable(value: object, limit: int = 1024) -> str:
+    """Returns a vendor's value as at most ``limit`` bytes of UTF-8 without control characters.
+
+    Tabs and line feeds stay. None is "". Never raises, whatever ``value`` is.
+    """
+    if isinstance(value, bytes | bytearray):
+        value = value.decode(errors="backslashreplace")
+    try:
+        text = "" if value is None else str(value)
+    except Exception:  # noqa: BLE001 - a vendor's __str__
+        text = f"<{type(value).__name__}>"
+    text = _CONTROL.sub(" ", text.rstrip("\0")[:limit])
+    return text.encode(errors="backslashreplace")[:limit].decode(errors="ignore")
 
 
 def listed(names: Iterable[str], most: int = 3) -> str:

@@ -30,6 +30,9 @@ class Moody(GpuProfile):
             raise RuntimeError("token-5f2c")
         if mood.read_text() == "text":
             return {"gpu-0": "fine"}
+        if mood.read_text().startswith("fault "):
+            value, message = mood.read_text()[6:], "hot \\udcff\\x1b" + "é" * 5000 + "\\0"
+            return {"gpu-0": api.Health("Unhealthy", message, "NoSchedule", value)}
         return super().health()
 
 raise SystemExit(api.main(profiles={"gpu": Moody}))
@@ -137,3 +140,23 @@ def test_a_check_that_hangs_or_fails_makes_devices_unknown_and_lifts_no_taint(no
     node.mood.write_text("")
     node.wait_for_health("Healthy")
     assert node.sandbox.log("driver").count("health check failed") == 1
+
+
+def test_any_text_is_passed_on_and_the_taint_follows_the_fault(node):
+    def has_taint(value):
+        wait_for(value, lambda: node.taints().get("gpu-0") == [TAINT | {"value": value}], 20)
+
+    node.start(recovery=3600)
+    node.wait_for_health("Healthy")
+    node.mood.write_text("fault thermal")
+    has_taint("thermal")
+    node.wait_for_health("Unhealthy", "hot \\udcff éé")
+    node.mood.write_text("fault XID 79: fell off the bus")
+    has_taint("XID-79-fell-off-the-bus")
+
+    def reasons():
+        return sorted(e["reason"] for e in node.api.ok("GET", "/api/v1/events")["items"])
+
+    wait_for(
+        "Events", lambda: reasons().count("DeviceUnhealthy") > 1 and "InvalidHealth" in reasons()
+    )

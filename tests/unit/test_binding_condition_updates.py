@@ -82,6 +82,12 @@ def test_a_condition_is_applied_with_its_own_field_manager_and_once(
     assert len(claims.written) == 2
 
 
+def test_any_reason_and_message_are_made_valid(claims, conditions):
+    assert conditions.set(replace(SEEN, reason="not seen", message="\udcff\0" + "é" * 40_000))
+    (condition,) = claims.written[0][1][0].conditions
+    assert (condition.reason, condition.message) == ("Unspecified", "\\udcff " + "é" * 508)
+
+
 def test_a_write_is_retried_after_a_conflict(claims: Claims, conditions: BindingConditions) -> None:
     claims.conflicts = 4
     assert conditions.set(SEEN)

@@ -4,7 +4,7 @@ import itertools
 
 import pytest
 
-from dra_driver.api import Health, InvalidValue
+from dra_driver.api import Health
 from dra_driver.health.faults import Faults
 
 GPU = ("node", "gpu-0")
@@ -43,12 +43,44 @@ def test_a_flapping_device_stays_tainted_also_if_the_driver_restarts_in_between(
     assert [state for state, _ in itertools.groupby(tainted)] == [True, False, True, False, True]
 
 
-def test_a_taint_changes_only_for_a_stronger_one(faults):
-    worse = Health("Unhealthy", "dead", "NoExecute", "xid-79")
-    history(faults, [BAD, Health("Unhealthy", "", "NoSchedule", "other")])
+@pytest.mark.parametrize(
+    ("reports", "taint"),
+    [
+        ("thermal:NoSchedule xid-79:NoSchedule", "xid-79:NoSchedule"),
+        ("thermal:NoSchedule xid-79:NoExecute", "xid-79:NoExecute"),
+        ("thermal:NoExecute xid-79:NoSchedule", "xid-79:NoExecute"),
+        ("xid-79:NoSchedule xid-13:None", "xid-79:NoSchedule"),
+        ("xid-13:None xid-31:None", "xid-31:None"),
+    ],
+)
+@pytest.mark.parametrize("restart", [False, True])
+def test_a_taint_names_the_current_fault_and_never_gets_weaker(tmp_path, reports, taint, restart):
+    path = tmp_path / "health.json"
+    faults = Faults(path, 20.0)
+    for value, effect in (report.split(":") for report in reports.split()):
+        faults = Faults(path, 20.0) if restart else faults
+        history(faults, [Health("Unhealthy", "", effect, value)])
+    for cause in (faults.tainted()[GPU], Faults(path, 20.0).tainted()[GPU]):
+        assert f"{cause.value}:{cause.effect}" == taint
+
+
+def test_a_value_that_differs_in_each_check_is_not_published_in_a_loop(faults):
+    values = set()
+    for number in range(50):
+        faults.update({GPU}, {GPU: Health("Unhealthy", "", "NoSchedule", number)}, number / 10)
+        values.add(faults.tainted()[GPU].value)
+    assert len(values) == 3
+
+
+def test_the_file_of_an_earlier_release_keeps_its_taint_until_another_fault(tmp_path):
+    (tmp_path / "health.json").write_text(
+        '{"version": 1, "faults": [{"pool": "node", "device": "gpu-0", "relapses": 0, '
+        '"effect": "NoSchedule", "value": "thermal"}]}'
+    )
+    faults = Faults(tmp_path / "health.json", 20.0)
+    assert faults.tainted()[GPU].value == "thermal"
+    history(faults, [BAD])
     assert faults.tainted() == {GPU: BAD}
-    history(faults, [worse, BAD])
-    assert faults.tainted() == {GPU: worse}
 
 
 def test_a_vanished_device_is_forgotten_after_an_hour_and_an_unreported_one_never(faults):
@@ -64,16 +96,3 @@ def test_a_vanished_device_is_forgotten_after_an_hour_and_an_unreported_one_neve
 def test_a_damaged_file_does_not_stop_the_checks(tmp_path, text):
     (tmp_path / "health.json").write_text(text)
     assert history(Faults(tmp_path / "health.json", 20.0), [GOOD, BAD]) == [False, True]
-
-
-@pytest.mark.parametrize(
-    ("fields", "named"),
-    [
-        (("ok",), "'ok'"),
-        (("Unhealthy", "", "Evict"), "'Evict'"),
-        (("Unhealthy", "", None, "a b"), "'a b'"),
-    ],
-)
-def test_a_wrong_value_is_named(fields, named):
-    with pytest.raises(InvalidValue, match=named):
-        Health(*fields)

@@ -1,12 +1,14 @@
 """What the pools of a driver with health checks offer, and what its log says."""
 
 import contextlib
+import enum
 import threading
 from unittest.mock import Mock
 
 import pytest
 from structlog.testing import capture_logs
 
+from dra_core.model.taints import Effect
 from dra_driver import api
 from dra_driver.health import monitor
 from dra_driver.health.faults import Faults
@@ -17,7 +19,7 @@ BAD = api.Health("Unhealthy", effect="NoSchedule")
 
 
 @contextlib.contextmanager
-def running(driver, folder):
+def running(driver, folder, report=None):
     health = monitor.HealthMonitor(
         "gpu.example.com",
         driver,
@@ -25,7 +27,7 @@ def running(driver, folder):
         interval=3600,
         prepared=list,
         pools_changed=Mock(),
-        report=Mock(),
+        report=report or Mock(),
         metrics=Metrics(),
     )
     thread = threading.Thread(target=health.run)
@@ -62,6 +64,48 @@ def test_a_fault_whose_code_is_no_text_taints_the_device(code, value, tmp_path):
 
 def test_a_fault_under_a_name_that_no_device_has_is_logged(tmp_path):
     driver = Mock(pools=lambda: POOLS, health=lambda: {"gpu0": BAD, ("node", "gpu-0"): BAD})
-    with capture_logs() as logs, running(driver, tmp_path) as health:
+    with capture_logs() as logs, running(driver, tmp_path, report := Mock()) as health:
         health.pools()
+    assert "device gpu0 is unhealthy, but no pool has that name" in str(report.call_args_list)
     assert [line["names"] for line in logs if "names" in line] == [["gpu0"]]
+
+
+class Mute:
+    def __str__(self):
+        raise RuntimeError
+
+
+State = enum.Enum("State", {"BAD": "Unhealthy"}, type=str)
+
+
+@pytest.mark.parametrize(
+    ("fields", "taint", "named"),
+    [
+        (("Unhealthy", "", "NoExecute", "XID 79: off"), "XID-79-off:NoExecute", "'XID 79: off'"),
+        (("Unhealthy", "", "NoSchedule", "x" * 999), f"{'x' * 63}:NoSchedule", "at most 63"),
+        (("Unhealthy", "", "NoSchedule", "\udcff"), "udcff:NoSchedule", "value"),
+        (("Unhealthy", "", "NoSchedule", Mute()), "Mute:NoSchedule", "value"),
+        (("Unhealthy", b"hot\xff\0", "NoSchedule", b"xid-79\0"), "xid-79:NoSchedule", ""),
+        (("Unhealthy", Mute(), Effect.NO_EXECUTE, 79), "79:NoExecute", "taken as"),
+        ((State.BAD, None, "NoExecute"), ":NoExecute", ""),
+        (("Unhealthy", "", "Evict"), ":NoSchedule", "effect 'Evict'"),
+        (("Unhealthy", "", ["NoExecute"]), ":NoSchedule", "effect"),
+        (("UNHEALTHY", "", "noexecute"), ":NoExecute", "state 'UNHEALTHY'"),
+        (("Broken", "", "NoExecute"), ":NoSchedule", "state 'Broken'"),
+        ((None,), "", "taken as 'Unknown'"),
+        (("Healthy", "", "Evict", "a b"), "", "effect 'Evict'"),
+        (None, "", "must return Health objects"),
+    ],
+)
+def test_a_mistake_is_reported_once_and_hides_no_fault(fields, taint, named, tmp_path):
+    def answer():
+        return {"gpu-0": api.Health(*fields) if fields else Mute(), "gpu-1": BAD}
+
+    devices = [api.Device("gpu-0"), api.Device("gpu-1"), api.Device("gpu-1", taints=None)]
+    driver, report = Mock(pools=lambda: [api.Pool("node", devices)], health=answer), Mock()
+    with running(driver, tmp_path, report) as health:
+        found = health.pools()[0].devices[:2]
+    taints = [" ".join(f"{t.value}:{t.effect}" for t in device.taints) for device in found]
+    assert taints == [taint, ":NoSchedule"]
+    notes = [call.args[1] for call in report.call_args_list if call.args[0] == "InvalidHealth"]
+    assert [named in note and "node/gpu-0" in note for note in notes] == [True] * bool(named)

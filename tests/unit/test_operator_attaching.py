@@ -7,11 +7,13 @@ from dataclasses import replace
 from datetime import datetime
 from typing import Any
 from unittest import mock
+from unittest.mock import Mock
 
 import pytest
 import structlog.testing
 
 from dra_core import times
+from dra_core.errors import ApiInvalid
 from dra_core.model.claims import DeviceStatus
 from dra_core.names import ClaimUID, DriverName
 from dra_operator.api import AttachmentOwner, AttachRequest, RetryLater
@@ -301,6 +303,13 @@ def test_a_condition_set_by_another_field_manager_is_not_overwritten() -> None:
     assert harness.server.status(uid, GPU, READY) == "Unknown"
     assert harness.server.status(uid, GPU, FAILED) == "True", "the claim does not wait forever"
     assert harness.fabric.items == []
+
+
+def test_conditions_that_are_refused_have_one_event() -> None:
+    harness, _ = with_claim(Limits(deadline=60.0))
+    harness.server.before_apply = Mock(side_effect=ApiInvalid("400: no"))
+    harness.run(50)
+    assert reasons(harness).count("DeviceConditionRefused") == 1
 
 
 def test_a_failed_device_without_a_failure_condition_is_not_ready() -> None:

@@ -59,6 +59,20 @@ def test_a_card_is_drained_repaired_tested_and_returned():
     assert not world.violations
 
 
+@pytest.mark.parametrize("stored", [False, True])
+def test_any_message_of_a_driver_is_safe_in_a_variable(stored):
+    world, text = World(1), "bus\0\x1b\nlost $(HOME) \U0001f525\0"
+    world.users[GPU] = text
+    while not world.phases():
+        world.run(1)
+    if stored:  # by an earlier release
+        world.status["repairs"][0]["fault"] = f"Unhealthy: {text}"
+        world.restart()
+    world.run(20)
+    variables = world.created[1]["spec"]["containers"][0]["env"]
+    assert {"name": "REPAIR_FAULT", "value": "Unhealthy: bus lost $$(HOME) \U0001f525"} in variables
+
+
 def test_it_stays_out_without_a_loop_while_the_taint_remains_or_the_slice_is_missing():
     world = World(1)
     world.fail(GPU)

@@ -9,7 +9,7 @@ from typing import ClassVar
 import pytest
 import structlog.testing
 
-from dra_core.errors import ApiConflict, ApiError, ApiNotFound, ApiUnavailable
+from dra_core.errors import ApiConflict, ApiError, ApiInvalid, ApiNotFound, ApiUnavailable
 from dra_core.model.objects import Condition, Metadata
 from dra_core.model.taints import DeviceTaint, DeviceTaintRule, DeviceTaintSelector, RuleSpec
 from dra_operator.cache.cluster import RulePreview
@@ -275,6 +275,13 @@ def test_errors_are_retried_except_conflicts() -> None:
     harness.errors = {}
     harness.run(10)
     assert [reason for _, _, reason in harness.conditions] == ["PodsPendingEviction"]
+
+
+def test_a_condition_that_is_refused_has_an_event() -> None:
+    harness = Harness()
+    harness.errors["apply"] = ApiInvalid("400: no")
+    harness.run(1)
+    assert [event[2:] for event in harness.events] == [("DeviceTaintRuleStatusRefused", "400: no")]
 
 
 def test_a_rule_that_is_gone_or_replaced_gets_no_condition() -> None:

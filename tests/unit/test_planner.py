@@ -456,6 +456,12 @@ class TestTaintTimes:
         cluster.at("10:31:00").converge((valued,))
         assert cluster.taints() == {"d1": {"t1": "10:31:00"}}
 
+    def test_another_fault_does_not_put_off_an_eviction(self, cluster: Cluster) -> None:
+        for time, value in (("10:00:00", "thermal"), ("10:05:00", "xid-79")):
+            taint = DeviceTaint("a.io/unhealthy", "NoExecute", value)
+            cluster.at(time).converge((replace(self.device, taints=(taint,)),))
+        assert cluster.taints() == {"d1": {"a.io/unhealthy": "10:00:00"}}
+
     def test_a_taint_that_is_added_again_has_a_new_time(self, cluster: Cluster) -> None:
         self.start(cluster)
         cluster.converge((tainted(self.device, t2="NoSchedule"),))

@@ -1,6 +1,9 @@
 """What the kubelet reports in a pod's status, and how users name a device, for any driver."""
 
 import json
+import re
+from pathlib import Path
+from unittest.mock import Mock
 
 import pytest
 
@@ -10,6 +13,8 @@ from dra_core.cluster.snapshot import ClusterSnapshot
 from dra_core.errors import InvalidValue
 from dra_core.model.claims import AllocationResult
 from dra_core.model.health import UnhealthyResource
+from dra_core.wire import reduced
+from dra_operator.cache.cluster import ClusterCache
 
 NVIDIA, V1 = "gpu.nvidia.com", "resource.k8s.io/v1"
 RESULTS = [
@@ -30,6 +35,10 @@ RESULTS = [
         ("", "k8s.gpu.nvidia.com/gpu=common", ["gpu-1", "gpu-11", "mig-gpu-1"]),
         ("nic", "vendor.example.com/any=thing", ["eth1"]),
         ("gpus/big", "other/kind=gpu-11", ["gpu-11"]),
+        ("nic", "gpu.nvidia.com/n/gpu-11", ["gpu-11"]),
+        ("nic", "k8s.gpu.nvidia.com/claim=8f3c-gpu-11", ["gpu-11"]),
+        ("nic", "other/kind=gpu-11", ["gpu-11"]),
+        ("nic", "dra.net/n/eth7", []),
     ],
 )
 def test_the_device_behind_a_resource_id(request_name, resource, devices):
@@ -77,6 +86,43 @@ def test_each_command_shows_it_and_does_not_guess(tmp_path, capsys, command):
     assert unsure
     assert all("one of the devices" in line or "or another device" in line for line in unsure)
     assert not lines("Failed", "gpu-1")
+
+
+@pytest.mark.parametrize(
+    ("listed", "blamed"),
+    [
+        ({"a": [f"{NVIDIA}/n/gpu-0", f"{NVIDIA}/n/gpu-1"]}, ["gpu-1"]),
+        ({"a": ["a.io/gpu=x-gpu-0", "a.io/gpu=x-gpu-1"]}, ["gpu-1"]),
+        ({"b": ["a.io/gpu=second"]}, ["gpu-1"]),
+        ({"a": ["a.io/gpu=first", "a.io/gpu=second"]}, []),
+        ({"a": ["a.io/gpu=common"], "b": ["a.io/gpu=common"]}, []),
+    ],
+)
+def test_a_kubelet_may_list_all_devices_under_each_request(tmp_path, capsys, listed, blamed):
+    """The last device in each list is Unhealthy."""
+    path = Path(dump(tmp_path, "Running", "gpu-0", "gpu-1"))
+    _, claim, pod = (content := json.loads(path.read_text()))["items"]
+    for result, name in zip(claim["status"]["allocation"]["devices"]["results"], "ab", strict=True):
+        result["request"] = name
+    pod["status"]["containerStatuses"][0]["allocatedResourcesStatus"] = [
+        {
+            "name": f"claim:gpu/{request}",
+            "resources": [
+                {"resourceID": i, "health": "Unhealthy" if i == ids[-1] else "Healthy"} for i in ids
+            ],
+        }
+        for request, ids in listed.items()
+    ]
+    path.write_text(json.dumps(content))
+    app.main(["doctor", "-f", str(path)])
+    assert re.findall(r"device \S+/(gpu-\d): is used", capsys.readouterr().out) == blamed
+    cache = ClusterCache(Mock())
+    owner = {"apiVersion": "v1", "kind": "Pod", "name": "train", "uid": "u", "controller": True}
+    claim["metadata"] |= {"uid": "c", "namespace": "d", "ownerReferences": [owner]}
+    pod["metadata"] |= {"namespace": "d"}
+    cache.update(reduced.claim(claim))
+    cache.update(reduced.pod(pod))
+    assert [device.device for device in cache.unhealthy_devices()] == blamed
 
 
 def device(name, counters="", **attributes):

@@ -15,7 +15,7 @@ dra-driver:
   DeviceUnhealthy:
     type: Warning
     object: Node
-    meaning: The driver's `health()` has begun to report a device as [unhealthy](../health.md).
+    meaning: The driver's `health()` has begun to report a device as [unhealthy](../health.md), or reports another fault of it.
   DevicesRejected:
     type: Warning
     object: Node
@@ -36,6 +36,10 @@ dra-driver:
     type: Warning
     object: Node
     meaning: The API server dropped fields of no known feature.
+  InvalidHealth:
+    type: Warning
+    object: Node
+    meaning: The driver's `health()` returns something that is [not valid](../health.md#mistakes-in-a-report). The fault keeps its effect.
   InvalidPool:
     type: Warning
     object: Node
@@ -79,6 +83,10 @@ dra-operator:
     type: Warning
     object: ResourceClaim
     meaning: Another field manager has set a binding condition of the operator.
+  DeviceConditionRefused:
+    type: Warning
+    object: ResourceClaim
+    meaning: The API server refuses the binding conditions of a device as invalid.
   DeviceDetached:
     type: Normal
     object: ResourceClaim
@@ -155,6 +163,10 @@ dra-operator:
     type: Warning
     object: DeviceTaintRule
     meaning: The rule has a field that the operator does not support. It evicts no pod.
+  DeviceTaintRuleStatusRefused:
+    type: Warning
+    object: DeviceTaintRule
+    meaning: The API server refuses the condition in the status of the rule. Evictions go on.
   DeviceTainted:
     type: Normal
     object: ResourceClaim

@@ -19,7 +19,7 @@ from datetime import UTC, datetime
 from typing import Final
 
 from dra_core import times
-from dra_core.errors import InvalidValue
+from dra_core.errors import InvalidValue, printable
 from dra_core.model.claims import AllocationResult, Claim, ClaimReference, DeviceStatus
 from dra_core.model.devices import DeviceId
 from dra_core.model.objects import Condition
@@ -173,6 +173,11 @@ class StatusReport:
     message: str = ""
 
 
+def valid_reason(reason: object) -> str:
+    text = printable(reason, _REASON_MAX)
+    return text if _REASON.fullmatch(text) else "Unspecified"
+
+
 def status_entries(
     target: AttachTarget, report: StatusReport, devices: Sequence[DeviceStatus], now: datetime
 ) -> tuple[DeviceStatus, ...]:
@@ -186,7 +191,6 @@ def status_entries(
     statuses = dict.fromkeys(target.binding_conditions, ready)
     if report.state is ReportedState.FAILED and target.failure_conditions:
         statuses = {target.failure_conditions[0]: "True"}
-    reason = report.reason if _REASON.fullmatch(report.reason) else "Unspecified"
     entries = []
     for share in target.shares:
         before = _conditions(target.device, share, devices)
@@ -194,8 +198,8 @@ def status_entries(
             Condition(
                 type=name,
                 status=status,
-                reason=reason[:_REASON_MAX],
-                message=report.message[:_MESSAGE_MAX],
+                reason=valid_reason(report.reason),
+                message=printable(report.message, _MESSAGE_MAX),
                 last_transition_time=transition_time(before.get(name), status, now),
             )
             for name, status in statuses.items()
@@ -251,6 +255,8 @@ def condition_update(
         )
     now = now.astimezone(UTC).replace(microsecond=0)
     devices = claim.status.devices if claim.status else ()
+    reason, message = valid_reason(condition.reason), printable(condition.message, _MESSAGE_MAX)
+    condition = replace(condition, reason=reason, message=message)
     entries, unchanged = [], True
     for share in dict.fromkeys(r.share_id for r in results):
         before = _conditions(device, share, devices).get(condition.type)

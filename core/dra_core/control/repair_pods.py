@@ -10,7 +10,7 @@ from typing import Any, Final
 from dra_core.allocation.allocator.devices import PublishedDevice
 from dra_core.control import maintenance
 from dra_core.control.repair import LABEL, Job, Repair
-from dra_core.errors import InvalidValue
+from dra_core.errors import InvalidValue, printable
 from dra_core.model.devices import AttributeValue, RawAttribute, Version
 from dra_core.wire import JSON
 
@@ -33,7 +33,7 @@ def pod(
         "DEVICE": repair.device.device,
         "DEVICES": " ".join(repair.devices),
         "NODE": repair.node,
-        "FAULT": repair.fault,
+        "FAULT": " ".join(printable(repair.fault).split()),
         "ATTEMPT": str(repair.attempt),
         "ATTRIBUTES": json.dumps({name: _plain(value) for name, value in attributes.items()}),
     }

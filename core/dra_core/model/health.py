@@ -3,11 +3,11 @@
 from __future__ import annotations
 
 import re
-from collections.abc import Iterable
+from collections.abc import Sequence
 from dataclasses import dataclass
 from typing import Final, Literal
 
-from dra_core.errors import InvalidValue
+from dra_core.errors import printable
 from dra_core.model.claims import AllocationResult
 from dra_core.model.devices import DeviceId
 
@@ -16,7 +16,8 @@ UNHEALTHY: Final = "Unhealthy"
 UNKNOWN: Final = "Unknown"
 #: From the weakest to the strongest.
 EFFECTS: Final = ("None", "NoSchedule", "NoExecute")
-_TAINT_VALUE: Final = re.compile(r"([A-Za-z0-9]([-A-Za-z0-9_.]{0,61}[A-Za-z0-9])?)?")
+#: The taint of an unhealthy device has the key ``<driver>/unhealthy``.
+TAINT_NAME: Final = "unhealthy"
 
 
 @dataclass(frozen=True, slots=True)
@@ -25,7 +26,8 @@ class Health:
 
     An unhealthy device with an ``effect`` gets the taint ``<driver>/unhealthy``, until it has been
     healthy for a while. ``value`` is the value of that taint: a code for the fault, such as
-    ``xid-79``, by which a DeviceRepairPolicy can select. Raises InvalidValue.
+    ``xid-79``, by which a DeviceRepairPolicy can select. The framework corrects and reports a
+    field that is not valid, so that the fault keeps its effect.
     """
 
     state: Literal["Healthy", "Unhealthy", "Unknown"]
@@ -34,48 +36,38 @@ class Health:
     value: str = ""
 
     def __post_init__(self) -> None:
-        if self.state not in (HEALTHY, UNHEALTHY, UNKNOWN):
-            raise InvalidValue(
-                f"health {self.state!r} is not valid; use 'Healthy', 'Unhealthy' or 'Unknown'"
-            )
-        if self.effect is not None and self.effect not in EFFECTS:
-            raise InvalidValue(
-                f"effect {self.effect!r} is not valid; use 'NoSchedule', 'NoExecute' or 'None'"
-            )
-        # Libraries give codes as numbers. An error here would leave the failed device in service.
-        code: object = self.value
-        object.__setattr__(self, "value", "" if code is None else str(code))
-        if not _TAINT_VALUE.fullmatch(self.value):
-            raise InvalidValue(
-                f"taint value {self.value!r} is not valid; use at most 63 letters, digits, '-', "
-                "'_' and '.', with a letter or digit at both ends"
-            )
+        # Libraries give codes as numbers or bytes. An error here would hide all faults of the node.
+        object.__setattr__(self, "value", printable(self.value))
 
 
 @dataclass(frozen=True, slots=True)
 class UnhealthyResource:
     """An item of ``allocatedResourcesStatus`` in a pod that is Unhealthy.
 
-    ``claim`` is the name of a ResourceClaim; ``request`` is "" for all its requests.
+    ``claim`` is the name of a ResourceClaim; ``request`` is "" for all its requests. ``listed`` is
+    the number of devices, healthy or not, that the kubelet lists under that request.
     """
 
     claim: str
     request: str
     resource_id: str
     message: str
+    listed: int = 1
 
-    def candidates(self, results: Iterable[AllocationResult]) -> list[DeviceId]:
+    def candidates(self, results: Sequence[AllocationResult]) -> list[DeviceId]:
         """Returns the devices of the claim that this can be about. Only one of them is.
 
         The kubelet names a device by its first CDI device, which the driver can name as it likes,
-        and by driver, pool and device only if it has none.
+        and by driver, pool and device only if it has none. The request counts last: a kubelet may
+        list all devices of the claim under each request.
         """
-        request = self.request.partition("/")[0]
-        devices = sorted({r.device_id for r in results if request in ("", r.main_request)})
-        if exact := [device for device in devices if str(device) == self.resource_id]:
-            return exact
-        kind, _, name = self.resource_id.partition("=")
+        devices = sorted({result.device_id for result in results})
+        kind, is_cdi, name = self.resource_id.partition("=")
+        if not is_cdi and any(kind.startswith(f"{device.driver}/") for device in devices):
+            return [device for device in devices if str(device) == kind]
         devices = [d for d in devices if kind.split("/")[0].endswith(d.driver)] or devices
         named = [d for d in devices if re.search(f"(^|[-_.:]){re.escape(d.device)}$", name)]
         longest = max((len(d.device) for d in named), default=0)
-        return [d for d in named if len(d.device) == longest] or devices
+        devices = [d for d in named if len(d.device) == longest] or devices
+        own = [r.device_id for r in results if r.main_request == self.request.partition("/")[0]]
+        return [d for d in devices if d in own and self.listed <= len(own)] or devices

@@ -39,9 +39,11 @@ def _repaired(taint: DeviceTaint, driver: DriverName) -> DeviceTaint:
     key, value = str(taint.key), "" if given is None else str(given)
     if names.label_key(key, _NO_PATH):
         key = f"{driver.lower()}/{_label(key.rpartition('/')[2]) or 'taint'}"
-    return replace(
-        taint, key=key, value=_label(value) if names.label_value(value, _NO_PATH) else value
-    )
+    return replace(taint, key=key, value=valid_value(value))
+
+
+def valid_value(value: str) -> str:
+    return _label(value) if names.label_value(value, _NO_PATH) else value
 
 
 def _label(text: str) -> str:

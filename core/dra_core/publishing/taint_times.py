@@ -12,6 +12,7 @@ from dataclasses import replace
 from datetime import UTC, datetime
 
 from dra_core.model.devices import Device
+from dra_core.model.health import TAINT_NAME
 from dra_core.model.taints import DeviceTaint
 from dra_core.names import DeviceName
 
@@ -53,4 +54,6 @@ def _with_time(device: Device, taint: DeviceTaint, known: Times) -> DeviceTaint:
 
 
 def _identity(device: Device, taint: DeviceTaint) -> tuple[DeviceName, str, str, str]:
-    return device.name, taint.key, taint.value, taint.effect
+    # The value of a health taint follows the fault, which must not put off an eviction.
+    is_timed = taint.effect == "NoExecute" and taint.key.endswith(f"/{TAINT_NAME}")
+    return device.name, taint.key, "" if is_timed else taint.value, taint.effect

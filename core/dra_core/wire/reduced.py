@@ -8,6 +8,7 @@ from __future__ import annotations
 
 import sys
 from collections.abc import Mapping
+from dataclasses import replace
 from datetime import datetime
 from typing import Any, Final
 
@@ -203,11 +204,12 @@ def unhealthy(data: Mapping[str, Any]) -> tuple[UnhealthyResource, ...]:
     """Returns what the kubelet reports as Unhealthy among the claimed devices of a pod."""
     status = _object(data.get("status"), "status")
     found = [
-        (_text(item, "name").removeprefix("claim:").partition("/"), resource)
+        (_text(item, "name").removeprefix("claim:").partition("/"), resource, len(resources))
         for part in ("initContainerStatuses", "containerStatuses")
         for container in _list(status.get(part), f"status.{part}")
         for item in _list(container.get("allocatedResourcesStatus"), "allocatedResourcesStatus")
-        for resource in _list(item.get("resources"), "allocatedResourcesStatus.resources")
+        for resources in [_list(item.get("resources"), "allocatedResourcesStatus.resources")]
+        for resource in resources
         if resource.get("health") == UNHEALTHY and _text(item, "name").startswith("claim:")
     ]
     if not found or has_ended(data):
@@ -215,12 +217,15 @@ def unhealthy(data: Mapping[str, Any]) -> tuple[UnhealthyResource, ...]:
     given = _list(_object(data.get("spec"), "spec").get("resourceClaims"), "spec.resourceClaims")
     given = [*given, *_list(status.get("resourceClaimStatuses"), "status.resourceClaimStatuses")]
     claims = {_text(c, "name"): n for c in given if (n := _text(c, "resourceClaimName"))}
-    reports = (
-        UnhealthyResource(claims[name], request, _text(item, "resourceID"), _text(item, "message"))
-        for (name, _, request), item in found
-        if name in claims
-    )
-    return tuple(dict.fromkeys(reports))
+    reports: dict[tuple[str, str], UnhealthyResource] = {}
+    for (name, _, request), item, count in found:
+        if name in claims:
+            key = claims[name], _text(item, "resourceID")
+            report = UnhealthyResource(key[0], request, key[1], _text(item, "message"), count)
+            if key in reports and reports[key].request != request:  # so requests tell nothing
+                report = replace(report, request="")
+            reports[key] = report
+    return tuple(reports.values())
 
 
 def _disrupted(status: JSON) -> bool:

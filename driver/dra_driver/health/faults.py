@@ -7,8 +7,9 @@ the recovery time. That time doubles with each fault that follows within an hour
 from __future__ import annotations
 
 import json
+import math
 from collections.abc import Collection, Mapping
-from dataclasses import dataclass
+from dataclasses import dataclass, replace
 from pathlib import Path
 from typing import Final
 
@@ -16,6 +17,7 @@ import structlog
 
 from dra_core.errors import DraError, StorageError
 from dra_core.model.health import EFFECTS, HEALTHY, UNHEALTHY, Health
+from dra_driver.health.corrections import corrected
 from dra_driver.linux import files
 
 _log = structlog.get_logger(__name__)
@@ -24,6 +26,9 @@ _VERSION: Final = 1
 #: Seconds for which a recovered or vanished device is remembered.
 _MEMORY: Final = 3600.0
 _DOUBLINGS_MAX: Final = 6
+#: Seconds between two changes of a taint's value. A new slice leads to a new check, so a value that
+#: differs in each check would be published in a loop.
+_VALUE_PAUSE: Final = 3.0
 
 #: Pool and device.
 Key = tuple[str, str]
@@ -37,6 +42,7 @@ class _Fault:
     #: When the device was last tainted and published. Times are monotonic, and not stored.
     seen_at: float | None = None
     healthy_since: float | None = None
+    value_changed_at: float = -math.inf
 
 
 class Faults:
@@ -55,7 +61,7 @@ class Faults:
         """``devices`` are all that the driver has. One without a report keeps its taint."""
         for key, health in reports.items():
             if health.state == UNHEALTHY and health.effect:
-                self._fail(key, health)
+                self._fail(key, health, now)
         for key, fault in list(self._faults.items()):
             if fault.seen_at is None or (fault.cause and key in devices):
                 fault.seen_at = now
@@ -77,15 +83,21 @@ class Faults:
         for fault in self._faults.values():
             fault.healthy_since = None
 
-    def _fail(self, key: Key, health: Health) -> None:
-        """A taint changes only for a stronger one: a change restarts ``tolerationSeconds``."""
+    def _fail(self, key: Key, health: Health, now: float) -> None:
+        """The value is that of the current fault. The effect never gets weaker."""
         fault = self._faults.setdefault(key, _Fault(None, relapses=-1))
         if fault.cause is None:
             fault.relapses += 1
         elif EFFECTS.index(str(health.effect)) <= EFFECTS.index(str(fault.cause.effect)):
-            return
+            is_remark = health.effect == "None" != fault.cause.effect
+            is_early = now < fault.value_changed_at + _VALUE_PAUSE
+            if is_remark or is_early or health.value == fault.cause.value:
+                return
+            health, fault.value_changed_at = replace(health, effect=fault.cause.effect), now
         fault.cause = health
-        _log.warning("device tainted", pool=key[0], device=key[1], effect=health.effect)
+        _log.warning(
+            "device tainted", pool=key[0], device=key[1], effect=health.effect, value=health.value
+        )
 
     def _content(self) -> bytes:
         faults = [
@@ -113,7 +125,7 @@ class Faults:
                 raise ValueError(f"unknown file version {content['version']!r}")  # noqa: TRY301
             return {
                 (str(item["pool"]), str(item["device"])): _Fault(
-                    Health(UNHEALTHY, "", item["effect"], item["value"])
+                    corrected(Health(UNHEALTHY, "", item["effect"], item["value"]))[0]
                     if item.get("effect")
                     else None,
                     int(item["relapses"]),

@@ -6,20 +6,21 @@ import asyncio
 import contextlib
 import threading
 import time
-from collections.abc import AsyncIterator, Callable, Iterable, Mapping, Sequence
+from collections.abc import AsyncIterator, Callable, Collection, Iterable, Mapping, Sequence
 from dataclasses import replace
 from functools import partial
 from typing import Any, Final
 
 import structlog
 
-from dra_core.errors import DraError, InvalidValue
+from dra_core.errors import DraError, InvalidValue, listed, printable
 from dra_core.model.devices import Device, DeviceId
-from dra_core.model.health import HEALTHY, UNHEALTHY, UNKNOWN, Health
+from dra_core.model.health import HEALTHY, TAINT_NAME, UNHEALTHY, UNKNOWN, Health
 from dra_core.model.slices import Pool
 from dra_core.model.taints import DeviceTaint
 from dra_core.names import DeviceName, DriverName
 from dra_core.publishing import forms
+from dra_driver.health.corrections import corrected
 from dra_driver.health.faults import Faults, Key
 from dra_driver.interfaces import HealthSource
 from dra_driver.process.metrics import Metrics
@@ -53,7 +54,7 @@ class HealthMonitor:
         report: Callable[[str, str], None],
         metrics: Metrics,
     ) -> None:
-        self._taint_key = f"{name.lower()}/unhealthy"
+        self._taint_key = f"{name.lower()}/{TAINT_NAME}"
         self._driver = driver
         self._faults = faults
         self._interval = interval
@@ -74,6 +75,8 @@ class HealthMonitor:
         self._began: float | None = None
         self._error = ""
         self._strays: list[str] = []
+        #: The devices for which the last answer had a mistake.
+        self._mistaken: set[Key] = set()
 
     def pools(self) -> Sequence[Pool]:
         """Returns the driver's pools with taints. Not even the first ones offer a broken device."""
@@ -90,11 +93,12 @@ class HealthMonitor:
 
     def _with_taints(self, pool: Pool, tainted: Mapping[Key, Health]) -> Pool:
         def changed(device: Device) -> Device:
-            cause = tainted.get((pool.name, device.name))
-            if cause is None or any(taint.key == self._taint_key for taint in device.taints):
-                return device
-            taint = DeviceTaint(self._taint_key, str(cause.effect), cause.value)
-            return replace(device, taints=(*device.taints, taint))
+            with contextlib.suppress(AttributeError, TypeError):  # the publisher rejects it
+                cause = tainted.get((pool.name, device.name))
+                if cause and all(taint.key != self._taint_key for taint in device.taints):
+                    taint = DeviceTaint(self._taint_key, str(cause.effect), cause.value)
+                    return replace(device, taints=(*device.taints, taint))
+            return device
 
         if not tainted or tainted.keys().isdisjoint(_keys([pool])):
             return pool
@@ -157,11 +161,13 @@ class HealthMonitor:
         if now > began + self._patience:
             self._faults.interrupt()
         self._faults.update(set(_keys(self._pools)), states, now)
-        if (tainted := self._faults.tainted()) != self._tainted:
+        tainted = self._faults.tainted()
+        new_faults = {key for key, cause in tainted.items() if cause != self._tainted.get(key)}
+        if tainted != self._tainted:
             self._tainted = tainted
             self._pools_changed()
-        if states != self._states or now > began + self._patience:
-            self._announce(states)
+        if new_faults or states != self._states or now > began + self._patience:
+            self._announce(states, new_faults)
             self._states = states
             self._notify()
 
@@ -171,7 +177,7 @@ class HealthMonitor:
         # A vendor's code must not end the checks, neither by SystemExit nor by CancelledError.
         except BaseException as error:  # noqa: BLE001
             known = isinstance(error, DraError)
-            text = str(error) if known else f"{type(error).__name__}, see the driver's log"
+            text = printable(error) if known else f"{type(error).__name__}, see the driver's log"
             if text != self._error:
                 _log.error("health check failed", error=text, exc_info=not known)
             self._error = text
@@ -185,31 +191,45 @@ class HealthMonitor:
             raise InvalidValue(
                 f"health() must return a dict of device names and Health, not {answer!r:.40}"
             )
-        given, discovered = dict(answer), self._discovered
-        strays = {k for k, h in given.items() if isinstance(h, Health) and h.state == UNHEALTHY}
+        given = {key: corrected(item) for key, item in dict(answer).items() if item is not None}
+        discovered = self._discovered
+        strays = {key for key, (health, _) in given.items() if health.state == UNHEALTHY}
+        mistakes: dict[Key, str] = {}
 
         def find(pool: str, name: str) -> Health | None:
             strays.difference_update(((pool, name), name))
-            found = given.get((pool, name), given.get(name))
-            if found is None or isinstance(found, Health):
-                return found
-            return Health(UNKNOWN, f"health() must return Health objects, not {found!r:.40}")
+            health, mistake = given.get((pool, name)) or given.get(name) or (None, "")
+            if mistake:
+                mistakes[pool, name] = mistake
+            return health
 
         states = {key: find(*key) for key in self._keys()}
         for pool in filter(lambda pool: isinstance(pool, Pool), self._pools):
             others = [DeviceName(n) for (p, n), h in states.items() if p == pool.name and not h]
             for name, origin in forms.origins(pool, others).items():
                 states[pool.name, name] = find(pool.name, origin.device.name)
-        if discovered and (names := sorted(map(str, strays))) != self._strays:
+        if discovered and (names := sorted(map(printable, strays))) != self._strays:
             self._strays = names
             if names:
                 _log.warning("unhealthy devices are in no pool, and ignored", names=names[:10])
+            if untainted := sorted(printable(key) for key in strays if given[key][0].effect):
+                note = f"device {listed(untainted)} is unhealthy, but no pool has that name"
+                self._report("DeviceUnhealthy", f"{note}, so nothing is tainted")
+        self._report_mistakes(mistakes)
         return {key: health or _NOT_REPORTED for key, health in states.items()}
 
-    def _announce(self, states: Mapping[Key, Health]) -> None:
+    def _report_mistakes(self, mistakes: Mapping[Key, str]) -> None:
+        new = [f"{'/'.join(key)}: {t}" for key, t in mistakes.items() if key not in self._mistaken]
+        self._mistaken = set(mistakes)
+        if new:
+            _log.error("health not valid", errors=new[:10])
+            self._report("InvalidHealth", f"health() has a mistake for device {listed(new, 1)}")
+
+    def _announce(self, states: Mapping[Key, Health], new_faults: Collection[Key]) -> None:
         for (pool, device), health in states.items():
             before = self._states.get((pool, device))
-            if health.state == UNHEALTHY and (before is None or before.state != UNHEALTHY):
+            is_new = before is None or before.state != UNHEALTHY or (pool, device) in new_faults
+            if health.state == UNHEALTHY and is_new:
                 _log.warning("device unhealthy", pool=pool, device=device, reason=health.message)
                 note = f"device {pool}/{device} is unhealthy: {health.message or 'no reason given'}"
                 self._report("DeviceUnhealthy", note)

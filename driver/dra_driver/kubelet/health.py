@@ -6,6 +6,7 @@ import time
 from collections.abc import AsyncIterator, Callable, Mapping
 from typing import Any, Final
 
+from dra_core.errors import printable
 from dra_core.model.health import Health
 from dra_driver.kubelet.unix_server import Register
 from dra_protos import (
@@ -37,15 +38,11 @@ class _Service:
 
     def _device(self, pool: str, name: str, health: Health) -> Any:
         return self._messages.DeviceHealth(
-            device={"pool_name": _text(pool), "device_name": _text(name)},
+            device={"pool_name": printable(pool), "device_name": printable(name)},
             health=health.state.upper(),
             last_updated_time=int(time.time()),
-            message=_text(health.message),
+            message=printable(health.message, _MESSAGE_MAX),
         )
-
-
-def _text(text: object) -> str:
-    return str(text).encode(errors="backslashreplace")[:_MESSAGE_MAX].decode(errors="ignore")
 
 
 def health_services(watch: Watch) -> list[Register]:

@@ -13,6 +13,7 @@ import grpc
 import grpc.aio
 import structlog
 
+from dra_core.errors import printable
 from dra_core.model.claims import ClaimReference
 from dra_core.names import ClaimUID, DriverName
 from dra_driver.claims.preparer import PreparedDevice, Preparer
@@ -27,6 +28,9 @@ from dra_protos import (
 )
 
 _log = structlog.get_logger(__name__)
+
+#: Bytes of the error of a claim. The kubelet refuses an answer of over 4 MB, for all its claims.
+_ERROR_MAX: Final = 16384
 
 Context = grpc.aio.ServicerContext[Any, Any]
 
@@ -91,7 +95,7 @@ class DraPlugin:
         response = self._messages.NodePrepareResourcesResponse()
         for uid, result in results.items():
             answer = response.claims[uid]
-            answer.error = _to_utf8(result.error)
+            answer.error = printable(result.error, _ERROR_MAX)
             answer.devices.extend(self._device(device) for device in result.value or ())
         return response
 
@@ -100,7 +104,7 @@ class DraPlugin:
             results = await self._preparer.unprepare(_references(request), timeout, is_active)
         response = self._messages.NodeUnprepareResourcesResponse()
         for uid, result in results.items():
-            response.claims[uid].error = _to_utf8(result.error)
+            response.claims[uid].error = printable(result.error, _ERROR_MAX)
         return response
 
     def _device(self, prepared: PreparedDevice) -> Any:
@@ -131,11 +135,6 @@ def dra_services(preparer: Preparer) -> list[Register]:
         lambda server: dra_v1_pb2_grpc.add_DRAPluginServicer_to_server(v1, server),
         lambda server: dra_v1beta1_pb2_grpc.add_DRAPluginServicer_to_server(v1beta1, server),
     ]
-
-
-def _to_utf8(text: str) -> str:
-    """Make ``text`` valid UTF-8 for gRPC. File names in error messages can contain any bytes."""
-    return text.encode(errors="backslashreplace").decode()
 
 
 def check_service(path: Path, timeout: float = 2.0) -> str:

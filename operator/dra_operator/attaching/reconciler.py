@@ -16,7 +16,7 @@ import structlog
 
 from dra_core.control import binding
 from dra_core.control.binding import Action, AttachTarget, ReportedState, StatusReport
-from dra_core.errors import ApiError, ApiForbidden, DraError
+from dra_core.errors import ApiError, ApiForbidden, ApiInvalid, DraError, printable
 from dra_core.names import DriverName
 from dra_operator.api import Attacher, AttachFailed
 from dra_operator.attaching.condition_writer import ClaimChanged, ConditionWriter
@@ -208,7 +208,7 @@ class Reconciler:
         return pause
 
     def _record_failure(self, record: AttachmentRecord, failure: StatusReport) -> None:
-        driver, reason = record.device.driver, failure.reason
+        driver, reason = record.device.driver, printable(failure.reason)
         self._metrics.attachments_finished_total.labels(driver=driver, result=reason).inc()
         _log.warning(
             "failed to attach device", **_fields(record), reason=reason, error=failure.message
@@ -277,7 +277,10 @@ class Reconciler:
 
     def _log_api_error(self, record: AttachmentRecord, error: ApiError) -> None:
         driver = record.device.driver
-        if not isinstance(error, ApiForbidden):
+        if isinstance(error, ApiInvalid):
+            note = f"cannot write the conditions of {record.device}: {error}"
+            self._warn_once(record, "DeviceConditionRefused", note)
+        elif not isinstance(error, ApiForbidden):
             _log.info("API request failed, will retry", **_fields(record), error=str(error))
         elif driver not in self._forbidden:
             self._forbidden.add(driver)
@@ -293,7 +296,7 @@ class Reconciler:
         if reason not in record.reported_reasons:
             record.reported_reasons.add(reason)
             _log.warning(
-                "attachment lost, or binding condition owned by another field manager",
+                "attachment lost, or binding condition not written",
                 **_fields(record),
                 reason=reason,
                 note=note,

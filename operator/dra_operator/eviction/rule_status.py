@@ -149,6 +149,9 @@ class RuleStatusWriter:
             self._skip(rule, str(error))
         except DraError as error:
             _log.warning("failed to update rule status", rule=rule.metadata.name, error=str(error))
+            if not error.retryable:
+                source = TaintSource("DeviceTaintRule", rule.metadata.name, uid)
+                self._events.record(source, "Warning", "DeviceTaintRuleStatusRefused", str(error))
             progress = None
         except Exception:  # noqa: BLE001 - rules can contain anything
             _log.exception("failed to update rule status", rule=rule.metadata.name)

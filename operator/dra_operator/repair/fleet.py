@@ -11,7 +11,7 @@ from dra_core import times
 from dra_core.allocation.allocator.devices import PublishedDevice
 from dra_core.cel import CelError, compile_selector
 from dra_core.control.repair import Spec
-from dra_core.errors import InvalidValue
+from dra_core.errors import InvalidValue, printable
 from dra_core.model.devices import DeviceId
 from dra_core.pools import hardware
 from dra_operator.cache.cluster import ClusterCache, Pool
@@ -145,5 +145,5 @@ class Fleet:
         known = self._unhealthy_since
         self._unhealthy_since = {device: known.get(device, now) for device in unhealthy}
         for device, message in unhealthy.items():
-            text = f"Unhealthy: {message[:_MESSAGE_MAX]}" if message else "Unhealthy"
+            text = f"Unhealthy: {printable(message)[:_MESSAGE_MAX]}" if message else "Unhealthy"
             yield self._unhealthy_since[device], device, text, True

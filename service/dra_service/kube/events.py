@@ -8,6 +8,7 @@ from dataclasses import dataclass
 from typing import Final
 from urllib.parse import quote
 
+from dra_core.errors import printable
 from dra_service.kube.client import JSON, ApiClient
 
 #: Limits of the API: bytes of ``note``, characters of ``reportingInstance`` and ``generateName``.
@@ -53,5 +54,5 @@ def micro_time() -> str:
 
 
 def truncate(text: str) -> str:
-    """Shorten a text to 1024 bytes, for the note of an Event or the message of a condition."""
-    return text.encode()[:_NOTE].decode(errors="ignore")
+    """Makes a text fit for the note of an Event or the message of a condition: 1024 bytes."""
+    return printable(text, _NOTE)

@@ -39,7 +39,7 @@ class World:
         self.published = True
         #: The value of the driver's taint, and when it was added.
         self.tainted = {}
-        #: Devices with a workload, and whether its status says Unhealthy.
+        #: Devices with a workload, and whether its status says Unhealthy, or with which message.
         self.users = {}
         self.policy = {
             "metadata": {"name": "p", "uid": "p", "generation": 1, "resourceVersion": "1"},
@@ -307,6 +307,7 @@ def _workload(device, *, unhealthy):
     reserved = [{"resource": "pods", "name": device, "uid": device}]
     status = {"allocation": {"devices": {"results": [result]}}, "reservedFor": reserved}
     health = {"resourceID": "a/b=c", "health": "Unhealthy" if unhealthy else "Healthy"}
+    health |= {"message": unhealthy} if isinstance(unhealthy, str) else {}
     container = {"allocatedResourcesStatus": [{"name": "claim:gpu", "resources": [health]}]}
     spec = {"nodeName": "node", "resourceClaims": [{"name": "gpu", "resourceClaimName": device}]}
     claim = {"apiVersion": V1, "kind": "ResourceClaim", "metadata": metadata, "status": status}
