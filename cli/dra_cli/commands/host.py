@@ -10,13 +10,12 @@ import click
 import yaml
 
 from dra_cli import terminal
-from dra_cli.inputs import options
+from dra_cli.inputs import device_plugins, options
 from dra_core.errors import InvalidValue
 from dra_core.names import check_dns_subdomain
 from dra_driver.profiles.host import (
     HostProfile,
     containers,
-    convert,
     devices,
     history,
     offers,
@@ -144,7 +143,7 @@ def convert_file(*, file: IO[str], dev: Path | None) -> int:
     Exit status: 1 if something was left out, 2 if the file has no such configuration.
     """
     try:
-        result = convert.convert(file.read(), dev)
+        result = device_plugins.convert(file.read(), dev)
     except UnicodeError as error:
         raise InvalidValue(f"cannot read {file.name}: {error}") from error
     terminal.text(result.text())

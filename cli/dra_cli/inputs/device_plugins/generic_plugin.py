@@ -7,8 +7,8 @@ import shlex
 from collections.abc import Iterator, Sequence
 from typing import Any, Final
 
+from dra_cli.inputs.device_plugins.result import Result, hexadecimal, lowered, parsed
 from dra_driver.profiles.host import fields, generic, sets
-from dra_driver.profiles.host.convert.result import Result, hexadecimal, lowered, parsed
 
 #: The default before version 0.2.0.
 _OLD_DOMAIN: Final = "squat.ai"

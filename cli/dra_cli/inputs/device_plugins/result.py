@@ -9,7 +9,7 @@ from typing import Any
 
 import yaml
 
-from dra_driver import api
+from dra_core.errors import InvalidValue
 from dra_driver.profiles.host import sets, yaml_text
 
 
@@ -67,7 +67,7 @@ class Result:
     def is_valid(self, subject: str, content: dict[str, Any]) -> bool:
         try:
             problems = list(sets.parse(json.dumps(content, default=str)).problems.values())
-        except api.InvalidValue as error:
+        except InvalidValue as error:
             problems = [str(error)]
         for problem in problems:
             self.leave_out(subject, problem)
@@ -93,7 +93,7 @@ def parsed(value: object) -> object:
     """Returns what YAML text stands for; other values and invalid text are unchanged."""
     try:
         return yaml_text.load(value) if isinstance(value, str) else value
-    except api.InvalidValue:
+    except InvalidValue:
         return value
 
 

@@ -6,7 +6,7 @@ import re
 from collections.abc import Iterator, Sequence
 from typing import Any
 
-from dra_driver.profiles.host.convert.result import Result, hexadecimal, lowered
+from dra_cli.inputs.device_plugins.result import Result, hexadecimal, lowered
 
 
 def convert(mappings: Sequence[dict[str, Any]], result: Result) -> None:

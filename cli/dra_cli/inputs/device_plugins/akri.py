@@ -9,7 +9,7 @@ import re
 from collections.abc import Iterator, Sequence
 from typing import Any, Final
 
-from dra_driver.profiles.host.convert.result import Result, hexadecimal, lowered, parsed
+from dra_cli.inputs.device_plugins.result import Result, hexadecimal, lowered, parsed
 from dra_driver.profiles.host.fields import SUBSYSTEMS
 
 _CONDITION: Final = re.compile(r'\s*(\w+)(?:\{([^}]*)\})?\s*(==|!=|[-+:]?=)\s*"([^"]*)"\s*,?')

@@ -11,10 +11,10 @@ from collections.abc import Iterator
 from pathlib import Path
 from typing import Any, Final
 
-from dra_driver import api
+from dra_cli.inputs.device_plugins import akri, generic_plugin, kubevirt, smarter
+from dra_cli.inputs.device_plugins.result import Result
+from dra_core.errors import InvalidValue
 from dra_driver.profiles.host import yaml_text
-from dra_driver.profiles.host.convert import akri, generic_plugin, kubevirt, smarter
-from dra_driver.profiles.host.convert.result import Result
 
 _KEYS: Final = ("groups", "devicematch", "udevRules", "HostDevices", "--device")
 #: Text with such a line is a configuration, not a script that only has one of these words.
@@ -31,7 +31,7 @@ def convert(text: str, dev: Path | None = None) -> Result:
     akri.convert(mappings, result)
     kubevirt.convert(mappings, result)
     if not (result.sets or result.devices or result.left_out):
-        raise api.InvalidValue(
+        raise InvalidValue(
             "the file has no devices of generic-device-plugin, smarter-device-manager, akri or "
             "KubeVirt; if a DaemonSet reads them from a ConfigMap, put both into the file"
         )
@@ -47,7 +47,7 @@ def _mappings(
     if isinstance(value, str) and any(key in value for key in _KEYS):
         try:
             documents = [d for d in yaml_text.load_all(value) if not isinstance(d, str)]
-        except api.InvalidValue as error:
+        except InvalidValue as error:
             if _MEANT.search(value):
                 result.leave_out(f"the text {value.strip().splitlines()[0]!r}", str(error))
         else:

@@ -13,7 +13,7 @@ from glob import escape
 from pathlib import Path
 from typing import Any, Final
 
-from dra_driver.profiles.host.convert.result import Result, lowered
+from dra_cli.inputs.device_plugins.result import Result, lowered
 
 _PREFIX: Final = "smarter-devices/"
 _NUMBERS: Final = ("0", "1", "2", "3")
