@@ -8,6 +8,7 @@
     │   ├── InvalidQuantity     not a resource.Quantity
     │   ├── InvalidVersion      not a semantic version
     │   └── InvalidObject       an API object lacks what the API server guarantees
+    │       └── InvalidField    the same, and it is known in which field
     ├── ClaimError              a claim cannot be prepared or unprepared
     │   ├── ClaimGone           the claim does not exist, or has another UID
     │   ├── ClaimNotAllocated   the claim has no allocation yet                   retryable
@@ -91,6 +92,14 @@ class InvalidVersion(InvalidValue):
 
 class InvalidObject(InvalidValue):
     pass
+
+
+class InvalidField(InvalidObject):
+    """``field`` is a path such as ``spec.when``, and ``detail`` says what is wrong with it."""
+
+    def __init__(self, field: str, detail: str, separator: str = " ") -> None:
+        super().__init__(f"{field}{separator}{detail}")
+        self.field, self.detail = field, detail
 
 
 class ClaimError(DraError):

@@ -13,7 +13,10 @@ from typing import Final
 
 FIRST: Final = datetime(1, 1, 1, tzinfo=UTC)
 LAST: Final = datetime(9999, 12, 31, 23, 59, 59, tzinfo=UTC)
-_UNITS: Final = {"h": 3600, "m": 60, "s": 1}
+_UNITS: Final = {"h": 3600.0, "m": 60.0, "s": 1.0, "ms": 0.001}
+_PART: Final = r"(\d+(?:\.\d+)?)(ms|s|m|h)"
+#: Seconds. A longer duration counts as this one, which ends after any ``datetime``.
+_LONGEST: Final = 1e15
 _OUTSIDE: Final = re.compile(r"(0000|[1-9]\d{4,})-\d\d-\d\dT\d\d:\d\d:\d\d", re.ASCII)
 
 
@@ -43,8 +46,11 @@ def text(moment: datetime) -> str:
     return f"{moment.year:04}{moment:-%m-%dT%H:%M:%S}Z"
 
 
-def duration(given: str) -> int:
-    """Returns the seconds of a duration such as ``1h30m``. Raises ValueError."""
-    if not re.fullmatch(r"([0-9]{1,9}[hms])+", given):
-        raise ValueError(f"{given!r} is not a duration such as 90s, 30m or 1h30m")
-    return sum(int(number) * _UNITS[unit] for number, unit in re.findall(r"(\d+)(.)", given))
+def duration(text: str) -> float:
+    """Returns the seconds of a duration such as ``90s``, ``1h30m``, ``1.5h`` or ``500ms``.
+
+    Raises ValueError for any other text, also for a number without a unit.
+    """
+    if not re.fullmatch(f"(?:{_PART})+", text):
+        raise ValueError(f"{text!r} is not a duration such as 90s, 30m or 1h30m")
+    return min(sum(float(n) * _UNITS[unit] for n, unit in re.findall(_PART, text)), _LONGEST)

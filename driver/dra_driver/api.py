@@ -58,6 +58,7 @@ from dra_core.model.taints import DeviceTaint
 from dra_core.names import ClaimUID, DeviceName, DriverName, NodeName, PoolName, check_dns_label
 from dra_core.quantity import Quantity
 from dra_core.semver import has_syntax as is_semantic_version
+from dra_core.times import duration as parse_duration
 from dra_driver import deprecated
 from dra_driver.interfaces import (
     BindingConditionUpdate,
@@ -126,6 +127,7 @@ __all__ = [
     "configuration",
     "is_semantic_version",
     "main",
+    "parse_duration",
     "run_command",
     "write_file",
 ]

@@ -150,8 +150,12 @@ def test_a_gpu_on_a_board_without_a_pcie_root_has_no_standard_attributes(host: H
     assert not any("/" in name for name in second.attributes)
 
 
-def test_pods_of_an_unplugged_device_are_evicted_after_its_grace_time(host: Host) -> None:
-    host.config.write_text("sets: {stick: {nodes: [/dev/ttyX], unplugged: {evictAfter: 5m}}}")
+@pytest.mark.parametrize("grace", ["5m", "4m60s", "0.05h120000ms"])
+def test_pods_of_an_unplugged_device_are_evicted_after_its_grace_time(
+    host: Host, grace: str
+) -> None:
+    stick = f"nodes: [/dev/ttyX], unplugged: {{evictAfter: {grace}}}"
+    host.config.write_text(f"sets: {{stick: {{{stick}}}}}")
     assert host.pool().evict_after(_device("stick", "stick")) is None, "it was never seen"
     host.tree.node(f"{MISC}/ttyX", "ttyX", 4, 1)
     assert "stick" in host.names()

@@ -323,6 +323,16 @@ def test_a_mistake_is_named(spec, text):
         Spec.read({"metadata": {}, "spec": SPEC | spec})
 
 
+def test_a_null_that_kubectl_apply_has_dropped_is_named():
+    def read(applied):
+        annotations = {"kubectl.kubernetes.io/last-applied-configuration": applied}
+        return Spec.read({"metadata": {"annotations": annotations}, "spec": SPEC})
+
+    with pytest.raises(InvalidValue, match=r"spec.devices\[1\].node was null"):
+        read('{"spec": {"devices": [{"pool": "a"}, {"node": null}]}}')
+    assert read('{"metadata": {"labels": null}, "status": null}') == read("no JSON") == read("[]")
+
+
 @pytest.mark.soak
 def test_random_histories_keep_the_brake_the_test_and_the_drain():
     finished = 0

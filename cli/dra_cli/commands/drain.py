@@ -53,7 +53,7 @@ _NOT_EMPTY: Final = ("node", "driver", "name")
 
 def _seconds(_context: click.Context, _option: click.Parameter, text: str | None) -> int | None:
     try:
-        return None if text is None else times.duration(text)
+        return None if text is None else math.ceil(times.duration(text))
     except ValueError as error:
         raise click.BadParameter(str(error)) from error
 

@@ -185,10 +185,9 @@ def _remove(name: str, simulation: Simulation) -> list[JSON]:
         return simulation.remove_node(name)
     if kind == "node":
         raise InvalidValue(f"--without: there is no node {name!r}")
-    known = NamedDevices(snapshot, "", "")
+    noun = kind or "node or device"
+    known = NamedDevices(snapshot, "", "", noun, advice="use POOL/NAME, or")
     try:
         return simulation.remove_devices(known.selected(known.selectors([name])))
     except InvalidValue as error:
-        text = str(error).replace("add --node, or use", "use POOL/NAME, or")
-        text = text if kind else text.replace("no device", "no node or device")
-        raise InvalidValue(f"--without: {text}") from error
+        raise InvalidValue(f"--without: {error}") from error

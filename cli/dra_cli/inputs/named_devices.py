@@ -20,9 +20,20 @@ _PCI: Final = re.compile(r"(?:([0-9a-f]{4,8}):)?([0-9a-f]{2}:[0-9a-f]{2}\.[0-7])
 
 
 class NamedDevices:
-    """The devices of ``node`` and ``driver``; an empty one stands for all."""
+    """The devices of ``node`` and ``driver``; an empty one stands for all.
 
-    def __init__(self, snapshot: ClusterSnapshot, node: str, driver: str) -> None:
+    Errors call what was looked for ``noun``, and give ``advice`` if a name is ambiguous.
+    """
+
+    def __init__(
+        self,
+        snapshot: ClusterSnapshot,
+        node: str,
+        driver: str,
+        noun: str = "device",
+        advice: str = "add --node, or use",
+    ) -> None:
+        self._noun, self._advice = noun, advice
         self._pools = snapshot.devices.pools()
         self._node, self._driver = node, driver
         # The pool of a device that is no longer published is assumed to be named after its node.
@@ -50,14 +61,14 @@ class NamedDevices:
         matches = sorted(set(forms.values()))
         if len(matches) > 1:
             raise InvalidValue(
-                f"{len(matches)} devices are named {name!r}; add --node, or use a full name such "
-                f"as {matches[0]}"
+                f"{len(matches)} devices are named {name!r}; {self._advice} a full name such as "
+                f"{matches[0]}"
             )
         if found := forms or self._find_hardware(name):
             return found
-        where = f" on node {self._node}" * bool(self._node)
-        where += f" of driver {self._driver}" * bool(self._driver)
-        raise InvalidValue(f"there is no device {name!r}{where}; see dra devices")
+        where = f" on node {self._node}" if self._node else ""
+        where += f" of driver {self._driver}" if self._driver else ""
+        raise InvalidValue(f"there is no {self._noun} {name!r}{where}; see dra devices")
 
     def _find_hardware(self, text: str) -> set[DeviceId]:
         """Returns the devices with this UUID or PCI address, and their partitions."""

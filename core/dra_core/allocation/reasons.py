@@ -245,6 +245,8 @@ class Change:
 
     text: str
     apply: Callable[[ExactRequest], ExactRequest]
+    #: Whether it drops a part of the request. Changes that keep all parts are tried first.
+    removes: bool = False
 
 
 @dataclass(frozen=True, slots=True)
@@ -281,6 +283,14 @@ class SearchStopped(AllocatorFailed):
 
 class Aborted(AllocatorFailed):
     """Raised for an error that ends the scheduler's attempt on all nodes."""
+
+
+class InvalidRequest(Aborted):
+    """Raised if the scheduler cannot use ``request``, which can be ``REQUEST/SUBREQUEST``."""
+
+    def __init__(self, request: str, detail: str) -> None:
+        super().__init__(f"request {request}: {detail}")
+        self.request, self.detail = request, detail
 
 
 class SelectorFailed(Aborted):

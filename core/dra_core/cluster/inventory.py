@@ -135,17 +135,16 @@ def _without_mark(attributes: Mapping[str, object]) -> dict[str, object]:
 def describe(published: PublishedDevice, pool: PublishedPool, devices: Devices) -> ListedDevice:
     """Returns a device's state and claims, without what only pods and a claim's status tell."""
     claims = tuple(devices.claims(published.id))
-    taints = tuple(
-        str(taint)
-        for taint, _ in devices.taints_of(published)
-        if taint.known_effect is not Effect.NONE
-    )
-    if published.device.attributes.get(REMOVED_ATTRIBUTE) is True:
+    active = [t for t, _ in devices.taints_of(published) if t.known_effect is not Effect.NONE]
+    taints = tuple(map(str, active))
+    if removed := published.device.attributes.get(REMOVED_ATTRIBUTE) is True:
         taints = ("removed from its node, but the cluster has no device taints", *taints)
     if not (claims or taints or pool.problems or published.device.consumes_counters):
         return ListedDevice(published, State.FREE, (), (), ())
-    drained = {text.startswith(f"{maintenance.TAINT_KEY}=") for text in taints}
-    marks = (State.MAINTENANCE,) * (True in drained) + (State.TAINTED,) * (False in drained)
+    drained = [taint.key == maintenance.TAINT_KEY and bool(taint.value) for taint in active]
+    marks: tuple[State, ...] = (State.MAINTENANCE,) if any(drained) else ()
+    if removed or not all(drained):
+        marks += (State.TAINTED,)
     if claims:
         left = _capacity_left(published, devices)
         shared = devices.has_shares(published) and all(amount for _, amount in left)

@@ -198,19 +198,15 @@ def _devices(
     if claims and not cluster.whole and not cluster.knows("DeviceClass"):
         yield unknown("DeviceClass", "it cannot be told which devices fit")
         return
-    found = explain_claims(claims, places, blocked=blocked)
+    knows_slices = cluster.whole or cluster.knows("ResourceSlice")
+    found = explain_claims(claims, places, blocked=blocked, knows_slices=knows_slices)
     fits = all(item.code in (Code.FITS, Code.SLOW_SEARCH) for item in found)
     plugins = [] if fits or not places.pod else [*circumstances.device_plugins(places.pod, places)]
     yield from plugins
+    # For these there is a class, but no DRA driver is meant to run.
+    of_plugins = [plugin.facts["resource"] for plugin in plugins]
     for item in found:
-        if item.code is not Code.NO_DEVICES:
-            yield item
-        elif item.facts["request"] in [plugin.facts["resource"] for plugin in plugins]:
-            continue  # the class is there, but no DRA driver is meant to run
-        elif not cluster.whole and not cluster.knows("ResourceSlice"):
-            text = "the files contain no ResourceSlices: no node has devices, or they were left out"
-            yield replace(item, text=f"{item.text.partition('): ')[0]}): {text}")
-        else:
+        if item.code is not Code.NO_DEVICES or item.facts["request"] not in of_plugins:
             yield item
 
 

@@ -4,14 +4,14 @@ from __future__ import annotations
 
 import enum
 import hashlib
-import re
-from collections.abc import Collection, Iterable, Iterator, Mapping, Sequence
+from collections.abc import Collection, Iterable, Mapping, Sequence
 from dataclasses import dataclass, fields
 from datetime import datetime
 from typing import Any, Final, Self
 
 from dra_core import times
 from dra_core.allocation.allocator.devices import PublishedDevice
+from dra_core.control import custom_fields
 from dra_core.control.eviction import JOINED_CLAIM, SCHEDULER_DELAY, TAINT_IGNORED, outlasts
 from dra_core.model.devices import DeviceId
 from dra_core.model.taints import DeviceTaint, DeviceTaintRule, Effect
@@ -29,8 +29,6 @@ OPERATOR_LEASE: Final = "dragoman-operator"
 TAINT_KEY: Final = f"{GROUP}/maintenance"
 #: Each device gets a rule, and the scheduler compares each rule with each slice.
 MAX_SELECTED: Final = 1000
-_FIELDS: Final = ("apiVersion", "kind", "metadata", "spec", "status")
-_SPEC_FIELDS: Final = ("devices", "maxTerminating", "deadline", "dryRun", "evict", "reason")
 REASON_MAX: Final = 512
 
 #: A claim with the pods that use it.
@@ -78,32 +76,18 @@ class Selector:
 
 
 SELECTOR_FIELDS: Final = tuple(item.name for item in fields(Selector))
+_SPEC_FIELDS: Final = {
+    "devices": dict.fromkeys(SELECTOR_FIELDS),
+    **dict.fromkeys(("dryRun", "evict")),
+    **dict.fromkeys(("maxTerminating", "deadline", "reason"), custom_fields.MAY_BE_EMPTY),
+}
 
 
-#: ``kubectl apply`` drops nulls from a new object, but not from this annotation.
-APPLIED: Final = "kubectl.kubernetes.io/last-applied-configuration"
-_APPLIED_NULL: Final = re.compile(f'"({"|".join(SELECTOR_FIELDS)}|dryRun|evict)":null')
-
-
-def _mistakes(data: Mapping[str, Any]) -> Iterator[str]:
-    """Yields a message for each field that is unknown, and for each selector field that is null.
-
-    The API server keeps such fields: without them a DeviceMaintenance could drain too much.
-    """
-    applied = (data["metadata"].get("annotations") or {}).get(APPLIED, "")
-    begun = (data.get("status") or {}).get("phase") not in (None, Phase.REFUSED.value)
-    if not begun and (null := _APPLIED_NULL.search(applied)):
-        where = "spec.devices" if null[1] in SELECTOR_FIELDS else "spec"
-        yield f"{null[1]} in {where} was null; create the object again, with a value"
-    parts = [("", data, _FIELDS), ("spec.", data["spec"], _SPEC_FIELDS)]
-    selectors = enumerate(data["spec"]["devices"])
-    parts += [(f"spec.devices[{n}].", item, SELECTOR_FIELDS) for n, item in selectors]
-    for path, part, known in parts:
-        for name, value in part.items():
-            if name not in known:
-                yield f"{path}{name} is not a known field; use one of: {', '.join(known)}"
-            elif known is SELECTOR_FIELDS and not value:
-                yield f"{path}{name} is empty; give it a value, or leave it out to select all"
+def _mistake(data: Mapping[str, Any]) -> str:
+    found = [*custom_fields.mistakes(data, _SPEC_FIELDS)]
+    if (data.get("status") or {}).get("phase") in (None, Phase.REFUSED.value):  # it has not begun
+        found += custom_fields.applied_nulls(data, _SPEC_FIELDS)
+    return str(found[0]) if found else ""
 
 
 @dataclass(frozen=True, slots=True)
@@ -141,7 +125,7 @@ class Maintenance:
             deadline=deadline and max(times.parse(deadline.upper()), created),
             dry_run=spec["dryRun"],
             status=data.get("status") or {},
-            mistake=next(_mistakes(data), ""),
+            mistake=_mistake(data),
             evict=spec.get("evict", True),
             reason=spec.get("reason", ""),
         )

@@ -4,16 +4,17 @@ from __future__ import annotations
 
 import enum
 import hashlib
+import math
 import re
-from collections.abc import Iterator, Mapping, Sequence
+from collections.abc import Mapping, Sequence
 from dataclasses import dataclass, replace
 from datetime import datetime
 from typing import Any, Final, Self
 
 from dra_core import times
-from dra_core.control import maintenance
+from dra_core.control import custom_fields, maintenance
 from dra_core.control.maintenance import GROUP, VERSION, Selector
-from dra_core.errors import InvalidValue, shorten
+from dra_core.errors import InvalidField, InvalidValue, shorten
 from dra_core.model.devices import DeviceId
 from dra_core.model.taints import DeviceTaint
 from dra_core.wire import JSON
@@ -29,20 +30,15 @@ REPAIRS_MAX, RETURNED_MAX = 100, 300
 DEVICES_MAX: Final = 128
 
 _JOB: Final = {"template": None, "timeout": None}
-#: The fields of a policy. Those of a list are the fields of its items.
-_FIELDS: Final[Mapping[str, Any]] = {
-    **dict.fromkeys(("apiVersion", "kind", "metadata", "status")),
-    "spec": {
-        "when": {"taints": {"key": None, "values": None}, "unhealthy": None, "for": None},
-        "devices": dict.fromkeys(maintenance.SELECTOR_FIELDS),
-        "together": {"attributes": None, "counterSets": None},
-        "drain": {"evict": None, "deadline": None, "maxTerminating": None},
-        "repair": _JOB,
-        "test": _JOB | {"deviceClassName": None},
-        **dict.fromkeys(("attempts", "relapseWindow", "maxUnavailable", "dryRun")),
-    },
+_SPEC_FIELDS: Final = {
+    "when": {"taints": {"key": None, "values": None}, "unhealthy": None, "for": None},
+    "devices": dict.fromkeys(maintenance.SELECTOR_FIELDS),
+    "together": {"attributes": None, "counterSets": None},
+    "drain": {"evict": None, "deadline": None, "maxTerminating": None},
+    "repair": _JOB,
+    "test": _JOB | {"deviceClassName": None},
+    **dict.fromkeys(("attempts", "relapseWindow", "maxUnavailable", "dryRun")),
 }
-_APPLIED_NULL: Final = re.compile(r'"(?!creationTimestamp"|status")(\w+)":null')
 
 
 class Phase(enum.Enum):
@@ -88,9 +84,10 @@ class Spec:
 
     @classmethod
     def read(cls, data: Mapping[str, Any]) -> Self:
-        """Parses a policy that the API server has validated. Raises InvalidValue."""
-        for text in _mistakes(data):
-            raise InvalidValue(text)
+        """Parses a policy that the API server has validated. Raises InvalidField."""
+        for check in (custom_fields.mistakes, custom_fields.applied_nulls):
+            for error in check(data, _SPEC_FIELDS):
+                raise error
         spec = data["spec"]
         when, together, drain = (spec.get(name, {}) for name in ("when", "together", "drain"))
         taints: dict[str, frozenset[str]] = {}
@@ -98,12 +95,13 @@ class Spec:
             values, known = frozenset(item.get("values", ())), taints.get(item["key"])
             taints[item["key"]] = values if known is None else known and values and known | values
         if not (taints or when.get("unhealthy")):
-            raise InvalidValue("spec.when names no fault; set taints, or unhealthy: true")
+            raise InvalidField("spec.when", "names no fault; set taints, or unhealthy: true")
         if maintenance.TAINT_KEY in taints:
-            raise InvalidValue(f"spec.when.taints: {maintenance.TAINT_KEY} is no fault; remove it")
+            detail = f"{maintenance.TAINT_KEY} is no fault; remove it"
+            raise InvalidField("spec.when.taints", detail, ": ")
         limit = str(spec.get("maxUnavailable", 1))
         if not re.fullmatch(r"[0-9]{1,9}|(100|[0-9]{1,2})%", limit):
-            raise InvalidValue(f"spec.maxUnavailable {limit!r} is not a number, or 0% to 100%")
+            raise InvalidField("spec.maxUnavailable", f"{limit!r} is not a number, or 0% to 100%")
         deadline = drain.get("deadline")
         return cls(
             taints=taints,
@@ -137,9 +135,9 @@ class Spec:
 
 def _seconds(name: str, text: str) -> int:
     try:
-        return times.duration(text)
+        return math.ceil(times.duration(text))
     except ValueError as error:
-        raise InvalidValue(f"spec.{name}: {error}") from error
+        raise InvalidField(f"spec.{name}", str(error), ": ") from error
 
 
 def _job(name: str, spec: Mapping[str, Any]) -> Job | None:
@@ -147,29 +145,8 @@ def _job(name: str, spec: Mapping[str, Any]) -> Job | None:
         return None
     timeout = _seconds(f"{name}.timeout", spec[name].get("timeout", "15m"))
     if not timeout:
-        raise InvalidValue(f"spec.{name}.timeout is zero; use at least 1s")
+        raise InvalidField(f"spec.{name}.timeout", "is zero; use at least 1s")
     return Job(spec[name]["template"], timeout, spec[name].get("deviceClassName", ""))
-
-
-def _mistakes(data: Mapping[str, Any]) -> Iterator[str]:
-    """Without a misspelt or empty field, a policy could drain more, or skip its test."""
-    applied = (data["metadata"].get("annotations") or {}).get(maintenance.APPLIED, "")
-    if null := _APPLIED_NULL.search(applied):
-        yield f"{null[1]} is null; give it a value, or leave it out"
-    yield from _unknown("", data, _FIELDS)
-
-
-def _unknown(path: str, part: Any, known: Mapping[str, Any]) -> Iterator[str]:
-    for name, value in part.items():
-        if name not in known:
-            yield f"{path}{name} is not a known field; use one of: {', '.join(known)}"
-        elif value in (None, "", []):
-            yield f"{path}{name} is empty; give it a value, or leave it out"
-        elif known[name] and isinstance(value, list):
-            for number, item in enumerate(value):
-                yield from _unknown(f"{path}{name}[{number}].", item, known[name])
-        elif known[name]:
-            yield from _unknown(f"{path}{name}.", value, known[name])
 
 
 @dataclass(frozen=True, slots=True)
@@ -196,6 +173,8 @@ class Repair:
     #: UIDs, once the objects are known to exist. If they are then missing, they were deleted.
     maintenance_uid: str = ""
     pod_uid: str = ""
+    #: Why the pod has not started. Such a pod is deleted at its time limit, and leaves no log.
+    pending_reason: str = ""
 
     @property
     def device_ids(self) -> frozenset[DeviceId]:
@@ -207,7 +186,8 @@ class Repair:
         return f"{self.name}-{'test' if self.phase is Phase.TESTING else 'fix'}-{self.attempt}"
 
     def enter(self, phase: Phase, now: datetime, message: str = "", **changes: Any) -> Self:
-        return replace(self, phase=phase, since=now, message=message, pod_uid="", **changes)
+        without_pod = replace(self, pod_uid="", pending_reason="")
+        return replace(without_pod, phase=phase, since=now, message=message, **changes)
 
     def maintenance(self, policy: str, spec: Spec) -> JSON:
         """It has no owner: deleting a policy must not put broken devices back into service."""
@@ -243,6 +223,7 @@ _KEYS: Final = {
     "from_pods": "fromPods",
     "maintenance_uid": "maintenanceUID",
     "pod_uid": "podUID",
+    "pending_reason": "pendingReason",
 }
 
 

@@ -9,7 +9,7 @@ from typing import Any, Final
 
 from dra_core import times
 from dra_core.cel import CompileError, compile_selector
-from dra_core.errors import InvalidValue, shorten
+from dra_core.errors import InvalidField, shorten
 from dra_core.lint.codes import Code
 from dra_core.schema import types
 from dra_core.schema.servers import Server
@@ -56,9 +56,8 @@ def errors(obj: Mapping[str, Any], kind: str, schema: Schema, server: Server) ->
 
         try:
             repair.Spec.read({"metadata": {}, "spec": obj["spec"]})
-        except InvalidValue as error:
-            field, text = re.split(":? ", str(error), maxsplit=1)
-            yield field, ErrorType.INVALID.value, text
+        except InvalidField as error:
+            yield error.field, ErrorType.INVALID.value, error.detail
 
 
 def _error(problem: Problem) -> Error:

@@ -12,7 +12,7 @@ from dra_core import wire
 from dra_core.cel import Deadline
 from dra_core.claims import parameter_policy
 from dra_core.claims.parameter_shapes import Shape
-from dra_core.errors import InvalidObject, InvalidValue
+from dra_core.errors import InvalidField, InvalidObject, InvalidValue
 from dra_core.lint import custom_resources, device_selectors, parameters
 from dra_core.lint import objects as rules
 from dra_core.lint import pods as pod_lint
@@ -214,9 +214,8 @@ def _checked(
 
     try:
         version = version_of(obj)
-    except InvalidObject as error:  # its fields are those of another version
-        at = "apiVersion" if kind in VERSIONS else "kind"
-        return [finding("error", at, Code.UNDECODABLE, str(error).removeprefix(f"{at} "))], None
+    except InvalidField as error:  # its fields are those of another version
+        return [finding("error", error.field, Code.UNDECODABLE, error.detail)], None
     known, unknown = without_unknown(obj, target)
     found = [finding("error", p.field, Code.UNKNOWN_FIELD, p.detail) for p in unknown]
     if version not in (served := target.api_versions(kind)):

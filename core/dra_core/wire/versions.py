@@ -10,7 +10,7 @@ from __future__ import annotations
 from collections.abc import Callable, Mapping
 from typing import Any, Final
 
-from dra_core.errors import InvalidObject
+from dra_core.errors import InvalidField, InvalidObject
 from dra_core.schema.types import API_VERSIONS, KINDS
 from dra_core.wire.codec import JSON
 
@@ -28,11 +28,11 @@ def version_of(data: Mapping[str, Any]) -> str:
     """Returns the object's API version. Raises InvalidObject for an unknown kind or version."""
     kind, api = str(data.get("kind")), data.get("apiVersion")
     if kind not in VERSIONS:
-        raise InvalidObject(f"kind {kind!r} is not one of: {', '.join(VERSIONS)}")
+        raise InvalidField("kind", f"{kind!r} is not one of: {', '.join(VERSIONS)}")
     group, _, version = str(api).partition("/")
     if group != GROUP or version not in VERSIONS[kind]:
         known = ", ".join(f"{GROUP}/{v}" for v in VERSIONS[kind])
-        raise InvalidObject(f"apiVersion {api!r} of a {kind} is not one of: {known}")
+        raise InvalidField("apiVersion", f"{api!r} of a {kind} is not one of: {known}")
     return version
 
 

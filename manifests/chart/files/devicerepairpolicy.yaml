@@ -209,6 +209,7 @@ spec:
                       maintenance: {type: string}
                       maintenanceUID: {type: string}
                       podUID: {type: string}
+                      pendingReason: {type: string}
                 conditions:
                   description: Ready is true unless the policy is refused.
                   type: array

@@ -28,8 +28,6 @@ from dra_operator.repair.client import RepairClient
 _GRACE: Final = 10
 #: Keys of the taints that dragoman's drivers give to a failed device.
 _DRIVER_FAULTS: Final = ("/unhealthy", "/removed")
-#: In the message of a repair, before the reason why its pod has not started.
-_PENDING: Final = " pending: "
 
 
 def holders(maintenances: Mapping[str, JSON]) -> dict[DeviceId, str]:
@@ -136,15 +134,14 @@ class Round:
         job, testing = self._job(repair), repair.phase is Phase.TESTING
         seconds = pod["spec"].get("activeDeadlineSeconds", 0) if pod else job and job.timeout
         late = self.now >= times.add_seconds(repair.since, (seconds or 0) + _GRACE)
-        # A pod that never started has no log, and is deleted. Only the message keeps the reason.
-        stuck = repair.message.partition(_PENDING)[2] if late else ""
-        was = f"; it was{_PENDING}{stuck}" * bool(stuck)
+        was = f"; it was pending: {repair.pending_reason}" if late and repair.pending_reason else ""
         if pod and not has_ended(pod):
             if is_deleting(pod):
                 return replace(repair, message=f"pod {repair.pod_name} is terminating{was}")
             if late:
                 self.client.delete_pod(repair.pod_name)
-            return replace(repair, message=f"pod {repair.pod_name} {_describe(pod)}")
+            text = f"pod {repair.pod_name} {_describe(pod)}"
+            return replace(repair, message=text, pending_reason=_pending_reason(pod))
         if testing and not self.client.delete_claim(repair.pod_name):
             return replace(repair, message=f"claim {repair.pod_name} is being deleted{was}")
         if pod is None or phase_of(pod) == "Failed":
@@ -212,7 +209,15 @@ def _describe(pod: JSON) -> str:
         if status.get("reason") == "DeadlineExceeded":
             return f"did not end within {pod['spec']['activeDeadlineSeconds']} s"
         return f"failed: {status.get('reason') or f'exit code {max(codes, default=1)}'}"
-    reasons = [state["waiting"].get("reason") for state in states if "waiting" in state]
-    reasons += [c.get("message") for c in status.get("conditions", ()) if c["status"] == "False"]
-    why = next(filter(None, reasons), "")
-    return "runs" if phase_of(pod) == "Running" else f"is pending{f': {why}' * bool(why)}"
+    if why := _pending_reason(pod):
+        return f"is pending: {why}"
+    return "runs" if phase_of(pod) == "Running" else "is pending"
+
+
+def _pending_reason(pod: JSON) -> str:
+    if phase_of(pod) == "Running":
+        return ""
+    waiting = (state["waiting"] for state in container_states(pod) if "waiting" in state)
+    unmet = (c for c in status_of(pod).get("conditions", ()) if c["status"] == "False")
+    reasons = [*(item.get("reason") for item in waiting), *(c.get("message") for c in unmet)]
+    return str(next(filter(None, reasons), ""))

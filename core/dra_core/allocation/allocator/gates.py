@@ -7,7 +7,7 @@ from collections.abc import Iterator, Mapping
 from dataclasses import dataclass
 from typing import Final
 
-from dra_core.allocation.reasons import Aborted, Code, Reason
+from dra_core.allocation.reasons import Code, InvalidRequest, Reason
 from dra_core.model.devices import Device
 from dra_core.model.requests import ExactRequest
 from dra_core.model.slices import SliceSpec
@@ -108,6 +108,6 @@ def check_request(name: str, request: ExactRequest, known: Features) -> None:
         (ADMIN, request.admin_access is not None, "adminAccess"),
     ):
         if uses and gate in known.off:
-            raise Aborted(
-                f"request {name}: has {what}, and needs the feature gate {gate}, which is off"
+            raise InvalidRequest(
+                name, f"has {what}, and needs the feature gate {gate}, which is off"
             )

@@ -10,7 +10,7 @@ from typing import Final
 from dra_core.allocation.allocator import capacity, gates
 from dra_core.allocation.allocator.counters import counter_shortage, incompatible
 from dra_core.allocation.allocator.devices import Devices, PublishedDevice
-from dra_core.allocation.reasons import Aborted, Code, Reason
+from dra_core.allocation.reasons import Aborted, Code, InvalidRequest, Reason
 from dra_core.cel import CelError, DerivedAttributes
 from dra_core.model.claims import Claim
 from dra_core.model.requests import (
@@ -201,10 +201,10 @@ def options(
     for name, exact in wanted:
         gates.check_request(name, exact, features)
         if any(selector.expression is None for selector in exact.selectors):
-            raise Aborted(f"request {name}: CEL expression empty (unsupported selector type?)")
+            raise InvalidRequest(name, "CEL expression empty (unsupported selector type?)")
         device_class = classes.get(exact.device_class_name)
         if device_class is None:
-            raise Aborted(f"request {name}: DeviceClass {exact.device_class_name!r} does not exist")
+            raise InvalidRequest(name, f"DeviceClass {exact.device_class_name!r} does not exist")
         derived = DerivedAttributes(exact.derived_attributes)
         found.append(Option(claim, name, exact, device_class, derived, features))
     if not found:

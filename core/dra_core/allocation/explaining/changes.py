@@ -33,8 +33,9 @@ def changes(variants: Sequence[Sequence[Reason]]) -> Iterator[Change]:
         alternatives = [_CHANGES[reason.code](reason) for reason in reasons]
         for combination in itertools.product(*alternatives):
             text = " and ".join(item.text for item in combination)
-            found.setdefault(text, Change(text, _all(combination)))
-    yield from sorted(found.values(), key=lambda change: "without" in change.text.split())
+            removes = any(item.removes for item in combination)
+            found.setdefault(text, Change(text, _all(combination), removes))
+    yield from sorted(found.values(), key=lambda change: change.removes)
 
 
 def _all(combination: Sequence[Change]) -> Callable[[ExactRequest], ExactRequest]:
@@ -59,7 +60,7 @@ def _capacity_name(reason: Reason) -> Iterator[Change]:
             f"with {similar} instead of {name}",
             lambda r: _with_amount(_with_amount(r, name, None), similar, capacity.wanted(r)[name]),
         )
-    yield Change(f"without {name}", lambda r: _with_amount(r, name, None))
+    yield Change(f"without {name}", lambda r: _with_amount(r, name, None), removes=True)
 
 
 def _with_amount(request: ExactRequest, name: str, amount: Quantity | None) -> ExactRequest:

@@ -137,21 +137,20 @@ def _fewer(base: Sequence[Edit], trials: Trials) -> tuple[Finding, ...]:
     ]
     for count, claim, request, exact in sorted(wanted, key=lambda item: -item[0]):
         edit = functools.partial(count_edit, claim, request.name, exact)
-        others = [e for e in base if e.where != edit(1).where or "count:" not in e.text]
-        if found := trials.largest(edit, min(count - 1, DEVICES_MAX), others):
-            return found if others or len(wanted) == 1 else (_named(found[0], request.name),)
+        others = [e for e in base if e.where != edit(1).where or not e.sets_count]
+        if fitting := trials.largest(edit, min(count - 1, DEVICES_MAX), others):
+            found = edit(fitting)
+            if len(wanted) > 1 and not others:
+                found = replace(found, text=f"{found.text} in request {request.name}")
+            return (trials.finding([*others, found]),)
     for resource in trials.places.backed if trials.places.pod else ():
         amounts = (
             container_requests(c).get(resource) for c in containers_of(trials.places.pod or {})
         )
         most = min(max(amount.value() for amount in amounts if amount) - 1, DEVICES_MAX)
-        if found := trials.largest(functools.partial(pod_changes.at_most, resource), most, base):
-            return found
+        if fitting := trials.largest(functools.partial(pod_changes.at_most, resource), most, base):
+            return (trials.finding([*base, pod_changes.at_most(resource, fitting)]),)
     return ()
-
-
-def _named(change: Finding, request: str) -> Finding:
-    return replace(change, text=change.text.replace(" (tried)", f" in request {request} (tried)"))
 
 
 def _without_twin(claim: Claim, trials: Trials) -> Iterator[Edit]:

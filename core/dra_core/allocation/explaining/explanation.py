@@ -21,7 +21,7 @@ from dra_core.allocation.explaining.selector_reasons import names_driver, not_of
 from dra_core.allocation.explaining.trials import Trials, with_devices
 from dra_core.allocation.placement.extended_resources import CLAIM_NAME
 from dra_core.allocation.placement.places import COMPARED, Places, Result
-from dra_core.allocation.reasons import Code, Finding, SelectorFailed, Unschedulable
+from dra_core.allocation.reasons import Code, Finding, InvalidRequest, SelectorFailed, Unschedulable
 from dra_core.errors import InvalidValue, listed
 from dra_core.model.claims import DEVICES_MAX, Claim
 from dra_core.model.requests import DeviceClaim, DeviceRequest, ExactRequest
@@ -34,7 +34,7 @@ _COMPARED: Final = 1000
 
 
 def explain_claims(
-    claims: Sequence[Claim], places: Places, *, blocked: bool = False
+    claims: Sequence[Claim], places: Places, *, blocked: bool = False, knows_slices: bool = True
 ) -> list[Finding]:
     """Explains whether devices can be allocated for a pod with these unallocated claims.
 
@@ -45,7 +45,7 @@ def explain_claims(
     result = places.place(claims)
     if result.node:
         return [_fits(result, places), *slow_search(result)]
-    trials = Trials(claims, places, blocked=blocked)
+    trials = Trials(claims, places, blocked=blocked, knows_slices=knows_slices)
     found = [
         explain_request(claim, request, trials)
         for claim in (*claims, *_for_resources(places))
@@ -114,7 +114,9 @@ def explain_request(claim: Claim, request: DeviceRequest, trials: Trials) -> Fin
         found = options(claim, request, places.classes, places.devices.features)
         parts = [_explain_option(option, trials) for option in found]
     except (Unschedulable, InvalidValue) as error:
-        text = str(error).removeprefix(f"request {request.name}: ")
+        text = str(error)
+        if isinstance(error, InvalidRequest) and error.request == request.name:
+            text = error.detail
         return Finding(Code.INVALID_REQUEST, f"{name}: {text}")
     if len(parts) == 1:
         return parts[0]
@@ -168,7 +170,7 @@ def _explain_option(option: Option, trials: Trials) -> Finding:
     unpublished = tuple(_unpublished(option, [*fitting, *(g.devices[0] for g in groups)], places))
     if not total:
         return Finding(
-            Code.NO_DEVICES, f"{what}: {_no_devices(option, places)}", facts, unpublished
+            Code.NO_DEVICES, f"{what}: {_no_devices(option, trials)}", facts, unpublished
         )
     trial = RequestTrials(option.claim, option.name, option.request, trials)
     text = f"{what}: {_fit(len(fitting), total)}"
@@ -226,17 +228,19 @@ def _unpublished(
         yield Finding(Code.IN_USE_UNPUBLISHED, text, {"examples": [str(item) for item in gone[:3]]})
 
 
-def _no_devices(option: Option, places: Places) -> str:
+def _no_devices(option: Option, trials: Trials) -> str:
+    if not trials.knows_slices:
+        return "the files contain no ResourceSlices: no node has devices, or they were left out"
     drivers: dict[str, list[PublishedDevice]] = {}
-    for pool in places.devices.pools():
+    for pool in trials.places.devices.pools():
         drivers.setdefault(pool.id[0], []).extend(pool.devices)
     if not drivers:
         return "there are no ResourceSlices; is a DRA driver running on the nodes?"
     compared = [device for devices in drivers.values() for device in devices[:_COMPARED]]
     if not compared:
         return f"the ResourceSlices of {', '.join(drivers)} have no devices"
-    why = not_of_class(option, compared)
-    if why.startswith("device.driver"):
+    condition, why = not_of_class(option, compared)
+    if condition.lstrip().startswith("device.driver"):
         verb = "publish" if len(drivers) > 1 else "publishes"
         why += f"; is that driver running? Only {', '.join(drivers)} {verb} devices"
     return f"no device belongs to the class: its selector {why}"

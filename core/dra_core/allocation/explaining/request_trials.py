@@ -64,15 +64,17 @@ class RequestTrials:
 
     def fewer_devices(self, most: int) -> tuple[Finding, ...]:
         """Suggests the largest number of devices up to ``most``, also in place of all devices."""
-        found = self.trials.largest(self._count, most)
-        if not found:
+        count = self.trials.largest(self._count, most)
+        if not count:
             self.trials.partial.setdefault(self._key, [self._count(most)])
-        elif self._is_resource:
-            exact = replace(self._exact, count=int(found[0].text.split()[-2]))
+            return ()
+        found = self.trials.finding([self._count(count)])
+        if self._is_resource:
+            exact = replace(self._exact, count=count)
             claim = with_devices(self._claim, DeviceClaim((DeviceRequest(self._name, exact),)))
             facts = {"claim": CLAIM_NAME, "devices": wire.write(claim)["spec"]["devices"]}
-            return (Finding(Code.CHANGE, found[0].text, facts | {"spec": found[0].facts["spec"]}),)
-        return found
+            return (Finding(Code.CHANGE, found.text, facts | {"spec": found.facts["spec"]}),)
+        return (found,)
 
     def change(
         self, option: Option, group: Group, fitting: Sequence[PublishedDevice]
@@ -141,7 +143,7 @@ class RequestTrials:
 
 def count_edit(claim: Claim, name: str, exact: ExactRequest, count: int) -> Edit:
     mode = "allocationMode: ExactCount and " if exact.allocation_mode == "All" else ""
-    return request_edit(
+    edit = request_edit(
         f"with {mode}count: {count}",
         claim,
         name,
@@ -149,6 +151,7 @@ def count_edit(claim: Claim, name: str, exact: ExactRequest, count: int) -> Edit
             r, count=count, allocation_mode="ExactCount" if mode else r.allocation_mode
         ),
     )
+    return replace(edit, sets_count=True)
 
 
 def similar_classes(name: str, known: Iterable[str]) -> list[str]:

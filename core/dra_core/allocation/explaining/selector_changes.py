@@ -28,7 +28,7 @@ def for_false_operand(reason: Reason) -> Iterator[Change]:
             yield Change(
                 f"with {' '.join(wider.split())}", lambda r: _with_operand(r, operand, wider)
             )
-    yield Change("without this condition", lambda r: _with_operand(r, operand, ""))
+    yield Change("without this condition", lambda r: _with_operand(r, operand, ""), removes=True)
 
 
 def _inclusive(comparison: str) -> str:

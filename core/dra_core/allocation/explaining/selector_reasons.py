@@ -102,10 +102,10 @@ def _compared(operand: str, published: PublishedDevice) -> dict[str, str]:
     return {} if literal.replace("'", '"') == value else {"compared": literal, "value": value}
 
 
-def not_of_class(option: Option, devices: Sequence[PublishedDevice]) -> str:
+def not_of_class(option: Option, devices: Sequence[PublishedDevice]) -> tuple[str, str]:
     """Explains why a DeviceClass selects none of the devices.
 
-    The text names an unmet selector condition of the device that comes closest to matching.
+    Returns a selector condition that the closest device does not meet, and a text about it.
     """
     selectors = option.device_class.spec.selectors
     operands = [o for selector in selectors for o in conjuncts(selector.expression or "")]
@@ -113,7 +113,7 @@ def not_of_class(option: Option, devices: Sequence[PublishedDevice]) -> str:
     nearest = min(range(len(devices)), key=lambda index: len(unmet[index]))
     operand = unmet[nearest][0]
     values = ", ".join(_values(operand, devices[nearest]))
-    return f"{_one_line(operand)} is false" + (f" (found {values})" if values else "")
+    return operand, f"{_one_line(operand)} is false" + (f" (found {values})" if values else "")
 
 
 def failure(

@@ -34,6 +34,8 @@ class Edit:
     claim: Claim | None = None
     devices: Callable[[DeviceClaim], DeviceClaim] | None = None
     spec: Callable[[JSON], JSON] | None = None
+    #: Whether it changes how many devices the request asks for.
+    sets_count: bool = False
 
 
 def request_edit(
@@ -64,13 +66,22 @@ class Trials:
     """Tries changes on a pod with these unallocated claims.
 
     If the pod is ``blocked`` by something else, such as a missing claim, no change helps.
+    ``knows_slices`` is False if the objects come from files that have no ResourceSlice.
     """
 
-    def __init__(self, claims: Sequence[Claim], places: Places, *, blocked: bool = False) -> None:
+    def __init__(
+        self,
+        claims: Sequence[Claim],
+        places: Places,
+        *,
+        blocked: bool = False,
+        knows_slices: bool = True,
+    ) -> None:
         self.claims, self.places = claims, places
         self._left = 0 if blocked else _TRIALS_MAX
         self._promising: Counter[str] = Counter()
         self.succeeded = False
+        self.knows_slices = knows_slices
         #: For each request that does not fit: a change with which it would, if it were alone.
         self.partial: dict[tuple[str, str], Sequence[Edit]] = {}
 
@@ -118,10 +129,8 @@ class Trials:
     def tried(self, edits: Sequence[Edit], near: Iterable[JSON] = ()) -> tuple[Finding, ...]:
         return (self.finding(edits),) if self.fits(edits, near) else ()
 
-    def largest(
-        self, edit: Callable[[int], Edit], most: int, base: Sequence[Edit] = ()
-    ) -> tuple[Finding, ...]:
-        """Suggests ``edit`` with the largest number up to ``most`` with which the pod fits."""
+    def largest(self, edit: Callable[[int], Edit], most: int, base: Sequence[Edit] = ()) -> int:
+        """Returns the largest number up to ``most`` with whose ``edit`` the pod fits, or 0."""
         low, high, number = 0, most, most
         while low < high:
             if self.fits([*base, edit(number)]):
@@ -129,7 +138,7 @@ class Trials:
             else:
                 high = number - 1
             number = (low + high + 1) // 2 if low else 1
-        return (self.finding([*base, edit(low)]),) if low else ()
+        return low
 
     def finding(self, edits: Sequence[Edit]) -> Finding:
         """Describes edits with which the pod fits."""

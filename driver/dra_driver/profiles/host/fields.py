@@ -8,6 +8,7 @@ from collections.abc import Callable, Mapping
 from dataclasses import dataclass
 from typing import Any, Final
 
+from dra_driver import api
 from dra_driver.profiles.host.cdi_specs import OF_PLUGINS
 from dra_driver.profiles.host.machine import Hardware
 
@@ -24,7 +25,6 @@ SUBSYSTEMS: Final = {
 #: Seconds from unplugging to eviction, unless a set says otherwise.
 UNTIL_EVICTION: Final = 30.0
 SHARES_MAX: Final = 1_000_000_000
-_DURATION: Final = re.compile(r"(\d{1,6})(s|m|h)")
 _CDI_NAME: Final = re.compile(r"[A-Za-z][\w.-]*/[A-Za-z][\w.-]*=[\w.:*?-]+", re.ASCII)
 _USB_ID: Final = re.compile(r"[0-9a-f?]{4}|(?=.*\*)[0-9a-f?*]{1,4}", re.IGNORECASE)
 _LABEL: Final = "[a-z0-9]([-a-z0-9]*[a-z0-9])?"
@@ -32,7 +32,6 @@ _DOMAIN: Final = re.compile(rf"{_LABEL}(\.{_LABEL})*")
 _RESOURCE: Final = re.compile(r"[A-Za-z0-9]([-\w.]{0,61}[A-Za-z0-9])?", re.ASCII)
 #: Leaves room for the name of a set in that of a DeviceClass.
 _DOMAIN_MAX: Final = 200
-_SECONDS: Final = {"s": 1, "m": 60, "h": 3600}
 
 
 @dataclass(frozen=True, slots=True)
@@ -244,10 +243,10 @@ def _unplugged(value: object) -> float:
 
 
 def _duration(value: object) -> float:
-    match = _DURATION.fullmatch(str(value))
-    if not match:
-        raise ValueError(f"{value!r} must be a duration, such as 30s, 5m or 1h")
-    return float(match[1]) * _SECONDS[match[2]]
+    try:
+        return api.parse_duration(str(value))
+    except ValueError:
+        raise ValueError(f"{value!r} must be a duration, such as 30s, 5m or 1h30m") from None
 
 
 _USB_KEYS: Final = {
