@@ -74,7 +74,8 @@ def main() -> int:
         for name, (line, fits) in cases.items():
             row, good = measure(oracle, line, fits=fits, hard=cases is HARD)
             rows.append([name, *row])
-            missed += [name] * (not good)
+            if not good:
+                missed.append(name)
     table("One node", ["", "fits", "reference", "dragoman", "ratio", "warns"], rows)
     for name in missed:
         print(f"goal missed: {name}")

@@ -61,6 +61,11 @@ def printable(value: object, limit: int = 1024) -> str:
     return text.encode(errors="backslashreplace")[:limit].decode(errors="ignore")
 
 
+def counted(count: int, noun: str) -> str:
+    """Returns for example ``1 device`` or ``2 devices``."""
+    return f"{count} {noun}" if count == 1 else f"{count} {noun}s"
+
+
 def listed(names: Iterable[str], most: int = 3) -> str:
     """Joins names into a shortened list such as ``a, b, c and 5 more``."""
     found = list(names)

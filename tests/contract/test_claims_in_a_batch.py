@@ -203,7 +203,7 @@ def test_a_bug_in_a_driver_fails_only_that_claim_without_details(
     for error in errors.values():
         assert_plain(error)
     assert errors["bug"].endswith(": the driver failed unexpectedly (ValueError), see its log")
-    assert "returned 0 items for 1 allocated devices" in errors["few"]
+    assert "returned 0 items for 1 allocated device" in errors["few"]
     assert {path.name for path in vendor.cdi.iterdir()} == {
         vendor.cdi_file(c[2]).name for c in fine
     }

@@ -213,7 +213,7 @@ def test_a_dry_run_changes_nothing_and_a_drain_can_be_cancelled(admin: Admin) ->
     printed = admin.dra("drain", "--node=node-1", "--dry-run")
     assert f"would drain {GPUS} devices with 4 pods" in printed
     assert all(f"{name}: would be evicted" in printed for name in pods)
-    assert "All 4 evicted pod(s) would find other devices." in printed
+    assert "All 4 evicted pods would find other devices." in printed
     assert (admin.tainted(), admin.api("GET", PATH)["items"]) == ([], [])
     assert admin.running_on("node-1") == pods
 
@@ -426,7 +426,7 @@ def test_a_terminal_is_asked_before_a_pod_is_lost(admin: Admin) -> None:
     admin.bare_pod("bare")
     printed = admin.dra("drain", "only", "--dry-run", typed="n")
     assert "/bare: would be evicted; no controller recreates it" in printed
-    assert f"1 of 1 evicted pod(s) would find no device:\n  pod {admin.name}/bare\n" in printed
+    assert f"1 of 1 evicted pod would find no device:\n  pod {admin.name}/bare\n" in printed
     assert f"{admin.name}/bare" in admin.dra("drain", "only", typed="", status=1)
     assert admin.read("pods", "bare")
 

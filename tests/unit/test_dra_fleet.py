@@ -68,7 +68,7 @@ def test_an_array_of_slices_without_claims_is_not_free(name):
 def test_a_used_and_tainted_device_is_both():
     rows = dra("devices", "-f", USED).rows
     assert rows[1].startswith("gpu.example.com node-1 gpu-0 used,tainted ")
-    assert rows[2].startswith("1 devices: 1 used, 1 tainted")
+    assert rows[2].startswith("1 device: 1 used, 1 tainted")
     for state in ("used", "tainted"):
         report = dra("devices", "-f", USED, "--state", state, "-ojson").json()
         assert [device["state"] for device in report["devices"]] == ["used"]

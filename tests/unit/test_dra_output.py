@@ -179,7 +179,7 @@ def on_terminal(*arguments, **variables):
 @pytest.mark.parametrize(("no_color", "colored"), [("", True), ("1", False)])
 def test_color_on_a_terminal(no_color, colored):
     with on_terminal("devices", "-f", USED, NO_COLOR=no_color) as until:
-        assert (b"\x1b[31mused,tainted\x1b[0m" in until(b"1 devices")) == colored
+        assert (b"\x1b[31mused,tainted\x1b[0m" in until(b"1 device")) == colored
 
 
 def test_progress_of_a_slow_read_is_shown_and_erased(tmp_path):
@@ -187,4 +187,4 @@ def test_progress_of_a_slow_read_is_shown_and_erased(tmp_path):
     with on_terminal("devices", "-f", pipe) as until:
         until(b"dra: reading ")
         pipe.write_bytes(USED.read_bytes())
-        assert b" \rDRIVER" in until(b"1 devices")
+        assert b" \rDRIVER" in until(b"1 device")

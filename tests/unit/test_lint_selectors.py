@@ -154,21 +154,21 @@ class TestNothing:
 
     def test_a_value_that_no_device_has(self) -> None:
         text = message(slice_(device("a", model="A100")), claim(f'{OWN}.model == "H100"'))
-        assert text == "matches 0 of 1 devices"
+        assert text == "matches 0 of 1 device"
 
     def test_a_capacity(self) -> None:
         found = slice_(device("a", capacity={"memory": "40Gi"}))
         big = f'device.capacity["{DRIVER}"].memory.compareTo(quantity("80Gi")) >= 0'
-        assert "matches 0 of 1 devices" in message(found, claim(big))
+        assert "matches 0 of 1 device" in message(found, claim(big))
         wrong = big.replace("memory", "memori")
         text = message(found, claim(f'"memori" in device.capacity["{DRIVER}"] && {wrong}'))
-        assert "0 of 1 devices have device.capacity" in text
+        assert "0 of 1 device has device.capacity" in text
         assert "did you mean 'memory'?" in text
 
     def test_hints_do_not_mix_attributes_and_capacity(self) -> None:
         found = slice_(device("a", capacity={"memory": "1"}, model="x"))
         text = message(found, claim(f"has({OWN}.memory)"))
-        assert f"0 of 1 devices have {OWN}.memory" in text
+        assert f"0 of 1 device has {OWN}.memory" in text
         assert "did you mean" not in text
 
     def test_a_match_gives_no_warning(self) -> None:

@@ -45,9 +45,7 @@ def test_thousands_of_devices_make_one_event(harness: PublisherHarness) -> None:
     for _ in range(3):
         harness.publish(pool("a", *invalid))
     (note,) = harness.notes
-    assert note.startswith(
-        "DevicesRejected: 2000 device(s) of pool 'a' cannot be published, e.g. 'd"
-    )
+    assert note.startswith("DevicesRejected: 2000 devices of pool 'a' cannot be published, e.g. 'd")
 
 
 def test_events_are_limited_if_their_text_changes_every_time(harness: PublisherHarness) -> None:
@@ -71,7 +69,7 @@ def test_removed_devices_and_invalid_pools_are_reported_once(harness: PublisherH
         harness.publish(pool("a", "y", "y"))
     for _ in range(2):
         harness.publish(pool("a", "x"), pool("a", "y"))
-    assert harness.notes[0].startswith("RemovedDevicesInUse: 1 device(s) of pool 'a' removed while")
+    assert harness.notes[0].startswith("RemovedDevicesInUse: 1 device of pool 'a' removed while")
     assert "with a taint" in harness.notes[0]
     assert "two devices named 'y'" in harness.notes[1]
     assert "two pools named 'a'" in harness.notes[2]

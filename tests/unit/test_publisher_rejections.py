@@ -294,7 +294,7 @@ def test_a_pool_that_needs_an_unavailable_feature_is_withheld(harness: Publisher
     harness.publish(pool("a", "x"), pool("f", device("z", all_nodes=True), nodes=Nodes.EACH_DEVICE))
     assert [item["spec"]["pool"]["name"] for item in harness.api.items.values()] == ["a"]
     (note,) = [note for note in harness.notes if note.startswith("RemovedDevicesInUse")]
-    assert "1 device(s) of pool 'a'" in note
+    assert "1 device of pool 'a'" in note
 
 
 @pytest.mark.parametrize(

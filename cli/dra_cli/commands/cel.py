@@ -21,7 +21,7 @@ from dra_cli.outputs.cel_results import (
     expression_info,
 )
 from dra_core.cel import MAX_COST, CompileError, Environment, ExpressionKind
-from dra_core.errors import InvalidValue
+from dra_core.errors import InvalidValue, counted
 
 _COST_WIDTH: Final = len(str(MAX_COST))
 
@@ -186,7 +186,9 @@ def _print(
     terminal.lines(_errors(report["expression"], failed))
     if len(devices) > 1 and kind is ExpressionKind.SELECTOR:
         errors = sum(map(len, failed.values()))
-        terminal.line(f"{matching} of {len(devices)} devices match, {errors} errors")
+        verb = "matches" if len(devices) == 1 else "match"
+        total = counted(len(devices), "device")
+        terminal.line(f"{matching} of {total} {verb}, {counted(errors, 'error')}")
     return 1 if failed else 0
 
 

@@ -11,7 +11,7 @@ from dra_core.cluster import workloads
 from dra_core.cluster.simulation import Simulation
 from dra_core.cluster.snapshot import ClusterSnapshot
 from dra_core.control.maintenance import TAINT_KEY
-from dra_core.errors import DraError
+from dra_core.errors import DraError, counted
 from dra_core.model.devices import DeviceId
 from dra_core.model.taints import DeviceTaint
 from dra_core.wire import API_VERSION
@@ -45,9 +45,10 @@ def lines(snapshot: ClusterSnapshot, devices: Collection[DeviceId]) -> Iterator[
     outcomes = simulation.run([], evicted)
     stuck = [outcome for outcome in outcomes if not outcome.fits]
     if outcomes and not stuck:
-        yield f"All {len(outcomes)} evicted pod(s) would find other devices."
+        pods = "The evicted pod" if len(outcomes) == 1 else f"All {len(outcomes)} evicted pods"
+        yield f"{pods} would find other devices."
     if stuck:
-        yield f"{len(stuck)} of {len(outcomes)} evicted pod(s) would find no device:"
+        yield f"{len(stuck)} of {counted(len(outcomes), 'evicted pod')} would find no device:"
     for number, outcome in enumerate(stuck):
         yield f"  {workloads.title(outcome.workload)}"
         for reason in outcome.reasons if number < 3 else ():

@@ -20,7 +20,7 @@ from dra_core.cluster import workloads
 from dra_core.cluster.progress import explain_claim, explain_pod
 from dra_core.cluster.snapshot import ClusterSnapshot, namespace_of
 from dra_core.cluster.waiting import explain_waiting, explain_workload
-from dra_core.errors import DraError, InvalidValue
+from dra_core.errors import DraError, InvalidValue, counted
 from dra_core.wire import JSON
 from dra_core.wire.pods import is_pending
 
@@ -180,7 +180,7 @@ def _list(pods: Sequence[JSON], scope: str, snapshot: ClusterSnapshot) -> Findin
 
 def _print(results: Sequence[Finding], items: Sequence[JSON], output: str) -> None:
     if output != "text":
-        whole = Finding(Code.PODS, f"{len(results)} objects", details=tuple(results))
+        whole = Finding(Code.PODS, counted(len(results), "object"), details=tuple(results))
         terminal.data(explanations.to_json(whole if results[1:] else results[0]), output)
         return
     for result, item in zip(results, items, strict=True):

@@ -13,7 +13,7 @@ from dra_cli.inputs.documents import STANDARD_INPUT
 from dra_cli.inputs.servers import server_options, target_server
 from dra_cli.outputs.lint_reports import Report, placed, show
 from dra_core.claims.parameter_shapes import Shape, shape_of
-from dra_core.errors import InvalidValue, listed
+from dra_core.errors import InvalidValue, counted, listed
 from dra_core.lint.findings import Target, find, is_checked
 from dra_core.wire.versions import GROUP, VERSIONS
 
@@ -104,7 +104,7 @@ def lint(
     if read.is_empty and not unreadable:
         where = ", ".join(STANDARD_INPUT if name == "-" else name for name in names)
         note(InvalidValue(f"{where}: no objects to check"))
-    with terminal.progress(f"checking {len(documents)} objects"):
+    with terminal.progress(f"checking {counted(len(documents), 'object')}"):
         found = find(
             [document.data for document in documents], read.sources, target, time.monotonic
         )

@@ -170,9 +170,8 @@ def _replace(wanted: Sequence[JSON], simulation: Simulation) -> None:
         pods = workloads.pods_of(item, simulation.cluster)
         simulation.evict(pods)
         if running := sum(bool(node_of(pod) and pod.get("status")) for pod in pods):
-            terminal.notice(
-                f"{workloads.title(item)} runs already: {running} pod(s) count as replaced"
-            )
+            count = "1 pod counts" if running == 1 else f"{running} pods count"
+            terminal.notice(f"{workloads.title(item)} runs already: {count} as replaced")
 
 
 def _remove(name: str, simulation: Simulation) -> list[JSON]:

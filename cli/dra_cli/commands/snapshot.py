@@ -18,7 +18,7 @@ from dra_core import __version__, wire
 from dra_core.cluster import workloads
 from dra_core.cluster.snapshot import HEADER, ClusterSnapshot, namespace_of
 from dra_core.cluster.workloads import only, reduced_metadata
-from dra_core.errors import ApiForbidden, ApiNotFound, InvalidValue
+from dra_core.errors import ApiForbidden, ApiNotFound, InvalidValue, counted
 from dra_core.wire import JSON
 from dra_core.wire.pods import is_pending
 from dra_service.kube import snapshots
@@ -66,7 +66,7 @@ def snapshot(*, file: str, output: str | None, **connection: object) -> int:
         Path(file).write_text(terminal.serialized(whole, output, indent=1), encoding="utf-8")
     except OSError as error:
         raise InvalidValue(f"cannot write {file}: {error.strerror}") from error
-    terminal.notice(f"wrote {len(whole['items']) - 1} objects to {file}")
+    terminal.notice(f"wrote {counted(len(whole['items']) - 1, 'object')} to {file}")
     return 0
 
 

@@ -15,7 +15,7 @@ import click
 from dra_cli import terminal
 from dra_cli.inputs import options
 from dra_core import names
-from dra_core.errors import InvalidValue
+from dra_core.errors import InvalidValue, counted
 from dra_core.names import ClaimUID
 
 if TYPE_CHECKING:
@@ -73,7 +73,7 @@ def verify(*, folder: Path, cdi_dir: Path, driver_name: str | None) -> int:
     problems = [claim for claim in claims if claim.state is not State.PREPARED]
     for claim in problems:
         terminal.line(f"{_title(claim)}: {claim.problem}")
-    terminal.line(f"{len(claims)} claims, {len(problems)} with a problem")
+    terminal.line(f"{counted(len(claims), 'claim')}, {len(problems)} with a problem")
     return 1 if problems else 0
 
 

@@ -37,7 +37,11 @@ class Filters:
             known = {item for device in found for item in _names(device, flag)}
             if name not in known:
                 misses.append(f"no device matches --{flag} {name!r}{nearest(name, known)}")
-        yield from misses or [f"none of {len(found)} devices matches the flags"] * bool(found)
+        yield from misses
+        if len(found) == 1 and not misses:
+            yield "the only device does not match the flags"
+        elif found and not misses:
+            yield f"none of {len(found)} devices matches the flags"
 
     def _given(self) -> Iterator[tuple[str, str]]:
         for flag in ("driver", "pool", "node", "namespace"):

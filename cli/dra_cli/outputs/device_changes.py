@@ -57,12 +57,14 @@ class DeviceChanges:
         if self._output in ("json", "yaml"):
             for (row,) in rows:
                 text = terminal.serialized(json.loads(row), self._output, indent=None)
-                yield from ["---"] * (self._output == "yaml") + text.splitlines()
+                if self._output == "yaml":
+                    yield "---"
+                yield from text.splitlines()
             return
         if not self._widths:
             header = device_lists.header(self._attributes, self._output)
             self._widths = terminal.widths([header, *rows])
-            rows = [header] * self._headers + rows
+            rows = [header, *rows] if self._headers else rows
         if self._output == "csv":
             yield from map(terminal.csv_line, rows)
         else:

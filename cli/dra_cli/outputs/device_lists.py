@@ -11,6 +11,7 @@ from dra_cli import terminal
 from dra_cli.terminal import Colored, Line
 from dra_core.cluster.inventory import ListedDevice, State, without_copies
 from dra_core.cluster.totals import Total
+from dra_core.errors import counted
 from dra_core.model.devices import AttributeValue, RawAttribute, Version
 
 JSON = dict[str, Any]
@@ -21,7 +22,7 @@ def lines(
     found: Sequence[ListedDevice], attributes: Sequence[str], output: str, *, headers: bool
 ) -> Iterator[Line]:
     found = found if output == "csv" else without_copies(found)
-    rows = [header(attributes, output)] * headers
+    rows = [header(attributes, output)] if headers else []
     rows += [row(device, attributes, output) for device in found]
     yield from map(terminal.csv_line, rows) if output == "csv" else terminal.table(rows)
     if headers and output != "csv":
@@ -32,10 +33,11 @@ def _summary(found: Sequence[ListedDevice]) -> str:
     totals = Counter(state for device in found for state in device.states)
     counts = ", ".join(f"{totals[state]} {state.value}" for state in State if totals[state])
     several = sum(len(device.states) > 1 for device in found)
-    counts += f" ({several} in more than one state)" * bool(several)
-    unhealthy = sum(device.unhealthy for device in found)
-    counts += f"; {unhealthy} unhealthy" * bool(unhealthy)
-    return f"{len(found)} devices{': ' if counts else ''}{counts}"
+    if several:
+        counts += f" ({several} in more than one state)"
+    if unhealthy := sum(device.unhealthy for device in found):
+        counts += f"; {unhealthy} unhealthy"
+    return f"{counted(len(found), 'device')}{': ' if counts else ''}{counts}"
 
 
 def header(attributes: Sequence[str], output: str) -> list[str]:
@@ -137,6 +139,6 @@ def total_lines(found: Sequence[Total], by: str, output: str, *, headers: bool) 
     ]
     missing = "" if output == "csv" else "<none>"
     cells = [[missing if item[n] is None else str(item[n]) for n in columns] for item in rows]
-    if output == "csv":
-        return map(terminal.csv_line, [columns] * headers + cells)
-    return terminal.table([[name.upper() for name in columns]] * headers + cells)
+    if headers:
+        cells.insert(0, [name if output == "csv" else name.upper() for name in columns])
+    return map(terminal.csv_line, cells) if output == "csv" else terminal.table(cells)

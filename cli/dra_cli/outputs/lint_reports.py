@@ -12,6 +12,7 @@ from dra_cli import terminal
 from dra_cli.deprecated import with_old_keys
 from dra_cli.inputs.documents import Document
 from dra_cli.terminal import Annotation, Colored, Line
+from dra_core.errors import counted
 from dra_core.lint import findings
 from dra_core.lint.codes import Code
 from dra_core.schema.servers import Server
@@ -57,8 +58,9 @@ class Report:
         errors = sum(finding.level == "error" for finding in self.findings)
         skipped = f", {self.skipped} skipped" if self.skipped else ""
         return (
-            f"{self.checked} objects checked for Kubernetes 1.{self.server.minor}{skipped}: "
-            f"{errors} errors, {len(self.findings) - errors} warnings"
+            f"{counted(self.checked, 'object')} checked for Kubernetes 1.{self.server.minor}"
+            f"{skipped}: {counted(errors, 'error')}, "
+            f"{counted(len(self.findings) - errors, 'warning')}"
         )
 
 

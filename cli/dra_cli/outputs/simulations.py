@@ -9,7 +9,7 @@ from dra_cli.outputs import explanations
 from dra_core.cluster import workloads
 from dra_core.cluster.simulation import ROOM_MAX, Outcome, Placed, is_recreated
 from dra_core.cluster.snapshot import namespace_of
-from dra_core.errors import listed
+from dra_core.errors import counted, listed
 from dra_core.wire import JSON
 
 #: How many replicas of a workload the text lists.
@@ -40,10 +40,11 @@ def _verdict(outcome: Outcome) -> str:
             "is recreated, and" if is_recreated(outcome.workload) else "has no controller; a copy"
         )
         return f" loses its place, {again} {text}"
-    text = f": {len(outcome.placed)} of {outcome.wanted} replicas would run"
+    text = f": {len(outcome.placed)} of {counted(outcome.wanted, 'replica')} would run"
     if outcome.room is None:
         return text
-    most = f"{'at least ' * (outcome.room == ROOM_MAX)}{outcome.wanted + outcome.room}"
+    total = outcome.wanted + outcome.room
+    most = f"at least {total}" if outcome.room == ROOM_MAX else total
     return f"{text}; there is room for {most} in all"
 
 

@@ -70,7 +70,9 @@ def _claims(
             if data is None or not planned:
                 yield "", _not_created(pod, entry["name"], template, cluster)
                 continue
-            name = f"from template {template}" + f" for {entry['name']}" * (template in templates)
+            name = f"from template {template}"
+            if template in templates:
+                name += f" for {entry['name']}"
             templates.append(template)
             spec: Any = to_v1(data)["spec"]["spec"]
             yield entry["name"], claim_from_json({"metadata": {"name": name}, "spec": spec})

@@ -25,7 +25,7 @@ from dra_core.cluster.former_plugins import blocked_by_former_plugin
 from dra_core.cluster.pod_claims import PodClaims, find_claim, pod_claims, unknown
 from dra_core.cluster.snapshot import ClusterSnapshot
 from dra_core.control.binding import binding_state
-from dra_core.errors import listed
+from dra_core.errors import counted, listed
 from dra_core.model.claims import AllocationResult, Claim
 from dra_core.wire import JSON
 from dra_core.wire.pods import claim_names, condition_of, has_ended, is_deleting, node_of, phase_of
@@ -90,7 +90,9 @@ def _on_node(name: str, wanted: PodClaims, cluster: ClusterSnapshot) -> Finding:
     )
     devices += faults
     if phase_of(pod) == "Running":
-        text = f"{name} runs on {node}" + ", but a device is unhealthy" * bool(faults)
+        text = f"{name} runs on {node}"
+        if faults:
+            text += ", but a device is unhealthy"
         return Finding(Code.POD_RUNNING, text, {"node": node}, devices)
     if obstacles := tuple(_not_scheduled(wanted, cluster)):
         text = f"{name} is on {node}, but cannot start"
@@ -261,7 +263,7 @@ def _no_node(claims: PodClaims, places: Places, labels: Iterable[str]) -> Findin
         nodes.sort(key=lambda name: name not in with_devices)
         edits = (pod_changes.for_node(places, name) for name in nodes[:10])
         tried = (trials.tried(found) for found in edits if found and not claims.obstacles)
-        text = f"{count} of {len(places.refused)} nodes: {reason}"
+        text = f"{count} of {counted(len(places.refused), 'node')}: {reason}"
         more = (*pod_changes.largest_users(places, nodes[0]), *next(filter(None, tried), ()))
         details.append(Finding(Code.NODE, text, {"nodes": count}, more))
     details += [Finding(Code.NODE, text) for text in labels]

@@ -322,7 +322,8 @@ class _Replicas:
                 self._stopped += isinstance(error, SearchStopped)
                 self._full.add(name)
                 return None
-            self.hard += [found] * (found.answer.hard and len(self.hard) < 3)
+            if found.answer.hard and len(self.hard) < 3:
+                self.hard.append(found)
             if found.fits:
                 self._attempts[name] = found
             else:

@@ -10,7 +10,7 @@ from dra_core.allocation.allocator.devices import Devices
 from dra_core.allocation.allocator.gates import DEFAULT_OFF
 from dra_core.allocation.allocator.node_selectors import unknown_node
 from dra_core.allocation.placement.places import Fleet
-from dra_core.errors import listed
+from dra_core.errors import counted, listed
 from dra_core.model.requests import DeviceClass
 from dra_core.wire import JSON
 from dra_core.wire.pods import has_ended, node_of
@@ -193,10 +193,11 @@ class ClusterSnapshot:
         """Returns ``pod <name>`` if exactly one pod uses the claim, otherwise ``claim <name>``."""
         metadata, users, gone = self._claim(claim)
         if gone:
-            return f"{'the deleted ' * ('deletionTimestamp' in metadata)}claim {claim} (no pods)"
+            noun = "the deleted claim" if "deletionTimestamp" in metadata else "claim"
+            return f"{noun} {claim} (no pods)"
         if len(users) == 1 and users[0].get("resource") == "pods":
             return f"pod {claim.partition('/')[0]}/{users[0]['name']}"
-        return f"claim {claim} ({len(users) or 'no'} pods)"
+        return f"claim {claim} ({counted(len(users), 'pod') if users else 'no pods'})"
 
     def _left_over(self, claim: str) -> str:
         metadata, users, gone = self._claim(claim)

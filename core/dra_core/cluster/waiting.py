@@ -11,7 +11,7 @@ from dra_core.allocation.reasons import Code, Finding
 from dra_core.cluster import circumstances, workloads
 from dra_core.cluster.progress import explain_pod
 from dra_core.cluster.snapshot import ClusterSnapshot, namespace_of
-from dra_core.errors import InvalidValue, listed
+from dra_core.errors import InvalidValue, counted, listed
 from dra_core.wire import JSON
 from dra_core.wire.pods import claim_names, extended_claim_status, is_pending, node_of
 
@@ -23,7 +23,7 @@ def explain_waiting(pods: Iterable[JSON], cluster: ClusterSnapshot) -> Finding:
     """Groups those of the pods that wait for devices by their reason."""
     groups = _groups([pod for pod in pods if is_pending(pod)], cluster, devices_only=True)
     count = sum(len(group.facts["pods"]) for group in groups)
-    text = f"{_pods(count)} wait{'s' * (count < 2)} for devices"
+    text = f"{_pods(count)} {'wait' if count > 1 else 'waits'} for devices"
     return Finding(Code.PODS, text, {"waiting": count}, groups)
 
 
@@ -50,7 +50,7 @@ def _failures(workload: JSON) -> Iterator[Finding]:
 
 
 def _pods(count: int) -> str:
-    return f"{count or 'no'} pod{'s' * (count > 1)}"
+    return counted(count, "pod") if count else "no pod"
 
 
 def _groups(
@@ -77,13 +77,16 @@ def _groups(
     return tuple(
         Finding(
             found.code,
-            found.text
-            + (f"; so {'are' if names[2:] else 'is'} {listed(names[1:])}" * bool(names[1:])),
+            found.text + _likewise(names[1:]),
             {**found.facts, "pods": names},
             found.details,
         )
         for found, names in sorted(groups.values(), key=lambda group: -len(group[1]))
     )
+
+
+def _likewise(others: Sequence[str]) -> str:
+    return f"; so {'are' if len(others) > 1 else 'is'} {listed(others)}" if others else ""
 
 
 def _explained(pod: JSON, cluster: ClusterSnapshot) -> Finding:

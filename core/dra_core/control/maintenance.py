@@ -13,6 +13,7 @@ from dra_core import times
 from dra_core.allocation.allocator.devices import PublishedDevice
 from dra_core.control import custom_fields
 from dra_core.control.eviction import JOINED_CLAIM, SCHEDULER_DELAY, TAINT_IGNORED, outlasts
+from dra_core.errors import counted
 from dra_core.model.devices import DeviceId
 from dra_core.model.taints import DeviceTaint, DeviceTaintRule, Effect
 from dra_core.model.usage import ClaimInUse, Pod
@@ -204,7 +205,8 @@ class Group:
     def __str__(self) -> str:
         if len(self.pods) == 1:
             return f"pod {self.pods[0]}"
-        return f"{f'{len(self.pods)} pods of ' if self.pods else ''}claim {self.claims[0]}"
+        pods = f"{counted(len(self.pods), 'pod')} of " if self.pods else ""
+        return f"{pods}claim {self.claims[0]}"
 
 
 def groups(uses: Iterable[Use]) -> list[Group]:

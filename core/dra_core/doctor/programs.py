@@ -119,7 +119,7 @@ def operator(view: View) -> Iterator[Finding]:
             if (deleted := metadata.get("deletionTimestamp")) and view.lasts([deleted]):
                 text = f"was deleted at {deleted}, but no operator has cleaned up"
             elif not is_seen and view.lasts(writes(metadata)):
-                text = "no operator has acted on it" + " since it was changed" * bool(status)
+                text = "no operator has acted on it" + (" since it was changed" if status else "")
             elif stopped and status.get("phase") not in _AT_REST:
                 text = f"waits for the operator, which has not renewed its Lease since {stopped}"
             else:

@@ -11,7 +11,7 @@ from dra_core.allocation.placement.nodes import allocatable_of
 from dra_core.cel import CelError
 from dra_core.doctor.findings import Code, Finding
 from dra_core.doctor.view import View, writes
-from dra_core.errors import listed
+from dra_core.errors import counted, listed
 from dra_core.model.requests import DeviceClass
 from dra_core.model.taints import Effect
 from dra_core.names import original_name
@@ -126,7 +126,7 @@ def classes(view: View) -> Iterator[Finding]:
                 break
         else:
             if not selected:
-                text = f"selects none of {len(devices)} devices"
+                text = f"selects none of {counted(len(devices), 'device')}"
                 yield Finding(Code.CLASS_EMPTY, subject, text)
 
 

@@ -26,6 +26,7 @@ from dra_core.cel import (
     device_input,
     similar_field,
 )
+from dra_core.errors import counted
 from dra_core.lint.codes import Code
 from dra_core.lint.objects import LintWarning, devices_of, requests_of
 from dra_core.lint.tree import Published, Tree
@@ -165,7 +166,7 @@ def _evaluate(
             message = f"evaluated for {count} of {len(devices)} devices only: time limit exceeded"
         elif evaluated and not selector.matched:
             code = Code.SELECTOR_MATCHES_NOTHING
-            message = f"matches 0 of {evaluated} devices{_hints(selector)}"
+            message = f"matches 0 of {counted(evaluated, 'device')}{_hints(selector)}"
         else:
             continue
         yield code, selector, message
@@ -190,9 +191,9 @@ def _evaluate_device(selectors: Iterable[_Selector], device: _Device, deadline: 
 def _failure(selector: _Selector) -> str:
     device, error = selector.failed[0]
     return (
-        f"fails on {len(selector.failed)} of {len(selector.evaluated)} devices, on {device.name} "
-        f"with {error.text!r}, so the scheduler does not allocate the claim. Check for the driver "
-        f"first, or for the field with has(…){_hints(selector)}"
+        f"fails on {len(selector.failed)} of {counted(len(selector.evaluated), 'device')}, on "
+        f"{device.name} with {error.text!r}, so the scheduler does not allocate the claim. Check "
+        f"for the driver first, or for the field with has(…){_hints(selector)}"
     )
 
 
@@ -201,7 +202,8 @@ def _hints(selector: _Selector) -> str:
     for named in selector.program.referenced_fields:
         having = sum(_has(device, named) for device in devices)
         if having < len(devices):
-            part = f"; {having} of {len(devices)} devices have {named}"
+            verb = "has" if len(devices) == 1 else "have"
+            part = f"; {having} of {counted(len(devices), 'device')} {verb} {named}"
             similar = None if having else _nearest(devices, named)
             parts.append(f"{part}, did you mean {similar}?" if similar else part)
     return "".join(parts)

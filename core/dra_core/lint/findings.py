@@ -198,9 +198,10 @@ def _not_served(kind: str, version: str, target: Target) -> str:
     only_with_gate = newest != "v1" and any(server.gates.get(gate) for gate in _RULE_GATES)
     if version == "v1" or version in target.enabled or only_with_gate:
         return ""
+    other = f"use {GROUP}/v1, or " if newest == "v1" else ""
     return (
         f"Kubernetes 1.{server.minor} does not serve {GROUP}/{version} by default; "
-        f"{f'use {GROUP}/v1, or ' * (newest == 'v1')}enable it with --runtime-config"
+        f"{other}enable it with --runtime-config"
     )
 
 

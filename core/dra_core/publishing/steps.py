@@ -11,7 +11,7 @@ from collections.abc import Collection, Mapping
 from dataclasses import dataclass, field, replace
 from typing import Final
 
-from dra_core.errors import InvalidValue
+from dra_core.errors import InvalidValue, counted
 from dra_core.model.devices import Device
 from dra_core.model.slices import Fallback, Pool
 from dra_core.model.taints import DeviceTaint
@@ -87,7 +87,11 @@ def drop_missing_features(draft: Draft, facts: Facts) -> Draft:
     changes = (
         *draft.changes,
         *(f"device {name} withheld: needs {gate}" for name, gate in found.withheld.items()),
-        *(f"{n} devices without {features.fields_of(g)}" for g, n in found.stripped.items() if n),
+        *(
+            f"{counted(n, 'device')} without {features.fields_of(g)}"
+            for g, n in found.stripped.items()
+            if n
+        ),
         *(() if found.pool else (f"pool withheld: needs {features.PARTITIONS}",)),
     )
     withheld = {name: f"it needs {gate}" for name, gate in found.withheld.items()}

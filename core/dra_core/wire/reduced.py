@@ -156,7 +156,7 @@ def rule(data: Mapping[str, Any]) -> DeviceTaintRule:
     metadata = _only(whole, _METADATA) | {"annotations": _only(annotations, (CONFIRMED,))}
     conditions = _list(_object(v1.get("status"), "status").get("conditions"), "status.conditions")
     kept = [
-        _only(item, _CONDITION) | {"message": CONFIRMED_TRUE * accepts_true}
+        _only(item, _CONDITION) | {"message": CONFIRMED_TRUE if accepts_true else ""}
         for item in conditions
         for accepts_true in [CONFIRMED_TRUE in str(item.get("message"))]
         if accepts_true or item.get("reason") == HELD

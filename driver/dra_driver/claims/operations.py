@@ -25,7 +25,7 @@ from typing import Any, Generic, TypeVar
 
 import structlog
 
-from dra_core.errors import ApiError, DeviceInUse, DraError, InvalidObject
+from dra_core.errors import ApiError, DeviceInUse, DraError, InvalidObject, counted
 from dra_core.model.claims import ClaimReference
 from dra_core.names import ClaimUID
 from dra_driver.claims.workers import Workers
@@ -189,7 +189,7 @@ def _timeout_reason(operation: _Operation[Any], running: int, obstacle: str) -> 
         return f"not started yet: {obstacle}; the kubelet will retry"
     return (
         "not started yet, because an earlier call for this claim has not ended or the driver is "
-        f"busy with {running} other claims; the kubelet will retry"
+        f"busy with {counted(running, 'other claim')}; the kubelet will retry"
     )
 
 

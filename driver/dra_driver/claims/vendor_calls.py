@@ -13,7 +13,7 @@ from dra_core.claims.configuration import configuration
 from dra_core.claims.container_edits import ContainerEdits, Mount
 from dra_core.claims.device_details import Details, PreparedDevice
 from dra_core.claims.records import ClaimRecord
-from dra_core.errors import PreparationFailed
+from dra_core.errors import PreparationFailed, counted
 from dra_core.model.claims import AllocationResult, ClaimReference
 from dra_core.model.field_types import wrong_type
 from dra_core.names import ClaimUID, DriverName
@@ -60,7 +60,8 @@ class VendorCalls:
         if not hasattr(returned, "__len__"):
             raise self._mistake(f"{type(returned).__name__} instead of a list")
         if len(returned) != count:
-            raise self._mistake(f"{len(returned)} items for {count} allocated devices")
+            devices = counted(count, "allocated device")
+            raise self._mistake(f"{counted(len(returned), 'item')} for {devices}")
         for item in returned:
             if not isinstance(item, ContainerEdits | PreparedDevice):
                 raise self._mistake(f"{type(item).__name__} instead of ContainerEdits")

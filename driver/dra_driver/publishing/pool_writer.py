@@ -9,7 +9,7 @@ from typing import Final
 
 import structlog
 
-from dra_core.errors import ApiError, ApiForbidden, ApiInvalid, ApiUnavailable
+from dra_core.errors import ApiError, ApiForbidden, ApiInvalid, ApiUnavailable, counted
 from dra_core.model.slices import Pool, PublishedSlice
 from dra_core.names import DeviceName, PoolName
 from dra_core.publishing import layout, planner, steps, taint_times
@@ -307,5 +307,6 @@ class PoolWriter:
         errors = {f"device {name} of pool {pool}": why for name, why in reasons.items()}
         self._events.log_new(message, errors, group)
         example = next((f"{name!r}: {why}" for name, why in reasons.items()), "")
-        note = example and f"{len(reasons)} device(s) of pool {pool!r} {text}, e.g. {example}"
+        devices = counted(len(reasons), "device")
+        note = example and f"{devices} of pool {pool!r} {text}, e.g. {example}"
         self._events.record(reason, group, note)

@@ -14,6 +14,7 @@ from collections.abc import Sequence
 from dataclasses import dataclass
 from typing import Final
 
+from dra_core.errors import counted
 from dra_core.model.objects import Condition
 from dra_core.model.taints import Effect
 from dra_core.wire.reduced import CONFIRMED, HELD
@@ -48,7 +49,7 @@ def in_progress(progress: EvictionProgress, generation: int, before: Condition |
         reason = HELD if progress.held else "PodsPendingEviction"
         return _condition("True" if left else "False", reason, _describe(progress), generation)
     if progress.terminated:
-        text = f"{_count(progress.terminated, 'pod')} evicted, none pending"
+        text = f"{counted(progress.terminated, 'pod')} evicted, none pending"
         return _condition("False", COMPLETED, text, generation)
     if before is not None and before.observed_generation == generation:
         if before.reason == COMPLETED:
@@ -60,9 +61,9 @@ def in_progress(progress: EvictionProgress, generation: int, before: Condition |
 
 def _describe(progress: EvictionProgress) -> str:
     left = progress.pending + progress.terminating
-    where = f" in {_count(progress.namespaces, 'namespace')}" if left else ""
+    where = f" in {counted(progress.namespaces, 'namespace')}" if left else ""
     annotation = f'the annotation {CONFIRMED}: "{progress.confirmation}"'
-    parts = [f"{_count(left, 'pod')}{where} pending eviction"]
+    parts = [f"{counted(left, 'pod')}{where} pending eviction"]
     if progress.terminating:
         parts.append(f"terminating: {progress.terminating}")
     if progress.held:
@@ -77,9 +78,9 @@ def _describe(progress: EvictionProgress) -> str:
 def no_effect(preview: RulePreview, generation: int) -> Condition:
     """Returns the condition of a rule with effect None: a preview of what NoExecute would do."""
     text = (
-        f"{_count(preview.published, 'published device')} and "
-        f"{_count(preview.allocated, 'allocated device')} selected; effect NoExecute would evict "
-        f"{_count(preview.pods, 'pod')} in {_count(preview.namespaces, 'namespace')}"
+        f"{counted(preview.published, 'published device')} and "
+        f"{counted(preview.allocated, 'allocated device')} selected; effect NoExecute would evict "
+        f"{counted(preview.pods, 'pod')} in {counted(preview.namespaces, 'namespace')}"
     )
     return _condition("False", "NoEffect", text, generation)
 
@@ -111,7 +112,3 @@ def _content(it: Condition) -> tuple[str, str, str, int | None]:
 
 def _condition(status: str, reason: str, message: str, generation: int) -> Condition:
     return Condition(TYPE, status, reason, f"{message}.", observed_generation=generation)
-
-
-def _count(number: int, noun: str) -> str:
-    return f"{number} {noun}" if number == 1 else f"{number} {noun}s"

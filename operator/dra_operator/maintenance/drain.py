@@ -25,7 +25,7 @@ from dra_core.control.maintenance import (
     groups,
     obstacle,
 )
-from dra_core.errors import ApiError, InvalidValue
+from dra_core.errors import ApiError, InvalidValue, counted
 from dra_core.model.devices import DeviceId
 from dra_core.model.taints import DeviceTaintRule, Effect
 from dra_core.model.usage import Pod
@@ -34,7 +34,7 @@ from dra_operator.cache.cluster import ClusterCache
 from dra_operator.cache.store import devices_of
 from dra_operator.maintenance.client import MaintenanceClient
 from dra_operator.maintenance.selection import Selection
-from dra_operator.maintenance.status import MAX_DETAILS, Report, counted, status
+from dra_operator.maintenance.status import MAX_DETAILS, Report, status
 from dra_operator.process.interfaces import Clock, EventRecorder, EvictionRefused, PodApi
 from dra_operator.process.metrics import Metrics
 from dra_operator.process.resources import POLICIES, RULES
@@ -208,8 +208,8 @@ class Drain:
             for group in sorted(seen.groups, key=lambda g: not _describe_lost(g))[:MAX_DETAILS]
         ]
         devices, pods = counted(len(seen.devices), "device"), counted(len(seen.pods), "pod")
-        lost = sum(not pod.controller for pod in seen.pods)
-        pods += f", {lost} without a controller" * bool(lost)
+        if lost := sum(not pod.controller for pod in seen.pods):
+            pods += f", {lost} without a controller"
         return Report(Phase.DRY_RUN, f"would drain {devices} with {pods}", details)
 
     def _fate(self, group: Group, seen: _Observed) -> str:
@@ -318,7 +318,8 @@ class Drain:
                 continue
             self._evicted_at = dependencies.clock.monotonic()
             reason = f"DeviceMaintenance {self._name} drains a device of claim {group.claims[0]}"
-            reason += f" ({self._maintenance.reason})" * bool(self._maintenance.reason)
+            if self._maintenance.reason:
+                reason += f" ({self._maintenance.reason})"
             _log.info("pod evicted", pod=str(pod), uid=pod.uid, reason=reason)
             dependencies.events.record(pod, "Normal", EVICTION, f"evicted because {reason}")
         if refused == len(group.pods):
@@ -339,7 +340,9 @@ class Drain:
         if self._maintenance.deadline:
             details[:0] = [f"{group}: {_REFILLED}" for group in seen.groups if group.is_refilled]
         text = f"{counted(len(seen.pods), 'pod')} left on {devices}"
-        return Report(Phase.DRAINING, text + ", deadline exceeded" * overdue, details, evicting)
+        if overdue:
+            text += ", deadline exceeded"
+        return Report(Phase.DRAINING, text, details, evicting)
 
     def _write(self, report: Report, seen: _Observed) -> None:
         if self.selection:
@@ -360,7 +363,8 @@ def describe_unwatched(unwatched: Mapping[str, str]) -> str:
     """Returns why no device can be drained without these resources, or ""."""
     for plural, reason in unwatched.items():
         if plural != POLICIES:
-            return f"no pod is evicted: {reason}" + f"; {_ENABLE_RULES}" * (plural == RULES)
+            advice = f"; {_ENABLE_RULES}" if plural == RULES else ""
+            return f"no pod is evicted: {reason}{advice}"
     return ""
 
 

@@ -50,7 +50,3 @@ def status(
         "evicting": sorted(evicting),
         "conditions": [condition],
     }
-
-
-def counted(count: int, noun: str) -> str:
-    return f"{count} {noun}{'s' * (count != 1)}"

@@ -189,7 +189,8 @@ def _parameters() -> list[click.Parameter]:
 def _namespaces(context: click.Context, _: click.Parameter, names: Sequence[str]) -> Sequence[str]:
     """Refuse a setting that is present but empty: it would mean all namespaces."""
     empty = [name for name in _NAMESPACE_VARIABLES if name in os.environ]
-    empty += ["namespace"] * ("namespaces" in (context.default_map or {}))
+    if "namespaces" in (context.default_map or {}):
+        empty.append("namespace")
     if empty and not names:
         raise InvalidValue(
             f"the setting {empty[0]} is empty; name a namespace, or remove the setting to watch all"

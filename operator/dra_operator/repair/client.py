@@ -40,8 +40,9 @@ class RepairClient:
 
     def slices(self, driver: str = "", node: str | None = None) -> Iterator[JSON]:
         """``node`` "" selects the slices that belong to no node."""
-        terms = [f"spec.driver={driver}"] * bool(driver)
-        terms += [f"spec.nodeName={node}"] * (node is not None)
+        terms = [f"spec.driver={driver}"] if driver else []
+        if node is not None:
+            terms.append(f"spec.nodeName={node}")
         query = {"fieldSelector": ",".join(terms)} if terms else {}
         return list_objects(self._api, collection(self._path, SLICES), "ResourceSlice", query)
 

@@ -27,12 +27,12 @@ from dra_core.control.repair import (
     Spec,
     maintenance_name,
 )
-from dra_core.errors import ApiError, InvalidValue
+from dra_core.errors import ApiError, InvalidValue, counted
 from dra_core.model.devices import DeviceId
 from dra_core.wire import JSON
 from dra_operator.cache.cluster import ClusterCache
 from dra_operator.cache.store import devices_of
-from dra_operator.maintenance.status import MAX_DETAILS, counted
+from dra_operator.maintenance.status import MAX_DETAILS
 from dra_operator.process.interfaces import Clock, EventRecorder, OwnObject
 from dra_operator.process.metrics import Metrics
 from dra_operator.repair.client import RepairClient
@@ -218,7 +218,7 @@ class PolicyRunner:
         for fault in faults[:room]:
             if outcome.dry_run:
                 others = len(fault.group) - 1
-                more = f" with {counted(others, 'other device')}" * bool(others)
+                more = f" with {counted(others, 'other device')}" if others else ""
                 outcome.details.append(f"{fault.device}: would be drained{more}: {fault.text}")
                 continue
             earlier = [repair for repair in outcome.repairs if repair.device in fault.group]

@@ -144,7 +144,7 @@ def openapi_parts(definition: JSON, version: JSON) -> tuple[JSON, JSON]:
     """Returns a CRD's OpenAPI paths and schemas, for ``kubectl apply`` and ``kubectl explain``."""
     entry = discovery_entry(definition, version)
     kind, key = entry["responseKind"], "x-kubernetes-group-version-kind"
-    scope = "namespaces/{namespace}/" * (entry["scope"] == "Namespaced")
+    scope = "namespaces/{namespace}/" if entry["scope"] == "Namespaced" else ""
     path = f"/apis/{kind['group']}/{kind['version']}/{scope}{entry['resource']}/{{name}}"
     patch = {
         key: kind,

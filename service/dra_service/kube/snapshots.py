@@ -51,10 +51,9 @@ def read(
     read_if_allowed(client, cluster, f"{CORE}/nodes", "Node", notice, missing=missing)
     all_pods = all_pods or 0 < len(cluster.objects.get("Node", ())) <= _SMALL
     nodes = [] if all_pods else cluster.nodes_with_needed_resources()[:_NODES]
+    queries = [_RUNNING] if all_pods else [{"fieldSelector": f"spec.nodeName={n}"} for n in nodes]
     try:
-        for query in [{"fieldSelector": f"spec.nodeName={n}"} for n in nodes] + [
-            _RUNNING
-        ] * all_pods:
+        for query in queries:
             cluster.add(map(reduced_pod, list_objects(client, f"{CORE}/pods", "Pod", query)))
         cluster.has_all_pods = all_pods
     except ApiForbidden:

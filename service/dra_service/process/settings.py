@@ -178,9 +178,8 @@ def _load(context: click.Context, _: click.Parameter, path: Path | None) -> Path
                 raise InvalidValue(f"settings file {path}: 'options' must be a YAML mapping")
             context.obj = {str(name): str(item) for name, item in value.items()}
         elif known[key].multiple:
-            context.default_map[str(known[key].name)] = (
-                value if isinstance(value, list) else [value] * (value is not None)
-            )
+            values = value if isinstance(value, list) else [value]
+            context.default_map[str(known[key].name)] = [] if value is None else values
         elif isinstance(value, str | int | float):
             context.default_map[str(known[key].name)] = str(value)
         else:

@@ -20,6 +20,7 @@ from dra_core.allocation.allocator.published import (
     whole_pool,
 )
 from dra_core.cel import DeviceField
+from dra_core.errors import counted
 from dra_core.model.claims import AllocationResult
 from dra_core.model.devices import Device, DeviceId
 from dra_core.model.slices import ResourceSlice
@@ -266,7 +267,8 @@ class Devices:
         """Yields a message if pools use fields that affect allocation, but are not evaluated."""
         if pools := sorted(p for p in self._slices if any(map(_varies, self.slices(p)))):
             yield (
-                f"{len(pools)} pool(s), e.g. {'/'.join(pools[0])}, have counters with valueFrom or "
+                f"{counted(len(pools), 'pool')}, e.g. {'/'.join(pools[0])}, "
+                f"{'has' if len(pools) == 1 else 'have'} counters with valueFrom or "
                 "consumptionPolicy (DRASharedConsumableCapacity), which dra does not evaluate: "
                 "devices that seem free may lack counters"
             )

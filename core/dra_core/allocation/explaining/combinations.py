@@ -178,7 +178,8 @@ def _without_twin(claim: Claim, trials: Trials) -> Iterator[Edit]:
                 constraints=tuple(replace(c, requests=n) for c, n in left if n or not c.requests),
             )
 
-        text = f"without request{'s' * (len(names) > 1)} {' and '.join(sorted(names))}"
+        noun = "requests" if len(names) > 1 else "request"
+        text = f"without {noun} {' and '.join(sorted(names))}"
         yield Edit(text, f"claim {claim.metadata.name}", claim, apply)
 
 

@@ -213,8 +213,10 @@ class Places:
                 error = str(failure)
             else:
                 short = short or found.short
-                fitting += [found] * found.fits
-                hard += [found] * (found.answer.hard and len(hard) < _STOPPED_MAX)
+                if found.fits:
+                    fitting.append(found)
+                if found.answer.hard and len(hard) < _STOPPED_MAX:
+                    hard.append(found)
             if stopped == _STOPPED_MAX or len(fitting) >= (min(enough, 3) if hard else enough):
                 break
         if best := min(fitting, key=lambda item: item.rank, default=None):

@@ -32,6 +32,7 @@ from dra_core.cel.library.comparisons import ORDERED, compare, contains, same
 from dra_core.cel.library.signatures import Overload, member
 from dra_core.cel.library.sorting import sorted_places
 from dra_core.cel.values import Duration, Timestamp, Uint, Value
+from dra_core.errors import counted
 
 _ORDERED_TYPES: Final = {
     "int": INT,
@@ -170,7 +171,8 @@ def _slice(items: list[Value], start: int, end: int) -> list[Value]:
             f"cannot slice({start}, {end}), start index must be less than or equal to end index"
         )
     if len(items) < end:
-        raise EvalError(f"cannot slice({start}, {end}): the list has only {len(items)} items")
+        size = counted(len(items), "item")
+        raise EvalError(f"cannot slice({start}, {end}): the list has only {size}")
     return items[start:end]
 
 
