@@ -22,7 +22,7 @@ from dra_sandbox.apiserver import ApiServer
 from dra_sandbox.client import AsyncApiClient
 from dra_sandbox.kubelet.kubelet import Kubelet
 from dra_sandbox.kubelet.server import log_server
-from dra_sandbox.sandbox import COMPONENTS, NodeFolders, remove, stop_programs
+from dra_sandbox.sandbox import COMPONENTS, UNPREPARE_TIMEOUT, NodeFolders, remove, stop_programs
 from dra_service.process import logs
 
 
@@ -74,12 +74,20 @@ async def _serve(options: argparse.Namespace) -> None:
             )
             _write(options.folder / "kubeconfig", options.kubeconfig.read_text())
         await _define_maintenances(api)
-        components = await _start_components(options, api, stack)
+        kubelets = [
+            Kubelet(api, name, NodeFolders.create(options.folder / name), options.server)
+            for name in options.node
+            if "kubelet" not in options.without
+        ]
+        components = await _start_components(options, api, stack, kubelets)
         ready = {"url": api.url, "version": options.version, "nodes": options.node}
         _write(options.folder / "ready.json", json.dumps(ready))
         stopped = asyncio.create_task(stop.wait())
         done, _ = await asyncio.wait({stopped, *components}, return_when=asyncio.FIRST_COMPLETED)
-        # Drivers and operators stop first: they may still need the API server.
+        with contextlib.suppress(TimeoutError):
+            async with asyncio.timeout(UNPREPARE_TIMEOUT):
+                await asyncio.gather(*(kubelet.stop_pods() for kubelet in kubelets))
+        # Drivers and operators stop next: they may still need the API server.
         await asyncio.to_thread(stop_programs, options.folder)
         for task in (stopped, *components):
             task.cancel()
@@ -98,7 +106,10 @@ async def _define_maintenances(api: AsyncApiClient) -> None:
 
 
 async def _start_components(
-    options: argparse.Namespace, api: AsyncApiClient, stack: contextlib.AsyncExitStack
+    options: argparse.Namespace,
+    api: AsyncApiClient,
+    stack: contextlib.AsyncExitStack,
+    kubelets: Sequence[Kubelet],
 ) -> list[asyncio.Task[None]]:
     running = []
     if "controllers" not in options.without:
@@ -107,10 +118,6 @@ async def _start_components(
         server = None if options.kubeconfig else options.server
         running.append(asyncio.create_task(scheduler.run(api, server)))
     if "kubelet" not in options.without:
-        kubelets = []
-        for name in options.node:
-            folders = NodeFolders.create(options.folder / name)
-            kubelets.append(Kubelet(api, name, folders, options.server))
         all_logs = [kubelet.logs for kubelet in kubelets]
         port = await stack.enter_async_context(log_server(all_logs, options.kubelet_certificate))
         running += [asyncio.create_task(kubelet.run(port)) for kubelet in kubelets]

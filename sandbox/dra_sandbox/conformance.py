@@ -8,7 +8,6 @@ from __future__ import annotations
 
 import contextlib
 import json
-import shutil
 import uuid
 from collections.abc import Iterator, Mapping
 from typing import Any, ClassVar, Final
@@ -19,6 +18,7 @@ from dra_sandbox import pytest_plugin
 from dra_sandbox.cluster import JSON
 from dra_sandbox.kubelet import direct
 from dra_sandbox.sandbox import Container, Sandbox, SandboxFailed
+from dra_service.process.folders import remove_tree
 
 _NODE: Final = "node-1"
 _API: Final = "resource.k8s.io/v1"
@@ -226,7 +226,7 @@ class _Run:
             return
         self.sandbox.stop_driver(_NODE, kill=True)
         for folder in (self.socket.parent, self.sandbox.node(_NODE).cdi):
-            shutil.rmtree(folder)
+            remove_tree(folder)  # stop() names the mounts that stay
         with contextlib.suppress(SandboxFailed):
             self.sandbox.restart_driver(_NODE)
             for kind in ("Pod", "ResourceClaim"):

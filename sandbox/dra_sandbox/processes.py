@@ -19,7 +19,7 @@ from typing import IO, Final
 from dra_core.errors import InvalidValue
 
 #: Seconds for a process to end after SIGTERM, and between checks.
-_STOP_TIMEOUT: Final = 10.0
+STOP_TIMEOUT: Final = 10.0
 _POLL: Final = 0.02
 #: Seconds to wait for a lock that :func:`running` may hold for a moment.
 _LOCK_TIMEOUT: Final = 0.2
@@ -75,14 +75,14 @@ def running(folder: Path) -> dict[str, int]:
     return {name: pid for name, pid in found.items() if pid}
 
 
-def stop(folder: Path, names: Sequence[str]) -> None:
+def stop(folder: Path, names: Sequence[str], timeout: float = STOP_TIMEOUT) -> None:
     """Stop the named processes with SIGTERM, or with SIGKILL if they do not end in time."""
     for number in (signal.SIGTERM, signal.SIGKILL):
         for name, pid in running(folder).items():
             if name in names:
                 with contextlib.suppress(ProcessLookupError):
                     os.kill(pid, number)
-        until = time.monotonic() + _STOP_TIMEOUT
+        until = time.monotonic() + timeout
         while time.monotonic() < until:
             if not set(names) & set(running(folder)):
                 return

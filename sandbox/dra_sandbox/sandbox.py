@@ -15,12 +15,12 @@ import importlib.util
 import inspect
 import json
 import os
-import shutil
 import signal
 import subprocess
 import sys
 import tempfile
 import time
+import warnings
 from collections.abc import Mapping, Sequence
 from dataclasses import dataclass, field
 from pathlib import Path
@@ -33,6 +33,7 @@ from dra_sandbox import containers, node_folders, processes
 from dra_sandbox.cluster import Cluster, SandboxFailed
 from dra_sandbox.containers import Container
 from dra_sandbox.node_folders import NodeFolders
+from dra_service.process.folders import describe, remove_tree
 
 __all__ = ["Cluster", "Container", "NodeFolders", "Sandbox", "SandboxFailed"]
 
@@ -43,6 +44,8 @@ _MAIN: Final = "sandbox"
 #: Seconds within which a sandbox must be ready, and between checks.
 _READY_TIMEOUT: Final = 20.0
 _POLL: Final = 0.02
+#: Seconds that drivers get to unprepare their claims when the sandbox stops.
+UNPREPARE_TIMEOUT: Final = 15.0
 #: Packages that the sandbox and its programs import, and that an installation may lack.
 _PACKAGES: Final = ("aiohttp", "grpc", "kopf")
 
@@ -238,8 +241,8 @@ class Sandbox(Cluster):
         self.wait(f"node {node} exists", lambda: self._boot_id(node))
         self.stop_driver(node, kill=True)
         folders = self.node(node)
-        shutil.rmtree(folders.cdi)
-        folders.cdi.mkdir()
+        remove_tree(folders.cdi)
+        folders.cdi.mkdir(exist_ok=True)
         boot_id = node_folders.boot(folders)
         self.wait(f"node {node} has rebooted", lambda: self._boot_id(node) == boot_id)
         self._start_again(node)
@@ -280,14 +283,23 @@ class Sandbox(Cluster):
         return processes.log(self.folder, name).read_text(errors="replace")
 
     def stop(self) -> None:
-        processes.stop(self.folder, [_MAIN])
+        """Unprepare all claims, stop all programs, and remove the sandbox's folder.
+
+        What is still mounted in that folder stays as it is, and a RuntimeWarning names it.
+        """
+        processes.stop(self.folder, [_MAIN], UNPREPARE_TIMEOUT + processes.STOP_TIMEOUT)
         if self._process is not None:
             self._process.communicate()
         stop_programs(self.folder)
         for child in self._children:
             child.kill()  # if a newer program has its name, it is still running
             child.wait()
-        remove(self.folder)
+        if left := remove(self.folder):
+            text = (
+                f"sandbox {self.folder.name!r} has stopped, but this is left: {'; '.join(left)}. "
+                f"Unmount what a driver has not unprepared, then remove {self.folder}"
+            )
+            warnings.warn(text, RuntimeWarning, stacklevel=2)
 
     def __enter__(self) -> Self:
         return self
@@ -330,10 +342,12 @@ def _sockets(folder: Path) -> set[tuple[str, int]]:
     return found
 
 
-def remove(folder: Path) -> None:
-    shutil.rmtree(folder, ignore_errors=True)
+def remove(folder: Path) -> list[str]:
+    """Returns a message for each path that is left."""
+    left = remove_tree(folder)
     with contextlib.suppress(OSError):
         folder.parent.rmdir()
+    return list(map(describe, left))
 
 
 def stop_programs(folder: Path) -> None:

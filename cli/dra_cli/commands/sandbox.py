@@ -2,6 +2,7 @@
 
 from __future__ import annotations
 
+import warnings
 from pathlib import Path
 from typing import TYPE_CHECKING
 
@@ -75,16 +76,25 @@ def up(
 
 @sandbox.command()
 @_NAME
-def down(name: str) -> None:
-    """Stop a sandbox and its programs."""
+def down(name: str) -> int:
+    """Unprepare the claims of a sandbox, and stop it with its programs.
+
+    Exit status 1 if something is still mounted in its folder. It is named, and not touched.
+    """
     from dra_sandbox.sandbox import Sandbox  # noqa: PLC0415
 
     found = Sandbox.find(name)
     if found is None:
         terminal.line(f"sandbox {name!r} is not running")
-        return
-    found.stop()
+        return 0
+    with warnings.catch_warnings(record=True, action="always", category=RuntimeWarning) as left:
+        found.stop()
+    for warning in left:
+        terminal.notice(str(warning.message))
+    if left:
+        return 1
     terminal.line(f"sandbox {name!r} stopped")
+    return 0
 
 
 @sandbox.command()

@@ -4,13 +4,13 @@ from __future__ import annotations
 
 import contextlib
 import os
-import shutil
 from collections.abc import Callable, Mapping
 from pathlib import Path
 
 from dra_core.errors import StorageError
 from dra_core.names import ClaimUID
 from dra_driver.linux import files
+from dra_service.process.folders import describe, remove_tree
 
 
 class MetadataFolder:
@@ -38,11 +38,8 @@ class MetadataFolder:
 
     def remove(self, claim: ClaimUID) -> None:
         path = f"{self._folder}/{claim}"
-        try:
-            if os.path.lexists(path):
-                shutil.rmtree(path)
-        except OSError as error:
-            raise StorageError(f"cannot remove {path}: {error.strerror}") from error
+        if os.path.lexists(path) and (left := remove_tree(Path(path))):
+            raise StorageError(f"cannot remove {describe(left[0])}")
 
     def remove_others(self, is_known: Callable[[ClaimUID], bool]) -> None:
         """Remove the files of claims that an older release or ``dra state`` has unprepared."""

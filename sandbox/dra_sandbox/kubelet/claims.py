@@ -56,6 +56,15 @@ class Claims:
         for known in self._prepared.values():
             known.devices.clear()
 
+    async def unprepare_all(self) -> None:
+        """Ask each driver once for each of its claims. A failure does not keep the others."""
+        calls = [
+            self._plugins.unprepare(driver, known.claim)
+            for known in self._prepared.values()
+            for driver in _drivers(known.claim, "NodeUnprepareResources")
+        ]
+        await asyncio.gather(*calls, return_exceptions=True)
+
     async def unprepare(self, pod_uid: str) -> None:
         """Unprepare the claims that only this pod uses. After PreparationFailed, call it again."""
         for claim_uid, known in list(self._prepared.items()):

@@ -70,6 +70,10 @@ class Kubelet:
             group.create_task(self._pods.run())
             group.create_task(self._watch_boots())
 
+    async def stop_pods(self) -> None:
+        """Let the drivers undo what they have prepared on this machine, such as mounts."""
+        await self._pods.stop()
+
     async def _watch_boots(self) -> None:
         while True:
             await asyncio.sleep(0.1)

@@ -67,6 +67,7 @@ class Pods:
         self._informer = Informer(
             api, PODS, self._changed, {"fieldSelector": f"spec.nodeName={node}"}
         )
+        self._stopping = False
         self.logs: Logs = {}
 
     async def run(self) -> None:
@@ -74,6 +75,8 @@ class Pods:
             await self._informer.run()
 
     def _changed(self, kind: str, pod: JSON) -> None:
+        if self._stopping:
+            return
         uid = pod["metadata"]["uid"]
         ending = kind == "DELETED" or is_deleting(pod)
         task = self._tasks.get(uid)
@@ -85,6 +88,14 @@ class Pods:
             self._tasks[uid] = self._group.create_task(self._run(pod), name="start")
         if kind == "DELETED":
             self._tasks.pop(uid, None)
+
+    async def stop(self) -> None:
+        """End all containers, and unprepare their claims. No pod starts after this."""
+        self._stopping = True
+        for task in self._tasks.values():
+            task.cancel()
+        await asyncio.gather(*self._tasks.values(), return_exceptions=True)
+        await self._claims.unprepare_all()
 
     async def reboot(self) -> None:
         """End all containers, and start those of the pods that have not finished again."""
