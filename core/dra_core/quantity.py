@@ -49,6 +49,7 @@ _DECIMAL_TEXT: Final = {power: suffix for suffix, power in _DECIMAL.items()}
 
 _TEXT: Final = re.compile(r"([+-]?)0*+([0-9]*+)(?:\.([0-9]*+))?(.*)")
 _EXPONENT: Final = re.compile(r"[eE]([+-]?[0-9]++)")
+_ENORMOUS: Final = re.compile(r"[+-]?(?:[0-9.]{500}|[0.]*+[1-9][0-9.]*+[eE]\+?0*+[0-9]{4,}$)")
 #: White space that the API server trims around a quantity: JSON strings may contain it unescaped.
 #: Control characters, U+2028 and U+2029 arrive escaped and make the text invalid.
 _TRIMMED: Final = " \x85\xa0\u1680\u202f\u205f\u3000" + "".join(map(chr, range(0x2000, 0x200B)))
@@ -291,6 +292,16 @@ _FIX: Final = (
     "write a number with an optional suffix "
     "(n u m k M G T P E, Ki Mi Gi Ti Pi Ei, or an exponent such as e3)"
 )
+
+
+def stored_quantity(value: object) -> Quantity:
+    """Like :meth:`Quantity.from_json`, for a field in which the API stores numbers of any size.
+
+    One that is too long to calculate with counts as 10^1500, and keeps its text.
+    """
+    if isinstance(value, str) and _ENORMOUS.match(value):
+        return Quantity(-1 if value[0] == "-" else 1, 1500, Format.DECIMAL_EXPONENT, written=value)
+    return Quantity.from_json(value)
 
 
 def _invalid(text: str) -> InvalidQuantity:

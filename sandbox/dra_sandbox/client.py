@@ -26,6 +26,7 @@ import aiohttp
 import structlog
 
 from dra_core.errors import ApiError, ApiNotFound, ApiUnavailable
+from dra_core.wire import json_text
 from dra_service.kube.api_errors import api_error, error_kind
 
 _log = structlog.get_logger(__name__)
@@ -122,7 +123,7 @@ class AsyncApiClient:
                 if response.status >= 300:
                     await _decode(what, response)
                 async for line in _lines(response):
-                    event = json.loads(line)
+                    event = json_text.loads(line)
                     if event["type"] == "ERROR":
                         status = event["object"]
                         kind = error_kind(int(status.get("code", 500)), ApiUnavailable)
@@ -140,7 +141,7 @@ async def _decode(what: str, response: aiohttp.ClientResponse) -> JSON:
     text = await response.read()
     answer: Any = {}
     with contextlib.suppress(ValueError):
-        answer = json.loads(text)
+        answer = json_text.loads(text)
     if response.status >= 300:
         status = answer if isinstance(answer, dict) else {}
         retry_after = response.headers.get("Retry-After", "")

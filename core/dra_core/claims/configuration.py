@@ -15,10 +15,13 @@ from dra_core.claims.parameter_shapes import Shape, expected, shape_of
 from dra_core.errors import InvalidObject, InvalidValue
 from dra_core.model.claims import AllocationResult, Claim
 from dra_core.quantity import Quantity
+from dra_core.wire import json_text
 
 T = TypeVar("T")
 
 SAFE_TEXT: Final = "printable text without '..' as a path element"
+#: Levels that are left for parameters in ``status.allocation.devices.config[].opaque``.
+_DEPTH: Final = json_text.MAX_DEPTH - 7
 #: The Python types of the JSON values that can have each type of shape.
 _JSON_TYPES: Final[Mapping[str, tuple[type, ...]]] = {
     "str": (str,),
@@ -66,6 +69,8 @@ def configuration(claim: Claim, result: AllocationResult, kind: object) -> Any:
     source = "DeviceClass" if found and found[-1].source == "FromClass" else "claim"
     shape = shape_of(kind)
     try:
+        if chosen and json_text.CUT in repr(chosen.parameters):
+            raise ValueError(f"they are nested too deeply; the limit is {_DEPTH} levels")  # noqa: TRY301
         return read(shape, chosen.parameters if chosen else {})
     except ValueError as error:
         raise InvalidObject(

@@ -15,7 +15,7 @@ from dra_core.errors import counted, listed
 from dra_core.model.requests import DeviceClass
 from dra_core.model.taints import Effect
 from dra_core.names import original_name
-from dra_core.quantity import Quantity
+from dra_core.quantity import stored_quantity
 
 _PCI_ADDRESS: Final = "resource.kubernetes.io/pciBusID"
 
@@ -85,7 +85,7 @@ def device_plugins(view: View) -> Iterator[Finding]:
     for node in view.cluster.nodes():
         allocatable = allocatable_of(node)
         for resource in allocatable.keys() & backed.keys():
-            if Quantity.from_json(allocatable[resource]).nanos <= 0:
+            if stored_quantity(allocatable[resource]).nanos <= 0:
                 continue
             found = [
                 str(device.id)

@@ -15,7 +15,7 @@ from typing import Any, Final, Generic, Protocol, TypeVar
 
 from dra_core import times
 from dra_core.errors import InvalidObject, InvalidQuantity, shorten
-from dra_core.quantity import Quantity
+from dra_core.quantity import Quantity, stored_quantity
 
 T = TypeVar("T")
 
@@ -63,7 +63,7 @@ class _Quantity:
         if type(data) not in (str, int):
             raise wrong_type(where, data, "a quantity")
         try:
-            return Quantity.parse(str(data))
+            return stored_quantity(str(data))
         except InvalidQuantity as error:
             raise InvalidObject(f"{where}: {error}") from error
 

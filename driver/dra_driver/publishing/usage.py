@@ -19,7 +19,7 @@ from dra_core.model.claims import AllocationResult, ClaimReference
 from dra_core.model.devices import DeviceId
 from dra_core.names import ClaimUID, DriverName, PoolName
 from dra_core.pools.pool_state import in_use
-from dra_core.quantity import Quantity
+from dra_core.quantity import stored_quantity
 from dra_service.kube.client import JSON, ApiClient
 
 #: Seconds between checks whether claims use removed devices. An unused device is no longer
@@ -73,7 +73,7 @@ class AllocationClient:
                 *device,
                 share_id=result.get("shareID"),
                 consumed_capacity={
-                    name: Quantity.from_json(amount)
+                    name: stored_quantity(amount)
                     for name, amount in (result.get("consumedCapacity") or {}).items()
                 },
             )

@@ -39,7 +39,7 @@ def backed_resources(pod: JSON, classes: Mapping[str, DeviceClass]) -> dict[str,
         for name, amount in container_requests(container).items()
         if "/" in name and amount.sign() > 0
     }
-    return {name: found for name in sorted(names) if (found := _backing(name, classes.values()))}
+    return {name: found for name in sorted(names) if (found := backing(name, classes.values()))}
 
 
 def extended_claim(pod: JSON, backed: Mapping[str, DeviceClass], minor: int) -> ExtendedClaim:
@@ -144,11 +144,11 @@ def _applied_name(item: DeviceClass) -> object:
     try:
         sent = json.loads(annotations["kubectl.kubernetes.io/last-applied-configuration"])
         return sent["spec"]["extendedResourceName"]
-    except (ValueError, LookupError, TypeError):
+    except (ValueError, LookupError, TypeError, RecursionError):
         return None
 
 
-def _backing(resource: str, classes: Iterable[DeviceClass]) -> DeviceClass | None:
+def backing(resource: str, classes: Iterable[DeviceClass]) -> DeviceClass | None:
     """Returns the newest DeviceClass that provides the resource; on a tie, the first by name."""
     found = [
         item

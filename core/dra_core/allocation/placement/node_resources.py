@@ -17,7 +17,7 @@ from dra_core.allocation.placement.nodes import (
     requests,
     shortages,
 )
-from dra_core.quantity import Quantity
+from dra_core.quantity import Quantity, stored_quantity
 from dra_core.wire import JSON
 from dra_core.wire.pods import claim_names, containers_of, status_of
 
@@ -83,7 +83,7 @@ def shortage(pod: JSON | None, node: JSON, used: Amounts, found: Sequence[JSON])
     own = parts_requests(pod)
     for resource, left in shortages(total, node, used) if allocatable_of(node) else ():
         if parts[resource] > own[resource]:
-            like = Quantity.from_json(allocatable_of(node).get(resource))
+            like = stored_quantity(allocatable_of(node).get(resource))
             need = of_nanos(parts[resource] - own[resource], like)
             return (
                 f"node {node['metadata']['name']} has {of_nanos(left, like)} of {like} {resource} "

@@ -11,7 +11,7 @@ from dra_core.allocation.reasons import Unschedulable
 from dra_core.errors import listed
 from dra_core.model.taints import DeviceTaint, DeviceToleration
 from dra_core.pools.taints import tolerates
-from dra_core.quantity import Quantity
+from dra_core.quantity import Quantity, stored_quantity
 from dra_core.wire import JSON, tables
 from dra_core.wire.pods import status_of
 
@@ -61,7 +61,7 @@ def shortages(
 
 
 def offered(node: JSON, resource: str) -> int:
-    return Quantity.from_json(allocatable_of(node).get(resource)).nanos
+    return stored_quantity(allocatable_of(node).get(resource)).nanos
 
 
 def allocatable_of(node: JSON) -> JSON:
@@ -99,11 +99,11 @@ def requests(pod: JSON) -> Amounts:
     """
     spec, total = pod["spec"], parts_requests(pod)
     for name, amount in ((spec.get("resources") or {}).get("requests") or {}).items():
-        total[name] = Quantity.from_json(amount).nanos
+        total[name] = stored_quantity(amount).nanos
     for name, amount in ((spec.get("resources") or {}).get("limits") or {}).items():
-        total.setdefault(name, Quantity.from_json(amount).nanos)
+        total.setdefault(name, stored_quantity(amount).nanos)
     for name, amount in (spec.get("overhead") or {}).items():
-        total[name] += Quantity.from_json(amount).nanos
+        total[name] += stored_quantity(amount).nanos
     total["pods"] = 10**9
     return total
 
@@ -128,15 +128,15 @@ def _devices_requests(pod: JSON) -> Amounts:
     for extra in status.get("extraNodeAllocatableResources") or []:
         if not extra.get("containerName"):  # the total of the pod
             for name, text in (extra.get("requests") or {}).items():
-                total[name] += Quantity.from_json(text).nanos
+                total[name] += stored_quantity(text).nanos
     for claim in status.get("nodeAllocatableResourceClaimStatuses") or []:  # before 1.38
         for entry in [*(claim.get("mapping") or []), *(claim.get("overhead") or [])]:
             once = (entry.get("quantity"), entry.get("perPod"))
-            total[entry["name"]] += sum(Quantity.from_json(amount).nanos for amount in once)
-            each = Quantity.from_json(entry.get("perContainer")).nanos
+            total[entry["name"]] += sum(stored_quantity(amount).nanos for amount in once)
+            each = stored_quantity(entry.get("perContainer")).nanos
             total[entry["name"]] += each * len(claim.get("containers") or [])
         for name, text in (claim.get("resources") or {}).items():  # 1.36
-            total[name] += Quantity.from_json(text).nanos
+            total[name] += stored_quantity(text).nanos
     return total
 
 
@@ -144,4 +144,4 @@ def container_requests(container: JSON) -> dict[str, Quantity]:
     """Returns a container's resource requests. A missing request defaults to the limit."""
     resources = container.get("resources") or {}
     amounts = {**(resources.get("limits") or {}), **(resources.get("requests") or {})}
-    return {name: Quantity.from_json(amount) for name, amount in amounts.items()}
+    return {name: stored_quantity(amount) for name, amount in amounts.items()}
