@@ -142,7 +142,9 @@ class ThreadLimitReached(DraError):
 
 
 class ApiError(DraError):
-    pass
+    #: The HTTP status of the server's answer, and the path of the request, if there was an answer.
+    status = 0
+    path = ""
 
 
 class ApiUnavailable(ApiError):

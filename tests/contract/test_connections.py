@@ -26,7 +26,7 @@ from dra_cli.commands.explain import explain
 from dra_cli.inputs.connection import connect, without_booleans
 from dra_core.errors import DraError
 from dra_operator.cache.session import create_session
-from dra_service.kube import kubeconfig
+from dra_service.kube import credentials, kubeconfig
 from dra_service.kube.client import ApiClient
 from dra_service.kube.credentials import Credentials
 from dra_testing import proxies
@@ -154,6 +154,8 @@ def world(tmp_path_factory):
         values |= {"OLD_SERVER": f"https://127.0.0.1:{old_port}", "PROXY": made.proxy.address}
         values["JWT"] = "e30.eyJleHAiOjQxMDI0NDQ4MDB9.c2ln"  # expires in 2100
         values |= {name: str(folder / name) for name in ("A", "B", "EMPTY", "UNSET")}
+        values |= {"FOLDER": str(folder), "PLUGIN": str(folder / "plugin")}
+        values["KUBERC_FILE"] = str(folder / ".kube" / "kuberc")
         (folder / ".kube").mkdir()
         pem = {
             "clientCertificateData": client[0].read_text(),
@@ -190,7 +192,11 @@ def arrange(world, monkeypatch, tmp_path):
         for kind in ("cluster", "user", "context"):
             first = content[f"{kind}s"][0]
             first[kind] = changed(first[kind], case.get(kind, {}))
-        (world.folder / "A").write_text(yaml.safe_dump(changed(content, case.get("file", {}))))
+        content = changed(content, case.get("file", {}))
+        text = json.dumps(content, indent=case["indent"]) if "indent" in case else None
+        (world.folder / "A").write_text(text or case.get("text", "{}").format(yaml.dump(content)))
+        preference = {"apiVersion": "kubectl.config.k8s.io/v1beta1", "kind": "Preference"}
+        Path(world.values["KUBERC_FILE"]).write_text(yaml.dump(preference | case.get("kuberc", {})))
         (world.folder / "runs").write_text("")
         for name in list(os.environ):
             if name.lower().endswith("_proxy") or name.startswith(("KUBE", "SSL_CERT")):
@@ -278,6 +284,47 @@ def test_a_token_of_a_plugin_is_used_until_it_expires(world, arrange, seconds, r
     ask(client)
     ask(client)
     assert len(set(world.seen)) == runs
+
+
+def test_a_token_with_the_zero_time_of_go_never_expires(world, arrange):
+    arrange({"plugin": {"args": ["count", ', "expirationTimestamp": "0001-01-01T00:00:00Z"']}})
+    world.statuses[:] = [429] * 3
+    app.main(["explain", "pod/x"])
+    assert world.seen == ["a token=1 ns-a"] * 4
+
+
+@pytest.mark.parametrize("way", ["request", "get", "kopf"])
+def test_a_changed_file_of_the_authority_is_read_again(world, arrange, monkeypatch, tmp_path, way):
+    async def trusts(session):
+        world.seen.clear()
+        path = "/api/v1/namespaces/n/pods/x"
+        with contextlib.suppress(DraError, aiohttp.ClientError):
+            if way == "kopf":
+                async with session.get(client.url + path, headers={"Connection": "close"}):
+                    pass
+            else:
+                client.get(path) if way == "get" else client.request("GET", path)
+        return bool(world.seen)
+
+    async def rotate():
+        async with create_session(client, weakref.WeakSet(), lambda r, send: send(r)) as session:
+            for content, trusted in (
+                (other, False),
+                (other + right, True),
+                ("", True),
+                (right[:100], True),
+                (other, False),
+            ):
+                file.write_text(content)
+                assert await trusts(session) is trusted, content
+        await asyncio.sleep(0.01)
+
+    other, right = (Path(world.values[name]).read_text() for name in ("OLD_CA", "CA"))
+    (file := tmp_path / "ca.crt").write_text(other)
+    arrange({"cluster": {"certificate-authority-data": None, "certificate-authority": str(file)}})
+    monkeypatch.setattr(credentials, "_REREAD", 0.0)
+    client = ApiClient.connect(None)
+    asyncio.run(rotate())
 
 
 @pytest.mark.parametrize(("busy", "requests"), [(1, 2), (20, 11)])

@@ -1,6 +1,7 @@
 """``ApiClient.get`` gives what ``request`` gives, whatever a server or proxy answers."""
 
 import contextlib
+import gzip
 import socketserver
 import threading
 import time
@@ -17,6 +18,7 @@ ANSWERS = {
     "length": (OK + b'content-LENGTH: 7\r\n\r\n{"a":1}', False),
     "chunks": (OK + b'Transfer-Encoding: chunked\r\n\r\n3\r\n{"a\r\n4\r\n":1}\r\n0\r\n\r\n', False),
     "trailer": (OK + b"Transfer-Encoding: chunked\r\n\r\n2;x=y\r\n{}\r\n0\r\nA: b\r\n\r\n", False),
+    "list": (OK + b'Content-Length: 12\r\n\r\n{"items":[]}', False),
     "closes": (OK + b"Content-Length: 2\r\n\r\n{}", True),
     "until-the-end": (b'HTTP/1.0 200 OK\r\n\r\n{"a":1}', True),
     "cut-off": (OK + b'Content-Length: 70\r\n\r\n{"a":1}', True),
@@ -33,9 +35,13 @@ class Handler(socketserver.StreamRequestHandler):
         self.server.connections += 1
         with contextlib.suppress(OSError):
             while line := self.rfile.readline():
-                while self.rfile.readline().strip():
-                    pass
-                name = line.split()[1].decode().strip("/")
+                headers = list(iter(lambda: self.rfile.readline().strip(), b""))
+                name = line.split()[1].decode().strip("/").partition("?")[0]
+                if name == "list" and b"Accept-Encoding: gzip" in headers:
+                    body = gzip.compress(b'{"items": ["compressed"]}')
+                    head = b"Content-Encoding: gzip\r\nContent-Length: %d\r\n\r\n" % len(body)
+                    self.wfile.write(OK + head + body)
+                    continue
                 for byte in OK * 100 if name == "drips" else ():
                     self.wfile.write(bytes([byte]).strip() or b"-")
                     time.sleep(0.05)
@@ -54,7 +60,7 @@ def served(tmp_path):
         server.shutdown()
 
 
-@pytest.mark.parametrize("name", ANSWERS)
+@pytest.mark.parametrize("name", [name for name in ANSWERS if name != "list"])
 def test_the_result_is_that_of_the_usual_client(served, name):
     def outcome(read, *arguments):
         try:
@@ -66,6 +72,13 @@ def test_the_result_is_that_of_the_usual_client(served, name):
     expected = outcome(api.request, "GET", f"/{name}")
     assert [outcome(api.get, f"/{name}") for _ in range(3)] == [expected] * 3
     assert api.get("/length") == {"a": 1}
+
+
+@pytest.mark.parametrize(("compresses", "items"), [(True, ["compressed"]), (False, [])])
+def test_a_list_is_compressed_unless_the_kubeconfig_forbids_it(served, compresses, items):
+    _, api = served
+    api.credentials.compresses &= compresses
+    assert list(api.pages("/list")) == [{"items": items}]
 
 
 def test_the_connection_is_kept(served):

@@ -1,7 +1,8 @@
 # Kubeconfigs, flags and environments, and what kubectl makes of them: test_connections.py.
 #
 # `cluster`, `user` and `context` change the entries named "a" of one file, which also has entries
-# named "b"; null removes a field. `file` changes its top level. `reaches` is the server, the
+# named "b"; null removes a field. `file` changes its top level, `text` surrounds
+# it, and with `indent` it is JSON. `reaches` is the server, the
 # identity and the namespace of a request. Without it no request may arrive, and dra says `says`.
 # $NAME is a path or URL; $NAME64 is the content of that file in base64.
 
@@ -28,6 +29,11 @@ a missing file in the flag: {flags: [--kubeconfig=missing], says: No such file}
 two clusters of one name:
   file: {clusters: [{name: a, cluster: {server: $SERVER/a}}, {name: a, cluster: {server: $SERVER/b}}]}
   says: two clusters named 'a'
+a document marker at the end: {text: "{}\n---\n", reaches: a token=a ns-a}
+a second document: {text: "{}\n---\ncurrent-context: b\n", reaches: a token=a ns-a}
+JSON with tabs: {indent: "\t", reaches: a token=a ns-a}
+a tab after a key: {text: "{}\nkind:\tConfig\n", reaches: a token=a ns-a}
+no compression: {cluster: {disable-compression: true}, flags: [--disable-compression], reaches: a token=a ns-a}
 
 # -- contexts
 another context: {flags: [--context=b], reaches: b token=b ns-b}
@@ -107,6 +113,7 @@ a password and a token: {user: {username: u, password: p}, says: both a token an
 a token of OIDC:
   user: {token: null, auth-provider: {name: oidc, config: {client-id: c, idp-issuer-url: $SERVER/issuer, id-token: $JWT}}}
   reaches: a token=$JWT ns-a
+OIDC without an issuer: {user: {token: null, auth-provider: {name: oidc, config: {client-id: c, id-token: $JWT}}}, says: no idp-issuer-url}
 a removed provider: {user: {token: null, auth-provider: {name: gcp}}, says: has been removed}
 
 # -- impersonation
@@ -134,3 +141,33 @@ a missing plugin: {plugin: {command: no-such-plugin, installHint: Get it from yo
 a plugin that needs a terminal: {plugin: {args: [token], interactiveMode: Always}, says: needs a terminal}
 a plugin without a mode: {plugin: {args: [token], interactiveMode: null}, says: interactiveMode must be}
 a plugin of v1alpha1: {plugin: {args: [token], apiVersion: client.authentication.k8s.io/v1alpha1}, says: exec.apiVersion is}
+
+# -- `kuberc` is a Preference in ~/.kube/kuberc, whose path is $KUBERC_FILE
+plugins are denied: {plugin: {args: [token]}, kuberc: {credentialPluginPolicy: DenyAll}, says: credentialPluginPolicy is DenyAll}
+plugins are allowed: {plugin: {args: [token]}, kuberc: {credentialPluginPolicy: AllowAll}, reaches: a token=printed ns-a}
+a token though plugins are denied: {kuberc: {credentialPluginPolicy: DenyAll}, reaches: a token=a ns-a}
+a policy with a typo: {plugin: {args: [token]}, kuberc: {credentialPluginPolicy: denyall}, says: not AllowAll or Allowlist}
+preferences are off: {plugin: {args: [token]}, kuberc: {credentialPluginPolicy: DenyAll}, env: {KUBERC: "off"}, reaches: a token=printed ns-a}
+their feature is off: {plugin: {args: [token]}, kuberc: {credentialPluginPolicy: DenyAll}, env: {KUBECTL_KUBERC: "false"}, reaches: a token=printed ns-a}
+preferences by variable: {plugin: {args: [token]}, kuberc: {credentialPluginPolicy: DenyAll}, env: {HOME: /nonexistent, KUBERC: $KUBERC_FILE}, says: is DenyAll}
+preferences by flag: {plugin: {args: [token]}, kuberc: {credentialPluginPolicy: DenyAll}, env: {KUBERC: $EMPTY}, flags: [--kuberc=$KUBERC_FILE], says: is DenyAll}
+missing preferences: {plugin: {args: [token]}, env: {KUBERC: missing}, says: cannot read the kuberc}
+preferences of v1alpha1 have no policy:
+  plugin: {args: [token]}
+  kuberc: {apiVersion: kubectl.config.k8s.io/v1alpha1, credentialPluginPolicy: DenyAll}
+  reaches: a token=printed ns-a
+a listed plugin:
+  plugin: {args: [token]}
+  kuberc: {credentialPluginPolicy: Allowlist, credentialPluginAllowlist: [{command: other}, {command: $PLUGIN}]}
+  reaches: a token=printed ns-a
+a plugin that is listed by its name in PATH:
+  plugin: {args: [token]}
+  kuberc: {credentialPluginPolicy: Allowlist, credentialPluginAllowlist: [{name: plugin}]}
+  env: {PATH: "$FOLDER:/usr/bin:/bin"}
+  reaches: a token=printed ns-a
+another plugin with a listed name:
+  plugin: {args: [token]}
+  kuberc: {credentialPluginPolicy: Allowlist, credentialPluginAllowlist: [{command: plugin}]}
+  says: it is not in credentialPluginAllowlist
+an empty list of plugins: {plugin: {args: [token]}, kuberc: {credentialPluginPolicy: Allowlist}, says: it is not in}
+a list without its policy: {plugin: {args: [token]}, kuberc: {credentialPluginAllowlist: [{command: $PLUGIN}]}, says: needs credentialPluginPolicy}

@@ -4,20 +4,14 @@ from __future__ import annotations
 
 import re
 from collections.abc import Callable, Mapping, Sequence
+from http import HTTPStatus
 from pathlib import Path
 from typing import TYPE_CHECKING, Any, Final
 
 import click
 
 from dra_cli import terminal
-from dra_core.errors import (
-    ApiForbidden,
-    ApiNotFound,
-    ApiUnauthorized,
-    ApiUnreachable,
-    DraError,
-    InvalidValue,
-)
+from dra_core.errors import ApiError, ApiUnreachable, DraError, InvalidValue
 
 if TYPE_CHECKING:
     from dra_service.kube.client import ApiClient
@@ -28,8 +22,8 @@ _RETRIES: Final = 10
 _NO_LIMIT: Final = 86400.0
 _UNITS: Final = {"ms": 0.001, "s": 1.0, "m": 60.0, "h": 3600.0}
 _SWITCH: Final = re.compile(
-    r"(--insecure-skip-tls-verify|--all-namespaces|-A|--recursive|-R|--no-headers|--watch|-w)"
-    r"=(true|false)"
+    r"(--insecure-skip-tls-verify|--disable-compression"
+    r"|--all-namespaces|-A|--recursive|-R|--no-headers|--watch|-w)=(true|false)"
 )
 #: By flag: what it sets (the name of an entry, or a field of the cluster or user), and its help.
 _FLAGS: Final = {
@@ -41,6 +35,7 @@ _FLAGS: Final = {
     "insecure-skip-tls-verify": ("cluster", "", "Do not check the server's certificate."),
     "tls-server-name": ("cluster", "NAME", "Name that the server's certificate must have."),
     "proxy-url": ("cluster", "URL", "Proxy: http, https or socks5."),
+    "disable-compression": ("cluster", "", "Do not ask the server to compress its answers."),
     "token": ("user", "TOKEN", "Bearer token."),
     "client-certificate": ("user", "FILE", "Client certificate."),
     "client-key": ("user", "FILE", "Key of the client certificate."),
@@ -63,6 +58,8 @@ def server_options(command: Callable[..., int]) -> Callable[..., int]:
         short = ["-s"] if name == "server" else []
         command = click.option(*short, f"--{name}", _parameter(name), help=text, **options)(command)
     path = click.Path(path_type=Path)
+    kuberc = "Preferences of kubectl that limit credential plugins. Default: $KUBERC."
+    command = click.option("--kuberc", type=path, help=kuberc)(command)
     return click.option("--kubeconfig", type=path, help="Default: $KUBECONFIG.")(command)
 
 
@@ -81,11 +78,11 @@ def connect(options: Mapping[str, Any]) -> tuple[ApiClient, str]:
         if value:
             key = "as-groups" if name == "as-group" else name
             given[kind][key] = _extras(value) if name == "as-user-extra" else value
-    target = resolve(Flags(options.get("kubeconfig"), **given))
+    target = resolve(Flags(options.get("kubeconfig"), kuberc=options.get("kuberc"), **given))
 
     class Client(ApiClient):
         def request(self, method: str, path: str, *more: Any, **named: Any) -> dict[str, Any]:
-            self.credentials.headers()  # first, because a plugin may ask the user to log in
+            self.credentials.tls()  # first, because a plugin may ask the user to log in
             what = "reading" if method == "GET" else "writing"
             with terminal.progress(f"{what} {path.rpartition('/')[2]}"):
                 return super().request(method, path, *more, **named)
@@ -110,14 +107,15 @@ def connection_error(error: DraError) -> str:
 
 
 def _advice(error: DraError) -> str:
-    text = str(error)
-    if isinstance(error, ApiForbidden) and ": 403: " in text and "impersonate" not in text:
-        if "devicemaintenances" in text:
+    status, path = (error.status, error.path) if isinstance(error, ApiError) else (0, "")
+    # Only the server's message tells that it was --as that it refused.
+    if status == HTTPStatus.FORBIDDEN and "impersonate" not in str(error):
+        if "/devicemaintenances" in path:
             return "; ask an administrator for a role with this permission (docs/maintenance.md)"
         return "; ask an administrator for the role dra-explain (manifests/overlays/explain)"
-    if isinstance(error, ApiUnauthorized) and ": 401: " in text:
+    if status == HTTPStatus.UNAUTHORIZED:
         return "; the cluster has rejected your credentials: log in again, or check --context"
-    if isinstance(error, ApiNotFound) and re.match(r"GET /apis/resource.k8s.io/v1/\w+: 404", text):
+    if status == HTTPStatus.NOT_FOUND and path.rpartition("/")[0] == "/apis/resource.k8s.io/v1":
         return (
             "; the cluster does not serve resource.k8s.io/v1, which needs Kubernetes 1.34 or "
             "newer: check its version, and --context"

@@ -3,15 +3,20 @@
 from __future__ import annotations
 
 import asyncio
+import ssl
 import weakref
+from collections.abc import AsyncIterator
 from http import HTTPStatus
 from typing import Any, Final, cast
+from urllib.parse import urlsplit
 
 import aiohttp
 import aiohttp_socks
 
 from dra_core.errors import ApiError
+from dra_core.wire import json_text
 from dra_service.kube.client import ApiClient
+from dra_service.kube.credentials import Credentials
 
 #: kopf repeats a request only after errors of aiohttp.
 _SOCKS_ERRORS: Final = (
@@ -29,12 +34,14 @@ def create_session(
     """``transports`` gets each connection, so that they can be closed when kopf stops."""
     credentials = api.credentials
     socks = credentials.proxy.startswith("socks5:")
+    tls = _CurrentTls.of(credentials)
 
     async def authorize(
         request: aiohttp.ClientRequest, handler: aiohttp.ClientHandlerType
     ) -> aiohttp.ClientResponse:
         try:  # for each request, because tokens are renewed
             headers = credentials.headers()
+            tls.current = credentials.tls()
         except ApiError as error:
             raise aiohttp.ClientConnectionError(str(error)) from error
         for name, _ in headers:
@@ -47,9 +54,11 @@ def create_session(
             raise aiohttp.ClientConnectionError(f"proxy: {error}") from error
         if response.status == HTTPStatus.UNAUTHORIZED:  # kopf then asks for a new session
             credentials.renew(request.headers.get("Authorization", ""))
+        if response.ok and "watch" in request.url.query:
+            response.content = cast("aiohttp.StreamReader", _Events(response.content))
         return response
 
-    options: dict[str, Any] = {"limit": 0, "ssl": credentials.tls()}
+    options: dict[str, Any] = {"limit": 0, "ssl": tls}
     connector = (
         _SocksConnector.from_url(credentials.proxy, rdns=True, **options)
         if socks
@@ -60,8 +69,61 @@ def create_session(
         connector=connector,
         proxy=None if socks else credentials.proxy or None,
         headers={"User-Agent": api.user_agent},
+        skip_auto_headers=() if credentials.compresses else ("Accept-Encoding",),
         middlewares=(observer, authorize),
+        response_class=_Response,
     )
+
+
+class _Response(aiohttp.ClientResponse):
+    async def json(self, **_: Any) -> Any:
+        """kopf reads lists with this, which must not fail for what one user has stored."""
+        return json_text.loads(await self.read())
+
+
+class _Events:
+    """The body of a watch, whose lines kopf parses by itself. Makes each of them readable."""
+
+    def __init__(self, content: aiohttp.StreamReader) -> None:
+        self._content = content
+
+    def __getattr__(self, name: str) -> Any:
+        return getattr(self._content, name)
+
+    async def iter_chunked(self, size: int) -> AsyncIterator[bytes]:
+        rest = b""
+        async for chunk in self._content.iter_chunked(size):
+            *lines, rest = (rest + chunk).split(b"\n")
+            for line in lines:
+                yield json_text.readable(line) + b"\n"
+        yield json_text.readable(rest)
+
+
+class _CurrentTls(ssl.SSLContext):
+    """A connector keeps its context, but authority and client certificate can change.
+
+    This also gives asyncio the ``tls-server-name``, which connectors for proxies do not pass on.
+    """
+
+    current: ssl.SSLContext
+    names: dict[Any, str]
+
+    @classmethod
+    def of(cls, credentials: Credentials) -> _CurrentTls:
+        made, name = cls(ssl.PROTOCOL_TLS_CLIENT), credentials.server_name
+        made.names = {urlsplit(credentials.url).hostname: name} if name else {}
+        return made
+
+    def wrap_bio(
+        self,
+        incoming: ssl.MemoryBIO,
+        outgoing: ssl.MemoryBIO,
+        server_side: bool = False,
+        server_hostname: str | bytes | None = None,
+        session: ssl.SSLSession | None = None,
+    ) -> ssl.SSLObject:
+        name = self.names.get(server_hostname, server_hostname)
+        return self.current.wrap_bio(incoming, outgoing, server_side, name, session)
 
 
 class _Connector(aiohttp.TCPConnector):

@@ -49,10 +49,13 @@ def api_error(
         text = " ".join([text, *(cause for _, cause in _causes(answer))])
     message = f"{what}: {status}: {text[:_MESSAGE]}"
     if kind is ApiInvalid:
-        return ApiInvalid(message, _causes(answer))
-    if issubclass(kind, ApiUnavailable):
-        return kind(message, _seconds(retry_after))
-    return kind(message)
+        error: ApiError = ApiInvalid(message, _causes(answer))
+    elif issubclass(kind, ApiUnavailable):
+        error = kind(message, _seconds(retry_after))
+    else:
+        error = kind(message)
+    error.status, error.path = status, what.rpartition(" ")[2]
+    return error
 
 
 def _causes(answer: Mapping[str, Any]) -> tuple[tuple[str, str], ...]:

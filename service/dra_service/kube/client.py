@@ -1,7 +1,7 @@
 """A client of the Kubernetes API that exchanges JSON data.
 
 It does not use the models of the ``kubernetes`` package: they would drop fields that are newer than
-the package. That package costs 16 MB and 0.3 s, so it is imported only for a proxy and for OIDC.
+the package. That package costs 16 MB and 0.3 s, so it is imported only for a proxy.
 """
 
 from __future__ import annotations
@@ -17,14 +17,15 @@ from collections.abc import Iterator, Mapping
 from http import HTTPStatus
 from pathlib import Path
 from typing import Any, Final, Self
-from urllib.parse import unquote, urlencode, urlsplit
+from urllib.parse import urlencode, urlsplit
 
 import structlog
 import urllib3
 
 from dra_core.errors import ApiError, ApiUnauthorized, ApiUnavailable, ApiUnreachable
+from dra_core.wire import json_text
 from dra_service.kube.api_errors import api_error
-from dra_service.kube.credentials import Credentials
+from dra_service.kube.credentials import Credentials, pool_through
 from dra_service.kube.kubeconfig import Flags, resolve
 from dra_service.kube.quick_reads import QuickReads
 
@@ -174,6 +175,8 @@ class ApiClient:
         data = None if body is None else _encoded(body, content)
         fixed = {"Accept": accept, "User-Agent": self.user_agent}
         fixed |= {} if body is None else {"Content-Type": content}
+        if method == "GET" and self.credentials.compresses and "watch" not in (query or {}):
+            fixed["Accept-Encoding"] = "gzip"  # the server compresses large lists
         retries, renewed = self.retries, False
         while True:
             headers = urllib3.HTTPHeaderDict([*self.credentials.headers(), *fixed.items()])
@@ -242,7 +245,7 @@ def _socket_options() -> list[tuple[int, int, int]]:
 def _pool(credentials: Credentials, tls: ssl.SSLContext) -> urllib3.PoolManager:
     if not credentials.verifies:
         warnings.simplefilter("ignore", urllib3.exceptions.InsecureRequestWarning)
-    pool = _proxy_pool(credentials) if credentials.proxy else urllib3.PoolManager()
+    pool = pool_through(credentials.proxy, credentials.url)
     pool.connection_pool_kw |= {
         "ssl_context": tls,
         "cert_reqs": ssl.CERT_REQUIRED if credentials.verifies else ssl.CERT_NONE,
@@ -250,21 +253,6 @@ def _pool(credentials: Credentials, tls: ssl.SSLContext) -> urllib3.PoolManager:
         "socket_options": _socket_options(),
         "maxsize": _CONNECTIONS,
     }
-    return pool
-
-
-def _proxy_pool(credentials: Credentials) -> urllib3.PoolManager:
-    import kubernetes.client.rest  # noqa: PLC0415
-
-    made: Any = kubernetes.client.Configuration()
-    made.host, made.no_proxy = credentials.url, ""
-    # As with kubectl, the proxy looks up the name of the server.
-    made.proxy = credentials.proxy.replace("socks5://", "socks5h://")
-    proxy = urlsplit(credentials.proxy)
-    if proxy.username and proxy.scheme != "socks5":
-        pair = unquote(f"{proxy.username}:{proxy.password or ''}")
-        made.proxy_headers = urllib3.make_headers(proxy_basic_auth=pair)
-    pool: urllib3.PoolManager = kubernetes.client.rest.RESTClientObject(made).pool_manager
     return pool
 
 
@@ -298,7 +286,7 @@ def _content(what: str, response: urllib3.BaseHTTPResponse, seconds: float) -> b
 def json_object(what: str, content: bytes) -> JSON:
     """Parse a JSON object. Raises ApiUnavailable for anything else, e.g. a proxy's error page."""
     try:
-        data = json.loads(content)
+        data = json_text.loads(content)
     except ValueError as error:
         raise ApiUnavailable(f"{what}: the answer is not JSON: {content[:40]!r}") from error
     if not isinstance(data, dict):

@@ -6,23 +6,31 @@ All programs take these from here, for plain requests and for kopf's watches.
 from __future__ import annotations
 
 import base64
+import contextlib
 import ipaddress
 import os
 import ssl
 import tempfile
 import threading
+import time
 from collections.abc import Callable, Iterator
 from pathlib import Path
 from typing import Any, Final
-from urllib.parse import quote, urlsplit
+from urllib.parse import quote, unquote, urlsplit
+
+import urllib3
 
 from dra_core.errors import ApiUnauthorized
+from dra_service.kube import kuberc
 from dra_service.kube.exec_plugin import ExecPlugin
 from dra_service.kube.kubeconfig import Entry, Target, refusal
+from dra_service.kube.oidc import OidcToken
 
 Headers = list[tuple[str, str]]
 
 _PROXIES: Final = ("http", "https", "socks5")
+#: Seconds after which a request reads the file of the certificate authority again.
+_REREAD: Final = 1.0
 
 
 class Credentials:
@@ -35,6 +43,7 @@ class Credentials:
         self.target = target
         self._lock = threading.Lock()
         self._tls: tuple[tuple[bytes, bytes], ssl.SSLContext] | None = None
+        self._read_at = time.monotonic()
         self._plugin: ExecPlugin | None = None
         self._provider: Callable[[], str] | None = None
         try:
@@ -57,6 +66,7 @@ class Credentials:
         #: The name that the server's certificate must have, if it is not that in the URL.
         self.server_name = str(cluster.get("tls-server-name") or "")
         self.proxy = _proxy(self.url, str(cluster.get("proxy-url") or ""))
+        self.compresses = not _is_true(cluster, "disable-compression")
         self._impersonation = list(_impersonation(user))
         secure = self.url.startswith("https:")
         # Without TLS, a secret must not leave this machine.
@@ -69,10 +79,12 @@ class Credentials:
         static = self._token_of_kubeconfig() or user.get("username") or self._certificate[0]
         if user.get("exec"):
             plugin = ExecPlugin(user["exec"], cluster, base64.b64encode(self._authority).decode())
-            self._plugin = None if static else plugin
+            if not static:
+                kuberc.check_plugin(str(user["exec"]["command"]), self.target.kuberc)
+                self._plugin = plugin
         elif user.get("auth-provider") and not static:
-            self._provider = _provider(self.url, user)
-        self._tls = self._certificate, self._context(*self._certificate)
+            self._provider = _provider(user["auth-provider"], self.target.origin)
+        self._tls = self._certificate, self._context(self._authority, *self._certificate)
 
     def headers(self) -> Headers:
         authorization = self._authorization()
@@ -93,15 +105,26 @@ class Credentials:
         return before != self._certificate or rejected != self._authorization()
 
     def tls(self) -> ssl.SSLContext:
-        """Returns the same object until the client certificate changes."""
-        found = self._plugin.credential() if self._plugin else None
+        """Returns the same object until the client certificate or the authority changes.
+
+        Call :meth:`headers` first, which renews the answer of a plugin.
+        """
+        found = self._plugin.credential(even_expired=True) if self._plugin else None
         pair = (found.certificate, found.key) if found else self._certificate
         with self._lock:
             if self._tls is None or self._tls[0] != pair:
                 try:
-                    self._tls = pair, self._context(*pair)
+                    self._tls = pair, self._context(self._authority, *pair)
                 except OSError as error:
                     raise ApiUnauthorized(_tls_problem(error)) from error
+            if time.monotonic() > self._read_at + _REREAD:
+                self._read_at = time.monotonic()
+                # A file that is missing, empty or half written leaves the old authority in place.
+                with contextlib.suppress(OSError, ValueError):
+                    authority = _content(self.target.cluster, "certificate-authority")
+                    if authority and authority != self._authority:
+                        self._tls = pair, self._context(authority, *pair)
+                        self._authority = authority
             return self._tls[1]
 
     def _authorization(self) -> str:
@@ -136,17 +159,16 @@ class Credentials:
             raise ValueError(f"the token file {file} is empty")
         return token
 
-    def _context(self, certificate: bytes, key: bytes) -> ssl.SSLContext:
-        context = _NamedContext(ssl.PROTOCOL_TLS_CLIENT)
-        context.names = {urlsplit(self.url).hostname: self.server_name} if self.server_name else {}
+    def _context(self, authority: bytes, certificate: bytes, key: bytes) -> ssl.SSLContext:
+        context = ssl.SSLContext(ssl.PROTOCOL_TLS_CLIENT)
         # As in Go: any certificate of the bundle is trusted, also one without the extensions that
         # VERIFY_X509_STRICT demands, and the common name is not a host name.
         context.verify_flags |= ssl.VERIFY_X509_PARTIAL_CHAIN
         context.hostname_checks_common_name = False
         if not self.verifies:
             context.check_hostname, context.verify_mode = False, ssl.CERT_NONE
-        elif self._authority:
-            context.load_verify_locations(cadata=self._authority.decode("ascii", "ignore"))
+        elif authority:
+            context.load_verify_locations(cadata=authority.decode("ascii", "ignore"))
         elif self.url.startswith("https:"):
             context.load_default_certs()
         if certificate:
@@ -154,23 +176,6 @@ class Credentials:
                 (file := Path(folder, "client.pem")).write_bytes(certificate + b"\n" + key)
                 context.load_cert_chain(file, password=lambda: b"")
         return context
-
-
-class _NamedContext(ssl.SSLContext):
-    """Gives asyncio the ``tls-server-name``, which connectors for proxies do not pass on."""
-
-    names: dict[Any, str]
-
-    def wrap_bio(
-        self,
-        incoming: ssl.MemoryBIO,
-        outgoing: ssl.MemoryBIO,
-        server_side: bool = False,
-        server_hostname: str | bytes | None = None,
-        session: ssl.SSLSession | None = None,
-    ) -> ssl.SSLObject:
-        name = self.names.get(server_hostname, server_hostname)
-        return super().wrap_bio(incoming, outgoing, server_side, name, session)
 
 
 def _tls_problem(error: OSError) -> str:
@@ -229,33 +234,36 @@ def _impersonation(user: Entry) -> Iterator[tuple[str, str]]:
         yield f"Impersonate-{name}", str(value).encode().decode("latin-1")
 
 
-def _provider(url: str, user: Entry) -> Callable[[], str]:
-    """``auth-provider: oidc``, whose token the ``kubernetes`` package renews."""
-    name = user["auth-provider"].get("name")
-    if name != "oidc":
+def _provider(provider: Entry, origin: tuple[Path, str] | None) -> Callable[[], str]:
+    if (name := provider.get("name")) != "oidc":
         raise ValueError(f"auth-provider {name!r} has been removed from kubectl; use exec instead")
-    content = {
-        "current-context": "c",
-        "contexts": [{"name": "c", "context": {"cluster": "c", "user": "u"}}],
-        "clusters": [{"name": "c", "cluster": {"server": url}}],
-        "users": [{"name": "u", "user": {"auth-provider": user["auth-provider"]}}],
-    }
+    return OidcToken(provider.get("config") or {}, origin, _connect_to_issuer)
 
-    def token() -> str:
-        import kubernetes.config  # noqa: PLC0415 - it is large, and rarely needed
 
-        made = kubernetes.client.Configuration()
-        try:
-            kubernetes.config.load_kube_config_from_dict(  # type: ignore[no-untyped-call]
-                content, client_configuration=made, persist_config=False
-            )
-        except Exception as error:  # the package raises errors of several libraries
-            raise ValueError(f"cannot renew the OIDC token: {type(error).__name__}") from error
-        if not (found := made.api_key.get("BearerToken") or made.api_key.get("authorization")):
-            raise ValueError("the OIDC token is missing or has expired; log in again")
-        return str(found).removeprefix("Bearer ")
+def _connect_to_issuer(url: str, tls: ssl.SSLContext) -> urllib3.PoolManager:
+    if not (url.startswith("https://") or _is_loopback(url)):
+        raise ValueError(f"{url} has no TLS")
+    pool = pool_through(_proxy(url, ""), url)
+    pool.connection_pool_kw["ssl_context"] = tls
+    return pool
 
-    return token
+
+def pool_through(proxy: str, url: str) -> urllib3.PoolManager:
+    """Returns a pool of connections to ``url``, which are direct if ``proxy`` is empty."""
+    if not proxy:
+        return urllib3.PoolManager()
+    import kubernetes.client.rest  # noqa: PLC0415 - it is large, and rarely needed
+
+    made: Any = kubernetes.client.Configuration()
+    made.host, made.no_proxy = url, ""
+    # As with kubectl, the proxy looks up the name of the server.
+    made.proxy = proxy.replace("socks5://", "socks5h://")
+    parts = urlsplit(proxy)
+    if parts.username and parts.scheme != "socks5":
+        pair = unquote(f"{parts.username}:{parts.password or ''}")
+        made.proxy_headers = urllib3.make_headers(proxy_basic_auth=pair)
+    pool: urllib3.PoolManager = kubernetes.client.rest.RESTClientObject(made).pool_manager
+    return pool
 
 
 def _proxy(url: str, given: str) -> str:

@@ -15,15 +15,17 @@ import sys
 import threading
 import time
 from dataclasses import dataclass, field
-from datetime import datetime
 from typing import Any, Final
 
+from dra_core import times
 from dra_core.errors import ApiUnauthorized
 from dra_service.kube.kubeconfig import Entry
 
 _GROUP: Final = "client.authentication.k8s.io"
 _MODES: Final = ("Never", "IfAvailable", "Always")
 _CLUSTER_FIELDS: Final = ("server", "tls-server-name", "insecure-skip-tls-verify", "proxy-url")
+#: What plugins in Go print for a token without an expiry.
+_NEVER: Final = "0001-01-01T00:00:00Z"
 #: Seconds that a plugin may run without a terminal; enough for a login in a browser.
 _TIMEOUT: Final = 300.0
 
@@ -60,10 +62,10 @@ class ExecPlugin:
         self._lock = threading.Lock()
         self._known: Credential | None = None
 
-    def credential(self) -> Credential:
+    def credential(self, *, even_expired: bool = False) -> Credential:
         """Raises ApiUnauthorized if the plugin fails."""
         with self._lock:
-            if self._known is None or time.time() >= self._known.expires:
+            if self._known is None or (time.time() >= self._known.expires and not even_expired):
                 self._known = self._parse(self._run())
             return self._known
 
@@ -103,12 +105,12 @@ class ExecPlugin:
         try:
             answer = json.loads(printed)
             status = answer["status"]
-            expires = status.get("expirationTimestamp")
+            expires = times.parse(status.get("expirationTimestamp") or _NEVER)
             found = Credential(
                 str(status.get("token") or ""),
                 (status.get("clientCertificateData") or "").encode(),
                 (status.get("clientKeyData") or "").encode(),
-                datetime.fromisoformat(expires).timestamp() if expires else math.inf,
+                math.inf if expires == times.FIRST else expires.timestamp(),
             )
             version = answer["apiVersion"]
         except (ValueError, LookupError, TypeError, AttributeError) as error:

@@ -18,6 +18,8 @@ from dra_core.errors import InvalidValue
 Entry = Mapping[str, Any]
 
 ACCOUNT: Final = Path("/var/run/secrets/kubernetes.io/serviceaccount")
+#: libyaml accepts tabs where kubectl does, such as in JSON.
+LOADER: Final[Any] = getattr(yaml, "CSafeLoader", yaml.SafeLoader)
 #: For each kind of entry, the fields with a path, which is relative to the file of the entry.
 _PATHS: Final = {
     "cluster": ("certificate-authority",),
@@ -43,6 +45,7 @@ class Flags:
     names: Mapping[str, str] = field(default_factory=dict)
     cluster: Entry = field(default_factory=dict)
     user: Entry = field(default_factory=dict, repr=False)
+    kuberc: Path | None = None
 
 
 @dataclass(frozen=True, slots=True)
@@ -54,6 +57,9 @@ class Target:
     namespace: str = "default"
     context: str = ""
     source: str = "the flags"
+    #: The file that has the user, and the user's name in it.
+    origin: tuple[Path, str] | None = None
+    kuberc: Path | None = None
 
 
 @dataclass(slots=True)
@@ -61,6 +67,8 @@ class _Files:
     current_context: str = ""
     #: Clusters, contexts and users by kind and name, with absolute paths.
     entries: dict[str, dict[str, Any]] = field(default_factory=lambda: {k: {} for k in _PATHS})
+    #: The file of each user.
+    origins: dict[str, Path] = field(default_factory=dict)
 
     def entry(self, kind: str, name: str) -> Entry:
         """Raises LookupError."""
@@ -92,7 +100,15 @@ def resolve(flags: Flags) -> Target:
         if not (master := os.environ.get("KUBERNETES_MASTER")):
             raise refusal(source, _why_no_server(name, found))
         cluster = {**cluster, "server": master}
-    return Target(cluster, user, namespace or _default_namespace(), name or "", source)
+    user_name = flags.names.get("user", str(context.get("user")))
+    origin = (files.origins[user_name], user_name) if user_name in files.origins else None
+    namespace = namespace or _default_namespace()
+    return Target(cluster, user, namespace, name or "", source, origin, flags.kuberc)
+
+
+def home_file(name: str) -> Path:
+    # Not Path.home(): it fails for a UID without a user, as in a container.
+    return Path(os.path.expanduser("~"), ".kube", name)  # noqa: PTH111
 
 
 def refusal(where: object, why: str | None) -> InvalidValue:
@@ -150,8 +166,7 @@ def _paths(explicit: Path | None) -> list[Path]:
     if explicit is not None:
         return [explicit]
     if not (listed := os.environ.get("KUBECONFIG")):
-        # Not Path.home(): it fails for a UID without a user, as in a container.
-        return [Path(os.path.expanduser("~"), ".kube", "config")]  # noqa: PTH111
+        return [home_file("config")]
     if not (paths := [Path(path) for path in listed.split(os.pathsep) if path]):
         raise refusal(f"KUBECONFIG={listed}", "it names no file")
     return paths
@@ -170,11 +185,12 @@ def _is_missing(path: Path) -> bool:
 
 
 def _load(paths: list[Path]) -> _Files:
-    """The first file that has a key wins."""
+    """The first file that has a key wins. Of each, only the first YAML document is read."""
     merged = _Files()
     for path in paths:
         try:
-            _merge(merged, yaml.safe_load(path.read_bytes()) or {}, path.absolute().parent)
+            content = next(yaml.load_all(path.read_bytes(), LOADER), None) or {}
+            _merge(merged, content, path.absolute().parent)
         except OSError as error:
             raise refusal(path, error.strerror) from error
         except yaml.MarkedYAMLError as error:  # its text would show a line, which may be a token
@@ -182,6 +198,7 @@ def _load(paths: list[Path]) -> _Files:
             raise refusal(path, f"line {line} is not valid YAML") from error
         except (yaml.YAMLError, RecursionError, ValueError) as error:
             raise refusal(path, str(error).strip().splitlines()[0]) from error
+        merged.origins = dict.fromkeys(merged.entries["user"], path.absolute()) | merged.origins
     return merged
 
 
