@@ -305,6 +305,7 @@ rules:
   # This resource does not exist. The admission policy applies to whoever has this permission.
   - {apiGroups: [dragoman.internal], resources: [policies], resourceNames: [operator], verbs: [obey]}
   - {apiGroups: [resource.k8s.io], resources: [devicetaintrules/status], verbs: [patch]}
+  - {apiGroups: [resource.k8s.io], resources: [deviceclasses], verbs: [list]}
 
 ---
 # Source: dragoman/templates/driver-rbac.yaml

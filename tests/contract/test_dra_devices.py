@@ -236,6 +236,22 @@ def test_the_operator_exports_the_same_numbers(control_plane: Cluster, tmp_path:
         create("gated", "plain", schedulingGates=[{"name": "example.com/later"}])
         create("waits", "plain")
         wait_for("one claim is pending", lambda: pending() == {driver: 1})
+        resource = f"{driver}/stick"
+        harness.api(
+            "PATCH",
+            f"{RESOURCES}/deviceclasses/{driver}",
+            {"spec": {"extendedResourceName": resource}},
+        )
+        for pod, name, count in (
+            ("limits", resource, "20"),
+            ("implicit", f"deviceclass.resource.kubernetes.io/{driver}", "20"),
+            ("plugin", "example.com/plugin", "1"),
+        ):
+            containers = [{"name": "c", "image": "none", "resources": {"limits": {name: count}}}]
+            harness.pod(pod, containers=containers, **ANYWHERE)
+        wait_for("pods with limits count, too", lambda: pending() == {driver: 3})
+        for pod in ("limits", "implicit", "plugin"):
+            harness.delete_pod(pod)
         harness.delete_pod("plain")
         harness.delete_pod("half-1")
         wait_for("none is pending", lambda: pending() == {})

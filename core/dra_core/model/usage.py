@@ -60,6 +60,10 @@ class Pod:
     unhealthy: tuple[UnhealthyResource, ...] = ()
     #: Whether it has scheduling gates.
     gated: bool = False
+    #: The extended resources that it requests, until it has a node.
+    extended_resources: tuple[str, ...] = ()
+    #: Until then, the claim that the scheduler has made for these. It is also in ``claims``.
+    extended_claim: str = ""
 
     @property
     def waits_for_scheduler(self) -> bool:

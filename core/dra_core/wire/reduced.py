@@ -23,7 +23,7 @@ from dra_core.model.taints import DeviceTaintRule
 from dra_core.names import ClaimUID, DeviceName, DriverName, PodUID
 from dra_core.wire import tables
 from dra_core.wire.codec import INT, JSON, STRING, TIME, ListOf, wrong_type
-from dra_core.wire.pods import has_ended
+from dra_core.wire.pods import containers_of, extended_claim_status, has_ended, node_of
 from dra_core.wire.versions import to_v1
 
 _METADATA: Final = ("name", "namespace", "uid", "generation", "creationTimestamp")
@@ -178,7 +178,7 @@ def pod(data: Mapping[str, Any]) -> usage.Pod:
     whole = _object(data.get("metadata"), "metadata")
     deleting = whole.get("deletionTimestamp") is not None
     grace = whole.get("deletionGracePeriodSeconds") or 0
-    controller = _controller(data)
+    controller, awaited = _controller(data), awaited_resources(data)
     return usage.Pod(
         namespace=metadata.namespace,
         name=metadata.name,
@@ -197,6 +197,8 @@ def pod(data: Mapping[str, Any]) -> usage.Pod:
         controller=sys.intern(controller.kind) if controller else "",
         unhealthy=unhealthy(data),
         gated=bool(spec.get("schedulingGates")),
+        extended_resources=awaited,
+        extended_claim=_text(extended_claim_status(data), "resourceClaimName") if awaited else "",
     )
 
 
@@ -242,6 +244,19 @@ def _pending_since(spec: JSON, status: JSON) -> datetime | None:
 def has_claims(data: Mapping[str, Any]) -> bool:
     spec, status = data.get("spec") or {}, data.get("status") or {}
     return bool(spec.get("resourceClaims") or status.get("extendedResourceClaimStatus"))
+
+
+def awaited_resources(data: Mapping[str, Any]) -> tuple[str, ...]:
+    """Returns the extended resources of a pod without a node. It has no claim for them yet."""
+    if not data.get("spec") or node_of(data):
+        return ()
+    limits = ((item.get("resources") or {}).get("limits") or {} for item in containers_of(data))
+    names = (name for found in limits for name in found if "/" in name and found[name] != "0")
+    return tuple(sorted(set(map(sys.intern, names))))
+
+
+def needs_devices(data: Mapping[str, Any]) -> bool:
+    return has_claims(data) or bool(awaited_resources(data))
 
 
 def _pod_claims(spec: JSON, status: JSON) -> tuple[usage.PodClaim, ...]:

@@ -29,8 +29,8 @@ rules:
   {{- end }}
   {{- if $values.explainPendingAfter }}
   - {apiGroups: [""], resources: [nodes], verbs: [list]}
-  - {apiGroups: [resource.k8s.io], resources: [deviceclasses], verbs: [list]}
   {{- end }}
+  - {apiGroups: [resource.k8s.io], resources: [deviceclasses], verbs: [list]}
   {{- if $values.allowPodDeletion }}
   - {apiGroups: [""], resources: [pods], verbs: [delete]}
   - {apiGroups: [""], resources: [pods/status], verbs: [patch]}

@@ -29,6 +29,7 @@ rules:
   - apiGroups: [""]
     resources: [nodes]
     verbs: [list]
+  # To count the pods that wait for an extended resource.
   - apiGroups: [resource.k8s.io]
     resources: [deviceclasses]
     verbs: [list]

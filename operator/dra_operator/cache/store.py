@@ -72,7 +72,7 @@ Subscriber = Callable[[Change], None]
 
 
 class Store:
-    """Pods with claims, claims, slices and rules. Hold ``lock`` to read ``cluster``."""
+    """Pods that need devices, claims, slices and rules. Hold ``lock`` to read ``cluster``."""
 
     def __init__(self, cluster: ClusterCache, metrics: Metrics) -> None:
         self.lock = threading.RLock()
@@ -113,7 +113,7 @@ class Store:
     def _decode(self, plural: str, kind: str | None, uid: str, data: Mapping[str, Any]) -> None:
         try:
             item = None
-            if kind != "DELETED" and (plural != PODS or reduced.has_claims(data)):
+            if kind != "DELETED" and (plural != PODS or reduced.needs_devices(data)):
                 data = data if plural == PODS else to_v1(data)
                 item = _READERS[plural](data)
         except Exception as error:  # noqa: BLE001 - objects can contain anything

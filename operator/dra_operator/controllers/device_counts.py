@@ -7,15 +7,19 @@ from __future__ import annotations
 
 import time
 from collections import Counter
-from collections.abc import Iterable, Mapping
+from collections.abc import Callable, Iterable, Mapping, Sequence
 from dataclasses import replace
 from typing import Any, Final
 
 import structlog
 from prometheus_client import Gauge
 
+from dra_core import wire
+from dra_core.allocation.placement.extended_resources import backing
 from dra_core.cluster.counts import Counts, count_devices
 from dra_core.cluster.inventory import State
+from dra_core.errors import DraError
+from dra_core.model.requests import DeviceClass
 from dra_core.model.taints import DeviceTaintRule
 from dra_core.model.usage import ClaimInUse, Pod, SliceTaints
 from dra_core.pools import taints
@@ -24,6 +28,7 @@ from dra_operator.cache.store import Change, Store
 from dra_operator.manager import Manager, When
 from dra_operator.process.error_boundary import ErrorBoundary
 from dra_operator.process.metrics import Metrics
+from dra_service.kube import snapshots
 
 _log = structlog.get_logger(__name__)
 
@@ -32,12 +37,14 @@ NAME: Final = "device metrics"
 #: in one series, whose label values are not valid as names of namespaces or classes.
 SERIES_MAX: Final = 500
 OTHERS: Final = ("(others)", "(others)")
+#: Seconds between two lists of DeviceClasses, while a pod waits for an extended resource.
+_CLASSES_INTERVAL: Final = 30.0
 
 
 def setup(manager: Manager) -> None:
     if manager.settings.namespaces:
         return  # devices that other namespaces use would look free
-    counts = DeviceCounts(manager.store, manager.metrics)
+    counts = DeviceCounts(manager.store, manager.metrics, _Classes(manager))
 
     def report() -> float:
         """Pauses long enough to use at most 5% of a CPU core."""
@@ -48,8 +55,32 @@ def setup(manager: Manager) -> None:
     manager.add(NAME, report, When.ALWAYS)
 
 
+class _Classes:
+    """Returns the DeviceClasses. They are rarely needed, so they are listed and not watched."""
+
+    def __init__(self, manager: Manager) -> None:
+        self._api, self._clock = manager.api, manager.clock
+        self._known: list[DeviceClass] = []
+        self._due = float("-inf")
+
+    def __call__(self) -> Sequence[DeviceClass]:
+        if self._clock.monotonic() >= self._due:
+            self._due = self._clock.monotonic() + _CLASSES_INTERVAL
+            path = f"{snapshots.RESOURCES}/deviceclasses"
+            try:
+                found = map(wire.read, snapshots.list_objects(self._api, path, "DeviceClass"))
+                self._known = [item for item in found if isinstance(item, DeviceClass)]
+            except DraError as error:
+                effect = "pods that wait for extended resources may not be counted"
+                _log.warning("failed to list DeviceClasses", error=str(error), effect=effect)
+        return self._known
+
+
 class DeviceCounts:
-    def __init__(self, store: Store, metrics: Metrics) -> None:
+    def __init__(
+        self, store: Store, metrics: Metrics, classes: Callable[[], Sequence[DeviceClass]] = tuple
+    ) -> None:
+        self._classes = classes
         self._store = store
         self._metrics = metrics
         #: The store's lock guards these two: pools to count again, and UIDs of waiting pods.
@@ -96,7 +127,7 @@ class DeviceCounts:
                 self._count(pool)
         with self._store.locked() as cluster:
             unhealthy = Counter(device[:1] for device in cluster.unhealthy_devices())
-            pending = self._pending()
+        pending = self._pending()
         states = self._total.states
         drivers = {driver for driver, _ in states}
         known = [(d, state.value) for d in drivers for state in State if state is not State.UNKNOWN]
@@ -121,15 +152,26 @@ class DeviceCounts:
             self._total.in_use.update(counts.in_use)
 
     def _pending(self) -> Counter[tuple[str, str]]:
-        """Count the unallocated claims of waiting pods, by namespace and DeviceClass."""
-        cluster = self._store.cluster
-        pods = map(cluster.pods.__getitem__, self._waiting)
-        names = {(pod.namespace, claim.name) for pod in pods for claim in pod.claims}
+        """Count the unallocated claims of waiting pods, by namespace and DeviceClass.
+
+        A pod gets its claim for extended resources only once it fits. Until then it counts as one.
+        """
+        with self._store.locked() as cluster:
+            pods = [cluster.pods[uid] for uid in self._waiting]
+            names = {(pod.namespace, claim.name) for pod in pods for claim in pod.claims}
+            claims = [cluster.find_claim(*name) for name in names]
+            pods = [p for p in pods if not cluster.find_claim(p.namespace, p.extended_claim)]
+        resources = {name for pod in pods for name in pod.extended_resources}
+        classes = {r: c.metadata.name for r in resources if (c := backing(r, self._classes()))}
         return Counter(
             (claim.namespace, name)
-            for claim in (cluster.find_claim(*name) for name in names)
+            for claim in claims
             if claim and not claim.results
             for name in {name for _, name in claim.classes}
+        ) + Counter(
+            (pod.namespace, name)
+            for pod in pods
+            for name in {classes[r] for r in pod.extended_resources if r in classes}
         )
 
     def _replace(self, gauge: Gauge, values: Mapping[Any, int]) -> None:

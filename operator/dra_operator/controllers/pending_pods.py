@@ -85,7 +85,7 @@ class PendingPods:
             path = f"{snapshots.CORE}{scope}/pods"
             for pod in snapshots.list_objects(self._api, path, "Pod", _PENDING):
                 created = times.parse(pod["metadata"]["creationTimestamp"])
-                if created <= created_before and reduced.has_claims(pod):
+                if created <= created_before and reduced.needs_devices(pod):
                     yield pod
 
     def _explain(self, pod: JSON, cluster: ClusterSnapshot) -> None:

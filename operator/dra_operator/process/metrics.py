@@ -125,7 +125,7 @@ class Metrics(MetricSet):
         )
         self.claims_pending = self.gauge(
             "claims_pending",
-            "Unallocated claims of pending pods, by namespace and class.",
+            "Unallocated claims and extended resources of pending pods, by namespace and class.",
             "namespace",
             "class",
         )
