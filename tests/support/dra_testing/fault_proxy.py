@@ -105,6 +105,8 @@ class FaultProxy:
         self._rules: list[Rule] = []
         self._streams: set[socket.socket] = set()
         self.calls: list[Call] = []
+        #: Changes each answer, and each line of a watch.
+        self.rewrite: Callable[[bytes], bytes] | None = None
         self.closed = threading.Event()
         handler = type("_Handler", (_Handler,), {"proxy": self})
         self._server = _Server(("127.0.0.1", 0), handler)
@@ -262,8 +264,10 @@ class _Handler(JsonHandler):
         for name, value in answer.getheaders():
             if name.lower() not in _HOP | {"date", "server"}:
                 self.send_header(name, value)
+        rewrite = self.proxy.rewrite
         if not call.watch:
             call.received = content = answer.read()
+            content = rewrite(content) if rewrite else content
             self.send_header("Content-Length", str(len(content)))
             self.end_headers()
             self.wfile.write(content)
@@ -272,7 +276,7 @@ class _Handler(JsonHandler):
         self.end_headers()
         self.proxy.streaming(self.connection, on=True)
         try:
-            while part := answer.read1(2**16):
+            while part := rewrite(answer.readline()) if rewrite else answer.read1(2**16):
                 self.wfile.write(b"%x\r\n%s\r\n" % (len(part), part))
             self.wfile.write(b"0\r\n\r\n")
         finally:
