@@ -3,6 +3,7 @@
 from __future__ import annotations
 
 import os
+import shlex
 import shutil
 import uuid
 
@@ -173,6 +174,27 @@ def test_a_deleted_claim_keeps_its_device_although_its_files_are_damaged(node):
 
     assert claim[2] in node.prepare(node.claim("plain-0"))
     assert node.prepare(node.claim("plain-1")) == ""
+
+
+@pytest.mark.parametrize("lost", ["cdi_file", "record"])
+def test_a_deleted_claim_that_lost_a_file_is_held_until_the_named_command_runs(node, lost):
+    claim, other = node.claim("plain-0"), node.claim("plain-0")
+    driver = node.start()
+    assert node.prepare(claim) == ""
+    driver.kill()
+    node.claims.delete(claim[1])
+    getattr(node.harness, lost)(claim[2]).unlink()
+
+    node.start()
+
+    def notes():
+        events = node.cluster.api("GET", "/api/v1/namespaces/default/events")["items"]
+        return [e["message"] for e in events if claim[2] in e["message"]]
+
+    note = wait_for("the Event", notes, 20)[0]
+    assert claim[2] in node.prepare(other)
+    assert app.main(shlex.split(note.partition(": dra ")[2])) == 0
+    wait_for("the device is free", lambda: node.prepare(other) == "", interval=0.5)
 
 
 def test_what_is_no_record_stops_nothing_and_holds_nothing(node):

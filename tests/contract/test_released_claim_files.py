@@ -148,7 +148,7 @@ def test_a_deleted_claim_without_a_record_is_released_only_with_the_kubelets_fol
 
 
 @pytest.mark.parametrize("outage", [False, True])
-def test_records_that_a_rollback_to_1037c30_outdated_hold_no_device(node, outage):
+def test_records_that_a_rollback_to_1037c30_replaced_hold_no_device(node, outage):
     """That release changes only CDI files."""
     ended, moved, forced, same = claims = [node.claim(f"plain-{n}") for n in range(4)]
     driver = node.start()
@@ -171,9 +171,10 @@ def test_records_that_a_rollback_to_1037c30_outdated_hold_no_device(node, outage
 
     node.start("--orphan-interval=0.2")
 
-    free = node.claim("plain-0", "plain-1", "plain-2")
+    free = node.claim("plain-1", "plain-2")
     wait_for("the old devices are free", lambda: node.prepare(free) == "")
+    assert ended[2] in node.prepare(node.claim("plain-0")), "the CDI file might have been lost"
     for claim, device in ((moved, "plain-7"), (forced, "plain-8"), (same, "plain-3")):
         assert claim[2] in node.prepare(node.claim(device))
         assert node.devices_in_cdi_file(claim) == [device]
-    assert [c for c in node.harness.calls() if c.startswith("un")] == [f"unprepare {ended[2]}"]
+    assert not [call for call in node.harness.calls() if call.startswith("un")]

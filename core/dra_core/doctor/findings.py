@@ -145,7 +145,7 @@ _ADVICE: Final[Mapping[Code, tuple[Severity, str]]] = {
     Code.RECORD_DAMAGED: (_WARNING, "run dra state verify and repair, and check the disk"),
     Code.CLAIM_FORGOTTEN: (
         _WARNING,
-        "if the devices are unused, run: dra state repair --forget UID",
+        "if the devices are unused, run: dra state repair --forget UID --yes FOLDER",
     ),
 }
 

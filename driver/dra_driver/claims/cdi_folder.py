@@ -23,6 +23,10 @@ class CdiFolder:
         self._folder = folder
         self._driver = driver
 
+    @property
+    def folder(self) -> Path:
+        return self._folder
+
     def open(self) -> None:
         """Create the folder, and delete temporary files that a crash of the driver left behind."""
         try:

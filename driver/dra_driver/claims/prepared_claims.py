@@ -8,6 +8,7 @@ changed before and after it reserves devices.
 from __future__ import annotations
 
 import contextlib
+import shlex
 import threading
 from collections.abc import Callable, Iterator, Mapping, Sequence
 from dataclasses import dataclass
@@ -274,7 +275,11 @@ class PreparedClaims:
     def report_orphan(self, claim: ClaimReference, *, unprepare: bool = False) -> None:
         _log.warning("claim orphaned", claim=str(claim), unprepare=unprepare)
         text = f"claim {claim} is deleted or deallocated, but still has devices on this node"
-        advice = f"when the devices are unused, run: dra state repair --forget {claim.uid}"
+        folder = self._records.folder.parent
+        command = ["dra", "state", "repair", "--forget", claim.uid, "--yes", str(folder)]
+        command += [f"--cdi-dir={self._cdi_folder.folder}"]
+        command += [f"--driver-name={self._driver}"] * (folder.name != self._driver)
+        advice = f"when they are unused, run on the node or in the driver's pod: {shlex.join(command)}"
         self._report(
             "ClaimOrphaned", f"{text}; {'the driver will unprepare it' if unprepare else advice}"
         )

@@ -34,6 +34,10 @@ class RecordFolder:
     def __init__(self, folder: Path) -> None:
         self._folder = folder
 
+    @property
+    def folder(self) -> Path:
+        return self._folder
+
     def open(self) -> None:
         """Create the folder, and delete temporary files that a crash of the driver left behind."""
         try:

@@ -53,9 +53,10 @@ class Repairs:
     def open(self, *, folder_is_new: bool) -> None:
         """Note what happened to the files while the driver did not run.
 
-        The first release wrote no records: after a rollback it unprepared a claim by deleting only
-        the CDI file. And if the driver's folder is new beside its CDI files, the kubelet was
-        installed anew; it ends the containers of such claims, but never unprepares them.
+        A record without a CDI file may be left from a rollback to the first release, which knew no
+        records. That looks like a lost file of a running container, so the claim keeps its devices.
+        If the driver's folder is new beside its CDI files, the kubelet was installed anew; it ends
+        the containers of such claims, but never unprepares them.
         """
         self._lacked_cdi_file = set(self._prepared.without_cdi_file())
         self._abandoned = self._prepared.with_lost_record() if folder_is_new else frozenset()
@@ -82,10 +83,10 @@ class Repairs:
     def _recover_recorded(self, record: ClaimRecord) -> None:
         reference = record.claim.reference
         rebooted = record.boot_id != self.preparer.boot_id
-        lacked = reference.uid in self._lacked_cdi_file and not rebooted
-        if lacked and reference.uid in self._prepared.without_cdi_file():
-            record = self._mark_unconfirmed(record)
+        if reference.uid in self._lacked_cdi_file and not (rebooted or record.unconfirmed):
             self._prepared.restore_cdi_file(record)  # the API server may take long
+            if self.is_orphan(reference, record):
+                self._prepared.report_orphan(reference)
         self._lacked_cdi_file.discard(reference.uid)
         if rebooted or record.unconfirmed:
             if self.preparer.is_on_node(record.claim) is False:  # the disk was cloned
