@@ -114,6 +114,20 @@ def test_all_rejected_devices_of_many_slices_are_left_out(
     assert harness.publisher.last_error == ""
 
 
+def test_it_is_not_ready_while_no_device_is_accepted(harness: PublisherHarness) -> None:
+    harness.publish(pool("a", "x"))
+    harness.prepared = {"x"}
+    reject(harness, "y")
+    harness.publish(pool("a", "y"), pool("empty"))
+    assert harness.api.names("a") == ["x"], "a claim still has it"
+    assert "all devices are rejected (DevicesRejected), e.g. 'y'" in harness.publisher.last_error
+    harness.now += 3000
+    harness.publisher.step()
+    assert str(harness.notes).count("cannot be published") == 2, "Events expire after an hour"
+    harness.publish(pool("a", "y"), pool("b", "z"))
+    assert harness.publisher.last_error == ""
+
+
 def test_a_rejected_device_is_retried_by_a_dry_run(
     harness: PublisherHarness, monkeypatch: pytest.MonkeyPatch
 ) -> None:

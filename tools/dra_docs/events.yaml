@@ -19,7 +19,7 @@ dra-driver:
   DevicesRejected:
     type: Warning
     object: Node
-    meaning: Devices are invalid, or the API server rejected them. The log names all of them.
+    meaning: Devices are invalid, or the API server rejected them. The log names all of them. If no other device is left, the driver is not ready.
   DiscoveryFailed:
     type: Warning
     object: Node

@@ -15,7 +15,7 @@ from dra_cli import terminal
 from dra_cli.inputs import api_facts, cluster
 from dra_cli.inputs.connection import connect, server_options
 from dra_core import __version__, wire
-from dra_core.cluster import workloads
+from dra_core.cluster import rejections, workloads
 from dra_core.cluster.snapshot import HEADER, ClusterSnapshot, namespace_of
 from dra_core.cluster.workloads import only, reduced_metadata
 from dra_core.errors import ApiForbidden, ApiNotFound, InvalidValue, counted
@@ -52,7 +52,8 @@ def snapshot(*, file: str, output: str | None, **connection: object) -> int:
     Give it to these commands with -f, in a bug report or in CI. Without FILE, it is printed.
 
     Variables, commands, images, volumes and annotations of pods and workloads are left out. Names,
-    labels, the configuration in claims and classes, and the Events of pending pods are in it.
+    labels, the configuration in claims and classes, and the Events of pending pods and of rejected
+    devices are in it.
 
     Exit status: 0 on success, 2 if the objects cannot be read, or for invalid options.
     """
@@ -98,7 +99,7 @@ def _items(client: ApiClient, namespace: str) -> Iterator[JSON]:
     for kind, items in found.objects.items():
         for item in items.values():
             about = namespace_of(item), (item.get("involvedObject") or {}).get("name")
-            if kind != "Event" or about in pending:
+            if kind != "Event" or about in pending or item.get("reason") == rejections.REASON:
                 yield _reduced(item)
     yield from owners
 

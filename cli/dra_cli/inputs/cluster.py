@@ -84,6 +84,8 @@ def read_about(
     if any("/" in name for pod in pods for name in requests(pod)):
         stored = any(item.spec.extended_resource_name for item in cluster.classes.values())
         cluster.drops_extended_resources = not stored and api_facts.is_off(client, _EXTENDED)
+    if "Event" not in cluster.unlisted:
+        snapshots.read_rejections(client, cluster)
     missing = "errors reported by the kubelet are not shown"
     for namespace in sorted(set(map(namespace_of, pods))):
         about = {pod["metadata"]["name"] for pod in pods if namespace_of(pod) == namespace}

@@ -76,6 +76,9 @@ class Code(enum.StrEnum):
     #: No device belongs to the class.
     #: Fix: is the driver running? does the class select it?
     NO_DEVICES = "no-devices"
+    #: All devices of a driver on a node are invalid, or the API server refuses them.
+    #: Fix: correct the driver, or roll it back.
+    DEVICES_REJECTED = "devices-rejected"
     #: Enough devices fit, but not on one node.
     #: Fix: request fewer.
     TOO_FEW = "too-few-devices"

@@ -8,6 +8,7 @@ from typing import Final
 from dra_core.allocation.placement.nodes import offered, requests
 from dra_core.allocation.placement.places import Places
 from dra_core.allocation.reasons import Code, Finding
+from dra_core.cluster import rejections
 from dra_core.cluster.snapshot import ClusterSnapshot, namespace_of
 from dra_core.errors import listed
 from dra_core.wire import JSON
@@ -22,6 +23,21 @@ def codes(findings: Iterable[Finding]) -> Iterator[Code]:
     for finding in findings:
         yield finding.code
         yield from codes(finding.details)
+
+
+def rejected_devices(findings: Iterable[Finding], cluster: ClusterSnapshot) -> Iterator[Finding]:
+    """Names the drivers that the classes in ``findings`` may select, and that have no devices."""
+    classes = filter(None, map(cluster.classes.get, set(_class_names(findings))))
+    selectors = [" ".join(s.expression or "" for s in item.spec.selectors) for item in classes]
+    for driver, text in rejections.by_driver(cluster).items():
+        if any(driver in words or "device.driver" not in words for words in selectors):
+            yield Finding(Code.DEVICES_REJECTED, f"driver {driver} {text}", {"driver": driver})
+
+
+def _class_names(findings: Iterable[Finding]) -> Iterator[str]:
+    for finding in findings:
+        yield str(finding.facts.get("class"))
+        yield from _class_names(finding.details)
 
 
 def device_plugins(pod: JSON, places: Places) -> Iterator[Finding]:

@@ -210,6 +210,8 @@ def _devices(
     for item in found:
         if item.code is not Code.NO_DEVICES or item.facts["request"] not in of_plugins:
             yield item
+    if not fits:
+        yield from circumstances.rejected_devices(found, cluster)
 
 
 def _unknown_resources(pod: JSON, places: Places, cluster: ClusterSnapshot) -> Iterator[Finding]:

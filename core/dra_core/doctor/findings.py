@@ -55,6 +55,8 @@ class Code(enum.StrEnum):
     # Drivers and the operator
     #: A driver has ResourceSlices, but no device in any of them.
     DRIVER_EMPTY = "driver-empty"
+    #: All devices of a driver on a node are invalid, or the API server refuses them.
+    DEVICES_REJECTED = "devices-rejected"
     #: The pod of a driver runs on a node for which the driver has no ResourceSlice.
     DRIVER_SILENT = "driver-silent"
     #: A DeviceMaintenance or a DeviceRepairPolicy waits for an operator that does not run.
@@ -120,6 +122,10 @@ _ADVICE: Final[Mapping[Code, tuple[Severity, str]]] = {
     Code.RULE_WITHOUT_DEVICES: (_WARNING, "correct its deviceSelector, or delete the rule"),
     Code.RULE_FOR_ALL_DEVICES: (_WARNING, "set driver, pool or device in its deviceSelector"),
     Code.DRIVER_EMPTY: (_WARNING, "see the driver's log and settings: it has found no hardware"),
+    Code.DEVICES_REJECTED: (
+        _ERROR,
+        "correct the driver or roll it back; see its log",
+    ),
     Code.DRIVER_SILENT: (_WARNING, "see the driver's log: it lacks hardware or permissions"),
     Code.OPERATOR_MISSING: (_ERROR, "install dra-operator, or see its log"),
     Code.CLAIM_UNUSED: (_WARNING, "see the log of kube-controller-manager, or delete the claim"),

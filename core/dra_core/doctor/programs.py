@@ -11,7 +11,7 @@ from datetime import timedelta
 from typing import Final
 
 from dra_core import times
-from dra_core.cluster import driver_pods
+from dra_core.cluster import driver_pods, rejections
 from dra_core.control.maintenance import OPERATOR_LEASE
 from dra_core.doctor.findings import Code, Finding
 from dra_core.doctor.view import View, writes
@@ -77,9 +77,12 @@ def empty_drivers(view: View) -> Iterator[Finding]:
     pools = defaultdict(list)
     for pool in view.cluster.devices.pools():
         pools[pool.id[0]].append(pool)
+    rejected = rejections.by_driver(view.cluster)
+    for driver, text in rejected.items():
+        yield Finding(Code.DEVICES_REJECTED, f"driver {driver}", text)
     used = {driver for driver, _ in _in_use(view)}
     for driver, own in pools.items():
-        if driver in used or any(pool.devices or pool.problems for pool in own):
+        if driver in used | rejected.keys() or any(pool.devices or pool.problems for pool in own):
             continue
         if view.lasts(item.metadata.creation_timestamp for pool in own for item in pool.slices):
             text = f"publishes no device in any of its pools: {listed(p.id[1] for p in own)}"

@@ -279,7 +279,7 @@ class PreparedClaims:
         command = ["dra", "state", "repair", "--forget", claim.uid, "--yes", str(folder)]
         command += [f"--cdi-dir={self._cdi_folder.folder}"]
         command += [f"--driver-name={self._driver}"] * (folder.name != self._driver)
-        advice = f"when they are unused, run on the node or in the driver's pod: {shlex.join(command)}"
+        advice = f"when they are unused, run in the driver's pod: {shlex.join(command)}"
         self._report(
             "ClaimOrphaned", f"{text}; {'the driver will unprepare it' if unprepare else advice}"
         )

@@ -126,7 +126,8 @@ class SliceController:
     def checks(self) -> list[CheckResult]:
         """Returns the checks for ``/readyz``. Only the check ``Published`` can fail."""
         publisher, minor = self._publisher, self._publisher.features.minor
-        error = "" if publisher.standby else self._discovery.last_error or publisher.last_error
+        error = self._discovery.last_error or publisher.last_error
+        error = publisher.standby_error if publisher.standby else error
         published = (
             "another instance is the publisher" if publisher.standby else "all pools are published"
         )

@@ -9,7 +9,7 @@ from __future__ import annotations
 import math
 import threading
 import time
-from collections.abc import Callable, Mapping, Sequence
+from collections.abc import Callable, Iterable, Mapping, Sequence
 from dataclasses import dataclass, field
 from typing import Final
 
@@ -147,12 +147,15 @@ class DesiredPools:
         self.never_valid: frozenset[PoolName] = frozenset()
         #: Why some pools cannot be published as the driver reports them; empty if all can.
         self.last_error = ""
+        #: Why no device is valid; empty if one is, or if the driver has none. None before a report.
+        self.none_valid: str | None = None
 
     def update(self, found: DiscoveryResult, server_minor: int) -> None:
         self.last_error = found.error
         note = found.error and f"{found.error}; published pools stay unchanged"
         self._events.record("DiscoveryFailed", "", note)
         if found.error:
+            self.none_valid = ""
             return
         minor = min(max(server_minor, _OLDEST_RULES), max(GATES))
         self._validator.server = Server(minor, dict.fromkeys(GATES[minor], True))
@@ -167,6 +170,9 @@ class DesiredPools:
         self.pools = valid | {name: v for name, v in (self.pools or {}).items() if name in errors}
         self.never_valid = frozenset(map(PoolName, errors)).difference(self.pools)
         self.last_error = "; ".join(errors.values())
+        reasons = (f"{name!r}: {why}" for v in valid.values() for name, why in v.rejected.items())
+        has_devices = any(v.pool.devices for v in valid.values())
+        self.none_valid = "" if has_devices else self.last_error or all_rejected(reasons)
         self._validator.keep_only(self.pools)
 
         problems = {s: text for v in self.pools.values() for s, text in v.pool.problems.items()}
@@ -185,6 +191,10 @@ class DesiredPools:
             return str(error)
         except Exception as error:  # noqa: BLE001 - a vendor's pool must not end publishing
             return _not_valid(pool, error)
+
+
+def all_rejected(reasons: Iterable[str]) -> str:
+    return next((f"all devices are rejected (DevicesRejected), e.g. {why}" for why in reasons), "")
 
 
 def _not_valid(pool: Pool, error: Exception) -> str:

@@ -5,6 +5,7 @@ The Events are about the Node, or with ``--no-node`` about the pod of the driver
 
 from __future__ import annotations
 
+import math
 import time
 from collections.abc import Callable, Mapping
 
@@ -18,6 +19,8 @@ _log = structlog.get_logger(__name__)
 
 #: Events that can be sent without a pause, and then seconds until one more can be sent.
 BURST, INTERVAL = 20.0, 60.0
+#: Seconds after which an Event is sent again. By default the API server deletes it after an hour.
+REPEAT = 1800.0
 
 
 class EventRecorder:
@@ -34,6 +37,8 @@ class EventRecorder:
     ) -> None:
         self._send = send
         self._owner = owner
+        self._clock = clock
+        self._sent_at: dict[str, float] = {}
         self._limit = TokenBucket(BURST, 1 / INTERVAL, clock)
         self._recorded: dict[tuple[str, str], str] = {}
         self._waiting: dict[tuple[str, str], str] = {}
@@ -72,6 +77,11 @@ class EventRecorder:
             del self._recorded[key]
             self._waiting.pop(key, None)
 
+    def keep_alive(self, reason: str) -> None:
+        """Record the unsolved problems with this reason again, if their Events may soon expire."""
+        if self._clock() >= self._sent_at.get(reason, math.inf) + REPEAT:
+            self._waiting |= {key: note for key, note in self._recorded.items() if key[0] == reason}
+
     def flush(self) -> None:
         due = list(self._waiting.items())[: int(self._limit.available())]
         if not due:
@@ -82,5 +92,6 @@ class EventRecorder:
             return  # publishing fails for the same reason and logs it
         for key, note in due:
             self._send(owner, key[0], note)
+            self._sent_at[key[0]] = self._clock()
             del self._waiting[key]
         self._limit.take(len(due))

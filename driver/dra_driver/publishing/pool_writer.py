@@ -15,6 +15,7 @@ from dra_core.names import DeviceName, PoolName
 from dra_core.publishing import layout, planner, steps, taint_times
 from dra_core.publishing.pool_validator import PoolValidator, ValidatedPool
 from dra_driver.process.metrics import Metrics
+from dra_driver.publishing.discovery import all_rejected
 from dra_driver.publishing.events import EventRecorder
 from dra_driver.publishing.rate_limits import ConflictBackoff, PoolPacing
 from dra_driver.publishing.retention import Retention
@@ -95,6 +96,9 @@ class _PoolMemory:
     changes: tuple[str, ...] = ()
     #: ``ServerFeatures.round`` when the pool's features were last tried.
     probed: int = -1
+    #: Whether the last publication had a device that is not rejected, and why the others are.
+    has_devices: bool = False
+    reasons: tuple[str, ...] = ()
 
 
 @dataclass(slots=True)
@@ -119,6 +123,12 @@ class PoolWriter:
 
     def published(self) -> list[PublishedSlice]:
         return [self._writer.parse(item) for item in self._store.items()]
+
+    def none_accepted(self) -> str:
+        """Returns why no device of any pool is accepted; "" if one is, or if there are none."""
+        if any(memory.has_devices for memory in self._memory.values()):
+            return ""
+        return all_rejected(why for memory in self._memory.values() for why in memory.reasons)
 
     def publish(self, valid: ValidatedPool, minor: int) -> None:
         """Publish a pool. Raises WriteDelayed if the rate limit does not allow a change yet."""
@@ -289,6 +299,8 @@ class PoolWriter:
         reasons = {**draft.rejected, **invalid, **draft.withheld}
         retained = {d: reasons.get(d, "the driver no longer reports it") for d in draft.retained}
         self._report_devices(_RETAINED, pool, pool, retained)
+        memory.has_devices = bool(draft.withheld) or len(draft.pool.devices) > len(retained)
+        memory.reasons = tuple(f"{n!r}: {why}" for n, why in {**draft.rejected, **invalid}.items())
         if draft.changes and draft.changes != memory.changes:
             changes = list(draft.changes[:_LOGGED])
             _log.warning("pool published without unsupported features", pool=pool, changes=changes)

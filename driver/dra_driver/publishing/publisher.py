@@ -24,7 +24,7 @@ from dra_core.names import DriverName, NodeName, PoolName
 from dra_core.publishing.pool_validator import NEWEST, ValidatedPool
 from dra_driver.process.metrics import Metrics
 from dra_driver.publishing.conflicts import PoolNames, PublisherConflicts
-from dra_driver.publishing.discovery import DesiredPools, DiscoveryResult
+from dra_driver.publishing.discovery import SLOW, DesiredPools, DiscoveryResult
 from dra_driver.publishing.events import EventRecorder
 from dra_driver.publishing.pool_writer import PoolWriter
 from dra_driver.publishing.rate_limits import (
@@ -92,6 +92,7 @@ class Publisher:
         self._holds_lock = holds_lock
         self._watch_shared = watch_shared
         self._clock = clock
+        self._started = clock()
         self._inbox: queue.SimpleQueue[Message | None] = queue.SimpleQueue()  # None wakes it
         self._stopping = threading.Event()
         self._store = SliceStore(scopes if node else (Scope.SHARED,))
@@ -140,6 +141,16 @@ class Publisher:
     def last_error(self) -> str:
         parts = self._desired.last_error, self._names.last_error, self._last_error
         return "; ".join(filter(None, parts))
+
+    @property
+    def standby_error(self) -> str:
+        """Why this instance should not replace the publisher in a rolling update.
+
+        A discovery that fails or hangs does not count: the publisher may have locked the hardware.
+        """
+        if self._desired.none_valid is None and self._clock() < self._started + SLOW:
+            return "the driver has not reported its devices yet"
+        return self._desired.none_valid or ""
 
     def stop(self) -> None:
         self._stopping.set()
@@ -267,6 +278,8 @@ class Publisher:
         wait = self._run(tasks | {_DELETE_OTHERS: partial(self._pools.delete_others, names)})
         if wait is not None:
             return wait
+        if self._last_error:  # dra explain and dra doctor quote the Event
+            self._events.keep_alive("DevicesRejected")
         if not self._names.confirm():
             return 0.0
         if not self._synchronized:
@@ -318,7 +331,7 @@ class Publisher:
             return self._report_failure(errors, delay)
         if delay < math.inf:
             return delay
-        self._last_error = ""
+        self._last_error = self._pools.none_accepted()
         return None
 
     def _report_failure(self, errors: Mapping[str, Exception], delay: float = math.inf) -> float:

@@ -7,6 +7,7 @@ from collections.abc import Callable, Iterable, Iterator, Mapping
 from typing import TYPE_CHECKING, Any, Final
 
 from dra_core.allocation.allocator.gates import DEFAULT_OFF, default_off
+from dra_core.cluster import rejections
 from dra_core.cluster.driver_pods import is_driver
 from dra_core.cluster.former_plugins import blocked_resource
 from dra_core.cluster.snapshot import ClusterSnapshot
@@ -79,9 +80,19 @@ def read_all(client: ApiClient, cluster: ClusterSnapshot, namespace: str, notice
     read_kind("Pod", query=_RUNNING, wanted=is_wanted)
     read_beside_blocked(client, cluster, cluster.objects.get("Pod", {}).values())
     read_kind("Event", query=failed)
+    read_rejections(client, cluster)
     read_devices(client, cluster, namespace, notice)
     read_kind("Node")
     read_operator(client, cluster, notice)
+
+
+def read_rejections(client: ApiClient, cluster: ClusterSnapshot) -> None:
+    """Load the Events of drivers about rejected devices. Those about Nodes are in ``default``."""
+    query = {"fieldSelector": f"reason={rejections.REASON}"}
+    for scope in ("", "/namespaces/default"):
+        with contextlib.suppress(ApiForbidden):
+            cluster.add(list_objects(client, f"{CORE}{scope}/events", "Event", query))
+            return
 
 
 def read_operator(client: ApiClient, cluster: ClusterSnapshot, notice: Notice) -> None:

@@ -237,8 +237,9 @@ def _no_devices(option: Option, trials: Trials) -> str:
     if not drivers:
         return "there are no ResourceSlices; is a DRA driver running on the nodes?"
     compared = [device for devices in drivers.values() for device in devices[:_COMPARED]]
-    if not compared:
-        return f"the ResourceSlices of {', '.join(drivers)} have no devices"
+    named = [driver for driver in drivers if names_driver(option, driver)]
+    if not compared or (named and not any(map(drivers.get, named))):
+        return f"the ResourceSlices of {', '.join(named or drivers)} have no devices"
     condition, why = not_of_class(option, compared)
     if condition.lstrip().startswith("device.driver"):
         verb = "publish" if len(drivers) > 1 else "publishes"

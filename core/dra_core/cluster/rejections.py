@@ -1,0 +1,44 @@
+"""Finds drivers that publish no devices because all are rejected. Only their Events say so."""
+
+from __future__ import annotations
+
+from collections import defaultdict
+from typing import Final
+
+from dra_core.cluster.snapshot import ClusterSnapshot
+from dra_core.errors import listed
+from dra_core.model.devices import REMOVED_ATTRIBUTE, Device
+
+REASON: Final = "DevicesRejected"
+
+
+def by_driver(cluster: ClusterSnapshot) -> dict[str, str]:
+    """Returns a text that quotes the last Event. Nodes that have devices again do not count."""
+    events = [e for e in cluster.objects.get("Event", {}).values() if e.get("reason") == REASON]
+    if not events:
+        return {}
+    offering = {
+        (published.id.driver, node)
+        for pool in cluster.devices.pools()
+        for published in pool.devices
+        if not _is_removed(published.device, published.id.driver)
+        for node in ("", published.node_selection[0] or pool.id[1])
+    }
+    notes: defaultdict[str, dict[str, object]] = defaultdict(dict)
+    for event in sorted(events, key=lambda event: str(event.get("eventTime")), reverse=True):
+        about, driver = event.get("involvedObject") or {}, str(event.get("reportingComponent"))
+        node = str(about.get("name")) if about.get("kind") == "Node" else ""
+        is_gone = node and cluster.knows_nodes and not cluster.find("Node", "default", node)
+        if (driver, node) not in offering and not is_gone:
+            notes[driver].setdefault(node, event.get("message"))
+    return {
+        driver: f"offers no devices on {listed(sorted(filter(None, of_node))) or 'any node'}; "
+        f"Event {REASON}: {next(iter(of_node.values()))}"
+        for driver, of_node in notes.items()
+    }
+
+
+def _is_removed(device: Device, driver: str) -> bool:
+    """Whether it is published only because a claim still has it."""
+    keys = [taint.key for taint in device.taints]
+    return REMOVED_ATTRIBUTE in device.attributes or f"{driver}/removed" in keys

@@ -1,0 +1,67 @@
+"""A release of a driver whose devices are all invalid, as a rollout and an admin see it."""
+
+import json
+
+import pytest
+
+from dra_cli import app
+from dra_sandbox import pytest_plugin
+from dra_testing import pods
+from dra_testing.driver_harness import VENDOR_PROGRAM
+from testcluster.polling import wait_for
+
+NODE, DRIVER = "node-1", "pools.example.com"
+GOOD = {"name": "gpu-0", "attributes": {"firmware": {"version": "1.2.3"}}}
+BAD = {"name": "gpu-0", "attributes": {"firmware": {"version": "1.2.3.4"}}}
+QUOTE = "Event DevicesRejected: 1 device(s) of pool 'node-1' cannot be published, e.g. 'gpu-0'"
+
+
+@pytest.fixture
+def sandbox(request):
+    with pytest_plugin.running(request) as sandbox:
+        yield sandbox
+
+
+def test_it_is_not_ready_and_the_commands_say_why(sandbox, start_driver, tmp_path, capsys):
+    def start(name, *devices):
+        (tmp_path / name).write_text(json.dumps({"pools": [{"devices": devices}]}))
+        folders = sandbox.node(NODE)
+        driver = start_driver(
+            *(f"--node-name={NODE}", f"--pod-uid={name}", f"--kubeconfig={sandbox.kubeconfig}"),
+            *(f"--kubelet-root={folders.kubelet_root}", f"--cdi-dir={folders.cdi}"),
+            *("--profile=pools", f"--option=pools={tmp_path / name}", "--rescan-interval=1"),
+            *("--http-address=127.0.0.1:0", "--log-level=debug"),
+            program=(*VENDOR_PROGRAM["program"][:2], "dra_testing.pools_driver"),
+            environment=VENDOR_PROGRAM["environment"],
+        )
+        driver.wait_for("serving")
+        return driver
+
+    def dra(*words):
+        app.main([*words, *([] if "-f" in words else [f"--kubeconfig={sandbox.kubeconfig}"])])
+        return " ".join(capsys.readouterr().out.split())
+
+    def is_rejected(driver):
+        status, text = driver.get("/readyz")
+        return status == 503 and "all devices are rejected" in text
+
+    old = start("old")
+    wait_for("a driver without devices is ready", lambda: old.get("/readyz")[0] == 200)
+    new = start("new", BAD)
+    wait_for("it is not ready beside the publisher", lambda: is_rejected(new))
+    old.kill()
+    new.wait_for("slices synchronized")
+    assert is_rejected(new)
+
+    sandbox.apply(json.dumps(pods.device_class("gpu.example.com", DRIVER)))
+    sandbox.apply(json.dumps(pods.claim("one", pods.request("gpu"))))
+    wait_for("the Event", lambda: QUOTE in dra("doctor"), interval=0.5)
+    assert "no hardware" not in dra("doctor", "--min-age=0")
+    dra("snapshot", str(tmp_path / "all.json"))
+    for source in ((), ("-f", str(tmp_path / "all.json"))):
+        assert QUOTE in dra("explain", "claim", "one", *source)
+
+    (tmp_path / "next").write_text(json.dumps({"pools": [{"devices": [GOOD], "invalid": True}]}))
+    (tmp_path / "next").replace(tmp_path / "new")
+    wait_for("one valid device is enough", lambda: new.get("/readyz")[0] == 200)
+    assert "DevicesRejected" not in dra("doctor")
