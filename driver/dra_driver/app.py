@@ -35,7 +35,7 @@ from dra_driver.claims.orphans import OrphanPolicy
 from dra_driver.cluster_publisher import ClusterPublisher
 from dra_driver.health.faults import Faults
 from dra_driver.health.monitor import HealthMonitor
-from dra_driver.interfaces import Context, Driver, HealthSource, Profile
+from dra_driver.interfaces import Context, Driver, FindDevices, HealthSource, Profile
 from dra_driver.kubelet import health, pod_resources, services, sockets
 from dra_driver.kubelet.unix_server import EventLoop, UnixServer
 from dra_driver.linux import files
@@ -45,6 +45,7 @@ from dra_driver.process.event_sender import EventSender
 from dra_driver.process.lifetime import Lifetime
 from dra_driver.process.metrics import Metrics
 from dra_driver.publishing.controller import SliceController
+from dra_driver.publishing.other_drivers import OtherDrivers
 from dra_driver.publishing.publisher_lock import NodeLock
 from dra_driver.publishing.retention import PublishedRecord
 from dra_service.kube.client import ApiClient
@@ -107,6 +108,7 @@ class _KubeletPlugin:
         self._metrics.leave_out(self._metrics.leading)
         self._edits_changed = threading.Event()
         self._health: HealthMonitor | None = None
+        self._others: OtherDrivers | None = None
 
     def run(self) -> int:
         s, node = self._settings, self._node
@@ -165,6 +167,7 @@ class _KubeletPlugin:
             device_plugin_users=partial(
                 pod_resources.device_plugin_users, self._node.pod_resources_dir
             ),
+            watch_other_drivers=partial(self._watch_other_drivers, api),
         )
         driver = self._lifetime.create_driver(context)
         if not isinstance(driver, Driver):
@@ -177,6 +180,10 @@ class _KubeletPlugin:
                 "with --no-node"
             )
         return driver
+
+    def _watch_other_drivers(self, api: ApiClient) -> FindDevices:
+        self._others = self._others or OtherDrivers(api, self._lifetime.refresh)
+        return self._others.find
 
     def _create_monitor(
         self, claims: ClaimController, report: Callable[[str, str], None]
@@ -243,6 +250,7 @@ class _KubeletPlugin:
             prepared=claims.prepared.results,
             held=claims.prepared.hardware,
             record=PublishedRecord(node.plugin_dir / "published.json", s.driver_name, node.name),
+            others=self._others,
         )
         stack.callback(controller.stop)
         self._lifetime.refresh_pools = controller.refresh

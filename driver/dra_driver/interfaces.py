@@ -6,7 +6,7 @@ Vendors import these names from :mod:`dra_driver.api`.
 from __future__ import annotations
 
 import threading
-from collections.abc import Callable, Mapping, Sequence
+from collections.abc import Callable, Collection, Mapping, Sequence
 from dataclasses import dataclass, field
 from pathlib import Path
 from typing import TYPE_CHECKING, Protocol, runtime_checkable
@@ -15,6 +15,7 @@ from dra_core.claims.container_edits import ContainerEdits
 from dra_core.claims.device_details import PreparedDevice
 from dra_core.errors import InvalidValue
 from dra_core.model.claims import AllocationResult, Claim, ClaimReference
+from dra_core.model.devices import Device, DeviceId
 from dra_core.model.health import Health
 from dra_core.model.slices import Pool
 from dra_core.names import DeviceName, DriverName, NodeName, PoolName
@@ -22,6 +23,8 @@ from dra_driver import deprecated
 
 if TYPE_CHECKING:
     from prometheus_client import CollectorRegistry
+
+FindDevices = Callable[[Collection[str]], Mapping[str, Mapping[DeviceId, Device]]]
 
 
 @dataclass(frozen=True, slots=True)
@@ -113,6 +116,11 @@ class Context:
     #: Returns the pods (``namespace/name``) that have devices of device plugins, by extended
     #: resource. None if the kubelet's folder ``pod-resources`` is not mounted; raises DraError.
     device_plugin_users: Callable[[], Mapping[str, Sequence[str]] | None] = lambda: None
+    #: Call this in the constructor to learn which hardware other DRA drivers publish on the node.
+    #: It returns a function for ``pools``, which takes UUIDs and PCI addresses, and returns for
+    #: each the devices of other drivers that have it; it raises ApiError. After a change the
+    #: framework calls ``pools``.
+    watch_other_drivers: Callable[[], FindDevices] = lambda: lambda _: {}
 
     @property
     def node_name(self) -> NodeName:

@@ -212,6 +212,7 @@ def test_damaged_files_of_a_node_are_named(healthy: Sandbox) -> None:
     options = ["--node", f"--kubelet-root={folders.kubelet_root}", f"--cdi-dir={folders.cdi}"]
     assert doctor(*options) == ({"findings": [], "notChecked": []}, 0)
     healthy.signal_program(f"gpu-driver-{NODE}", signal.SIGKILL)
+    wait_for("the driver has ended", lambda: doctor(*options)[0]["findings"])
     sockets = folders.kubelet_root.glob("plugins*/**/*.sock")
     expected = damage(folders) | {("socket-stale", str(path)) for path in sockets}
     other = folders.plugins / "other.example.com"

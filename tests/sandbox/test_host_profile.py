@@ -15,6 +15,7 @@ import pytest
 import yaml
 
 from dra_sandbox.sandbox import Sandbox
+from dra_testing import pods
 from testcluster.api import Api
 from testcluster.polling import wait_for
 
@@ -22,6 +23,8 @@ NODE = "node-1"
 WITHOUT_DEFAULTS = dict.fromkeys(("fuse", "tun", "kvm", "render"))
 SLICES = "/apis/resource.k8s.io/v1/resourceslices"
 PODS = "/api/v1/namespaces/default/pods"
+CLAIMS = "/apis/resource.k8s.io/v1/namespaces/default/resourceclaims"
+VENDORS = Path(__file__).parents[1] / "data" / "vendors"
 
 
 class Line:
@@ -117,8 +120,8 @@ class Machine:
         return str(self.api.ok("GET", f"{PODS}/{pod}/log")).splitlines()[1:]
 
     def running(self) -> set[str]:
-        pods = self.api.ok("GET", PODS)["items"]
-        return {p["metadata"]["name"] for p in pods if p["status"].get("phase") == "Running"}
+        found = self.api.ok("GET", PODS)["items"]
+        return {p["metadata"]["name"] for p in found if p["status"].get("phase") == "Running"}
 
 
 @pytest.fixture
@@ -202,3 +205,45 @@ def test_a_pod_gets_a_device_of_another_vendors_cdi_spec(machine: Machine) -> No
     machine.api.ok("DELETE", f"{PODS}/two")
     spec.unlink()
     wait_for("they disappear with the spec", lambda: machine.devices() == {}, 60.0)
+
+
+def test_a_gpu_is_withheld_while_another_driver_has_it(machine: Machine) -> None:
+    uuids = [f"01000100-0000-0000-0000-00000000000{n}" for n in range(3)]
+    names = [f"gpu-{uuid}" for uuid in uuids]
+    theirs = yaml.safe_load((VENDORS / "nvidia-plain.yaml").read_text())  # has the first two
+
+    def offers(**devices: list[str]) -> None:
+        def own() -> dict[str, list[str]]:
+            return {name: taints for name, taints in machine.devices().items() if name in names}
+
+        wait_for(f"host offers {devices}", lambda: own() == devices, 30.0)
+
+    machine.configure(gpu={"cdi": "nvidia.com/gpu=*"})
+    machine.apply_classes()
+    machine.write_cdi_spec("nvidia.com/gpu", **{f"GPU-{uuids[0]}": "/dev/zero"})
+    machine.pod("user", "devic.es/gpu")
+    wait_for("the pod runs", machine.running, 30.0)
+    nodes = zip(uuids, ("/dev/zero", "/dev/null", "/dev/full"), strict=True)
+    machine.write_cdi_spec("nvidia.com/gpu", **{f"GPU-{uuid}": node for uuid, node in nodes})
+    offers(**{name: [] for name in names})
+
+    machine.api.ok("POST", SLICES, theirs)
+    offers(**{names[0]: ["NoSchedule"], names[2]: []})
+    wait_for(
+        "the Event",
+        lambda: "as gpu.nvidia.com/node-1/gpu-0" in str(machine.api.ok("GET", "/api/v1/events")),
+    )
+    assert machine.running() == {"user"}
+
+    machine.configure(gpu={"cdi": "nvidia.com/gpu=*", "yieldToOtherDrivers": False})
+    offers(**{name: [] for name in names})
+    machine.configure(gpu={"cdi": "nvidia.com/gpu=*"})
+    offers(**{names[0]: ["NoSchedule"], names[2]: []})
+
+    claim = machine.api.ok("POST", CLAIMS, pods.claim("theirs", pods.request("gpu")))
+    result = {"request": "gpu", "driver": "gpu.nvidia.com", "pool": NODE, "device": "gpu-1"}
+    reserved = [{"apiGroup": "example.com", "resource": "jobs", "name": "a", "uid": "a"}]
+    claim["status"] = {"allocation": {"devices": {"results": [result]}}, "reservedFor": reserved}
+    machine.api.ok("PUT", f"{CLAIMS}/theirs/status", claim)
+    machine.api.ok("DELETE", f"{SLICES}/{theirs['metadata']['name']}")
+    offers(**{names[0]: [], names[2]: []})

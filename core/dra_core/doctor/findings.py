@@ -32,7 +32,7 @@ class Code(enum.StrEnum):
     POOL_INVALID = "pool-invalid"
     #: The drivers of several nodes write the same pool.
     POOL_OF_SEVERAL_NODES = "pool-of-several-nodes"
-    #: Two drivers offer the same PCI device of a node, so two pods can get it.
+    #: Two drivers offer a device with one PCI address or UUID on a node, so two pods can get it.
     PUBLISHED_TWICE = "published-twice"
     #: The clock of a node differs from that of the API server by more than 30 s.
     NODE_CLOCK = "node-clock"

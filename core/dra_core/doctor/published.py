@@ -4,7 +4,6 @@ from __future__ import annotations
 
 from collections import Counter, defaultdict
 from collections.abc import Iterator
-from typing import Final
 
 from dra_core.allocation.allocator.devices import PublishedDevice
 from dra_core.allocation.placement.nodes import allocatable_of
@@ -15,9 +14,8 @@ from dra_core.errors import counted, listed
 from dra_core.model.requests import DeviceClass
 from dra_core.model.taints import Effect
 from dra_core.names import original_name
+from dra_core.pools.hardware import identities
 from dra_core.quantity import stored_quantity
-
-_PCI_ADDRESS: Final = "resource.kubernetes.io/pciBusID"
 
 
 def pools(view: View) -> Iterator[Finding]:
@@ -43,18 +41,20 @@ def pools(view: View) -> Iterator[Finding]:
 
 
 def hardware(view: View) -> Iterator[Finding]:
-    """Reports PCI devices published by several drivers, which could be allocated twice."""
+    """Reports hardware that several drivers publish, which could be allocated twice."""
     found: dict[tuple[str, str], dict[str, str]] = defaultdict(dict)
     for published in view.devices():
-        node, address = published.node_selection[0], published.device.attributes.get(_PCI_ADDRESS)
-        if node and isinstance(address, str):
-            found[node, address].setdefault(published.id.driver, str(published.id))
-    for (node, address), devices in found.items():
+        node = published.node_selection[0]
+        for name in identities(published.device) if node else ():
+            found[str(node), name].setdefault(published.id.driver, str(published.id))
+    overlaps: dict[tuple[str, str], list[str]] = defaultdict(list)
+    for (node, name), devices in found.items():
         if len(devices) > 1:
-            text = (
-                f"PCI device {address} is published by several drivers: {listed(devices.values())}"
-            )
-            yield Finding(Code.PUBLISHED_TWICE, f"Node {node}", text)
+            what = f"PCI device {name}" if ":" in name else f"UUID {name}"
+            overlaps[node, listed(devices.values())].append(what)
+    for (node, names), hardware_names in sorted(overlaps.items()):
+        text = f"{min(hardware_names)} is published by several drivers: {names}"
+        yield Finding(Code.PUBLISHED_TWICE, f"Node {node}", text)
 
 
 def nodes(view: View) -> Iterator[Finding]:

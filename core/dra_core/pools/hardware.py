@@ -1,14 +1,43 @@
-"""Finds the devices of a pool that are parts of the same hardware."""
+"""Finds devices that are the same hardware, or parts of it: in a pool, and across drivers."""
 
 from __future__ import annotations
 
+import re
 from collections.abc import Collection, Hashable, Iterator, Mapping
-from typing import TypeVar
+from typing import Final, TypeVar
 
 from dra_core.model.devices import Device
 from dra_core.names import original_name
 
 T = TypeVar("T", bound=Hashable)
+
+#: Attributes, without their domain and in lower case, that drivers name their hardware in.
+_NAMING: Final = ("uuid", "parentuuid", "serial", "pcibusid", "pciaddress")
+_UUID: Final = re.compile(r"[0-9a-f]{8}(?:-[0-9a-f]{4}){3}-[0-9a-f]{12}$")
+_PCI_ADDRESS: Final = re.compile(r"([0-9a-f]{4,8})[:-]([0-9a-f]{2})[:-]([0-9a-f]{2})[.-]([0-7])\b")
+
+
+def identity(text: str) -> str:
+    """Returns the PCI address at the start of a text or the UUID at its end, in one spelling.
+
+    Returns "" if it has neither.
+    """
+    if found := _UUID.search(text.lower()):
+        return found[0] if found[0].strip("0-") else ""
+    found = _PCI_ADDRESS.match(text.lower())
+    return f"{int(found[1], 16):04x}:{found[2]}:{found[3]}.{found[4]}" if found else ""
+
+
+def identities(device: Device) -> set[str]:
+    """Returns the UUIDs and PCI addresses of a device of any driver, and of its card.
+
+    Intel's driver for Gaudi has the address only in the name of the device.
+    """
+    texts: list[object] = [device.name]
+    for name, value in device.attributes.items():
+        if name.rpartition("/")[2].lower() in _NAMING:
+            texts += value if isinstance(value, tuple) else [value]
+    return {identity(text) for text in texts if isinstance(text, str)} - {""}
 
 
 def links(

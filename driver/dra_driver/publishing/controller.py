@@ -25,6 +25,7 @@ from dra_driver.process.metrics import Metrics
 from dra_driver.publishing.conflicts import PublisherConflicts
 from dra_driver.publishing.discovery import Discovery
 from dra_driver.publishing.events import EventRecorder
+from dra_driver.publishing.other_drivers import OtherDrivers
 from dra_driver.publishing.publisher import Publisher
 from dra_driver.publishing.publisher_lock import PublisherLock
 from dra_driver.publishing.retention import Held, PublishedRecord, Retention
@@ -68,6 +69,7 @@ class SliceController:
         held: Held = dict,
         on_pools: Callable[[Sequence[Pool]], None] = lambda _: None,
         record: PublishedRecord | None = None,
+        others: OtherDrivers | None = None,
     ) -> None:
         driver = settings.driver_name
         self._thread = thread
@@ -102,7 +104,8 @@ class SliceController:
             source.pools, enqueue, rescan=settings.rescan_interval, on_pools=on_pools
         )
         scopes = Scope if node else (Scope.SHARED,)
-        self._watches = {s: SliceWatch(slices, s, eager=shared or s is Scope.NODE) for s in scopes}
+        watched = SliceClient(api, driver, node, others)
+        self._watches = {s: SliceWatch(watched, s, eager=shared or s is Scope.NODE) for s in scopes}
         if node is None:
             self._watch_shared()
         self._publishing: threading.Thread | None = None

@@ -18,6 +18,7 @@ from dra_core import wire
 from dra_core.errors import ApiError, ApiExpired, ApiInvalid, ApiNotFound, ApiUnavailable
 from dra_core.names import DriverName, NodeName
 from dra_driver.publishing.conflicts import NodePool, names_in_use
+from dra_driver.publishing.other_drivers import OtherDrivers
 from dra_driver.publishing.rate_limits import NotPublishing, backoff
 from dra_driver.publishing.slice_store import Scope, owners
 from dra_service.kube.client import JSON, ApiClient
@@ -32,16 +33,26 @@ _TABLE: Final = "application/json;as=Table;g=meta.k8s.io;v=v1"
 
 
 class SliceClient:
-    """Sends the API requests for one driver's ResourceSlices. All methods may raise ApiError."""
+    """Sends the API requests for one driver's ResourceSlices. All methods may raise ApiError.
 
-    def __init__(self, api: ApiClient, driver: DriverName, node: NodeName | None) -> None:
+    If there are ``others``, lists and watches of the node pass them the slices of other drivers.
+    """
+
+    def __init__(
+        self,
+        api: ApiClient,
+        driver: DriverName,
+        node: NodeName | None,
+        others: OtherDrivers | None = None,
+    ) -> None:
         self._api = api
+        self._others = others
         self._node = node
         self._driver = driver
         # An empty value selects slices without nodeName.
         self._queries = {Scope.SHARED: {"fieldSelector": f"spec.driver={driver},spec.nodeName="}}
         if node:
-            mine = f"spec.driver={driver},spec.nodeName={node}"
+            mine = f"spec.driver={driver}," * (others is None) + f"spec.nodeName={node}"
             self._queries[Scope.NODE] = {"fieldSelector": mine}
 
     def owner(self) -> JSON | None:
@@ -71,12 +82,17 @@ class SliceClient:
     def list(self, scope: Scope) -> ListResult:
         found = list_all(self._api, _PATH, self._queries[scope])
         items = tuple(item for item in found.items if self._is_own(scope, item))
+        if self._others and scope is Scope.NODE:
+            self._others.replace(item for item in found.items if not self._is_own(scope, item))
         return ListResult(items, found.resource_version)
 
     def watch(self, scope: Scope, resource_version: str) -> Iterator[WatchEvent]:
         for event in watch(self._api, _PATH, self._queries[scope], resource_version):
             if event.kind == "BOOKMARK" or self._is_own(scope, event.object):
                 yield event
+            elif self._others and scope is Scope.NODE:
+                self._others.update(event.object, deleted=event.kind == "DELETED")
+                yield WatchEvent("BOOKMARK", event.object)
             else:  # the slice may have belonged to this publisher before this change
                 yield WatchEvent("DELETED", event.object)
 
@@ -111,7 +127,7 @@ class SliceClient:
 
     def _is_own(self, scope: Scope, item: Mapping[str, Any]) -> bool:
         if scope is Scope.NODE:
-            return True
+            return self._others is None or item["spec"]["driver"] == self._driver
         nodes = owners(item)
         return self._node in nodes if self._node else not nodes
 

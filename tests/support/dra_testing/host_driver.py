@@ -13,6 +13,7 @@ from dra_core.names import DeviceName, DriverName, NodeName, PoolName
 from dra_core.publishing.pool_validator import PoolValidator
 from dra_driver import api
 from dra_driver.profiles.host import HostProfile
+from dra_driver.publishing.other_drivers import OtherDrivers
 from dra_testing.host_tree import HostTree
 
 DRIVER, NODE = DriverName(HostProfile.DRIVER_NAME), NodeName("n1")
@@ -34,6 +35,9 @@ class Host:
         return self.config.parent / "cdi"
 
     def __post_init__(self) -> None:
+        #: Takes the slices of other drivers. It has no API server to ask.
+        self.others = OtherDrivers(None, lambda: None)
+        self.others.replace([])
         self.start_driver()
 
     def start_driver(self) -> None:
@@ -52,6 +56,7 @@ class Host:
             cdi_folder=self.cdi.with_name("cdi-of-runtime"),
             node_capacity=lambda: self.capacity,
             device_plugin_users=self._users,
+            watch_other_drivers=lambda: self.others.find,
         )
         self.profile = HostProfile(context, self.tree.machine, watch=lambda *_: None)
 

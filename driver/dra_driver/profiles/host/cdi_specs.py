@@ -29,11 +29,16 @@ _PARSERS: Final[Mapping[str, Callable[[bytes], Any]]] = {
 
 @dataclass(frozen=True, slots=True)
 class CdiDevice:
-    """A CDI device, with all its names (longest first) and the paths of its device nodes."""
+    """A CDI device, with all its names (longest first) and the paths of its device nodes.
+
+    ``contains`` names the devices whose nodes it has too: the card of a partition, or the parts of
+    ``all``.
+    """
 
     kind: str
     names: tuple[str, ...]
     paths: tuple[str, ...]
+    contains: tuple[str, ...] = ()
 
 
 @dataclass(frozen=True, slots=True)
@@ -71,7 +76,7 @@ class CdiSpecs:
                 named.pop(name, None)
         together = named.pop(_ALL, None)
         if pattern == _ALL:
-            return [] if together is None else [CdiDevice(kind, (_ALL,), together)]
+            return [] if together is None else [CdiDevice(kind, (_ALL,), together, (*named,))]
         return [d for d in _devices(kind, named) if fnmatch.filter(d.names, pattern)]
 
     def problems(self) -> dict[str, str]:
@@ -159,4 +164,5 @@ def _devices(kind: str, named: Mapping[str, tuple[str, ...]]) -> Iterator[CdiDev
         if sum(other < nodes for other in names_of) > 1:
             continue  # several devices together
         names.sort(key=len, reverse=True)  # a UUID rather than an index
-        yield CdiDevice(kind, tuple(names), named[names[0]])
+        inside = (name for other in names_of if other < nodes for name in names_of[other])
+        yield CdiDevice(kind, tuple(names), named[names[0]], tuple(inside))

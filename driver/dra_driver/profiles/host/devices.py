@@ -52,6 +52,13 @@ class HostDevice:
     addresses: tuple[str, ...] = ()
     #: The path that matched, if any.
     path: str = ""
+    #: Further names and PCI addresses of a CDI device's hardware.
+    aliases: tuple[str, ...] = ()
+
+    @property
+    def hardware_names(self) -> set[str]:
+        """The texts that may be a UUID or a PCI address of its hardware."""
+        return {self.hardware.pci, *self.addresses, *self.aliases}
 
     @property
     def own(self) -> frozenset[tuple[str, int, int]]:
@@ -219,7 +226,9 @@ class _Search:
         for device in specs.find(origin.cdi) if origin.cdi else ():
             nodes = self._nodes(escape(path) for path in device.paths if path.startswith("/dev/"))
             # Sysfs has the hardware of only some nodes: of /dev/dri/card0, not of /dev/nvidia0.
-            hardware = next((h for n in nodes if (h := self._machine.hardware(n)).pci), Hardware())
+            cards = [h for node in nodes if (h := self._machine.hardware(node)).pci]
+            hardware = cards[0] if cards else Hardware()
+            aliases = (*device.names, *device.contains, *(card.pci for card in cards))
             name, full_name = device.names[0], f"{device.kind}={device.names[0]}"
             if uuid := _UUID.search(name):
                 hardware = replace(hardware, serial=name)
@@ -229,7 +238,7 @@ class _Search:
                 wish = Wish(
                     Identity.of(origin.name, hardware, part, full_name), hardware.pci or name
                 )
-            yield HostDevice("", origin, wish, hardware, nodes, cdi=full_name)
+            yield HostDevice("", origin, wish, hardware, nodes, cdi=full_name, aliases=aliases)
 
     def _nodes(self, patterns: Iterable[str]) -> tuple[Node, ...]:
         return tuple(n for p in patterns for _, nodes in self._machine.matches(p) for n in nodes)

@@ -24,6 +24,7 @@ from dra_driver.profiles.host import (
 from dra_driver.profiles.host.cdi_specs import CdiSpecs
 from dra_driver.profiles.host.devices import HostDevice
 from dra_driver.profiles.host.machine import Machine
+from dra_driver.profiles.host.other_drivers import OtherDrivers
 from dra_driver.profiles.host.plugins import DevicePlugins
 
 _log = structlog.get_logger(__name__)
@@ -76,6 +77,7 @@ class HostProfile:
             context.plugin_dir / history.FILE, self._machine, self._specs
         )
         self._plugins = DevicePlugins(context)
+        self._other_drivers = OtherDrivers(context)
         self._present: set[str] = set()
         self._instead: Mapping[str, str] = {}
         self._notes: Mapping[str, str] = {}
@@ -100,6 +102,8 @@ class HostProfile:
         self._present, self._instead = {device.name for device in found}, offer.instead
         self._log_notes(found)
         withheld, reasons = self._plugins.check(self._sets, offer.devices)
+        taken, rivals = self._other_drivers.check(offer.devices)
+        withheld, reasons = withheld | taken, reasons | rivals
         shared = containers.shared_paths(offer.devices, self._sets.sets)
         with self._lock:
             clashes = dict(self._clashes.values())

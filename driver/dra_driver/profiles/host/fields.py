@@ -284,5 +284,6 @@ _KEYS: Final = {
     "env": ("env", _environment),
     "shares": ("shares", shares),
     "resourceName": ("resource_name", _resource_name),
+    "yieldToOtherDrivers": ("yields", _boolean),
     "unplugged": ("evict_after", _unplugged),
 }

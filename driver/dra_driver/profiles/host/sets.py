@@ -40,7 +40,8 @@ class DeviceSet:
 
     ``shares`` is how many claims can use a device at the same time; None means no limit. ``group``
     is used only for entries that were converted from a generic-device-plugin configuration.
-    ``companions`` are the nodes of the key ``with``.
+    ``companions`` are the nodes of the key ``with``. If it ``yields``, it offers no hardware that
+    another DRA driver publishes.
     """
 
     name: str
@@ -59,6 +60,7 @@ class DeviceSet:
     companions: tuple[str, ...] = ()
     resource_name: str = ""
     is_default: bool = False
+    yields: bool = False
 
     @property
     def exclusive(self) -> bool:
@@ -182,4 +184,4 @@ def _device_set(name: str, value: object) -> DeviceSet:
             f"cdi cannot be used with {min(others)}, because the CDI spec already defines how the "
             "device appears in a container; remove one of the two"
         )
-    return DeviceSet(name, **values)
+    return DeviceSet(name, **{"yields": bool(values.get("cdi") or values.get("pci")), **values})
