@@ -1,13 +1,11 @@
 """Any text of a driver reaches the status of a claim, although apply patches are read as YAML."""
 
-import contextlib
 import json
 import sys
 
 import pytest
 
 from dra_testing.driver_harness import VENDOR_PROGRAM
-from dra_testing.fault_proxy import FaultProxy
 from dra_testing.prepared_claims import Node
 from testcluster.polling import wait_for
 
@@ -52,9 +50,9 @@ def test_all_characters_are_written(node):
 
 @pytest.mark.parametrize("status", [400, 413, 500])
 def test_each_claim_whose_status_is_refused_has_an_event(node, status):
-    with contextlib.closing(FaultProxy(node.cluster.kubeconfig, node.harness.folder)) as proxy:
+    with node.outage() as proxy:
+        proxy.clear()
         proxy.add(lambda request: request.method == "PATCH", status=status)
-        node.harness.credentials = proxy.kubeconfig
         start(node)
         claims = [node.claim("plain-0"), node.claim("plain-1")]
         assert [node.prepare(claim) for claim in claims] == ["", ""]
