@@ -57,7 +57,10 @@ def test_it_completes_all_steps_and_removes_its_files(short_path: Path) -> None:
     assert not list(short_path.iterdir())
 
 
-@pytest.mark.parametrize("component", STEPS)
+@pytest.mark.parametrize(
+    "component",
+    [pytest.param(name, marks=() if name == "driver" else pytest.mark.versions) for name in STEPS],
+)
 def test_it_fails_in_the_step_that_needs_a_missing_component(
     component: str, short_path: Path
 ) -> None:

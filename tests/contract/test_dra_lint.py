@@ -431,7 +431,7 @@ def test_hostile_input_is_one_line_in_bounded_time_and_memory(name: str) -> None
     assert message in done.stderr
 
 
-@pytest.mark.slow
+@pytest.mark.large
 def test_ten_megabytes_of_objects_take_bounded_time_and_memory() -> None:
     text = "---\n".join(CLASS.replace("gpu", f"gpu-{n}") for n in range(120_000))
     assert len(text) > 9 * 10**6

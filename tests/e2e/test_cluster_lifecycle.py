@@ -209,12 +209,20 @@ def test_an_error_of_the_server_is_told(control_plane: Cluster) -> None:
 
 
 @pytest.mark.control_plane
-@pytest.mark.parametrize("moment", ["etcd", "kube-apiserver", "kube-scheduler"])
+@pytest.mark.parametrize(
+    "moment",
+    [
+        "kube-apiserver",
+        pytest.param("etcd", marks=pytest.mark.versions),
+        pytest.param("kube-scheduler", marks=pytest.mark.versions),
+    ],
+)
 def test_an_interrupted_start_leaves_nothing(name: str, moment: str) -> None:
     _interrupt(name, moment, "up", "--name", name)
 
 
 @pytest.mark.node
+@pytest.mark.versions  # each starts a node, and concerns only the tests' own tools
 @pytest.mark.parametrize("moment", ["containerd", "kubelet"])
 def test_an_interrupted_start_of_a_node_leaves_nothing(name: str, moment: str) -> None:
     _interrupt(name, moment, "up", "--name", name, "--node")
@@ -239,6 +247,7 @@ def _wait_for_component(name: str, component: str) -> None:
 
 
 @pytest.mark.control_plane
+@pytest.mark.versions  # starts two control planes
 def test_a_start_after_a_crash_works_and_down_cleans_up(name: str) -> None:
     process = subprocess.Popen(
         command("up", "--name", name), env=environment(), stderr=subprocess.DEVNULL
@@ -349,6 +358,7 @@ def test_a_pod_reaches_the_api_server_as_its_service_account(cluster_node: Clust
 
 
 @pytest.mark.node
+@pytest.mark.versions  # starts a node
 def test_a_crash_with_a_running_pod_is_cleared(name: str) -> None:
     cluster = start.up(record.Options(name, node=True, without=("kube-proxy",)), Progress())
     pod = _pod("left", "exec sleep 600", volumes=[])

@@ -87,7 +87,15 @@ def cluster() -> Iterator[Kind]:
         pytest.skip(str(reason))
 
 
-@pytest.mark.parametrize("example", ["ports", "selector", "shared-claim", "two-pods"])
+@pytest.mark.parametrize(
+    "example",
+    [
+        "ports",
+        "two-pods",
+        pytest.param("selector", marks=pytest.mark.versions),
+        pytest.param("shared-claim", marks=pytest.mark.versions),
+    ],
+)
 def test_the_demo_runs_an_example(cluster: Kind, example: str) -> None:
     printed = cluster.run("manifests/kind/kind.sh", "demo", EXAMPLE=example)
     readme = (MANIFESTS / "examples" / example / "README.md").read_text()
@@ -209,6 +217,7 @@ def test_a_second_release_gives_pods_devices_of_the_host(cluster: Kind) -> None:
     assert cluster.kubectl("get", "deviceclasses", "-o", "name").count("\n") == 1
 
 
+@pytest.mark.versions  # test_installed_driver.py has it for one node
 def test_a_rollout_affects_no_pod_on_either_node(cluster: Kind, workload: Workload) -> None:
     before, slices = workload.pod(), cluster.slices()
     cluster.kubectl("-n", NAMESPACE, "rollout", "restart", f"daemonset/{DAEMONSET}")

@@ -226,7 +226,14 @@ def test_a_besteffort_pod_gets_no_cpu_weight(namespace: Namespace) -> None:
     assert limits(pod_cgroups.of_pod(found)) == (None, None)
 
 
-@pytest.mark.parametrize("kind", ["whole", "costly", "shared"])
+@pytest.mark.parametrize(
+    "kind",
+    [
+        "whole",
+        pytest.param("costly", marks=pytest.mark.versions),
+        pytest.param("shared", marks=pytest.mark.versions),
+    ],
+)
 def test_a_mapped_claim_can_be_used_by_one_pod(namespace: Namespace, kind: str) -> None:
     source = {"c": {"resourceClaimName": "c"}}
     started(namespace, pod("p", source, {"a": ["c"]}), claim("c", of_kind(kind)))

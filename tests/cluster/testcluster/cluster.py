@@ -32,6 +32,13 @@ from .record import Record
 
 KUBECTL_SECONDS = 120.0
 
+_POLLED = {
+    "event": "/api/v1/namespaces/{}/events",
+    "pod": "/api/v1/namespaces/{}/pods",
+    "resourceclaim": "/apis/resource.k8s.io/v1/namespaces/{}/resourceclaims",
+    "resourceslice": "/apis/resource.k8s.io/v1/resourceslices",
+}
+
 
 class Cluster:
     """A cluster: its folder ``run``, an administrator's ``kubeconfig``, and its real ``node``."""
@@ -90,7 +97,17 @@ class Cluster:
         ]
 
     def kubectl_json(self, *arguments: str) -> Any:
-        """What ``kubectl ARGUMENTS -o json`` prints, decoded."""
+        """What ``kubectl ARGUMENTS -o json`` prints, decoded.
+
+        A plain ``get`` of what tests poll is sent as a request: each start of kubectl is costly.
+        """
+        namespace, words = "default", arguments
+        if arguments[0] == "-n":
+            namespace, words = arguments[1], arguments[2:]
+        match words:
+            case ("get", kind, *names) if len(names) < 2 and not "".join(names).startswith("-"):
+                if path := _POLLED.get(kind.removesuffix("s")):
+                    return self.api("GET", "/".join([path.format(namespace), *names]))
         return json.loads(self.kubectl(*arguments, "-o", "json"))
 
     def kubeconfig_for(self, user: str, groups: Iterable[str] = ()) -> Path:

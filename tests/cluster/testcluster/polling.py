@@ -9,6 +9,7 @@ from typing import TypeVar
 from .errors import ClusterError
 
 T = TypeVar("T")
+_PAUSE_MAX = 0.3
 
 
 class DeadlineExceeded(ClusterError, AssertionError):
@@ -33,6 +34,7 @@ def wait_for(
     pause = min(0.01, interval)
     last: object = None
     while True:
+        began = time.monotonic()
         try:
             if answer := condition():
                 return answer
@@ -41,5 +43,6 @@ def wait_for(
             last = error
         if time.monotonic() >= end:
             raise DeadlineExceeded(f"not within {timeout:g} s: {what}; last: {last!r}")
-        time.sleep(pause)
+        # A costly condition, such as a call of kubectl, must leave processor time to the cluster.
+        time.sleep(max(pause, min(time.monotonic() - began, _PAUSE_MAX)))
         pause = min(pause * 1.5, interval)

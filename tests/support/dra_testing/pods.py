@@ -12,6 +12,8 @@ IMAGE = "localhost/busybox:1"
 #: In an Event of the kubelet, if it asks for a claim before the API server's authorizer has seen
 #: that the pod is on its node. The kubelet tries again.
 CLAIM_NOT_READABLE_YET = "no relationship found between node"
+#: As process 1, ``sleep`` would ignore SIGTERM, and each deletion would take two seconds.
+_SLEEP = "trap 'exit 0' TERM; sleep 3600 & wait"
 _API = "resource.k8s.io/v1"
 
 
@@ -79,7 +81,7 @@ def pod(
                     "name": container,
                     "image": IMAGE,
                     "imagePullPolicy": "Never",
-                    "command": ["sleep", "3600"],
+                    "command": ["sh", "-c", _SLEEP],
                     "resources": {
                         "claims": [{"name": r} if isinstance(r, str) else r for r in references]
                     },
@@ -118,11 +120,8 @@ class Namespace:
         return found
 
     def _why(self, name: str) -> str:
-        field = f"involvedObject.name={name}"
-        events = self.cluster.kubectl(
-            "-n", self.name, "get", "events", f"--field-selector={field}", check=False
-        )
-        return "\n".join(events.splitlines()[-6:])
+        events = (e for e in self.get("events")["items"] if e["involvedObject"].get("name") == name)
+        return "\n".join([f"{e.get('reason')}: {e.get('message')}" for e in events][-6:])
 
     def sh(self, pod_name: str, container: str, script: str) -> str:
         """What a shell script prints to either stream in a container, whatever its status."""

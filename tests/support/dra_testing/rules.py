@@ -101,9 +101,9 @@ def _belongs(item: pytest.Item, config: pytest.Config) -> bool:
 
 def _suites(item: pytest.Item) -> set[str]:
     """The suites that have the test: at least one."""
-    if item.path.parent.name == "mutants":
-        return {"soak"}
     marks = {mark.name for mark in item.iter_markers()}
+    if item.path.parent.name == "mutants" or "large" in marks:
+        return {"soak"}
     fixtures = set(getattr(item, "fixturenames", ()))
     suites = marks & {"sandbox", "soak"}
     if marks & {"control_plane", "node", "versions"} or fixtures & _CLUSTERS:
