@@ -24,6 +24,7 @@ from dra_operator.controllers.device_counts import SERIES_MAX
 from dra_operator.process.metrics import Metrics
 from dra_operator.process.resources import CLAIMS, RULES, SLICES
 from dra_testing.random_clusters import GPU, NIC, RandomCluster
+from dra_testing.soak import cases
 
 DRIVER = "gpu.example.com"
 PLURALS = {"ResourceSlice": SLICES, "ResourceClaim": CLAIMS, "DeviceTaintRule": RULES}
@@ -101,6 +102,7 @@ def test_the_deletion_of_an_object_can_arrive_after_its_successor() -> None:
     assert "dra_operator_devices" not in registry.text()
 
 
+@pytest.mark.soak
 def test_objects_that_are_gone_take_no_memory() -> None:
     """An operator runs for months, and each pod can have claims of its own."""
     counts = DeviceCounts(Metrics())
@@ -125,8 +127,8 @@ def test_objects_that_are_gone_take_no_memory() -> None:
 
     tracemalloc.start()
     try:
-        before = come_and_go(range(100))
-        assert come_and_go(range(100, 1100)) - before < 1000 * 20
+        before, count = come_and_go(range(100)), cases(200, 1000)
+        assert come_and_go(range(100, 100 + count)) - before < count * 20
     finally:
         tracemalloc.stop()
 
@@ -179,9 +181,10 @@ def test_devices_that_can_be_allocated_count_as_free() -> None:
     assert dict(found) == {"used": "1", "blocked": "1", "free": "2"}
 
 
+@pytest.mark.soak
 def test_the_counts_follow_dra_devices_through_any_changes() -> None:
     seen = set()
-    for seed in range(60):
+    for seed in range(cases(20, 60)):
         cluster, registry = RandomCluster(f"counts/{seed}"), Metrics()
         counts, dice = DeviceCounts(registry), cluster.dice
         objects = [item for item in cluster.objects if item["kind"] in PLURALS]

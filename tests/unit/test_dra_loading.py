@@ -17,6 +17,7 @@ from dra_cli.inputs import documents, yaml_values
 from dra_core import wire
 from dra_core.allocation.allocator.published import PublishedSlice
 from dra_core.cel import CelError
+from dra_testing.soak import cases
 
 ROOT = Path(__file__).resolve().parents[2]
 CLASS = "apiVersion: resource.k8s.io/v1\nkind: DeviceClass\nmetadata: {name: gpu}\nspec: {}\n"
@@ -135,6 +136,7 @@ def random_yaml(choose, depth=0):
     return f"{marks}{{{', '.join(f'{choose(keys)}: {part}' for part in parts)}}}"
 
 
+@pytest.mark.soak
 def test_the_quick_reader_of_yaml_agrees_with_the_loader(monkeypatch):
     def read():
         return [repr([value[:3] for value in yaml_values.values(text)]) for text in texts]
@@ -142,8 +144,8 @@ def test_the_quick_reader_of_yaml_agrees_with_the_loader(monkeypatch):
     def unusual(*_):
         raise yaml_values._UnusualError
 
-    choose = random.Random(0).choice
-    texts = [f"p: &{choose('ad')} {{a: 1, b: 2}}\nq: {random_yaml(choose)}\n" for _ in range(3000)]
+    choose, count = random.Random(0).choice, cases(1000, 3000)
+    texts = [f"p: &{choose('ad')} {{a: 1, b: 2}}\nq: {random_yaml(choose)}\n" for _ in range(count)]
     texts += ["a: &a {x: 1, z: 2}\nb: &b {z: 3}\nc: {k: 0, <<: [*b, *a], x: 4}", "a: 1\n...\n*a"]
     texts += [file.read_text() for file in sorted(ROOT.glob("manifests/examples/*/*.yaml"))]
     quick = read()

@@ -37,7 +37,7 @@ from dra_driver.publishing.slice_store import Scope
 from dra_driver.publishing.usage import AllocationClient, DeviceUsage
 from dra_testing.host_tree import HostTree
 from dra_testing.publisher_harness import DRIVER, NODE, MemorySlices, copied
-from dra_testing.soak import FACTOR
+from dra_testing.soak import FACTOR, cases
 
 HARDWARE = ("a", "b")
 hardware = st.sampled_from(HARDWARE)
@@ -345,7 +345,7 @@ class Node(RuleBasedStateMachine):
 
 TestNode = pytest.mark.soak(Node.TestCase)
 TestNode.settings = settings(
-    max_examples=60 * FACTOR,
+    max_examples=cases(12, 60),
     stateful_step_count=30,
     deadline=None,
     database=None,

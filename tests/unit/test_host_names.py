@@ -11,7 +11,7 @@ from dra_driver.profiles.host import devices, sets
 from dra_driver.profiles.host.cdi_specs import CdiSpecs
 from dra_testing.host_driver import DRIVER, Host
 from dra_testing.host_tree import HostTree
-from dra_testing.soak import FACTOR
+from dra_testing.soak import FACTOR, cases
 
 UARTS = """
 devices:
@@ -226,7 +226,7 @@ def survivors(host, before):
 
 
 @pytest.mark.soak
-@pytest.mark.parametrize("seed", range(2 * FACTOR))
+@pytest.mark.parametrize("seed", range(cases(1, 2)))
 def test_no_other_device_changes_a_name_or_its_nodes(host, seed):
     draw, present, before, ports = random.Random(seed), {}, {}, {}
     host.configure(EVERY_KIND)

@@ -27,7 +27,7 @@ from dra_testing.attaching_simulation import (
     device,
     result,
 )
-from dra_testing.soak import FACTOR
+from dra_testing.soak import FACTOR, cases
 
 NAMES, DEVICES, NODES = ("a", "b", "c"), ("gpu-0", "gpu-1", "gpu-2"), ("node-1", "node-2")
 OTHERS = (EXTERNAL, "example.com/other")
@@ -309,7 +309,7 @@ def _no_change() -> None: ...
 
 TestMachine = pytest.mark.soak(Machine.TestCase)
 TestMachine.settings = settings(
-    max_examples=100 * FACTOR,
+    max_examples=cases(30, 100),
     stateful_step_count=40,
     deadline=None,
     database=None,

@@ -31,7 +31,7 @@ from dra_operator.maintenance.controller import MaintenanceController
 from dra_operator.maintenance.drain import Dependencies
 from dra_operator.process.interfaces import EvictionRefused
 from dra_operator.process.resources import CLAIMS, PODS, RULES, SLICES
-from dra_testing.soak import FACTOR
+from dra_testing.soak import FACTOR, cases
 
 T0 = datetime(2026, 1, 1, tzinfo=UTC)
 V1, DRIVER = "resource.k8s.io/v1", "gpu.example.com"
@@ -253,7 +253,7 @@ class Machine(RuleBasedStateMachine):
 
 TestMachine = pytest.mark.soak(Machine.TestCase)
 TestMachine.settings = settings(
-    max_examples=60 * FACTOR,
+    max_examples=cases(20, 60),
     stateful_step_count=30,
     deadline=None,
     database=None,

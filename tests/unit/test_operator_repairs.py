@@ -9,7 +9,7 @@ import pytest
 from dra_core.control.repair import LABEL, Spec
 from dra_core.errors import ApiForbidden, ApiUnavailable, InvalidValue
 from dra_testing.repair_world import KEY, SPEC, World
-from dra_testing.soak import FACTOR
+from dra_testing.soak import cases
 
 GPU = "gpu-0-0"
 
@@ -336,7 +336,7 @@ def test_a_null_that_kubectl_apply_has_dropped_is_named():
 @pytest.mark.soak
 def test_random_histories_keep_the_brake_the_test_and_the_drain():
     finished = 0
-    for seed in range(25 * FACTOR):
+    for seed in range(cases(12, 25)):
         world, limit = history(random.Random(seed))
         assert not world.violations, seed
         assert world.most_out <= limit, seed

@@ -18,6 +18,7 @@ from dra_core.names import DeviceName, PoolName
 from dra_core.publishing.layout import distribute, split_devices
 from dra_core.publishing.planner import Create, Delete, Plan, Update, Write, plan
 from dra_core.quantity import Quantity
+from dra_testing.soak import cases
 
 POOL = PoolName("node-1")
 
@@ -532,7 +533,7 @@ def test_a_missing_slice_of_a_pool_that_moves_to_other_nodes(
 
 @pytest.mark.soak
 @pytest.mark.parametrize("strict", [False, True], ids=["", "strict"])
-@pytest.mark.parametrize("turn", range(3))
+@pytest.mark.parametrize("turn", range(cases(1, 3)))
 def test_at_no_moment_complete_and_wrong(turn: int, strict: bool) -> None:
     """Random changes, crashes between any two writes, slices deleted by others."""
     seed = f"{os.environ.get('DRAGOMAN_SEED') or random.randrange(2**32)}-{turn}"

@@ -31,6 +31,7 @@ from dra_driver.publishing.usage import CHECK_INTERVAL
 from dra_service.kube.watch import WatchEvent
 from dra_service.process.backoff import TokenBucket
 from dra_testing.publisher_harness import PublisherHarness, copied, device, pool
+from dra_testing.soak import cases
 
 #: Devices in a slice, so that few devices need many slices.
 FULL = 2
@@ -287,6 +288,7 @@ def test_a_change_that_fails_halfway_is_continued_without_a_pause(
     assert serials(harness) == {3}
 
 
+@pytest.mark.soak
 @pytest.mark.parametrize("interval", [0.25, 0.75, 1.0, 1.5, 2.5, 3.0])
 def test_a_pool_is_complete_half_of_the_time_however_often_it_changes(
     harness: PublisherHarness, interval: float
@@ -297,7 +299,7 @@ def test_a_pool_is_complete_half_of_the_time_however_often_it_changes(
     began, incomplete = harness.now, 0.0
     harness.publish(reported())
     slow_updates(harness, 0.25, lambda: harness.report(reported()))
-    while (before := harness.now) < began + 200:
+    while (before := harness.now) < began + cases(60, 200):
         harness.publish(reported())
         incomplete += harness.now - before
         harness.now += 0.125

@@ -11,11 +11,13 @@ tests on the real node. The workers send what the plugin needs as part of their 
 from __future__ import annotations
 
 import collections
+import gc
 import os
 import random
 import re
 import shutil
 import sys
+from collections.abc import Generator
 from typing import Any
 
 import pytest
@@ -68,6 +70,18 @@ def pytest_configure(config: pytest.Config) -> None:
     # stand in names of tests, which have to be the same for all workers.
     seed = random.SystemRandom().randrange(10**6) if "DRAGOMAN_SOAK" in os.environ else 1
     os.environ.setdefault("DRAGOMAN_SEED", str(seed))
+
+
+@pytest.hookimpl(wrapper=True)
+def pytest_collection() -> Generator[None, object, object]:
+    """Modules and tests stay until the end, so the garbage collector need not visit them."""
+    gc.disable()
+    try:
+        return (yield)
+    finally:
+        gc.freeze()
+        gc.set_threshold(10_000)
+        gc.enable()
 
 
 def pytest_report_header() -> str:
