@@ -145,6 +145,8 @@ class ApiError(DraError):
     #: The HTTP status of the server's answer, and the path of the request, if there was an answer.
     status = 0
     path = ""
+    #: The server's own words, without request and status.
+    detail = ""
 
 
 class ApiUnavailable(ApiError):

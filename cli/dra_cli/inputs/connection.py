@@ -11,6 +11,7 @@ from typing import TYPE_CHECKING, Any, Final
 import click
 
 from dra_cli import terminal
+from dra_core import times
 from dra_core.errors import ApiError, ApiUnreachable, DraError, InvalidValue
 
 if TYPE_CHECKING:
@@ -20,7 +21,6 @@ if TYPE_CHECKING:
 _RETRIES: Final = 10
 #: Seconds that stand for "no limit".
 _NO_LIMIT: Final = 86400.0
-_UNITS: Final = {"ms": 0.001, "s": 1.0, "m": 60.0, "h": 3600.0}
 _SWITCH: Final = re.compile(
     r"(--insecure-skip-tls-verify|--disable-compression"
     r"|--all-namespaces|-A|--recursive|-R|--no-headers|--watch|-w)=(true|false)"
@@ -140,8 +140,8 @@ def _extras(given: tuple[str, ...]) -> dict[str, list[str]]:
 
 
 def _seconds(text: str) -> float:
-    part = r"(\d+(?:\.\d+)?)(ms|s|m|h)"
-    whole = f"{text}s" if text.isdecimal() else text
-    if not re.fullmatch(f"(?:{part})+", whole):
-        raise InvalidValue(f"--request-timeout {text!r} is not valid: expected e.g. 5s or 2m")
-    return min(sum(float(n) * _UNITS[unit] for n, unit in re.findall(part, whole)), _NO_LIMIT)
+    try:
+        return min(times.duration(f"{text}s" if text.isdecimal() else text), _NO_LIMIT)
+    except ValueError as error:
+        detail = "is not valid: expected e.g. 5s or 2m"
+        raise InvalidValue(f"--request-timeout {text!r} {detail}") from error

@@ -34,7 +34,9 @@ class PodClient:
         try:
             self._api.request("POST", f"{_path(pod)}/eviction", query, body)
         except ApiBusy as error:
-            raise EvictionRefused(str(error), error.retry_after) from error
+            refused = EvictionRefused(str(error), error.retry_after)
+            refused.status, refused.detail = error.status, error.detail
+            raise refused from error
         except ApiConflict as error:
             if _OTHER_UID not in str(error):
                 # The pod still exists: it was changed during the request.

@@ -386,4 +386,4 @@ def _describe_unjudged(devices: set[DeviceId], cache: ClusterCache) -> str:
 
 def _reason(error: ApiError) -> str:
     """Returns the message of the error. For a refused eviction, returns only the reason."""
-    return str(error).rpartition(": 429: ")[2]
+    return error.detail if error.status == 429 else str(error)

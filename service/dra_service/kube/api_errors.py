@@ -55,6 +55,7 @@ def api_error(
     else:
         error = kind(message)
     error.status, error.path = status, what.rpartition(" ")[2]
+    error.detail = text[:_MESSAGE]
     return error
 
 
