@@ -17,7 +17,8 @@ OLD = "2020-01-31T08:00:00Z"
 
 def published(file):
     """The values of each device, as an API server returns them: 16384Mi becomes 16Gi."""
-    slices = [i for i in yaml.safe_load(file.read_text())["items"] if i["kind"] == "ResourceSlice"]
+    items = (i for d in yaml.safe_load_all(file.read_text()) for i in d.get("items", [d]))
+    slices = [item for item in items if item["kind"] == "ResourceSlice"]
     return {
         (item["spec"]["pool"]["name"], device["name"]): {
             name: str(Quantity.from_json(value["value"]))
