@@ -39,8 +39,8 @@ class Handler(socketserver.StreamRequestHandler):
                 name = line.split()[1].decode().strip("/").partition("?")[0]
                 if name == "list" and b"Accept-Encoding: gzip" in headers:
                     body = gzip.compress(b'{"items": ["compressed"]}')
-                    head = b"Content-Encoding: gzip\r\nContent-Length: %d\r\n\r\n" % len(body)
-                    self.wfile.write(OK + head + body)
+                    head = b"Content-Encoding: gzip\r\nTransfer-Encoding: chunked\r\n\r\n"
+                    self.wfile.write(OK + head + b"%x\r\n%s\r\n0\r\n\r\n" % (len(body), body))
                     continue
                 for byte in OK * 100 if name == "drips" else ():
                     self.wfile.write(bytes([byte]).strip() or b"-")

@@ -150,7 +150,7 @@ a policy with a typo: {plugin: {args: [token]}, kuberc: {credentialPluginPolicy:
 preferences are off: {plugin: {args: [token]}, kuberc: {credentialPluginPolicy: DenyAll}, env: {KUBERC: "off"}, reaches: a token=printed ns-a}
 their feature is off: {plugin: {args: [token]}, kuberc: {credentialPluginPolicy: DenyAll}, env: {KUBECTL_KUBERC: "false"}, reaches: a token=printed ns-a}
 preferences by variable: {plugin: {args: [token]}, kuberc: {credentialPluginPolicy: DenyAll}, env: {HOME: /nonexistent, KUBERC: $KUBERC_FILE}, says: is DenyAll}
-preferences by flag: {plugin: {args: [token]}, kuberc: {credentialPluginPolicy: DenyAll}, env: {KUBERC: $EMPTY}, flags: [--kuberc=$KUBERC_FILE], says: is DenyAll}
+preferences by flag: {plugin: {args: [token]}, kuberc: {credentialPluginPolicy: DenyAll}, env: {HOME: /nonexistent, KUBERC: $EMPTY}, flags: [--kuberc=$KUBERC_FILE], says: is DenyAll}
 missing preferences: {plugin: {args: [token]}, env: {KUBERC: missing}, says: cannot read the kuberc}
 preferences of v1alpha1 have no policy:
   plugin: {args: [token]}

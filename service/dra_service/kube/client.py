@@ -274,7 +274,7 @@ def _content(what: str, response: urllib3.BaseHTTPResponse, seconds: float) -> b
     until = time.monotonic() + seconds
     parts = []
     try:
-        for part in response.stream(2**16):
+        for part in response.stream(2**16, decode_content=True):
             parts.append(part)
             if time.monotonic() > until:
                 raise ApiUnavailable(f"{what}: no complete answer within {seconds:g} s")
