@@ -705,6 +705,70 @@ spec:
     name: slice
 
 ---
+# Source: dragoman/templates/driver-rbac.yaml
+apiVersion: admissionregistration.k8s.io/v1
+kind: ValidatingAdmissionPolicy
+metadata:
+  labels:
+    app.kubernetes.io/part-of: dragoman
+  name: dragoman-driver-claim-status
+spec:
+  failurePolicy: Fail
+  matchConditions:
+  - expression: request.userInfo.username != 'system:kube-scheduler' && (request.userInfo.username.endsWith(':dragoman-driver')
+      || authorizer.group('dragoman.internal').resource('policies').name('driver').check('obey').allowed()
+      && !authorizer.group('dragoman.internal').resource('policies').name('driver').check('*').allowed())
+    name: by-the-driver
+  matchConstraints:
+    resourceRules:
+    - apiGroups:
+      - resource.k8s.io
+      apiVersions:
+      - v1
+      - v1beta1
+      - v1beta2
+      operations:
+      - UPDATE
+      resources:
+      - resourceclaims/status
+  validations:
+  - expression: object.?status.?allocation == oldObject.?status.?allocation && object.?status.?reservedFor
+      == oldObject.?status.?reservedFor
+    message: a driver may not change status.allocation or status.reservedFor of a
+      claim
+  - expression: variables.drivers.all(driver, driver == variables.drivers[0])
+    message: a driver may change status.devices of only one driver in a request
+  - expression: size(variables.drivers) == 0 || variables.onThisNode || variables.mayOnAnyNode
+    message: a driver may change status.devices only of claims that are allocated
+      to the node in its token
+  - expression: size(variables.drivers) == 0 || variables.mayPublish || variables.mayOnItsNode
+      || variables.mayOnAnyNode
+    messageExpression: '''this service account may not change status.devices of driver
+      '' + variables.drivers[0] + ''; name the driver in its ClusterRole, for the
+      resource resourceclaims/driver'''
+  variables:
+  - expression: oldObject.?status.?devices.orValue([])
+    name: before
+  - expression: object.?status.?devices.orValue([])
+    name: after
+  - expression: variables.after.filter(entry, !(entry in variables.before)).map(entry,
+      entry.driver) + variables.before.filter(entry, !(entry in variables.after)).map(entry,
+      entry.driver)
+    name: drivers
+  - expression: object.?status.?allocation.?nodeSelector.?nodeSelectorTerms.orValue([]).map(term,
+      term.?matchFields.orValue([]).map(field, [field.key, field.operator] + field.?values.orValue([])))
+      == [[['metadata.name', 'In', request.userInfo.?extra[?'authentication.kubernetes.io/node-name'][?0].orValue('')]]]
+    name: onThisNode
+  - expression: authorizer.group('dragoman.internal').resource('drivers').name(variables.drivers[0]).check('publish').allowed()
+    name: mayPublish
+  - expression: authorizer.group('resource.k8s.io').resource('resourceclaims').subresource('driver').namespace(request.namespace)
+      .name(variables.drivers[0]).check('associated-node:patch').allowed()
+    name: mayOnItsNode
+  - expression: authorizer.group('resource.k8s.io').resource('resourceclaims').subresource('driver').namespace(request.namespace)
+      .name(variables.drivers[0]).check('arbitrary-node:patch').allowed()
+    name: mayOnAnyNode
+
+---
 # Source: dragoman/templates/operator-rbac.yaml
 apiVersion: admissionregistration.k8s.io/v1
 kind: ValidatingAdmissionPolicy
@@ -805,6 +869,55 @@ spec:
     name: wrong
 
 ---
+# Source: dragoman/templates/operator-rbac.yaml
+apiVersion: admissionregistration.k8s.io/v1
+kind: ValidatingAdmissionPolicy
+metadata:
+  labels:
+    app.kubernetes.io/part-of: dragoman
+  name: dragoman-operator-claim-status
+spec:
+  failurePolicy: Fail
+  matchConditions:
+  - expression: request.userInfo.username != 'system:kube-scheduler' && (request.userInfo.username.endsWith(':dragoman-operator')
+      || authorizer.group('dragoman.internal').resource('policies').name('operator').check('obey').allowed()
+      && !authorizer.group('dragoman.internal').resource('policies').name('operator').check('*').allowed())
+    name: by-the-operator
+  matchConstraints:
+    resourceRules:
+    - apiGroups:
+      - resource.k8s.io
+      apiVersions:
+      - v1
+      - v1beta1
+      - v1beta2
+      operations:
+      - UPDATE
+      resources:
+      - resourceclaims/status
+  validations:
+  - expression: object.?status.?allocation == oldObject.?status.?allocation && object.?status.?reservedFor
+      == oldObject.?status.?reservedFor
+    message: the operator may not change status.allocation or status.reservedFor of
+      a claim
+  - expression: variables.drivers.all(driver, driver == variables.drivers[0])
+    message: the operator may change status.devices of only one driver in a request
+  - expression: size(variables.drivers) == 0 || authorizer.group('resource.k8s.io').resource('resourceclaims').subresource('driver').namespace(request.namespace)
+      .name(variables.drivers[0]).check('arbitrary-node:patch').allowed()
+    messageExpression: '''the operator may not change status.devices of driver ''
+      + variables.drivers[0] + ''; name the driver in its ClusterRole, for the resource
+      resourceclaims/driver'''
+  variables:
+  - expression: oldObject.?status.?devices.orValue([])
+    name: before
+  - expression: object.?status.?devices.orValue([])
+    name: after
+  - expression: variables.after.filter(entry, !(entry in variables.before)).map(entry,
+      entry.driver) + variables.before.filter(entry, !(entry in variables.after)).map(entry,
+      entry.driver)
+    name: drivers
+
+---
 # Source: dragoman/templates/driver-rbac.yaml
 apiVersion: admissionregistration.k8s.io/v1
 kind: ValidatingAdmissionPolicyBinding
@@ -814,6 +927,19 @@ metadata:
   name: dragoman-driver-own-slices
 spec:
   policyName: dragoman-driver-own-slices
+  validationActions:
+  - Deny
+
+---
+# Source: dragoman/templates/driver-rbac.yaml
+apiVersion: admissionregistration.k8s.io/v1
+kind: ValidatingAdmissionPolicyBinding
+metadata:
+  labels:
+    app.kubernetes.io/part-of: dragoman
+  name: dragoman-driver-claim-status
+spec:
+  policyName: dragoman-driver-claim-status
   validationActions:
   - Deny
 
@@ -840,5 +966,18 @@ metadata:
   name: dragoman-maintenance-fields
 spec:
   policyName: dragoman-maintenance-fields
+  validationActions:
+  - Deny
+
+---
+# Source: dragoman/templates/operator-rbac.yaml
+apiVersion: admissionregistration.k8s.io/v1
+kind: ValidatingAdmissionPolicyBinding
+metadata:
+  labels:
+    app.kubernetes.io/part-of: dragoman
+  name: dragoman-operator-claim-status
+spec:
+  policyName: dragoman-operator-claim-status
   validationActions:
   - Deny

@@ -3,12 +3,16 @@
 import itertools
 import json
 import os
+import re
 from pathlib import Path
 
 import pytest
 
+from dra_core import wire
 from dra_core.errors import ApiForbidden, ApiInvalid
+from dra_driver.claims.claim_client import ClaimClient
 from dra_service.kube.client import ApiClient
+from testcluster import helm, versions
 from testcluster.fixtures import running
 from testcluster.polling import wait_for
 
@@ -141,3 +145,106 @@ def test_a_renamed_operator_is_checked(cluster):
     wait_for("the policy", lambda: "only its own rules" in creates_rule("other", "None"))
     assert creates_rule("dragoman-all", "NoExecute") != "allowed"
     assert creates_rule("dragoman-test", "None") == "allowed"
+
+
+FABRIC = "fabric.example.com"
+#: From 1.36 on the API server has a check of its own, which would hide a fault of the policies.
+WITHOUT_OWN_CHECK = "all,DRAResourceClaimGranularStatusAuthorization=false"
+
+
+def allocated_claim(cluster, driver, node):
+    """The path of a claim in use. It has a device of ``driver`` and one of GPU, both with data."""
+    request = {"name": "it", "exactly": {"deviceClassName": "any", "count": 2}}
+    metadata = {"name": f"claim-{next(_numbers)}", "finalizers": ["example.com/in-use"]}
+    claims = "namespaces/default/resourceclaims"
+    body = {"metadata": metadata, "spec": {"devices": {"requests": [request]}}}
+    cluster.api("POST", f"{GROUP}/{claims}", body)
+    devices = [{"driver": name, "pool": "pool", "device": "a"} for name in (driver, GPU)]
+    allocation = {"devices": {"results": [{"request": "it", **device} for device in devices]}}
+    if node:
+        field = {"key": "metadata.name", "operator": "In", "values": [node]}
+        allocation["nodeSelector"] = {"nodeSelectorTerms": [{"matchFields": [field]}]}
+    status = {
+        "allocation": allocation,
+        "reservedFor": [{"resource": "pods", "name": "user", "uid": "1"}],
+        "devices": [{**device, "data": {"a": [1]}} for device in devices],
+    }
+    path = f"{claims}/{metadata['name']}"
+    # Not PUT, which keeps the spaces in data: from 1.36 on any later patch would count as a change.
+    cluster.api("PATCH", f"{GROUP}/{path}/status", {"status": status})
+    return path
+
+
+def patches(client, claim, *operations, version="v1"):
+    """The claim as it would be after a JSON patch of its status; None if that is forbidden."""
+    path = f"/apis/resource.k8s.io/{version}/{claim}/status"
+    content = "application/json-patch+json"
+    try:
+        return client.request("PATCH", path, {"dryRun": "All"}, operations, content=content)
+    except (ApiForbidden, ApiInvalid) as error:
+        if not re.search("denied request: |requires resource=", str(error)):
+            raise
+        return None
+
+
+def remove(path):
+    return {"op": "remove", "path": path}
+
+
+def check_status_writer(cluster, client, driver, *, on_all_nodes=False):
+    """``client`` is on node-b, and has the right to write the status for ``driver``."""
+    here, there, anywhere = (allocated_claim(cluster, driver, n) for n in ("node-b", "node-a", ""))
+    own, other = ({"op": "add", "path": f"/status/devices/{i}/data/c", "value": 1} for i in (0, 1))
+    wait_for("the policy", lambda: patches(client, here, own) and not patches(client, here, other))
+
+    assert patches(client, here, remove("/status/devices/0"))
+    assert patches(client, there), "a driver that cleans up after the claim has moved"
+    for claim in (there, anywhere):
+        assert bool(patches(client, claim, own)) == on_all_nodes
+        assert bool(patches(client, claim, remove("/status/devices/0"))) == on_all_nodes
+    for operations in (
+        [own, other],
+        [remove("/status/devices/1")],
+        [remove("/status/devices")],
+        [remove("/status/reservedFor")],
+        [{"op": "replace", "path": "/status/reservedFor/0/uid", "value": "2"}],
+        [remove("/status")],
+    ):
+        for claim, version in itertools.product((here, there), ("v1", "v1beta1", "v1beta2")):
+            assert not patches(client, claim, *operations, version=version), operations
+    assert patches(client, here, remove("/metadata/finalizers"))["metadata"]["finalizers"]
+    assert patches(ApiClient.connect(cluster.kubeconfig), there, remove("/status"))
+
+    # As our programs write: they add an entry's data by server-side apply, and take it back.
+    claims = ClaimClient(client)
+    for entries in ([{"driver": driver, "pool": "pool", "device": "a", "data": {"c": "d"}}], []):
+        claim = wire.claim_from_json(cluster.api("GET", f"{GROUP}/{here}"))
+        assert claims.apply_data(claim, (driver, "node-b"), entries)
+
+
+@pytest.mark.parametrize("version", [f"1.{v.minor}" for v in versions.VERSIONS.values()])
+def test_the_right_to_write_the_status_of_claims_is_limited(make_control_plane, version):
+    gates = WITHOUT_OWN_CHECK if version == "1.37" else "none"
+    without = ("kube-controller-manager", "kube-scheduler")
+    cluster = make_control_plane(version=version, gates=gates, without=without)
+    cluster.api("POST", "/api/v1/nodes", {"metadata": {"name": "node-b"}})
+
+    install(cluster, "overlays/default", "components/driver-conditions", namePrefix="status-")
+    driver = account(cluster, "dragoman-system", "status-dragoman-driver", "node-b")
+    check_status_writer(cluster, driver, HOST if cluster.version < "1.36" else FABRIC)
+    install(cluster, "overlays/operator-attaching", namePrefix="status-")
+    operator = account(cluster, "dragoman-operator", "status-dragoman-operator")
+    check_status_writer(cluster, operator, FABRIC, on_all_nodes=True)
+
+    # The policies above would apply to the accounts of the chart, too.
+    cluster.kubectl("delete", "validatingadmissionpolicybindings", "--all")
+    wait_for("they are off", lambda: creates(driver, GPU, "a", "node-a") == "allowed")
+    values = {
+        "driver": {"allowDeviceStatus": True},
+        "operator": {"attachers": {FABRIC: {"name": "fabric"}}},
+    }
+    helm.install(cluster, "--take-ownership", "--server-side=false", release="chart", **values)
+    driver = account(cluster, "dragoman-system", "chart-dragoman-driver", "node-b")
+    check_status_writer(cluster, driver, HOST)
+    operator = account(cluster, "dragoman-system", "chart-dragoman-operator")
+    check_status_writer(cluster, operator, FABRIC, on_all_nodes=True)

@@ -483,6 +483,7 @@ def test_the_policies_cover_every_write_of_every_version(control_plane: Cluster)
     base = render(control_plane, "overlays/demo")
     publisher = render(control_plane, "overlays/cluster-publisher")
     found = [i for i in [*base, *publisher] if i["kind"] == "ValidatingAdmissionPolicy"]
+    found = [i for i in found if i["metadata"]["name"].endswith("-own-slices")]
     assert len(found) == 2
     for policy in found:
         assert policy["spec"]["failurePolicy"] == "Fail"

@@ -6,7 +6,8 @@ rules:
   - apiGroups: [resource.k8s.io]
     resources: [resourceclaims/status]
     verbs: [patch]
-  # From 1.36 on: entries of this driver, in claims that are allocated to the node of the token.
+  # Entries of this driver, in claims that are allocated to the node of the token. Before 1.36 the
+  # admission policy of base enforces that.
   - apiGroups: [resource.k8s.io]
     resources: [resourceclaims/driver]
     resourceNames: [fabric.example.com]

@@ -9,7 +9,7 @@ rules:
   - apiGroups: [resource.k8s.io]
     resources: [resourceclaims/status]
     verbs: [patch]
-  # Since 1.36, for the entries of status.devices. List the drivers that have an attacher.
+  # For the entries of status.devices. List the drivers that have an attacher.
   - apiGroups: [resource.k8s.io]
     resources: [resourceclaims/driver]
     resourceNames: [fabric.example.com]

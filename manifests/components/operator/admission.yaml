@@ -106,3 +106,58 @@ metadata:
 spec:
   policyName: dragoman-maintenance-fields
   validationActions: [Deny]
+---
+# Before Kubernetes 1.36, whoever may patch the status of claims can deallocate any of them. This policy restricts an
+# operator with that permission as later versions do: to status.devices of the drivers whose devices it attaches.
+apiVersion: admissionregistration.k8s.io/v1
+kind: ValidatingAdmissionPolicy
+metadata:
+  name: dragoman-operator-claim-status
+spec:
+  failurePolicy: Fail
+  matchConstraints:
+    resourceRules:
+      - apiGroups: [resource.k8s.io]
+        apiVersions: [v1, v1beta1, v1beta2]
+        operations: [UPDATE]
+        resources: [resourceclaims/status]
+  matchConditions:
+    - name: by-the-operator
+      # As above. The scheduler, which writes most, does not wait for the authorizer.
+      expression: >-
+        request.userInfo.username != 'system:kube-scheduler' && (request.userInfo.username.endsWith(':dragoman-operator') ||
+        authorizer.group('dragoman.internal').resource('policies').name('operator').check('obey').allowed() &&
+        !authorizer.group('dragoman.internal').resource('policies').name('operator').check('*').allowed())
+  variables:
+    - name: before
+      expression: oldObject.?status.?devices.orValue([])
+    - name: after
+      expression: object.?status.?devices.orValue([])
+    # The driver of each entry that is added, changed or removed.
+    - name: drivers
+      expression: >-
+        variables.after.filter(entry, !(entry in variables.before)).map(entry, entry.driver) +
+        variables.before.filter(entry, !(entry in variables.after)).map(entry, entry.driver)
+  validations:
+    - expression: >-
+        object.?status.?allocation == oldObject.?status.?allocation &&
+        object.?status.?reservedFor == oldObject.?status.?reservedFor
+      message: the operator may not change status.allocation or status.reservedFor of a claim
+    # The cost limit of an expression allows no question to the authorizer for each entry.
+    - expression: variables.drivers.all(driver, driver == variables.drivers[0])
+      message: the operator may change status.devices of only one driver in a request
+    - expression: >-
+        size(variables.drivers) == 0 ||
+        authorizer.group('resource.k8s.io').resource('resourceclaims').subresource('driver').namespace(request.namespace)
+        .name(variables.drivers[0]).check('arbitrary-node:patch').allowed()
+      messageExpression: >-
+        'the operator may not change status.devices of driver ' + variables.drivers[0] +
+        '; name the driver in its ClusterRole, for the resource resourceclaims/driver'
+---
+apiVersion: admissionregistration.k8s.io/v1
+kind: ValidatingAdmissionPolicyBinding
+metadata:
+  name: dragoman-operator-claim-status
+spec:
+  policyName: dragoman-operator-claim-status
+  validationActions: [Deny]
