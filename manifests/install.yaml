@@ -1,6 +1,19 @@
 # Generated from the chart by `make manifests`. Do not edit.
 ---
-# Source: dragoman/templates/namespace.yaml
+# Source: dragoman/templates/operator.yaml
+apiVersion: scheduling.k8s.io/v1
+description: The highest priority below that of the system's pods. Its pods wait for
+  room, and preempt none.
+kind: PriorityClass
+metadata:
+  labels:
+    app.kubernetes.io/part-of: dragoman
+  name: dragoman-operator
+preemptionPolicy: Never
+value: 1000000000
+
+---
+# Source: dragoman/templates/namespaces.yaml
 apiVersion: v1
 kind: Namespace
 metadata:
@@ -8,6 +21,9 @@ metadata:
   labels:
     app.kubernetes.io/part-of: dragoman
     pod-security.kubernetes.io/enforce: privileged
+  annotations:
+    helm.sh/resource-policy: keep
+    argocd.argoproj.io/sync-options: Prune=false
 
 ---
 # Source: dragoman/templates/resourcequotas.yaml
@@ -23,21 +39,6 @@ spec:
   scopeSelector:
     matchExpressions:
       - {scopeName: PriorityClass, operator: In, values: [system-node-critical]}
-
----
-# Source: dragoman/templates/resourcequotas.yaml
-apiVersion: v1
-kind: ResourceQuota
-metadata:
-  name: "dragoman-operator"
-  labels:
-    app.kubernetes.io/part-of: dragoman
-  namespace: "dragoman-system"
-spec:
-  hard: {pods: 1G}
-  scopeSelector:
-    matchExpressions:
-      - {scopeName: PriorityClass, operator: In, values: [system-cluster-critical]}
 
 ---
 # Source: dragoman/templates/driver-rbac.yaml
@@ -64,6 +65,8 @@ metadata:
 apiVersion: apiextensions.k8s.io/v1
 kind: CustomResourceDefinition
 metadata:
+  annotations:
+    argocd.argoproj.io/sync-options: Prune=false
   labels:
     app.kubernetes.io/part-of: dragoman
   name: devicemaintenances.dragoman.internal
@@ -265,6 +268,376 @@ spec:
       status: {}
 
 ---
+# Source: dragoman/templates/crds.yaml
+apiVersion: apiextensions.k8s.io/v1
+kind: CustomResourceDefinition
+metadata:
+  annotations:
+    argocd.argoproj.io/sync-options: Prune=false
+  labels:
+    app.kubernetes.io/part-of: dragoman
+  name: devicerepairpolicies.dragoman.internal
+spec:
+  group: dragoman.internal
+  names:
+    kind: DeviceRepairPolicy
+    listKind: DeviceRepairPolicyList
+    plural: devicerepairpolicies
+    singular: devicerepairpolicy
+  scope: Cluster
+  versions:
+  - additionalPrinterColumns:
+    - jsonPath: .status.phase
+      name: Phase
+      type: string
+    - jsonPath: .status.inRepair
+      name: In-Repair
+      type: integer
+    - jsonPath: .status.failed
+      name: Failed
+      type: integer
+    - jsonPath: .status.waiting
+      name: Waiting
+      type: integer
+    - jsonPath: .metadata.creationTimestamp
+      name: Age
+      type: date
+    - jsonPath: .status.message
+      name: Message
+      type: string
+    name: v1alpha1
+    schema:
+      openAPIV3Schema:
+        description: Drains failed devices, repairs and tests them with pods, and
+          puts them back into service. Durations are written as 90s, 30m or 1h30m.
+        properties:
+          apiVersion:
+            type: string
+          kind:
+            type: string
+          metadata:
+            properties:
+              name:
+                maxLength: 63
+                type: string
+            type: object
+          spec:
+            description: Which faults of which devices are repaired, and how.
+            properties:
+              attempts:
+                description: How often repair and test are tried before the device
+                  stays out. The default is 2.
+                maximum: 10
+                minimum: 1
+                type: integer
+              devices:
+                description: A device is selected if it matches all fields of one
+                  item. The default is all devices.
+                items:
+                  minProperties: 1
+                  properties:
+                    device:
+                      description: Name of the device in its pool.
+                      maxLength: 63
+                      minLength: 1
+                      nullable: true
+                      type: string
+                    driver:
+                      description: Name of the DRA driver.
+                      maxLength: 63
+                      minLength: 1
+                      nullable: true
+                      type: string
+                    expression:
+                      description: A CEL expression, as in the selectors of a DeviceClass.
+                      maxLength: 10240
+                      minLength: 1
+                      nullable: true
+                      type: string
+                    node:
+                      description: The node that the device belongs to.
+                      maxLength: 253
+                      minLength: 1
+                      nullable: true
+                      type: string
+                    pool:
+                      description: Name of the pool.
+                      maxLength: 253
+                      minLength: 1
+                      nullable: true
+                      type: string
+                  type: object
+                  x-kubernetes-preserve-unknown-fields: true
+                maxItems: 128
+                minItems: 1
+                nullable: true
+                type: array
+              drain:
+                description: How the pods leave the devices; as in a DeviceMaintenance.
+                properties:
+                  deadline:
+                    description: After this time pods are evicted, and deleted if
+                      the operator may do that. The default is never.
+                    pattern: ^([0-9]{1,9}[hms])+$
+                    type: string
+                  evict:
+                    description: If false, pods may finish, until the deadline. The
+                      default is true.
+                    nullable: true
+                    type: boolean
+                  maxTerminating:
+                    description: How many pods of one repair may be terminating at
+                      a time. The default is 5.
+                    maximum: 1000
+                    minimum: 1
+                    type: integer
+                type: object
+                x-kubernetes-preserve-unknown-fields: true
+              dryRun:
+                description: Only report in the status what would happen.
+                nullable: true
+                type: boolean
+              maxUnavailable:
+                description: 'The brake: how many of the selected devices may be out
+                  of service, as a number or as a share such as 10%. The default is
+                  1, and no more than 100 are.'
+                x-kubernetes-int-or-string: true
+              relapseWindow:
+                description: A device that fails again this soon after its return
+                  stays out. The default is 1h.
+                pattern: ^([0-9]{1,9}[hms])+$
+                type: string
+              repair:
+                description: A pod that repairs the device, on its node. It must exit
+                  with 0.
+                nullable: true
+                properties:
+                  template:
+                    description: Name of a PodTemplate in the operator's --repair-namespace.
+                    maxLength: 253
+                    pattern: ^[a-z0-9]([-.a-z0-9]*[a-z0-9])?$
+                    type: string
+                  timeout:
+                    description: The time limit of the pod. The default is 15m.
+                    pattern: ^([0-9]{1,9}[hms])+$
+                    type: string
+                required:
+                - template
+                type: object
+                x-kubernetes-preserve-unknown-fields: true
+              test:
+                description: A pod that tests the device, on its node. It must exit
+                  with 0.
+                nullable: true
+                properties:
+                  deviceClassName:
+                    description: If set, the containers get the device itself, by
+                      a claim of this DeviceClass.
+                    maxLength: 253
+                    minLength: 1
+                    nullable: true
+                    type: string
+                  template:
+                    description: Name of a PodTemplate in the operator's --repair-namespace.
+                    maxLength: 253
+                    pattern: ^[a-z0-9]([-.a-z0-9]*[a-z0-9])?$
+                    type: string
+                  timeout:
+                    description: The time limit of the pod. The default is 15m.
+                    pattern: ^([0-9]{1,9}[hms])+$
+                    type: string
+                required:
+                - template
+                type: object
+                x-kubernetes-preserve-unknown-fields: true
+              together:
+                description: Which other devices of its pool are drained with a failed
+                  device.
+                properties:
+                  attributes:
+                    description: Those that have the same value in any of these attributes,
+                      such as [uuid, parentUUID].
+                    items:
+                      maxLength: 96
+                      minLength: 1
+                      type: string
+                    maxItems: 8
+                    type: array
+                  counterSets:
+                    description: Those that consume from the same counter set. The
+                      default is true.
+                    type: boolean
+                type: object
+                x-kubernetes-preserve-unknown-fields: true
+              when:
+                description: What counts as a fault.
+                properties:
+                  for:
+                    description: How long the fault must have lasted. The default
+                      is 1m.
+                    pattern: ^([0-9]{1,9}[hms])+$
+                    type: string
+                  taints:
+                    description: Taints of any effect, in ResourceSlices or from DeviceTaintRules.
+                    items:
+                      properties:
+                        key:
+                          description: The key of the taint.
+                          maxLength: 317
+                          minLength: 1
+                          type: string
+                        values:
+                          description: Only these values count. The default is all.
+                          items:
+                            maxLength: 63
+                            type: string
+                          maxItems: 256
+                          minItems: 1
+                          nullable: true
+                          type: array
+                      required:
+                      - key
+                      type: object
+                      x-kubernetes-preserve-unknown-fields: true
+                    maxItems: 4
+                    minItems: 1
+                    type: array
+                  unhealthy:
+                    description: Whether Unhealthy in the status of a pod counts.
+                    type: boolean
+                type: object
+                x-kubernetes-preserve-unknown-fields: true
+                x-kubernetes-validations:
+                - message: must have taints or unhealthy
+                  rule: has(self.taints) || has(self.unhealthy)
+            required:
+            - when
+            type: object
+            x-kubernetes-preserve-unknown-fields: true
+          status:
+            description: The progress, written by dra-operator.
+            properties:
+              conditions:
+                description: Ready is true unless the policy is refused.
+                items:
+                  properties:
+                    lastTransitionTime:
+                      format: date-time
+                      type: string
+                    message:
+                      type: string
+                    observedGeneration:
+                      type: integer
+                    reason:
+                      type: string
+                    status:
+                      type: string
+                    type:
+                      type: string
+                  required:
+                  - type
+                  - status
+                  type: object
+                type: array
+                x-kubernetes-list-map-keys:
+                - type
+                x-kubernetes-list-type: map
+              details:
+                description: Failed devices that are not being repaired, and why;
+                  at most 20 items.
+                items:
+                  type: string
+                type: array
+              failed:
+                description: Number of repairs that were given up. Their devices stay
+                  out of service.
+                type: integer
+              inRepair:
+                description: Number of repairs that go on.
+                type: integer
+              message:
+                description: The progress in one sentence.
+                type: string
+              observedGeneration:
+                description: The generation that the status is about.
+                type: integer
+              phase:
+                description: Watching, Repairing, Braking, DryRun or Refused.
+                type: string
+              repairs:
+                description: The devices that are out of service, and those that returned
+                  within relapseWindow.
+                items:
+                  properties:
+                    attempt:
+                      type: integer
+                    device:
+                      type: string
+                    devices:
+                      items:
+                        type: string
+                      type: array
+                    driver:
+                      type: string
+                    fault:
+                      type: string
+                    fromPods:
+                      type: boolean
+                    hopeless:
+                      type: string
+                    maintenance:
+                      type: string
+                    maintenanceUID:
+                      type: string
+                    message:
+                      type: string
+                    node:
+                      type: string
+                    pendingReason:
+                      type: string
+                    phase:
+                      enum:
+                      - Draining
+                      - Repairing
+                      - Testing
+                      - Recovering
+                      - Returning
+                      - Returned
+                      - Failed
+                      type: string
+                    podUID:
+                      type: string
+                    pool:
+                      type: string
+                    since:
+                      format: date-time
+                      type: string
+                    tested:
+                      type: boolean
+                  required:
+                  - driver
+                  - pool
+                  - device
+                  - maintenance
+                  - phase
+                  - since
+                  - fault
+                  type: object
+                type: array
+              waiting:
+                description: Number of failed devices that maxUnavailable holds back.
+                type: integer
+            type: object
+        required:
+        - spec
+        type: object
+        x-kubernetes-preserve-unknown-fields: true
+    served: true
+    storage: true
+    subresources:
+      status: {}
+
+---
 # Source: dragoman/templates/driver-rbac.yaml
 apiVersion: rbac.authorization.k8s.io/v1
 kind: ClusterRole
@@ -420,8 +793,8 @@ spec:
   updateStrategy:
     type: RollingUpdate
     rollingUpdate:
-      maxSurge: 1
-      maxUnavailable: 0
+      maxSurge: 0
+      maxUnavailable: 1
   template:
     metadata:
       labels:
@@ -437,7 +810,7 @@ spec:
       terminationGracePeriodSeconds: 40
       containers:
         - name: driver
-          image: "localhost/dragoman:0.1.0.dev0"
+          image: "localhost/dragoman:dev"
           imagePullPolicy: IfNotPresent
           args:
             - --profile=host
@@ -524,6 +897,9 @@ spec:
   selector:
     matchLabels:
       app.kubernetes.io/name: dragoman-operator
+  strategy:
+    type: RollingUpdate
+    rollingUpdate: {maxSurge: 0, maxUnavailable: 1}
   template:
     metadata:
       labels:
@@ -533,7 +909,7 @@ spec:
       serviceAccountName: dragoman-operator
       nodeSelector:
         kubernetes.io/os: linux
-      priorityClassName: system-cluster-critical
+      priorityClassName: dragoman-operator
       terminationGracePeriodSeconds: 45
       topologySpreadConstraints:
         - maxSkew: 1
@@ -549,7 +925,7 @@ spec:
         seccompProfile: {type: RuntimeDefault}
       containers:
         - name: operator
-          image: "localhost/dragoman:0.1.0.dev0"
+          image: "localhost/dragoman:dev"
           imagePullPolicy: IfNotPresent
           command: [dra-operator]
           args:
@@ -918,6 +1294,51 @@ spec:
     name: drivers
 
 ---
+# Source: dragoman/templates/operator-repair.yaml
+apiVersion: admissionregistration.k8s.io/v1
+kind: ValidatingAdmissionPolicy
+metadata:
+  labels:
+    app.kubernetes.io/part-of: dragoman
+  name: dragoman-repair-policy-fields
+spec:
+  failurePolicy: Fail
+  matchConditions:
+  - expression: '!has(object.metadata.deletionTimestamp)'
+    name: not-being-deleted
+  matchConstraints:
+    resourceRules:
+    - apiGroups:
+      - dragoman.internal
+      apiVersions:
+      - v1alpha1
+      operations:
+      - CREATE
+      - UPDATE
+      resources:
+      - devicerepairpolicies
+  validations:
+  - expression: size(variables.unknown) == 0
+    messageExpression: '''field '' + string(variables.unknown[0]) + '' is unknown
+      or null; see kubectl explain devicerepairpolicy.spec'''
+  variables:
+  - expression: dyn(object.spec)
+    name: spec
+  - expression: '{''when'': [''taints'', ''unhealthy'', ''for''], ''together'': [''attributes'',
+      ''counterSets''], ''drain'': [''evict'', ''deadline'', ''maxTerminating''],
+      ''repair'': [''template'', ''timeout''], ''test'': [''template'', ''timeout'',
+      ''deviceClassName'']}'
+    name: parts
+  - expression: dyn(object).filter(name, !(name in ['apiVersion', 'kind', 'metadata',
+      'spec', 'status'])) + variables.spec.filter(name, variables.spec[name] == null
+      || !(name in variables.parts || name in ['devices', 'attempts', 'relapseWindow',
+      'maxUnavailable', 'dryRun'])) + variables.spec.filter(part, part in variables.parts
+      && variables.spec[part] != null).map(part, variables.spec[part].filter(name,
+      !(name in variables.parts[part])).map(name, string(part) + '.' + string(name))
+      ).filter(names, size(names) > 0).map(names, names[0])
+    name: unknown
+
+---
 # Source: dragoman/templates/driver-rbac.yaml
 apiVersion: admissionregistration.k8s.io/v1
 kind: ValidatingAdmissionPolicyBinding
@@ -979,5 +1400,18 @@ metadata:
   name: dragoman-operator-claim-status
 spec:
   policyName: dragoman-operator-claim-status
+  validationActions:
+  - Deny
+
+---
+# Source: dragoman/templates/operator-repair.yaml
+apiVersion: admissionregistration.k8s.io/v1
+kind: ValidatingAdmissionPolicyBinding
+metadata:
+  labels:
+    app.kubernetes.io/part-of: dragoman
+  name: dragoman-repair-policy-fields
+spec:
+  policyName: dragoman-repair-policy-fields
   validationActions:
   - Deny

@@ -3,7 +3,7 @@ HELM ?= helm
 
 .PHONY: manifests
 manifests:  ## Copy shared files into the chart, and render manifests/install.yaml from it (helm)
-	@cd manifests && cp base/driver-admission.yaml components/operator/{admission,devicemaintenance}.yaml \
+	@cd manifests && cp base/driver-admission.yaml components/operator/{admission,devicemaintenance,priorityclass}.yaml \
 	  components/operator-repair/{repair-admission,devicerepairpolicy}.yaml \
 	  components/monitoring/{alerts.yaml,dashboard.json} chart/files
 	@cp manifests/chart/files/device{maintenance,repairpolicy}.yaml sandbox/dra_sandbox

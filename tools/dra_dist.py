@@ -51,7 +51,7 @@ def main() -> int:
     except BuildFailed as error:
         say(f"make dist: {error}")
         return 1
-    say(f"they name the image {image}:{version}")
+    say(f"they name the image {image}:{'dev' if image == _UNPUBLISHED else version}")
     if image == _UNPUBLISHED:
         say("the remote origin is not on GitHub; for another name: make dist REGISTRY=…")
     return 0

@@ -57,3 +57,6 @@ fi
 
 say "chart in context $context"
 "${upgrade[@]}"
+# Helm 3 does not wait for as many drivers as may be unavailable.
+kubectl --context "$context" --namespace dragoman-system rollout status daemonset \
+  --selector app.kubernetes.io/instance=dragoman --timeout 5m

@@ -13,10 +13,10 @@ spec:
   updateStrategy:
     type: RollingUpdate
     rollingUpdate:
-      # The new instance starts before the old one stops (kubelet 1.33 or newer): socket names contain
-      # the UID of the pod. For an older kubelet remove DRA_DRIVER_POD_UID and set maxSurge to 0.
-      maxSurge: 1
-      maxUnavailable: 0
+      # The old instance stops first, so an upgrade needs no room. With maxSurge: 1 and maxUnavailable: 0
+      # the new one starts first, which preempts a pod on a full node.
+      maxSurge: 0
+      maxUnavailable: 1
   template:
     metadata:
       labels:

@@ -3,7 +3,8 @@
 image:
   # One image has the driver and the operator. The nodes must be able to pull it.
   repository: localhost/dragoman
-  # Empty: the appVersion of the chart.
+  # In quotes, since YAML reads 1.10 as the number 1.1. Empty: the appVersion of the chart; for localhost/dragoman
+  # it is dev, which `make image` builds.
   tag: ""
   # sha256:…; takes precedence over the tag.
   digest: ""
@@ -16,7 +17,8 @@ distribution: ""
 
 # The devices that profile host offers (docs/host-devices.md). Each set gets the DeviceClass host-NAME, with the
 # extended resource devic.es/NAME or its resourceName. For these four, {} is the built-in definition, and any other
-# replaces it. `enabled: false` or null turns a set off.
+# replaces it. `enabled: false` turns a set off. So does null, but not in the values of a parent chart or of a GitOps
+# resource, where Helm or kubectl can drop it before this chart sees it.
 sets:
   fuse: {}
   tun: {}
@@ -39,7 +41,7 @@ driver:
   name: ""
   # Empty: the entry point of the image.
   command: []
-  # Options of the profile, such as {count: 4}.
+  # Options of the profile, such as {count: 4}. Quote text that YAML reads as another value: "1.10", "0660", "on".
   options: {}
   # Other settings (docs/reference/driver-settings.md), such as [--log-level=debug].
   extraArgs: []
@@ -83,8 +85,11 @@ driver:
     readOnlyRootFilesystem: true
     capabilities: {drop: [ALL]}
     seccompProfile: {type: RuntimeDefault}
-  # On how many nodes, or which percentage, a new driver starts at a time. It starts before the old one stops.
-  maxSurge: 1
+  # On how many nodes, or which percentage, an upgrade replaces the driver at a time. The old one stops first.
+  maxUnavailable: 1
+  # If not 0, it counts in place of maxUnavailable, and the new driver starts before the old one stops. On a full node
+  # that preempts a pod.
+  maxSurge: 0
 
 # One operator serves all DRA drivers of a cluster. Turn it off in every other release.
 operator:
@@ -102,6 +107,7 @@ operator:
   repair:
     enabled: false
     namespace: dragoman-repair
+    # The namespace stays when repair is turned off, and after an uninstall.
     createNamespace: true
     # The Pod Security level of the namespace. A repair that needs the host needs privileged.
     podSecurity: baseline
@@ -118,7 +124,9 @@ operator:
   resources:
     requests: {cpu: 50m, memory: 200Mi}
     limits: {memory: 700Mi}
-  priorityClassName: system-cluster-critical
+  # The chart creates this class. It has the highest priority below the system's, and preempts no pod. With one that
+  # preempts, such as system-cluster-critical, an upgrade on full nodes can cost a pod.
+  priorityClassName: dragoman-operator
   tolerations: []
   nodeSelector:
     kubernetes.io/os: linux
@@ -127,9 +135,10 @@ operator:
   podLabels: {}
 
 crds:
-  # The CRD of DeviceMaintenances, upgraded with the release. null: if the operator is enabled.
+  # The CRDs of DeviceMaintenances and DeviceRepairPolicies, upgraded with the release. null: if the operator is
+  # enabled. When they are turned off, `helm upgrade` keeps a CRD that still has objects.
   enabled: null
-  # Keep it after an uninstall. Drained devices then stay out of service.
+  # Keep them and their objects after an uninstall. Drained devices then stay out of service.
   keep: false
 
 # GKE creates pods with a system-… priority class only in namespaces that have a ResourceQuota for it. It limits nothing.

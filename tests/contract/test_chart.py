@@ -10,11 +10,13 @@ from pathlib import Path
 import pytest
 import yaml
 
+import dra_core
 from dra_core.errors import ApiForbidden, ApiInvalid
 from dra_driver.profiles.host import sets
 from dra_service.kube.client import ApiClient
 from dra_service.kube.leader_election import LeaseClient
 from testcluster import helm
+from testcluster.driver_image import IMAGE
 from testcluster.errors import ClusterError
 from testcluster.fixtures import running
 from testcluster.installation import MANIFESTS, NAMESPACE
@@ -156,9 +158,9 @@ def test_overlays_equal_the_chart(cluster, tmp_path, *, overlays, components, dr
     kustomized = objects(cluster.kubectl("kustomize", folder))
     # The overlay has the rights for this option, which its users turn on by a patch.
     operator = {**operator, "explainPendingAfter": 60}
-    chart = objects(
-        template(standalone=True, image={"tag": "dev"}, driver=driver, operator=operator)
-    )
+    chart = objects(template(standalone=True, driver=driver, operator=operator))
+    if "operator-repair" not in components:  # Helm would delete the CRD when repair is turned off
+        chart = {key: item for key, item in chart.items() if "repair" not in key[1]}
     assert rights(chart) == rights(kustomized)
     assert essence(chart) == essence(kustomized)
 
@@ -239,11 +241,58 @@ def test_a_file_of_sets_means_the_same_as_values(tmp_path, file):
         ({"devices": [{"name": "a", "groups": [{"usb": [{"vendor": "10c4"}]}]}]}, "product"),
         ({"sets": {"a": {"nodes": ["/dev/a"], "resourceName": "devic.es/tun"}}}, "of set tun"),
         ({"driver": {"profile": "widgets"}}, "driver.name is empty"),
+        ({"driver": {"maxUnavailable": 0}}, "maxUnavailable"),
+        ({"image": {"tag": 1.0}}, "image.tag was read as the number 1, .* quotes"),
+        ({"image": {"tag": 0}}, "image.tag was read as the number 0"),
+        ({"devices": ["name: 010\ngroups: [{paths: [{path: /dev/a}]}]"]}, "was read as 8"),
+        ({"operator": {"extraEnv": [{"name": "A", "value": 1.1}]}}, "extraEnv/0/value"),
+        ({"operator": {"repair": {"enabled": True, "namespace": None}}}, "'namespace'"),
     ],
 )
 def test_a_wrong_value_is_named(values, message):
     with pytest.raises(ClusterError, match=message):
         template(**values)
+
+
+@pytest.mark.parametrize(
+    ("setting", "image"),
+    [
+        ("image.tag=", IMAGE),
+        ("image.tag=0", "localhost/dragoman:0"),
+        ("image.tag=1.10", "localhost/dragoman:1.10"),
+        ("image.tag=20261227", "localhost/dragoman:20261227"),
+        ("image.repository=example.com/a", f"example.com/a:{dra_core.__version__}"),
+    ],
+)
+def test_the_image_is_that_of_make_image_or_as_written(setting, image):
+    found = objects(template(f"--set={setting}"))
+    assert pod_of(found, "DaemonSet")["containers"][0]["image"] == image
+
+
+@pytest.mark.parametrize(
+    ("driver", "surge", "unavailable"),
+    [
+        ({}, 0, 1),
+        ({"maxSurge": None, "maxUnavailable": None}, 0, 1),
+        ({"maxSurge": "0%", "maxUnavailable": "10%"}, 0, "10%"),
+        ({"maxSurge": 2}, 2, 0),
+        ({"maxSurge": "10%", "maxUnavailable": 3}, "10%", 0),
+    ],
+)
+def test_surge_is_a_choice(driver, surge, unavailable):
+    spec = objects(template(driver=driver))["DaemonSet", "dragoman-driver"]["spec"]
+    expected = {"maxSurge": surge, "maxUnavailable": unavailable}
+    assert spec["updateStrategy"]["rollingUpdate"] == expected
+
+
+def test_a_parent_chart_turns_a_set_off(tmp_path):
+    shutil.copytree(helm.CHART, tmp_path / "charts" / "dragoman")
+    (tmp_path / "Chart.yaml").write_text("{apiVersion: v2, name: parent, version: 1.0.0}")
+    (tmp_path / "values.yaml").write_text("dragoman: {sets: {kvm: {enabled: false}}}")
+    found = objects(helm.run(None, "template", "dragoman", str(tmp_path)))
+    classes = {name for kind, name in found if kind == "DeviceClass"}
+    assert classes == {"host-fuse", "host-tun", "host-render"}
+    assert "kvm: null" in found["ConfigMap", "dragoman-device-sets"]["data"]["sets.yaml"]
 
 
 @pytest.mark.parametrize("distribution", ["k3s", "microk8s", "talos", "gke", "openshift"])

@@ -85,6 +85,11 @@ def test_a_mistake_is_found_before_the_build(install, settings, machine, message
     assert message in messages
 
 
+def test_a_driver_that_does_not_start_is_a_failure(install):
+    status, _, calls = install(REGISTRY, failing="rollout status daemonset")
+    assert (status, calls[-1].split()[:2]) == (2, ["helm", "upgrade"])
+
+
 def test_an_image_that_was_not_pushed_is_not_installed(install):
     status, _, calls = install(REGISTRY, failing="docker push")
     assert status == 2

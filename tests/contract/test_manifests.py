@@ -116,7 +116,7 @@ def test_the_driver_runs_longer_than_the_pods_that_use_it(control_plane: Cluster
     assert pod["priorityClassName"] == "system-node-critical"
     assert pod["terminationGracePeriodSeconds"] >= 30
     update = find(items, "DaemonSet", "dragoman-driver")["spec"]["updateStrategy"]
-    assert update["rollingUpdate"] == {"maxSurge": 1, "maxUnavailable": 0}
+    assert update["rollingUpdate"] == {"maxSurge": 0, "maxUnavailable": 1}
 
 
 @pytest.mark.parametrize("overlay", ["default", "operator", "cluster-publisher"])
@@ -266,7 +266,7 @@ def test_the_operator_needs_no_privileges_and_has_mode_auto(control_plane: Clust
     metadata = {"name": "restricted", "namespace": "dragoman-operator"}
     pod = {"apiVersion": "v1", "kind": "Pod", **deployment["template"], "metadata": metadata}
     text = json.dumps(pod)
-    for file in ("namespace.yaml", "rbac.yaml"):
+    for file in ("namespace.yaml", "rbac.yaml", "priorityclass.yaml"):
         control_plane.kubectl("apply", "-f", str(MANIFESTS / "components" / "operator" / file))
     printed = control_plane.kubectl("apply", "--dry-run=server", "-f", "-", input=text)
     assert "created (server dry run)" in printed
@@ -400,7 +400,7 @@ def test_the_cluster_publisher_needs_no_privileges_and_no_host_access(
     namespace = find(items, "Namespace", "dragoman-publisher")
     assert namespace["metadata"]["labels"]["pod-security.kubernetes.io/enforce"] == "restricted"
     folder = MANIFESTS / "components" / "cluster-publisher"
-    for file in ("namespace.yaml", "rbac.yaml"):
+    for file in ("namespace.yaml", "rbac.yaml", "priorityclass.yaml"):
         control_plane.kubectl("apply", "-f", str(folder / file))
     metadata = {"name": "restricted", "namespace": "dragoman-publisher"}
     body = {"apiVersion": "v1", "kind": "Pod", **deployment["template"], "metadata": metadata}

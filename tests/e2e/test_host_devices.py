@@ -159,6 +159,37 @@ def test_an_unplugged_device_evicts_its_pod_and_comes_back_clean(
     assert namespace.allocated("after") == ["stick"]
 
 
+def test_a_pod_on_a_full_node_outlasts_an_upgrade_to_a_bad_image_and_the_rollback(
+    cluster: Cluster, namespace: Namespace
+) -> None:
+    def millicores(text: str) -> int:
+        return int(text.removesuffix("m")) if text.endswith("m") else 1000 * int(text)
+
+    (node,) = cluster.kubectl_json("get", "nodes")["items"]
+    requests = cluster.kubectl("get", "pods", "-n", NAMESPACE, "-o", "jsonpath={..spec..cpu}")
+    free = millicores(node["status"]["allocatable"]["cpu"]) - sum(map(millicores, requests.split()))
+    wanted = pod("user", {"stick": {"resourceClaimName": "stick"}}, {"a": ["stick"]})
+    wanted["spec"]["containers"][0]["resources"]["requests"] = {"cpu": f"{free - 10}m"}
+    namespace.apply(claim("stick", request("stick", "host-stick")), wanted)
+    (before,) = namespace.running("user", timeout=60.0)
+
+    def check_pod() -> None:
+        now = namespace.get("pod", "user")
+        assert "deletionTimestamp" not in now["metadata"]
+        assert len({p["status"]["containerStatuses"][0]["containerID"] for p in (before, now)}) == 1
+        assert namespace.sh("user", "a", "true </dev/stick && echo opened").strip() == "opened"
+
+    def has_no_slices() -> bool:
+        return stick_taints(cluster) is None
+
+    helm.install(cluster, "--set=image.tag=missing,image.pullPolicy=Never", **yaml.safe_load(SETS))
+    wait_for("the kubelet has deleted the slices", has_no_slices, 90.0)
+    check_pod()
+    helm.run(cluster, "rollback", "dragoman", "--wait")
+    wait_for("the device is back, without a taint", lambda: stick_taints(cluster) == [])
+    check_pod()
+
+
 @pytest.mark.soak
 def test_pods_keep_their_devices_when_the_node_reboots(
     cluster: Cluster, namespace: Namespace

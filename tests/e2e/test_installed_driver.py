@@ -160,8 +160,12 @@ def test_the_driver_has_all_permissions_it_needs(installed: Installed) -> None:
     assert installed.slices()
 
 
-def test_a_rollout_affects_no_pod(installed: Installed, namespace: Namespace) -> None:
-    """The new instance starts before the old one stops, and slices are not recreated."""
+@pytest.mark.parametrize("surge", [1, 0])
+def test_a_rollout_affects_no_pod(installed: Installed, namespace: Namespace, surge: int) -> None:
+    """Whether the new instance starts before or after the old one stops, the slices stay."""
+    strategy = {"rollingUpdate": {"maxSurge": surge, "maxUnavailable": 1 - surge}}
+    path = f"/apis/apps/v1/namespaces/{installation.NAMESPACE}/daemonsets/{installation.DAEMONSET}"
+    installed.cluster.api("PATCH", path, {"spec": {"updateStrategy": strategy}})
     before = consumer(namespace)
     old = installed.ready_pod()
     slices = installed.slices()

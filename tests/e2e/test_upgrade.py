@@ -3,6 +3,7 @@
 import itertools
 import json
 import os
+import re
 import subprocess
 import sys
 import warnings
@@ -24,6 +25,8 @@ RELEASE = "143b76f"
 OLD_IMAGE = f"localhost/dragoman:{RELEASE}"
 OLD_OVERLAY = REPOSITORY / "tests" / "data" / "releases" / RELEASE / "manifests" / "default.yaml"
 SETS = "sets: {zero: {nodes: [/dev/zero], alias: /dev/mine, shares: 10}, kvm: null}"
+#: For a pod that starts between the old and the new driver. The kubelet tries again.
+NO_DRIVER = "is not registered|code = Unavailable"
 
 
 def old_image(folder):
@@ -71,7 +74,7 @@ def test_pods_keep_their_devices(cluster):
         cluster.kubectl("apply", "-k", str(installation.overlay(cluster, host=True)))
 
     def take_over():
-        helm.install(cluster, "--take-ownership", "--force-conflicts", **yaml.safe_load(SETS))
+        helm.install(cluster, "--take-ownership", "--server-side=false", **yaml.safe_load(SETS))
 
     namespace, numbers = Namespace(cluster, "users"), itertools.count()
     containers = {}
@@ -116,7 +119,6 @@ def test_pods_keep_their_devices(cluster):
         del containers[earlier]
     namespace.delete("pod", *containers)
     assert not list(cluster.node.cdi_dir.iterdir())
-    events = [
-        e for e in namespace.get("events")["items"] if CLAIM_NOT_READABLE_YET not in e["message"]
-    ]
+    retried = re.compile(f"{CLAIM_NOT_READABLE_YET}|{NO_DRIVER}")
+    events = [e for e in namespace.get("events")["items"] if not retried.search(e["message"])]
     assert "FailedPrepareDynamicResources" not in {event["reason"] for event in events}

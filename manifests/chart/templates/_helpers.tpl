@@ -55,6 +55,16 @@ subjects:
 {{- end }}
 {{- end -}}
 
+{{/* "true" if an object of the cluster belongs to this release, and not to a parent chart. Takes (list $ OBJECT). */}}
+{{- define "dragoman.owns" -}}
+{{- $release := (first .).Release -}}
+{{- $annotations := ((last .).metadata).annotations | default dict -}}
+{{- $found := list (get $annotations "meta.helm.sh/release-name") (get $annotations "meta.helm.sh/release-namespace") -}}
+{{- if deepEqual $found (list $release.Name $release.Namespace) -}}
+{{- if eq (get (last .).metadata.labels "app.kubernetes.io/part-of") "dragoman" }}true{{ end -}}
+{{- end -}}
+{{- end -}}
+
 {{/* A value for a flag. Helm would print 1000000 as 1e+06. */}}
 {{- define "dragoman.text" -}}
 {{- kindIs "string" . | ternary . (toJson .) -}}
@@ -64,8 +74,13 @@ subjects:
 {{- with .Values.image -}}
 {{- if .digest -}}
 {{ .repository }}@{{ .digest }}
+{{- else if kindIs "float64" .tag -}}
+{{- /* From a file, 1.0 and 1 arrive as the same number. --set gives an integer, and changes no digit. */ -}}
+{{- fail (printf "image.tag was read as the number %s, which may not be what you wrote; put it in quotes, or use --set-string" (toJson .tag)) -}}
+{{- else if or .tag (kindIs "int64" .tag) -}}
+{{ .repository }}:{{ .tag }}
 {{- else -}}
-{{ .repository }}:{{ include "dragoman.text" (.tag | default $.Chart.AppVersion) }}
+{{ .repository }}:{{ eq .repository "localhost/dragoman" | ternary "dev" $.Chart.AppVersion }}
 {{- end -}}
 {{- end -}}
 {{- end -}}

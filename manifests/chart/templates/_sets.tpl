@@ -36,6 +36,9 @@
 {{- range .Values.devices -}}
 {{- $device := . -}}
 {{- if kindIs "string" . }}{{ $device = fromYaml . }}{{ end -}}
+{{- if and $device.name (not (kindIs "string" $device.name)) -}}
+{{- fail (printf "the name of an item of devices was read as %s, which is no text; put it in quotes" (toJson $device.name)) -}}
+{{- end -}}
 {{- $names = append $names (required "each item of devices needs a name" $device.name) -}}
 {{- end -}}
 {{- range $name, $resource := $resources -}}

@@ -28,8 +28,13 @@ spec:
   updateStrategy:
     type: RollingUpdate
     rollingUpdate:
-      maxSurge: {{ $values.maxSurge }}
+      {{- if has (toString ($values.maxSurge | default 0)) (list "0" "0%") }}
+      maxSurge: 0
+      maxUnavailable: {{ $values.maxUnavailable | default 1 | toJson }}
+      {{- else }}
+      maxSurge: {{ toJson $values.maxSurge }}
       maxUnavailable: 0
+      {{- end }}
   template:
     metadata:
       labels:

@@ -5,12 +5,6 @@
 {{- if eq $values.namespace .Release.Namespace }}
 {{- fail "operator.repair.namespace is the namespace of the release, where a pod could use the rights of the driver; choose another one" }}
 {{- end }}
-{{- if $values.createNamespace }}
-apiVersion: v1
-kind: Namespace
-{{ include "dragoman.clusterMetadata" (list . $values.namespace (dict "pod-security.kubernetes.io/enforce" $values.podSecurity)) }}
----
-{{- end }}
 apiVersion: rbac.authorization.k8s.io/v1
 kind: ClusterRole
 {{ include "dragoman.clusterMetadata" (list . $name) }}
@@ -39,5 +33,8 @@ kind: RoleBinding
 {{ include "dragoman.clusterMetadata" (list . $name) }}
   namespace: {{ $values.namespace | quote }}
 {{ include "dragoman.binds" (list . "Role" $name $account) }}
+{{- end }}
+{{- /* Policies can be written while repair is off, since their CRD exists. */}}
+{{- if .Values.operator.enabled }}
 {{- include "dragoman.objects" (list . (.Files.Get "files/repair-admission.yaml") nil) }}
 {{- end }}

@@ -10,6 +10,9 @@ spec:
   selector:
     matchLabels:
       {{- toYaml $selector | nindent 6 }}
+  strategy:
+    type: RollingUpdate
+    rollingUpdate: {maxSurge: 0, maxUnavailable: 1}
   template:
     metadata:
       labels:
@@ -92,6 +95,9 @@ spec:
       volumes:
         {{- toYaml . | nindent 8 }}
       {{- end }}
+{{- if eq ($values.priorityClassName | default "") "dragoman-operator" }}
+{{- include "dragoman.objects" (list . (.Files.Get "files/priorityclass.yaml") nil) }}
+{{- end }}
 ---
 # The operator would create it, but then an uninstall would leave it behind.
 apiVersion: coordination.k8s.io/v1

@@ -11,13 +11,16 @@ spec:
   selector:
     matchLabels:
       app.kubernetes.io/name: dragoman-cluster-publisher
+  strategy:
+    type: RollingUpdate
+    rollingUpdate: {maxSurge: 0, maxUnavailable: 1}
   template:
     metadata:
       labels:
         app.kubernetes.io/name: dragoman-cluster-publisher
     spec:
       serviceAccountName: dragoman-cluster-publisher
-      priorityClassName: system-cluster-critical
+      priorityClassName: dragoman-cluster-publisher
       terminationGracePeriodSeconds: 30
       topologySpreadConstraints:
         - maxSkew: 1

@@ -5,7 +5,7 @@ apiVersion: kustomize.config.k8s.io/v1alpha1
 kind: Component
 resources:
   - namespace.yaml
-  - resourcequota.yaml
+  - priorityclass.yaml
   - rbac.yaml
   - admission.yaml
   - deployment.yaml

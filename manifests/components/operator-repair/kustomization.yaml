@@ -13,6 +13,15 @@ patches:
       - op: add
         path: /spec/template/spec/containers/0/args/-
         value: --repair-namespace=dragoman-repair
+  # When this component is removed, pruning must not delete the policies and templates of users.
+  - target: {kind: Namespace|CustomResourceDefinition, name: dragoman-repair|devicerepairpolicies.dragoman.internal}
+    patch: |-
+      kind: Any
+      metadata:
+        name: any
+        annotations:
+          kustomize.toolkit.fluxcd.io/prune: disabled
+          argocd.argoproj.io/sync-options: Prune=false
 labels:
   - pairs:
       app.kubernetes.io/part-of: dragoman

@@ -11,13 +11,16 @@ spec:
   selector:
     matchLabels:
       app.kubernetes.io/name: dragoman-operator
+  strategy:
+    type: RollingUpdate
+    rollingUpdate: {maxSurge: 0, maxUnavailable: 1}
   template:
     metadata:
       labels:
         app.kubernetes.io/name: dragoman-operator
     spec:
       serviceAccountName: dragoman-operator
-      priorityClassName: system-cluster-critical
+      priorityClassName: dragoman-operator
       terminationGracePeriodSeconds: 45
       topologySpreadConstraints:
         - maxSkew: 1

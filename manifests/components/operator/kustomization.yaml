@@ -3,7 +3,7 @@ apiVersion: kustomize.config.k8s.io/v1alpha1
 kind: Component
 resources:
   - namespace.yaml
-  - resourcequota.yaml
+  - priorityclass.yaml
   - devicemaintenance.yaml
   - rbac.yaml
   - admission.yaml
