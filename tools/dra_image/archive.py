@@ -213,7 +213,8 @@ class _Buildah:
 
     def __call__(self, command: str, *arguments: str, what: str) -> None:
         policy = [f"--signature-policy={self._policy}"] if command in _READ_POLICY else []
-        line = ["buildah", *self._storage, command, *policy, *arguments]
+        # If it is killed, its mounts end with it, and the clean-up does not delete through them.
+        line = ["unshare", "--mount", "buildah", *self._storage, command, *policy, *arguments]
         run(line, what, self._environment)
 
     def push(self, name: str, archive: Path) -> None:
