@@ -13,6 +13,7 @@ from dra_testing.driver_process import DriverProcess
 from dra_testing.fault_proxy import FaultProxy
 from dra_testing.publishing_harness import PROGRAM
 from dra_testing.slices import make_node
+from dra_testing.soak import FACTOR
 from testcluster.api import Session
 from testcluster.polling import wait_for
 
@@ -78,12 +79,13 @@ class Node:
         return Counter((c.method, c.path.partition("/node-")[0]) for c in calls), sum(listed)
 
 
+@pytest.mark.soak
 def test_first_start_and_restart_cost_the_same_in_a_larger_cluster(
     control_plane, short_path, others
 ):
     counted = []
     with contextlib.closing(FaultProxy(control_plane.kubeconfig, short_path)) as proxy:
-        for numbers in (range(100), range(100, 1000)):
+        for numbers in (range(100), range(100, 300 if FACTOR == 1 else 1000)):
             others(numbers)
             node = Node(control_plane, short_path / str(len(numbers)), proxy)
             counted.append([node.run(), node.run()])
