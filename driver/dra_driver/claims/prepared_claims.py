@@ -278,7 +278,8 @@ class PreparedClaims:
         folder = self._records.folder.parent
         command = ["dra", "state", "repair", "--forget", claim.uid, "--yes", str(folder)]
         command += [f"--cdi-dir={self._cdi_folder.folder}"]
-        command += [f"--driver-name={self._driver}"] * (folder.name != self._driver)
+        if folder.name != self._driver:
+            command += [f"--driver-name={self._driver}"]
         advice = f"when they are unused, run in the driver's pod: {shlex.join(command)}"
         self._report(
             "ClaimOrphaned", f"{text}; {'the driver will unprepare it' if unprepare else advice}"

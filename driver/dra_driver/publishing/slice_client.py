@@ -52,8 +52,8 @@ class SliceClient:
         # An empty value selects slices without nodeName.
         self._queries = {Scope.SHARED: {"fieldSelector": f"spec.driver={driver},spec.nodeName="}}
         if node:
-            mine = f"spec.driver={driver}," * (others is None) + f"spec.nodeName={node}"
-            self._queries[Scope.NODE] = {"fieldSelector": mine}
+            own, every = f"spec.driver={driver},spec.nodeName={node}", f"spec.nodeName={node}"
+            self._queries[Scope.NODE] = {"fieldSelector": own if others is None else every}
 
     def owner(self) -> JSON | None:
         """Returns an owner reference to the Node, so that the slices are deleted with the Node."""

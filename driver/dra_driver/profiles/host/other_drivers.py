@@ -30,9 +30,10 @@ class OtherDrivers:
             if rivals:
                 taken[device.origin.name][device.name] = min(rivals)
         problems = {
-            f"hardware of set {name}": f"{len(rivals)} device(s) withheld, because another DRA "
-            f"driver has them, e.g. {min(rivals)} as {rivals[min(rivals)]}; remove that driver or "
-            "the set from this node, or set yieldToOtherDrivers: false to let two pods get them"
+            f"hardware of set {name}": f"withheld, because another DRA driver has them: "
+            f"{len(rivals)} of its devices, e.g. {min(rivals)} as {rivals[min(rivals)]}; remove "
+            "that driver or the set from this node, or set yieldToOtherDrivers: false to let two "
+            "pods get them"
             for name, rivals in taken.items()
         }
         return {name for rivals in taken.values() for name in rivals}, problems
