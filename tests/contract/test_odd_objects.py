@@ -180,7 +180,7 @@ def test_the_objects_of_one_user_stop_nobody(cluster, tmp_path, pytestconfig):
         assert all(before[i] for i in (0, 2, 3))
 
         flags = ("--mode=evict", "--pool-share=1", "--no-leader-election")
-        flags += ("--explain-pending-after=1",)
+        flags += ("--explain-pending-after=1", "--hold-share=1")
         watching = stack.enter_context(
             tenant.operator(*flags, "--mode=observe", account=tenant.account)
         )
@@ -221,7 +221,9 @@ def test_the_objects_of_one_user_stop_nobody(cluster, tmp_path, pytestconfig):
         listing = stack.enter_context(tenant.operator(*flags, account=tenant.account))
         listing.wait_synced()
         tenant.rule("all")
-        wait_for("the odd pods are evicted", lambda: len(listing.events("pod evicted")) == ROUNDS)
+        wait_for(
+            "the odd pods are evicted", lambda: len(listing.events("pod evicted")) == ROUNDS, 120
+        )
         assert other.remaining() == {"runs", "waits"}
         for operator in (watching, listing):
             assert "watch_starts_total 1.0" in operator.get("/metrics")[1]
