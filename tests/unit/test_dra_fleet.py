@@ -106,7 +106,8 @@ def test_partitions_are_not_added_up():
 def test_devices_that_share_a_link_or_can_be_combined_stay_apart(tmp_path):
     def device(name, *sets):
         used = [{"counterSet": item, "counters": {"n": {"value": "1"}}} for item in sets]
-        return {"name": name, "consumesCounters": used}
+        own = {"uuid": {"string": name}} if len(sets) == 1 else {}
+        return {"name": name, "attributes": own, "consumesCounters": used}
 
     devices = device("a", "a"), device("b", "b"), device("ab", "a", "b", "link")
     file = write(tmp_path / "a.yaml", resource_slice("n", *devices))

@@ -15,7 +15,7 @@ from dra_core.cluster.snapshot import ClusterSnapshot
 from dra_core.control import maintenance
 from dra_core.model.devices import REMOVED_ATTRIBUTE
 from dra_core.model.taints import Effect
-from dra_core.names import original_name
+from dra_core.pools import cards
 
 #: Attributes in which drivers name the model, the best first.
 _MODELS: Final = ("productName", "model", "modelName", "product", "accelerator", "pciDevice")
@@ -96,14 +96,15 @@ def without_copies(found: Sequence[ListedDevice]) -> list[ListedDevice]:
     """Returns one entry for a device and its copies, which stand for its shares."""
     groups: dict[tuple[str, ...], list[ListedDevice]] = {}
     for item in found:
-        driver, pool, name = item.published.id
-        groups.setdefault((driver, pool, original_name(name)), []).append(item)
+        driver, pool, _ = item.published.id
+        name = cards.shared_name(driver, item.published.device)
+        groups.setdefault((driver, pool, name), []).append(item)
     return [entry for group in groups.values() for entry in _folded(group)]
 
 
 def _folded(group: Sequence[ListedDevice]) -> Sequence[ListedDevice]:
     first = group[0].published
-    name = original_name(first.id.device)
+    name = cards.shared_name(first.id.driver, first.device)
     if len(group) == 1 and name == first.id.device:
         return group
     copies = [item for item in group if item.published.id.device != name]

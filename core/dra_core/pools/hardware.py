@@ -7,12 +7,15 @@ from collections.abc import Collection, Hashable, Iterator, Mapping
 from typing import Final, TypeVar
 
 from dra_core.model.devices import Device
-from dra_core.names import original_name
 
 T = TypeVar("T", bound=Hashable)
 
-#: Attributes, without their domain and in lower case, that drivers name their hardware in.
-_NAMING: Final = ("uuid", "parentuuid", "serial", "pcibusid", "pciaddress")
+#: Attributes, without their domain and in lower case, that name the card of a device. The first
+#: of each kind that a device has counts.
+UUIDS: Final = ("parentuuid", "uuid")
+ADDRESSES: Final = ("parentpciaddr", "pcibusid", "pciaddr")
+#: To find hardware that two drivers publish, a weaker sign is enough.
+_NAMING: Final = (*UUIDS, *ADDRESSES, "serial", "pciaddress")
 _UUID: Final = re.compile(r"[0-9a-f]{8}(?:-[0-9a-f]{4}){3}-[0-9a-f]{12}$")
 _PCI_ADDRESS: Final = re.compile(r"([0-9a-f]{4,8})[:-]([0-9a-f]{2})[:-]([0-9a-f]{2})[.-]([0-7])\b")
 
@@ -43,12 +46,11 @@ def identities(device: Device) -> set[str]:
 def links(
     driver: str, device: Device, attributes: Collection[str], *, counter_sets: bool
 ) -> Iterator[str]:
-    """Yields what ties a device to others in its pool: those that yield one of the same.
+    """Yields what a written-out ``together`` ties a device to: those that yield one of the same.
 
     The values of all ``attributes`` are compared with each other, so that ``uuid`` of a card can
     tie it to ``parentUUID`` of its partitions.
     """
-    yield original_name(device.name)
     for name in attributes:
         short = name.removeprefix(f"{driver}/")
         value = device.attributes.get(short, device.attributes.get(f"{driver}/{short}"))

@@ -15,7 +15,7 @@ from dra_core.model.devices import Device, DeviceId
 from dra_core.model.nodes import NodeSelector
 from dra_core.model.slices import ResourceSlice, SliceSpec
 from dra_core.names import DriverName, PoolName
-from dra_core.pools import pool_state
+from dra_core.pools import cards, pool_state
 
 PoolId = tuple[DriverName, PoolName]
 
@@ -50,6 +50,16 @@ class PublishedDevice:
         """Returns ``nodeName``, ``nodeSelector`` and ``allNodes`` of the device or its slice."""
         where = self.device if self.slice.per_device_node_selection else self.slice
         return where.node_name, where.node_selector, where.all_nodes
+
+    @property
+    def traits(self) -> cards.Traits:
+        return cards.traits(self.id.driver, self.device, self.node_selection[0])
+
+    @property
+    def size(self) -> int:
+        """Of the devices of a card, the whole card has the greatest size."""
+        consumed = self.device.consumes_counters
+        return sum(counter.value.nanos for item in consumed for counter in item.counters.values())
 
     def is_available_on(self, node: Mapping[str, Any]) -> bool:
         if self.slice.skip_node_operations and not declares(node, gates.NODE_OPERATIONS):

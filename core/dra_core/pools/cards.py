@@ -1,0 +1,143 @@
+"""Says which devices of a pool are one card: a piece of hardware with all its partitions.
+
+Drivers rename and repartition a card exactly when it is drained or reset. So drains, repairs,
+totals and simulations do not rely on names. Devices of one node are one card if
+
+* they have the same ``uuid``, where that of a partition is its ``parentUUID``;
+* they have the same PCI address;
+* they draw on one counter set, unless their addresses or the UUIDs of their cards differ.
+
+Profile ``host`` gives a disk or serial port the address of its controller, so that does not count.
+"""
+
+from __future__ import annotations
+
+from collections import defaultdict
+from collections.abc import Collection, Iterable, Iterator, Mapping
+from dataclasses import dataclass
+from typing import Final, NamedTuple
+
+from dra_core.model.devices import Device, DeviceId
+from dra_core.names import original_name
+from dra_core.pools import hardware
+
+_KINDS: Final = hardware.UUIDS, hardware.ADDRESSES
+_NAMES: Final = frozenset().union(*_KINDS)
+_HOST_DRIVER: Final = "host.dragoman.internal"
+
+
+class Traits(NamedTuple):
+    """What ties a device to its card. ``uuid`` is that of the card, as it is published."""
+
+    node: str
+    uuid: str
+    address: str
+    counter_sets: tuple[str, ...]
+    #: The device's own name, or for a copy the name of the shared device that it stands for.
+    original: str
+
+
+@dataclass(frozen=True, slots=True)
+class Card:
+    """``devices`` includes those that combine this card with another one."""
+
+    devices: frozenset[DeviceId]
+    node: str
+    uuids: tuple[str, ...]
+    addresses: tuple[str, ...]
+
+    @property
+    def uuid(self) -> str:
+        """Empty if partitions have a UUID each, and do not name their parent."""
+        return self.uuids[0] if len(self.uuids) == 1 else ""
+
+    @property
+    def address(self) -> str:
+        return min(self.addresses, default="")
+
+
+def traits(driver: str, device: Device, node: str | None) -> Traits:
+    uuid, address = (str(device.attributes.get(name, "")) for name in naming(driver, device))
+    sets = tuple(item.counter_set for item in device.consumes_counters)
+    return Traits(node or "", uuid, hardware.identity(address), sets, shared_name(driver, device))
+
+
+def naming(driver: str, device: Device) -> tuple[str, str]:
+    """Returns the names of the attributes with the UUID and the address of the card, or ""."""
+    names = {
+        short: name
+        for name, value in device.attributes.items()
+        if (short := name.rpartition("/")[2].lower()) in _NAMES
+        and isinstance(value, str)
+        and value.upper().removeprefix("GPU").strip("0-")  # zeros stand for no UUID
+    }
+    uuid, address = (next((names[n] for n in of if n in names), "") for of in _KINDS)
+    return uuid, "" if _is_of_host(driver, device) else address
+
+
+def shared_name(driver: str, device: Device) -> str:
+    """Only profile ``host`` makes copies. A vendor's ``nfs-share-1`` is a device of its own."""
+    return original_name(device.name) if _is_of_host(driver, device) else device.name
+
+
+def _is_of_host(driver: str, device: Device) -> bool:
+    return driver == _HOST_DRIVER or ("set" in device.attributes and "port" in device.attributes)
+
+
+def spelling(text: str) -> str:
+    """Returns a UUID or PCI address in the form in which two of them are compared."""
+    return hardware.identity(text) or text.lower()
+
+
+def cards(devices: Mapping[DeviceId, Traits]) -> dict[DeviceId, Card]:
+    """Returns the card of each device of one pool."""
+    groups = hardware.together({device: list(_links(item)) for device, item in devices.items()})
+    sets: defaultdict[tuple[str, str], list[DeviceId]] = defaultdict(list)
+    for device, item in devices.items():
+        for name in item.counter_sets:
+            sets[item.node, name].append(device)
+
+    def known(members: Iterable[DeviceId]) -> list[DeviceId]:
+        return [device for device in members if devices[device].uuid or devices[device].address]
+
+    combined: list[list[DeviceId]] = []
+    # The set of one card comes before a set for, say, power, which only partitions draw on.
+    for _, members in sorted(sets.items(), key=lambda item: (not known(item[1]), item[0])):
+        parts = {groups[device] for device in members}
+        if not _differ(parts, devices):
+            joined = frozenset().union(*parts)
+            groups |= dict.fromkeys(joined, joined)
+        elif not _differ({groups[device] for device in known(members)}, devices):
+            combined.append(members)
+    found: dict[DeviceId, Card] = {}
+    for group in set(groups.values()):
+        more = (members for members in combined if not group.isdisjoint(known(members)))
+        card = Card(group.union(*more), devices[min(group)].node, *_identities(group, devices))
+        found |= dict.fromkeys(group, card)
+    return found
+
+
+def find(among: Iterable[Card], uuid: str, address: str) -> set[Card]:
+    """Returns the card with this UUID or, while none has it, the one at this address."""
+    uuid, address, among = spelling(uuid), spelling(address), set(among)
+    same = {card for card in among if uuid and uuid in map(spelling, card.uuids)}
+    return same or {card for card in among if address in card.addresses}
+
+
+def _links(item: Traits) -> Iterator[str]:
+    ties = {"name": item.original, "uuid": item.uuid and spelling(item.uuid), "at": item.address}
+    return (f"{item.node} {kind} {value}" for kind, value in ties.items() if value)
+
+
+def _identities(
+    group: Collection[DeviceId], devices: Mapping[DeviceId, Traits]
+) -> tuple[tuple[str, ...], tuple[str, ...]]:
+    uuids = {spelling(uuid): uuid for device in sorted(group) if (uuid := devices[device].uuid)}
+    addresses = {devices[device].address for device in group} - {""}
+    return tuple(sorted(uuids.values())), tuple(sorted(addresses))
+
+
+def _differ(groups: Collection[frozenset[DeviceId]], devices: Mapping[DeviceId, Traits]) -> bool:
+    """Groups with the same UUID or address have been joined, so any two that have one differ."""
+    found = [_identities(group, devices) for group in groups]
+    return any(sum(map(bool, kind)) > 1 for kind in zip(*found, strict=True))
