@@ -159,18 +159,38 @@ spec:
                       minLength: 1
                       nullable: true
                       type: string
+                    pciAddress:
+                      description: Selects the card at this address, such as 0000:3b:00.0.
+                        With uuid, only while no card has that UUID.
+                      maxLength: 16
+                      nullable: true
+                      pattern: ^[0-9a-fA-F]{4,8}:[0-9a-fA-F]{2}:[0-9a-fA-F]{2}\.[0-7]$
+                      type: string
                     pool:
                       description: Name of the pool.
                       maxLength: 253
                       minLength: 1
                       nullable: true
                       type: string
+                    uuid:
+                      description: Selects the card with this UUID, with all its partitions
+                        and whatever they are called.
+                      maxLength: 64
+                      minLength: 1
+                      nullable: true
+                      type: string
                   type: object
                   x-kubernetes-preserve-unknown-fields: true
                   x-kubernetes-validations:
-                  - message: must have driver, pool, device, node or expression
+                  - message: must have driver, pool, device, node or expression, or
+                      uuid
                     rule: has(self.driver) || has(self.pool) || has(self.device) ||
-                      has(self.node) || has(self.expression)
+                      has(self.node) || has(self.expression) || has(self.uuid)
+                  - message: selects a card, so it cannot have device or expression
+                    rule: '!(has(self.uuid) || has(self.pciAddress)) || !(has(self.device)
+                      || has(self.expression))'
+                  - message: has a pciAddress, which every node has; add node or pool
+                    rule: '!has(self.pciAddress) || has(self.pool) || has(self.node)'
                 maxItems: 128
                 minItems: 1
                 type: array
@@ -180,6 +200,7 @@ spec:
               dryRun:
                 default: false
                 description: Only report in the status what would happen.
+                nullable: true
                 type: boolean
                 x-kubernetes-validations:
                 - message: the drain has begun; to cancel it, delete the DeviceMaintenance
@@ -187,6 +208,7 @@ spec:
               evict:
                 description: If false, pods are not evicted but may finish, until
                   the deadline if there is one. The default is true.
+                nullable: true
                 type: boolean
               maxTerminating:
                 default: 5
@@ -207,6 +229,10 @@ spec:
           status:
             description: The progress, written by dra-operator.
             properties:
+              answered:
+                description: The annotation dragoman.internal/asked, by which dra
+                  drain sees that the operator runs.
+                type: string
               conditions:
                 description: Drained is true while no claim uses the devices.
                 items:
@@ -240,6 +266,9 @@ spec:
               devices:
                 description: Number of selected devices.
                 type: integer
+              evicted:
+                description: Whether the eviction of any pod has begun.
+                type: boolean
               evicting:
                 description: UIDs of the pods whose eviction has begun.
                 items:
@@ -397,6 +426,12 @@ spec:
                 description: Only report in the status what would happen.
                 nullable: true
                 type: boolean
+              massFaultShare:
+                description: If more than this share of the cards of one driver, and
+                  more than two, fail within an hour, no repair starts until somebody
+                  confirms it. The default is 50%, and 100% turns this off.
+                pattern: ^(100|[0-9]{1,2})%$
+                type: string
               maxUnavailable:
                 description: 'The brake: how many of the selected devices may be out
                   of service, as a number or as a share such as 10%. The default is
@@ -452,7 +487,7 @@ spec:
                 x-kubernetes-preserve-unknown-fields: true
               together:
                 description: Which other devices of its pool are drained with a failed
-                  device.
+                  device. The default is all of its card.
                 properties:
                   attributes:
                     description: Those that have the same value in any of these attributes,
@@ -469,6 +504,11 @@ spec:
                     type: boolean
                 type: object
                 x-kubernetes-preserve-unknown-fields: true
+              waitTimeout:
+                description: How long a repair waits for anything but pods and people,
+                  such as for its card to be published. The default is 30m.
+                pattern: ^([0-9]{1,9}[hms])+$
+                type: string
               when:
                 description: What counts as a fault.
                 properties:
@@ -555,6 +595,30 @@ spec:
               inRepair:
                 description: Number of repairs that go on.
                 type: integer
+              massFault:
+                description: The last time that too many cards failed together.
+                properties:
+                  drivers:
+                    description: Whose cards have failed.
+                    items:
+                      type: string
+                    type: array
+                  message:
+                    description: How many have failed.
+                    type: string
+                  number:
+                    description: The value of the annotation dragoman/confirmed that
+                      lets repairs start.
+                    type: integer
+                  state:
+                    description: Held, Confirmed or Over.
+                    type: string
+                required:
+                - number
+                - state
+                - drivers
+                - message
+                type: object
               message:
                 description: The progress in one sentence.
                 type: string
@@ -562,7 +626,7 @@ spec:
                 description: The generation that the status is about.
                 type: integer
               phase:
-                description: Watching, Repairing, Braking, DryRun or Refused.
+                description: Watching, Repairing, Braking, Held, DryRun or Refused.
                 type: string
               repairs:
                 description: The devices that are out of service, and those that returned
@@ -571,6 +635,8 @@ spec:
                   properties:
                     attempt:
                       type: integer
+                    calledOff:
+                      type: boolean
                     device:
                       type: string
                     devices:
@@ -579,10 +645,26 @@ spec:
                       type: array
                     driver:
                       type: string
+                    failedAt:
+                      format: date-time
+                      type: string
                     fault:
                       type: string
                     fromPods:
                       type: boolean
+                    holds:
+                      items:
+                        properties:
+                          device:
+                            type: string
+                          node:
+                            type: string
+                          pciAddress:
+                            type: string
+                          uuid:
+                            type: string
+                        type: object
+                      type: array
                     hopeless:
                       type: string
                     maintenance:
@@ -593,6 +675,11 @@ spec:
                       type: string
                     node:
                       type: string
+                    nodeDeletedAt:
+                      format: date-time
+                      type: string
+                    nodeSeen:
+                      type: boolean
                     pendingReason:
                       type: string
                     phase:
@@ -609,11 +696,24 @@ spec:
                       type: string
                     pool:
                       type: string
+                    revocable:
+                      type: boolean
+                    run:
+                      type: integer
                     since:
                       format: date-time
                       type: string
                     tested:
                       type: boolean
+                    unhealthy:
+                      type: string
+                    uuid:
+                      type: string
+                    void:
+                      type: string
+                    waitingSince:
+                      format: date-time
+                      type: string
                   required:
                   - driver
                   - pool
@@ -625,7 +725,8 @@ spec:
                   type: object
                 type: array
               waiting:
-                description: Number of failed devices that maxUnavailable holds back.
+                description: Number of failed devices that maxUnavailable or a mass
+                  fault holds back.
                 type: integer
             type: object
         required:
@@ -1225,23 +1326,25 @@ spec:
     messageExpression: '''unknown field '' + string(variables.unknown[0]) + ''; spec
       has devices, maxTerminating, deadline, dryRun, evict and reason'''
   - expression: request.operation != 'CREATE' || !object.metadata.?annotations[?'kubectl.kubernetes.io/last-applied-configuration'].orValue('')
-      .matches('"(driver|pool|device|node|expression)":null')
+      .matches('"(driver|pool|device|node|expression|uuid|pciAddress)":null')
     message: a field of spec.devices is null; give it a value, or leave it out to
       select all
-  - expression: request.operation != 'CREATE' || !object.metadata.?annotations[?'kubectl.kubernetes.io/last-applied-configuration'].orValue('')
-      .matches('"(dryRun|evict)":null')
+  - expression: '!dyn(object.spec).exists(name, name in [''dryRun'', ''evict''] &&
+      dyn(object.spec)[name] == null) && (request.operation != ''CREATE'' || !object.metadata.?annotations[?''kubectl.kubernetes.io/last-applied-configuration''].orValue('''')
+      .matches(''"(dryRun|evict)":null''))'
     message: dryRun or evict is null; set it to true or false, or leave it out
   - expression: size(variables.wrong) == 0
     messageExpression: '''field '' + string(variables.wrong[0][0]) + '' in spec.devices
-      is unknown or null; use driver, pool, device, node or expression'''
+      is unknown or null; use driver, pool, device, node or expression, or uuid and
+      pciAddress'''
   variables:
   - expression: dyn(object).filter(name, !(name in ['apiVersion', 'kind', 'metadata',
       'spec', 'status'])) + dyn(object.spec).filter(name, !(name in ['devices', 'maxTerminating',
       'deadline', 'dryRun', 'evict', 'reason']))
     name: unknown
   - expression: dyn(object.spec.devices).map(item, item.filter(name, !(name in ['driver',
-      'pool', 'device', 'node', 'expression']) || item[name] == null)).filter(names,
-      size(names) > 0)
+      'pool', 'device', 'node', 'expression', 'uuid', 'pciAddress']) || item[name]
+      == null)).filter(names, size(names) > 0)
     name: wrong
 
 ---
@@ -1332,8 +1435,8 @@ spec:
   - expression: dyn(object).filter(name, !(name in ['apiVersion', 'kind', 'metadata',
       'spec', 'status'])) + variables.spec.filter(name, variables.spec[name] == null
       || !(name in variables.parts || name in ['devices', 'attempts', 'relapseWindow',
-      'maxUnavailable', 'dryRun'])) + variables.spec.filter(part, part in variables.parts
-      && variables.spec[part] != null).map(part, variables.spec[part].filter(name,
+      'waitTimeout', 'maxUnavailable', 'massFaultShare', 'dryRun'])) + variables.spec.filter(part,
+      part in variables.parts && variables.spec[part] != null).map(part, variables.spec[part].filter(name,
       !(name in variables.parts[part])).map(name, string(part) + '.' + string(name))
       ).filter(names, size(names) > 0).map(names, names[0])
     name: unknown

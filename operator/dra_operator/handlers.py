@@ -17,6 +17,7 @@ from typing import Any, Final
 
 import kopf
 
+from dra_core.control.maintenance import ASKED
 from dra_core.control.maintenance import GROUP as OWN_GROUP
 from dra_core.wire.versions import GROUP as DRA_GROUP
 from dra_operator.cache.watches import is_watched
@@ -57,9 +58,11 @@ async def start_drain(body: kopf.Body, memo: Any, **_: Any) -> None:
 
 
 @kopf.on.event(is_maintenance, group=OWN_GROUP, registry=REGISTRY)
-async def stop_drain(event: kopf.RawEvent, memo: Any, **_: Any) -> None:
+async def follow_drain(event: kopf.RawEvent, body: kopf.Body, memo: Any, **_: Any) -> None:
     if event["type"] == "DELETED":
-        memo.maintenances.stop(event["object"]["metadata"]["uid"])
+        memo.maintenances.stop(body.metadata["uid"])
+    elif body.metadata.annotations.get(ASKED, "") != body.status.get("answered", ""):
+        memo.maintenances.asked(body.metadata["uid"])
 
 
 @kopf.on.create(is_policy, group=OWN_GROUP, registry=REGISTRY)

@@ -61,8 +61,12 @@ spec:
                     x-kubernetes-preserve-unknown-fields: true
                     minProperties: 1
                     x-kubernetes-validations:
-                      - rule: has(self.driver) || has(self.pool) || has(self.device) || has(self.node) || has(self.expression)
-                        message: must have driver, pool, device, node or expression
+                      - rule: has(self.driver) || has(self.pool) || has(self.device) || has(self.node) || has(self.expression) || has(self.uuid)
+                        message: must have driver, pool, device, node or expression, or uuid
+                      - rule: "!(has(self.uuid) || has(self.pciAddress)) || !(has(self.device) || has(self.expression))"
+                        message: selects a card, so it cannot have device or expression
+                      - rule: "!has(self.pciAddress) || has(self.pool) || has(self.node)"
+                        message: has a pciAddress, which every node has; add node or pool
                     properties:
                       driver: {description: Name of the DRA driver., type: string, nullable: true, minLength: 1, maxLength: 63}
                       pool: {description: Name of the pool., type: string, nullable: true, minLength: 1, maxLength: 253}
@@ -74,6 +78,18 @@ spec:
                         nullable: true
                         minLength: 1
                         maxLength: 10240
+                      uuid:
+                        description: Selects the card with this UUID, with all its partitions and whatever they are called.
+                        type: string
+                        nullable: true
+                        minLength: 1
+                        maxLength: 64
+                      pciAddress:
+                        description: Selects the card at this address, such as 0000:3b:00.0. With uuid, only while no card has that UUID.
+                        type: string
+                        nullable: true
+                        maxLength: 16
+                        pattern: ^[0-9a-fA-F]{4,8}:[0-9a-fA-F]{2}:[0-9a-fA-F]{2}\.[0-7]$
                 maxTerminating:
                   description: How many pods of the devices may be terminating at a time.
                   type: integer
@@ -89,6 +105,7 @@ spec:
                 dryRun:
                   description: Only report in the status what would happen.
                   type: boolean
+                  nullable: true
                   default: false
                   x-kubernetes-validations:
                     - rule: oldSelf || !self
@@ -96,6 +113,7 @@ spec:
                 evict:
                   description: If false, pods are not evicted but may finish, until the deadline if there is one. The default is true.
                   type: boolean
+                  nullable: true
                 reason:
                   description: Why the devices are out of service; shown in the Events of evicted pods.
                   type: string
@@ -117,6 +135,8 @@ spec:
                   description: UIDs of the pods whose eviction has begun.
                   type: array
                   items: {type: string}
+                evicted: {description: Whether the eviction of any pod has begun., type: boolean}
+                answered: {description: "The annotation dragoman.internal/asked, by which dra drain sees that the operator runs.", type: string}
                 conditions:
                   description: Drained is true while no claim uses the devices.
                   type: array

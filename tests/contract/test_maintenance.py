@@ -20,7 +20,7 @@ from typing import Any
 import pytest
 import yaml
 
-from dra_core.control.maintenance import KIND, PATH, TAINT_KEY, Maintenance
+from dra_core.control.maintenance import KIND, PATH, POLICY_LABEL, TAINT_KEY, Maintenance
 from dra_core.model.devices import DeviceId
 from dra_core.model.taints import Effect
 from dra_sandbox.sandbox import Sandbox
@@ -385,6 +385,10 @@ APPLIED_NULL = {
         ({"metadata": APPLIED_NULL, "spec": {"devices": [{"driver": "a.io"}]}}, "null"),
         ({"spec": {"devices": [{"driver": "a.io"}], "dryrun": True}}, "dryrun"),
         ({"spec": {"devices": [{"driver": "a.io"}]}, "dryRun": True}, "dryRun"),
+        ({"spec": {"devices": [{"driver": "a.io"}], "dryRun": None}}, "dryRun"),
+        ({"spec": {"devices": [{"driver": "a.io"}], "evict": None}}, "evict"),
+        ({"spec": {"devices": [{"driver": "a.io", "pciAddress": "0000:3b:00.0"}]}}, "add node"),
+        ({"spec": {"devices": [{"uuid": "GPU-A", "device": "gpu-0"}]}}, "selects a card"),
     ],
 )
 def test_a_field_that_is_misspelt_or_null_is_not_dropped(
@@ -497,6 +501,60 @@ def test_a_deadline_spares_a_claim_that_new_pods_would_join(admin: Admin) -> Non
     admin.wait_status("m", "the deadline is not enforced", "scale the workload to zero")
     assert len(admin.tainted()) == GPUS, "NoSchedule alone"
     assert admin.running_on("node-1") == pods
+
+
+def publish_cards(admin: Admin, **names: str) -> None:
+    """``names`` has the UUID of each device's card. A name with an underscore is a partition."""
+    devices = [
+        {
+            "name": name.replace("_", "-"),
+            "attributes": {"parentUUID" if "_" in name else "uuid": {"string": uuid}},
+        }
+        for name, uuid in names.items()
+    ]
+    with contextlib.suppress(ApiError):
+        admin.api("DELETE", f"{RESOURCES}/resourceslices/node-1-slice")
+    admin.slice("node-1", *devices)
+
+
+@pytest.mark.sandbox
+@pytest.mark.reference
+def test_a_drain_by_uuid_holds_the_card_and_not_its_name(admin: Admin) -> None:
+    publish_cards(admin, a="GPU-A", b="GPU-B")
+    assert admin.dra("drain", "GPU-A").endswith("Done: 1 device drained\n")
+    publish_cards(admin, a="GPU-B", b_0="GPU-A", b_1="GPU-A")
+    wait_for("the card is held", lambda: admin.tainted() == ["b-0", "b-1"], LONG)
+    assert "configured" in admin.dra("drain", "GPU-A")
+    publish_cards(admin, a="GPU-B")
+    assert "deleted" in admin.dra("undrain", "GPU-A")
+    assert not admin.tainted()
+
+
+@pytest.mark.sandbox
+def test_a_drain_by_name_says_that_the_card_is_still_in_use(admin: Admin) -> None:
+    admin.use_own_driver()
+    publish_cards(admin, a_0="GPU-A", whole="GPU-A")
+    admin.bare_pod("p")
+    *_, last = admin.dra("drain", "whole").splitlines()
+    assert last.startswith("The card is still in use, as a-0; to drain all of it, run: dra ")
+    admin.dra(*last.partition("run: dra ")[2].split())
+    assert admin.pods() == []
+    assert admin.dra("undrain", "GPU-A").count("deleted") == 2
+
+
+@pytest.mark.sandbox
+@pytest.mark.parametrize("selector", [{"device": "a"}, {"uuid": "GPU-A"}])
+@pytest.mark.parametrize("name", ["a", "GPU-A"])
+def test_only_its_name_ends_a_repair(admin: Admin, selector: JSON, name: str) -> None:
+    publish_cards(admin, a="GPU-A")
+    metadata = {"name": "repair-a", "labels": {POLICY_LABEL: "gone"}}
+    spec = {"devices": [{"driver": admin.driver, "pool": "node-1", **selector}], "reason": "Xid"}
+    admin.api("POST", PATH, {**KIND, "metadata": metadata, "spec": spec})
+    admin.dra("cordon", name)
+    said = admin.dra("uncordon", name, status=1)
+    assert "a repair still holds the card (Xid); run: dra undrain --name repair-a" in said
+    assert [item["metadata"]["name"] for item in admin.api("GET", PATH)["items"]] == ["repair-a"]
+    admin.dra("uncordon", "--name=repair-a")
 
 
 def test_kubectl_apply_cannot_drop_a_null(admin: Admin) -> None:

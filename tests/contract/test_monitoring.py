@@ -28,6 +28,7 @@ CAUSES: dict[str, tuple[str, dict[str, str], int, int]] = {
     "DevicesTainted": ("devices", {"driver": "gpu.example.com", "state": "tainted"}, 0, 3),
     "DevicesUnhealthy": ("devices_unhealthy", {"driver": "gpu.example.com"}, 0, 3),
     "DeviceRepairsBraking": ("repairs_waiting", {"policy": "gpus"}, 0, 3),
+    "DeviceRepairsHeld": ("repair_policy_held", {"policy": "gpus"}, 0, 1),
     "DeviceRepairsFailed": ("repairs", {"policy": "gpus", "phase": "Failed"}, 0, 3),
     "DeviceRepairsStuck": ("repairs", {"policy": "gpus", "phase": "Recovering"}, 0, 3),
     "DeviceDriverMissing": ("pods_without_driver", {}, 0, 3),

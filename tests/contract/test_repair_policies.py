@@ -3,14 +3,18 @@
 import contextlib
 import subprocess
 import sys
+from concurrent.futures import ThreadPoolExecutor
 from types import SimpleNamespace
 
 import pytest
 
+from dra_cli.commands import drain_progress
 from dra_core.control import maintenance
 from dra_core.control.repair import KIND, PATH
 from dra_sandbox.sandbox import Sandbox
-from dra_testing import operator_harness
+from dra_testing import operator_harness, pods
+from dra_testing.command_line import dra
+from dra_testing.operator_harness import pod_spec
 from dra_testing.scheduling_harness import RESOURCES
 from testcluster import fixtures
 from testcluster.api import Api
@@ -81,7 +85,7 @@ def test_the_brake_holds_when_200_devices_fail_at_once(running):
     nodes = [f"node-{number:02}" for number in range(20)]
     for node in nodes:
         publish(cluster, name, node, gpus(10, failed=False))
-    create(cluster, name, maxUnavailable="2%")
+    create(cluster, name, maxUnavailable="2%", massFaultShare="100%")
     wait_status(cluster, name, phase="Watching")
     version = cluster.api("GET", maintenance.PATH)["metadata"]["resourceVersion"]
 
@@ -112,6 +116,35 @@ def test_the_brake_holds_when_200_devices_fail_at_once(running):
     cluster.api("DELETE", f"{PATH}/{name}")
     wait_for("its metrics go", lambda: f'policy="{name}"' not in operator.get("/metrics")[1])
     assert len(cluster.api("GET", maintenance.PATH)["items"]) == 4, "broken devices stay out"
+    cluster.api("DELETE", maintenance.PATH)
+
+
+@pytest.mark.sandbox
+@pytest.mark.reference
+def test_a_mass_fault_is_confirmed_and_a_deleted_node_frees_the_brake(running):
+    (cluster, _), name = running, "mass.example.com"
+    for node in ("mass-a", "mass-b"):
+        cluster.api("POST", "/api/v1/nodes", {"metadata": {"name": node}})
+        cards = gpus(2, failed=True)
+        for card in cards:
+            card["attributes"] = {"uuid": {"string": f"{node}-{card['name']}"}}
+        publish(cluster, name, node, cards[: 1 if node == "mass-a" else 2])
+    create(cluster, name, maxUnavailable=1)
+    wait_status(cluster, name, "3 of 3 cards", phase="Held", inRepair=0, waiting=3)
+
+    confirmed = {"metadata": {"annotations": {"dragoman/confirmed": "1"}}}
+    cluster.api("PATCH", f"{PATH}/{name}", confirmed)
+
+    def repairs():
+        found = cluster.api("GET", f"{PATH}/{name}")["status"]["repairs"]
+        return [item["node"] for item in found if item["phase"] == "Recovering"]
+
+    wait_for("the first card is drained", lambda: repairs() == ["mass-a"], LONG)
+    cluster.api("DELETE", "/api/v1/nodes/mass-a")
+    wait_for("the next one is", lambda: repairs() == ["mass-a", "mass-b"], LONG)
+    held = [item["spec"]["devices"] for item in cluster.api("GET", maintenance.PATH)["items"]]
+    assert [{"driver": name, "pool": "mass-a", "uuid": "mass-a-gpu-0"}] in held
+    cluster.api("DELETE", f"{PATH}/{name}")
     cluster.api("DELETE", maintenance.PATH)
 
 
@@ -185,3 +218,32 @@ def test_without_an_operator_a_drain_says_so_at_once():
             assert "check that dra-operator is running" in process.stderr.readline()
             assert process.poll() is None, "it goes on waiting, e.g. for a new leader"
             process.kill()
+
+
+@pytest.mark.sandbox
+def test_a_drain_notices_a_dead_operator_and_trusts_no_old_status(monkeypatch):
+    monkeypatch.setattr(drain_progress, "_SILENT", 1.0)
+    with Sandbox.start(fixtures.unique_name("r"), nodes=["n"]) as sandbox:
+        api, flag = Api(sandbox.url).ok, f"--kubeconfig={sandbox.kubeconfig}"
+        publish(SimpleNamespace(api=api), "gpu.example.com", "n", gpus(2, failed=False))
+        sandbox.apply(pods.device_class("any", "gpu.example.com"))
+        sandbox.apply(pods.claim("c", pods.request("r", "any")))
+        sandbox.apply(
+            {"apiVersion": "v1", "kind": "Pod", "metadata": {"name": "p"}, "spec": pod_spec("c")}
+        )
+        operator = sandbox.run("operator", "dra_operator", "--mode=observe", "--no-leader-election")
+        wait_for("it runs", lambda: "caches synced" in sandbox.log("operator"), LONG)
+        assert dra("drain", "gpu-1", flag).status == 0
+
+        def kill_when_cordoned():
+            wait_for("Cordoned", lambda: "Cordoned" in str(api("GET", maintenance.PATH)), LONG)
+            monkeypatch.setattr(drain_progress, "_NO_OPERATOR", 1.5)
+            operator.kill()
+
+        with ThreadPoolExecutor() as pool:
+            killed = pool.submit(kill_when_cordoned)
+            interrupted = dra("drain", "gpu-0", "--wait", flag)
+            killed.result()
+        for done in (interrupted, dra("drain", "gpu-1", flag)):
+            assert (done.status, "Done" in done.out) == (1, False)
+            assert "gets no answer, so its status may be outdated; check that" in done.err

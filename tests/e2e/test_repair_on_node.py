@@ -19,6 +19,7 @@ REPAIR = "dragoman-repair"
 #: The pods write into the folder of the faults, since their logs go when the repair is over.
 SCRIPTS = {
     "reset": 'echo "fix $REPAIR_DEVICE $REPAIR_NODE $REPAIR_FAULT" >>/f/log; rm /f/$REPAIR_DEVICE',
+    "slow": "touch /f/begun; while test -e /f/begun; do sleep 0.2; done; rm /f/$REPAIR_DEVICE",
     "check": 'echo "test $(cd /dev; echo sim-gpu*)" >>/f/log; test ! -e /f/$REPAIR_DEVICE',
 }
 
@@ -150,3 +151,38 @@ def test_a_failed_gpu_is_drained_repaired_tested_and_returned(cluster, team, whe
     )
     team.delete("devicerepairpolicy", "gpus")
     log.unlink()
+
+
+def test_a_gpu_that_comes_back_under_other_names_is_held_tested_and_returned(cluster, team):
+    before = devices(team)
+    device, begun = max(before), faults(cluster) / "begun"
+    allow(team, 1)
+    spec = {"when": {"taints": [{"key": "gpu.example.com/unhealthy"}], "for": "1s"}}
+    spec |= {"repair": {"template": "slow"}}
+    spec["test"] = {"template": "check", "deviceClassName": "gpu.example.com"}
+    team.apply({**KIND, "metadata": {"name": "gpus"}, "spec": spec})
+    (faults(cluster) / device).write_text("too hot")
+    wait_for("the reset runs", begun.exists, 120)
+    others = devices(team)
+
+    path = "/spec/template/spec/containers/0/args/-"
+    patch = json.dumps([{"op": "add", "path": path, "value": "--option=partitions=2"}])
+    cluster.kubectl("-n", NAMESPACE, "patch", "daemonset", DAEMONSET, "--type=json", "-p", patch)
+    names = {f"{device}-{end}" for end in ("full", "partition-0", "partition-1")}
+
+    def held():
+        rules = cluster.kubectl_json("get", "devicetaintrules")["items"]
+        return {rule["spec"]["deviceSelector"]["device"] for rule in rules} - {device}
+
+    wait_for("the new names are held", lambda: held() == names, 120, interval=0.5)
+    begun.unlink()
+
+    def returned():
+        (repair,) = team.get("devicerepairpolicy", "gpus")["status"]["repairs"]
+        assert (repair["phase"], repair["device"]) == ("Returned", f"{device}-full"), repair
+        return True
+
+    wait_for("it is returned", returned, 120, interval=0.5)
+    assert (faults(cluster) / "log").read_text() == f"test sim-gpu{device.removeprefix('gpu-')}\n"
+    assert not held()
+    assert {item["metadata"]["name"] for item in team.get("pods")["items"]} == {*others.values()}

@@ -77,7 +77,10 @@ def test_it_stays_out_without_a_loop_while_the_taint_remains_or_the_slice_is_mis
     world = World(1)
     world.fail(GPU)
     world.run(200)
-    assert message(world) == f"stays out while it has the taint {KEY}=79:NoSchedule"
+    assert (
+        message(world)
+        == f"stays out while it has the taint {KEY}=79:NoSchedule, from ResourceSlice s"
+    )
     assert len(world.created) == 4
     world.published = False
     world.run(10)
@@ -355,7 +358,7 @@ def test_random_histories_keep_the_brake_the_test_and_the_drain():
 
 def history(rng):  # noqa: C901 - one case for each thing that can happen
     limit = rng.randint(1, 3)
-    world = World(5, maxUnavailable=limit, relapseWindow="20s")
+    world = World(5, maxUnavailable=limit, relapseWindow="20s", massFaultShare="100%")
     for _ in range(150):
         world.seconds += rng.choice([0, 1, 1, 3])
         device, job = rng.choice(world.devices), rng.choice([None, *world.jobs])

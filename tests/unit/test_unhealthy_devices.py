@@ -159,8 +159,9 @@ def snapshot():
     ],
 )
 def test_a_uuid_or_pci_address_stands_for_a_card_with_its_partitions(snapshot, name, node, found):
-    selectors = NamedDevices(snapshot, node, "").selectors([name])
-    assert " ".join(f"{item.pool}/{item.device}" for item in selectors) == found
+    known = NamedDevices(snapshot, node, "")
+    selected = known.selected(known.selectors([name]))
+    assert {f"{item.pool}/{item.device}" for item in selected} == set(found.split())
 
 
 @pytest.mark.parametrize(

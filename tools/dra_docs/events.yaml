@@ -101,10 +101,14 @@ dra-operator:
     type: Warning
     object: DeviceRepairPolicy
     meaning: More devices have failed than [the brake](../repair.md#the-brake) allows to take out of service.
+  RepairHeld:
+    type: Warning
+    object: DeviceRepairPolicy
+    meaning: A [mass fault](../repair.md#a-mass-fault-waits-for-a-person) waits for a person. The note has the command that confirms it.
   RepairCancelled:
     type: Normal
     object: DeviceRepairPolicy
-    meaning: The DeviceMaintenance of a repair was deleted, so the device is back in service; or another one got the device first.
+    meaning: The DeviceMaintenance of a repair was deleted, so the device is back in service; or the repair was called off, its node is gone, or another maintenance got the device first.
   RepairDraining:
     type: Warning
     object: DeviceRepairPolicy

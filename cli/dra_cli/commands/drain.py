@@ -8,8 +8,7 @@ import math
 import re
 import sys
 import time
-from collections.abc import Callable, Collection, Iterator, Mapping, Sequence
-from dataclasses import asdict
+from collections.abc import Callable, Iterator, Mapping, Sequence
 from datetime import UTC, datetime
 from typing import TYPE_CHECKING, Final
 
@@ -17,9 +16,10 @@ import click
 
 from dra_cli import terminal
 from dra_cli.commands.drain_forecast import forecast
+from dra_cli.commands.drain_progress import follow, question
 from dra_cli.inputs import drained_pods
 from dra_cli.inputs.connection import connect, connection_error, server_options
-from dra_cli.inputs.named_devices import NamedDevices, tainted
+from dra_cli.inputs.named_devices import NamedDevices, is_card_of, tainted
 from dra_core import times
 from dra_core.cluster.snapshot import ClusterSnapshot
 from dra_core.control.maintenance import (
@@ -32,7 +32,7 @@ from dra_core.control.maintenance import (
     Selector,
     how_to_enable_rules,
 )
-from dra_core.errors import ApiConflict, ApiError, ApiNotFound, ApiUnavailable, InvalidValue
+from dra_core.errors import ApiConflict, ApiError, ApiNotFound, InvalidValue, listed
 from dra_core.model.devices import DeviceId
 from dra_core.wire import JSON
 from dra_core.wire.versions import VERSIONS
@@ -43,10 +43,9 @@ if TYPE_CHECKING:
 
 #: Seconds between requests, and seconds without progress after which the command gives up.
 _POLL, _NO_PROGRESS = 0.5, 90.0
-#: Seconds without a status after which the command says so, and after which it gives up.
-_SILENT, _NO_OPERATOR = 5.0, 30.0
 #: Annotation with the seconds of ``--deadline``, which tells a repeated command from a changed one.
 _DURATION: Final = f"{GROUP}/deadline-seconds"
+_ANOTHER: Final = "another DeviceMaintenance still drains devices"
 #: Without one of these flags a command does more, or does it in another cluster or as another user.
 _NOT_EMPTY: Final = ("node", "driver", "name")
 
@@ -130,8 +129,9 @@ def drain(
     """Take devices out of service, and evict their pods within PodDisruptionBudgets.
 
     DEVICE is NAME, POOL/NAME or DRIVER/POOL/NAME, as dra devices lists them. It can also be a UUID
-    or a PCI address, which includes the partitions of that device. Without DEVICE, all devices of
-    --node or --driver are drained. Works with all DRA drivers, and needs dra-operator.
+    or a PCI address, which stands for a whole card under any name that it has or gets. Without
+    DEVICE, all devices of --node or --driver are drained. Works with all DRA drivers, and needs
+    dra-operator.
 
     On a terminal, asks first if the drain evicts most pods that use devices, or pods that no
     controller recreates.
@@ -158,7 +158,7 @@ def drain(
             _warn("nothing was changed")
             return 1
         _apply(client, name, spec, deadline)
-        return _follow(client, name, timeout)
+        return follow(client, name, timeout) or _tell_of_cards(client, selectors)
 
 
 @click.command()
@@ -187,7 +187,7 @@ def cordon(
         if drains:
             _warn(f"DeviceMaintenance {name} drains these devices already, and goes on")
         _apply(client, name, _spec(selectors) | reason | ({} if drains else {"evict": False}), None)
-        return _follow(client, name, None, going_on=(Phase.PENDING,))
+        return follow(client, name, None, going_on=(Phase.PENDING,))
 
 
 def _begin(
@@ -213,8 +213,24 @@ def _select(
 
 
 def _spec(selectors: Sequence[Selector]) -> JSON:
-    devices = [{k: v for k, v in asdict(item).items() if v} for item in selectors]
-    return {"devices": devices, "dryRun": False}
+    return {"devices": [item.to_json() for item in selectors], "dryRun": False}
+
+
+def _tell_of_cards(client: ApiClient, selectors: Sequence[Selector]) -> int:
+    """A drain by name leaves the other partitions of a card in use. Returns exit status 0."""
+    if named := [item for item in selectors if item.device]:
+        snapshot = _read_devices(client)
+        known, used = NamedDevices(snapshot, "", ""), set(snapshot.devices.allocated())
+        card_of, drained = known.cards(known.selected(named)), known.selected(selectors)
+        for card in dict.fromkeys(card_of[d] for d in sorted(drained) if d in card_of):
+            if others := sorted(card.devices & used - drained):
+                names = card.uuid or card.address or " ".join(map(str, sorted(card.devices)))
+                where = f" --node {card.node}" if card.node else ""
+                terminal.line(
+                    f"The card is still in use, as {listed(d.device for d in others)}; to drain "
+                    f"all of it, run: dra drain {names}{where}"
+                )
+    return 0
 
 
 @click.command()
@@ -229,7 +245,8 @@ def undrain(
 ) -> int:
     """Put drained or cordoned devices back into service.
 
-    Name the devices as for dra drain, or the DeviceMaintenance with --name.
+    Name the devices as for dra drain, or the DeviceMaintenance with --name. Only --name ends a
+    repair.
 
     Exit status: 0 on success, 1 if a device is still under maintenance, 2 for invalid options.
     """
@@ -240,20 +257,51 @@ def undrain(
     with _api_errors():
         existing, snapshot = _maintenances(client), _read_devices(client)
         taints, known = tainted(snapshot), NamedDevices(snapshot, node, driver)
-        selectors = set() if name else set(known.selectors(devices))
-        ended = {m.name for m in existing if m.name == name or set(m.selectors) <= selectors}
+        stored = [s for m in existing for s in m.selectors if driver in ("", s.driver)]
+        selectors = set() if name else _named(known, devices, node, stored)
+        ended = {
+            m.name
+            for m in existing
+            if m.name == name or (not m.policy and selectors.issuperset(m.selectors))
+        }
+        ended |= {m.name for m in existing if m.policy and m.name.rpartition("-")[0] == name}
         wanted = {device for device, owner in taints if owner in ended}
         wanted |= known.selected(selectors)
-        others = sorted({owner for device, owner in taints if device in wanted} - ended)
+        holders = {owner for device, owner in taints if device in wanted}
+        holders |= {m.name for m in existing if m.policy and selectors & set(m.selectors)}
+        others = sorted(holders - ended)
         if not ended and not others:
             names = ", ".join(item.name for item in existing) or "none"
             raise InvalidValue(f"no DeviceMaintenance matches; existing ones: {names}")
         for one in sorted(ended):
-            client.request("DELETE", f"{PATH}/{one}")
+            with contextlib.suppress(ApiNotFound):  # that of a repair can own another
+                client.request("DELETE", f"{PATH}/{one}")
             terminal.line(f"devicemaintenance/{one} deleted")
         for one in others:
-            _warn(f"another DeviceMaintenance still drains devices; run: dra undrain --name {one}")
+            found = next((m for m in existing if m.name == one and m.policy), None)
+            what = f"a repair still holds the card ({found.reason})" if found else _ANOTHER
+            _warn(f"{what}; run: dra undrain --name {one}")
         return int(not _wait_untainted(client, ended) or bool(others))
+
+
+def _named(
+    known: NamedDevices, names: Sequence[str], node: str, stored: Sequence[Selector]
+) -> set[Selector]:
+    """Returns the selectors that the names stand for, also those of an earlier drain.
+
+    That drain may have a card that is not published now, or name its devices in another way.
+    """
+    on_node = [item for item in stored if node in ("", item.node or item.pool)]
+    held = {name: {item for item in on_node if is_card_of(item, name)} for name in names}
+    for name, items in held.items():
+        if len(places := {item.node or item.pool for item in items}) > 1:
+            raise InvalidValue(f"{len(places)} nodes have a card {name!r}; add --node")
+    others = [name for name in names if not held[name]]
+    found = set(known.selectors(others) if others or not names else ()).union(*held.values())
+    devices = known.selected(found) if names else set()
+    found |= {Selector(*device) for device in devices}
+    cards = (item for item in stored if item.is_card and item.pool in {d.pool for d in devices})
+    return found | {item for item in cards if set() < known.selected([item]) <= devices}
 
 
 uncordon = click.Command(
@@ -335,8 +383,10 @@ def _read_devices(client: ApiClient) -> ClusterSnapshot:
 def _default_name(selectors: Sequence[Selector]) -> str:
     """Derives a stable DeviceMaintenance name from the selectors, so that drain is idempotent."""
     first = selectors[0]
-    words = f"{first.node or first.pool or first.driver}-{first.device}".lower()
-    digest = hashlib.sha256(repr(selectors).encode()).hexdigest()[:6]
+    own = first.device or first.uuid[:12] or first.address
+    words = f"{first.node or first.pool or first.driver}-{own}".lower()
+    cards = "".join(item.uuid or item.address for item in selectors)
+    digest = hashlib.sha256(f"{selectors!r}{cards}".encode()).hexdigest()[:6]
     return f"{re.sub('[^a-z0-9]+', '-', words)[:56].strip('-')}-{digest}"
 
 
@@ -344,20 +394,25 @@ def _apply(client: ApiClient, name: str, spec: JSON, seconds: int | None) -> Non
     """Create or change the DeviceMaintenance. ``seconds`` is the value of ``--deadline``."""
     metadata: JSON = {"name": name}
     deadline = _deadline(seconds, None)
-    annotated = {"annotations": {_DURATION: str(seconds)}} if deadline else {}
+    annotated = {"annotations": question() | ({_DURATION: str(seconds)} if deadline else {})}
     try:
         body = {**KIND, "metadata": metadata | annotated, "spec": spec | deadline}
         stored, verb = client.request("POST", PATH, None, body), "created"
     except ApiConflict:
         path, merge = f"{PATH}/{name}", "application/merge-patch+json"
-        body = {
-            "metadata": annotated,
-            "spec": {"evict": None} | spec | _deadline(seconds, client.request("GET", path)),
-        }
+        before = client.request("GET", path)
+        if any(item.get("uuid") for item in spec["devices"]):  # its card may be in another slot now
+            spec = spec | _same_cards(before["spec"]["devices"], spec["devices"])
+        body = {"metadata": annotated, "spec": {"evict": None} | spec | _deadline(seconds, before)}
         stored, verb = client.request("PATCH", path, None, body, content=merge), "configured"
     terminal.line(f"devicemaintenance/{name} {verb}")
     if moment := stored["spec"].get("deadline"):
         _warn(f"from {moment} on, pods may be deleted despite PodDisruptionBudgets")
+
+
+def _same_cards(stored: Sequence[JSON], wanted: Sequence[JSON]) -> JSON:
+    first, second = ([item | {"pciAddress": ""} for item in items] for items in (stored, wanted))
+    return {"devices": stored} if first == second else {}
 
 
 def _deadline(seconds: int | None, stored: JSON | None) -> JSON:
@@ -379,70 +434,9 @@ def _preview(client: ApiClient, spec: JSON, timeout: int | None) -> int:
     body = {**KIND, "metadata": {"generateName": "dry-run-"}, "spec": spec}
     name = client.request("POST", PATH, None, body)["metadata"]["name"]
     try:
-        return _follow(client, name, timeout, dry_run=True)
+        return follow(client, name, timeout, dry_run=True)
     finally:
         client.request("DELETE", f"{PATH}/{name}")
-
-
-def _follow(
-    client: ApiClient,
-    name: str,
-    timeout: int | None,
-    *,
-    dry_run: bool = False,
-    going_on: Collection[Phase] = (Phase.PENDING, Phase.DRAINING, Phase.CORDONED),
-) -> int:
-    """Print the progress for as long as the phase is one of ``going_on``."""
-    stays = "" if dry_run else f"stays in effect until you run: dra undrain --name {name}"
-    try:
-        phase = _print_progress(client, name, timeout, going_on)
-    except KeyboardInterrupt:
-        if stays:
-            _warn(f"interrupted; the drain goes on, and {stays}")
-        raise
-    if phase is None and stays:
-        _warn(f"timed out; the drain {stays}")
-    return int(phase in (None, Phase.REFUSED))
-
-
-def _print_progress(
-    client: ApiClient, name: str, timeout: int | None, going_on: Collection[Phase]
-) -> Phase | None:
-    """Returns the last phase, or None after a timeout."""
-    started, warned = time.monotonic(), False
-    printed: list[str] = []
-    while True:
-        if status := _current_status(client, name):
-            lines = [f"{status['phase']}: {status['message']}"]
-            lines += [f"  {text}" for text in status["details"]]
-            for line in lines:
-                if line not in printed:
-                    terminal.line(line)
-            printed = lines
-            if (phase := Phase(status["phase"])) not in going_on:
-                return phase
-        waited = time.monotonic() - started
-        late = waited >= (timeout or math.inf) or (not printed and waited >= _NO_OPERATOR)
-        if not (printed or warned) and (late or waited >= _SILENT):
-            warned = True
-            _warn(
-                f"DeviceMaintenance {name} has no status, so no device is tainted yet; "
-                "check that dra-operator is running and watches all namespaces"
-            )
-        if late:
-            return None
-        time.sleep(_POLL)
-
-
-def _current_status(client: ApiClient, name: str) -> JSON:
-    """Returns the DeviceMaintenance's status, or {} if it is outdated or the API server is down."""
-    try:
-        found = Maintenance.read(client.request("GET", f"{PATH}/{name}"))
-    except ApiNotFound as error:
-        raise ApiNotFound(f"DeviceMaintenance {name} was deleted") from error
-    except ApiUnavailable:
-        return {}
-    return dict(found.status) if found.status.get("observedGeneration") == found.generation else {}
 
 
 def _wait_untainted(client: ApiClient, names: set[str]) -> bool:

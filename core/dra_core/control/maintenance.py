@@ -4,8 +4,8 @@ from __future__ import annotations
 
 import enum
 import hashlib
-from collections.abc import Collection, Iterable, Mapping, Sequence
-from dataclasses import dataclass, fields
+from collections.abc import Collection, Iterable, Iterator, Mapping, Sequence
+from dataclasses import astuple, dataclass, field
 from datetime import datetime
 from typing import Any, Final, Self
 
@@ -13,11 +13,12 @@ from dra_core import times
 from dra_core.allocation.allocator.devices import PublishedDevice
 from dra_core.control import custom_fields
 from dra_core.control.eviction import JOINED_CLAIM, SCHEDULER_DELAY, TAINT_IGNORED, outlasts
-from dra_core.errors import counted
+from dra_core.errors import InvalidField, counted
 from dra_core.model.devices import DeviceId
 from dra_core.model.taints import DeviceTaint, DeviceTaintRule, Effect
 from dra_core.model.usage import ClaimInUse, Pod
 from dra_core.names import original_name
+from dra_core.pools import cards
 from dra_core.pools.taints import tolerates
 from dra_core.wire import JSON
 
@@ -28,6 +29,10 @@ PATH: Final = f"/apis/{GROUP}/{VERSION}/{PLURAL}"
 OPERATOR_LEASE: Final = "dragoman-operator"
 #: The value of this taint is the name of the maintenance.
 TAINT_KEY: Final = f"{GROUP}/maintenance"
+#: On the maintenances, pods and claims of a DeviceRepairPolicy. The value is its name.
+POLICY_LABEL: Final = f"{GROUP}/repair-policy"
+#: The operator copies this annotation to ``status.answered``, which shows that it is running.
+ASKED: Final = f"{GROUP}/asked"
 #: Each device gets a rule, and the scheduler compares each rule with each slice.
 MAX_SELECTED: Final = 1000
 REASON_MAX: Final = 512
@@ -58,9 +63,44 @@ class Selector:
     device: str = ""
     node: str = ""
     expression: str = ""
+    #: These select a card. ``dra drain`` derives names from ``repr``, which must not change.
+    uuid: str = field(default="", repr=False)
+    address: str = field(default="", repr=False)
+
+    @classmethod
+    def read(cls, item: Mapping[str, Any]) -> Self:
+        return cls(*(item.get(name) or "" for name in (*SELECTOR_FIELDS, *CARD_FIELDS)))
+
+    @classmethod
+    def of_card(cls, card: cards.Card) -> Self | None:
+        """Returns None if the card has neither a UUID nor an address."""
+        driver, pool, _ = min(card.devices)
+        node = "" if card.node == pool else card.node
+        found = cls(driver, pool, node=node, uuid=card.uuid, address=card.address)
+        return found if found.is_card else None
+
+    def to_json(self) -> JSON:
+        pairs = zip((*SELECTOR_FIELDS, *CARD_FIELDS), astuple(self), strict=True)
+        return {name: value for name, value in pairs if value}
+
+    @property
+    def is_card(self) -> bool:
+        return bool(self.uuid or self.address)
+
+    def among(self, pool: Mapping[DeviceId, cards.Card]) -> frozenset[DeviceId]:
+        """Returns what the selector matches of a pool, if it has no expression."""
+        found = {d: card for d, card in pool.items() if self.has_names_of(d)}
+        found = {d: card for d, card in found.items() if self.node in ("", card.node)}
+        if not self.is_card:
+            return frozenset(found)
+        held = cards.find(found.values(), self.uuid, self.address)
+        return frozenset().union(*(card.devices for card in held))
 
     def selects(self, published: PublishedDevice) -> bool:
-        """Returns whether the selector matches the device. Raises CelError if evaluation fails."""
+        """Returns whether the selector matches the device. Raises CelError if evaluation fails.
+
+        A selector of a card needs the whole pool: see :meth:`among`.
+        """
         return (
             self.has_names_of(published.id)
             and self.node in ("", published.node_selection[0])
@@ -76,9 +116,10 @@ class Selector:
         )
 
 
-SELECTOR_FIELDS: Final = tuple(item.name for item in fields(Selector))
+SELECTOR_FIELDS: Final = ("driver", "pool", "device", "node", "expression")
+CARD_FIELDS: Final = ("uuid", "pciAddress")
 _SPEC_FIELDS: Final = {
-    "devices": dict.fromkeys(SELECTOR_FIELDS),
+    "devices": dict.fromkeys((*SELECTOR_FIELDS, *CARD_FIELDS)),
     **dict.fromkeys(("dryRun", "evict")),
     **dict.fromkeys(("maxTerminating", "deadline", "reason"), custom_fields.MAY_BE_EMPTY),
 }
@@ -88,7 +129,17 @@ def _mistake(data: Mapping[str, Any]) -> str:
     found = [*custom_fields.mistakes(data, _SPEC_FIELDS)]
     if (data.get("status") or {}).get("phase") in (None, Phase.REFUSED.value):  # it has not begun
         found += custom_fields.applied_nulls(data, _SPEC_FIELDS)
+    found += card_mistakes(data["spec"])
     return str(found[0]) if found else ""
+
+
+def card_mistakes(spec: Mapping[str, Any]) -> Iterator[InvalidField]:
+    for number, item in enumerate(map(Selector.read, spec["devices"])):
+        path = f"spec.devices[{number}]"
+        if item.is_card and (item.device or item.expression):
+            yield InvalidField(path, "selects a card, so it cannot have device or expression")
+        elif item.address and not (item.pool or item.node):
+            yield InvalidField(path, "has a pciAddress, which every node has; add node or pool")
 
 
 @dataclass(frozen=True, slots=True)
@@ -107,6 +158,9 @@ class Maintenance:
     #: If False, pods are left alone until the deadline.
     evict: bool = True
     reason: str = ""
+    #: The DeviceRepairPolicy that has created it, if one has.
+    policy: str = ""
+    asked: str = ""
 
     @classmethod
     def read(cls, data: Mapping[str, Any]) -> Self:
@@ -118,10 +172,7 @@ class Maintenance:
             uid=metadata["uid"],
             generation=metadata["generation"],
             resource_version=metadata["resourceVersion"],
-            selectors=tuple(
-                Selector(*(item.get(name) or "" for name in SELECTOR_FIELDS))
-                for item in spec["devices"]
-            ),
+            selectors=tuple(map(Selector.read, spec["devices"])),
             max_terminating=spec["maxTerminating"],
             deadline=deadline and max(times.parse(deadline.upper()), created),
             dry_run=spec["dryRun"],
@@ -129,6 +180,8 @@ class Maintenance:
             mistake=_mistake(data),
             evict=spec.get("evict", True),
             reason=spec.get("reason", ""),
+            policy=(metadata.get("labels") or {}).get(POLICY_LABEL, ""),
+            asked=(metadata.get("annotations") or {}).get(ASKED, ""),
         )
 
     def is_overdue(self, now: datetime) -> bool:

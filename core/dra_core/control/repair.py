@@ -2,7 +2,6 @@
 
 from __future__ import annotations
 
-import enum
 import hashlib
 import math
 import re
@@ -14,16 +13,19 @@ from typing import Any, Final, Self
 from dra_core import times
 from dra_core.control import custom_fields, maintenance
 from dra_core.control.maintenance import GROUP, VERSION, Selector
+from dra_core.control.mass_faults import MassFault
+from dra_core.control.repair_states import STATES, Phase
 from dra_core.errors import InvalidField, InvalidValue, shorten
 from dra_core.model.devices import DeviceId
 from dra_core.model.taints import DeviceTaint
+from dra_core.pools.cards import Card
 from dra_core.wire import JSON
+from dra_core.wire.reduced import CONFIRMED
 
 PLURAL: Final = "devicerepairpolicies"
 KIND: Final = {"apiVersion": f"{GROUP}/{VERSION}", "kind": "DeviceRepairPolicy"}
 PATH: Final = f"/apis/{GROUP}/{VERSION}/{PLURAL}"
-#: On the maintenances, pods and claims of a policy. The value is the name of the policy.
-LABEL: Final = f"{GROUP}/repair-policy"
+LABEL: Final = maintenance.POLICY_LABEL
 #: The status has an entry for each repair, and for each recent return. Its size is limited.
 REPAIRS_MAX, RETURNED_MAX = 100, 300
 #: ``maxItems`` of ``spec.devices`` in a DeviceMaintenance.
@@ -38,19 +40,8 @@ _SPEC_FIELDS: Final = {
     "repair": _JOB,
     "test": _JOB | {"deviceClassName": None},
     **dict.fromkeys(("attempts", "relapseWindow", "maxUnavailable", "dryRun")),
+    **dict.fromkeys(("waitTimeout", "massFaultShare")),
 }
-
-
-class Phase(enum.Enum):
-    DRAINING = "Draining"
-    REPAIRING = "Repairing"
-    TESTING = "Testing"
-    #: Waits until the driver publishes the device without its taint.
-    RECOVERING = "Recovering"
-    RETURNING = "Returning"
-    RETURNED = "Returned"
-    #: Stays out of service until somebody deletes its DeviceMaintenance.
-    FAILED = "Failed"
 
 
 @dataclass(frozen=True, slots=True)
@@ -70,6 +61,8 @@ class Spec:
     #: Seconds for which a fault must have lasted.
     patience: int
     selectors: tuple[Selector, ...]
+    #: False if ``together`` is written out. Only then do the next two fields count.
+    by_card: bool
     attributes: tuple[str, ...]
     counter_sets: bool
     evict: bool
@@ -79,7 +72,10 @@ class Spec:
     test: Job | None
     attempts: int
     relapse_window: int
+    #: Seconds for which a repair waits for anything but pods and people.
+    wait_timeout: int
     max_unavailable: str
+    mass_fault_percent: int
     dry_run: bool
 
     @classmethod
@@ -102,12 +98,16 @@ class Spec:
         limit = str(spec.get("maxUnavailable", 1))
         if not re.fullmatch(r"[0-9]{1,9}|(100|[0-9]{1,2})%", limit):
             raise InvalidField("spec.maxUnavailable", f"{limit!r} is not a number, or 0% to 100%")
+        share = str(spec.get("massFaultShare", "50%"))
+        if not re.fullmatch(r"(100|[0-9]{1,2})%", share):
+            raise InvalidField("spec.massFaultShare", f"{share!r} is not 0% to 100%")
         deadline = drain.get("deadline")
         return cls(
             taints=taints,
             unhealthy=when.get("unhealthy", False),
             patience=_seconds("when.for", when.get("for", "1m")),
             selectors=tuple(Selector(**item) for item in spec.get("devices", [{}])),
+            by_card="together" not in spec,
             attributes=tuple(together.get("attributes", ())),
             counter_sets=together.get("counterSets", True),
             evict=drain.get("evict", True),
@@ -117,7 +117,9 @@ class Spec:
             test=_job("test", spec),
             attempts=spec.get("attempts", 2),
             relapse_window=_seconds("relapseWindow", spec.get("relapseWindow", "1h")),
+            wait_timeout=_limit("waitTimeout", spec.get("waitTimeout", "30m")),
             max_unavailable=limit,
+            mass_fault_percent=int(share.removesuffix("%")),
             dry_run=spec.get("dryRun", False),
         )
 
@@ -140,12 +142,16 @@ def _seconds(name: str, text: str) -> int:
         raise InvalidField(f"spec.{name}", str(error), ": ") from error
 
 
+def _limit(name: str, text: str) -> int:
+    if not (seconds := _seconds(name, text)):
+        raise InvalidField(f"spec.{name}", "is zero; use at least 1s")
+    return seconds
+
+
 def _job(name: str, spec: Mapping[str, Any]) -> Job | None:
     if name not in spec:
         return None
-    timeout = _seconds(f"{name}.timeout", spec[name].get("timeout", "15m"))
-    if not timeout:
-        raise InvalidField(f"spec.{name}.timeout", "is zero; use at least 1s")
+    timeout = _limit(f"{name}.timeout", spec[name].get("timeout", "15m"))
     return Job(spec[name]["template"], timeout, spec[name].get("deviceClassName", ""))
 
 
@@ -153,9 +159,10 @@ def _job(name: str, spec: Mapping[str, Any]) -> Job | None:
 class Repair:
     """An item of ``status.repairs``. It is written before anything is done that it describes."""
 
+    #: The failed device, or what its card is called now.
     device: DeviceId
     node: str
-    #: The names of all devices of the pool that are drained with it.
+    #: The names of all devices of the pool that are drained with it, as last published.
     devices: tuple[str, ...]
     fault: str
     #: The name of its DeviceMaintenance.
@@ -175,24 +182,58 @@ class Repair:
     pod_uid: str = ""
     #: Why the pod has not started. Such a pod is deleted at its time limit, and leaves no log.
     pending_reason: str = ""
+    #: What its maintenances select, first its own card. Empty if a release that knew only names
+    #: began the repair.
+    holds: tuple[Selector, ...] = ()
+    #: Of the card that was last seen; another one is a replacement.
+    uuid: str = ""
+    failed_at: datetime | None = None
+    #: Since when ``waitTimeout`` runs.
+    waiting_since: datetime | None = None
+    #: Counts the pods of this attempt that were repeated, so that each has its own name.
+    run: int = 0
+    #: Why the pod does not count, and is to be repeated.
+    void: str = ""
+    #: What the status of the test pod last said against the device.
+    unhealthy: str = ""
+    #: Whether the repair can still be called off, and whether it was.
+    revocable: bool = False
+    called_off: bool = False
+    node_seen: bool = False
+    #: Since then the repair does not count for the brake.
+    node_deleted: datetime | None = None
 
     @property
     def device_ids(self) -> frozenset[DeviceId]:
         return frozenset(DeviceId._make((*self.device[:2], name)) for name in self.devices)
 
     @property
+    def selectors(self) -> tuple[Selector, ...]:
+        return self.holds or tuple(Selector(*d) for d in sorted(self.device_ids or {self.device}))
+
+    def among(self, pool: Mapping[DeviceId, Card]) -> frozenset[DeviceId]:
+        """Returns the published devices that the repair holds."""
+        return frozenset().union(*(item.among(pool) for item in self.selectors))
+
+    def owns(self, maintenance_name: str) -> bool:
+        return self.name in (maintenance_name, maintenance_name.rpartition("-")[0])
+
+    @property
     def pod_name(self) -> str:
         """Also the name of the claim of a test."""
-        return f"{self.name}-{'test' if self.phase is Phase.TESTING else 'fix'}-{self.attempt}"
+        name = f"{self.name}-{'test' if self.phase is Phase.TESTING else 'fix'}-{self.attempt}"
+        return f"{name}-{self.run}" if self.run else name
 
     def enter(self, phase: Phase, now: datetime, message: str = "", **changes: Any) -> Self:
-        without_pod = replace(self, pod_uid="", pending_reason="")
+        assert phase in (self.phase, *STATES[self.phase].exits), phase  # noqa: S101
+        without_pod = replace(self, pod_uid="", pending_reason="", void="", unhealthy="")
+        changes |= {"waiting_since": None, "revocable": False}
         return replace(without_pod, phase=phase, since=now, message=message, **changes)
 
     def maintenance(self, policy: str, spec: Spec) -> JSON:
         """It has no owner: deleting a policy must not put broken devices back into service."""
         body: JSON = {
-            "devices": [device._asdict() for device in sorted(self.device_ids)],
+            "devices": [item.to_json() for item in self.selectors],
             "maxTerminating": spec.max_terminating,
             "reason": f"DeviceRepairPolicy {policy}: {self.fault}"[: maintenance.REASON_MAX],
         }
@@ -203,27 +244,55 @@ class Repair:
         metadata = {"name": self.name, "labels": {LABEL: policy}}
         return {**maintenance.KIND, "metadata": metadata, "spec": body}
 
+    def supplement(self, policy: str, spec: Spec, selectors: Sequence[Selector]) -> JSON:
+        """The devices of a maintenance cannot change. Further ones get another, which it owns."""
+        devices = [item.to_json() for item in selectors[:DEVICES_MAX]]
+        body, digest = self.maintenance(policy, spec), hashlib.sha256(repr(devices).encode())
+        body["metadata"] |= {"name": f"{self.name}-{digest.hexdigest()[:6]}", **self.ownership}
+        body["spec"]["devices"] = devices
+        return body
+
+    @property
+    def ownership(self) -> JSON:
+        """The metadata by which an object is deleted with the repair's maintenance."""
+        owner = {**maintenance.KIND, "name": self.name, "uid": self.maintenance_uid}
+        return {"ownerReferences": [owner] if self.maintenance_uid else []}
+
     def to_json(self) -> JSON:
         values = {key: getattr(self, name) for name, key in _KEYS.items()}
-        values |= {"phase": self.phase.value, "since": times.text(self.since)}
-        values["devices"] = list(self.devices)
+        values |= {
+            key: (t := getattr(self, name)) and times.text(t) for name, key in _TIMES.items()
+        }
+        values |= {"phase": self.phase.value, "devices": list(self.devices)}
+        values["holds"] = [replace(item, driver="", pool="").to_json() for item in self.holds]
         return self.device._asdict() | {key: value for key, value in values.items() if value}
 
     @classmethod
     def read(cls, data: Mapping[str, Any]) -> Self:
+        pool = {"driver": data["driver"], "pool": data["pool"]}
         values = {name: data[key] for name, key in _KEYS.items() if key in data}
-        values |= {"phase": Phase(data["phase"]), "since": times.parse(data["since"])}
+        values |= {name: times.parse(data[key]) for name, key in _TIMES.items() if key in data}
         values |= {"devices": tuple(data.get("devices", ())), "node": data.get("node", "")}
-        return cls(DeviceId(data["driver"], data["pool"], data["device"]), **values)
+        values["holds"] = tuple(Selector.read(item | pool) for item in data.get("holds", ()))
+        return cls(DeviceId(**pool, device=data["device"]), phase=Phase(data["phase"]), **values)
 
 
 _KEYS: Final = {
     **{name: name for name in ("node", "fault", "message", "attempt", "hopeless", "tested")},
+    **{name: name for name in ("uuid", "run", "void", "unhealthy", "revocable")},
     "name": "maintenance",
     "from_pods": "fromPods",
     "maintenance_uid": "maintenanceUID",
     "pod_uid": "podUID",
     "pending_reason": "pendingReason",
+    "called_off": "calledOff",
+    "node_seen": "nodeSeen",
+}
+_TIMES: Final = {
+    "since": "since",
+    "failed_at": "failedAt",
+    "waiting_since": "waitingSince",
+    "node_deleted": "nodeDeletedAt",
 }
 
 
@@ -246,6 +315,9 @@ class Policy:
     mistake: str
     status: Mapping[str, Any]
     repairs: tuple[Repair, ...]
+    mass_fault: MassFault
+    #: The annotation that confirms a mass fault.
+    confirmed: str
 
     @classmethod
     def read(cls, data: Mapping[str, Any]) -> Self:
@@ -266,4 +338,8 @@ class Policy:
             mistake=mistake,
             status=status,
             repairs=tuple(map(Repair.read, status.get("repairs", ()))),
+            mass_fault=MassFault.read(status["massFault"])
+            if "massFault" in status
+            else MassFault(),
+            confirmed=(metadata.get("annotations") or {}).get(CONFIRMED, ""),
         )

@@ -3,19 +3,23 @@
 from __future__ import annotations
 
 import json
-from collections.abc import Collection, Iterator, Mapping, Sequence
+from collections.abc import Iterable, Iterator, Mapping, Sequence
 from copy import deepcopy
-from typing import Any, Final
+from typing import Any, Final, NamedTuple
 
 from dra_core.allocation.allocator.devices import PublishedDevice
-from dra_core.control import maintenance
+from dra_core.cel import CelError
 from dra_core.control.repair import LABEL, Job, Repair
 from dra_core.errors import InvalidValue, printable
-from dra_core.model.devices import AttributeValue, RawAttribute, Version
+from dra_core.model.devices import AttributeValue, Device, RawAttribute, Version
+from dra_core.model.requests import DeviceClass
+from dra_core.pools import cards
 from dra_core.wire import JSON
 
 #: The name of the claim in a test pod, and of its request.
 _CLAIM: Final = "tested-device"
+#: The most devices that a claim can have.
+_DEVICES_MAX: Final = 32
 
 
 def pod(
@@ -27,11 +31,16 @@ def pod(
 ) -> JSON:
     """A policy adds only the node, variables, a time limit and the claim to the ``template``."""
     spec, given = deepcopy(template["spec"]), template.get("metadata") or {}
+    published = cards.traits(repair.device.driver, Device(repair.device.device, attributes), "")
+    address = published.address or repair.selectors[0].address
     variables = {
         "DRIVER": repair.device.driver,
         "POOL": repair.device.pool,
-        "DEVICE": repair.device.device,
+        # While the card is not published, another one may have its name.
+        "DEVICE": repair.device.device if repair.device in repair.device_ids else "",
         "DEVICES": " ".join(repair.devices),
+        "UUID": repair.uuid,
+        "PCI_ADDRESS": address,
         "NODE": repair.node,
         "FAULT": " ".join(printable(repair.fault).split()),
         "ATTEMPT": str(repair.attempt),
@@ -67,9 +76,7 @@ def _bind(spec: JSON, node: str) -> None:
 
 
 def _metadata(policy: str, repair: Repair) -> JSON:
-    owner = {**maintenance.KIND, "name": repair.name, "uid": repair.maintenance_uid}
-    owners = [owner] if repair.maintenance_uid else []
-    return {"name": repair.pod_name, "labels": {LABEL: policy}, "ownerReferences": owners}
+    return {"name": repair.pod_name, "labels": {LABEL: policy}, **repair.ownership}
 
 
 def _plain(value: AttributeValue) -> object:
@@ -80,32 +87,53 @@ def _plain(value: AttributeValue) -> object:
     return value.text if isinstance(value, Version) else value
 
 
+class Tested(NamedTuple):
+    device_class: str
+    #: The first stands for all of them.
+    devices: Sequence[PublishedDevice]
+
+
+def tested_devices(
+    classes: Iterable[DeviceClass], card: Sequence[PublishedDevice], repair: Repair
+) -> Tested | None:
+    """Returns the most of a card that one claim of one of the classes can get.
+
+    That is the whole card if it is published, all partitions of a fixed layout, or else the
+    largest partition.
+    """
+    found = []
+    for item in sorted(classes, key=lambda item: item.metadata.name):
+        devices = [device for device in card if _is_selected(item, device)]
+        devices.sort(key=lambda device: (-device.size, device.id != repair.device, device.id))
+        if devices:
+            is_fixed = not any(device.counters for device in devices)
+            found.append(Tested(item.metadata.name, devices[: _DEVICES_MAX if is_fixed else 1]))
+    return max(found, key=lambda item: (item.devices[0].size, len(item.devices)), default=None)
+
+
+def _is_selected(device_class: DeviceClass, device: PublishedDevice) -> bool:
+    try:
+        selectors = device_class.spec.selectors
+        return all(item.expression and device.is_selected_by(item.expression) for item in selectors)
+    except CelError:
+        return False
+
+
 def claim(
-    job: Job,
-    policy: str,
-    repair: Repair,
-    neighbours: Sequence[PublishedDevice],
-    fault_keys: Collection[str],
+    policy: str, repair: Repair, tested: Tested, neighbours: Sequence[PublishedDevice]
 ) -> JSON:
-    """Returns a claim that only the repaired device fits. Raises InvalidValue.
+    """Returns a claim that only the repaired card fits. Raises InvalidValue if it has a twin.
 
     ``neighbours`` are the devices of its driver that its node can use, itself among them.
     """
-    device = next((item for item in neighbours if item.id == repair.device), None)
-    if device is None:
-        raise InvalidValue("the driver does not publish the device; check that it is running")
-    keys = {maintenance.TAINT_KEY, *fault_keys, *(taint.key for taint in device.device.taints)}
-    others = [item for item in neighbours if item.id != repair.device]
-    terms = [f"device.driver == {json.dumps(device.id.driver)}", *_terms(device, others, repair)]
+    driver = repair.device.driver
+    terms = [f"device.driver == {json.dumps(driver)}", *_terms(tested.devices, neighbours, repair)]
     request = {
-        "deviceClassName": job.device_class,
+        "deviceClassName": tested.device_class,
+        **({"count": len(tested.devices)} if tested.devices[1:] else {}),
         "selectors": [{"cel": {"expression": " && ".join(terms)}}],
         # kube-controller-manager does not take a toleration without an effect for NoExecute.
-        "tolerations": [
-            {"key": key, "operator": "Exists", "effect": effect}
-            for key in sorted(keys)
-            for effect in ("NoSchedule", "NoExecute")
-        ],
+        "tolerations": [{"operator": "Exists", "effect": e} for e in ("NoSchedule", "NoExecute")],
     }
     spec = {"devices": {"requests": [{"name": _CLAIM, "exactly": request}]}}
     kind = {"apiVersion": "resource.k8s.io/v1", "kind": "ResourceClaim"}
@@ -113,20 +141,31 @@ def claim(
 
 
 def _terms(
-    device: PublishedDevice, others: Sequence[PublishedDevice], repair: Repair
+    wanted: Sequence[PublishedDevice], neighbours: Sequence[PublishedDevice], repair: Repair
 ) -> Iterator[str]:
-    """A selector cannot see the name of a device, so its attributes must rule out all others."""
-    own = _scalars(device)
-    left = {other.id: _scalars(other) for other in others}
-    while left and own:
-        name = min(own, key=lambda n: sum(found.get(n) == own[n] for found in left.values()))
+    """A selector cannot see the name of a device, so its attributes must rule out all others.
+
+    UUID and address come first and always, since an index can come to mean another card.
+    """
+    driver, every = repair.device.driver, [_scalars(device) for device in wanted]
+    own = {
+        name: value for name, value in every[0].items() if all(o.get(name) == value for o in every)
+    }
+    left = {other.id: _scalars(other) for other in neighbours if other not in wanted}
+    naming = (
+        name if "/" in name else f"{driver}/{name}"
+        for name in cards.naming(driver, wanted[0].device)
+    )
+    first = next((name for name in naming if name in own), "")
+    while own and (left or first):
+        name = first or min(own, key=lambda n: sum(o.get(n) == own[n] for o in left.values()))
         value = own.pop(name)
         same = {other: found for other, found in left.items() if found.get(name) == value}
-        if len(same) < len(left):
+        if first or len(same) < len(left):
             domain, key = map(json.dumps, name.split("/"))
             attributes = f"device.attributes[{domain}]"
             yield f"{key} in {attributes} && {attributes}[{key}] == {value}"
-        left = same
+        left, first = same, ""
     if twins := sorted(left.keys() - repair.device_ids):
         raise InvalidValue(
             f"no attribute tells the device from {twins[0]}, so no claim can ask for it; remove "

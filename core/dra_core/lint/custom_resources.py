@@ -51,6 +51,12 @@ def errors(obj: Mapping[str, Any], kind: str, schema: Schema, server: Server) ->
     body = {key: value for key, value in obj.items() if key not in ("metadata", "status")}
     found = list(_value(schema, body, Path()))
     yield from found
+    if kind != _REPAIR and not found:
+        from dra_core.control.maintenance import card_mistakes  # noqa: PLC0415 - see above
+
+        yield from (
+            (e.field, ErrorType.INVALID.value, e.detail) for e in card_mistakes(obj["spec"])
+        )
     if kind == _REPAIR and not found:
         from dra_core.control import repair  # noqa: PLC0415 - see above
 

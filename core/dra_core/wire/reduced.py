@@ -204,6 +204,11 @@ def pod(data: Mapping[str, Any]) -> usage.Pod:
 
 def unhealthy(data: Mapping[str, Any]) -> tuple[UnhealthyResource, ...]:
     """Returns what the kubelet reports as Unhealthy among the claimed devices of a pod."""
+    return () if has_ended(data) else health_reports(data, UNHEALTHY)
+
+
+def health_reports(data: Mapping[str, Any], state: str) -> tuple[UnhealthyResource, ...]:
+    """Returns the claimed devices that have this health in a pod's status, even after its end."""
     status = _object(data.get("status"), "status")
     found = [
         (_text(item, "name").removeprefix("claim:").partition("/"), resource, len(resources))
@@ -212,9 +217,9 @@ def unhealthy(data: Mapping[str, Any]) -> tuple[UnhealthyResource, ...]:
         for item in _list(container.get("allocatedResourcesStatus"), "allocatedResourcesStatus")
         for resources in [_list(item.get("resources"), "allocatedResourcesStatus.resources")]
         for resource in resources
-        if resource.get("health") == UNHEALTHY and _text(item, "name").startswith("claim:")
+        if resource.get("health") == state and _text(item, "name").startswith("claim:")
     ]
-    if not found or has_ended(data):
+    if not found:
         return ()
     given = _list(_object(data.get("spec"), "spec").get("resourceClaims"), "spec.resourceClaims")
     given = [*given, *_list(status.get("resourceClaimStatuses"), "status.resourceClaimStatuses")]

@@ -47,6 +47,15 @@ spec:
               {{ $value }} failed devices are not drained. So many faults may have one cause, such as a new driver.
               `kubectl describe devicerepairpolicy {{ $labels.policy }}` lists them; `kubectl dra devices` shows
               their taints. Raise maxUnavailable if the devices are really broken.
+        - alert: DeviceRepairsHeld
+          expr: max by (policy) (dra_operator_repair_policy_held) > 0
+          for: 1m
+          labels: {severity: critical}
+          annotations:
+            summary: Most cards under policy {{ $labels.policy }} have failed, and no repair starts.
+            description: >-
+              They probably have one cause, such as a new driver. `kubectl describe devicerepairpolicy
+              {{ $labels.policy }}` lists them, and has the command that lets the repairs start.
         - alert: DeviceRepairsFailed
           expr: >-
             max by (policy) (dra_operator_repairs{phase="Failed"}) > 0 or
@@ -57,7 +66,7 @@ spec:
             summary: Policy {{ $labels.policy }} cannot repair devices.
             description: >-
               A repair was given up, or the policy is refused. `kubectl describe devicerepairpolicy
-              {{ $labels.policy }}` says why. `kubectl dra uncordon` returns a device that was repaired by hand.
+              {{ $labels.policy }}` says why. `kubectl dra uncordon --name` returns a device that was repaired by hand.
         - alert: DeviceRepairsStuck
           expr: max by (policy, phase) (dra_operator_repairs{phase!="Failed"}) > 0
           for: 75m
@@ -66,7 +75,7 @@ spec:
             summary: Repairs of policy {{ $labels.policy }} stay in phase {{ $labels.phase }}.
             description: >-
               Their devices are out of service, and count towards the brake. `kubectl describe devicerepairpolicy
-              {{ $labels.policy }}` says what they wait for. `kubectl dra uncordon` returns a device by hand.
+              {{ $labels.policy }}` says what they wait for. `kubectl dra uncordon --name` returns a device by hand.
         - alert: DeviceDriverMissing
           expr: max(dra_operator_pods_without_driver) > 0
           for: 5m

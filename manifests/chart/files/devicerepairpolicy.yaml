@@ -100,7 +100,7 @@ spec:
                         minLength: 1
                         maxLength: 10240
                 together:
-                  description: Which other devices of its pool are drained with a failed device.
+                  description: Which other devices of its pool are drained with a failed device. The default is all of its card.
                   type: object
                   x-kubernetes-preserve-unknown-fields: true
                   properties:
@@ -166,6 +166,16 @@ spec:
                   description: A device that fails again this soon after its return stays out. The default is 1h.
                   type: string
                   pattern: ^([0-9]{1,9}[hms])+$
+                waitTimeout:
+                  description: How long a repair waits for anything but pods and people, such as for its card to be published. The default is 30m.
+                  type: string
+                  pattern: ^([0-9]{1,9}[hms])+$
+                massFaultShare:
+                  description: >-
+                    If more than this share of the cards of one driver, and more than two, fail within an hour, no repair starts until
+                    somebody confirms it. The default is 50%, and 100% turns this off.
+                  type: string
+                  pattern: ^(100|[0-9]{1,2})%$
                 maxUnavailable:
                   description: >-
                     The brake: how many of the selected devices may be out of service, as a number or as a share such as 10%. The
@@ -177,11 +187,11 @@ spec:
               type: object
               properties:
                 observedGeneration: {description: The generation that the status is about., type: integer}
-                phase: {description: "Watching, Repairing, Braking, DryRun or Refused.", type: string}
+                phase: {description: "Watching, Repairing, Braking, Held, DryRun or Refused.", type: string}
                 message: {description: The progress in one sentence., type: string}
                 inRepair: {description: Number of repairs that go on., type: integer}
                 failed: {description: Number of repairs that were given up. Their devices stay out of service., type: integer}
-                waiting: {description: Number of failed devices that maxUnavailable holds back., type: integer}
+                waiting: {description: Number of failed devices that maxUnavailable or a mass fault holds back., type: integer}
                 details:
                   description: Failed devices that are not being repaired, and why; at most 20 items.
                   type: array
@@ -210,6 +220,30 @@ spec:
                       maintenanceUID: {type: string}
                       podUID: {type: string}
                       pendingReason: {type: string}
+                      holds:
+                        type: array
+                        items:
+                          type: object
+                          properties: {device: {type: string}, node: {type: string}, uuid: {type: string}, pciAddress: {type: string}}
+                      uuid: {type: string}
+                      failedAt: {type: string, format: date-time}
+                      waitingSince: {type: string, format: date-time}
+                      run: {type: integer}
+                      void: {type: string}
+                      unhealthy: {type: string}
+                      revocable: {type: boolean}
+                      calledOff: {type: boolean}
+                      nodeSeen: {type: boolean}
+                      nodeDeletedAt: {type: string, format: date-time}
+                massFault:
+                  description: The last time that too many cards failed together.
+                  type: object
+                  required: [number, state, drivers, message]
+                  properties:
+                    number: {description: The value of the annotation dragoman/confirmed that lets repairs start., type: integer}
+                    state: {description: "Held, Confirmed or Over.", type: string}
+                    drivers: {description: Whose cards have failed., type: array, items: {type: string}}
+                    message: {description: How many have failed., type: string}
                 conditions:
                   description: Ready is true unless the policy is refused.
                   type: array

@@ -26,7 +26,7 @@ spec:
       expression: >-
         dyn(object).filter(name, !(name in ['apiVersion', 'kind', 'metadata', 'spec', 'status'])) +
         variables.spec.filter(name, variables.spec[name] == null || !(name in variables.parts ||
-        name in ['devices', 'attempts', 'relapseWindow', 'maxUnavailable', 'dryRun'])) +
+        name in ['devices', 'attempts', 'relapseWindow', 'waitTimeout', 'maxUnavailable', 'massFaultShare', 'dryRun'])) +
         variables.spec.filter(part, part in variables.parts && variables.spec[part] != null).map(part,
         variables.spec[part].filter(name, !(name in variables.parts[part])).map(name, string(part) + '.' + string(name))
         ).filter(names, size(names) > 0).map(names, names[0])

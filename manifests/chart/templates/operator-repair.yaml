@@ -13,6 +13,7 @@ rules:
   - {apiGroups: [dragoman.internal], resources: [devicerepairpolicies/status], verbs: [patch]}
   - {apiGroups: [dragoman.internal], resources: [devicemaintenances], verbs: [create, delete]}
   - {apiGroups: [resource.k8s.io], resources: [deviceclasses], verbs: [get]}
+  - {apiGroups: [""], resources: [nodes], verbs: [get]}
 ---
 apiVersion: rbac.authorization.k8s.io/v1
 kind: ClusterRoleBinding

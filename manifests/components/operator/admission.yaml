@@ -79,7 +79,7 @@ spec:
     - name: wrong
       expression: >-
         dyn(object.spec.devices).map(item, item.filter(name,
-        !(name in ['driver', 'pool', 'device', 'node', 'expression']) || item[name] == null)).filter(names, size(names) > 0)
+        !(name in ['driver', 'pool', 'device', 'node', 'expression', 'uuid', 'pciAddress']) || item[name] == null)).filter(names, size(names) > 0)
   validations:
     - expression: size(variables.unknown) == 0
       messageExpression: >-
@@ -88,16 +88,17 @@ spec:
     - expression: >-
         request.operation != 'CREATE' ||
         !object.metadata.?annotations[?'kubectl.kubernetes.io/last-applied-configuration'].orValue('')
-        .matches('"(driver|pool|device|node|expression)":null')
+        .matches('"(driver|pool|device|node|expression|uuid|pciAddress)":null')
       message: a field of spec.devices is null; give it a value, or leave it out to select all
     - expression: >-
-        request.operation != 'CREATE' ||
+        !dyn(object.spec).exists(name, name in ['dryRun', 'evict'] && dyn(object.spec)[name] == null) &&
+        (request.operation != 'CREATE' ||
         !object.metadata.?annotations[?'kubectl.kubernetes.io/last-applied-configuration'].orValue('')
-        .matches('"(dryRun|evict)":null')
+        .matches('"(dryRun|evict)":null'))
       message: dryRun or evict is null; set it to true or false, or leave it out
     - expression: size(variables.wrong) == 0
       messageExpression: >-
-        'field ' + string(variables.wrong[0][0]) + ' in spec.devices is unknown or null; use driver, pool, device, node or expression'
+        'field ' + string(variables.wrong[0][0]) + ' in spec.devices is unknown or null; use driver, pool, device, node or expression, or uuid and pciAddress'
 ---
 apiVersion: admissionregistration.k8s.io/v1
 kind: ValidatingAdmissionPolicyBinding

@@ -21,7 +21,7 @@ from dra_core.model.devices import DeviceId
 from dra_core.model.taints import DeviceTaintRule, Effect
 from dra_core.model.usage import ClaimInUse, Pod, SliceTaints
 from dra_core.names import DeviceName, DriverName, PodUID, PoolName
-from dra_core.pools import taints
+from dra_core.pools import generations, taints
 from dra_core.pools.taints import EffectiveTaint, Selection, TolerationSemantics
 from dra_operator.process.resources import CLAIMS, PODS, RULES, SLICES
 
@@ -307,12 +307,14 @@ class ClusterCache:
                     found.update(DeviceId(*pool, name) for name in names)
         return found
 
-    def has_device(self, device: DeviceId) -> bool:
-        return device.device in self._names(device[:2])
-
     def _names(self, pool: Pool) -> frozenset[DeviceName]:
         uids = self._slices_by_pool.get(pool)
         return taints.device_names(self._slices[uid] for uid in uids) if uids else frozenset()
+
+    def is_complete(self, pool: Pool) -> bool:
+        """Returns whether all slices of the pool's newest generation are there."""
+        slices = [self._slices[uid] for uid in self._slices_by_pool.get(pool, ())]
+        return bool(slices) and not generations.lacks_slices(generations.current(slices))
 
     def is_published(self, pool: Pool) -> bool:
         return pool in self._slices_by_pool

@@ -5,8 +5,9 @@ from __future__ import annotations
 import contextlib
 from collections.abc import Iterator, Sequence
 
+from dra_core.control import repair
 from dra_core.control.maintenance import PATH, Maintenance, Selector
-from dra_core.errors import ApiConflict, ApiNotFound
+from dra_core.errors import ApiConflict, ApiForbidden, ApiNotFound
 from dra_core.model.usage import Pod
 from dra_core.wire.pods import has_condition
 from dra_operator.process.resources import RULES, SLICES, PathResolver, api_version, collection
@@ -27,6 +28,14 @@ class MaintenanceClient:
             return None
         gone = data["metadata"]["uid"] != uid or "deletionTimestamp" in data["metadata"]
         return None if gone else Maintenance.read(data)
+
+    def is_paused(self, policy: str) -> bool:
+        """A policy pauses with ``dryRun`` or a mistake. The drains of a deleted one go on."""
+        try:
+            spec = repair.Policy.read(self._api.request("GET", f"{repair.PATH}/{policy}")).spec
+        except (ApiForbidden, ApiNotFound):  # also if repairs were turned off
+            return False
+        return spec is None or spec.dry_run
 
     def write_status(self, maintenance: Maintenance, status: JSON) -> Maintenance:
         """Patch the status. Raises ApiConflict if the DeviceMaintenance changed after the read."""

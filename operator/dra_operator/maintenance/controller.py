@@ -28,6 +28,7 @@ class MaintenanceController:
         #: UIDs of maintenances, each with its name, or with None if it was deleted.
         self._changes: deque[tuple[str, str | None]] = deque()
         self._slices: deque[Change] = deque()
+        self._asked: deque[str] = deque()
         self._names: dict[str, str] = {}
         #: Empty unless this instance is the leader.
         self._drains: dict[str, Drain] = {}
@@ -39,6 +40,11 @@ class MaintenanceController:
     def stop(self, uid: str) -> None:
         """Forget a deleted DeviceMaintenance. Kubernetes garbage-collects its DeviceTaintRules."""
         self._changes.append((uid, None))
+
+    def asked(self, uid: str) -> None:
+        """Somebody waits for ``status.answered``."""
+        self._asked.append(uid)
+        self._wake()
 
     def slice_changed(self, change: Change) -> None:
         if self._drains:
@@ -63,6 +69,9 @@ class MaintenanceController:
                 self._names.pop(uid, None)
             else:
                 self._names[uid] = name
+        while self._asked:
+            if drain := self._drains.get(self._asked.popleft()):
+                drain.wake()
         for _ in range(len(self._slices)):
             change = self._slices.popleft()
             for drain in self._drains.values():

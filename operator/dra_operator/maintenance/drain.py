@@ -88,6 +88,7 @@ class _Observed:
     selection_error: str
     #: Whether pods may finish.
     waits: bool
+    warning: str
 
     @property
     def pods(self) -> list[Pod]:
@@ -104,6 +105,8 @@ class Drain:
         self._dependencies = dependencies
         self.selection: Selection | None = None
         self._missing_rights = ""
+        #: Whether its repair is paused, so that no pod is evicted or deleted.
+        self._paused = False
         #: Monotonic time since which all devices are tainted.
         self._tainted_since: float | None = None
         #: By group: when its eviction was refused, and why.
@@ -111,6 +114,10 @@ class Drain:
         self._evicted_at = dependencies.clock.monotonic()
         #: While the observed state equals this one, no request is needed until this time.
         self._idle: tuple[float, _Observed] | None = None
+
+    def wake(self) -> None:
+        """Read the DeviceMaintenance at the next step."""
+        self._idle = None
 
     def step(self) -> bool:
         """Reconcile the DeviceMaintenance once. Returns False if it is deleted. Raises ApiError."""
@@ -123,13 +130,14 @@ class Drain:
             return False
         self._maintenance = found
         self._missing_rights = self._dependencies.missing_rights() if found.deadline else ""
+        self._paused = bool(found.policy) and self._dependencies.client.is_paused(found.policy)
         problem = self._select()
         seen = self._observe()
         report = Report(Phase.REFUSED, problem) if problem else self._reconcile(seen)
         if report is not None:
             self._write(report, seen)
             if report.phase not in (Phase.PENDING, Phase.DRAINING) or not seen.devices:
-                self._idle = now + _IDLE, seen
+                self._idle = now + (_RETRY if self._paused else _IDLE), seen
         return True
 
     def _select(self) -> str:
@@ -155,6 +163,7 @@ class Drain:
         """
         maintenance, prefix = self._maintenance, self._maintenance.rule_prefix
         selection = self.selection or Selection(())
+        published = selection.devices  # this can take long, so the cache is not locked yet
         with self._dependencies.cache() as cache:
             rules = {
                 (device, effect): rule
@@ -168,17 +177,18 @@ class Drain:
                 for device in cache.allocated_devices(selector.driver, selector.pool)
                 if selector.has_names_of(device)
             )
-            tainted = (t[0] for t in rules if rules[t].metadata.name == maintenance.rule_name(*t))
-            devices = selection.devices.union(allocated, tainted)
+            tainted = [t[0] for t in rules if rules[t].metadata.name == maintenance.rule_name(*t)]
+            devices = published.union(allocated, selection.still_held(tainted))
             found = groups(cache.uses(devices))
             unjudged = selection.unjudged(cache) - devices
             error = selection.error or _describe_unjudged(unjudged, cache)
-        to_delete = () if self._missing_rights else found
+        to_delete = () if self._missing_rights or self._paused else found
         now = self._dependencies.clock.now()
         taints = maintenance.taints(devices, to_delete, now)
         unwatched = self._dependencies.unwatched()
-        waits = not (maintenance.evict or maintenance.is_overdue(now))
-        return _Observed(devices, found, rules, taints, unwatched, error, waits)
+        waits = self._paused or not (maintenance.evict or maintenance.is_overdue(now))
+        warning = selection.warning(devices)
+        return _Observed(devices, found, rules, taints, unwatched, error, waits, warning)
 
     def _reconcile(self, seen: _Observed) -> Report | None:
         """Taint the devices and evict their pods. Returns the new status, or None if unchanged."""
@@ -188,7 +198,9 @@ class Drain:
         if self._maintenance.dry_run:
             return self._preview(seen)
         if not seen.devices:
-            return Report(Phase.PENDING, "no device matches spec.devices")
+            return Report(
+                Phase.PENDING, "no device matches spec.devices", self._taint(seen, overdue=False)
+            )
         overdue_errors = self._taint(seen, overdue=True)  # they do not stop the evictions
         errors = self._taint(seen, overdue=False)
         if errors or any((device, Effect.NO_SCHEDULE) not in seen.rules for device in seen.devices):
@@ -238,7 +250,10 @@ class Drain:
     def _wait(self, seen: _Observed) -> Report:
         devices, pods = counted(len(seen.devices), "device"), counted(len(seen.pods), "pod")
         details = [f"{group}: may finish" for group in seen.groups]
-        return Report(Phase.CORDONED, f"waiting for {pods} on {devices} to finish", details, ())
+        text = f"waiting for {pods} on {devices} to finish"
+        if self._paused:
+            text = f"DeviceRepairPolicy {self._maintenance.policy} is paused; {text}"
+        return Report(Phase.CORDONED, text, details, ())
 
     def _drain(self, seen: _Observed) -> Report:
         names = {str(group) for group in seen.groups}
@@ -347,7 +362,7 @@ class Drain:
     def _write(self, report: Report, seen: _Observed) -> None:
         if self.selection:
             rights = self._missing_rights and f"{_NOT_ENFORCED}: {self._missing_rights}"
-            notes = filter(None, [seen.selection_error, self.selection.warning, rights])
+            notes = filter(None, [seen.selection_error, seen.warning, rights])
             report = replace(report, details=[*notes, *report.details])
         old, now = self._maintenance, self._dependencies.clock.now()
         new = status(old, report, len(seen.devices), len(seen.pods), now)

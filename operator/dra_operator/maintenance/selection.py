@@ -6,14 +6,16 @@ attributes and the operator does not cache those.
 
 from __future__ import annotations
 
-from collections.abc import Sequence
+from collections.abc import Collection, Sequence
 
 from dra_core.allocation.allocator.devices import PublishedDevice
 from dra_core.cel import CelError, compile_selector
 from dra_core.control.maintenance import Selector
 from dra_core.errors import InvalidValue
 from dra_core.model.devices import DeviceId
-from dra_operator.cache.cluster import ClusterCache
+from dra_core.pools.cards import Card, Traits, cards
+from dra_operator.cache.cluster import ClusterCache, Pool
+from dra_operator.cache.pool_members import PoolMembers
 
 
 class Selection:
@@ -26,7 +28,9 @@ class Selection:
                     compile_selector(selector.expression)
             except CelError as error:
                 raise InvalidValue(f"spec.devices[{number}].expression: {error}") from error
-        self._selectors = selectors
+        self._all = selectors
+        self._of_cards = [item for item in selectors if item.is_card]
+        self._selectors = selectors = [item for item in selectors if not item.is_card]
         #: Selectors for devices that are allocated, but not published any more. A node stands for
         #: the pools that it publishes, and for those that are named after it.
         self.by_name = {
@@ -36,25 +40,49 @@ class Selection:
         }
         #: Selectors that can be evaluated only for a device that is published.
         self._by_slice = [item for item in selectors if item.expression or item.node]
+        self._by_slice += self._of_cards
+        self._traits: PoolMembers[Traits] = PoolMembers()
+        #: Computed when they are needed after a change: the cards of a pool, and the selected ones.
+        self._cards: dict[Pool, dict[DeviceId, Card]] = {}
+        self._held: dict[Pool, frozenset[DeviceId]] = {}
         #: The keys of the following mappings are UIDs of slices.
         self._devices: dict[str, set[DeviceId]] = {}
         self._judged: dict[str, list[DeviceId]] = {}
         self._errors: dict[str, str] = {}
-        self._warnings: dict[str, str] = {}
 
     @property
     def devices(self) -> frozenset[DeviceId]:
-        return frozenset().union(*self._devices.values())
+        for pool in self._traits.pools - self._held.keys() if self._of_cards else ():
+            found = (item.among(self._cards_of(pool)) for item in self._of_cards)
+            self._held[pool] = frozenset().union(*found)
+        return frozenset().union(*self._devices.values(), *self._held.values())
+
+    def _cards_of(self, pool: Pool) -> dict[DeviceId, Card]:
+        if pool not in self._cards:
+            self._cards[pool] = cards(self._traits.of(pool))
+        return self._cards[pool]
+
+    def still_held(self, tainted: Collection[DeviceId]) -> list[DeviceId]:
+        """A tainted name stays selected, until the name of a card is published for another one."""
+        return [
+            device
+            for device in tainted
+            if not self._of_cards
+            or device not in self._cards_of(device[:2])
+            or any(item.has_names_of(device) for item in self._selectors)
+        ]
 
     @property
     def error(self) -> str:
         """Returns an error message if a CEL selector failed for any device, otherwise ""."""
         return min(self._errors.values(), default="")
 
-    @property
-    def warning(self) -> str:
-        """A warning if an unselected device shares hardware with a selected device, or ""."""
-        return min(self._warnings.values(), default="")
+    def warning(self, selected: frozenset[DeviceId]) -> str:
+        """Returns a warning if only some devices of a card are selected, or ""."""
+        found = {self._cards_of(device[:2]).get(device) for device in selected}
+        if others := {device for card in found if card for device in card.devices} - selected:
+            return f"other partitions of the same hardware stay in service, such as {min(others)}"
+        return ""
 
     def unjudged(self, cache: ClusterCache) -> set[DeviceId]:
         """Returns the allocated devices that may match, but whose ResourceSlice is missing."""
@@ -71,18 +99,16 @@ class Selection:
         return found.difference(*self._judged.values())
 
     def update(self, uid: str, devices: Sequence[PublishedDevice]) -> None:
-        for known in (self._devices, self._judged, self._errors, self._warnings):
+        for known in (self._devices, self._judged, self._errors):
             known.pop(uid, None)
         if judged := [device.id for device in devices if self._needs_slice(device)]:
             self._judged[uid] = judged
-        selected = {device for device in devices if self._selects(uid, device)}
-        if selected:
-            self._devices[uid] = {device.id for device in selected}
-        counters = {counter for device in selected for counter in device.counters}
-        for other in devices:
-            if other not in selected and not counters.isdisjoint(other.counters):
-                text = f"other partitions of the same hardware stay in service, such as {other.id}"
-                self._warnings.setdefault(uid, text)
+        if selected := {device.id for device in devices if self._selects(uid, device)}:
+            self._devices[uid] = selected
+        is_near = devices and any(_may_select(item, devices[0]) for item in self._all)
+        if pool := self._traits.update(uid, devices if is_near else (), lambda d: d.traits):
+            self._cards.pop(pool, None)
+            self._held.pop(pool, None)
 
     def _needs_slice(self, device: PublishedDevice) -> bool:
         node = device.node_selection[0]
@@ -104,3 +130,10 @@ class Selection:
         if error:
             self._errors.setdefault(uid, error)
         return False
+
+
+def _may_select(selector: Selector, device: PublishedDevice) -> bool:
+    """Returns whether the selector can match anything in the slice of this device."""
+    driver, pool, _ = device.id
+    on_node = not device.slice.node_name or selector.node in ("", device.slice.node_name)
+    return selector.driver in ("", driver) and selector.pool in ("", pool) and on_node

@@ -48,5 +48,7 @@ def status(
         "pods": pods,
         "details": [truncate(text) for text in report.details[:MAX_DETAILS]],
         "evicting": sorted(evicting),
+        "evicted": bool(evicting or before.get("evicted")),
+        "answered": maintenance.asked,
         "conditions": [condition],
     }

@@ -117,6 +117,9 @@ class Metrics(MetricSet):
         self.repairs_waiting = self.gauge(
             "repairs_waiting", "Failed devices that the brake of a policy holds back.", "policy"
         )
+        self.repair_policy_held = self.gauge(
+            "repair_policy_held", "1 while a mass fault waits for a person, else 0.", "policy"
+        )
         self.repair_policy_refused = self.gauge(
             "repair_policy_refused", "1 for a policy that starts no repairs, else 0.", "policy"
         )

@@ -4,14 +4,19 @@ from __future__ import annotations
 
 import contextlib
 from collections.abc import Iterator
+from typing import cast
 from urllib.parse import quote
 
+from dra_core import wire
 from dra_core.control import maintenance
 from dra_core.control.repair import LABEL, PATH, Policy
-from dra_core.errors import ApiConflict, ApiNotFound
+from dra_core.errors import ApiConflict, ApiError, ApiNotFound
+from dra_core.model.requests import DeviceClass
 from dra_operator.process.resources import SLICES, PathResolver, collection
 from dra_service.kube.client import JSON, MERGE, ApiClient
 from dra_service.kube.snapshots import CORE, RESOURCES, list_objects
+
+_METADATA = "application/json;as=PartialObjectMetadata;g=meta.k8s.io;v=v1,application/json"
 
 
 class RepairClient:
@@ -20,7 +25,7 @@ class RepairClient:
     def __init__(self, api: ApiClient, path: PathResolver, namespace: str) -> None:
         self._api = api
         self._path = path
-        self._namespace = namespace
+        self.namespace = namespace
         self._pods = f"{CORE}/namespaces/{namespace}/pods"
         self._claims = f"{RESOURCES}/namespaces/{namespace}/resourceclaims"
 
@@ -36,7 +41,12 @@ class RepairClient:
     def write_status(self, policy: Policy, status: JSON) -> None:
         """Raises ApiConflict if the policy has changed since it was read."""
         body = {"metadata": {"resourceVersion": policy.resource_version}, "status": status}
-        self._api.request("PATCH", f"{PATH}/{policy.name}/status", None, body, content=MERGE)
+        path = f"{PATH}/{policy.name}/status"
+        stored = self._api.request("PATCH", path, None, body, content=MERGE).get("status")
+        if dropped := wire.dropped_fields(status, stored):
+            raise ApiError(
+                f"the API server drops status.{dropped[0]}; apply the CRD of this release"
+            )
 
     def slices(self, driver: str = "", node: str | None = None) -> Iterator[JSON]:
         """``node`` "" selects the slices that belong to no node."""
@@ -57,28 +67,46 @@ class RepairClient:
         found = list_objects(self._api, path, kind, query)
         return {item["metadata"]["name"]: item for item in found}
 
-    def create_maintenance(self, body: JSON) -> JSON:
-        return self._api.request("POST", maintenance.PATH, None, body)
+    def pod(self, namespace: str, name: str) -> JSON | None:
+        """Of any namespace. The operator may list pods, but not get them."""
+        query = {"fieldSelector": f"metadata.name={name}"}
+        return self._by_name(f"{CORE}/namespaces/{namespace}/pods", "Pod", query).get(name)
 
-    def delete_maintenance(self, name: str) -> None:
-        self._delete(f"{maintenance.PATH}/{name}")
-
-    def template(self, name: str) -> JSON:
+    def has_node(self, name: str) -> bool:
         try:
-            path = f"{CORE}/namespaces/{self._namespace}/podtemplates/{name}"
-            template: JSON = self._api.request("GET", path)["template"]
-        except ApiNotFound as error:
-            raise ApiNotFound(
-                f"there is no PodTemplate {name!r} in namespace {self._namespace}; create it there"
-            ) from error
-        return template
-
-    def has_class(self, name: str) -> bool:
-        try:
-            self._api.request("GET", f"{RESOURCES}/deviceclasses/{quote(name, safe='')}")
+            self._api.request("GET", f"{CORE}/nodes/{name}", accept=_METADATA)
         except ApiNotFound:
             return False
         return True
+
+    def create_maintenance(self, body: JSON) -> JSON:
+        return self._api.request("POST", maintenance.PATH, None, body)
+
+    def delete_maintenance(self, name: str, version: str = "") -> None:
+        """With a ``version``, raises ApiConflict if the maintenance has changed since."""
+        options = {"preconditions": {"resourceVersion": version}} if version else None
+        self._delete(f"{maintenance.PATH}/{name}", options)
+
+    def template(self, name: str) -> JSON:
+        try:
+            path = f"{CORE}/namespaces/{self.namespace}/podtemplates/{name}"
+            template: JSON = self._api.request("GET", path)["template"]
+        except ApiNotFound as error:
+            raise ApiNotFound(
+                f"there is no PodTemplate {name!r} in namespace {self.namespace}; create it there"
+            ) from error
+        return template
+
+    def device_class(self, name: str) -> DeviceClass | None:
+        try:
+            found = self._api.request("GET", f"{RESOURCES}/deviceclasses/{quote(name, safe='')}")
+        except ApiNotFound:
+            return None
+        return cast("DeviceClass", wire.read(found))
+
+    def device_classes(self) -> list[DeviceClass]:
+        found = list_objects(self._api, f"{RESOURCES}/deviceclasses", "DeviceClass")
+        return [cast("DeviceClass", wire.read(item)) for item in found]
 
     def create_pod(self, body: JSON, *, dry_run: bool = False) -> JSON:
         return self._api.request("POST", self._pods, {"dryRun": "All"} if dry_run else None, body)
@@ -94,9 +122,9 @@ class RepairClient:
         """Returns whether the claim was gone already."""
         return self._delete(f"{self._claims}/{name}")
 
-    def _delete(self, path: str) -> bool:
+    def _delete(self, path: str, options: JSON | None = None) -> bool:
         try:
-            self._api.request("DELETE", path)
+            self._api.request("DELETE", path, None, options)
         except ApiNotFound:
             return True
         return False

@@ -7,7 +7,7 @@ from typing import Final
 
 import structlog
 
-from dra_core.control.repair import Phase
+from dra_core.control.repair_states import Phase
 from dra_core.errors import ApiConflict, ApiError
 from dra_operator.cache.store import Change
 from dra_operator.process.error_boundary import ErrorBoundary
@@ -89,7 +89,12 @@ class RepairController:
         metrics = self._dependencies.metrics
         outcomes = {self._names[uid]: runner.outcome for uid, runner in self._runners.items()}
         for name in self._exported - outcomes.keys():
-            for gauge in (metrics.repairs, metrics.repairs_waiting, metrics.repair_policy_refused):
+            gauges = (
+                metrics.repairs_waiting,
+                metrics.repair_policy_refused,
+                metrics.repair_policy_held,
+            )
+            for gauge in (metrics.repairs, *gauges):
                 gauge.remove_by_labels({"policy": name})
         self._exported = set(outcomes)
         for name, outcome in outcomes.items():
@@ -98,3 +103,5 @@ class RepairController:
                 metrics.repairs.labels(name, phase.value).set(phases[phase])
             metrics.repairs_waiting.labels(name).set(0 if outcome.dry_run else outcome.waiting)
             metrics.repair_policy_refused.labels(name).set(bool(outcome.refusal))
+            is_held = outcome.mass_fault.holds and not outcome.dry_run
+            metrics.repair_policy_held.labels(name).set(is_held)

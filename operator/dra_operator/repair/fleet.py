@@ -2,7 +2,8 @@
 
 from __future__ import annotations
 
-from collections.abc import Iterator, Mapping, Sequence
+from collections import Counter
+from collections.abc import Collection, Iterator, Mapping, Sequence
 from dataclasses import dataclass
 from datetime import datetime
 from typing import Final
@@ -10,11 +11,14 @@ from typing import Final
 from dra_core import times
 from dra_core.allocation.allocator.devices import PublishedDevice
 from dra_core.cel import CelError, compile_selector
-from dra_core.control.repair import Spec
+from dra_core.control.maintenance import Selector
+from dra_core.control.repair import Repair, Spec
 from dra_core.errors import InvalidValue, printable
 from dra_core.model.devices import DeviceId
 from dra_core.pools import hardware
+from dra_core.pools.cards import Card, Traits, cards
 from dra_operator.cache.cluster import ClusterCache, Pool
+from dra_operator.cache.pool_members import PoolMembers
 
 #: Characters of a driver's message that are kept in the status.
 _MESSAGE_MAX: Final = 200
@@ -22,9 +26,9 @@ _MESSAGE_MAX: Final = 200
 
 @dataclass(frozen=True, slots=True)
 class _Member:
-    #: "" if the device does not belong to one node.
-    node: str
+    traits: Traits
     selected: bool
+    #: By a ``together`` that is written out.
     links: tuple[str, ...]
 
     @property
@@ -39,14 +43,40 @@ class Fault:
     node: str
     #: The device, and those that are drained with it.
     group: frozenset[DeviceId]
+    holds: tuple[Selector, ...]
+    uuid: str
     text: str
     from_pods: bool
+    since: datetime
+    #: Whether it has lasted for ``when.for``.
+    has_lasted: bool
+
+
+@dataclass(frozen=True, slots=True)
+class _Layout:
+    """The devices of a pool, each with its card and with all that is drained with it."""
+
+    members: Mapping[DeviceId, _Member]
+    cards: Mapping[DeviceId, Card]
+    groups: Mapping[DeviceId, frozenset[DeviceId]]
+
+    def holds(self, devices: Collection[DeviceId], first: Collection[DeviceId]) -> list[Selector]:
+        """Selects whole cards by what identifies them, and the rest by name."""
+        found: dict[Selector, None] = {}
+        for device in sorted(devices, key=lambda device: (device not in first, device)):
+            card = self.cards[device]
+            whole = Selector.of_card(card) if card.devices.issubset(devices) else None
+            found[whole or Selector(*device)] = None
+        return list(found)
 
 
 class Fleet:
-    """Keeps of each slice what a policy needs. Raises InvalidValue for invalid CEL."""
+    """Keeps of each slice what a policy needs. Raises InvalidValue for invalid CEL.
 
-    def __init__(self, spec: Spec) -> None:
+    ``drivers`` are those whose slices are kept; "" stands for all.
+    """
+
+    def __init__(self, spec: Spec, drivers: Collection[str]) -> None:
         for number, selector in enumerate(spec.selectors):
             try:
                 if selector.expression:
@@ -54,9 +84,10 @@ class Fleet:
             except CelError as error:
                 raise InvalidValue(f"spec.devices[{number}].expression: {error}") from error
         self._spec = spec
-        #: The inner keys are UIDs of slices.
-        self._slices: dict[Pool, dict[str, dict[DeviceId, _Member]]] = {}
-        self._pools: dict[str, Pool] = {}
+        self._drivers = drivers
+        self._members: PoolMembers[_Member] = PoolMembers()
+        #: Only of the pools that have had a fault since their last change.
+        self._layouts: dict[Pool, _Layout] = {}
         self._errors: dict[str, str] = {}
         self._sizes: dict[Pool, int] = {}
         #: When each fault in the status of a pod was first seen; that has no time.
@@ -64,28 +95,22 @@ class Fleet:
 
     def warnings(self) -> Iterator[str]:
         """Yields signs of a mistake in the policy, such as a misspelt name."""
-        parts = (part for pool in self._slices.values() for part in pool.values())
+        parts = map(self._members.of, self._members.pools)
         names = self._spec.attributes
         if self._errors:
             yield min(self._errors.values())
-        elif not self.size():
+        elif not self.sizes().total():
             yield "no published device matches spec.devices"
         elif names and not any(m.has_attribute for part in parts for m in part.values()):
             yield f"spec.together.attributes: no device has the attribute {' or '.join(names)}"
 
     def update(self, uid: str, devices: Sequence[PublishedDevice]) -> None:
         self._errors.pop(uid, None)
-        if pool := self._pools.pop(uid, None):
+        is_wanted = devices and ("" in self._drivers or devices[0].id.driver in self._drivers)
+        kept = devices if is_wanted else ()
+        if pool := self._members.update(uid, kept, lambda device: self._member(uid, device)):
             self._sizes.pop(pool, None)
-            del self._slices[pool][uid]
-            if not self._slices[pool]:
-                del self._slices[pool]
-        drivers = {selector.driver for selector in self._spec.selectors}
-        if devices and not drivers.isdisjoint(("", devices[0].id.driver)):
-            self._pools[uid] = pool = devices[0].id[:2]
-            self._sizes.pop(pool, None)
-            members = {device.id: self._member(uid, device) for device in devices}
-            self._slices.setdefault(pool, {})[uid] = members
+            self._layouts.pop(pool, None)
 
     def _member(self, uid: str, device: PublishedDevice) -> _Member:
         spec, selected = self._spec, False
@@ -95,42 +120,62 @@ class Fleet:
             except CelError as error:
                 text = f"the expression fails for {device.id}: {error}; set driver or use has()"
                 self._errors.setdefault(uid, text)
+        traits, driver = device.traits, device.id.driver
         links = hardware.links(
-            device.id.driver, device.device, spec.attributes, counter_sets=spec.counter_sets
+            driver, device.device, spec.attributes, counter_sets=spec.counter_sets
         )
-        return _Member(device.node_selection[0] or "", selected, tuple(links))
+        return _Member(traits, selected, () if spec.by_card else (traits.original, *links))
 
-    def _members(self, pool: Pool) -> dict[DeviceId, _Member]:
-        return {d: m for item in self._slices.get(pool, {}).values() for d, m in item.items()}
+    def _new_layout(self, pool: Pool) -> _Layout:
+        members = self._members.of(pool)
+        found = cards({device: item.traits for device, item in members.items()})
+        if self._spec.by_card:
+            return _Layout(members, found, {device: card.devices for device, card in found.items()})
+        return _Layout(members, found, hardware.together({d: m.links for d, m in members.items()}))
 
-    def _groups(self, pool: Pool) -> Mapping[DeviceId, frozenset[DeviceId]]:
-        return hardware.together({d: member.links for d, member in self._members(pool).items()})
+    def _layout(self, pool: Pool) -> _Layout:
+        if pool not in self._layouts:
+            self._layouts[pool] = self._new_layout(pool)
+        return self._layouts[pool]
 
-    def size(self) -> int:
-        """Counts the selected devices; those that are drained together count as one."""
-        for pool in self._slices.keys() - self._sizes.keys():
-            groups = self._groups(pool)
-            selected = (device for device, item in self._members(pool).items() if item.selected)
-            self._sizes[pool] = len({groups[device] for device in selected})
-        return sum(self._sizes.values())
+    def cards(self, pool: Pool) -> Mapping[DeviceId, Card]:
+        return self._layout(pool).cards
+
+    def widened(self, repair: Repair, own: frozenset[DeviceId]) -> tuple[Selector, ...]:
+        """Returns what a repair must hold, now that ``own`` stand for its failed device."""
+        layout = self._layout(repair.device[:2])
+        by_name = not repair.selectors[0].is_card
+        held = repair.among(layout.cards)
+        group = frozenset().union(*(layout.groups[d] for d in (held if by_name else own)))
+        if not repair.holds:
+            return tuple(dict.fromkeys([*layout.holds(group, own), *repair.selectors]))
+        wanted = layout.holds(group, own) if group - held else ()
+        return (*repair.holds, *(s for s in wanted if s.among(layout.cards) - held))
+
+    def sizes(self) -> Counter[str]:
+        """Counts the selected devices by driver. Those that are drained together count as one."""
+        for pool in self._members.pools - self._sizes.keys():
+            layout = self._new_layout(pool)
+            selected = (device for device, item in layout.members.items() if item.selected)
+            self._sizes[pool] = len({layout.groups[device] for device in selected})
+        found: Counter[str] = Counter()
+        for (driver, _), size in self._sizes.items():
+            found[driver] += size
+        return found
 
     def faults(self, cache: ClusterCache, now: datetime) -> list[Fault]:
-        """Returns the faults that have lasted long enough: one for each group, the oldest first."""
+        """Returns one fault for each group, the oldest first."""
         before = times.add_seconds(now, -self._spec.patience)
         found: dict[frozenset[DeviceId], Fault] = {}
-        pools: dict[Pool, tuple[Mapping[DeviceId, _Member], Mapping[DeviceId, frozenset[DeviceId]]]]
-        pools = {}
         for since, device, text, from_pods in sorted(self._symptoms(cache, now)):
-            pool = device[:2]
-            if since > before:
-                break
-            if pool not in pools:
-                pools[pool] = self._members(pool), self._groups(pool)
-            members, groups = pools[pool]
-            if device in members and members[device].selected:
-                fault = Fault(device, members[device].node, groups[device], text, from_pods)
-                if fault.group not in found or found[fault.group].from_pods > from_pods:
-                    found[fault.group] = fault
+            layout, lasted = self._layout(device[:2]), since <= before
+            if device not in layout.members or not layout.members[device].selected:
+                continue
+            group, card = layout.groups[device], layout.cards[device]
+            if group not in found or (lasted and found[group].from_pods > from_pods):
+                holds = tuple(layout.holds(group, {device}))
+                about = text, from_pods, since, lasted
+                found[group] = Fault(device, card.node, group, holds, card.uuid, *about)
         return list(found.values())
 
     def _symptoms(

@@ -1,7 +1,8 @@
-"""Takes one repair through its phases: drain, repair, test, wait for the driver, return.
+"""Takes one repair through the phases of :mod:`dra_core.control.repair_states`.
 
-Each call does only what the *stored* phase stands for, and can be repeated. So another instance
-can continue at any moment, and nothing is done that the brake has not counted.
+Each call does only what the *stored* repair stands for, and can be repeated. So another instance
+can continue at any moment, and nothing is done that the brake has not counted. A step returns the
+repair as it is to be stored, a :class:`Wait`, or None if the repair is over.
 """
 
 from __future__ import annotations
@@ -13,31 +14,29 @@ from datetime import datetime
 from typing import Final
 
 from dra_core import times
-from dra_core.allocation.allocator.devices import PublishedDevice
-from dra_core.control import maintenance, repair_pods
-from dra_core.control.repair import Job, Phase, Repair, Spec
+from dra_core.control.maintenance import Maintenance, Selector
+from dra_core.control.repair import Job, Repair, Spec
+from dra_core.control.repair_states import STATES, Phase
 from dra_core.errors import ApiError, InvalidValue
-from dra_core.model.devices import DeviceId
-from dra_core.wire import JSON
-from dra_core.wire.pods import container_states, has_ended, is_deleting, phase_of, status_of
+from dra_core.model.health import HEALTHY
+from dra_core.wire import JSON, reduced
+from dra_core.wire.pods import has_ended, is_deleting, phase_of
 from dra_operator.cache.cluster import ClusterCache
-from dra_operator.cache.store import devices_of
+from dra_operator.repair import jobs
 from dra_operator.repair.client import RepairClient
+from dra_operator.repair.fleet import Fleet
+from dra_operator.repair.standing import Standing, Wait
 
 #: Seconds that the kubelet gets to end a pod at its time limit. That keeps its log.
 _GRACE: Final = 10
-#: Keys of the taints that dragoman's drivers give to a failed device.
-_DRIVER_FAULTS: Final = ("/unhealthy", "/removed")
+#: Seconds for which the cards of a deleted node stay held, in case it registers again.
+_NODE_GRACE: Final = 86400
+#: A driver may need some time to notice a repair. So a test that passes on an Unhealthy device is
+#: repeated this often, each time after so many seconds, before the attempt has failed.
+_RETESTS, _RETEST_PAUSE = 2, 30
+_WITH_PODS: Final = (Phase.DRAINING, Phase.REPAIRING, Phase.TESTING)
 
-
-def holders(maintenances: Mapping[str, JSON]) -> dict[DeviceId, str]:
-    """Returns the devices that a DeviceMaintenance names; they may have no taint yet."""
-    return {
-        DeviceId._make(map(item.get, DeviceId._fields)): name
-        for name, data in maintenances.items()
-        if not data["spec"].get("dryRun")
-        for item in data["spec"]["devices"]
-    }
+Step = Repair | Wait | None
 
 
 @dataclass(frozen=True, slots=True)
@@ -48,67 +47,149 @@ class Round:
     cache: Callable[[], AbstractContextManager[ClusterCache]]
     policy: str
     spec: Spec
+    fleet: Fleet
     now: datetime
     maintenances: Mapping[str, JSON]
     pods: Mapping[str, JSON]
+    #: Returns whether a Node exists, or None if that is unknown. Raises ApiError.
+    has_node: Callable[[str], bool | None]
 
     def advance(self, repair: Repair) -> Repair | None:
-        """Returns the repair as it is to be stored; None if it was ended by hand, or must yield."""
-        found = self.maintenances.get(repair.name)
+        """Returns the repair as it is to be stored, or None if it is over."""
+        standing = Standing(repair, self.fleet.cards(repair.device[:2]), self.maintenances)
         try:
-            if repair.phase is Phase.RETURNING:
-                return self._return(repair)
-            if found is None and repair.maintenance_uid:
-                return self._cancel(repair)
-            if not repair.maintenance_uid:
-                if not found and holders(self.maintenances).keys() & repair.device_ids:
-                    return None  # another policy has noticed the fault at the same time
-                body = repair.maintenance(self.policy, self.spec)
-                found = found or self.client.create_maintenance(body)
-                return replace(repair, maintenance_uid=found["metadata"]["uid"])
-            steps = {
-                Phase.DRAINING: self._drain,
-                Phase.REPAIRING: self._run,
-                Phase.TESTING: self._run,
-                Phase.RECOVERING: self._recover,
-            }
-            return steps[repair.phase](repair) if repair.phase in steps else repair
+            step = self._step(repair, standing)
         except (ApiError, InvalidValue) as error:
-            return replace(repair, message=str(error))
+            step = Wait(str(error))
+        return self._wait(repair, standing, step) if isinstance(step, Wait) else step
 
-    def _cancel(self, repair: Repair) -> Repair | None:
-        """It keeps its place until its pod has ended, so that no other repair runs beside that."""
-        pod = self.pods.get(repair.pod_name)
-        if pod is None or has_ended(pod):
+    def _wait(self, repair: Repair, standing: Standing, wait: Wait) -> Repair | None:
+        if not STATES[repair.phase].limits:
+            return repair
+        with self.cache() as cache:
+            is_held = wait.held or standing.other_holder(cache)
+        since = None if is_held or repair.node_deleted else repair.waiting_since or self.now
+        if since is None or self.now < times.add_seconds(since, self.spec.wait_timeout):
+            return replace(repair, message=wait.text, waiting_since=since)
+        if repair.maintenance_uid and repair.name not in self.maintenances:
             return None
-        if not is_deleting(pod):
-            self.client.delete_pod(repair.pod_name)
-        return replace(repair, message=f"returned by hand; pod {repair.pod_name} is terminating")
+        why = f"after {self.spec.wait_timeout} s: {wait.text}"
+        return self._retry(repair, why) if wait.retry else self._give_up(repair, why)
 
-    def _in_use(self, repair: Repair) -> str:
-        """Returns what the drain waits for, or "" if the devices are tainted and unused."""
-        data = self.maintenances[repair.name]
-        drain = maintenance.Maintenance.read(data)
-        status = drain.status
-        if "deletionTimestamp" in data["metadata"]:
-            return f"DeviceMaintenance {repair.name} is being deleted"
-        if status.get("observedGeneration") != drain.generation:
-            return "the drain begins"
-        if status["phase"] != maintenance.Phase.DONE.value:
-            return "; ".join([status["message"], *status.get("details", ())[:1]])
-        with self.cache() as cache:  # the status may be older than a claim that tolerates the taint
-            uses = cache.uses(repair.device_ids)
-        return f"claim {uses[0][0]} uses the device" if uses else ""
+    def _step(self, repair: Repair, standing: Standing) -> Step:  # noqa: PLR0911
+        if repair.phase is Phase.RETURNING:
+            return self._return(repair, standing)
+        if not repair.maintenance_uid:
+            return self._begin(repair, standing)
+        if repair.name not in self.maintenances:
+            return self._cancel(repair, standing)
+        if (changed := self._follow_node(repair)) != repair or repair.node_deleted:
+            return changed
+        if repair.phase is Phase.FAILED:
+            return repair
+        if (changed := self._follow_card(repair, standing)) != repair:
+            return changed
+        steps = {Phase.DRAINING: self._drain, Phase.RECOVERING: self._recover}
+        return steps.get(repair.phase, self._run)(repair, standing)
 
-    def _drain(self, repair: Repair) -> Repair:
+    def _begin(self, repair: Repair, standing: Standing) -> Step:
+        if not (found := self.maintenances.get(repair.name)):
+            with self.cache() as cache:
+                if standing.other_holder(cache):
+                    return None  # another policy has noticed the fault at the same time
+            found = self.client.create_maintenance(repair.maintenance(self.policy, self.spec))
+        return replace(repair, maintenance_uid=found["metadata"]["uid"])
+
+    def _cancel(self, repair: Repair, standing: Standing) -> Step:
+        """A cancelled repair counts for the brake until its pod and its taints are gone."""
+        pod = self.pods.get(repair.pod_name)
+        if repair.node_deleted:
+            return None
+        if pod and not has_ended(pod):
+            if not is_deleting(pod):
+                self.client.delete_pod(repair.pod_name)
+            text = f"returned by hand; pod {repair.pod_name} is terminating"
+        else:
+            with self.cache() as cache:
+                if not standing.is_tainted(cache):
+                    return None
+            text = "Kubernetes deletes the DeviceTaintRules"
+        since = repair.waiting_since or self.now
+        late = self.now >= times.add_seconds(since, self.spec.wait_timeout)
+        return None if late else replace(repair, message=text, waiting_since=since)
+
+    def _follow_node(self, repair: Repair) -> Repair:
+        exists = self.has_node(repair.node) if repair.node else None
+        if exists:
+            return replace(repair, node_seen=True, node_deleted=None)
+        if repair.node_deleted:
+            if self.now >= times.add_seconds(repair.node_deleted, _NODE_GRACE):
+                self.client.delete_maintenance(repair.name)
+            return repair
+        # Slices can be published for a node that has never registered.
+        if exists is None or not (repair.node_seen or not self.fleet.cards(repair.device[:2])):
+            return repair
+        why = f"node {repair.node} was deleted"
+        return replace(
+            repair,
+            node_deleted=self.now,
+            waiting_since=None,
+            void=why if repair.pod_uid else "",
+            tested=False,
+            revocable=False,
+        )
+
+    def _follow_card(self, repair: Repair, standing: Standing) -> Repair:
+        """Hold what has come to belong to the card. Names stay as a pod was told them."""
+        if repair.phase in _WITH_PODS:
+            holds = self.fleet.widened(repair, standing.own)
+            if holds != repair.holds:
+                return replace(repair, holds=holds, revocable=False)
+        own = standing.own_maintenances().values()
+        held = {Selector.read(item) for data in own for item in data["spec"]["devices"]}
+        if missing := [item for item in repair.selectors if item not in held]:
+            self.client.create_maintenance(repair.supplement(self.policy, self.spec, missing))
+        has_pod = repair.phase in (Phase.REPAIRING, Phase.TESTING) and repair.pod_name in self.pods
+        return repair if has_pod else standing.as_published()
+
+    def _obstacle(self, standing: Standing) -> Wait | None:
+        with self.cache() as cache:
+            return standing.other_holder(cache) or standing.undrained(cache, self.now)
+
+    def _drain(self, repair: Repair, standing: Standing) -> Step:
         spec = self.spec
-        if waiting := self._in_use(repair):
-            return replace(repair, message=waiting)
+        if repair.revocable and self._call_off(repair, standing):
+            return replace(repair, called_off=True, message="the fault has gone")
+        if obstacle := self._obstacle(standing):
+            return obstacle
         if repair.hopeless:
             return self._give_up(repair, repair.hopeless)
         if repair.from_pods and not (spec.repair or spec.test):
             return self._give_up(repair, "the policy has no repair and no test")
         return repair.enter(Phase.REPAIRING, self.now) if spec.repair else self._repaired(repair)
+
+    def _call_off(self, repair: Repair, standing: Standing) -> bool:
+        """Only if no pod has been evicted, and the source of the fault says that it has gone."""
+        drain = Maintenance.read(self.maintenances[repair.name])
+        if drain.status.get("evicted") or drain.is_overdue(self.now):
+            return False
+        with self.cache() as cache:
+            if standing.broken(cache, self.spec):
+                return False
+            uses = cache.uses({repair.device})
+        reports = (
+            (claim, report)
+            for claim, pods in uses
+            for pod in (self.client.pod(p.namespace, p.name) for p in pods)
+            if pod and not has_ended(pod)
+            for report in reduced.health_reports(pod, HEALTHY)
+            if report.claim == claim.name
+        )
+        if repair.from_pods and all(r.candidates(c.results) != [repair.device] for c, r in reports):
+            return False
+        # The drain changes the status before it evicts, and then this fails.
+        self.client.delete_maintenance(repair.name, drain.resource_version)
+        return True
 
     def _repaired(self, repair: Repair) -> Repair:
         return repair.enter(Phase.TESTING if self.spec.test else Phase.RECOVERING, self.now)
@@ -116,108 +197,111 @@ class Round:
     def _job(self, repair: Repair) -> Job | None:
         return self.spec.test if repair.phase is Phase.TESTING else self.spec.repair
 
-    def _run(self, repair: Repair) -> Repair:
+    def _run(self, repair: Repair, standing: Standing) -> Step:  # noqa: PLR0911
         """Start the pod of the phase."""
         job, pod = self._job(repair), self.pods.get(repair.pod_name)
         if repair.pod_uid:
-            return self._await(repair, pod)
+            return self._await(repair, standing, pod)
         if pod is None:
             if job is None:  # the policy was changed
                 return repair.enter(Phase.DRAINING, self.now)
-            if waiting := self._in_use(repair):
-                return replace(repair, message=waiting)
-            pod = self._start(job, repair)
-        return replace(repair, pod_uid=pod["metadata"]["uid"], since=self.now, message="")
+            if obstacle := self._obstacle(standing):
+                return obstacle
+            if repair.phase is Phase.TESTING and not standing.own:
+                return Wait("the driver does not publish the device", retry=True)
+            # A claim without its pod, from before a restart, may ask for a name of that time.
+            if job.device_class and not self.client.delete_claim(repair.pod_name):
+                return Wait(f"claim {repair.pod_name} is being deleted")
+            if not (pod := jobs.start(self.client, job, self.policy, repair)):
+                return Wait("the slices of the card are changing")
+        return repair.enter(repair.phase, self.now, pod_uid=pod["metadata"]["uid"])
 
-    def _await(self, repair: Repair, pod: JSON | None) -> Repair:
+    def _await(self, repair: Repair, standing: Standing, pod: JSON | None) -> Step:
         """Nothing else begins until the pod has ended, or is gone."""
-        job, testing = self._job(repair), repair.phase is Phase.TESTING
+        job, name = self._job(repair), repair.pod_name
+        if pod and not repair.void and (why := self._why_void(repair, standing, pod)):
+            return replace(repair, void=why, message=f"pod {name} does not count: {why}")
+        if pod and (fault := jobs.reported_fault(pod, name, repair.unhealthy)) != repair.unhealthy:
+            return replace(repair, unhealthy=fault)
         seconds = pod["spec"].get("activeDeadlineSeconds", 0) if pod else job and job.timeout
         late = self.now >= times.add_seconds(repair.since, (seconds or 0) + _GRACE)
         was = f"; it was pending: {repair.pending_reason}" if late and repair.pending_reason else ""
         if pod and not has_ended(pod):
             if is_deleting(pod):
-                return replace(repair, message=f"pod {repair.pod_name} is terminating{was}")
-            if late:
-                self.client.delete_pod(repair.pod_name)
-            text = f"pod {repair.pod_name} {_describe(pod)}"
-            return replace(repair, message=text, pending_reason=_pending_reason(pod))
-        if testing and not self.client.delete_claim(repair.pod_name):
-            return replace(repair, message=f"claim {repair.pod_name} is being deleted{was}")
-        if pod is None or phase_of(pod) == "Failed":
-            gone = f"did not end within {seconds} s" if late else "was deleted"
-            how = _describe(pod) if pod else gone
-            return self._retry(repair, f"pod {repair.pod_name} {how}{was}")
-        if testing:
+                return Wait(f"pod {name} is terminating{was}")
+            if late or repair.void:
+                self.client.delete_pod(name)
+            text, pending = f"pod {name} {jobs.describe(pod)}", jobs.pending_reason(pod)
+            return replace(repair, message=text, pending_reason=pending, waiting_since=None)
+        if repair.phase is Phase.TESTING and not self.client.delete_claim(name):
+            return Wait(f"claim {name} is being deleted{was}")
+        gone = f"did not end within {seconds} s" if late else "was deleted"
+        has_failed = pod is None or phase_of(pod) == "Failed"
+        failure = f"pod {name} {jobs.describe(pod) if pod else gone}{was}" if has_failed else ""
+        return self._ended(repair, failure)
+
+    def _ended(self, repair: Repair, failure: str) -> Step:
+        if repair.void:
+            return repair.enter(repair.phase, self.now, repair.void, run=repair.run + 1)
+        if failure:
+            return self._retry(repair, failure)
+        return self._passed(repair) if repair.phase is Phase.TESTING else self._repaired(repair)
+
+    def _passed(self, repair: Repair) -> Step:
+        if not repair.unhealthy:
             return repair.enter(Phase.RECOVERING, self.now, tested=True)
-        return self._repaired(repair)
+        why = f"the status of pod {repair.pod_name} calls the device {repair.unhealthy}"
+        if repair.run >= _RETESTS:
+            return self._retry(repair, why)
+        if self.now < times.add_seconds(repair.since, _RETEST_PAUSE):
+            return Wait(why, held=True)
+        return repair.enter(Phase.TESTING, self.now, why, run=repair.run + 1)
 
-    def _start(self, job: Job, repair: Repair) -> JSON:
-        template, neighbours = self.client.template(job.template), self._neighbours(repair)
-        if job.device_class:
-            claim = repair_pods.claim(job, self.policy, repair, neighbours, self.spec.taints)
-            self.client.create_claim(claim)
-        own = (item.device.attributes for item in neighbours if item.id == repair.device)
-        body = repair_pods.pod(template, job, self.policy, repair, next(own, {}))
-        return self.client.create_pod(body)
-
-    def _neighbours(self, repair: Repair) -> list[PublishedDevice]:
-        nodes = (repair.node, "") if repair.node else (None,)
-        slices = (item for node in nodes for item in self.client.slices(repair.device.driver, node))
-        devices = (device for item in slices for device in devices_of(item))
-        return [d for d in devices if not repair.node or d.node_selection[0] in (None, repair.node)]
+    def _why_void(self, repair: Repair, standing: Standing, pod: JSON) -> str:
+        """Returns why a pod must not start after all, or why a test says nothing of the card."""
+        is_pending, is_test = phase_of(pod) == "Pending", repair.phase is Phase.TESTING
+        present, namespace = standing.as_published(), self.client.namespace
+        if (is_pending or is_test) and (
+            standing.lost_names or repair.uuid not in ("", present.uuid)
+        ):
+            return "the card has been renumbered or replaced"
+        if is_pending and present.devices != repair.devices:
+            return "the card has other devices now"
+        with self.cache() as cache:
+            claim = cache.find_claim(namespace, repair.pod_name)
+            in_use = standing.in_use(cache, but=f"{namespace}/{repair.pod_name}")
+            obstacle = (standing.other_holder(cache) or in_use) if is_pending else None
+        if claim and (others := {r.device_id for r in claim.results} - standing.devices):
+            return f"its claim has {min(others)}, which is another card"
+        return obstacle.text if obstacle else ""
 
     def _retry(self, repair: Repair, why: str) -> Repair:
         if repair.attempt >= self.spec.attempts:
             return self._give_up(repair, f"{why} (attempt {repair.attempt})")
-        return repair.enter(Phase.DRAINING, self.now, why, attempt=repair.attempt + 1)
+        changes = {"attempt": repair.attempt + 1, "run": 0, "tested": False}
+        return repair.enter(Phase.DRAINING, self.now, why, **changes)
 
     def _give_up(self, repair: Repair, why: str) -> Repair:
         text = f"{why}; to return the device, run: dra uncordon --name {repair.name}"
         return repair.enter(Phase.FAILED, self.now, text)
 
-    def _recover(self, repair: Repair) -> Repair:
-        if self.spec.test and not repair.tested:  # the policy was changed
-            return repair.enter(Phase.TESTING, self.now)
+    def _recover(self, repair: Repair, standing: Standing) -> Step:
+        if self.spec.test and not repair.tested:  # the policy or the card was changed
+            return repair.enter(Phase.TESTING, self.now, run=repair.run + 1)
         with self.cache() as cache:
-            published = cache.has_device(repair.device)
-            taints = [t.taint for d in sorted(repair.device_ids) for t in cache.taints_of(d)]
-        if not published:
-            return replace(repair, message="stays out until the driver publishes the device")
-        for taint in taints:
-            if taint.key in self.spec.taints or taint.key.endswith(_DRIVER_FAULTS):
-                return replace(repair, message=f"stays out while it has the taint {taint}")
-        return repair.enter(Phase.RETURNING, self.now)
+            return standing.broken(cache, self.spec) or repair.enter(Phase.RETURNING, self.now)
 
-    def _return(self, repair: Repair) -> Repair:
-        if repair.name in self.maintenances:
-            if self.spec.test and not repair.tested:
+    def _return(self, repair: Repair, standing: Standing) -> Step:
+        with self.cache() as cache:
+            is_broken, is_tainted = standing.broken(cache, self.spec), standing.is_tainted(cache)
+        if found := self.maintenances.get(repair.name):
+            if "deletionTimestamp" in found["metadata"]:
+                return Wait(f"DeviceMaintenance {repair.name} is being deleted")
+            if is_broken or (self.spec.test and not standing.as_published().tested):
                 return repair.enter(Phase.RECOVERING, self.now)
             self.client.delete_maintenance(repair.name)
             return repair
-        with self.cache() as cache:
-            taints = (t.taint for device in repair.device_ids for t in cache.taints_of(device))
-            if any((t.key, t.value) == (maintenance.TAINT_KEY, repair.name) for t in taints):
-                return replace(repair, message="Kubernetes deletes the DeviceTaintRules")
-        return repair.enter(Phase.RETURNED, self.now, "back in service", devices=())
-
-
-def _describe(pod: JSON) -> str:
-    status, states = status_of(pod), container_states(pod)
-    if phase_of(pod) == "Failed":
-        codes = (state["terminated"]["exitCode"] for state in states if "terminated" in state)
-        if status.get("reason") == "DeadlineExceeded":
-            return f"did not end within {pod['spec']['activeDeadlineSeconds']} s"
-        return f"failed: {status.get('reason') or f'exit code {max(codes, default=1)}'}"
-    if why := _pending_reason(pod):
-        return f"is pending: {why}"
-    return "runs" if phase_of(pod) == "Running" else "is pending"
-
-
-def _pending_reason(pod: JSON) -> str:
-    if phase_of(pod) == "Running":
-        return ""
-    waiting = (state["waiting"] for state in container_states(pod) if "waiting" in state)
-    unmet = (c for c in status_of(pod).get("conditions", ()) if c["status"] == "False")
-    reasons = [*(item.get("reason") for item in waiting), *(c.get("message") for c in unmet)]
-    return str(next(filter(None, reasons), ""))
+        if is_tainted:
+            return Wait("Kubernetes deletes the DeviceTaintRules")
+        card = tuple(item for item in repair.holds[:1] if item.is_card)
+        return repair.enter(Phase.RETURNED, self.now, "back in service", devices=(), holds=card)

@@ -8,44 +8,48 @@ from __future__ import annotations
 
 from collections.abc import Callable, Mapping, Sequence
 from contextlib import AbstractContextManager
-from dataclasses import dataclass, field, replace
+from dataclasses import dataclass, replace
 from datetime import datetime
 from typing import Final
 
 import structlog
 
 from dra_core import times
-from dra_core.control import maintenance, repair_pods
+from dra_core.control import repair_pods
+from dra_core.control.mass_faults import MassFault
 from dra_core.control.repair import (
     DEVICES_MAX,
     KIND,
     LABEL,
     RETURNED_MAX,
-    Phase,
     Policy,
     Repair,
     Spec,
     maintenance_name,
 )
-from dra_core.errors import ApiError, InvalidValue, counted
+from dra_core.control.repair_states import Phase
+from dra_core.errors import ApiError, ApiForbidden, InvalidValue, counted
 from dra_core.model.devices import DeviceId
 from dra_core.wire import JSON
 from dra_operator.cache.cluster import ClusterCache
 from dra_operator.cache.store import devices_of
-from dra_operator.maintenance.status import MAX_DETAILS
 from dra_operator.process.interfaces import Clock, EventRecorder, OwnObject
 from dra_operator.process.metrics import Metrics
+from dra_operator.repair import jobs
 from dra_operator.repair.client import RepairClient
 from dra_operator.repair.fleet import Fault, Fleet
-from dra_operator.repair.phases import Round, holders
+from dra_operator.repair.phases import Round
+from dra_operator.repair.recent_faults import RecentFaults
+from dra_operator.repair.standing import holders
+from dra_operator.repair.status import Outcome, status
 from dra_service.kube.events import truncate
 
 _log = structlog.get_logger(__name__)
 
 #: Seconds between steps while no fault comes or goes: if repairs only wait, and if there is none.
 _WAITING, _IDLE = 3.0, 60.0
-#: Seconds for which a check of the templates holds.
-_RECHECK: Final = 10.0
+#: Seconds for which a check holds: of a node, of the templates, and of a card without a test.
+_RECHECK_NODE, _RECHECK, _RECHECK_CARD = 3.0, 10.0, 60.0
 #: Seconds for which requests may fail before the status says so.
 _OUTAGE: Final = 10.0
 _AT_REST: Final = (Phase.RECOVERING, Phase.FAILED, Phase.RETURNED)
@@ -56,6 +60,7 @@ _EVENTS: Final = {
     Phase.RETURNED: ("Normal", "RepairSucceeded"),
     Phase.FAILED: ("Warning", "RepairFailed"),
 }
+_WARNINGS: Final = {"Braking": "RepairBraking", "Held": "RepairHeld", "Refused": "RepairRefused"}
 
 
 @dataclass(frozen=True, slots=True)
@@ -72,25 +77,6 @@ class Dependencies:
     may_write: Callable[[], bool]
 
 
-@dataclass(slots=True)
-class Outcome:
-    """The content of the status."""
-
-    repairs: list[Repair]
-    refusal: str = ""
-    dry_run: bool = False
-    limit: int = 0
-    #: Failed devices that the brake holds back.
-    waiting: int = 0
-    #: Devices that an earlier policy of this name has left out of service.
-    inherited: int = 0
-    details: list[str] = field(default_factory=list)
-
-    @property
-    def out(self) -> list[Repair]:
-        return [repair for repair in self.repairs if repair.phase is not Phase.RETURNED]
-
-
 class PolicyRunner:
     """Not thread-safe."""
 
@@ -103,7 +89,12 @@ class PolicyRunner:
         #: While the faults are these, no request is needed until this time.
         self._idle: tuple[float, list[Fault]] | None = None
         self._failing_since: float | None = None
-        self.outcome = Outcome([])
+        self._recent = RecentFaults()
+        #: With the monotonic time of the check: whether each node exists, and why a card that is
+        #: not being repaired cannot be tested.
+        self._nodes: dict[str, tuple[float, bool | None]] = {}
+        self._untestable: dict[DeviceId, tuple[float, str]] = {}
+        self.outcome = Outcome([], MassFault())
 
     def wake(self) -> None:
         """Read the policy at the next step."""
@@ -118,11 +109,11 @@ class PolicyRunner:
         policy = d.client.read(subject.name, subject.uid)
         if policy is None:
             return False
-        outcome = Outcome(list(policy.repairs), policy.mistake or d.obstacle())
+        outcome = Outcome(list(policy.repairs), policy.mass_fault, policy.mistake or d.obstacle())
         faults: list[Fault] = []
         if policy.spec and not outcome.refusal:
             try:
-                fleet = self._load(policy.spec, policy.generation)
+                fleet = self._load(policy, policy.spec)
                 faults = self._faults()
                 self._reconcile(policy, policy.spec, fleet, faults, outcome)
                 self._failing_since = None
@@ -134,21 +125,26 @@ class PolicyRunner:
                 if d.clock.monotonic() < self._failing_since + _OUTAGE:
                     raise
                 outcome.refusal = f"a request keeps failing: {error}"
+        if outcome.dry_run or (outcome.refusal and not outcome.has_advanced):  # no limit runs
+            outcome.repairs = [replace(repair, waiting_since=None) for repair in outcome.repairs]
         self._write(policy, outcome)
         self.outcome = outcome
         frozen = outcome.dry_run or not self.fleet
-        if frozen or all(repair.phase in _AT_REST for repair in outcome.repairs):
-            busy = outcome.out or outcome.refusal or faults
+        if frozen or all(r.phase in _AT_REST or r.node_deleted for r in outcome.repairs):
+            busy = outcome.open or outcome.refusal or faults or outcome.mass_fault.holds
             self._idle = d.clock.monotonic() + (_WAITING if busy else _IDLE), faults
         return True
 
-    def _load(self, spec: Spec, generation: int) -> Fleet:
-        if self.fleet is None or generation != self._generation:
+    def _load(self, policy: Policy, spec: Spec) -> Fleet:
+        if self.fleet is None or policy.generation != self._generation:
             self.fleet = self._checked = None
-            fleet, drivers = Fleet(spec), {selector.driver for selector in spec.selectors}
+            self._untestable.clear()
+            drivers = {selector.driver for selector in spec.selectors}
+            drivers |= {repair.device.driver for repair in policy.repairs}
+            fleet = Fleet(spec, drivers)
             for item in self._dependencies.client.slices(min(drivers) if len(drivers) == 1 else ""):
                 fleet.update(item["metadata"]["uid"], devices_of(item))
-            self.fleet, self._generation = fleet, generation
+            self.fleet, self._generation = fleet, policy.generation
         return self.fleet
 
     def _faults(self) -> list[Fault]:
@@ -159,25 +155,40 @@ class PolicyRunner:
         self, policy: Policy, spec: Spec, fleet: Fleet, faults: Sequence[Fault], outcome: Outcome
     ) -> None:
         d, now = self._dependencies, self._dependencies.clock.now().replace(microsecond=0)
-        outcome.dry_run, outcome.limit = spec.dry_run, spec.limit(fleet.size())
+        sizes = fleet.sizes()
+        outcome.dry_run, outcome.limit = spec.dry_run, spec.limit(sizes.total())
         outcome.details += fleet.warnings()
-        maintenances = d.client.maintenances() if faults or outcome.out else {}
-        before = {device for repair in outcome.out for device in repair.device_ids}
-        if outcome.out and not spec.dry_run:
-            pods = d.client.pods(policy.name)
-            step = Round(d.client, d.cache, policy.name, spec, now, maintenances, pods)
+        struck = self._recent.struck(faults, outcome.repairs, sizes, spec.mass_fault_percent, now)
+        faulty = {f.device.driver for f in faults if f.has_lasted or outcome.mass_fault.holds}
+        outcome.mass_fault = outcome.mass_fault.next(struck, faulty, policy.confirmed)
+        faults = [fault for fault in faults if fault.has_lasted]
+        maintenances = d.client.maintenances() if faults or outcome.open else {}
+        before = {
+            d for repair in outcome.open for d in repair.among(fleet.cards(repair.device[:2]))
+        }
+        if outcome.open and not spec.dry_run:
+            objects = maintenances, d.client.pods(policy.name)
+            step = Round(d.client, d.cache, policy.name, spec, fleet, now, *objects, self._has_node)
             advanced = (
-                step.advance(repair) if repair in outcome.out and d.may_write() else repair
+                step.advance(repair)
+                if repair.phase is not Phase.RETURNED and d.may_write()
+                else repair
                 for repair in outcome.repairs
             )
-            outcome.repairs = list(filter(None, advanced))
+            outcome.repairs, outcome.has_advanced = list(filter(None, advanced)), True
+        nodes = {repair.node for repair in outcome.open}
+        self._nodes = {name: known for name, known in self._nodes.items() if name in nodes}
+        if any(exists is None for _, exists in self._nodes.values()):
+            outcome.details.append("not allowed to get Nodes, so a deleted one is not noticed")
         oldest = times.add_seconds(now, -spec.relapse_window - spec.patience)
         returned = [r for r in outcome.repairs if r.phase is Phase.RETURNED and r.since > oldest]
-        outcome.repairs = outcome.out + sorted(returned, key=lambda r: r.since)[-RETURNED_MAX:]
+        outcome.repairs = outcome.open + sorted(returned, key=lambda r: r.since)[-RETURNED_MAX:]
         outcome.refusal = self._check_templates(policy.name, spec)
         own = {repair.name for repair in policy.repairs}
         for name in sorted(maintenances.keys() - own):
-            if (maintenances[name]["metadata"].get("labels") or {}).get(LABEL) == policy.name:
+            metadata = maintenances[name]["metadata"]
+            is_supplement = bool(metadata.get("ownerReferences"))
+            if (metadata.get("labels") or {}).get(LABEL) == policy.name and not is_supplement:
                 outcome.inherited += 1
                 outcome.details.append(
                     "an earlier policy of this name left a device out, which counts towards "
@@ -185,19 +196,32 @@ class PolicyRunner:
                 )
         new = [fault for fault in faults if before.isdisjoint(fault.group)]
         if not outcome.refusal:
-            self._admit(policy, self._startable(new, maintenances, outcome), now, outcome)
+            startable = self._startable(new, fleet, maintenances, outcome)
+            self._admit(policy, spec, fleet, startable, outcome)
+
+    def _has_node(self, name: str) -> bool | None:
+        now = self._dependencies.clock.monotonic()
+        if name not in self._nodes or now >= self._nodes[name][0] + _RECHECK_NODE:
+            try:
+                self._nodes[name] = now, self._dependencies.client.has_node(name)
+            except ApiForbidden:
+                self._nodes[name] = now, None
+        return self._nodes[name][1]
 
     def _startable(
-        self, faults: Sequence[Fault], maintenances: Mapping[str, JSON], outcome: Outcome
+        self,
+        faults: Sequence[Fault],
+        fleet: Fleet,
+        maintenances: Mapping[str, JSON],
+        outcome: Outcome,
     ) -> list[Fault]:
         """Leaves out the devices that an admin or another policy has taken out of service."""
-        named, found = holders(maintenances), []
+        found = []
         with self._dependencies.cache() as cache:
             for fault in faults:
-                taints = (item.taint for device in fault.group for item in cache.taints_of(device))
-                others = [taint.value for taint in taints if taint.key == maintenance.TAINT_KEY]
-                others += [named[device] for device in fault.group if device in named]
-                if others:
+                if others := holders(
+                    fault.group, fleet.cards(fault.device[:2]), maintenances, cache
+                ):
                     text = f"left alone, since DeviceMaintenance {min(others)} has it"
                 elif len(fault.group) > DEVICES_MAX:
                     text = (
@@ -211,37 +235,38 @@ class PolicyRunner:
         return found
 
     def _admit(
-        self, policy: Policy, faults: Sequence[Fault], now: datetime, outcome: Outcome
+        self, policy: Policy, spec: Spec, fleet: Fleet, faults: Sequence[Fault], outcome: Outcome
     ) -> None:
-        room = max(0, outcome.limit - len(outcome.out) - outcome.inherited)
-        outcome.waiting = len(faults[room:])
-        for fault in faults[:room]:
+        now = self._dependencies.clock.now().replace(microsecond=0)
+        room = outcome.limit - len(outcome.out) - outcome.inherited
+        cause = "the mass fault" if outcome.mass_fault.holds else "maxUnavailable"
+        for fault in faults:
+            if room <= 0 or outcome.mass_fault.holds:
+                outcome.waiting += 1
+                outcome.details.append(f"{fault.device}: held back by {cause}: {fault.text}")
+                continue
+            earlier = [r for r in outcome.repairs if _is_relapse(fault, r, fleet)]
+            repair = _new_repair(policy, fault, earlier, now)
+            if why := self._why_untestable(spec, repair):
+                outcome.details.append(f"{fault.device}: not drained: {why}")
+                continue
+            room -= 1
             if outcome.dry_run:
                 others = len(fault.group) - 1
                 more = f" with {counted(others, 'other device')}" if others else ""
                 outcome.details.append(f"{fault.device}: would be drained{more}: {fault.text}")
-                continue
-            earlier = [repair for repair in outcome.repairs if repair.device in fault.group]
-            again = (
-                earlier
-                and f"the fault came back after the return at {times.text(earlier[-1].since)}"
-            )
-            repair = Repair(
-                device=fault.device,
-                node=fault.node,
-                devices=tuple(sorted(device.device for device in fault.group)),
-                fault=fault.text,
-                name=maintenance_name(fault.device, [policy.uid, policy.resource_version]),
-                phase=Phase.DRAINING,
-                since=now,
-                hopeless=again or "",
-                from_pods=fault.from_pods,
-            )
-            outcome.repairs = [*(r for r in outcome.repairs if r not in earlier), repair]
-        outcome.details += [
-            f"{fault.device}: held back by maxUnavailable: {fault.text}"
-            for fault in faults[room : room + MAX_DETAILS]
-        ]
+            else:
+                outcome.repairs = [*(r for r in outcome.repairs if r not in earlier), repair]
+
+    def _why_untestable(self, spec: Spec, repair: Repair) -> str:
+        """No pod is evicted for a repair whose test could never get the card."""
+        d, now = self._dependencies, self._dependencies.clock.monotonic()
+        known = {k: v for k, v in self._untestable.items() if now < v[0] + _RECHECK_CARD}
+        if spec.test and spec.test.device_class and repair.device not in known:
+            why = jobs.why_untestable(d.client, spec.test, repair)
+            known |= {repair.device: (now, why)} if why else {}
+        self._untestable = known
+        return known.get(repair.device, (now, ""))[1]
 
     def _check_templates(self, policy: str, spec: Spec) -> str:
         """No device is drained for a pod that the API server would refuse."""
@@ -252,7 +277,7 @@ class PolicyRunner:
                 *("node", (), "", "check", Phase.TESTING, times.FIRST),
             )
             problem, name = "", spec.test.device_class if spec.test else ""
-            if name and not client.has_class(name):
+            if name and not client.device_class(name):
                 problem = (
                     "no new repair starts: spec.test.deviceClassName: there is no DeviceClass "
                     f"{name!r}; see kubectl get deviceclasses"
@@ -274,7 +299,7 @@ class PolicyRunner:
     def _write(self, policy: Policy, outcome: Outcome) -> None:
         d = self._dependencies
         outcome.repairs = [replace(r, message=truncate(r.message)) for r in outcome.repairs]
-        new = _status(policy, outcome, d.clock.now())
+        new = status(policy, outcome, d.clock.now())
         if new == policy.status or not d.may_write():
             return
         d.client.write_status(policy, new)
@@ -286,12 +311,15 @@ class PolicyRunner:
             if phases.get(repair.name) not in (None, Phase.RETURNED):
                 d.metrics.repairs_finished_total.labels(result="cancelled").inc()
                 note = f"{repair.device}: DeviceMaintenance {repair.name} was deleted"
-                if not repair.maintenance_uid:
+                if repair.called_off:
+                    note = f"{repair.device}: called off, since the fault went before any eviction"
+                elif repair.node_deleted:
+                    note = f"{repair.device}: node {repair.node} was deleted"
+                elif not repair.maintenance_uid:
                     note = f"{repair.device}: left alone, since another DeviceMaintenance has it"
                 d.events.record(self._subject, "Normal", "RepairCancelled", note)
-        if new["phase"] != policy.status.get("phase") and new["phase"] in ("Braking", "Refused"):
-            reason = "RepairRefused" if outcome.refusal else "RepairBraking"
-            d.events.record(self._subject, "Warning", reason, new["message"])
+        if new["phase"] != policy.status.get("phase") and new["phase"] in _WARNINGS:
+            d.events.record(self._subject, "Warning", _WARNINGS[new["phase"]], new["message"])
 
     def _announce(self, repair: Repair) -> None:
         text, phase = repair.message or repair.fault, repair.phase
@@ -304,45 +332,29 @@ class PolicyRunner:
             self._dependencies.events.record(self._subject, *_EVENTS[phase], note)
 
 
-def _status(policy: Policy, outcome: Outcome, now: datetime) -> JSON:
-    out = outcome.out
-    failed = sum(repair.phase is Phase.FAILED for repair in out)
-    first = next(iter(sorted(out, key=lambda repair: repair.phase is Phase.FAILED)), None)
-    message = (
-        f"{first.device}: {first.phase.value}: {first.message or first.fault}" if first else ""
+def _is_relapse(fault: Fault, repair: Repair, fleet: Fleet) -> bool:
+    """A card in the slot or with the name of a returned one has a history of its own."""
+    if repair.phase is not Phase.RETURNED or repair.device[:2] != fault.device[:2]:
+        return False
+    if repair.uuid and fault.uuid and repair.holds:
+        return repair.uuid == fault.uuid
+    return not repair.among(fleet.cards(fault.device[:2])).isdisjoint(fault.group)
+
+
+def _new_repair(policy: Policy, fault: Fault, earlier: Sequence[Repair], now: datetime) -> Repair:
+    again = earlier and f"the fault came back after the return at {times.text(earlier[-1].since)}"
+    return Repair(
+        device=fault.device,
+        node=fault.node,
+        devices=tuple(sorted(device.device for device in fault.group)),
+        fault=fault.text,
+        name=maintenance_name(fault.device, [policy.uid, policy.resource_version]),
+        phase=Phase.DRAINING,
+        since=now,
+        hopeless=again or "",
+        from_pods=fault.from_pods,
+        holds=fault.holds,
+        uuid=fault.uuid,
+        failed_at=fault.since.replace(microsecond=0),
+        revocable=not again,
     )
-    if outcome.refusal:
-        phase, message = "Refused", outcome.refusal
-    elif outcome.dry_run:
-        phase, message = "DryRun", next(iter(outcome.details), "no device has failed")
-    elif outcome.waiting:
-        phase = "Braking"
-        message = (
-            f"{counted(len(out) + outcome.inherited, 'device')} out of service, and "
-            f"maxUnavailable allows {outcome.limit}; {outcome.waiting} more failed"
-        )
-    else:
-        phase = "Repairing" if len(out) > failed else "Watching"
-        message = message or next(iter(outcome.details), "no device has failed")
-    ready = str(not outcome.refusal)
-    unchanged = (c for c in policy.status.get("conditions", ()) if c["status"] == ready)
-    condition = {
-        "lastTransitionTime": times.text(now),
-        **next(unchanged, {}),
-        "type": "Ready",
-        "status": ready,
-        "reason": phase,
-        "message": truncate(outcome.refusal),
-        "observedGeneration": policy.generation,
-    }
-    return {
-        "observedGeneration": policy.generation,
-        "phase": phase,
-        "message": truncate(message),
-        "inRepair": len(out) - failed,
-        "failed": failed,
-        "waiting": outcome.waiting,
-        "repairs": [repair.to_json() for repair in outcome.repairs],
-        "details": [truncate(text) for text in outcome.details[:MAX_DETAILS]],
-        "conditions": [condition],
-    }

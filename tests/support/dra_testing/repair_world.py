@@ -6,6 +6,7 @@ import itertools
 from datetime import UTC, datetime, timedelta
 from unittest.mock import Mock
 
+from dra_core import wire
 from dra_core.control.maintenance import TAINT_KEY
 from dra_core.control.repair import Policy
 from dra_core.errors import ApiConflict, ApiNotFound, ApiUnavailable
@@ -15,6 +16,7 @@ from dra_operator.process.metrics import Metrics
 from dra_operator.process.resources import CLAIMS, PODS, RULES, SLICES
 from dra_operator.repair.controller import RepairController
 from dra_operator.repair.policy import Dependencies
+from dra_testing import pods
 
 T0 = datetime(2026, 1, 1, tzinfo=UTC)
 V1, DRIVER, KEY = "resource.k8s.io/v1", "gpu.example.com", "gpu.example.com/xid"
@@ -33,6 +35,8 @@ class Crash(BaseException):
 class World:
     """Has ``cards`` of two devices each, on one node; ``gpu-3-0`` and ``gpu-3-1`` are card 3."""
 
+    namespace = "repair"
+
     def __init__(self, cards, **spec):
         self.seconds, self._numbers = 0, itertools.count(1)
         self.devices = [f"gpu-{card}-{part}" for card in range(cards) for part in range(2)]
@@ -50,7 +54,7 @@ class World:
         #: By name of a maintenance: what its pods have done, such as "check Succeeded".
         self.done = {}
         self.created, self.returned, self.faults, self.violations = [], [], [], []
-        self.most_out = 0
+        self.most_out, self.evicted = 0, set()
         self.events = Mock()
         self.restart()
 
@@ -69,9 +73,9 @@ class World:
         self.controller.start("p", "p")
         self.sync()
 
-    def step(self):
+    def step(self, controller=None):
         try:
-            self.controller.run_due()
+            (controller or self.controller).run_due()
         except Crash:
             self.restart()
         assert not self.metrics.unexpected_errors_total.collect()[0].samples
@@ -90,16 +94,19 @@ class World:
 
     def sync(self):
         """The watches catch up."""
-        wanted = {(SLICES, "s"): self._slice()} if self.published else {}
-        wanted |= {(RULES, name): rule for name, rule in self.rules.items()}
-        for device, unhealthy in self.users.items():
-            wanted |= _workload(device, unhealthy=unhealthy)
+        wanted = self._objects() | {(RULES, name): rule for name, rule in self.rules.items()}
         for key in self._stored.keys() - wanted.keys():
             self.store.handle(key[0], "DELETED", self._stored[key])
         for key, item in wanted.items():
             if self._stored.get(key) != item:
                 self.store.handle(key[0], "MODIFIED", item)
         self._stored = wanted
+
+    def _objects(self):
+        wanted = {(SLICES, "s"): self._slice()} if self.published else {}
+        for device, unhealthy in self.users.items():
+            wanted |= workload(device, "node", device, unhealthy=unhealthy)
+        return wanted
 
     @property
     def status(self):
@@ -147,6 +154,8 @@ class World:
             item["status"] = {"observedGeneration": 1, "phase": phase, "message": phase}
             if left and evict and item["spec"].get("evict", True):
                 del self.users[min(left)]
+                self.evicted.add(name)
+            item["status"]["evicted"] = name in self.evicted
         self._count_out()
 
     def end_job(self, name, phase):
@@ -246,10 +255,21 @@ class World:
             self._count_out()
             return made
 
-    def delete_maintenance(self, name):
+    def pod(self, _namespace, name):
+        with self._request():
+            return self._objects().get((PODS, name))
+
+    def has_node(self, _name):
+        with self._request():
+            return True
+
+    def delete_maintenance(self, name, version=""):
         with self._request():
             if name in self.drains:
-                if "test" in self.policy["spec"] and self.done[name][-1:] != ["check Succeeded"]:
+                if version and (name in self.evicted or self.done[name]):
+                    self.violations.append(f"{name} was called off too late")
+                is_tested = version or self.done[name][-1:] == ["check Succeeded"]
+                if "test" in self.policy["spec"] and not is_tested:
                     self.violations.append(f"{name} returned after {self.done[name]}")
                 self.returned.append(self.drains.pop(name))
 
@@ -259,9 +279,12 @@ class World:
                 raise ApiNotFound(f"there is no PodTemplate {name!r}")
             return {"spec": {"containers": [{"name": name}]}}
 
-    def has_class(self, name):
+    def device_class(self, name):
+        return next((item for item in self.device_classes() if item.metadata.name == name), None)
+
+    def device_classes(self):
         with self._request():
-            return name == "gpu"
+            return [wire.read(pods.device_class("gpu", DRIVER))]
 
     def create_pod(self, body, *, dry_run=False):
         with self._request():
@@ -301,15 +324,15 @@ def _names(maintenance):
     return {selector["device"] for selector in maintenance["spec"]["devices"]}
 
 
-def _workload(device, *, unhealthy):
-    metadata = {"name": device, "namespace": "default", "uid": device}
-    result = {"request": "r", "driver": DRIVER, "pool": "node", "device": device}
-    reserved = [{"resource": "pods", "name": device, "uid": device}]
+def workload(name, node, device, *, unhealthy, driver=DRIVER):
+    metadata = {"name": name, "namespace": "default", "uid": name}
+    result = {"request": "r", "driver": driver, "pool": node, "device": device}
+    reserved = [{"resource": "pods", "name": name, "uid": name}]
     status = {"allocation": {"devices": {"results": [result]}}, "reservedFor": reserved}
     health = {"resourceID": "a/b=c", "health": "Unhealthy" if unhealthy else "Healthy"}
     health |= {"message": unhealthy} if isinstance(unhealthy, str) else {}
     container = {"allocatedResourcesStatus": [{"name": "claim:gpu", "resources": [health]}]}
-    spec = {"nodeName": "node", "resourceClaims": [{"name": "gpu", "resourceClaimName": device}]}
+    spec = {"nodeName": node, "resourceClaims": [{"name": "gpu", "resourceClaimName": name}]}
     claim = {"apiVersion": V1, "kind": "ResourceClaim", "metadata": metadata, "status": status}
     pod = {"metadata": metadata, "spec": spec, "status": {"containerStatuses": [container]}}
-    return {(CLAIMS, device): claim, (PODS, device): pod}
+    return {(CLAIMS, name): claim, (PODS, name): pod}

@@ -1,0 +1,111 @@
+"""Follows a DeviceMaintenance for ``dra drain``, and notices when no operator answers.
+
+A status stays as it is when the operator dies, and ``Done`` may long be untrue. So the command asks
+with an annotation, which a running operator copies to the status.
+"""
+
+from __future__ import annotations
+
+import contextlib
+import math
+import secrets
+import time
+from collections.abc import Collection
+from typing import TYPE_CHECKING
+
+from dra_cli import terminal
+from dra_core.control.maintenance import ASKED, PATH, Maintenance, Phase
+from dra_core.errors import ApiForbidden, ApiNotFound, ApiUnavailable
+from dra_core.wire import JSON
+
+if TYPE_CHECKING:
+    from dra_service.kube.client import ApiClient
+
+#: Seconds between requests, and from an answer to the next question.
+_POLL, _ASK = 0.5, 2.0
+#: Seconds without an answer after which the command says so, and after which it gives up.
+_SILENT, _NO_OPERATOR = 5.0, 30.0
+
+
+def question() -> dict[str, str]:
+    """Returns the annotation that asks the operator for a new status."""
+    return {ASKED: secrets.token_hex(4)}
+
+
+def follow(
+    client: ApiClient,
+    name: str,
+    timeout: int | None,
+    *,
+    dry_run: bool = False,
+    going_on: Collection[Phase] = (Phase.PENDING, Phase.DRAINING, Phase.CORDONED),
+) -> int:
+    """Print the progress while the phase is one of ``going_on``. Returns the exit status."""
+    stays = "" if dry_run else f"stays in effect until you run: dra undrain --name {name}"
+    try:
+        phase = _print_progress(client, name, timeout, going_on)
+    except KeyboardInterrupt:
+        if stays:
+            terminal.notice(f"interrupted; the drain goes on, and {stays}")
+        raise
+    if phase is None and stays:
+        terminal.notice(f"timed out; the drain {stays}")
+    return int(phase in (None, Phase.REFUSED))
+
+
+def _print_progress(
+    client: ApiClient, name: str, timeout: int | None, going_on: Collection[Phase]
+) -> Phase | None:
+    """Returns the last phase, or None after a timeout."""
+    started = waiting = answered = time.monotonic()
+    printed: list[str] = []
+    warned = False
+    while True:
+        found, now = _read(client, name), time.monotonic()
+        if found is None and printed:  # the API server is down, which says nothing of the operator
+            waiting = now
+        elif found and (status := _answer(found)):
+            lines = [f"{status['phase']}: {status['message']}"]
+            lines += [f"  {text}" for text in status["details"]]
+            terminal.lines(line for line in lines if line not in printed)
+            printed, waiting, warned = lines, now, False
+            if (phase := Phase(status["phase"])) not in going_on:
+                return phase
+            if now >= answered + _ASK and "answered" in status:
+                answered = now
+                _ask(client, name)
+        late = now - started >= (timeout or math.inf) or now - waiting >= _NO_OPERATOR
+        if not warned and (now - waiting >= _SILENT or (late and not printed)):
+            warned = True
+            state = "has no status, so no device is tainted yet"
+            if found and found.status:
+                state = "gets no answer, so its status may be outdated"
+            terminal.notice(
+                f"DeviceMaintenance {name} {state}; check that dra-operator is running and "
+                "watches all namespaces"
+            )
+        if late:
+            return None
+        time.sleep(_POLL)
+
+
+def _read(client: ApiClient, name: str) -> Maintenance | None:
+    try:
+        return Maintenance.read(client.request("GET", f"{PATH}/{name}"))
+    except ApiNotFound as error:
+        raise ApiNotFound(f"DeviceMaintenance {name} was deleted") from error
+    except ApiUnavailable:
+        return None
+
+
+def _answer(found: Maintenance) -> JSON:
+    """Returns the status if it is up to date. Operators of earlier releases write no answer."""
+    status = found.status
+    is_current = status.get("observedGeneration") == found.generation
+    return dict(status) if is_current and status.get("answered", found.asked) == found.asked else {}
+
+
+def _ask(client: ApiClient, name: str) -> None:
+    body, merge = {"metadata": {"annotations": question()}}, "application/merge-patch+json"
+    with contextlib.suppress(ApiForbidden, ApiNotFound, ApiUnavailable):
+        client.request("PATCH", f"{PATH}/{name}", None, body, content=merge)

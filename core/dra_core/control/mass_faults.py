@@ -1,0 +1,63 @@
+"""Decides when so many cards have failed that a person must look before repairs go on.
+
+Such faults have one cause, for example a new driver. Repairs would evict every pod, and not help.
+"""
+
+from __future__ import annotations
+
+from bisect import bisect_right
+from collections.abc import Collection, Mapping
+from dataclasses import dataclass, replace
+from datetime import datetime
+from typing import Any, Final, Literal, Self
+
+from dra_core import times
+from dra_core.wire import JSON
+
+#: Seconds within which faults count together, and the most cards that are never a mass fault.
+WINDOW, _FEW = 3600, 2
+_CONFIRMS_FIRST: Final = "true"
+
+
+def together(failures: Collection[datetime], cards: int, percent: int) -> int:
+    """Returns how many cards have failed within one window if these are too many, otherwise 0."""
+    ordered = sorted(failures)
+    ends = (bisect_right(ordered, times.add_seconds(first, WINDOW)) for first in ordered)
+    most = max((end - number for number, end in enumerate(ends)), default=0)
+    return most if most > _FEW and most * 100 > max(cards, most) * percent else 0
+
+
+@dataclass(frozen=True, slots=True)
+class MassFault:
+    """``status.massFault``. Each has a ``number``, so that a confirmation counts only once."""
+
+    number: int = 0
+    state: Literal["Held", "Confirmed", "Over"] = "Over"
+    drivers: tuple[str, ...] = ()
+    message: str = ""
+
+    @classmethod
+    def read(cls, data: Mapping[str, Any]) -> Self:
+        return cls(data["number"], data["state"], tuple(data["drivers"]), data["message"])
+
+    def to_json(self) -> JSON:
+        fields = {"number": self.number, "state": self.state, "message": self.message}
+        return fields | {"drivers": list(self.drivers)}
+
+    @property
+    def holds(self) -> bool:
+        return self.state == "Held"
+
+    def next(self, struck: Mapping[str, str], faulty: Collection[str], confirmed: str) -> Self:
+        """``struck`` has a message for each driver with too many faults, ``faulty`` any driver
+        whose cards have a fault now. ``confirmed`` is the annotation.
+        """
+        known = () if self.state == "Over" else self.drivers
+        if new := sorted(name for name in struck if name in faulty and name not in known):
+            drivers = (*(name for name in known if self.holds or name in struck), *new)
+            return type(self)(self.number + 1, "Held", drivers, struck[new[0]])
+        if not any(name in struck or (self.holds and name in faulty) for name in known):
+            return replace(self, state="Over")
+        if confirmed == str(self.number) or (confirmed == _CONFIRMS_FIRST and self.number == 1):
+            return replace(self, state="Confirmed")
+        return self

@@ -1,0 +1,59 @@
+"""Counts the cards that have failed lately, to recognize a mass fault."""
+
+from __future__ import annotations
+
+from collections.abc import Mapping, Sequence
+from datetime import datetime
+
+from dra_core import times
+from dra_core.control import mass_faults
+from dra_core.control.maintenance import Selector
+from dra_core.control.repair import Repair
+from dra_core.control.repair_states import Phase
+from dra_operator.repair.fleet import Fault
+
+
+class RecentFaults:
+    """Remembers faults that have gone, such as one that was known from a pod that has crashed.
+
+    After a restart of the operator, only present faults and those in the status are known.
+    """
+
+    def __init__(self) -> None:
+        #: When each card failed, by what holds it.
+        self._failed: dict[frozenset[Selector], datetime] = {}
+        #: By driver: when it had the most cards, and how many. Slices vanish while it restarts.
+        self._most: dict[str, tuple[datetime, int]] = {}
+
+    def struck(
+        self,
+        faults: Sequence[Fault],
+        repairs: Sequence[Repair],
+        sizes: Mapping[str, int],
+        percent: int,
+        now: datetime,
+    ) -> dict[str, str]:
+        """Returns a message for each driver of whose cards too many have failed together."""
+        oldest = times.add_seconds(now, -mass_faults.WINDOW)
+        self._failed = {key: since for key, since in self._failed.items() if since > oldest}
+        self._failed |= {
+            frozenset(fault.holds): fault.since for fault in faults if fault.has_lasted
+        }
+        self._most = {name: known for name, known in self._most.items() if known[0] > oldest}
+        self._most |= {n: (now, s) for n, s in sizes.items() if s >= self._most.get(n, (now, 0))[1]}
+        failed = {
+            frozenset(repair.selectors): repair.failed_at
+            for repair in repairs
+            if repair.failed_at
+            and (repair.failed_at > oldest or repair.phase is not Phase.RETURNED)
+        }
+        failed |= self._failed | {frozenset(fault.holds): fault.since for fault in faults}
+        by_driver: dict[str, list[datetime]] = {}
+        for key, since in failed.items():
+            by_driver.setdefault(next(iter(key)).driver, []).append(since)
+        return {
+            driver: f"{count} of {max(cards, count)} cards of {driver} have failed within an hour"
+            for driver, moments in by_driver.items()
+            for cards in [self._most.get(driver, (now, 0))[1]]
+            if (count := mass_faults.together(moments, cards, percent))
+        }
