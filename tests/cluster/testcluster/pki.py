@@ -27,7 +27,8 @@ class Authority:
         self.folder.mkdir(mode=0o700, exist_ok=True)
         self._key(self.key)
         name = ("-subj", "/CN=testcluster-ca", "-days", str(DAYS))
-        _openssl("req", "-x509", "-new", "-key", self.key, "-out", self.certificate, *name)
+        usage = ("-addext", "keyUsage=critical,keyCertSign")  # Python 3.13 demands it
+        _openssl("req", "-x509", "-new", "-key", self.key, "-out", self.certificate, *name, *usage)
         tokens = self.folder / "sa.key"
         self._key(tokens)
         _openssl("pkey", "-in", tokens, "-pubout", "-out", self.folder / "sa.pub")
