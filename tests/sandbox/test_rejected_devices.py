@@ -13,7 +13,7 @@ from testcluster.polling import wait_for
 NODE, DRIVER = "node-1", "pools.example.com"
 GOOD = {"name": "gpu-0", "attributes": {"firmware": {"version": "1.2.3"}}}
 BAD = {"name": "gpu-0", "attributes": {"firmware": {"version": "1.2.3.4"}}}
-QUOTE = "Event DevicesRejected: 1 device(s) of pool 'node-1' cannot be published, e.g. 'gpu-0'"
+QUOTE = "Event DevicesRejected: 1 device of pool 'node-1' cannot be published, e.g. 'gpu-0'"
 
 
 @pytest.fixture
