@@ -696,6 +696,8 @@ spec:
                       type: string
                     pool:
                       type: string
+                    retests:
+                      type: integer
                     revocable:
                       type: boolean
                     run:

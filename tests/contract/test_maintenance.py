@@ -524,8 +524,8 @@ def test_a_drain_by_uuid_holds_the_card_and_not_its_name(admin: Admin) -> None:
     assert admin.dra("drain", "GPU-A").endswith("Done: 1 device drained\n")
     publish_cards(admin, a="GPU-B", b_0="GPU-A", b_1="GPU-A")
     wait_for("the card is held", lambda: admin.tainted() == ["b-0", "b-1"], LONG)
-    assert "configured" in admin.dra("drain", "GPU-A")
     publish_cards(admin, a="GPU-B")
+    assert "configured" in admin.dra("drain", "GPU-A")
     assert "deleted" in admin.dra("undrain", "GPU-A")
     assert not admin.tainted()
 

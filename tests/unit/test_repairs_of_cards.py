@@ -4,10 +4,12 @@ import os
 import random
 import re
 from pathlib import Path
+from unittest.mock import Mock
 
 import pytest
 
 from dra_core.control.repair_states import STATES, Phase
+from dra_core.errors import ApiForbidden
 from dra_testing.card_world import DRIVER, LAYOUTS, XID, CardWorld
 from dra_testing.command_line import resource
 from dra_testing.soak import FACTOR
@@ -39,7 +41,7 @@ def has_pod(world, kind):
 
 def ends(world, phase, text=""):
     assert (world.repair()["phase"], world.violations) == (phase, []), world.repair()
-    assert text in world.repair()["message"]
+    assert text in world.repair().get("message", "")
 
 
 def notes(world):
@@ -146,7 +148,8 @@ def test_a_device_in_use_that_is_not_published_may_be_of_the_card():
     assert not world.resets
 
 
-def test_a_repair_that_holds_only_names_goes_on_and_takes_the_whole_card():
+@pytest.mark.parametrize("phase", ["Repairing", "Failed"])
+def test_a_repair_that_holds_only_names_goes_on_and_takes_the_whole_card(phase):
     """As release 338e6bd has stored it, with the one partition that failed."""
     world = CardWorld("static")
     (card,) = world.cards
@@ -158,15 +161,17 @@ def test_a_repair_that_holds_only_names_goes_on_and_takes_the_whole_card():
     metadata["labels"] = {"dragoman.internal/repair-policy": "p"}
     stored = {"maintenance": "repair-old", "maintenanceUID": metadata["uid"], "attempt": 1}
     stored |= {
-        "phase": "Repairing",
+        "phase": phase,
         "since": "2026-01-01T00:00:00Z",
         "fault": "taint",
         "node": "node",
     }
     world.policy["status"] = {"repairs": [device | stored | {"devices": ["gpu-0-mig-0"]}]}
     world.run(30, cures(world))
-    ends(world, "Returned")
-    assert (world.evictions, world.drains, world.rules) == ([user], {}, {})
+    ends(world, "Failed" if phase == "Failed" else "Returned")
+    card.layout = "plain"
+    world.run(5)
+    assert (world.evictions, world.held()) == ([user], {"gpu-0"} if phase == "Failed" else set())
 
 
 def test_together_that_is_written_out_drains_no_more_than_it_says():
@@ -425,6 +430,106 @@ def test_a_repair_waits_while_an_admin_has_the_card(selector, pod_is_pending):
     del world.drains["firmware"]
     world.run(25, cures(world))
     ends(world, "Returned")
+
+
+@pytest.mark.parametrize("selector", [{"node": "node"}, {}])
+def test_it_also_waits_while_the_card_is_not_published(selector):
+    world = CardWorld("plain", "plain", waitTimeout="30s")
+    card, _ = world.cards
+    world.fail(card)
+    until(world, lambda: not card.published, cures(world, lambda c: setattr(c, "published", False)))
+    world.admin_drain("firmware", card, **selector)
+    world.run(100)
+    assert (world.resets, world.repair()["attempt"]) == ([card], 1)
+
+
+def test_the_time_of_a_pending_pod_begins_anew_after_a_pause():
+    world = CardWorld("plain", attempts=1)
+    world.fail(world.cards[0])
+    until(world, lambda: world.jobs, start=False)
+    world.change(dryRun=True)
+    world.run(60, start=False)
+    world.change(dryRun=False)
+    world.run(25, cures(world))
+    ends(world, "Returned")
+
+
+def test_a_policy_with_a_wrong_expression_pauses_its_drains():
+    world = CardWorld("plain", drain={"evict": False, "deadline": "20s"})
+    world.schedule(world.cards[0])
+    world.fail(world.cards[0])
+    world.run(10)
+    world.change(devices=[{"expression": "device.driver =="}])
+    world.run(100)
+    assert (world.status["phase"], world.evictions) == ("Refused", [])
+
+
+def test_a_harmless_taint_that_overwrites_the_fault_is_no_recovery():
+    world = CardWorld("plain", when={"taints": [{"key": XID, "values": ["79"]}], "for": "1s"})
+    world.schedule(world.cards[0])
+    world.fail(world.cards[0])
+    world.budget_open = False
+    world.run(10)
+    world.fail(world.cards[0], value="13", effect="None")
+    world.run(10)
+    ends(world, "Draining")
+
+
+@pytest.mark.parametrize(("state", "pods"), [("running", 1), ("waiting", 9)])
+def test_a_card_that_changes_under_each_pod_does_not_repeat_it_for_ever(state, pods):
+    """An init container that resets the card runs while the phase is Pending."""
+    world = CardWorld("static", attempts=1)
+    (card,) = world.cards
+    world.fail(card)
+    for _ in range(200):
+        world.run(1, start=False)
+        for pod in world.jobs.values():
+            if "initContainerStatuses" not in pod["status"]:
+                pod["status"]["initContainerStatuses"] = [{"state": {state: {}}}]
+                card.partitions = 5 - card.partitions
+    assert world.repair()["phase"] == "Failed"
+    assert sum(item["kind"] == "Pod" for item in world.created) == pods
+
+
+def test_a_pending_pod_does_not_outlast_its_node():
+    world = CardWorld("plain")
+    world.fail(world.cards[0])
+    until(world, lambda: world.jobs, start=False)
+    world.delete_node("node")
+    world.run(10)
+    assert not world.jobs
+
+
+def test_the_maintenance_of_an_earlier_policy_frees_the_brake_with_its_node():
+    world = CardWorld("plain", nodes=("a", "b"))
+    world.fail(world.cards[0])
+    world.run(10, lambda _: None)
+    del world.policy["status"]
+    world.restart()
+    world.fail(world.cards[1])
+    world.delete_node("a")
+    world.run(30, cures(world))
+    ends(world, "Returned")
+
+
+@pytest.mark.parametrize(("failed", "is_held"), [(2, False), (5, True)])
+def test_a_mass_fault_counts_cards_whatever_is_drained_together(failed, is_held):
+    world = CardWorld(*["plain"] * 8, together={"attributes": ["type"]})
+    world.suspects.update(world.cards)
+    for card in world.cards[:failed]:
+        world.fail(card)
+    world.run(10)
+    assert (world.status["phase"] == "Held") is is_held
+
+
+def test_a_test_pod_that_is_refused_leaves_no_claims_and_is_named():
+    world = CardWorld("plain", repair=None)
+    world.fail(world.cards[0])
+    until(world, lambda: world.rules)
+    world.create_pod = Mock(side_effect=ApiForbidden("exceeded quota"))
+    world.run(20)
+    ends(world, "Testing", "exceeded quota")
+    assert len(world.created) == 1
 
 
 def test_the_page_shows_the_table_of_phases():

@@ -9,6 +9,7 @@ import re
 import sys
 import time
 from collections.abc import Callable, Iterator, Mapping, Sequence
+from dataclasses import astuple
 from datetime import UTC, datetime
 from typing import TYPE_CHECKING, Final
 
@@ -206,8 +207,15 @@ def _select(
     _require_rules(client)
     existing = _maintenances(client)  # fails if the operator is not installed
     known = NamedDevices(_read_devices(client), node, driver)
-    selectors = known.selectors(names)
-    if not known.all:
+    # A card that is drained already may be in another slot now, or not be published.
+    stored = [s for m in existing if not m.policy for s in m.selectors if driver in ("", s.driver)]
+    by_uuid = [name for name in names for s in stored if is_card_of(Selector(uuid=s.uuid), name)]
+    held, others = _stored_cards(by_uuid, node, stored)
+    others += [name for name in names if name not in by_uuid]
+    selectors = sorted(
+        held.union(known.selectors(others) if others or not held else ()), key=astuple
+    )
+    if not (known.all or held):
         raise InvalidValue("no device matches --node and --driver; see dra devices")
     return existing, selectors, known.selected(selectors)
 
@@ -284,6 +292,18 @@ def undrain(
         return int(not _wait_untainted(client, ended) or bool(others))
 
 
+def _stored_cards(
+    names: Sequence[str], node: str, stored: Sequence[Selector]
+) -> tuple[set[Selector], list[str]]:
+    """Returns the stored selectors with one of these UUIDs or addresses, and the other names."""
+    on_node = [item for item in stored if node in ("", item.node or item.pool)]
+    held = {name: {item for item in on_node if is_card_of(item, name)} for name in names}
+    for name, items in held.items():
+        if len(places := {item.node or item.pool for item in items}) > 1:
+            raise InvalidValue(f"{len(places)} nodes have a card {name!r}; add --node")
+    return set().union(*held.values()), [name for name in held if not held[name]]
+
+
 def _named(
     known: NamedDevices, names: Sequence[str], node: str, stored: Sequence[Selector]
 ) -> set[Selector]:
@@ -291,13 +311,8 @@ def _named(
 
     That drain may have a card that is not published now, or name its devices in another way.
     """
-    on_node = [item for item in stored if node in ("", item.node or item.pool)]
-    held = {name: {item for item in on_node if is_card_of(item, name)} for name in names}
-    for name, items in held.items():
-        if len(places := {item.node or item.pool for item in items}) > 1:
-            raise InvalidValue(f"{len(places)} nodes have a card {name!r}; add --node")
-    others = [name for name in names if not held[name]]
-    found = set(known.selectors(others) if others or not names else ()).union(*held.values())
+    held, others = _stored_cards(names, node, stored)
+    found = held.union(known.selectors(others) if others or not names else ())
     devices = known.selected(found) if names else set()
     found |= {Selector(*device) for device in devices}
     cards = (item for item in stored if item.is_card and item.pool in {d.pool for d in devices})
@@ -400,19 +415,14 @@ def _apply(client: ApiClient, name: str, spec: JSON, seconds: int | None) -> Non
         stored, verb = client.request("POST", PATH, None, body), "created"
     except ApiConflict:
         path, merge = f"{PATH}/{name}", "application/merge-patch+json"
-        before = client.request("GET", path)
-        if any(item.get("uuid") for item in spec["devices"]):  # its card may be in another slot now
-            spec = spec | _same_cards(before["spec"]["devices"], spec["devices"])
-        body = {"metadata": annotated, "spec": {"evict": None} | spec | _deadline(seconds, before)}
+        body = {
+            "metadata": annotated,
+            "spec": {"evict": None} | spec | _deadline(seconds, client.request("GET", path)),
+        }
         stored, verb = client.request("PATCH", path, None, body, content=merge), "configured"
     terminal.line(f"devicemaintenance/{name} {verb}")
     if moment := stored["spec"].get("deadline"):
         _warn(f"from {moment} on, pods may be deleted despite PodDisruptionBudgets")
-
-
-def _same_cards(stored: Sequence[JSON], wanted: Sequence[JSON]) -> JSON:
-    first, second = ([item | {"pciAddress": ""} for item in items] for items in (stored, wanted))
-    return {"devices": stored} if first == second else {}
 
 
 def _deadline(seconds: int | None, stored: JSON | None) -> JSON:

@@ -11,6 +11,7 @@ from datetime import datetime
 from typing import Any, Final, Self
 
 from dra_core import times
+from dra_core.cel import CelError, compile_selector
 from dra_core.control import custom_fields, maintenance
 from dra_core.control.maintenance import GROUP, VERSION, Selector
 from dra_core.control.mass_faults import MassFault
@@ -106,7 +107,7 @@ class Spec:
             taints=taints,
             unhealthy=when.get("unhealthy", False),
             patience=_seconds("when.for", when.get("for", "1m")),
-            selectors=tuple(Selector(**item) for item in spec.get("devices", [{}])),
+            selectors=_selectors(spec.get("devices", [{}])),
             by_card="together" not in spec,
             attributes=tuple(together.get("attributes", ())),
             counter_sets=together.get("counterSets", True),
@@ -140,6 +141,17 @@ def _seconds(name: str, text: str) -> int:
         return math.ceil(times.duration(text))
     except ValueError as error:
         raise InvalidField(f"spec.{name}", str(error), ": ") from error
+
+
+def _selectors(items: Sequence[Mapping[str, str]]) -> tuple[Selector, ...]:
+    found = tuple(Selector(**item) for item in items)
+    for number, selector in enumerate(found):
+        try:
+            if selector.expression:
+                compile_selector(selector.expression)
+        except CelError as error:
+            raise InvalidField(f"spec.devices[{number}].expression", str(error), ": ") from error
+    return found
 
 
 def _limit(name: str, text: str) -> int:
@@ -192,6 +204,8 @@ class Repair:
     waiting_since: datetime | None = None
     #: Counts the pods of this attempt that were repeated, so that each has its own name.
     run: int = 0
+    #: Those among them that were tests on an Unhealthy device.
+    retests: int = 0
     #: Why the pod does not count, and is to be repeated.
     void: str = ""
     #: What the status of the test pod last said against the device.
@@ -279,7 +293,7 @@ class Repair:
 
 _KEYS: Final = {
     **{name: name for name in ("node", "fault", "message", "attempt", "hopeless", "tested")},
-    **{name: name for name in ("uuid", "run", "void", "unhealthy", "revocable")},
+    **{name: name for name in ("uuid", "run", "retests", "void", "unhealthy", "revocable")},
     "name": "maintenance",
     "from_pods": "fromPods",
     "maintenance_uid": "maintenanceUID",

@@ -157,8 +157,14 @@ def _terms(
         for name in cards.naming(driver, wanted[0].device)
     )
     first = next((name for name in naming if name in own), "")
+
+    def rank(name: str) -> tuple[bool, int, bool]:
+        """A flag such as ``healthy`` can change, and a number sooner than a text."""
+        others = sum(found.get(name) == own[name] for found in left.values())
+        return own[name] in ("true", "false"), others, not own[name].startswith('"')
+
     while own and (left or first):
-        name = first or min(own, key=lambda n: sum(o.get(n) == own[n] for o in left.values()))
+        name = first or min(own, key=rank)
         value = own.pop(name)
         same = {other: found for other, found in left.items() if found.get(name) == value}
         if first or len(same) < len(left):

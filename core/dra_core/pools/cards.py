@@ -121,7 +121,7 @@ def find(among: Iterable[Card], uuid: str, address: str) -> set[Card]:
     """Returns the card with this UUID or, while none has it, the one at this address."""
     uuid, address, among = spelling(uuid), spelling(address), set(among)
     same = {card for card in among if uuid and uuid in map(spelling, card.uuids)}
-    return same or {card for card in among if address in card.addresses}
+    return same or {card for card in among if address and address in card.addresses}
 
 
 def _links(item: Traits) -> Iterator[str]:

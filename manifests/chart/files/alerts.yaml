@@ -54,7 +54,7 @@ spec:
           annotations:
             summary: Most cards under policy {{ $labels.policy }} have failed, and no repair starts.
             description: >-
-              They probably have one cause, such as a new driver. `kubectl describe devicerepairpolicy
+              They probably have one cause, such as a new driver; `kubectl dra devices` shows their taints. `kubectl describe devicerepairpolicy
               {{ $labels.policy }}` lists them, and has the command that lets the repairs start.
         - alert: DeviceRepairsFailed
           expr: >-

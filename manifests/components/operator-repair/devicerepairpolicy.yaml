@@ -229,6 +229,7 @@ spec:
                       failedAt: {type: string, format: date-time}
                       waitingSince: {type: string, format: date-time}
                       run: {type: integer}
+                      retests: {type: integer}
                       void: {type: string}
                       unhealthy: {type: string}
                       revocable: {type: boolean}

@@ -10,10 +10,10 @@ from typing import Final
 
 from dra_core import times
 from dra_core.allocation.allocator.devices import PublishedDevice
-from dra_core.cel import CelError, compile_selector
+from dra_core.cel import CelError
 from dra_core.control.maintenance import Selector
 from dra_core.control.repair import Repair, Spec
-from dra_core.errors import InvalidValue, printable
+from dra_core.errors import printable
 from dra_core.model.devices import DeviceId
 from dra_core.pools import hardware
 from dra_core.pools.cards import Card, Traits, cards
@@ -45,6 +45,8 @@ class Fault:
     group: frozenset[DeviceId]
     holds: tuple[Selector, ...]
     uuid: str
+    #: The cards of the group that have a fault, each with its beginning.
+    failed: dict[Selector, datetime]
     text: str
     from_pods: bool
     since: datetime
@@ -71,25 +73,19 @@ class _Layout:
 
 
 class Fleet:
-    """Keeps of each slice what a policy needs. Raises InvalidValue for invalid CEL.
+    """Keeps of each slice what a policy needs.
 
     ``drivers`` are those whose slices are kept; "" stands for all.
     """
 
     def __init__(self, spec: Spec, drivers: Collection[str]) -> None:
-        for number, selector in enumerate(spec.selectors):
-            try:
-                if selector.expression:
-                    compile_selector(selector.expression)
-            except CelError as error:
-                raise InvalidValue(f"spec.devices[{number}].expression: {error}") from error
         self._spec = spec
         self._drivers = drivers
         self._members: PoolMembers[_Member] = PoolMembers()
         #: Only of the pools that have had a fault since their last change.
         self._layouts: dict[Pool, _Layout] = {}
         self._errors: dict[str, str] = {}
-        self._sizes: dict[Pool, int] = {}
+        self._sizes: dict[Pool, tuple[int, int]] = {}
         #: When each fault in the status of a pod was first seen; that has no time.
         self._unhealthy_since: dict[DeviceId, datetime] = {}
 
@@ -99,7 +95,7 @@ class Fleet:
         names = self._spec.attributes
         if self._errors:
             yield min(self._errors.values())
-        elif not self.sizes().total():
+        elif not self.sizes()[0]:
             yield "no published device matches spec.devices"
         elif names and not any(m.has_attribute for part in parts for m in part.values()):
             yield f"spec.together.attributes: no device has the attribute {' or '.join(names)}"
@@ -152,16 +148,26 @@ class Fleet:
         wanted = layout.holds(group, own) if group - held else ()
         return (*repair.holds, *(s for s in wanted if s.among(layout.cards) - held))
 
-    def sizes(self) -> Counter[str]:
-        """Counts the selected devices by driver. Those that are drained together count as one."""
+    def sizes(self) -> tuple[int, Counter[str]]:
+        """Counts the selected groups that are drained together, and each driver's cards."""
         for pool in self._members.pools - self._sizes.keys():
             layout = self._new_layout(pool)
-            selected = (device for device, item in layout.members.items() if item.selected)
-            self._sizes[pool] = len({layout.groups[device] for device in selected})
+            selected = [device for device, item in layout.members.items() if item.selected]
+            groups = {layout.groups[device] for device in selected}
+            self._sizes[pool] = len(groups), len({layout.cards[device] for device in selected})
         found: Counter[str] = Counter()
-        for (driver, _), size in self._sizes.items():
-            found[driver] += size
-        return found
+        for (driver, _), (_, count) in self._sizes.items():
+            found[driver] += count
+        return sum(count for count, _ in self._sizes.values()), found
+
+    def card_key(self, device: DeviceId, uuid: str = "") -> Selector:
+        """Returns the same for all devices of a card. ``uuid`` is that of the card, if known."""
+        card = self.cards(device[:2]).get(device)
+        if uuid := uuid or (card.uuid if card else ""):
+            return Selector(device.driver, device.pool, uuid=uuid)
+        return (card and Selector.of_card(card)) or Selector(
+            *min(card.devices if card else [device])
+        )
 
     def faults(self, cache: ClusterCache, now: datetime) -> list[Fault]:
         """Returns one fault for each group, the oldest first."""
@@ -172,10 +178,12 @@ class Fleet:
             if device not in layout.members or not layout.members[device].selected:
                 continue
             group, card = layout.groups[device], layout.cards[device]
+            failed = found[group].failed if group in found else {}
+            failed.setdefault(self.card_key(device), since)
             if group not in found or (lasted and found[group].from_pods > from_pods):
                 holds = tuple(layout.holds(group, {device}))
                 about = text, from_pods, since, lasted
-                found[group] = Fault(device, card.node, group, holds, card.uuid, *about)
+                found[group] = Fault(device, card.node, group, holds, card.uuid, failed, *about)
         return list(found.values())
 
     def _symptoms(

@@ -21,12 +21,14 @@ def start(client: RepairClient, job: Job, policy: str, repair: Repair) -> JSON |
     standing = _standing(repair, neighbours)
     if standing.as_published() != repair:
         return None
-    if job.device_class:
-        client.create_claim(_claim(client, job, policy, standing, neighbours))
     own = (
         item.device.attributes for item in neighbours if item.id in standing.own & {repair.device}
     )
-    return client.create_pod(repair_pods.pod(template, job, policy, repair, next(own, {})))
+    body = repair_pods.pod(template, job, policy, repair, next(own, {}))
+    if job.device_class:
+        client.create_pod(body, dry_run=True)  # or a refusal would leave a claim at each step
+        client.create_claim(_claim(client, job, policy, standing, neighbours))
+    return client.create_pod(body)
 
 
 def why_untestable(client: RepairClient, job: Job, repair: Repair) -> str:
@@ -84,6 +86,12 @@ def reported_fault(pod: JSON, claim: str, before: str) -> str:
             if item.claim == claim:
                 return "" if state == HEALTHY else f"Unhealthy: {item.message[:200]}".rstrip(": ")
     return before
+
+
+def has_started(pod: JSON) -> bool:
+    """The phase is still Pending while init containers run."""
+    states = container_states(pod)
+    return phase_of(pod) != "Pending" or any(s.keys() & {"running", "terminated"} for s in states)
 
 
 def describe(pod: JSON) -> str:

@@ -34,7 +34,8 @@ _NODE_GRACE: Final = 86400
 #: A driver may need some time to notice a repair. So a test that passes on an Unhealthy device is
 #: repeated this often, each time after so many seconds, before the attempt has failed.
 _RETESTS, _RETEST_PAUSE = 2, 30
-_WITH_PODS: Final = (Phase.DRAINING, Phase.REPAIRING, Phase.TESTING)
+#: How often the pods of one attempt are repeated at most, for any reason.
+_RUNS_MAX: Final = 8
 
 Step = Repair | Wait | None
 
@@ -85,10 +86,10 @@ class Round:
             return self._cancel(repair, standing)
         if (changed := self._follow_node(repair)) != repair or repair.node_deleted:
             return changed
-        if repair.phase is Phase.FAILED:
-            return repair
         if (changed := self._follow_card(repair, standing)) != repair:
             return changed
+        if repair.phase is Phase.FAILED:
+            return repair
         steps = {Phase.DRAINING: self._drain, Phase.RECOVERING: self._recover}
         return steps.get(repair.phase, self._run)(repair, standing)
 
@@ -123,6 +124,9 @@ class Round:
         if exists:
             return replace(repair, node_seen=True, node_deleted=None)
         if repair.node_deleted:
+            pod = self.pods.get(repair.pod_name)
+            if pod and not (has_ended(pod) or is_deleting(pod)):  # it would start on a new node
+                self.client.delete_pod(repair.pod_name)
             if self.now >= times.add_seconds(repair.node_deleted, _NODE_GRACE):
                 self.client.delete_maintenance(repair.name)
             return repair
@@ -134,17 +138,15 @@ class Round:
             repair,
             node_deleted=self.now,
             waiting_since=None,
-            void=why if repair.pod_uid else "",
+            void=why if repair.pod_uid or repair.pod_name in self.pods else "",
             tested=False,
             revocable=False,
         )
 
     def _follow_card(self, repair: Repair, standing: Standing) -> Repair:
         """Hold what has come to belong to the card. Names stay as a pod was told them."""
-        if repair.phase in _WITH_PODS:
-            holds = self.fleet.widened(repair, standing.own)
-            if holds != repair.holds:
-                return replace(repair, holds=holds, revocable=False)
+        if (holds := self.fleet.widened(repair, standing.own)) != repair.holds:
+            return replace(repair, holds=holds, revocable=False)
         own = standing.own_maintenances().values()
         held = {Selector.read(item) for data in own for item in data["spec"]["devices"]}
         if missing := [item for item in repair.selectors if item not in held]:
@@ -174,7 +176,7 @@ class Round:
         if drain.status.get("evicted") or drain.is_overdue(self.now):
             return False
         with self.cache() as cache:
-            if standing.broken(cache, self.spec):
+            if standing.broken(cache, self.spec) or standing.has_key_of(cache, self.spec):
                 return False
             uses = cache.uses({repair.device})
         reports = (
@@ -214,15 +216,19 @@ class Round:
                 return Wait(f"claim {repair.pod_name} is being deleted")
             if not (pod := jobs.start(self.client, job, self.policy, repair)):
                 return Wait("the slices of the card are changing")
-        return repair.enter(repair.phase, self.now, pod_uid=pod["metadata"]["uid"])
+        started = repair.enter(repair.phase, self.now, pod_uid=pod["metadata"]["uid"])
+        return replace(started, waiting_since=self.now, void=repair.void)
 
-    def _await(self, repair: Repair, standing: Standing, pod: JSON | None) -> Step:
+    def _await(self, repair: Repair, standing: Standing, pod: JSON | None) -> Step:  # noqa: PLR0911
         """Nothing else begins until the pod has ended, or is gone."""
         job, name = self._job(repair), repair.pod_name
         if pod and not repair.void and (why := self._why_void(repair, standing, pod)):
             return replace(repair, void=why, message=f"pod {name} does not count: {why}")
         if pod and (fault := jobs.reported_fault(pod, name, repair.unhealthy)) != repair.unhealthy:
             return replace(repair, unhealthy=fault)
+        is_waiting = pod is not None and not (jobs.has_started(pod) or is_deleting(pod))
+        if is_waiting and not repair.waiting_since:  # after a pause its time begins anew
+            return replace(repair, since=self.now, waiting_since=self.now)
         seconds = pod["spec"].get("activeDeadlineSeconds", 0) if pod else job and job.timeout
         late = self.now >= times.add_seconds(repair.since, (seconds or 0) + _GRACE)
         was = f"; it was pending: {repair.pending_reason}" if late and repair.pending_reason else ""
@@ -231,8 +237,9 @@ class Round:
                 return Wait(f"pod {name} is terminating{was}")
             if late or repair.void:
                 self.client.delete_pod(name)
+            since = repair.waiting_since if is_waiting and not (late or repair.void) else None
             text, pending = f"pod {name} {jobs.describe(pod)}", jobs.pending_reason(pod)
-            return replace(repair, message=text, pending_reason=pending, waiting_since=None)
+            return replace(repair, message=text, pending_reason=pending, waiting_since=since)
         if repair.phase is Phase.TESTING and not self.client.delete_claim(name):
             return Wait(f"claim {name} is being deleted{was}")
         gone = f"did not end within {seconds} s" if late else "was deleted"
@@ -241,25 +248,27 @@ class Round:
         return self._ended(repair, failure)
 
     def _ended(self, repair: Repair, failure: str) -> Step:
-        if repair.void:
+        if repair.void and repair.run < _RUNS_MAX:
             return repair.enter(repair.phase, self.now, repair.void, run=repair.run + 1)
-        if failure:
-            return self._retry(repair, failure)
+        if repair.void or failure:
+            return self._retry(repair, repair.void or failure)
         return self._passed(repair) if repair.phase is Phase.TESTING else self._repaired(repair)
 
     def _passed(self, repair: Repair) -> Step:
         if not repair.unhealthy:
             return repair.enter(Phase.RECOVERING, self.now, tested=True)
         why = f"the status of pod {repair.pod_name} calls the device {repair.unhealthy}"
-        if repair.run >= _RETESTS:
+        if repair.retests >= _RETESTS:
             return self._retry(repair, why)
         if self.now < times.add_seconds(repair.since, _RETEST_PAUSE):
             return Wait(why, held=True)
-        return repair.enter(Phase.TESTING, self.now, why, run=repair.run + 1)
+        return repair.enter(
+            Phase.TESTING, self.now, why, run=repair.run + 1, retests=repair.retests + 1
+        )
 
     def _why_void(self, repair: Repair, standing: Standing, pod: JSON) -> str:
         """Returns why a pod must not start after all, or why a test says nothing of the card."""
-        is_pending, is_test = phase_of(pod) == "Pending", repair.phase is Phase.TESTING
+        is_pending, is_test = not jobs.has_started(pod), repair.phase is Phase.TESTING
         present, namespace = standing.as_published(), self.client.namespace
         if (is_pending or is_test) and (
             standing.lost_names or repair.uuid not in ("", present.uuid)
@@ -278,7 +287,7 @@ class Round:
     def _retry(self, repair: Repair, why: str) -> Repair:
         if repair.attempt >= self.spec.attempts:
             return self._give_up(repair, f"{why} (attempt {repair.attempt})")
-        changes = {"attempt": repair.attempt + 1, "run": 0, "tested": False}
+        changes = {"attempt": repair.attempt + 1, "run": 0, "retests": 0, "tested": False}
         return repair.enter(Phase.DRAINING, self.now, why, **changes)
 
     def _give_up(self, repair: Repair, why: str) -> Repair:

@@ -16,6 +16,7 @@ import structlog
 
 from dra_core import times
 from dra_core.control import repair_pods
+from dra_core.control.maintenance import Selector
 from dra_core.control.mass_faults import MassFault
 from dra_core.control.repair import (
     DEVICES_MAX,
@@ -155,10 +156,9 @@ class PolicyRunner:
         self, policy: Policy, spec: Spec, fleet: Fleet, faults: Sequence[Fault], outcome: Outcome
     ) -> None:
         d, now = self._dependencies, self._dependencies.clock.now().replace(microsecond=0)
-        sizes = fleet.sizes()
-        outcome.dry_run, outcome.limit = spec.dry_run, spec.limit(sizes.total())
+        outcome.dry_run, outcome.limit = spec.dry_run, spec.limit(fleet.sizes()[0])
         outcome.details += fleet.warnings()
-        struck = self._recent.struck(faults, outcome.repairs, sizes, spec.mass_fault_percent, now)
+        struck = self._recent.struck(faults, outcome.repairs, fleet, spec.mass_fault_percent, now)
         faulty = {f.device.driver for f in faults if f.has_lasted or outcome.mass_fault.holds}
         outcome.mass_fault = outcome.mass_fault.next(struck, faulty, policy.confirmed)
         faults = [fault for fault in faults if fault.has_lasted]
@@ -176,8 +176,7 @@ class PolicyRunner:
                 for repair in outcome.repairs
             )
             outcome.repairs, outcome.has_advanced = list(filter(None, advanced)), True
-        nodes = {repair.node for repair in outcome.open}
-        self._nodes = {name: known for name, known in self._nodes.items() if name in nodes}
+        self._nodes = {k: v for k, v in self._nodes.items() if d.clock.monotonic() < v[0] + _IDLE}
         if any(exists is None for _, exists in self._nodes.values()):
             outcome.details.append("not allowed to get Nodes, so a deleted one is not noticed")
         oldest = times.add_seconds(now, -spec.relapse_window - spec.patience)
@@ -186,9 +185,7 @@ class PolicyRunner:
         outcome.refusal = self._check_templates(policy.name, spec)
         own = {repair.name for repair in policy.repairs}
         for name in sorted(maintenances.keys() - own):
-            metadata = maintenances[name]["metadata"]
-            is_supplement = bool(metadata.get("ownerReferences"))
-            if (metadata.get("labels") or {}).get(LABEL) == policy.name and not is_supplement:
+            if self._is_inherited(maintenances[name], fleet):
                 outcome.inherited += 1
                 outcome.details.append(
                     "an earlier policy of this name left a device out, which counts towards "
@@ -198,6 +195,18 @@ class PolicyRunner:
         if not outcome.refusal:
             startable = self._startable(new, fleet, maintenances, outcome)
             self._admit(policy, spec, fleet, startable, outcome)
+
+    def _is_inherited(self, data: JSON, fleet: Fleet) -> bool:
+        """One whose node is gone does not count. A pool is taken to be named after its node."""
+        metadata, first = data["metadata"], Selector.read(data["spec"]["devices"][0])
+        is_own = (metadata.get("labels") or {}).get(LABEL) == self._subject.name
+        if not is_own or metadata.get("ownerReferences"):
+            return False
+        node = first.node or first.pool.partition("/")[0]
+        return (
+            bool(not node or fleet.cards((first.driver, first.pool)))
+            or self._has_node(node) is not False
+        )
 
     def _has_node(self, name: str) -> bool | None:
         now = self._dependencies.clock.monotonic()

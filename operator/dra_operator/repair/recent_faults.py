@@ -2,7 +2,7 @@
 
 from __future__ import annotations
 
-from collections.abc import Mapping, Sequence
+from collections.abc import Sequence
 from datetime import datetime
 
 from dra_core import times
@@ -10,7 +10,7 @@ from dra_core.control import mass_faults
 from dra_core.control.maintenance import Selector
 from dra_core.control.repair import Repair
 from dra_core.control.repair_states import Phase
-from dra_operator.repair.fleet import Fault
+from dra_operator.repair.fleet import Fault, Fleet
 
 
 class RecentFaults:
@@ -20,8 +20,8 @@ class RecentFaults:
     """
 
     def __init__(self) -> None:
-        #: When each card failed, by what holds it.
-        self._failed: dict[frozenset[Selector], datetime] = {}
+        #: When each card failed.
+        self._failed: dict[Selector, datetime] = {}
         #: By driver: when it had the most cards, and how many. Slices vanish while it restarts.
         self._most: dict[str, tuple[datetime, int]] = {}
 
@@ -29,28 +29,27 @@ class RecentFaults:
         self,
         faults: Sequence[Fault],
         repairs: Sequence[Repair],
-        sizes: Mapping[str, int],
+        fleet: Fleet,
         percent: int,
         now: datetime,
     ) -> dict[str, str]:
         """Returns a message for each driver of whose cards too many have failed together."""
         oldest = times.add_seconds(now, -mass_faults.WINDOW)
         self._failed = {key: since for key, since in self._failed.items() if since > oldest}
-        self._failed |= {
-            frozenset(fault.holds): fault.since for fault in faults if fault.has_lasted
-        }
+        self._failed |= {k: t for f in faults if f.has_lasted for k, t in f.failed.items()}
+        sizes = fleet.sizes()[1]
         self._most = {name: known for name, known in self._most.items() if known[0] > oldest}
         self._most |= {n: (now, s) for n, s in sizes.items() if s >= self._most.get(n, (now, 0))[1]}
         failed = {
-            frozenset(repair.selectors): repair.failed_at
+            fleet.card_key(repair.device, repair.uuid): repair.failed_at
             for repair in repairs
             if repair.failed_at
             and (repair.failed_at > oldest or repair.phase is not Phase.RETURNED)
         }
-        failed |= self._failed | {frozenset(fault.holds): fault.since for fault in faults}
+        failed |= self._failed | {k: t for fault in faults for k, t in fault.failed.items()}
         by_driver: dict[str, list[datetime]] = {}
         for key, since in failed.items():
-            by_driver.setdefault(next(iter(key)).driver, []).append(since)
+            by_driver.setdefault(key.driver, []).append(since)
         return {
             driver: f"{count} of {max(cards, count)} cards of {driver} have failed within an hour"
             for driver, moments in by_driver.items()

@@ -13,9 +13,9 @@ from dra_core.control.eviction import SCHEDULER_DELAY
 from dra_core.control.maintenance import POLICY_LABEL, TAINT_KEY, Selector
 from dra_core.control.repair import Repair, Spec
 from dra_core.model.devices import DeviceId
-from dra_core.model.taints import Effect
+from dra_core.model.taints import DeviceTaint, Effect
 from dra_core.pools.cards import Card
-from dra_core.pools.taints import EffectiveTaint
+from dra_core.pools.taints import EffectiveTaint, tolerates
 from dra_core.wire import JSON
 from dra_operator.cache.cluster import ClusterCache
 
@@ -23,7 +23,7 @@ from dra_operator.cache.cluster import ClusterCache
 _DRIVER_FAULTS: Final = ("/unhealthy", "/removed")
 #: A NoExecute taint by which a driver only says which of its layouts cannot be used now.
 _NO_FAULT: Final = "gpu.amd.com/memory-partition-conflict"
-_PODS_LEFT: Final = (maintenance.Phase.DRAINING.value, maintenance.Phase.CORDONED.value)
+_CORDONED: Final = maintenance.Phase.CORDONED.value
 
 
 class Wait(NamedTuple):
@@ -97,7 +97,9 @@ class Standing:
             uuid = self.cards[device].uuid
             is_same = repair.uuid in ("", uuid)
             repair = replace(repair, device=device, uuid=uuid, tested=repair.tested and is_same)
-        return repair if repair == self.repair else replace(repair, revocable=False)
+        # A fault that a DeviceTaintRule reports stays with the old name, and only seems to be gone.
+        is_renamed = (repair.device, repair.uuid) != (self.repair.device, self.repair.uuid)
+        return replace(repair, revocable=False) if is_renamed or self.lost_names else repair
 
     def own_maintenances(self) -> dict[str, JSON]:
         return {name: data for name, data in self.maintenances.items() if self.repair.owns(name)}
@@ -106,13 +108,20 @@ class Standing:
         """Of two repairs that have come to hold one card, the older one goes first."""
 
         def is_younger_repair(name: str) -> bool:
-            pair = [self.maintenances.get(n, {}).get("metadata", {}) for n in (name, repair.name)]
-            theirs, ours = (item.get("creationTimestamp", "") for item in pair)
-            is_repair = POLICY_LABEL in (pair[0].get("labels") or {})
-            return is_repair and bool(ours) and (theirs, name) > (ours, repair.name)
+            theirs = self.maintenances.get(name, {}).get("metadata", {})
+            if POLICY_LABEL not in (theirs.get("labels") or {}):
+                return False
+            name = next((owner["name"] for owner in theirs.get("ownerReferences") or ()), name)
+            pair = (self.maintenances.get(n, {}).get("metadata", {}) for n in (name, repair.name))
+            first, own = (item.get("creationTimestamp", "") for item in pair)
+            return bool(own) and (first, name) > (own, repair.name)
 
-        repair = self.repair
-        found = holders(self.devices, self.cards, self.maintenances, cache)
+        repair, cards = self.repair, dict(self.cards)
+        devices = self.devices or frozenset({repair.device._replace(device="")})
+        if not self.own:  # the selectors of others are compared with what the card last was
+            unseen, address = devices.difference(cards), repair.selectors[0].address
+            cards |= dict.fromkeys(unseen, Card(unseen, repair.node, (repair.uuid,), (address,)))
+        found = holders(devices, cards, self.maintenances, cache)
         others = [name for name in found if not (repair.owns(name) or is_younger_repair(name))]
         if not others:
             return None
@@ -133,7 +142,7 @@ class Standing:
             )
             if status["phase"] != maintenance.Phase.DONE.value and not is_void:
                 text = "; ".join([status["message"], *status.get("details", ())[:1]])
-                return Wait(text, held=status["phase"] in _PODS_LEFT)
+                return Wait(text, held=status["phase"] == _CORDONED or self._may_leave(cache))
         # That status may be older than a new name, or than a claim that tolerates the taint.
         seen = times.add_seconds(now, -SCHEDULER_DELAY)
         for device in sorted(self.published):
@@ -147,13 +156,30 @@ class Standing:
         unknown = cache.allocated_devices(*pool) - self.cards.keys()
         for claim, _ in cache.uses(self.devices):
             if str(claim) != but:
-                return Wait(f"claim {claim} uses the device", held=True)
+                return Wait(f"claim {claim} uses the device", held=self._may_leave(cache))
         for claim, _ in cache.uses(unknown):
             if str(claim) != but:
                 return Wait(f"claim {claim} uses a device that is not published, and may be of it")
         if cache.is_published(pool) and not cache.is_complete(pool):
             return Wait("the driver has not published all slices of the pool")
         return None
+
+    def _may_leave(self, cache: ClusterCache) -> bool:
+        """Returns whether a pod is left that waits for its budget, or terminates in time."""
+        taint = DeviceTaint(TAINT_KEY, Effect.NO_SCHEDULE.value, self.repair.name)
+        overdue = cache.overdue_terminations()
+        return any(
+            pod not in overdue if pod.deleting else not is_tolerant
+            for claim, pods in cache.uses(self.devices)
+            for tolerations in [(t for result in claim.results for t in result.tolerations)]
+            for is_tolerant in [any(tolerates(item, taint) for item in tolerations)]
+            for pod in pods
+        )
+
+    def has_key_of(self, cache: ClusterCache, spec: Spec) -> bool:
+        """NVIDIA's driver overwrites a fault with a later, harmless one under the same key."""
+        taints = (item.taint for device in self.published for item in cache.taints_of(device))
+        return any(taint.key in spec.taints for taint in taints)
 
     def is_tainted(self, cache: ClusterCache) -> bool:
         """Returns whether a rule of the repair's maintenances is left."""

@@ -89,7 +89,7 @@ class CardWorld(World):
             slices=lambda _: self.slices(),
             create_rule=self._create_rule,
             delete_rule=lambda name: self.rules.pop(name, None),
-            is_paused=lambda _: Policy.read(self.policy).spec.dry_run,
+            is_paused=lambda _: not (spec := Policy.read(self.policy).spec) or spec.dry_run,
         )
         parts = self.store.locked, dict, self.events, self.metrics, self, lambda: True
         self.drainer = MaintenanceController(drain.Dependencies(client, self, *parts))
@@ -155,7 +155,11 @@ class CardWorld(World):
     def delete_node(self, node):
         self.nodes.discard(node)
         self.pods_on = {k: v for k, v in self.pods_on.items() if v[0] != node}
-        self.jobs = {k: pod for k, pod in self.jobs.items() if _variable(pod, "NODE") != node}
+        self.jobs = {
+            name: pod
+            for name, pod in self.jobs.items()
+            if _variable(pod, "NODE") != node or pod["status"]["phase"] == "Pending"
+        }
 
     def admin_drain(self, name, card=None, **selector):
         selector = selector or {"pool": card.node, "uuid": card.uuid, "pciAddress": card.address}
@@ -213,10 +217,11 @@ class CardWorld(World):
         is_deleted = "deletionTimestamp" in self.jobs[name]["metadata"]
         repairs = Policy.read(self.policy).repairs
         known = next((repair for repair in repairs if repair.pod_name == name), None)
-        return is_deleted or not known or known.void or not known.pod_uid or known.node_deleted
+        return is_deleted or not known or known.void or not known.pod_uid
 
     def _start(self, name, pod):
-        node = _variable(pod, "NODE")
+        if (node := _variable(pod, "NODE")) not in self.nodes:
+            return
         if name in self.claims:
             request = self.claims[name]["spec"]["devices"]["requests"][0]["exactly"]
             selectors = [*CLASSES[request["deviceClassName"]], *request["selectors"]]
@@ -247,11 +252,7 @@ class CardWorld(World):
         admins = (
             d for d in self.drains.values() if POLICY_LABEL not in d["metadata"].get("labels", {})
         )
-        if (
-            card
-            and card.published
-            and any(d["spec"]["devices"][0].get("uuid") == card.uuid for d in admins)
-        ):
+        if card and any(d["spec"]["devices"][0].get("uuid") == card.uuid for d in admins):
             self.violations.append(f"{name} started while an admin has the card")
 
     def _end(self, name, phase):
