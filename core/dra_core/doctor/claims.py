@@ -99,9 +99,10 @@ def removed(view: View) -> Iterator[Finding]:
 
 
 def tainted(view: View) -> Iterator[Finding]:
-    taints = {device.id: list(view.cluster.devices.taints_of(device)) for device in view.devices()}
+    taints_of = view.cluster.devices.taints_of
+    taints = {device.id: own for device in view.devices() if (own := list(taints_of(device)))}
     found: dict[tuple[str, str, str], list[str]] = defaultdict(list)
-    for result, claim in _allocated(view):
+    for result, claim in _allocated(view) if taints else ():
         for taint, _ in taints.get(result.device_id, ()):
             tolerated = any(tolerates(toleration, taint) for toleration in result.tolerations)
             if taint.known_effect is not Effect.NONE and not tolerated:

@@ -47,11 +47,15 @@ def pools(view: View) -> Iterator[Finding]:
 
 def hardware(view: View) -> Iterator[Finding]:
     """Reports hardware that several drivers publish, which could be allocated twice."""
-    found: dict[tuple[str, str], dict[str, str]] = defaultdict(dict)
+    on_node: dict[str, list[PublishedDevice]] = defaultdict(list)
     for published in view.devices():
-        node = published.node_selection[0]
-        for name in identities(published.device) if node else ():
-            found[str(node), name].setdefault(published.id.driver, str(published.id))
+        if node := published.node_selection[0]:
+            on_node[node].append(published)
+    found: dict[tuple[str, str], dict[str, str]] = defaultdict(dict)
+    for node, own in on_node.items():
+        for published in own if len({item.id.driver for item in own}) > 1 else ():
+            for name in identities(published.device):
+                found[node, name].setdefault(published.id.driver, str(published.id))
     overlaps: dict[tuple[str, str], list[str]] = defaultdict(list)
     for (node, name), devices in found.items():
         if len(devices) > 1:

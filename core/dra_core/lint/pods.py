@@ -3,6 +3,7 @@
 from __future__ import annotations
 
 import difflib
+import functools
 import re
 from collections.abc import Callable, Iterator, Mapping
 from typing import Any, Final
@@ -44,6 +45,11 @@ def misnamed(obj: Mapping[str, Any]) -> tuple[str, str] | None:
     api, kind = obj.get("apiVersion"), str(obj.get("kind"))
     if not isinstance(api, str) or api.rpartition("/")[0].lower() not in _OWN_GROUPS:
         return None
+    return _wrong_name(api, kind)
+
+
+@functools.lru_cache(maxsize=256)  # a dump has thousands of objects of each kind
+def _wrong_name(api: str, kind: str) -> tuple[str, str] | None:
     for right_api, right_kind in pods.KINDS:
         is_like = difflib.SequenceMatcher(None, kind.lower(), right_kind.lower()).ratio() >= 0.9
         if is_like and kind != right_kind:
