@@ -19,7 +19,7 @@ import yaml
 
 from dra_cli import terminal
 from dra_cli.inputs import options
-from dra_cli.inputs.servers import target_server
+from dra_cli.inputs.servers import sandbox_options, target_server
 from dra_core import times
 from dra_core.errors import InvalidValue
 
@@ -91,19 +91,7 @@ def _words(_: click.Context, __: click.Parameter, text: str | None) -> Sequence[
     callback=_words,
     help="A program that the driver needs beside it, e.g. to publish its devices.",
 )
-@click.option(
-    "--kubernetes-version",
-    type=click.Choice(["1.36", "1.37"]),
-    default="1.37",
-    show_default=True,
-    help="Version of the Kubernetes API.",
-)
-@click.option(
-    "--feature-gates",
-    default="",
-    metavar="NAME=true,…",
-    help="Feature gates of DRA that differ from their defaults.",
-)
+@sandbox_options
 @click.option(
     "--timeout",
     default="60s",

@@ -9,7 +9,7 @@ from typing import TYPE_CHECKING
 import click
 
 from dra_cli import terminal
-from dra_cli.inputs.servers import target_server
+from dra_cli.inputs.servers import sandbox_options, target_server
 from dra_core.errors import InvalidValue
 
 if TYPE_CHECKING:
@@ -36,20 +36,7 @@ def sandbox() -> None:
     metavar="NAME",
     help="Name of a node. Can be repeated.  [default: node-1, node-2]",
 )
-@click.option(
-    "--kubernetes-version",
-    "version",
-    type=click.Choice(["1.36", "1.37"]),
-    default="1.37",
-    show_default=True,
-    help="Version of the Kubernetes API.",
-)
-@click.option(
-    "--feature-gates",
-    default="",
-    metavar="NAME=true,…",
-    help="Feature gates of DRA that differ from their defaults.",
-)
+@sandbox_options
 @click.option(
     "--evict",
     is_flag=True,
@@ -65,7 +52,7 @@ def up(
     *,
     name: str,
     nodes: tuple[str, ...],
-    version: str,
+    kubernetes_version: str,
     feature_gates: str,
     evict: bool,
     check_paths: bool,
@@ -79,11 +66,11 @@ def up(
     from dra_sandbox.sandbox import Sandbox  # noqa: PLC0415 - its imports are slow
 
     nodes = nodes or ("node-1", "node-2")
-    gates = target_server(version, feature_gates).gates
+    gates = target_server(kubernetes_version, feature_gates).gates
     started = Sandbox.start(
         name,
         nodes=nodes,
-        version=version,
+        version=kubernetes_version,
         feature_gates=gates,
         evict=evict,
         check_paths=check_paths,

@@ -3,7 +3,7 @@
 from __future__ import annotations
 
 from collections.abc import Callable
-from typing import TYPE_CHECKING, Final
+from typing import TYPE_CHECKING, Final, TypeVar
 
 import click
 
@@ -14,6 +14,7 @@ from dra_core.schema.servers import DEFAULT_MINOR, GATES, Server, newer_notice, 
 if TYPE_CHECKING:
     from dra_core.cluster.snapshot import ClusterSnapshot
 
+_T = TypeVar("_T")
 _VERSIONS: Final = tuple(f"1.{minor}" for minor in sorted(GATES))
 
 
@@ -30,6 +31,23 @@ def server_options(command: Callable[..., int]) -> Callable[..., int]:
         default="",
         metavar="NAME=true,…",
         help="Feature gates of the API server that differ from their defaults.",
+    )
+    return version(gates(command))
+
+
+def sandbox_options(command: Callable[..., _T]) -> Callable[..., _T]:
+    version = click.option(
+        "--kubernetes-version",
+        type=click.Choice(["1.36", "1.37"]),
+        default="1.37",
+        show_default=True,
+        help="Version of the Kubernetes API.",
+    )
+    gates = click.option(
+        "--feature-gates",
+        default="",
+        metavar="NAME=true,…",
+        help="Feature gates of DRA that differ from their defaults.",
     )
     return version(gates(command))
 
