@@ -48,6 +48,8 @@ class Subject:
     kind: str
     namespace: str
     name: str
+    #: What the user may have meant instead, for the message that the object is missing.
+    doubt: str = ""
 
     def __str__(self) -> str:
         return f"{self.kind} {self.namespace}/{self.name}"
@@ -64,7 +66,7 @@ def get(client: ApiClient, subject: Subject) -> JSON:
         found = client.request("GET", f"{path(subject.kind, subject.namespace)}/{subject.name}")
     except ApiNotFound as error:
         client.request("GET", f"{RESOURCES}/deviceclasses", {"limit": "1"})  # has it DRA at all?
-        raise ApiNotFound(f"{subject} does not exist") from error
+        raise ApiNotFound(f"{subject} does not exist{subject.doubt}") from error
     return found | {"kind": subject.kind}
 
 
@@ -212,5 +214,6 @@ def find(subject: Subject, cluster: ClusterSnapshot) -> JSON:
     found = cluster.find(subject.kind, subject.namespace, subject.name)
     if found is None:
         known = listed(("/".join(key) for key in cluster.objects.get(subject.kind, {})), 10)
-        raise InvalidValue(f"{subject} is not in the files; they contain: {known or 'none'}")
+        contents = f"they contain: {known or 'none'}"
+        raise InvalidValue(f"{subject} is not in the files; {contents}{subject.doubt}")
     return found

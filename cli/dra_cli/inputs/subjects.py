@@ -21,6 +21,7 @@ _KINDS: Final = _SHORT | {
     for kind in ("Pod", "ResourceClaim", *workloads.KINDS)
     for ending in ("", "s")
 }
+_OTHER_KIND: Final = "; if {!r} is a kind and not a namespace, select its pods with -l LABELS"
 _KEY, _VALUE = r"[A-Za-z0-9][\w./-]*", r"[\w.-]*"
 _REQUIREMENT: Final = re.compile(
     rf"""\s*(?: !\s*(?P<absent>{_KEY})
@@ -55,7 +56,8 @@ def parse(words: Sequence[str]) -> Iterator[Subject]:
                 f"unknown object {word!r}; use pod/NAME, NAMESPACE/NAME, claim/NAME, or a workload "
                 "such as deployment/NAME or job/NAME"
             )
-        yield Subject(own or kind or "Pod", "".join(namespace), name)
+        doubt = _OTHER_KIND.format(*namespace) if namespace and not (own or kind) else ""
+        yield Subject(own or kind or "Pod", "".join(namespace), name, doubt)
 
 
 def _is_name(text: str) -> bool:
