@@ -11,13 +11,12 @@ from typing import Final
 import click
 
 from dra_cli import terminal
-from dra_cli.inputs import api_facts, cluster, node_folders, options
+from dra_cli.inputs import api_facts, cluster, options
 from dra_cli.inputs.connection import connect
 from dra_cli.outputs import doctor_reports
 from dra_core import times
 from dra_core.cluster.snapshot import ClusterSnapshot
 from dra_core.doctor import cluster as checks
-from dra_core.doctor import node as node_checks
 from dra_core.doctor.findings import Finding, Severity
 from dra_core.doctor.view import ApiFacts, View
 from dra_core.errors import InvalidValue
@@ -42,7 +41,7 @@ _FOLDER: Final = click.Path(path_type=Path)
     "cdi",
     type=_FOLDER,
     multiple=True,
-    default=node_folders.CDI_FOLDERS,
+    default=options.CDI_FOLDERS,
     show_default=True,
     help="Folder with CDI files, for --node. Can be repeated.",
 )
@@ -113,6 +112,9 @@ def doctor(
 
 
 def _node(kubelet_root: Path, cdi: Sequence[Path], containerd: Path | None) -> list[Finding]:
+    from dra_cli.inputs import node_folders  # noqa: PLC0415 - slow, rarely needed
+    from dra_core.doctor import node as node_checks  # noqa: PLC0415
+
     try:
         found = list(node_checks.examine(node_folders.read(kubelet_root, cdi)))
         if containerd:

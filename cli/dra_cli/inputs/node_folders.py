@@ -13,13 +13,13 @@ from typing import Any, Final, TypeVar
 
 import yaml
 
+from dra_cli.inputs.options import CDI_FOLDERS
 from dra_core.doctor.node import KUBELET_SOCKET, Containerd, Folder, NodeFolders
 from dra_core.errors import InvalidObject, InvalidValue
 
 T = TypeVar("T")
 
 _TIMEOUT: Final = 1.0
-CDI_FOLDERS: Final = ("/etc/cdi", "/var/run/cdi")
 #: The plugins with the settings for CDI, in containerd 1.7 and 2.
 _CRI: Final = ("io.containerd.grpc.v1.cri", "io.containerd.cri.v1.runtime")
 

@@ -4,12 +4,15 @@ from __future__ import annotations
 
 import os
 from collections.abc import Callable, Sequence
-from typing import Any, TypeVar
+from typing import Any, Final, TypeVar
 
 import click
 from click.shell_completion import CompletionItem
 
 _Command = TypeVar("_Command", bound=Callable[..., Any])
+
+#: Where container runtimes look for CDI files by default.
+CDI_FOLDERS: Final = ("/etc/cdi", "/var/run/cdi")
 
 no_headers = click.option("--no-headers", is_flag=True, help="Print only the rows of the table.")
 
