@@ -102,6 +102,14 @@ class Environment:
         """
         return self.version >= (1, 37)
 
+    @property
+    def sized_types_and_urls(self) -> bool:
+        """Returns whether the cost estimate knows the size of a type, and of the parts of a URL.
+
+        Before Kubernetes 1.38 they are unlimited, so that ``type(a) == string`` costs too much.
+        """
+        return self.version >= (1, 38)
+
     def type_error(self, kind: ExpressionKind, of: Type) -> str:
         """Returns an error message if ``of`` is not a valid result type for ``kind``, else ""."""
         if kind is ExpressionKind.SELECTOR:

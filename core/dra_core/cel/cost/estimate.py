@@ -45,7 +45,7 @@ class _Estimate:
     def __init__(self, checked: Checked, environment: Environment) -> None:
         self._root = checked.root
         self._references = checked.references
-        self._sizes = Sizes(checked)
+        self._sizes = Sizes(checked, environment)
         self._calls = Calls(self._sizes, environment)
 
     def run(self) -> CostEstimate:

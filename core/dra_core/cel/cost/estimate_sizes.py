@@ -10,6 +10,7 @@ from dataclasses import dataclass
 from typing import Final, NamedTuple
 
 from dra_core.cel.celtypes import DYN, Kind, Type
+from dra_core.cel.check.environment import Environment
 from dra_core.cel.cost import device_sizes
 from dra_core.cel.cost.ranges import UNKNOWN_SIZE, Operand, SizeEstimate, fixed_size
 from dra_core.cel.syntax.tree import Checked, Const, Ident, ListNode, MapNode, Node
@@ -72,8 +73,9 @@ class _Local:
 
 
 class Sizes:
-    def __init__(self, checked: Checked) -> None:
+    def __init__(self, checked: Checked, environment: Environment) -> None:
         self._types = checked.types
+        self._scalars = _SCALARS | {Kind.TYPE} if environment.sized_types_and_urls else _SCALARS
         self._paths: dict[int, Path] = {}
         self._sizes: dict[int, SizeEstimate] = {}
         self._entries: dict[int, EntrySize] = {}
@@ -104,7 +106,7 @@ class Sizes:
         if known is not None:
             self._sizes[node.id] = known
             return known
-        if _is_scalar(self.type(node)):
+        if _innermost(self.type(node)).kind in self._scalars:
             return _ONE
         local = self._local(node.name) if type(node) is Ident else None
         return None if local is None else local.size
@@ -199,7 +201,7 @@ def _literal_size(node: Node) -> SizeEstimate | None:
     return None
 
 
-def _is_scalar(of: Type) -> bool:
+def _innermost(of: Type) -> Type:
     while of.is_optional:
         of = of.params[0]
-    return of.kind in _SCALARS
+    return of
