@@ -13,6 +13,7 @@ from dra_core import wire
 from dra_core.allocation.placement.nodes import requests
 from dra_core.cluster.snapshot import ClusterSnapshot
 from dra_core.schema.servers import server
+from dra_core.validation.claims import validate_template_update
 from dra_core.validation.objects import validate_create
 from dra_service.kube import snapshots
 from dra_testing.pods import claim, device_class, pod, request
@@ -58,6 +59,10 @@ def extended(**amounts):
     return found
 
 
+def selecting(expression):
+    return made("DeviceClass", "c", selectors=[{"cel": {"expression": expression}}])
+
+
 def wanting(amounts):
     found = claim("c", request("r", capacity={"requests": amounts}))
     found["metadata"]["namespace"] = "default"
@@ -76,7 +81,12 @@ def dra(*arguments, objects):
     return done.stdout + done.stderr
 
 
+NO_LONGER_COSTLY = {
+    "type": selecting('type(device.attributes["a.io"].x) == string'),
+    "part of a URL": selecting('url("https://a.io/b").getEscapedPath().matches("b+")'),
+}
 VALID = {
+    **NO_LONGER_COSTLY,
     "all": rule(all=True),
     "valueFrom": consuming(FROM_REQUEST),
     "consumptionPolicy": counters(value="8", consumptionPolicy=POLICY),
@@ -107,6 +117,20 @@ def causes(obj):
 
 def test_the_new_rules():
     assert [name for name, obj in (VALID | INVALID).items() if causes(obj)] == list(INVALID)
+
+
+@pytest.mark.parametrize("name", NO_LONGER_COSTLY)
+def test_expressions_that_cost_too_much_before(name):
+    (problem,) = validate_create(NO_LONGER_COSTLY[name], server("1.37"))
+    assert "the limit is 1000000" in problem.detail
+
+
+def test_a_template_from_before_the_new_rules_can_be_labelled():
+    old = made("ResourceClaimTemplate", "t", spec=wanting({"a/b/c": "1"})["spec"])
+    old["metadata"] |= {"namespace": "default", "resourceVersion": "1"}
+    new = {**old, "metadata": {**old["metadata"], "labels": {"a": "b"}}}
+    assert causes(old)
+    assert validate_template_update(new, old, server("1.38")) == []
 
 
 @pytest.mark.versions

@@ -79,7 +79,7 @@ def validate_template_update(new: Object, old: Object, server: Server) -> list[P
     meta = gates.metadata_of(new)
     return unique(
         [
-            *_template(new, spec, server),
+            *_template(new, spec, server, stored=True),
             *metadata.updated_metadata(meta, gates.metadata_of(old), server),
             *immutable(Path("spec"), shape, spec, before, server),
             *_declared(spec["spec"], before["spec"], Path("spec.spec"), server),
@@ -94,7 +94,7 @@ def immutable(path: Path, shape: Shape, new: Any, old: Any, server: Server) -> P
         )
 
 
-def _template(template: Object, spec: Mapping[str, Any], server: Server) -> Problems:
+def _template(template: Object, spec: Object, server: Server, *, stored: bool = False) -> Problems:
     yield from metadata.created_metadata(gates.metadata_of(template), server)
     meta = dict(spec["metadata"])
     labels: JSON = {n: meta.pop(n) for n in ("labels", "annotations") if n in meta}
@@ -104,7 +104,8 @@ def _template(template: Object, spec: Mapping[str, Any], server: Server) -> Prob
         # "uID" is how the server spells it.
         path = Path("spec.metadata").child("uID" if name == "uid" else name)
         yield forbidden(path, "must not be set: a template can have only labels and annotations")
-    yield from requests.device_problems(spec["spec"]["devices"], Path("spec.spec.devices"), server)
+    devices, at = spec["spec"]["devices"], Path("spec.spec.devices")
+    yield from requests.device_problems(devices, at, server, stored=stored)
 
 
 def _spec(spec: Object, server: Server) -> Problems:

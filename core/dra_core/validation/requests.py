@@ -74,11 +74,13 @@ class _Context:
     known: References
     server: Server
     cost: DerivedCost
+    stored: bool
 
 
-def device_problems(devices: Item, path: Path, server: Server) -> Problems:
+def device_problems(devices: Item, path: Path, server: Server, *, stored: bool = False) -> Problems:
+    """``stored`` requests may have been accepted before Kubernetes 1.38 validated capacities."""
     known = references(devices)
-    context = _Context(known, server, DerivedCost())
+    context = _Context(known, server, DerivedCost(), stored)
     requests = devices["requests"]
     at = path.child("requests")
     yield from check_items(requests, at, lambda r, p: _request(r, p, context), REQUESTS_MAX)
@@ -148,7 +150,7 @@ def _exact(exact: Item, path: Path, context: _Context, name: str) -> Problems:
     yield from check_items(tolerations, at, toleration)
     if version_134.applies(context.server):
         yield from check_items(tolerations, at, version_134.effect)
-    if version_138.applies(context.server):
+    if version_138.applies(context.server) and not context.stored:
         yield from version_138.requested(exact, path)
 
 
