@@ -202,6 +202,7 @@ def check_status_writer(cluster, client, driver, *, on_all_nodes=False):
     for claim in (there, anywhere):
         assert bool(patches(client, claim, own)) == on_all_nodes
         assert bool(patches(client, claim, remove("/status/devices/0"))) == on_all_nodes
+    served = ["v1", "v1beta2", *(["v1beta1"] if cluster.version < "1.38" else [])]
     for operations in (
         [own, other],
         [remove("/status/devices/1")],
@@ -210,7 +211,7 @@ def check_status_writer(cluster, client, driver, *, on_all_nodes=False):
         [{"op": "replace", "path": "/status/reservedFor/0/uid", "value": "2"}],
         [remove("/status")],
     ):
-        for claim, version in itertools.product((here, there), ("v1", "v1beta1", "v1beta2")):
+        for claim, version in itertools.product((here, there), served):
             assert not patches(client, claim, *operations, version=version), operations
     assert patches(client, here, remove("/metadata/finalizers"))["metadata"]["finalizers"]
     assert patches(ApiClient.connect(cluster.kubeconfig), there, remove("/status"))

@@ -14,7 +14,7 @@ from typing import Any
 import pytest
 
 from dra_testing import command_line, operator_harness
-from dra_testing.fault_proxy import FaultProxy
+from dra_testing.fault_proxy import FaultProxy, administrator
 from dra_testing.scheduling_harness import RESOURCES, Harness, from_template
 from testcluster.cluster import Cluster
 from testcluster.polling import wait_for
@@ -122,7 +122,7 @@ def test_a_device_is_attached_when_its_binding_conditions_are_true(control_plane
 def test_warnings_of_the_server_stay_out_of_the_output(
     control_plane: Cluster, tmp_path: Path
 ) -> None:
-    with contextlib.closing(FaultProxy(control_plane.kubeconfig, tmp_path)) as proxy:
+    with contextlib.closing(FaultProxy(administrator(control_plane), tmp_path)) as proxy:
         headers = {"Warning": '299 - "deprecated"'}
         rule = proxy.add(lambda call: call.path != "/version", status=200, headers=headers)
         output = run(control_plane, f"--kubeconfig={proxy.kubeconfig}", "-o", "json")
@@ -168,15 +168,7 @@ def test_a_slice_deleted_before_the_watch_starts_is_removed(
             harness.api("DELETE", f"{RESOURCES}/resourceslices/{old}-slice")
             harness.slice(new, "new")
 
-    # The proxy can pass on the token of a service account, but no client certificate.
-    user = {"kind": "ServiceAccount", "namespace": harness.name, "name": "admin"}
-    binding = {"roleRef": {"kind": "ClusterRole", "name": "cluster-admin"}, "subjects": [user]}
-    bindings = "/apis/rbac.authorization.k8s.io/v1/clusterrolebindings"
-    harness.api("POST", bindings, {"metadata": {"name": harness.name}, **binding})
-    accounts = f"/api/v1/namespaces/{harness.name}/serviceaccounts"
-    harness.api("POST", accounts, {"metadata": {"name": "admin"}})
-    account = control_plane.service_account_kubeconfig(harness.name, "admin")
-    with contextlib.closing(FaultProxy(account, tmp_path)) as proxy:
+    with contextlib.closing(FaultProxy(administrator(control_plane), tmp_path)) as proxy:
         rule = proxy.add(
             lambda call: call.about_slices and "continue" not in call.query,
             act=replace_before_second_list,

@@ -23,6 +23,7 @@ from dra_testing.command_line import resource
 from dra_testing.scheduling_harness import RESOURCES, Harness, from_template, pod_spec
 from testcluster.api import Api
 from testcluster.cluster import Cluster
+from testcluster.errors import ApiError
 from testcluster.polling import wait_for
 
 NODE = "node-1"
@@ -162,7 +163,7 @@ def test_a_silent_driver_and_a_maintenance_without_an_operator(control_plane: Cl
     spec = pod_spec() | {"nodeName": harness.node(), "volumes": volumes}
     harness.create(resource("Pod", "plugin", spec, "v1", status={"phase": "Running"}))
     control_plane.apply(operator_harness.MANIFESTS / "devicemaintenance.yaml")
-    wait_for("the CRD is served", lambda: harness.found(maintenance.PATH))
+    wait_for("the CRD is served", lambda: harness.found(maintenance.PATH), forgiving=(ApiError,))
     spec = {"devices": [{"driver": harness.driver}], "dryRun": True}
     harness.create(
         resource("DeviceMaintenance", harness.name, spec, maintenance.KIND["apiVersion"])

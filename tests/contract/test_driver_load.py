@@ -10,7 +10,7 @@ import pytest
 from dra_testing import pods
 from dra_testing.driver_harness import DriverHarness
 from dra_testing.driver_process import DriverProcess
-from dra_testing.fault_proxy import FaultProxy
+from dra_testing.fault_proxy import FaultProxy, administrator
 from dra_testing.publishing_harness import PROGRAM
 from dra_testing.slices import make_node
 from dra_testing.soak import FACTOR
@@ -84,7 +84,7 @@ def test_first_start_and_restart_cost_the_same_in_a_larger_cluster(
     control_plane, short_path, others
 ):
     counted = []
-    with contextlib.closing(FaultProxy(control_plane.kubeconfig, short_path)) as proxy:
+    with contextlib.closing(FaultProxy(administrator(control_plane), short_path)) as proxy:
         for numbers in (range(100), range(100, 300 if FACTOR == 1 else 1000)):
             others(numbers)
             node = Node(control_plane, short_path / str(len(numbers)), proxy)
@@ -97,7 +97,7 @@ def test_a_server_that_cannot_select_by_pool_is_listed_only_for_a_new_name(
     control_plane, short_path, others
 ):
     others(range(20))
-    with contextlib.closing(FaultProxy(control_plane.kubeconfig, short_path)) as proxy:
+    with contextlib.closing(FaultProxy(administrator(control_plane), short_path)) as proxy:
         proxy.add(lambda call: "spec.pool.name" in call.query, status=400)
         node = Node(control_plane, short_path / "n", proxy)
         assert node.run()[1] > 20

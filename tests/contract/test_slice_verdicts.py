@@ -59,7 +59,7 @@ GATES = {
 CREATES = 150 * FACTOR
 UPDATES = CREATES * 2 // 5
 SEED = os.environ.get("DRAGOMAN_SEED") or secrets.token_hex(4)
-PARTITIONS = "DRAPartitionableDevices"
+LISTS, PARTITIONS = "DRAListTypeAttributes", "DRAPartitionableDevices"
 NO_CONTROLLERS = ("kube-scheduler", "kube-controller-manager")
 #: Messages of admission, which follows validation: the object is valid, but its node is unknown or
 #: does not support nodeAllocatableResources.
@@ -208,12 +208,10 @@ def test_differences_would_be_noticed(api: ApiServer) -> None:
     """Negative control: with another server's rules the same comparison finds differences."""
     here = api.server
     others = {
-        "other version": Server(
-            36 if here.minor == 37 else 37, dict.fromkeys(["DRAListTypeAttributes"] * OLDER, True)
-        ),
+        "other version": Server(36 if here.minor == 37 else 37, {LISTS: True} if OLDER else {}),
         "other gates": Server(
             here.minor,
-            {} if here.gates else dict.fromkeys(("DRAListTypeAttributes", PARTITIONS), True),
+            {} if here.gates else {LISTS: not here.has(LISTS), PARTITIONS: True},
         ),
         "another gate": replace(here, gates={**here.gates, PARTITIONS: not here.has(PARTITIONS)}),
     }

@@ -120,5 +120,6 @@ def test_pods_keep_their_devices(cluster):
     namespace.delete("pod", *containers)
     assert not list(cluster.node.cdi_dir.iterdir())
     retried = re.compile(f"{CLAIM_NOT_READABLE_YET}|{NO_DRIVER}")
-    events = [e for e in namespace.get("events")["items"] if not retried.search(e["message"])]
-    assert "FailedPrepareDynamicResources" not in {event["reason"] for event in events}
+    events = namespace.get("events")["items"]
+    failures = [e["message"] for e in events if e["reason"] == "FailedPrepareDynamicResources"]
+    assert not [message for message in failures if not retried.search(message)], failures

@@ -11,6 +11,7 @@ import contextlib
 import http.client
 import http.server
 import json
+import os
 import socket
 import ssl
 import threading
@@ -24,6 +25,7 @@ from urllib.parse import urlsplit
 import yaml
 
 from testcluster.api import Api
+from testcluster.cluster import Cluster
 from testcluster.pki import Authority
 
 WRITES: Final = ("POST", "PUT", "PATCH", "DELETE")
@@ -91,6 +93,17 @@ class Rule:
     strip: tuple[str, ...] = ()
     act: Callable[[Call], None] = lambda _: None
     used: int = 0
+
+
+def administrator(cluster: Cluster) -> Path:
+    """A kubeconfig with all rights and a token: the proxy cannot pass on a client certificate."""
+    name = f"proxied-{os.urandom(3).hex()}"
+    named = {"metadata": {"name": name}}
+    cluster.api("POST", "/api/v1/namespaces/default/serviceaccounts", named)
+    user = {"kind": "ServiceAccount", "namespace": "default", "name": name}
+    binding = {"roleRef": {"kind": "ClusterRole", "name": "cluster-admin"}, "subjects": [user]}
+    cluster.api("POST", "/apis/rbac.authorization.k8s.io/v1/clusterrolebindings", named | binding)
+    return cluster.service_account_kubeconfig("default", name)
 
 
 class FaultProxy:
