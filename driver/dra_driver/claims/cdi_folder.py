@@ -48,11 +48,12 @@ class CdiFolder:
             found = [cdi.claim_of_file(self._driver, name) for name in os.listdir(self._folder)]
         except OSError:
             return frozenset()
-        # A copy has another name than the UID with which the names of its CDI devices start.
-        return frozenset(c for c in found if c and (names.is_uuid(c) or self._names_claim(c)))
+        return frozenset(c for c in found if c and (names.is_uuid(c) or self._read_own(c)))
 
-    def _names_claim(self, claim: ClaimUID) -> bool:
-        return f'"{claim}_0_'.encode() in self._read(claim)
+    def _read_own(self, claim: ClaimUID) -> bytes:
+        """Returns nothing for a copy of another claim's file, whose devices have another UID."""
+        content = self._read(claim)
+        return content if f'"{claim}_0_'.encode() in content else b""
 
     def stamps(self) -> dict[ClaimUID, files.Stamp | None]:
         """Returns for each claim a value that changes whenever its file does."""
@@ -96,9 +97,8 @@ class CdiFolder:
 
     def devices(self, claim: ClaimUID) -> frozenset[DeviceId] | None:
         """Returns the devices in the claim's CDI file, or None if they cannot be read from it."""
-        if not self._names_claim(claim):  # as in a copy of another claim's file
-            return None
-        return cdi.allocated_devices(self._read(claim), self._driver)
+        content = self._read_own(claim)
+        return cdi.allocated_devices(content, self._driver) if content else None
 
     def remove(self, claim: ClaimUID) -> None:
         path = self._path(claim)
