@@ -99,8 +99,8 @@ def list_devices(cluster: ClusterSnapshot) -> Iterator[ListedDevice]:
                 found = replace(found, pods=tuple(pods), notes=notes)
             if found.state is State.FREE and (plugin or not is_sure):
                 found = replace(found, state=State.UNKNOWN, notes=plugin)
-            if taints := tuple(taint for taint, _ in cluster.devices.taints_of(published)):
-                found = _with_taints(found, taints, repair_phases.of_device(taints, phases))
+            if found.taints:
+                found = _with_taint_notes(found, repair_phases.of_device(found.taints, phases))
             if note := unhealthy.get(published.id):
                 found = replace(found, notes=(note, *found.notes), unhealthy=True)
             yield found
@@ -114,19 +114,20 @@ def _device_plugin(pool: PublishedPool, cluster: ClusterSnapshot) -> tuple[str, 
     return (f"a device plugin may have given it out as {min(resources)}",) if resources else ()
 
 
-def _with_taints(found: ListedDevice, taints: tuple[DeviceTaint, ...], phase: str) -> ListedDevice:
-    harmless = (str(taint) for taint in taints if taint.known_effect is Effect.NONE)
+def _with_taint_notes(found: ListedDevice, phase: str) -> ListedDevice:
+    harmless = (str(taint) for taint in found.taints if taint.known_effect is Effect.NONE)
     notes = (*([f"repair: {phase}"] if phase else ()), *found.notes, *harmless)
-    return replace(found, notes=notes, taints=taints, repair_phase=phase)
+    return replace(found, notes=notes, repair_phase=phase)
 
 
 def without_copies(found: Sequence[ListedDevice]) -> list[ListedDevice]:
     """Returns one entry for a device and its copies, which stand for its shares."""
+    names = [cards.shared_name(item.published.id.driver, item.published.device) for item in found]
+    if names == [item.published.id.device for item in found]:
+        return list(found)
     groups: dict[tuple[str, ...], list[ListedDevice]] = {}
-    for item in found:
-        driver, pool, _ = item.published.id
-        name = cards.shared_name(driver, item.published.device)
-        groups.setdefault((driver, pool, name), []).append(item)
+    for item, name in zip(found, names, strict=True):
+        groups.setdefault((*item.published.id[:2], name), []).append(item)
     return [entry for group in groups.values() for entry in _folded(group)]
 
 
@@ -164,12 +165,14 @@ def _without_mark(attributes: Mapping[str, object]) -> dict[str, object]:
 def describe(published: PublishedDevice, pool: PublishedPool, devices: Devices) -> ListedDevice:
     """Returns a device's state and claims, without what only pods and a claim's status tell."""
     claims = tuple(devices.claims(published.id))
-    active = [t for t, _ in devices.taints_of(published) if t.known_effect is not Effect.NONE]
-    taints = tuple(map(str, active))
-    if removed := published.device.attributes.get(REMOVED_ATTRIBUTE) is True:
-        taints = ("removed from its node, but the cluster has no device taints", *taints)
-    if not (claims or taints or pool.problems or published.device.consumes_counters):
+    every = [taint for taint, _ in devices.taints_of(published)]
+    removed = published.device.attributes.get(REMOVED_ATTRIBUTE) is True
+    if not (claims or every or removed or pool.problems or published.device.consumes_counters):
         return ListedDevice(published, State.FREE, (), (), ())
+    active = [taint for taint in every if taint.known_effect is not Effect.NONE]
+    taints = tuple(map(str, active))
+    if removed:
+        taints = ("removed from its node, but the cluster has no device taints", *taints)
     drained = [taint.key == maintenance.TAINT_KEY and bool(taint.value) for taint in active]
     marks: tuple[State, ...] = (State.MAINTENANCE,) if any(drained) else ()
     if removed or not all(drained):
@@ -185,7 +188,8 @@ def describe(published: PublishedDevice, pool: PublishedPool, devices: Devices) 
         state = State.BLOCKED
     else:
         state = State.TAINTED if taints else State.FREE
-    return ListedDevice(published, state, claims, (), (*notes, *taints), marks=marks)
+    notes = (*notes, *taints)
+    return ListedDevice(published, state, claims, (), notes, marks=marks, taints=tuple(every))
 
 
 def _pods(claim: str, cluster: ClusterSnapshot) -> Iterator[str]:

@@ -25,8 +25,10 @@ def plugin_resources(node: JSON, driver: str) -> list[str]:
     found = []
     for resource in allocatable_of(node):
         domain, _, name = resource.partition("/")
+        if not name:
+            continue
         kind = re.split(r"[.-]", name)[0]
         drivers = (domain, f"{'gpu' if kind == 'mig' else kind}.{domain}")
-        if name and driver in drivers and offered(node, resource) > 0:
+        if driver in drivers and offered(node, resource) > 0:
             found.append(resource)
     return found
