@@ -24,6 +24,7 @@ from pathlib import Path
 ROOT = Path(__file__).resolve().parents[1]
 sys.path[:0] = [str(ROOT / "tests" / "cluster"), str(ROOT / "tests" / "support")]
 
+from dra_driver.claims import recovery  # noqa: E402
 from dra_testing import earlier_release, process_figures  # noqa: E402
 from dra_testing.driver_harness import GO_DRIVER, Claims, DriverHarness, Result  # noqa: E402
 from dra_testing.driver_process import DriverProcess  # noqa: E402
@@ -41,6 +42,9 @@ VERBS = ("prepare", "unprepare")
 FIGURES = {"p50": "p50, ms", "rate": "calls/s", "processor": "processor ms"}
 #: Seconds until a driver counts as idle, and for which its wake-ups are counted.
 SETTLE, IDLE = 15, 60
+#: Seconds within which our driver reads back the files of new claims. That is a part of their
+#: cost, and without the pause it would count for whichever calls come next.
+AFTERWARDS = recovery.INTERVAL + 1
 
 
 class Subject:
@@ -50,6 +54,7 @@ class Subject:
         folder = Path(stack.enter_context(tempfile.TemporaryDirectory()))
         self._harness = harness = DriverHarness(folder, cluster.kubeconfig)
         self._client = client
+        self._afterwards = 0 if program[0] == str(client) else AFTERWARDS
         make_node(cluster, harness.node)
         begun = time.monotonic()
         driver = stack.enter_context(
@@ -67,6 +72,7 @@ class Subject:
         command = [str(self._client), f"-call={self._harness.service()}"]
         before = process_figures.processor(self.pid)
         result = json.loads(subprocess.check_output(command, input=job))
+        time.sleep(self._afterwards if verb == "prepare" else 0)
         used = process_figures.processor(self.pid) - before
         return {**result, "processor": 1000 * used / len(claims)}
 
