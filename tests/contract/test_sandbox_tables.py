@@ -34,7 +34,9 @@ def waiting(reason: str, name: str = "main") -> JSON:
 
 
 def pod(**spec: Any) -> JSON:
-    return {"spec": {"containers": [{"name": "main", "image": "x"}], **spec}}
+    """No scheduler takes it: other tests leave ready nodes in the control plane."""
+    containers = [{"name": "main", "image": "x"}]
+    return {"spec": {"containers": containers, "schedulerName": "nobody", **spec}}
 
 
 def ran(*containers: JSON, phase: str = "Running", **more: Any) -> JSON:
