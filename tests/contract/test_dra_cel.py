@@ -2,6 +2,7 @@
 
 from __future__ import annotations
 
+import itertools
 import json
 import os
 import resource
@@ -18,6 +19,7 @@ import pytest
 from dra_testing import cel_golden, cel_hostile
 from dra_testing.cel_compare import verdict
 from dra_testing.command_line import run as dra
+from dra_testing.process_figures import processor
 
 JSON = dict[str, Any]
 GIB = 2**30
@@ -591,6 +593,11 @@ class TestBatch:
         assert answers[5]["evalError"] == "operation cancelled: actual cost limit exceeded"
         assert (answers[5]["maxCost"], answers[5]["aboveLimit"]) == (4_555_551, True)
 
+    def test_waiting_for_a_processor_uses_up_no_timeout(self, monkeypatch) -> None:
+        monkeypatch.setattr(time, "monotonic", itertools.count(step=60.0).__next__)
+        (answer,), _ = batch([{"expression": "lists.range(1000).all(x, x >= 0)"}])
+        assert answer["match"] is True
+
     def test_status_0_if_all_have_a_value(self) -> None:
         question = {"id": 1, "expression": "false"}
         assert batch([question, question])[1] == 0
@@ -783,9 +790,9 @@ class TestHostile:
         slowest, kinds = (0.0, ""), dict[str, int]()
         with Asking("--timeout", "5") as asked:
             for name, text in expressions():
-                began = time.monotonic()
+                began = processor(asked.process.pid)
                 answer = asked.ask({"id": name, "expression": text, "device": {"driver": "a.io"}})
-                slowest = max(slowest, (time.monotonic() - began, name))
+                slowest = max(slowest, (processor(asked.process.pid) - began, name))
                 kind = verdict(answer)[0]
                 kinds[kind] = kinds.get(kind, 0) + 1
                 if len(text.encode()) > 10 * 1024:

@@ -48,7 +48,7 @@ _COST_WIDTH: Final = len(str(MAX_COST))
     default=10.0,
     show_default=True,
     metavar="SECONDS",
-    help="Maximum time for one evaluation.",
+    help="Maximum processor time for one evaluation.",
 )
 @options.output()
 def cel(

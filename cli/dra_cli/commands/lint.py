@@ -106,7 +106,7 @@ def lint(
         note(InvalidValue(f"{where}: no objects to check"))
     with terminal.progress(f"checking {counted(len(documents), 'object')}"):
         found = find(
-            [document.data for document in documents], read.sources, target, time.monotonic
+            [document.data for document in documents], read.sources, target, time.process_time
         )
         findings = [placed(finding, documents) for finding in found]
         having = {finding.index for finding in found}

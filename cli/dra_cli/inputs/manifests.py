@@ -119,7 +119,7 @@ def _lint(
     data = [*(item.data for item in new), *spaces]
     target = lint.Target(server, repository.schema_of)
     errors: dict[int, dict[str, str]] = {}
-    for found in lint.find(data, [Source()] * len(data), target, time.monotonic):
+    for found in lint.find(data, [Source()] * len(data), target, time.process_time):
         if found.level == "error" and found.index < len(new):
             errors.setdefault(found.index, {}).setdefault(found.field, found.message)
     return errors

@@ -46,7 +46,7 @@ def compile_error(error: CompileError) -> JSON:
 
 
 def evaluate(program: Program, device: InputDevice, timeout: float) -> JSON:
-    deadline = Deadline(time.monotonic, time.monotonic() + timeout)
+    deadline = Deadline(time.process_time, time.process_time() + timeout)
     outcome = program.evaluate(device.input, deadline=deadline)
     if outcome.error is not None:
         offset = program.offset_of(outcome.error)

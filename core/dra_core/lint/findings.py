@@ -27,7 +27,7 @@ from dra_core.validation.unknown_fields import without_unknown
 from dra_core.wire import JSON, dropped_fields
 from dra_core.wire.versions import GROUP, VERSIONS, version_of
 
-#: Maximum seconds for evaluating all selectors on all devices.
+#: Maximum seconds of processor time for evaluating all selectors on all devices.
 _SELECTOR_SECONDS: Final = 10.0
 _NOT_VALIDATED: Final = "ResourcePoolStatusRequest"
 #: Who turns these on before Kubernetes 1.37 has also enabled the version with DeviceTaintRules.
