@@ -12,6 +12,7 @@ from typing import TYPE_CHECKING, Any, Final, TypeVar
 import yaml
 
 from dra_core.errors import ApiNotFound, DraError, InvalidValue
+from dra_sandbox.timeouts import IdleTimeout
 
 if TYPE_CHECKING:
     from dra_service.kube.client import ApiClient
@@ -96,19 +97,23 @@ class Cluster:
     def wait(self, what: str, check: Callable[[], T | None], timeout: float = 60) -> T:
         """Call ``check`` until it returns a true value, and return that.
 
-        Raises SandboxFailed after ``timeout`` seconds, or at once if a driver has exited.
+        Raises SandboxFailed after ``timeout`` seconds, or at once if a driver has exited. Time in
+        which the programs of a sandbox are at work does not count, up to ten times ``timeout``.
         """
-        end = time.monotonic() + timeout
+        limit = IdleTimeout(timeout, self._pids)
         while not (found := check()):
             if problem := self._problem():
                 raise SandboxFailed(f"waited until {what}, but {problem}")
-            if time.monotonic() > end:
+            if limit.has_expired():
                 raise SandboxFailed(f"waited {timeout:g} s in vain until {what}")
             time.sleep(_POLL)
         return found
 
     def _problem(self) -> str:
         return ""
+
+    def _pids(self) -> list[int]:
+        return []
 
     def wait_for_pod(self, name: str, namespace: str = "default", timeout: float = 60) -> JSON:
         """Wait until a pod is ready, and return it. If it fails, the error has the pod's Events."""

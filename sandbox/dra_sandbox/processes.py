@@ -17,12 +17,13 @@ from pathlib import Path
 from typing import IO, Final
 
 from dra_core.errors import InvalidValue
+from dra_sandbox.timeouts import IdleTimeout
 
 #: Seconds for a process to end after SIGTERM, and between checks.
 STOP_TIMEOUT: Final = 10.0
 _POLL: Final = 0.02
 #: Seconds to wait for a lock that :func:`running` may hold for a moment.
-_LOCK_TIMEOUT: Final = 0.2
+_LOCK_TIMEOUT: Final = 2.0
 #: Bytes from the end of a log that error messages contain.
 _TAIL: Final = 2000
 
@@ -85,14 +86,17 @@ def running(folder: Path) -> dict[str, int]:
 
 def stop(folder: Path, names: Sequence[str], timeout: float = STOP_TIMEOUT) -> None:
     """Stop the named processes with SIGTERM, or with SIGKILL if they do not end in time."""
+
+    def remaining() -> list[int]:
+        return [pid for name, pid in running(folder).items() if name in names]
+
     for number in (signal.SIGTERM, signal.SIGKILL):
-        for name, pid in running(folder).items():
-            if name in names:
-                with contextlib.suppress(ProcessLookupError):
-                    os.killpg(pid, number)  # the program may be a script that has started another
-        until = time.monotonic() + timeout
-        while time.monotonic() < until:
-            if not set(names) & set(running(folder)):
+        for pid in remaining():
+            with contextlib.suppress(ProcessLookupError):
+                os.killpg(pid, number)  # the program may be a script that has started another
+        limit = IdleTimeout(timeout, remaining)
+        while not limit.has_expired():
+            if not remaining():
                 return
             time.sleep(_POLL)
 

@@ -33,6 +33,7 @@ from dra_sandbox import containers, driver_commands, node_folders, processes
 from dra_sandbox.cluster import Cluster, SandboxFailed
 from dra_sandbox.containers import Container
 from dra_sandbox.node_folders import NodeFolders
+from dra_sandbox.timeouts import IdleTimeout
 from dra_service.process.folders import describe, remove_tree
 
 __all__ = ["Cluster", "Container", "NodeFolders", "PathWarning", "Sandbox", "SandboxFailed"]
@@ -41,7 +42,7 @@ __all__ = ["Cluster", "Container", "NodeFolders", "PathWarning", "Sandbox", "San
 COMPONENTS: Final = ("controllers", "kubelet", "scheduler")
 #: The name of the process that runs these components.
 _MAIN: Final = "sandbox"
-#: Seconds within which a sandbox must be ready, and between checks.
+#: Seconds for which a starting sandbox may be idle, and between checks.
 _READY_TIMEOUT: Final = 20.0
 _POLL: Final = 0.02
 #: Seconds that drivers get to unprepare their claims when the sandbox stops.
@@ -137,18 +138,24 @@ class Sandbox(Cluster):
         command += [] if keep else ["--until-end-of-input"]
         stdin = subprocess.DEVNULL if keep else subprocess.PIPE
         process = processes.launch(folder, _MAIN, command, stdin=stdin)
-        end = time.monotonic() + _READY_TIMEOUT
-        while process.poll() is None and time.monotonic() < end:
+        timeout = IdleTimeout(_READY_TIMEOUT, lambda: [process.pid])
+        while process.poll() is None and not timeout.has_expired():
             found = cls.find(name)
             if found is not None:
                 return cls(found.folder, found.url, found.version, found.nodes, process)
             time.sleep(_POLL)
+        if process.returncode is None:
+            reason = f"timed out after {timeout.elapsed:.0f} s"
+        elif process.returncode < 0:
+            reason = f"it was killed by signal {-process.returncode}"
+        else:
+            reason = f"it exited with status {process.returncode}"
         process.kill()
         process.communicate()
         output = processes.last_lines(folder, _MAIN) or "no output"
         if not keep:
             remove(folder)
-        raise SandboxFailed(f"sandbox {name!r} did not start: {output}")
+        raise SandboxFailed(f"sandbox {name!r} did not start: {reason}: {output}")
 
     @classmethod
     def find(cls, name: str = "main") -> Self | None:
@@ -299,6 +306,9 @@ class Sandbox(Cluster):
                 output = processes.last_lines(self.folder, name)
                 return f"{name} has exited with status {driver.process.returncode}: {output}"
         return ""
+
+    def _pids(self) -> list[int]:
+        return list(processes.running(self.folder).values())
 
     def programs(self) -> dict[str, int]:
         return _programs(self.folder)

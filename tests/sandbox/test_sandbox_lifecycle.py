@@ -10,6 +10,7 @@ from pathlib import Path
 import pytest
 
 from dra_core.errors import InvalidValue
+from dra_sandbox import sandbox
 from dra_sandbox.sandbox import Sandbox, SandboxFailed, folder_of
 
 
@@ -46,6 +47,27 @@ def test_a_failed_start_reports_its_cause_and_leaves_no_files() -> None:
         with pytest.raises(SandboxFailed, match=r"(?i)address already in use"):
             Sandbox.start(f"port{port}", port=port)
     assert not folder_of(f"port{port}").exists()
+
+
+@pytest.mark.parametrize(
+    ("script", "reason"),
+    [
+        ("exec sleep 600", r"timed out after \d+ s"),
+        ("while :; do :; done", r"timed out after [1-9]\d* s"),  # it got more time
+        ("kill -9 $$", "it was killed by signal 9"),
+        ("exit 3", "it exited with status 3"),
+    ],
+)
+def test_a_start_that_fails_silently_says_how(script, reason, short_path, monkeypatch) -> None:
+    python = short_path / "python"
+    python.write_text(f"#!/bin/sh\n{script}\n")
+    python.chmod(0o755)
+    monkeypatch.setattr(sys, "executable", str(python))
+    monkeypatch.setattr(tempfile, "tempdir", str(short_path))
+    if "timed out" in reason:
+        monkeypatch.setattr(sandbox, "_READY_TIMEOUT", 0.1)
+    with pytest.raises(SandboxFailed, match=f"did not start: {reason}: no output"):
+        Sandbox.start("silent")
 
 
 @pytest.mark.parametrize("name", ["devicemaintenance.yaml", "devicerepairpolicy.yaml"])

@@ -15,6 +15,7 @@ from pathlib import Path
 from typing import Final
 
 from dra_core.control import maintenance, repair
+from dra_sandbox import processes
 from dra_sandbox.demo.cluster import Cluster
 from dra_sandbox.demo.steps import StepFailed, StepPrinter
 from dra_sandbox.sandbox import COMPONENTS as SANDBOX_COMPONENTS
@@ -49,6 +50,7 @@ def run(
             kubeconfig=kubeconfig,
             kubelet_certificate=kubelet_certificate,
         )
+        output.pids = lambda: processes.running(sandbox.folder).values()
         cluster = Cluster(sandbox.kubeconfig, output)
         output.write(f"Kubernetes {sandbox.version} API server: {sandbox.url}")
     try:
@@ -189,10 +191,12 @@ class _Demo:
 
     def _drain(self, device: str) -> None:
         self._output.write(f"$ kubectl dra drain {device}")
-        command = self._sandbox.run("drain", "dra_cli", "drain", device, "--timeout=30s")
-        failed = command.wait()
-        self._output.write(self._sandbox.log("drain").rstrip())
-        if failed:
+        command = self._sandbox.run("drain", "dra_cli", "drain", device)
+        try:
+            self._output.wait("the drain", lambda: command.poll() is not None, seconds=30)
+        finally:
+            self._output.write(self._sandbox.log("drain").rstrip())
+        if command.returncode:
             raise StepFailed(f"dra drain failed for GPU {device}")
         self._cluster.print_table(maintenance.PATH)
 

@@ -4,11 +4,12 @@ from __future__ import annotations
 
 import sys
 import time
-from collections.abc import Callable, Iterator, Sequence
+from collections.abc import Callable, Iterable, Iterator, Sequence
 from contextlib import contextmanager
 from typing import Final, TypeVar
 
 from dra_core.errors import DraError
+from dra_sandbox.timeouts import IdleTimeout
 
 #: Seconds between checks of what a step waits for, and between messages about the wait.
 _POLL: Final = 0.1
@@ -29,6 +30,8 @@ class StepPrinter:
         self._expected = expected
         self._number = 0
         self._start = time.monotonic()
+        #: Returns the processes that the steps wait for.
+        self.pids: Callable[[], Iterable[int]] = tuple
 
     @contextmanager
     def step(self, title: str) -> Iterator[None]:
@@ -56,12 +59,13 @@ class StepPrinter:
             self.write("   ".join(cells).rstrip())
 
     def wait(self, what: str, probe: Callable[[], T | None], seconds: float = 20.0) -> T:
-        """Returns the first true result of ``probe``. Raises StepFailed after ``seconds``."""
+        """Returns the first true result of ``probe``. Raises StepFailed after idle ``seconds``."""
+        timeout = IdleTimeout(seconds, self.pids)
         start = reported = time.monotonic()
         while not (found := probe()):
             now = time.monotonic()
-            if now - start > seconds:
-                raise StepFailed(f"timed out after {seconds:.0f} s waiting for {what}")
+            if timeout.has_expired():
+                raise StepFailed(f"timed out after {now - start:.0f} s waiting for {what}")
             if now - reported > _REPORT_INTERVAL:
                 self.write(f"   waiting for {what} ({now - start:.0f} s)")
                 reported = now
