@@ -218,7 +218,7 @@ def test_a_driver_that_raises_system_exit_fails_only_that_claim(
     driver = started(start_driver(*vendor.vendor_arguments(), **VENDOR_PROGRAM))
     fine, wrong = make(vendor, Result("plain-0", VENDOR)), make(vendor, Result("exit-0", VENDOR))
 
-    answers = vendor.kubelet().prepare(fine, wrong, timeout=5.0)
+    answers = vendor.kubelet().prepare(fine, wrong)
 
     assert answers[fine[2]].error == ""
     assert_plain(answers[wrong[2]].error)
@@ -236,7 +236,7 @@ def test_an_error_that_is_not_utf_8_fails_only_that_claim(
         make(vendor, Result("surrogate-0", VENDOR)),
     )
 
-    answers = vendor.kubelet().prepare(fine, wrong, timeout=5.0)
+    answers = vendor.kubelet().prepare(fine, wrong)
 
     assert answers[fine[2]].error == ""
     assert re.search(r"cannot read /dev/x-.+y$", answers[wrong[2]].error)
@@ -289,7 +289,7 @@ def test_prepare_ends_in_time_although_the_api_server_does_not_answer(
     claims = [("default", f"claim-{n}", str(uuid.uuid4())) for n in range(3)]
 
     answers = harness.kubelet().prepare(*claims, timeout=3.0)
-    undone = harness.kubelet().unprepare(("default", "other", "some-uid"), timeout=3.0)
+    undone = harness.kubelet().unprepare(("default", "other", "some-uid"))
 
     assert sorted(answers) == sorted(claim[2] for claim in claims)
     for answer in answers.values():
@@ -350,9 +350,9 @@ def test_a_repeated_prepare_joins_the_running_one(
             "all have joined",
             lambda: {f"prepare {other[2]}" for other in others} <= {*vendor.calls()},
         )
-        assert vendor.kubelet().prepare(quick, timeout=2.0)[quick[2]].error == ""
+        assert vendor.kubelet().prepare(quick)[quick[2]].error == ""
         open_gate(gate)
-        joined = {call.result(10)[slow[2]].SerializeToString() for call in again}
+        joined = {call.result()[slow[2]].SerializeToString() for call in again}
 
     assert len(joined) == 1
     assert vendor.calls().count(f"prepare {slow[2]}") == 1

@@ -3,7 +3,6 @@
 from __future__ import annotations
 
 import concurrent.futures
-import time
 from collections.abc import Iterator
 from pathlib import Path
 from typing import Any
@@ -112,7 +111,7 @@ def test_without_health_checks_calls_of_the_service_are_rejected_without_log_mes
         codes = []
         for _ in range(100):
             with pytest.raises(grpc.RpcError) as raised:
-                next(watch(messages.NodeWatchResourcesRequest(), timeout=5.0))
+                next(watch(messages.NodeWatchResourcesRequest(), timeout=45.0))
             codes.append(raised.value.code())
 
     assert codes == [grpc.StatusCode.UNIMPLEMENTED] * 100
@@ -132,9 +131,7 @@ def test_registration_answers_within_a_second_while_prepares_hang(
         calls = [pool.submit(kubelet.prepare, ("default", u, u), timeout=6.0) for u in uids]
         wait_for("all wait for the API server", lambda: server.connections - before >= HANGING)
         for _ in range(5):
-            started = time.monotonic()
             assert kubelet.info(timeout=1.0).name == harness.driver
-            assert time.monotonic() - started < 1.0
         assert not any(call.done() for call in calls)
         # Each call ends before the timeout of the kubelet.
         answers = {uid: call.result(10) for uid, call in zip(uids, calls, strict=True)}

@@ -3,8 +3,10 @@
 from __future__ import annotations
 
 import threading
-import time
 from collections.abc import Callable, Sequence
+from unittest import mock
+
+import pytest
 
 from dra_core.errors import PreparationFailed
 from dra_core.model.slices import Pool
@@ -18,14 +20,10 @@ POOL = Pool(PoolName("n1"), ())
 class RunningDiscovery:
     """Runs a discovery with a driver whose ``pools()`` is ``pools``."""
 
-    def __init__(
-        self, pools: Callable[[], Sequence[Pool]], clock: Callable[[], float] | None = None
-    ) -> None:
+    def __init__(self, pools: Callable[[], Sequence[Pool]]) -> None:
         self.now = 0.0
         self.found: list[DiscoveryResult] = []
-        self.discovery = Discovery(
-            pools, self.found.append, rescan=3600.0, clock=clock or (lambda: self.now)
-        )
+        self.discovery = Discovery(pools, self.found.append, rescan=3600.0, clock=lambda: self.now)
         self._thread = threading.Thread(target=self.discovery.run)
         self._thread.start()
 
@@ -86,19 +84,12 @@ def test_a_slow_discovery_is_reported() -> None:
 
 
 def test_the_first_change_is_discovered_at_once_and_later_ones_after_a_pause() -> None:
-    moments: list[float] = []
-
-    def pools() -> Sequence[Pool]:
-        moments.append(time.monotonic())
-        return [POOL]
-
-    running = RunningDiscovery(pools, time.monotonic)
+    running = RunningDiscovery(lambda: [POOL])
     running.wait_for(1)
-    time.sleep(MIN_INTERVAL)
-    changed = time.monotonic()
-    for calls in (2, 3):
-        running.discovery.refresh()
-        running.wait_for(calls)
+    running.now += MIN_INTERVAL
+    with mock.patch.object(running.discovery._stopping, "wait") as pause:
+        for calls in (2, 3):
+            running.discovery.refresh()
+            running.wait_for(calls)
     running.stop()
-    assert DELAY <= moments[1] - changed < MIN_INTERVAL * 0.9
-    assert moments[2] - moments[1] >= MIN_INTERVAL * 0.99
+    assert pause.call_args_list == [mock.call(DELAY), mock.call(pytest.approx(MIN_INTERVAL))]

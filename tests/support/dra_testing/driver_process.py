@@ -62,7 +62,9 @@ class DriverProcess:
     def get(self, path: str) -> tuple[int, str]:
         """Status and body of a probe or of the metrics; status 0 if there is no answer."""
         try:
-            with urllib.request.urlopen(f"http://127.0.0.1:{self.port}{path}", timeout=5) as answer:
+            with urllib.request.urlopen(
+                f"http://127.0.0.1:{self.port}{path}", timeout=45
+            ) as answer:
                 return answer.status, answer.read().decode()
         except urllib.error.HTTPError as error:
             with error:

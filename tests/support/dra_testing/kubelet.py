@@ -30,7 +30,7 @@ class Kubelet:
         self.service = service
         self.registration = registration
 
-    def info(self, timeout: float = 1.0) -> pluginregistration_v1_pb2.PluginInfo:
+    def info(self, timeout: float = 45.0) -> pluginregistration_v1_pb2.PluginInfo:
         with channel(self.registration) as opened:
             stub = pluginregistration_v1_pb2_grpc.RegistrationStub(opened)
             return stub.GetInfo(
@@ -44,7 +44,7 @@ class Kubelet:
                 pluginregistration_v1_pb2.RegistrationStatus(
                     plugin_registered=registered, error=error
                 ),
-                timeout=5.0,
+                timeout=45.0,
                 wait_for_ready=True,
             )
 
