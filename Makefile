@@ -71,7 +71,7 @@ check: lint types layers unit  ## Lint, types, layers, unit tests: under 2 minut
 PYTEST := $(PY) -m pytest --no-loadscope-reorder
 
 .PHONY: test
-test: lint layers  ## All that needs Python alone, control planes are sandboxes: 7 minutes
+test: lint layers  ## All that needs Python alone, control planes are sandboxes
 	@$(MAKE) --no-print-directory -j 2 types test-sandbox
 
 # WORKERS: how many tests run side by side. Many of them wait for other processes.

@@ -1,6 +1,6 @@
 """Runs the commands of a page in one shell, as a reader would type them.
 
-* A block ``sh`` has a command on each line.
+* A block ``sh`` has a command or a comment on each line.
 * A block ``console`` has commands after ``$``, each followed by its output, if that is to be
   compared. ``…`` stands for any text.
 * A block ``python`` or ``yaml`` whose first line is a comment with a file name is saved there.
@@ -29,13 +29,14 @@ from dra_docs import ROOT
 
 #: Commands that change nothing. They are repeated until the cluster has reached the shown state.
 _READS: Final = re.compile(r"(kubectl )?(dra (devices|explain|doctor)|get|logs)\b")
-_PATIENCE: Final = 60.0
-#: The environment exists and is in use, so make leaves it alone. Tests cannot run all tests.
+_ATTEMPTS: Final = 200
+#: The environment exists and is in use, so make leaves it alone. Tests cannot run all tests,
+#: and kind has a test of its own.
 _MAKE: Final = """
 make() {
   case "$1" in
     venv|demo) ;;
-    test) set -- --dry-run "$@" ;;
+    test|kind-demo) set -- --dry-run "$@" ;;
     *) echo "make $1 is not run for a page: it may change more than the sandbox"; return 1 ;;
   esac
   command make --no-print-directory -C "$ROOT" VENV="$VENV" -o "$VENV/.installed" "$@"
@@ -72,7 +73,8 @@ def steps(page: Path) -> Iterator[Step]:
         if token.type == "heading_open" and token.tag == "h2":
             section = tokens[index + 1].content
         elif token.info == "sh":
-            yield from (Step(section, line) for line in text.splitlines())
+            commands = (line for line in text.splitlines() if not line.startswith("#"))
+            yield from (Step(section, command) for command in commands)
         elif token.info == "console":
             for part in re.split(r"(?m)^\$ ", text)[1:]:
                 command, _, output = part.partition("\n")
@@ -98,9 +100,10 @@ class Shell:
 
     def follow(self, step: Step) -> str:
         """Returns the output of a step. Raises AssertionError if it is not that of the page."""
-        end = time.monotonic() + (_PATIENCE if _READS.match(step.command) else 0)
+        attempts = _ATTEMPTS if _READS.match(step.command) else 1
         while not step.accepts(*(result := self.run(step.command))):
-            if time.monotonic() >= end:
+            attempts -= 1
+            if not attempts:
                 raise AssertionError(
                     f"$ {step.command}\nexit status {result[0]}:\n{result[1]}\n"
                     f"the page has status {step.status}:\n{step.output}"
