@@ -77,7 +77,7 @@ test: lint layers  ## All that needs Python alone, control planes are sandboxes
 # WORKERS: how many tests run side by side. Many of them wait for other processes.
 .PHONY: test-sandbox
 test-sandbox: venv
-	@$(PYTEST) -n $(or $(WORKERS),3) --suite=sandbox --cluster=sandbox tests
+	@$(PYTEST) -n $(or $(WORKERS),4) --suite=sandbox --cluster=sandbox tests
 
 .PHONY: test-kubernetes
 test-kubernetes: venv  ## What needs real Kubernetes, on 1.37 (root, Go; cold: builds it)

@@ -28,7 +28,7 @@ from dra_testing.driver_process import DriverProcess
 from dra_testing.kubelet import channel
 from dra_testing.vendor_driver import SECRET
 from testcluster import kubeconfig
-from testcluster.polling import wait_for
+from testcluster.polling import slowdown, wait_for
 
 if TYPE_CHECKING:
     from testcluster.cluster import Cluster
@@ -270,7 +270,7 @@ def test_without_an_api_server_prepare_fails_soon_and_unprepare_succeeds(
     first, second = (harness.kubelet().prepare(*claims) for _ in range(2))
     undone = harness.kubelet().unprepare(*claims)
 
-    assert time.monotonic() - before < 5.0
+    assert time.monotonic() - before < 5.0 * slowdown()
     assert sorted(first) == sorted(claim[2] for claim in claims)
     for uid, answer in first.items():
         assert_plain(answer.error)

@@ -15,6 +15,8 @@ PAGES = [
     ),
     *(f"docs/{n}.md" for n in ("getting-started", "write-a-driver", "conformance", "lint", "cel")),
 ]
+#: `make test` follows these. The others start sandboxes for features that have tests of their own.
+QUICK = {"README.md", "docs/lint.md", "docs/cel.md"}
 #: Their commands push an image and change a real cluster.
 NOT_RUN = {"Install in a cluster"}
 
@@ -38,7 +40,14 @@ def steps_without_kubectl(page):
     return [step for step in sessions.steps(ROOT / page) if step.section not in skipped]
 
 
-@pytest.mark.parametrize("page", [page for page in PAGES if steps_without_kubectl(page)])
+@pytest.mark.parametrize(
+    "page",
+    [
+        pytest.param(page, marks=() if page in QUICK else pytest.mark.slow)
+        for page in PAGES
+        if steps_without_kubectl(page)
+    ],
+)
 def test_the_sections_that_need_python_alone(page, short_path):
     follow(steps_without_kubectl(page), short_path)
 

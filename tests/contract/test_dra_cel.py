@@ -605,6 +605,7 @@ class TestBatch:
         assert batch([question, {"id": 2, "expression": "1"}])[1] == 1
         assert batch([question, b"x", {"id": 2, "expression": "1"}])[1] == 2
 
+    @pytest.mark.slow
     def test_the_204_cases(self, tmp_path: Path) -> None:
         data = json.loads((cel_golden.FOLDER / "cases.json").read_text())
         file = tmp_path / "questions.jsonl"
@@ -667,6 +668,7 @@ class TestBatch:
         assert answers[2]["match"] is True
         assert answers[3]["attribute"] == {"string": "\ufffd"}
 
+    @pytest.mark.slow
     def test_a_thousand_lines_a_second(self) -> None:
         device = {"driver": DRIVER, "attributes": {"model": {"string": "A100"}}}
         questions = [

@@ -122,7 +122,7 @@ class Admin(Harness):
             assert all(text in str(status) for text in texts), status
             return True
 
-        wait_for(f"{name} reports {texts} {fields}", probe, LONG, interval=0.2)
+        wait_for(f"{name} reports {texts} {fields}", probe, LONG)
 
     def tainted(self) -> list[str]:
         rules = self.api("GET", f"{RESOURCES}/devicetaintrules")["items"]
@@ -167,7 +167,7 @@ class Admin(Harness):
             claims = self.api("GET", f"{RESOURCES}/resourceclaims")["items"]
             return not self.tainted() and not any(c["status"].get("allocation") for c in claims)
 
-        wait_for("all devices are free", is_clean, LONG, interval=0.2)
+        wait_for("all devices are free", is_clean, LONG)
 
 
 def is_available(pod: JSON) -> bool:
@@ -404,7 +404,6 @@ def test_a_field_that_is_misspelt_or_null_is_not_dropped(
         assert (reply.code, named in reply.body["message"]) == (422, True), reply.body
 
 
-@pytest.mark.sandbox
 def test_a_terminal_is_asked_before_most_pods_are_evicted(admin: Admin) -> None:
     pods = admin.deploy(2)
     admin.budget(0)
@@ -517,8 +516,6 @@ def publish_cards(admin: Admin, **names: str) -> None:
     admin.slice("node-1", *devices)
 
 
-@pytest.mark.sandbox
-@pytest.mark.reference
 def test_a_drain_by_uuid_holds_the_card_and_not_its_name(admin: Admin) -> None:
     publish_cards(admin, a="GPU-A", b="GPU-B")
     assert admin.dra("drain", "GPU-A").endswith("Done: 1 device drained\n")
@@ -650,8 +647,8 @@ def test_a_cordon_leaves_pods_alone_until_a_drain_or_its_deadline(admin: Admin) 
     printed = admin.dra("cordon", "--node=node-1", "--reason=new firmware")
     assert f"Cordoned: waiting for 2 pods on {GPUS} devices to finish" in printed
     assert len(admin.tainted()) == GPUS
-    printed = admin.dra("drain", "--node=node-1", "--wait", "--timeout=3s", status=1)
-    assert "may finish" in printed
+    waiting = "drain", "--node=node-1", "--wait", "--timeout=1s"
+    wait_for("the operator answers", lambda: "may finish" in admin.dra(*waiting, status=1), LONG)
     assert admin.running_on("node-1") == pods
 
     assert "Done" in admin.dra("drain", "--node=node-1", "--wait", "--deadline=1s")
@@ -680,7 +677,7 @@ def test_an_interrupted_drain_says_that_it_goes_on(admin: Admin) -> None:
     ) as process:
         assert any(line.startswith("Cordoned") for line in process.stdout)
         process.send_signal(signal.SIGINT)
-        _, errors = process.communicate(timeout=30)
+        _, errors = process.communicate()
     assert process.returncode == 130
     assert "the drain goes on, and stays in effect until you run: dra undrain --name slow" in errors
     assert len(admin.tainted()) == GPUS

@@ -108,6 +108,8 @@ def test_objects_that_are_gone_take_no_memory() -> None:
     counts = DeviceCounts(Metrics())
     counts.store.progress.is_synced(SLICES, 0)
     counts.store.progress.is_synced(CLAIMS, 0)
+    # Another thread of a pytest-xdist worker can receive its next tests at any time.
+    of_xdist = re.compile("/(execnet|xdist)/")
 
     def come_and_go(numbers: range) -> int:
         for number in numbers:
@@ -123,7 +125,8 @@ def test_objects_that_are_gone_take_no_memory() -> None:
             counts.remove(["slice", "claim"])
         counts.report(export=True)
         gc.collect()
-        return tracemalloc.get_traced_memory()[0]
+        traces = tracemalloc.take_snapshot().traces
+        return sum(t.size for t in traces if not of_xdist.search(t.traceback[0].filename))
 
     tracemalloc.start()
     try:

@@ -38,13 +38,14 @@ def convert(host, tmp_path, capsys):
         assert app.main(["host", "classes", "-f", str(host.config)]) == 0
         classes = [item["spec"] for item in yaml.safe_load_all(capsys.readouterr().out)]
         nodes = host.nodes()
+        published = host.pool().devices
         return (
             status,
             remarks,
             {
                 spec["extendedResourceName"]: [
                     nodes[device.name]
-                    for device in host.pool().devices
+                    for device in published
                     if f".set == '{device.attributes['set']}'"
                     in spec["selectors"][0]["cel"]["expression"]
                 ]
