@@ -163,7 +163,11 @@ class PoolSource(Protocol):
 
 @runtime_checkable
 class Driver(PoolSource, Protocol):
-    """A driver for the devices of a node."""
+    """A driver for the devices of a node.
+
+    Calls for different claims run at the same time, in threads. With ``SERIALIZE_CALLS = True`` in
+    the class, only one ``prepare`` or ``unprepare`` runs on the node at a time.
+    """
 
     def prepare(
         self, claim: Claim, results: Sequence[AllocationResult]

@@ -77,7 +77,7 @@ class ClaimController:
         self._statuses = DeviceStatuses(name, node, claims, self.prepared, report)
         self.preparer = Preparer(
             name,
-            VendorCalls(name, driver, config, self._metadata),
+            VendorCalls(name, driver, config, self._metadata, folder / "serialize.lock"),
             claims,
             node=node,
             prepared=self.prepared,

@@ -3,8 +3,10 @@
 from __future__ import annotations
 
 import contextlib
+import fcntl
 import inspect
-from collections.abc import Callable, Sequence
+import os
+from collections.abc import Callable, Iterator, Sequence
 from dataclasses import replace
 from typing import Any
 
@@ -25,26 +27,50 @@ from dra_driver.interfaces import Driver
 
 
 class VendorCalls:
-    """``config`` is the type of the driver's parameters, or None if it declares none."""
+    """``config`` is the type of the driver's parameters, or None if it declares none.
+
+    ``lock_file`` is locked during each call if the driver has ``SERIALIZE_CALLS``.
+    """
 
     def __init__(
-        self, name: DriverName, driver: Driver, config: object, metadata: MetadataFolder
+        self,
+        name: DriverName,
+        driver: Driver,
+        config: object,
+        metadata: MetadataFolder,
+        lock_file: os.PathLike[str],
     ) -> None:
         self._name = name
         self._kind = cdi.cdi_kind(name)
         self._driver = driver
         self._config = config
         self._metadata = metadata
+        self._lock_file = lock_file
+        self._is_serialized = bool(getattr(driver, "SERIALIZE_CALLS", False))
         self._wants_results = False
         with contextlib.suppress(TypeError, ValueError):  # a function in C may have no signature
             self._wants_results = "results" in inspect.signature(driver.unprepare).parameters
+
+    @contextlib.contextmanager
+    def _serialized(self) -> Iterator[None]:
+        """A file lock also excludes the other instance of the driver in a rolling update."""
+        if not self._is_serialized:
+            yield
+            return
+        descriptor = os.open(self._lock_file, os.O_RDWR | os.O_CREAT | os.O_NOFOLLOW, 0o600)
+        try:
+            fcntl.flock(descriptor, fcntl.LOCK_EX)
+            yield
+        finally:
+            os.close(descriptor)
 
     def prepare(self, record: ClaimRecord, before: Details) -> ClaimRecord:
         """Returns the record with its CDI document and details. It had the details ``before``."""
         results = record.claim.results_of(self._name)
         for result in results if self._config is not None else ():
             configuration(record.claim, result, self._config)
-        returned: object = self._driver.prepare(record.claim, results)
+        with self._serialized():
+            returned: object = self._driver.prepare(record.claim, results)
         devices = self._devices(returned, len(results))
         try:
             details = tuple(map(self._details, results, devices))
@@ -110,7 +136,6 @@ class VendorCalls:
         self, claim: ClaimReference, results: Callable[[], Sequence[AllocationResult]]
     ) -> None:
         call: Callable[..., None] = self._driver.unprepare
-        if self._wants_results:
-            call(claim, results=results())
-        else:
-            call(claim)
+        arguments = {"results": results()} if self._wants_results else {}
+        with self._serialized():
+            call(claim, **arguments)
