@@ -97,6 +97,12 @@ def drop_gated_fields(kind: str, new: JSON, old: JSON, server: Server, part: str
         _drop(shape.fields[part].shape, new[part], disabled, kept)
 
 
+def used_by(obj: Mapping[str, Any], server: Server) -> frozenset[str]:
+    """Returns the feature gates that the fields of an object need."""
+    decoded, _ = read(obj["kind"], obj, server)
+    return frozenset(_used(types.KINDS[obj["kind"]], decoded))
+
+
 def device_key(device: Mapping[str, Any]) -> DeviceKey:
     return device["driver"], device["pool"], device["device"], device.get("shareID") or ""
 

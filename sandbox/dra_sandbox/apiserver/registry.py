@@ -7,12 +7,15 @@ from __future__ import annotations
 
 import secrets
 import uuid
+from collections import deque
 from collections.abc import Callable
 from dataclasses import dataclass
 from typing import Final
 
 from dra_core.schema.servers import Server
+from dra_core.validation import gates
 from dra_core.validation.problems import Path, invalid
+from dra_core.wire.codec import dropped_fields
 from dra_sandbox.apiserver import kinds, pods, statuses, validation
 from dra_sandbox.apiserver.canonical import WrongType
 from dra_sandbox.apiserver.defaults import now
@@ -76,6 +79,8 @@ class Registry:
         self.store = store
         self._server = server
         self._types = types
+        #: Which fields were dropped from ResourceSlices. A driver may say that only in its log.
+        self.trimmed_slices: deque[str] = deque(maxlen=20)
 
     def collection(self, resource: Resource) -> Collection:
         return self.store.collection(resource.group_resource)
@@ -105,7 +110,7 @@ class Registry:
         kinds.prepare_create(resource, obj)
         if resource.group_resource == PODS:
             pods.admit(self.store, obj, None)
-        new = self._validated(target, obj, None)
+        new = self._validated(target, obj, None, options)
         key = metadata["namespace"] if resource.namespaced else "", metadata["name"]
         if self.store.get(resource.group_resource, key) is not None:
             raise statuses.already_exists(
@@ -137,7 +142,7 @@ class Registry:
         new["metadata"] |= kept
         if resource.group_resource == PODS and not target.subresource:
             pods.admit(self.store, new, old)
-        new = self._validated(target, new, old)
+        new = self._validated(target, new, old, options)
         kinds.count_generation(resource, new, old)
         if new == old:
             return record
@@ -191,7 +196,9 @@ class Registry:
             now=now(),
         )
 
-    def _validated(self, target: Target, new: JSON, old: JSON | None) -> JSON:
+    def _validated(
+        self, target: Target, new: JSON, old: JSON | None, options: WriteOptions
+    ) -> JSON:
         namespace = self.store.get(NAMESPACES, ("", target.namespace))
         valid = validation.validated(
             target.resource,
@@ -202,7 +209,20 @@ class Registry:
             admin_namespace=bool(namespace and namespace.labels.get(_ADMIN_LABEL) == "true"),
             now=now(),
         )
+        if target.resource.kind == "ResourceSlice" and not options.dry_run:
+            self._note_dropped_fields(new, valid)
         return self._types.stored(target.resource.gvk, valid)
+
+    def _note_dropped_fields(self, sent: JSON, stored: JSON) -> None:
+        fields = sorted(set(dropped_fields(sent["spec"], stored["spec"], "spec")))
+        if not fields:
+            return
+        needed = gates.used_by(sent, self._server) - gates.used_by(stored, self._server)
+        if needed:
+            self.trimmed_slices.append(
+                f"the API server drops {', '.join(fields)}; turn on the feature gate "
+                f"{' and '.join(sorted(needed))}"
+            )
 
     def write(self, resource: GroupResource, obj: JSON, *, dry_run: bool = False) -> Record:
         """Store an object without any checks."""

@@ -147,7 +147,7 @@ class ApiServer:
             found = self._catalog.core if path == "/api" else self._catalog.groups
             return _http_response(Response.of(found), {"Content-Type": discovery.AGGREGATED})
         if path in {"/version", "/debug/refused-slices"}:
-            refused = {"messages": list(self._refused)}
+            refused = {"messages": [*self._refused, *self._registry.trimmed_slices]}
             return _http_response(
                 Response.of(self._catalog.version if path == "/version" else refused)
             )
