@@ -2,8 +2,8 @@
 
 from __future__ import annotations
 
+import itertools
 import json
-from collections import Counter
 from collections.abc import Callable, Iterable, Iterator, Mapping, Sequence
 from pathlib import Path
 from typing import Any, Final
@@ -11,16 +11,12 @@ from typing import Any, Final
 import yaml
 
 from dra_core.errors import InvalidValue
+from dra_sandbox.kubelet.cdi_validation import first_mistake
 
 #: Parsers by file suffix. The YAML parser could read JSON, too, but is a hundred times slower.
 _READERS: Final[Mapping[str, Callable[[bytes], Any]]] = {
     ".json": json.loads,
     ".yaml": yaml.safe_load,
-}
-_REQUIRED: Final = {
-    "deviceNodes": ("path",),
-    "mounts": ("hostPath", "containerPath"),
-    "hooks": ("hookName", "path"),
 }
 
 
@@ -30,53 +26,46 @@ def edits(
     """Returns the ``containerEdits`` of the CDI devices in ``ids``, and those of their specs.
 
     If several folders define a device, the last one wins. Raises InvalidValue if none does, and
-    with ``strict`` if a runtime would ignore its spec.
+    with ``strict`` if a runtime would ignore its spec, or two files of one folder define it.
     """
-    specs = [spec for folder in folders for spec in _specs(folder)]
+    specs = {path: spec for folder in folders for path, spec in _specs(folder)}
     changes: list[Mapping[str, Any]] = []
-    used: list[Mapping[str, Any]] = []
+    used: set[Path] = set()
     for wanted in ids:
-        kind, _, name = wanted.partition("=")
-        found = [
-            (spec, device)
-            for spec in specs
-            for device in spec.get("devices") or []
-            if spec.get("kind") == kind and device.get("name") == name
-        ]
+        found = {path: device for path in specs for device in _devices(specs[path], wanted)}
         if not found:
             places = ", ".join(map(str, folders))
             raise InvalidValue(f"unresolvable CDI devices {wanted}: not found in {places}")
-        spec, device = found[-1]
-        if spec not in used:
-            if strict and (mistake := _first_mistake(spec)):
-                raise InvalidValue(f"unresolvable CDI devices {wanted}: its spec {mistake}")
-            used.append(spec)
-            changes.append(spec.get("containerEdits") or {})
-        changes.append(device.get("containerEdits") or {})
+        path = list(found)[-1]
+        if strict:
+            path = _usable_file(wanted, {path: specs[path] for path in found})
+        if path not in used:
+            used.add(path)
+            changes.append(specs[path].get("containerEdits") or {})
+        changes.append(found[path].get("containerEdits") or {})
     return changes
 
 
-def _first_mistake(spec: Mapping[str, Any]) -> str:
-    try:
-        return next(_mistakes(spec), "")
-    except (AttributeError, TypeError):
-        return "has a field of the wrong type"
+def _devices(spec: Mapping[str, Any], wanted: str) -> Iterator[Mapping[str, Any]]:
+    kind, _, name = wanted.partition("=")
+    if spec.get("kind") == kind and isinstance(spec.get("devices"), list):
+        for device in spec["devices"]:
+            if isinstance(device, dict) and device.get("name") == name:
+                yield device
 
 
-def _mistakes(spec: Mapping[str, Any]) -> Iterator[str]:
-    """Yields the commonest reasons for which the CDI library ignores a whole file."""
-    if not spec.get("cdiVersion"):
-        yield "has no cdiVersion"
-    names = Counter(device.get("name") for device in spec["devices"])
-    yield from (f"defines the device {name!r} twice" for name in names if names[name] > 1)
-    for owner in (spec, *spec["devices"]):
-        found = owner.get("containerEdits") or {}
-        if owner is not spec and not any(found.values()):
-            yield f"has no containerEdits for the device {owner.get('name')!r}"
-        yield from (f"has the variable {v!r}" for v in found.get("env") or () if v.find("=") < 1)
-        for kind, fields in _REQUIRED.items():
-            for item in found.get(kind) or ():
-                yield from (f"has {kind} without {name}" for name in fields if not item.get(name))
+def _usable_file(wanted: str, specs: Mapping[Path, Mapping[str, Any]]) -> Path:
+    mistakes = {path: first_mistake(spec) for path, spec in specs.items()}
+    valid = [path for path in specs if not mistakes[path]]
+    if not valid:
+        _, mistake = mistakes.popitem()
+        raise InvalidValue(f"unresolvable CDI devices {wanted}: its spec {mistake}")
+    for one, other in itertools.pairwise(valid):
+        if one.parent == other.parent:
+            raise InvalidValue(
+                f"unresolvable CDI devices {wanted}: both {one.name} and {other.name} define it"
+            )
+    return valid[-1]
 
 
 def describe(changes: Iterable[Mapping[str, Any]]) -> list[str]:
@@ -84,7 +73,7 @@ def describe(changes: Iterable[Mapping[str, Any]]) -> list[str]:
     return list(dict.fromkeys(line for found in changes for line in _lines(found)))
 
 
-def _specs(folder: Path) -> Iterator[Mapping[str, Any]]:
+def _specs(folder: Path) -> Iterator[tuple[Path, Mapping[str, Any]]]:
     for path in sorted(folder.glob("*")):  # empty if the folder is missing
         read = _READERS.get(path.suffix)
         if read is not None:
@@ -93,7 +82,7 @@ def _specs(folder: Path) -> Iterator[Mapping[str, Any]]:
             except (OSError, ValueError, yaml.YAMLError):
                 continue  # container runtimes ignore unreadable files, too
             if isinstance(spec, dict):
-                yield spec
+                yield path, spec
 
 
 def _lines(found: Mapping[str, Any]) -> Iterator[str]:
