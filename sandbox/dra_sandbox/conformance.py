@@ -5,6 +5,7 @@ Each test runs one check of ``dra conformance``, whose name begins its descripti
 
 from __future__ import annotations
 
+import contextlib
 import inspect
 from collections.abc import Iterator, Mapping, Sequence
 from dataclasses import replace
@@ -16,6 +17,7 @@ import pytest
 from dra_core.errors import InvalidValue
 from dra_sandbox import pytest_plugin
 from dra_sandbox.checks import suite
+from dra_sandbox.checks.outcomes import Result
 from dra_sandbox.checks.trial import Settings, Trial
 
 
@@ -38,6 +40,9 @@ class Conformance:
     CONTROLLER: ClassVar[Sequence[str]] = ()
     #: Seconds that the driver has to start, and for each call.
     TIMEOUT: ClassVar[float] = 60
+    #: Whether the driver gets its own ``/var/lib/kubelet``, CDI folders and boot ID.
+    MOUNT_NAMESPACE: ClassVar[bool] = True
+    _results: ClassVar[list[Result]]
 
     def hardware(self, folder: Path) -> object:
         """Override this to return what is set up on the hardware: a list, a dict or lines of text.
@@ -66,9 +71,14 @@ class Conformance:
             controller=cls.CONTROLLER,
             timeout=cls.TIMEOUT,
             check_paths=start.get("check_paths", False),
+            mount_namespace=cls.MOUNT_NAMESPACE,
         )
-        with pytest_plugin.running(request, **start) as sandbox:
-            yield Trial(sandbox, settings)
+        cls._results = []
+        with (
+            pytest_plugin.running(request, **start) as sandbox,
+            contextlib.closing(Trial(sandbox, settings)) as trial,
+        ):
+            yield trial
 
     def _hook(self, name: str) -> Any:
         """An older subclass may have a fixture or a value with this name."""
@@ -82,7 +92,8 @@ class Conformance:
             pytest.skip(f"{name} is waived: {self.WAIVED[name]}")
         hooks = {hook: self._hook(hook) for hook in ("hardware", "reset_hardware")}
         trial.settings = replace(trial.settings, **hooks)
-        result = suite.run(trial, name)
+        result = suite.run(trial, name, self._results)
+        self._results.append(result)
         if result.outcome == "failed":
             pytest.fail(f"{result.message}\n(the check {name!r})", pytrace=False)
         if result.outcome == "skipped":
@@ -149,5 +160,41 @@ class Conformance:
         self._check(_trial, "reboot")
 
     def test_health_is_reported(self, _trial: Trial) -> None:
-        """``health``: if the driver reports health, it knows that of a published device."""
+        """``health``: if the driver reports health, it names published devices."""
         self._check(_trial, "health")
+
+    def test_its_slices_survive_a_claim(self, _trial: Trial) -> None:
+        """``stable-slices``: after a claim has ended, the driver offers all that it did before."""
+        self._check(_trial, "stable-slices")
+
+    def test_the_answer_has_each_device(self, _trial: Trial) -> None:
+        """``answer``: ``prepare`` names each device of the claim. A driver on NRI can waive it."""
+        self._check(_trial, "answer")
+
+    def test_a_device_in_use_is_refused(self, _trial: Trial) -> None:
+        """``device-in-use``: no claim gets a device that is still prepared for a deleted one."""
+        self._check(_trial, "device-in-use")
+
+    def test_a_failed_prepare_is_undone(self, _trial: Trial) -> None:
+        """``failed-prepare``: after a ``prepare`` that fails halfway, ``unprepare`` cleans up."""
+        self._check(_trial, "failed-prepare")
+
+    def test_each_request_gets_its_own_device(self, _trial: Trial) -> None:
+        """``two-requests``: the container of one request gets nothing of the other."""
+        self._check(_trial, "two-requests")
+
+    def test_a_subrequest_gets_its_device(self, _trial: Trial) -> None:
+        """``first-available``: a request with ``firstAvailable`` gets its device."""
+        self._check(_trial, "first-available")
+
+    def test_parameters_apply_to_their_request(self, _trial: Trial) -> None:
+        """``parameters``: ``PARAMETERS`` for one of two requests change only that one."""
+        self._check(_trial, "parameters")
+
+    def test_another_driver_is_ignored(self, _trial: Trial) -> None:
+        """``other-driver``: a claim can also have another driver's device and parameters."""
+        self._check(_trial, "other-driver")
+
+    def test_a_call_can_have_several_claims(self, _trial: Trial) -> None:
+        """``several-claims``: each claim of a call gets its own device, and is unprepared."""
+        self._check(_trial, "several-claims")

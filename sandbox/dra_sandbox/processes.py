@@ -7,8 +7,10 @@ killed. A later process with the same PID is never mistaken for it.
 from __future__ import annotations
 
 import contextlib
+import errno
 import fcntl
 import os
+import shutil
 import signal
 import subprocess
 import time
@@ -61,6 +63,25 @@ def _starting(program: str) -> Iterator[None]:
         yield
     except OSError as error:
         raise InvalidValue(f"cannot run {program!r}: {error.strerror}") from error
+
+
+def check_program(program: str) -> None:
+    """Raises InvalidValue as :func:`launch` does, for a program that another one is to start."""
+    if not shutil.which(program):
+        is_there = os.sep in program and Path(program).exists()
+        reason = os.strerror(errno.EACCES if is_there else errno.ENOENT)
+        raise InvalidValue(f"cannot run {program!r}: {reason}")
+
+
+def with_variable(name: str, value: str) -> list[int]:
+    """Returns the processes that have inherited a variable, even if they have left their group."""
+    entry = os.fsencode(f"{name}={value}")
+    found = []
+    for process in Path("/proc").glob("[0-9]*"):
+        with contextlib.suppress(OSError):
+            if entry in (process / "environ").read_bytes().split(b"\0"):
+                found.append(int(process.name))
+    return found
 
 
 def log(folder: Path, name: str) -> Path:

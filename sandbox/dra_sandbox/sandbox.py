@@ -200,6 +200,7 @@ class Sandbox(Cluster):
         *,
         arguments: Sequence[str] = (),
         environment: Mapping[str, str] | None = None,
+        wrapper: Sequence[str] = (),
     ) -> subprocess.Popen[bytes]:
         """Start a driver on a node, in its own process. ``arguments`` are more of its flags.
 
@@ -208,6 +209,8 @@ class Sandbox(Cluster):
 
         A list is the command of a driver in any language. It learns of its node by the variables
         and placeholders of ``dra conformance``, and takes neither ``options`` nor ``config``.
+
+        ``wrapper`` is a command that runs the driver's, such as ``["strace", "-f"]``.
         """
         if self.nodes and node not in self.nodes:
             raise InvalidValue(f"the sandbox has no node {node!r}; use {', '.join(self.nodes)}")
@@ -228,7 +231,11 @@ class Sandbox(Cluster):
             places = driver_commands.places(self.kubeconfig, node, folders)
             command = [driver_commands.expand(str(word), places) for word in profile]
             name, variables = Path(command[0]).stem, driver_commands.variables(places)
-        driver = _Driver(node, [*command, *arguments], {**variables, **(environment or {})})
+        if wrapper:
+            processes.check_program(command[0])
+        driver = _Driver(
+            node, [*wrapper, *command, *arguments], {**variables, **(environment or {})}
+        )
         return self._start_driver(f"{name}-driver-{node}", driver)
 
     def _start_driver(self, name: str, driver: _Driver) -> subprocess.Popen[bytes]:

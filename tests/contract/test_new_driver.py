@@ -155,11 +155,11 @@ def test_pytest_shows_failures_waivers_and_warnings(project):
     head = f"import yaml\nOBJECTS = {pods.ONE_DEVICE!r}\n"
     (project / "tests" / "test_variants.py").write_text(head + VARIANTS)
     chosen = (
-        "(Shared and (two_shares or admin)) or (Misspelt and slices) or keep_their_speeds or "
+        "(Shared and (two_shares or admin)) or (Misspelt and are_valid) or keep_their_speeds or "
         "(Faulty and (accepts or leaves_nothing or exclusive or health))"
     )
     done = run(project, "pytest", "-q", "-rs", "tests/test_variants.py", "-k", chosen)
-    assert "1 failed, 3 passed, 3 skipped, 41 deselected, 1 warning, 1 error" in done.stdout, (
+    assert "1 failed, 3 passed, 3 skipped, 68 deselected, 1 warning, 1 error" in done.stdout, (
         done.stdout
     )
     for text in (

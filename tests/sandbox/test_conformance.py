@@ -25,7 +25,9 @@ from testcluster.progress import Progress
 
 DRIVER = sys.executable, "-m", "dra_driver"
 PUBLISHER = *DRIVER, "--profile=ports", "--no-node", "--no-leader-election"
-CARDS = *DRIVER, "--profile=dra_testing.planted_bugs:Cards"
+#: With it, ``reboot`` also runs on a machine that allows no mount namespace.
+BOOT_ID = "--boot-id-file={boot_id_file}"
+CARDS = *DRIVER, BOOT_ID, "--profile=dra_testing.planted_bugs:Cards"
 EXCLUSIVE = "prepare gives the exclusive devices card-0 and card-1"
 #: The class in ``planted_bugs``, the check that finds its bug, and the start of the message.
 BUGS = [
@@ -67,10 +69,14 @@ RARE = {
 }  # fmt: skip
 
 
+#: The cards take no parameters, and refuse no claim.
+NEED_MORE = {"parameters", "failed-prepare"}
+
+
 @contextlib.contextmanager
-def trial_of_cards(folder):
+def trial_of_cards(folder, driver=planted_bugs.Cards):
     settings = Settings(
-        planted_bugs.Cards,
+        driver,
         {"folder": str(folder)},
         hardware=lambda _: planted_bugs.hardware(folder),
         reset_hardware=lambda _: planted_bugs.reset_hardware(folder),
@@ -91,7 +97,7 @@ def cards(tmp_path_factory):
         yield run
 
 
-@pytest.mark.parametrize("check", suite.CHECKS)
+@pytest.mark.parametrize("check", [c for c in suite.CHECKS if c not in NEED_MORE])
 def test_a_driver_without_a_bug_passes(cards, check):
     assert cards("Cache", check) == Result(check, "passed")
 
@@ -128,6 +134,25 @@ def test_an_invalid_device_fails_the_slices(tmp_path):
     assert "Not_Valid" in text
 
 
+@pytest.mark.slow
+def test_serialized_calls_do_not_race(tmp_path, monkeypatch):
+    monkeypatch.setattr("dra_sandbox.checks.sharing._RACERS", 2)
+    monkeypatch.setattr("dra_sandbox.checks.sharing._RACES", 1)
+    (tmp_path / "variant").write_text("Races")
+    with trial_of_cards(tmp_path, planted_bugs.SerializedCards) as trial:
+        assert suite.run(trial, "side-by-side") == Result("side-by-side", "passed")
+
+
+@pytest.mark.slow
+def test_unknown_health_is_no_failure(tmp_path, monkeypatch):
+    monkeypatch.setattr("dra_sandbox.checks.reports._UNKNOWN_TIMEOUT", 0.1)
+    (tmp_path / "variant").write_text("HealthUnknown")
+    with trial_of_cards(tmp_path) as trial:
+        result = suite.run(trial, "health")
+    assert result.outcome == "skipped"
+    assert result.message.startswith("health is Unknown for all devices: ")
+
+
 def conformance(*arguments):
     done = dra("conformance", "-o", "json", *arguments)
     assert done.status < 2, done.err
@@ -147,12 +172,13 @@ def variant(tmp_path, monkeypatch):
 
 
 @pytest.mark.slow
-def test_a_mount_that_stays_is_named(variant):
+@pytest.mark.parametrize("flag", ["--mount-namespace", "--no-mount-namespace"])
+def test_a_mount_that_stays_is_named(variant, flag):
     if os.geteuid():
         pytest.skip("mounting needs root")
     before = traces.mount_points()
     try:
-        done, found = conformance("--only=unprepare", *variant("KeepsMount"))
+        done, found = conformance("--only=unprepare", flag, *variant("KeepsMount"))
     finally:
         for point in traces.mount_points() - before:
             if "cards.example.com" in point.parts:
@@ -160,7 +186,7 @@ def test_a_mount_that_stays_is_named(variant):
                 remove(point.parents[5])
     assert found["unprepare"].startswith("failed unprepare leaves kubelet/plugins/cards.example")
     assert found["unprepare"].endswith(" mounted")
-    assert "it is a mount point" in done.err
+    assert ("it is a mount point" in done.err) == (flag == "--no-mount-namespace")
 
 
 @pytest.mark.slow
@@ -240,7 +266,7 @@ def test_wrong_arguments_are_named(arguments, error):
 )
 def test_our_profiles_pass(profile, flags):
     gates = "--feature-gates=DRANodeAllocatableResources=true"
-    done, found = conformance(gates, *flags, "--", *DRIVER, "--profile", *profile)
+    done, found = conformance(gates, *flags, "--", *DRIVER, BOOT_ID, "--profile", *profile)
     assert (done.status, found["reboot"]) == (0, "passed"), found
 
 
@@ -253,7 +279,10 @@ def test_a_driver_in_go_is_judged_by_the_same_checks():
     )
     done, found = conformance("--", program, *flags.split())
     failed = {check: text for check, text in found.items() if text.startswith("failed")}
-    assert (done.status, list(failed)) == (1, ["two-devices", "admin-access", "restart"])
+    assert (done.status, list(failed)) == (
+        1,
+        ["two-devices", "other-driver", "admin-access", "restart"],
+    )
     assert "prepare uses the variable GPU for the devices gpu-0 and gpu-1" in failed["two-devices"]
     assert "adminAccess fails: device gpu-0 is in use" in failed["admin-access"]
     assert "unprepare after a restart leaves cdi/" in failed["restart"]

@@ -7,6 +7,7 @@ import dataclasses
 import os
 import shlex
 import subprocess
+import sys
 import uuid
 import warnings
 from collections import Counter
@@ -106,6 +107,20 @@ def _words(_: click.Context, __: click.Parameter, text: str | None) -> Sequence[
     metavar="FILE",
     help="Write the output of the driver to this file.",
 )
+@click.option(
+    "--junit",
+    "junit_file",
+    type=click.File("wb", lazy=False),
+    metavar="FILE",
+    help="Also write the results to this file, as JUnit XML.",
+)
+@click.option("--durations", is_flag=True, help="Print how long each check has taken.")
+@click.option(
+    "--mount-namespace/--no-mount-namespace",
+    default=True,
+    show_default=True,
+    help="Give the driver its own /var/lib/kubelet, CDI folders and boot ID.",
+)
 @options.output()
 def conformance(
     *,
@@ -117,19 +132,21 @@ def conformance(
     kubernetes_version: str,
     feature_gates: str,
     log: Any,
+    junit_file: Any,
+    durations: bool,
     output: str,
     **more: Any,
 ) -> int:
     """Check that a DRA driver in any language treats the kubelet and its claims right.
 
-    COMMAND runs on a node of a new sandbox. It gets the variables KUBECONFIG, NODE_NAME, CDI_ROOT,
-    KUBELET_PLUGINS_DIRECTORY_PATH and KUBELET_REGISTRAR_DIRECTORY_PATH. In its arguments,
-    {kubeconfig}, {node}, {kubelet_root}, {plugins_dir}, {registry_dir}, {cdi_dir} and
-    {boot_id_file} are replaced.
+    COMMAND runs on a node of a new sandbox, with its own /var/lib/kubelet, /var/run/cdi and boot
+    ID. It gets the variables KUBECONFIG, NODE_NAME, CDI_ROOT, KUBELET_PLUGINS_DIRECTORY_PATH and
+    KUBELET_REGISTRAR_DIRECTORY_PATH. In its arguments, {kubeconfig}, {node}, {kubelet_root},
+    {plugins_dir}, {registry_dir}, {cdi_dir} and {boot_id_file} are replaced.
 
     Exit status 1 if a check has failed, or none has passed.
     """
-    from dra_sandbox.checks import suite  # noqa: PLC0415 - its imports are slow
+    from dra_sandbox.checks import junit, suite  # noqa: PLC0415 - its imports are slow
     from dra_sandbox.checks.outcomes import Result  # noqa: PLC0415
     from dra_sandbox.checks.trial import Settings, Trial  # noqa: PLC0415
     from dra_sandbox.sandbox import Sandbox  # noqa: PLC0415
@@ -139,7 +156,7 @@ def conformance(
     suite.check_waivers(waived)
     gates = target_server(kubernetes_version, feature_gates).gates
     more["request"] = more["request"] or {}
-    results = []
+    results: list[Result] = []
     with (
         _notices(),
         Sandbox.start(
@@ -162,16 +179,33 @@ def conformance(
                     result = (
                         Result(name, "waived", waived[name])
                         if is_waived
-                        else suite.run(trial, name)
+                        else suite.run(trial, name, results)
                     )
                 results.append(result)
                 if output == "text":
-                    outcome = terminal.Colored(result.outcome, _COLORS[result.outcome])
-                    terminal.line(terminal.aligned([outcome, name, result.message], [7, 17, 0]))
+                    _print(result, durations=durations)
         finally:
+            trial.close()
+            if trial.namespace.obstacle and not trial.plugin.name and results:
+                terminal.notice(f"the driver had no mount namespace: {trial.namespace.obstacle}")
+            if trial.is_detached:
+                terminal.notice("the driver has outlived its command and still runs; stop it")
             if log:
                 log.write(trial.output())
+            if junit_file:
+                error = sys.exception()
+                reason = f"{type(error).__name__}: {error}" if error else ""
+                junit_file.write(junit.report(trial.plugin.name, results, reason))
     return _sum_up(trial.plugin.name, results, output)
+
+
+def _print(result: Result, *, durations: bool) -> None:
+    cells = [terminal.Colored(result.outcome, _COLORS[result.outcome]), result.check]
+    widths = [7, 17]
+    if durations:
+        cells.append(f"{result.seconds:5.1f}s")
+        widths.append(6)
+    terminal.line(terminal.aligned([*cells, result.message], [*widths, 0]))
 
 
 def _sum_up(driver: str, results: Sequence[Result], output: str) -> int:
@@ -180,7 +214,9 @@ def _sum_up(driver: str, results: Sequence[Result], output: str) -> int:
         totals = ", ".join(f"{counts[key]} {key}" for key in _COLORS if key in counts)  # type: ignore[index]
         terminal.line(f"{driver}: {totals}" if driver else totals)
     else:
-        terminal.data({"driver": driver, "checks": list(map(dataclasses.asdict, results))}, output)
+        keys = ("check", "outcome", "message", "seconds")
+        checks = [{key: getattr(result, key) for key in keys} for result in results]
+        terminal.data({"driver": driver, "checks": checks}, output)
     return 1 if counts["failed"] or not counts["passed"] else 0
 
 
@@ -204,7 +240,7 @@ def _hook(trial: Trial, flag: str, script: str | None) -> Callable[[Path], str] 
     def run(_: Path) -> str:
         try:
             done = subprocess.run(
-                command,
+                [*trial.namespace.wrapper, *command],
                 env=os.environ | driver_commands.variables(places),
                 stdin=subprocess.DEVNULL,
                 capture_output=True,

@@ -6,4 +6,5 @@ reads no log, and knows no file of dragoman's framework.
 
 ``suite`` lists the checks and runs them. ``trial`` is the driver under test, ``claims`` allocates
 its devices, ``slices`` reads what it publishes, and ``traces`` what it does to the node.
+``namespace`` gives it the paths of a real node, and ``prepared`` reads its answers.
 """

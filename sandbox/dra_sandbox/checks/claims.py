@@ -8,7 +8,7 @@ from __future__ import annotations
 
 import uuid
 from collections.abc import Collection, Mapping, Sequence
-from dataclasses import dataclass
+from dataclasses import dataclass, field, replace
 from datetime import UTC, datetime
 from typing import Any, Final
 
@@ -17,7 +17,7 @@ from dra_core.allocation.allocator import gates, search
 from dra_core.allocation.allocator.results import allocation_of
 from dra_core.allocation.reasons import Unschedulable
 from dra_core.cluster.snapshot import ClusterSnapshot
-from dra_core.errors import ApiError, InvalidValue
+from dra_core.errors import ApiError, ApiNotFound, InvalidValue
 from dra_core.model.claims import AllocationResult, ClaimReference
 from dra_core.model.devices import DeviceId
 from dra_core.schema.servers import Server
@@ -28,15 +28,30 @@ from dra_sandbox.cluster import JSON
 from dra_sandbox.sandbox import Sandbox, SandboxFailed
 
 NODE: Final = "node-1"
+#: The subrequest that is allocated for a request with ``first_available``.
+SUBREQUEST: Final = "second"
 _API: Final = "resource.k8s.io/v1"
 _NAMESPACE: Final = "conformance"
 #: Seconds to wait for somebody to meet the binding conditions of a device.
 _BINDING_TIMEOUT: Final = 10.0
 
 
+@dataclass(frozen=True)
+class Request:
+    name: str
+    #: The one device that it gets; any if None.
+    device: DeviceId | None = None
+    fields: Mapping[str, Any] = field(default_factory=dict)
+    #: Whether it is the second of two subrequests, of which the first matches nothing.
+    first_available: bool = False
+    #: False for a device that is in no slice: that of another driver, or a removed one.
+    is_published: bool = True
+
+
 @dataclass(frozen=True, eq=False)
 class Claim:
     reference: ClaimReference
+    #: Those of the driver under test.
     results: Sequence[AllocationResult]
 
     @property
@@ -61,6 +76,7 @@ class Claims:
         self._allocated: dict[str, Claim] = {}
         self._gates_off = gates.off_in(server.minor, server.gates)
         self._minor = server.minor
+        self._class_name = request.get("deviceClassName", "any")
         labels = {"resource.kubernetes.io/admin-access": "true"}
         metadata = {"name": _NAMESPACE, "labels": labels}
         sandbox.apply({"apiVersion": "v1", "kind": "Namespace", "metadata": metadata})
@@ -68,20 +84,29 @@ class Claims:
     def allocate(
         self,
         driver: str,
-        *requests: Mapping[str, Any],
+        *requests: Request | Mapping[str, Any],
         only: Collection[DeviceId] | None = None,
         other: bool = False,
+        config: Sequence[JSON] | None = None,
     ) -> Claim:
         """Allocates ``only`` these devices, or with ``other`` those that no claim has.
 
-        Raises NotApplicable if the claim does not fit.
+        A mapping has the fields of a request. ``config`` replaces the usual parameters. Raises
+        NotApplicable if the claim does not fit.
         """
         name = f"claim-{uuid.uuid4().hex[:12]}"
-        created = self._create(name, driver, requests or [{}])
+        wanted = [
+            item if isinstance(item, Request) else Request(f"r{index}", fields=item)
+            for index, item in enumerate(requests or [{}])
+        ]
+        created = self._create(
+            name, wanted, self.usual_config(driver) if config is None else config
+        )
         used = {device for claim in self._allocated.values() for device in claim.devices}
         if only is None:
             only = slices.devices(self._sandbox, driver).keys() - (used if other else ())
-        cluster, claim = self._snapshot(driver, only), wire.claim_from_json(created)
+        cluster = self._snapshot(driver, only)
+        claim = wire.claim_from_json(_pinned(created, wanted))
         try:
             node = self._sandbox.get("Node", NODE)
             chosen = search.search([claim], cluster.classes, node, cluster.devices)
@@ -90,22 +115,44 @@ class Claims:
             states = ", ".join(f"{n} {state}" for state, n in (error.devices or {}).items())
             raise NotApplicable(f"{error}{states and f'; found: {states}'}") from error
         allocation = allocation_of(claim, chosen, NODE, uuid.uuid4, datetime.now(UTC))
+        results = list(allocation.devices.results)
+        for index, request in enumerate(wanted):
+            if request.device and not request.is_published:
+                results.insert(index, AllocationResult(request.name, *request.device))
+        allocation = replace(
+            allocation, devices=replace(allocation.devices, results=tuple(results))
+        )
         self._bind(name, tables.ALLOCATION.write(allocation))
-        self._allocated[name] = made = Claim(claim.reference, allocation.devices.results)
+        made = Claim(claim.reference, [result for result in results if result.driver == driver])
+        self._allocated[name] = made
         self._wait_until_usable(made)
         return made
 
-    def _create(self, name: str, driver: str, requests: Sequence[Mapping[str, Any]]) -> JSON:
-        common = {"deviceClassName": "any", **self._request}
-        listed = [{"name": f"r{n}", "exactly": {**common, **r}} for n, r in enumerate(requests)]
-        devices: JSON = {"requests": listed}
-        if self._parameters is not None:
-            devices["config"] = [{"opaque": {"driver": driver, "parameters": self._parameters}}]
+    def usual_config(self, driver: str) -> list[JSON]:
+        if self._parameters is None:
+            return []
+        return [{"opaque": {"driver": driver, "parameters": self._parameters}}]
+
+    def _request_json(self, request: Request) -> JSON:
+        fields = {"deviceClassName": self._class_name, **self._request, **request.fields}
+        if request.device:
+            fields |= {"allocationMode": "ExactCount", "count": 1}
+        if not request.first_available:
+            return {"name": request.name, "exactly": fields}
+        unavailable = {**fields, "name": "first", "selectors": [_selector("false")]}
+        available = {**fields, "name": SUBREQUEST}
+        return {"name": request.name, "firstAvailable": [unavailable, available]}
+
+    def _create(self, name: str, requests: Sequence[Request], config: Sequence[JSON]) -> JSON:
+        devices: JSON = {"requests": list(map(self._request_json, requests))}
+        if config:
+            devices["config"] = list(config)
         try:
             claim = _object(_API, "ResourceClaim", name, {"devices": devices})
             return self._sandbox.apply(claim, namespace=_NAMESPACE)[0]
         except ApiError as error:
-            if any(requests):  # what a check adds can need a feature gate, or contradict the rest
+            # What a check adds can need a feature gate, or contradict the rest.
+            if any(request.fields or request.first_available for request in requests):
                 raise NotApplicable(str(error)) from error
             raise InvalidValue(f"the request or the parameters are not valid: {error}") from error
 
@@ -115,14 +162,28 @@ class Claims:
         cluster.minor = self._minor
         for item in slices.listed(self._sandbox, driver):
             for device in item["spec"].get("devices") or ():
-                wanted = (driver, item["spec"]["pool"]["name"], device["name"]) in only
-                device.setdefault("attributes", {})["conformance/wanted"] = {"bool": wanted}
+                device_id = DeviceId(
+                    item["spec"]["driver"], item["spec"]["pool"]["name"], device["name"]
+                )
+                attributes = device.setdefault("attributes", {})
+                attributes["conformance/wanted"] = {"bool": device_id in only}
+                attributes["conformance/id"] = {"string": str(device_id)}
             cluster.add([item])
-        selector = {"cel": {"expression": "device.attributes['conformance'].wanted"}}
-        cluster.add([_object(_API, "DeviceClass", "any", {"selectors": [selector]})])
+        device_class = self._device_class(driver)
+        selector = _selector("device.attributes['conformance'].wanted")
+        device_class["spec"].setdefault("selectors", []).append(selector)
+        cluster.add([device_class])
         for name, claim in self._allocated.items():
             cluster.devices.set_results(name, claim.results)
         return cluster
+
+    def _device_class(self, driver: str) -> JSON:
+        """Unless the driver or its controller has created the class, it has all their devices."""
+        try:
+            return self._sandbox.get("DeviceClass", self._class_name)
+        except ApiNotFound:
+            spec = {"selectors": [_selector(f"device.driver == '{driver}'")]}
+            return self._sandbox.apply(_object(_API, "DeviceClass", self._class_name, spec))[0]
 
     def _bind(self, name: str, allocation: JSON) -> None:
         container = {"name": "main", "image": "none", "resources": {"claims": [{"name": "c"}]}}
@@ -168,6 +229,25 @@ class Claims:
     def delete_all(self) -> None:
         for claim in list(self._allocated.values()):
             self.delete(claim)
+
+
+def _pinned(claim: JSON, requests: Sequence[Request]) -> JSON:
+    """Returns the claim for the allocator, in which each request selects its device."""
+    devices = claim["spec"]["devices"]
+    published = []
+    for request, item in zip(requests, devices["requests"], strict=True):
+        if request.device:
+            fields = item["firstAvailable"][-1] if request.first_available else item["exactly"]
+            selector = _selector(f"device.attributes['conformance'].id == '{request.device}'")
+            fields.setdefault("selectors", []).append(selector)
+        if request.is_published:
+            published.append(item)
+    devices["requests"] = published
+    return claim
+
+
+def _selector(expression: str) -> JSON:
+    return {"cel": {"expression": expression}}
 
 
 def _object(version: str, kind: str, name: str, spec: JSON) -> JSON:

@@ -4,14 +4,16 @@ from __future__ import annotations
 
 import contextlib
 from collections import Counter
-from collections.abc import Callable, Iterable, Iterator
+from collections.abc import Callable, Iterable, Iterator, Mapping
 from pathlib import Path
+from typing import Any
 
 from dra_core.errors import InvalidValue, listed
-from dra_sandbox.checks import traces
+from dra_sandbox.checks import prepared, traces
 from dra_sandbox.checks.claims import Claim
-from dra_sandbox.checks.outcomes import Failed, NotApplicable
-from dra_sandbox.checks.trial import Prepared, Trial
+from dra_sandbox.checks.outcomes import CallFailed, Failed, NotApplicable
+from dra_sandbox.checks.prepared import Prepared
+from dra_sandbox.checks.trial import Trial
 
 
 @contextlib.contextmanager
@@ -28,16 +30,17 @@ def unharmed(
     for item in running:
         whose = f"a running claim of {item.claim}"
         try:
-            if trial.edits(item.answer) != item.edits:
-                raise Failed(f"{event} changes the container edits of {whose}")
+            edits = trial.edits(item.answer)
         except InvalidValue as error:
             raise Failed(f"{event} removes a CDI device of {whose}: {error}") from error
         gone = [path for path in item.sources if not path.exists()]
         gone += [path for path in _own(item) if files and not path.exists()]
         if gone:
             raise Failed(f"{event} removes {_paths(trial, gone)} of {whose}")
-        if gone := list(_mounts(trial, item, item.mounted) - traces.mount_points()):
+        if gone := list(_mounts(trial, item, item.mounted) - trial.namespace.mount_points()):
             raise Failed(f"{event} unmounts {_paths(trial, gone)} of {whose}")
+        if change := prepared.difference(item.all_edits, edits):
+            raise Failed(f"{event} changes the container edits of {whose}: {change}")
         if files and (gone := _erased(item)):
             raise Failed(f"{event} erases {whose} from {_paths(trial, gone)}")
     if lost := [mark.inside for mark in marks if not mark.is_there()]:
@@ -54,12 +57,12 @@ def write_data(trial: Trial, item: Prepared) -> list[traces.Mark]:
     found = []
     for mount in (mount for edits in item.all_edits for mount in edits.get("mounts") or ()):
         path, writable = Path(mount["hostPath"]), "ro" not in (mount.get("options") or ())
-        is_own = path.is_relative_to(trial.folder) or _is_named(path, item.claim)
+        is_own = _is_on_node(trial, path) or _is_named(path, item.claim)
         if (writable or is_own) if path.is_dir() else (writable and is_own):
             found.append(traces.Mark.write(mount["containerPath"], path))
     for inside, node in item.container.devices.items():
-        file = traces.backing_file(node)
-        if file and (file.is_relative_to(trial.folder.resolve()) or _is_named(file, item.claim)):
+        file = _backing_file(trial, node)
+        if file and (_is_on_node(trial, file) or _is_named(file, item.claim)):
             found.append(traces.Mark.write(inside, file))
     marks = [mark for mark in found if mark]
     trial.marks += marks
@@ -68,7 +71,15 @@ def write_data(trial: Trial, item: Prepared) -> list[traces.Mark]:
 
 def check_hardware_is_idle(trial: Trial, call: str) -> None:
     if left := list(trial.hardware()):
-        raise Failed(f"{call} leaves the hardware set up: {listed(left)}")
+        raise CallFailed(call, "leaves the hardware set up", listed(left))
+
+
+def check_no_file_is_left(trial: Trial, claim: Claim, call: str) -> None:
+    """Looks for paths with the claim's UID or name, and at the hardware."""
+    check_hardware_is_idle(trial, call)
+    paths = (*traces.files(trial.folder), *trial.namespace.mount_points())
+    if left := [path for path in paths if _is_named(path, claim)]:
+        raise CallFailed(call, f"leaves {_paths(trial, left)} behind")
 
 
 def check_nothing_is_left(
@@ -83,14 +94,15 @@ def check_nothing_is_left(
     for _ in range(2):
         claims.append(claim := trial.allocate(only=claims[0].devices if claims else None))
         item = trial.prepare(claim)
+        trial.need_own_cdi_files(item)
         meanwhile(item)
         trial.unprepare(claim.reference, call=call)
         trial.claims.delete(claim)
         check_hardware_is_idle(trial, call)
-        mounts, files = traces.mount_points(), traces.files(trial.folder)
+        mounts, files = trial.namespace.mount_points(), traces.files(trial.folder)
         kept = set(mounts - trial.mounted_at_start)
         if points := {p for p in kept if p in _resolved(item.sources) or _is_named(p, claim)}:
-            raise Failed(f"{call} leaves {_paths(trial, points)} mounted")
+            raise CallFailed(call, f"leaves {_paths(trial, points)} mounted")
         left = {p for p in (*files, *item.sources) if _is_named(p, claim) and p.exists()}
         left |= (files & set(_own(item))) | (kept & set(_mounts(trial, item, item.mounted)))
         mentions = traces.mentioning(files, claim.reference.uid)
@@ -99,8 +111,8 @@ def check_nothing_is_left(
         if not (left or mentions):
             return
     if left:
-        raise Failed(f"{call} leaves {_paths(trial, left)} behind")
-    raise Failed(f"{call} leaves the claim's entry in {_paths(trial, mentions)}")
+        raise CallFailed(call, f"leaves {_paths(trial, left)} behind")
+    raise CallFailed(call, f"leaves the claim's entry in {_paths(trial, mentions)}")
 
 
 @contextlib.contextmanager
@@ -117,7 +129,7 @@ def undone_as_usual(trial: Trial, call: str) -> Iterator[None]:
     left = removed & traces.files(trial.folder)
     left |= {path for path, text in traces.texts(changed).items() if text == texts[path]}
     if left := {path for path in left if not _is_temporary(path)}:
-        raise Failed(f"{call} leaves {_paths(trial, left)} behind")
+        raise CallFailed(call, f"leaves {_paths(trial, left)} behind")
 
 
 def check_no_data_is_passed_on(trial: Trial) -> None:
@@ -138,19 +150,28 @@ def check_no_data_is_passed_on(trial: Trial) -> None:
     if any(result.share_id for result in first.claim.results):
         return
     second = trial.prepare(trial.allocate(only=first.claim.devices))
-    seen = [m for m in marks if m.is_there() and _can_read(second, m)]
+    seen = [m for m in marks if m.is_there() and _can_read(trial, second, m)]
     try:
         other = trial.prepare(trial.allocate(other=True))
-        seen = [mark for mark in seen if not _can_read(other, mark)]
+        seen = [mark for mark in seen if not _can_read(trial, other, mark)]
     except NotApplicable:
-        seen = [mark for mark in seen if mark.path.is_relative_to(trial.folder)]
+        seen = [mark for mark in seen if _is_on_node(trial, mark.path)]
     if seen:
         where = listed(mark.inside for mark in seen)
         raise Failed(f"unprepare leaves a claim's data in {where} to the next claim of the device")
 
 
-def _can_read(item: Prepared, mark: traces.Mark) -> bool:
-    files = map(traces.backing_file, item.container.devices.values())
+def _is_on_node(trial: Trial, path: Path) -> bool:
+    return path.resolve().is_relative_to(trial.folder.resolve())
+
+
+def _backing_file(trial: Trial, node: Mapping[str, Any]) -> Path | None:
+    file = traces.backing_file(node)
+    return trial.namespace.locate(file) if file else None
+
+
+def _can_read(trial: Trial, item: Prepared, mark: traces.Mark) -> bool:
+    files = [_backing_file(trial, node) for node in item.container.devices.values()]
     return mark.path in files or any(map(mark.path.is_relative_to, item.sources))
 
 

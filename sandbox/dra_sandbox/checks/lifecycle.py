@@ -5,13 +5,15 @@ from __future__ import annotations
 import contextlib
 import uuid
 import warnings
+from pathlib import Path
 
 from dra_core.errors import listed
 from dra_core.model.claims import ClaimReference
 from dra_core.names import ClaimUID
-from dra_sandbox.checks import harm, sharing
+from dra_sandbox.checks import harm, prepared, sharing
 from dra_sandbox.checks.outcomes import Failed, NotApplicable
-from dra_sandbox.checks.trial import Prepared, Trial
+from dra_sandbox.checks.prepared import Prepared
+from dra_sandbox.checks.trial import Trial
 from dra_sandbox.kubelet import runtime
 from dra_sandbox.sandbox import PathWarning
 
@@ -48,8 +50,8 @@ def prepare_twice(trial: Trial) -> None:
     hardware = trial.hardware()
     with harm.unharmed(trial, "a second prepare", first, files=False):
         second = trial.prepare(first.claim, "a second prepare")
-    if (second.answer, second.edits) != (first.answer, first.edits):
-        raise Failed("a second prepare returns other devices than the first")
+    if change := prepared.difference(first.all_edits, second.all_edits):
+        raise Failed(f"a second prepare returns other devices than the first: {change}")
     if more := list(trial.hardware() - hardware):
         raise Failed(f"a second prepare sets up the hardware once more: {listed(more)}")
 
@@ -71,9 +73,8 @@ def unknown_claim(trial: Trial) -> None:
     trial.unprepare(ended.reference)
     trial.claims.delete(ended)
     running = trial.prepare(trial.allocate(only=ended.devices))
-    # A claim can be deleted and created again, so its name does not identify it.
-    name = running.claim.reference
-    unknown = ClaimReference(name.namespace, name.name, ClaimUID(str(uuid.uuid4())))
+    uid = ClaimUID(str(uuid.uuid4()))
+    unknown = ClaimReference(ended.reference.namespace, f"claim-{uid[-12:]}", uid)
     for call, claim in (
         ("unprepare of an unknown claim", unknown),
         ("a second unprepare", ended.reference),
@@ -108,8 +109,18 @@ def restart(trial: Trial) -> None:
         harm.check_nothing_is_left(trial, call, crash)
 
 
+def _is_told_the_boot_id(trial: Trial) -> bool:
+    driver = trial.settings.driver
+    if isinstance(driver, str | type | Path):  # the framework gets --boot-id-file
+        return True
+    return any("{boot_id_file}" in str(word) for word in driver)
+
+
 def reboot(trial: Trial) -> None:
+    if not _is_told_the_boot_id(trial):
+        trial.need_namespace("a command without {boot_id_file} may read the kernel's boot ID")
     before = trial.prepare(trial.allocate())
+    trial.need_own_cdi_files(before)
     hardware, ended = trial.hardware(), None
     with contextlib.suppress(NotApplicable):  # its pod is deleted while the node is down
         ended = trial.prepare(trial.allocate(other=True))

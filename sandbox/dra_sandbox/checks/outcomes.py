@@ -2,7 +2,7 @@
 
 from __future__ import annotations
 
-from dataclasses import dataclass
+from dataclasses import dataclass, field
 from typing import Literal
 
 from dra_core.errors import DraError
@@ -10,6 +10,18 @@ from dra_core.errors import DraError
 
 class Failed(DraError):
     """The message says in one line what the driver did wrong."""
+
+
+class CallFailed(Failed):
+    """``fault`` is the part of the message that is the same in each check that meets the bug."""
+
+    def __init__(self, call: str, fault: str, details: str = "") -> None:
+        super().__init__(f"{call} {fault}: {details}" if details else f"{call} {fault}")
+        self.fault = fault
+
+
+class Refused(CallFailed):
+    """The driver has answered a call with an error."""
 
 
 class NotApplicable(DraError):
@@ -21,3 +33,6 @@ class Result:
     check: str
     outcome: Literal["passed", "failed", "skipped", "waived"]
     message: str = ""
+    seconds: float = field(default=0.0, compare=False)
+    #: That of a CallFailed.
+    fault: str = field(default="", compare=False)

@@ -16,7 +16,8 @@ from dra_sandbox import containers
 from dra_sandbox.checks import harm, traces
 from dra_sandbox.checks.claims import Claim
 from dra_sandbox.checks.outcomes import Failed, NotApplicable
-from dra_sandbox.checks.trial import Prepared, Trial
+from dra_sandbox.checks.prepared import Prepared
+from dra_sandbox.checks.trial import Trial
 from dra_sandbox.cluster import JSON
 from dra_sandbox.containers import Edits
 
@@ -38,14 +39,21 @@ def exclusive_devices(trial: Trial) -> None:
     claims = [c for c in claims_of_each_device(trial) if not any(r.share_id for r in c.results)]
     if len(claims) < 2:
         raise NotApplicable("it needs two devices that are not shared, and usable at the same time")
+    fake = ""
     for one, other in itertools.permutations([trial.prepare(claim) for claim in claims], 2):
         both = f"the exclusive devices {one.claim} and {other.claim}"
         # A node that all get beside their own, such as a control device, is shared on purpose.
         if (nodes := _nodes(one)) and nodes.keys() <= _nodes(other).keys():
             shown = listed(f"{path} ({number})" for number, path in nodes.items())
-            raise Failed(f"prepare gives {both} the same device node: {shown}")
+            if not any(map(traces.is_fake, nodes)):
+                raise Failed(f"prepare gives {both} the same device node: {shown}")
+            fake = shown
+            if one.container.devices != other.container.devices:
+                continue
         if (given := _given(one)) and given == _given(other):
             raise Failed(f"prepare gives {both} the same container edits: {_shown(given)}")
+    if fake:
+        raise NotApplicable(f"fake device nodes cannot be told apart by their numbers: {fake}")
 
 
 def two_devices(trial: Trial) -> None:

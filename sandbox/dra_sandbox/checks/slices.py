@@ -39,7 +39,7 @@ def devices(cluster: Cluster, driver: str) -> dict[DeviceId, Device]:
 
 
 def problems(cluster: Cluster) -> list[str]:
-    """Returns why devices are missing: the driver's Events, and the writes that were refused."""
+    """Returns why devices are missing: the driver's Events, and refused or trimmed writes."""
     found = warnings(cluster, *_NOT_PUBLISHED)
     with contextlib.suppress(ApiError):  # only the sandbox's own API server keeps them
         found += cluster._api.request("GET", "/debug/refused-slices")["messages"]  # noqa: SLF001

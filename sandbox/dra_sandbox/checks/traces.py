@@ -17,8 +17,8 @@ from typing import Any, Final
 _TEXT_MAX: Final = 2**20
 
 
-def mount_points() -> Counter[Path]:
-    lines = Path("/proc/self/mountinfo").read_text(errors="surrogateescape").splitlines()
+def mount_points(process: int | str = "self") -> Counter[Path]:
+    lines = Path(f"/proc/{process}/mountinfo").read_text(errors="surrogateescape").splitlines()
     escaped = (line.split()[4] for line in lines)
     return Counter(Path(re.sub(r"\\(\d{3})", lambda m: chr(int(m[1], 8)), p)) for p in escaped)
 
@@ -56,6 +56,11 @@ def device_number(node: Mapping[str, Any]) -> str:
         if number := path.stat().st_rdev:
             return f"{'b' if path.is_block_device() else 'c'} {os.major(number)}:{os.minor(number)}"
     return str(path)
+
+
+def is_fake(number: str) -> bool:
+    """Returns whether these are the numbers of /dev/null or its like, as for simulated devices."""
+    return number in ("c 1:3", "c 1:5", "c 1:7", "c 1:8", "c 1:9")
 
 
 def backing_file(node: Mapping[str, Any]) -> Path | None:

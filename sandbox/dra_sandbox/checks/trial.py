@@ -7,12 +7,16 @@ that one fault does not fail the checks that follow.
 from __future__ import annotations
 
 import contextlib
+import os
+import signal
+import subprocess
 import threading
 import time
+import uuid
 from collections import Counter
 from collections.abc import Callable, Collection, Iterator, Mapping, Sequence
 from concurrent.futures import ThreadPoolExecutor
-from dataclasses import dataclass, field
+from dataclasses import dataclass, field, replace
 from pathlib import Path
 from typing import Any, Final, TypeVar
 
@@ -20,11 +24,14 @@ from dra_core.errors import DraError, InvalidValue, PreparationFailed, listed
 from dra_core.model.claims import ClaimReference
 from dra_core.model.devices import Device, DeviceId
 from dra_core.schema import servers
-from dra_sandbox import containers, driver_commands, node_folders
-from dra_sandbox.checks import slices, traces
-from dra_sandbox.checks.claims import NODE, Claim, Claims
-from dra_sandbox.checks.outcomes import Failed, NotApplicable
-from dra_sandbox.containers import Container, Edits
+from dra_sandbox import containers, driver_commands, node_folders, processes
+from dra_sandbox.checks import prepared, slices, traces
+from dra_sandbox.checks.claims import NODE, Claim, Claims, Request
+from dra_sandbox.checks.namespace import Namespace
+from dra_sandbox.checks.outcomes import CallFailed, Failed, NotApplicable, Refused
+from dra_sandbox.checks.prepared import Prepared
+from dra_sandbox.cluster import JSON
+from dra_sandbox.containers import Edits
 from dra_sandbox.kubelet import cdi, direct, kubelet
 from dra_sandbox.sandbox import Sandbox
 from dra_service.process.folders import remove_tree
@@ -35,6 +42,8 @@ T = TypeVar("T")
 #: complete; the limit for calls that clean up after a failure.
 _CALL_TIMEOUT, _QUIET, _CLEAN_UP_TIMEOUT = 45.0, 1.0, 5.0
 _POLL: Final = 0.05
+#: Its value marks the processes that the driver's command has started.
+_RUN_VARIABLE: Final = "DRA_CONFORMANCE_RUN"
 
 
 @dataclass(frozen=True)
@@ -51,32 +60,7 @@ class Settings:
     check_paths: bool = True
     hardware: Callable[[Path], object] | None = None
     reset_hardware: Callable[[Path], object] | None = None
-
-
-@dataclass(frozen=True)
-class Prepared:
-    """A claim, and the node just after its ``prepare``."""
-
-    claim: Claim
-    answer: Sequence[direct.Answer]
-    #: Those of each device in the answer.
-    edits: Sequence[Edits]
-    #: The host paths of its mounts that exist.
-    sources: Collection[Path]
-    #: What has appeared during the call, and the text files that have the claim's UID.
-    created: Collection[Path]
-    mounted: Counter[Path]
-    mentions: Collection[Path]
-    #: What the text files that the call has changed had in them before.
-    replaced: Mapping[Path, bytes]
-
-    @property
-    def all_edits(self) -> Edits:
-        return [item for edits in self.edits for item in edits]
-
-    @property
-    def container(self) -> Container:
-        return containers.container(self.all_edits)
+    mount_namespace: bool = True
 
 
 class Trial:
@@ -91,7 +75,13 @@ class Trial:
         self.claims = Claims(sandbox, self._server, settings.request, settings.parameters)
         self.plugin = direct.Plugin("", "", ())
         self.marks: list[traces.Mark] = []
-        self._exit_status: Callable[[], int | None] | None = None
+        self._process: subprocess.Popen[bytes] | None = None
+        self._run_id = uuid.uuid4().hex
+        #: Whether the driver has outlived a kill, because a daemon has started it.
+        self.is_detached = False
+        self.published_at_start: dict[DeviceId, Device] = {}
+        self.namespace = Namespace(sandbox, self.node, enabled=settings.mount_namespace)
+        self.namespace.start()
         self._prepared: set[ClaimReference] = set()
         self._idle: Counter[str] | None = None
         self._has_prepared = False
@@ -118,7 +108,7 @@ class Trial:
             raise NotApplicable(self._cannot_start)
         clean = False
         try:
-            if self._exit_status is None:
+            if self._process is None:
                 self._start_anew()
             if self._idle is None:
                 self._idle = self._hardware()
@@ -148,31 +138,54 @@ class Trial:
     def _start_anew(self) -> None:
         self._cannot_start = "the driver does not start, or publishes no device"
         self._start("does not start")
-        self._wait_for_devices()
+        self.wait_for_devices()
         self._cannot_start = ""
-        self.mounted_at_start = traces.mount_points()
+        self.mounted_at_start = self.namespace.mount_points()
+        self.published_at_start = self.devices()
 
     def _start(self, failure: str) -> None:
         # dragoman's framework would answer repeated calls itself, and hide the driver's faults.
-        process = self.sandbox.run_driver(
+        self._process = self.sandbox.run_driver(
             NODE,
             self.settings.driver,
             self.settings.options,
-            environment={"DRA_DRIVER_REPEAT_CALLS": "true"},
+            environment={"DRA_DRIVER_REPEAT_CALLS": "true", _RUN_VARIABLE: self._run_id},
+            wrapper=self.namespace.wrapper,
         )
-        self._exit_status = process.poll
         try:
             plugin = self.wait(lambda: direct.register(self.node.registry))
         except DraError as error:
             raise Failed(f"the driver {failure}: {error}") from error
         if plugin is None:
-            raise Failed(
-                f"the driver {failure}: no socket in {self.node.registry} answers within "
-                f"{self.settings.timeout:g} s"
+            silence = (
+                f"no socket in {self.node.registry} answers within {self.settings.timeout:g} s"
             )
-        self.plugin = plugin
+            if not self.plugin.name:
+                self.need_namespace(f"{silence}; the driver may need /var/lib/kubelet")
+            raise Failed(f"the driver {failure}: {silence}")
+        self.plugin = replace(plugin, endpoint=str(self.namespace.locate(Path(plugin.endpoint))))
 
-    def _wait_for_devices(self) -> None:
+    def need_namespace(self, why: str) -> None:
+        if obstacle := self.namespace.obstacle:
+            raise NotApplicable(f"{why}, and there is no mount namespace: {obstacle}")
+
+    def _exit_status(self) -> int | None:
+        if self._process is None or self.is_detached:
+            return None
+        status = self._process.poll()
+        if status == 0 and processes.with_variable(_RUN_VARIABLE, self._run_id):
+            return None  # the command has left the driver in the background
+        return status
+
+    def close(self) -> None:
+        """Kills what has left the command's process group. The sandbox stops only that group."""
+        group = self._process.pid if self._process else None
+        for pid in processes.with_variable(_RUN_VARIABLE, self._run_id):
+            with contextlib.suppress(ProcessLookupError):
+                if os.getpgid(pid) != group:
+                    os.kill(pid, signal.SIGKILL)
+
+    def wait_for_devices(self) -> None:
         """No message says that a driver has published all pools, so it waits for a pause."""
         seen: object = None
         since = 0.0
@@ -197,7 +210,7 @@ class Trial:
         """Returns the first true result, or the last one. Fails if the driver exits meanwhile."""
         end = time.monotonic() + (timeout or self.settings.timeout)
         while not (found := check()) and time.monotonic() < end:
-            if self._exit_status and (status := self._exit_status()) is not None:
+            if (status := self._exit_status()) is not None:
                 last = self.output().strip().rpartition("\n")[2][-300:]
                 raise Failed(f"the program has exited with status {status}: {last or 'no output'}")
             time.sleep(_POLL)
@@ -210,8 +223,18 @@ class Trial:
 
     def _kill(self) -> None:
         """The slices go as well, as if the kubelet had given up waiting for the driver."""
+        if self.is_detached:
+            return
+        self.close()
         self.sandbox.stop_driver(NODE, kill=True)
-        self._exit_status = None
+        killed = self._process
+        self._process = None
+        if self.plugin.name and not self.wait(
+            lambda: not self.plugin.is_listening(), _CLEAN_UP_TIMEOUT
+        ):
+            self.is_detached = True
+            self._process = killed
+            return
         for item in slices.listed(self.sandbox, self.plugin.name):
             if item["spec"].get("nodeName"):
                 self.sandbox.delete("ResourceSlice", item["metadata"]["name"])
@@ -220,6 +243,11 @@ class Trial:
         """Crashes the driver or the node, and waits until the same devices are published again."""
         before, event = self.devices().keys(), "a reboot" if reboot else "a crash"
         self._kill()
+        if self.is_detached:
+            raise NotApplicable(
+                "the driver still answers after SIGKILL of its command, so it cannot be crashed; "
+                "run its program directly, not through a daemon such as Docker"
+            )
         if reboot:
             self._boot()
         self._start(f"does not start after {event}")
@@ -227,10 +255,12 @@ class Trial:
         if changed := sorted(device.device for device in self.devices().keys() ^ before):
             raise Failed(f"the driver publishes other devices after {event}: {listed(changed, 4)}")
 
-    def _boot(self) -> None:
+    def _boot(self, *, wipe: bool = False) -> None:
+        self.namespace.stop(wipe=wipe)
         remove_tree(self.node.cdi)
         self.node.cdi.mkdir(exist_ok=True)
         node_folders.boot(self.node)
+        self.namespace.start()
         self._apply_node()
         if self.settings.reset_hardware and self.plugin.name:
             self.settings.reset_hardware(self.plugin_dir)
@@ -239,14 +269,17 @@ class Trial:
 
     def _discard(self) -> None:
         with contextlib.suppress(PreparationFailed):
-            if self._prepared and self._exit_status:
+            if self._prepared and self._process:
                 timeout = min(self.settings.timeout, _CLEAN_UP_TIMEOUT)
                 self.plugin.unprepare(list(self._prepared), timeout)
         self._prepared.clear()
         self._kill()
-        self._boot()
         self._idle = None
-        remove_tree(self.node.kubelet_root)  # Sandbox.stop() names the mounts that stay
+        if self.is_detached:
+            return
+        self._boot(wipe=True)
+        for path in self.node.kubelet_root.iterdir():  # the folder itself is mounted
+            remove_tree(path)  # Sandbox.stop() names the mounts that stay
         self.sandbox.node(NODE)
 
     # -- what it has done --
@@ -269,7 +302,8 @@ class Trial:
 
     def _hardware(self) -> Counter[str]:
         hook = self.settings.hardware
-        return Counter(traces.hardware_items(hook(self.plugin_dir)) if hook else ())
+        folder = self.namespace.through_root(self.plugin_dir)
+        return Counter(traces.hardware_items(hook(folder)) if hook else ())
 
     def hardware(self) -> Counter[str]:
         """Returns how the hardware differs from that without claims; nothing if that is unknown."""
@@ -278,22 +312,36 @@ class Trial:
         now = self._hardware()
         return (now - self._idle) or Counter(f"no {item}" for item in (self._idle - now).elements())
 
-    def edits(self, answer: Sequence[direct.Answer]) -> list[Edits]:
-        """Raises InvalidValue if a runtime would not find a CDI device."""
-        folders = (*kubelet.CDI_FOLDERS, self.node.cdi)
-        return [cdi.edits(folders, device.cdi_ids, strict=True) for device in answer]
+    def edits(self, answer: Sequence[direct.Answer], request: str = "") -> Edits:
+        """Returns what a container gets that names this request, or the whole claim.
+
+        Raises InvalidValue if a runtime would not find a CDI device.
+        """
+        static = kubelet.CDI_FOLDERS if self.namespace.obstacle else (self.namespace.static_cdi,)
+        found = cdi.edits((*static, self.node.cdi), prepared.cdi_ids(answer, request), strict=True)
+        return list(map(self.namespace.locate_edits, found))
+
+    def need_own_cdi_files(self, item: Prepared) -> None:
+        """The CDI folders of the machine can be neither watched nor emptied."""
+        try:
+            cdi.edits([self.node.cdi], prepared.cdi_ids(item.answer))
+        except InvalidValue:
+            self.need_namespace("the driver uses the machine's CDI folders")
 
     # -- claims --
 
     def allocate(
         self,
-        *requests: Mapping[str, Any],
+        *requests: Request | Mapping[str, Any],
         only: Collection[DeviceId] | None = None,
         other: bool = False,
+        config: Sequence[JSON] | None = None,
     ) -> Claim:
         if self._cannot_prepare:
             raise NotApplicable(self._cannot_prepare)
-        return self.claims.allocate(self.plugin.name, *requests, only=only, other=other)
+        return self.claims.allocate(
+            self.plugin.name, *requests, only=only, other=other, config=config
+        )
 
     def prepare(self, claim: Claim, call: str = "prepare") -> Prepared:
         """``call`` names the call in messages."""
@@ -301,27 +349,47 @@ class Trial:
 
     def prepare_all(self, calls: Sequence[Sequence[Claim]], call: str) -> list[Prepared]:
         """Makes calls at the same time, each for one or more claims."""
-        files, mounts = traces.files(self.folder), traces.mount_points()
+        try:
+            found = self._prepare_all(calls, call)
+        except Failed:
+            if call == "prepare" and not self._has_prepared:
+                self._cannot_prepare = "the driver prepares no claim"
+            raise
+        self._has_prepared = True
+        return found
+
+    def refuses(self, claim: Claim) -> bool:
+        """Returns whether ``prepare`` answers with an error."""
+        self._prepared.add(claim.reference)
+        try:
+            self._together(self.plugin.prepare, [[claim.reference]], "prepare")
+        except Refused as error:
+            if not self.plugin.is_listening():
+                raise Failed(f"the driver crashes in prepare of {claim}: {error}") from error
+            return True
+        return False
+
+    def _prepare_all(self, calls: Sequence[Sequence[Claim]], call: str) -> list[Prepared]:
+        files = traces.files(self.folder)
+        mounts = self.namespace.mount_points()
         before = traces.texts(files)
         claims = [claim for part in calls for claim in part]
         self._prepared.update(claim.reference for claim in claims)
-        try:
-            parts = [[claim.reference for claim in part] for part in calls]
-            answers = [a for part in self._together(self.plugin.prepare, parts, call) for a in part]
-        except Failed:
-            self._cannot_prepare = "" if self._has_prepared else "the driver prepares no claim"
-            raise
-        self._has_prepared = True
-        now, mounted = traces.files(self.folder), traces.mount_points() - mounts
+        parts = [[claim.reference for claim in part] for part in calls]
+        answers = [a for part in self._together(self.plugin.prepare, parts, call) for a in part]
+        now = traces.files(self.folder)
+        mounted = self.namespace.mount_points() - mounts
         replaced = {p: before[p] for p, text in traces.texts(before).items() if text != before[p]}
         found = []
         for claim, answer in zip(claims, answers, strict=True):
-            _check_answer(claim, answer, call)
+            prepared.check_answer(claim, answer, call)
             try:
                 edits = self.edits(answer)
             except InvalidValue as error:
-                raise Failed(f"{call} names a CDI device that no runtime finds: {error}") from error
-            paths = containers.container([e for part in edits for e in part]).mounts.values()
+                raise CallFailed(
+                    call, f"names a CDI device that no runtime finds: {error}"
+                ) from error
+            paths = containers.container(edits).mounts.values()
             sources = [path for path in paths if path.exists()]
             mentions = traces.mentioning(now, claim.reference.uid)
             found.append(
@@ -331,8 +399,15 @@ class Trial:
 
     def unprepare(self, *claims: ClaimReference, call: str = "unprepare") -> None:
         """Makes a call for each claim, at the same time."""
-        self._together(self.plugin.unprepare, [[claim] for claim in claims], call)
-        self._prepared.difference_update(claims)
+        self.unprepare_all([[claim] for claim in claims], call)
+
+    def unprepare_all(self, calls: Sequence[Sequence[ClaimReference]], call: str) -> None:
+        self._together(self.plugin.unprepare, calls, call)
+        self._prepared.difference_update(*calls)
+
+    def end(self, claim: Claim, call: str = "unprepare") -> None:
+        self.unprepare(claim.reference, call=call)
+        self.claims.delete(claim)
 
     def _together(
         self,
@@ -349,28 +424,15 @@ class Trial:
                 timeout = min(left, _CALL_TIMEOUT)
                 try:
                     return method(claims, timeout)
+                except direct.InvalidAnswer as error:
+                    raise CallFailed(call, f"fails: {error}") from error
                 except PreparationFailed as error:
                     # A slow driver may give up shortly before the kubelet, which then calls again.
                     if time.monotonic() - began < min(0.8 * timeout, timeout - 1.5):
-                        raise Failed(f"{call} fails: {error}") from error
-            raise Failed(f"{call} hangs: it has not ended after {limit:g} s")
+                        raise Refused(call, f"fails: {error}") from error
+            raise CallFailed(call, f"hangs: it has not ended after {limit:g} s")
 
         if len(parts) == 1:
             return [attempt(parts[0])]
         with ThreadPoolExecutor(len(parts)) as pool:
             return list(pool.map(attempt, parts))
-
-
-def _check_answer(claim: Claim, answer: Sequence[direct.Answer], call: str) -> None:
-    for item in answer:
-        results = [
-            result
-            for result in claim.results
-            if item.device in ("", result.device) and item.pool in ("", result.pool)
-            if item.share in ("", result.share_id)
-        ]
-        name = f"{item.pool}/{item.device}{item.share and f' (share {item.share})'}"
-        if not results:
-            raise Failed(f"{call} answers with device {name}, but the claim has {claim}")
-        if wrong := set(item.requests) - {result.main_request for result in results}:
-            raise Failed(f"{call} gives device {name} to request {min(wrong)!r}, which lacks it")

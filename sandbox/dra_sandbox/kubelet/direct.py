@@ -3,7 +3,9 @@
 from __future__ import annotations
 
 import contextlib
+import os
 import queue
+import socket
 import threading
 from collections.abc import Iterator, Mapping, Sequence
 from dataclasses import dataclass
@@ -13,11 +15,12 @@ from typing import Any, Final
 import grpc
 
 from dra_core.errors import DraError, PreparationFailed
-from dra_core.model.claims import ClaimReference
+from dra_core.model.claims import AllocationResult, ClaimReference
 from dra_protos import pluginregistration_v1_pb2, pluginregistration_v1_pb2_grpc
 from dra_sandbox.kubelet import health, plugins
 
 _REGISTRATION_TIMEOUT: Final = 5.0
+_SOCKET_PATH_MAX: Final = 107
 
 
 @dataclass(frozen=True, order=True)
@@ -30,9 +33,21 @@ class Answer:
     requests: tuple[str, ...]
     cdi_ids: tuple[str, ...]
 
+    def stands_for(self, result: AllocationResult) -> bool:
+        """The kubelet accepts an answer that leaves these names empty."""
+        return (
+            self.pool in ("", result.pool)
+            and self.device in ("", result.device)
+            and self.share in ("", result.share_id)
+        )
+
 
 #: The state and the message of each device, by its pool and name.
 Report = Mapping[tuple[str, str], tuple[str, str]]
+
+
+class InvalidAnswer(PreparationFailed):
+    """The answer is not about the claims of the call."""
 
 
 class NoHealthService(DraError):
@@ -44,6 +59,11 @@ class Plugin:
     name: str
     endpoint: str
     versions: tuple[str, ...]
+
+    def is_listening(self) -> bool:
+        with _short_path(self.endpoint) as path, socket.socket(socket.AF_UNIX) as client:
+            client.settimeout(_REGISTRATION_TIMEOUT)
+            return client.connect_ex(path) == 0
 
     def prepare(self, claims: Sequence[ClaimReference], timeout: float) -> list[list[Answer]]:
         """Returns the devices of each claim. Raises PreparationFailed with the first error."""
@@ -73,9 +93,13 @@ class Plugin:
                 answers = getattr(stub(channel), method)(request, timeout=timeout).claims
         except grpc.RpcError as error:
             raise PreparationFailed(f"{method}: {error.details()}") from error
+        if further := set(answers) - {claim.uid for claim in claims}:
+            raise InvalidAnswer(
+                f"the answer to {method} has the claim UID {min(further)!r}, which the call has not"
+            )
         for claim in claims:
             if claim.uid not in answers:
-                raise PreparationFailed(f"the answer to {method} lacks the claim {claim}")
+                raise InvalidAnswer(f"the answer to {method} lacks the claim {claim}")
             if answers[claim.uid].error:
                 raise PreparationFailed(answers[claim.uid].error)
         return [answers[claim.uid] for claim in claims]
@@ -132,6 +156,22 @@ def register(registry: Path) -> Plugin | None:
     return None
 
 
-def _channel(path: str) -> grpc.Channel:
+@contextlib.contextmanager
+def _channel(path: str) -> Iterator[grpc.Channel]:
     """A channel of its own, which does not wait out the backoff of one to a crashed driver."""
-    return grpc.insecure_channel(f"unix:{path}", [("grpc.use_local_subchannel_pool", 1)])
+    options = [("grpc.use_local_subchannel_pool", 1)]
+    with _short_path(path) as short, grpc.insecure_channel(f"unix:{short}", options) as channel:
+        yield channel
+
+
+@contextlib.contextmanager
+def _short_path(path: str) -> Iterator[str]:
+    """A socket's path that fits below /var/lib/kubelet can be too long below the sandbox."""
+    if len(os.fsencode(path)) <= _SOCKET_PATH_MAX or not Path(path).exists():
+        yield path
+        return
+    descriptor = os.open(path, os.O_PATH)
+    try:
+        yield f"/proc/self/fd/{descriptor}"
+    finally:
+        os.close(descriptor)

@@ -94,7 +94,7 @@ class Good:
         )
 
     def variable(self, index, result):
-        return f"CARD_{index}_{result.request.upper()}"
+        return f"CARD_{index}_{result.main_request.upper()}"
 
     def node(self, index):
         return api.DeviceNode(f"/dev/card{index}", "c", 120, index)
@@ -295,6 +295,13 @@ class HealthRaises(Good):
         raise KeyError("card")
 
 
+class HealthUnknown(Good):
+    """No bug."""
+
+    def health(self):
+        return {f"card-{n}": api.Health("Unknown", "no sensor") for n in range(5)}
+
+
 class Cards:
     DRIVER_NAME, SUMMARY = "cards.example.com", "cards"
     OPTIONS = (api.Option("folder", "", "has the variant and the hardware"),)
@@ -317,3 +324,7 @@ class Cards:
 
     def unprepare(self, claim, results):
         self._variant().unprepare(claim, results)
+
+
+class SerializedCards(Cards):
+    SERIALIZE_CALLS = True
