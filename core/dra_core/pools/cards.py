@@ -5,6 +5,7 @@ totals and simulations do not rely on names. Devices of one node are one card if
 
 * they have the same ``uuid``, where that of a partition is its ``parentUUID``;
 * they have the same PCI address;
+* one has ``type: vf``, and the other is the only physical function in its slot or on its bus;
 * they draw on one counter set, unless their addresses or the UUIDs of their cards differ.
 
 Profile ``host`` gives a disk or serial port the address of its controller, so that does not count.
@@ -14,7 +15,7 @@ from __future__ import annotations
 
 from collections import defaultdict
 from collections.abc import Collection, Iterable, Iterator, Mapping
-from dataclasses import dataclass
+from dataclasses import dataclass, replace
 from typing import Final, NamedTuple
 
 from dra_core.model.devices import Device, DeviceId
@@ -35,6 +36,8 @@ class Traits(NamedTuple):
     counter_sets: tuple[str, ...]
     #: The device's own name, or for a copy the name of the shared device that it stands for.
     original: str
+    #: Whether it is a virtual function that does not name its parent.
+    is_virtual: bool = False
 
 
 @dataclass(frozen=True, slots=True)
@@ -45,6 +48,8 @@ class Card:
     node: str
     uuids: tuple[str, ...]
     addresses: tuple[str, ...]
+    #: Other devices that may be of this card, since the parent of a virtual function is unknown.
+    uncertain: frozenset[DeviceId] = frozenset()
 
     @property
     def uuid(self) -> str:
@@ -57,9 +62,17 @@ class Card:
 
 
 def traits(driver: str, device: Device, node: str | None) -> Traits:
-    uuid, address = (str(device.attributes.get(name, "")) for name in naming(driver, device))
-    sets = tuple(item.counter_set for item in device.consumes_counters)
-    return Traits(node or "", uuid, hardware.identity(address), sets, shared_name(driver, device))
+    names = naming(driver, device)
+    uuid, address = (str(device.attributes.get(name, "")) for name in names)
+    kind = device.attributes.get("type") or device.attributes.get(f"{driver}/type")
+    return Traits(
+        node=node or "",
+        uuid=uuid,
+        address=hardware.identity(address),
+        counter_sets=tuple(item.counter_set for item in device.consumes_counters),
+        original=shared_name(driver, device),
+        is_virtual=kind in ("vf", "VF") and not any("parent" in name.lower() for name in names),
+    )
 
 
 def naming(driver: str, device: Device) -> tuple[str, str]:
@@ -91,7 +104,13 @@ def spelling(text: str) -> str:
 
 def cards(devices: Mapping[DeviceId, Traits]) -> dict[DeviceId, Card]:
     """Returns the card of each device of one pool."""
-    groups = hardware.together({device: list(_links(item)) for device, item in devices.items()})
+    parents, uncertain = _parents(devices)
+    links = {device: list(_links(item)) for device, item in devices.items()}
+    devices = dict(devices)
+    for device, parent in parents.items():
+        links[device] += links[parent]
+        devices[device] = devices[device]._replace(uuid=devices[parent].uuid)
+    groups = hardware.together(links)
     sets: defaultdict[tuple[str, str], list[DeviceId]] = defaultdict(list)
     for device, item in devices.items():
         for name in item.counter_sets:
@@ -113,6 +132,9 @@ def cards(devices: Mapping[DeviceId, Traits]) -> dict[DeviceId, Card]:
     for group in set(groups.values()):
         more = (members for members in combined if not group.isdisjoint(known(members)))
         card = Card(group.union(*more), devices[min(group)].node, *_identities(group, devices))
+        if uncertain:
+            maybe = frozenset().union(*(uncertain.get(device, ()) for device in group))
+            card = replace(card, uncertain=maybe - card.devices)
         found |= dict.fromkeys(group, card)
     return found
 
@@ -122,6 +144,41 @@ def find(among: Iterable[Card], uuid: str, address: str) -> set[Card]:
     uuid, address, among = spelling(uuid), spelling(address), set(among)
     same = {card for card in among if uuid and uuid in map(spelling, card.uuids)}
     return same or {card for card in among if address and address in card.addresses}
+
+
+def _parents(
+    devices: Mapping[DeviceId, Traits],
+) -> tuple[dict[DeviceId, DeviceId], dict[DeviceId, set[DeviceId]]]:
+    """Returns the parent of each virtual function, and for the other ones what may be related."""
+    parents = {}
+    uncertain: dict[DeviceId, set[DeviceId]] = {}
+    for device, item in devices.items():
+        if not (item.is_virtual and item.address):
+            continue
+        on_node = {d: t for d, t in devices.items() if t.node == item.node and t.address}
+        # A virtual function has a higher address than its parent.
+        before = {
+            d: t.address
+            for d, t in on_node.items()
+            if not t.is_virtual and t.address <= item.address
+        }
+        slot = item.address.rpartition(".")[0]
+        bus = item.address.rpartition(":")[0]
+        near = _below(before, slot) or _below(before, bus)
+        if len({before[other] for other in near}) == 1:
+            parents[device] = min(near)
+            continue
+        if not near:  # its parent is not published, or has more functions than fit on one bus
+            near = _below(before, max(before.values(), default="").rpartition(":")[0])
+            near |= {d for d, t in on_node.items() if t.address.startswith(bus)}
+        for other in near:
+            uncertain.setdefault(device, set()).add(other)
+            uncertain.setdefault(other, set()).add(device)
+    return parents, uncertain
+
+
+def _below(addresses: Mapping[DeviceId, str], prefix: str) -> set[DeviceId]:
+    return {device for device, address in addresses.items() if address.startswith(prefix)}
 
 
 def _links(item: Traits) -> Iterator[str]:
