@@ -4,8 +4,9 @@ HELM ?= helm
 .PHONY: manifests
 manifests:  ## Copy shared files into the chart, and render manifests/install.yaml from it (helm)
 	@cd manifests && cp base/driver-admission.yaml components/operator/{admission,devicemaintenance,priorityclass}.yaml \
-	  components/operator-repair/{repair-admission,devicerepairpolicy}.yaml \
+	  components/operator-repair/{repair-admission,devicerepairpolicy,devicerepair}.yaml \
+	  components/operator-reboots/reboot-admission.yaml \
 	  components/monitoring/{alerts.yaml,dashboard.json} chart/files
-	@cp manifests/chart/files/device{maintenance,repairpolicy}.yaml sandbox/dra_sandbox
+	@cp manifests/chart/files/device{maintenance,repairpolicy,repair}.yaml sandbox/dra_sandbox
 	@rendered=$$($(HELM) template dragoman manifests/chart --namespace dragoman-system --set standalone=true); \
 	  printf '# Generated from the chart by `make manifests`. Do not edit.\n%s\n' "$$rendered" >manifests/install.yaml

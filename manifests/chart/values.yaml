@@ -111,9 +111,21 @@ operator:
     createNamespace: true
     # The Pod Security level of the namespace. A repair that needs the host needs privileged.
     podSecurity: baseline
-    # For policies with restartDriver: the DaemonSet of each driver, as NAMESPACE/NAME.
+    # For policies with restartDriver or pauseClients: the DaemonSet of each driver, as NAMESPACE/NAME.
     driverDaemonSets: {}
     #   gpu.nvidia.com: dra-driver-nvidia-gpu/dra-driver-nvidia-gpu-kubelet-plugin
+    # For policies with pauseClients: the other DaemonSets that keep the devices of each driver open.
+    clientDaemonSets: {}
+    #   gpu.nvidia.com: [monitoring/dcgm-exporter]
+    # Finished DeviceRepairs stay for so many days, and at most so many of them. null: 90 and 5000.
+    history:
+      days: null
+      limit: null
+    # Lets the operator set the Node condition DeviceNeedsReboot (docs/repair-reboots.md).
+    reboots:
+      enabled: false
+      # How many nodes have it at a time. null: 1.
+      maxNodes: null
     # For policies with alerts. The files are paths in the operator's pod; see extraVolumes.
     prometheus:
       url: ""
@@ -143,7 +155,7 @@ operator:
   podLabels: {}
 
 crds:
-  # The CRDs of DeviceMaintenances and DeviceRepairPolicies, upgraded with the release. null: if the operator is
+  # The CRDs of maintenances, policies and repairs, upgraded with the release. null: if the operator is
   # enabled. When they are turned off, `helm upgrade` keeps a CRD that still has objects.
   enabled: null
   # Keep them and their objects after an uninstall. Drained devices then stay out of service.

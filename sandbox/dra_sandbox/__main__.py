@@ -106,7 +106,7 @@ async def _serve(options: argparse.Namespace) -> None:
 async def _define_maintenances(api: AsyncApiClient) -> None:
     """Install the operator's CRDs, which ``dra drain`` and repairs need."""
     path = "/apis/apiextensions.k8s.io/v1/customresourcedefinitions"
-    for name in ("devicemaintenance.yaml", "devicerepairpolicy.yaml"):
+    for name in ("devicemaintenance.yaml", "devicerepairpolicy.yaml", "devicerepair.yaml"):
         text = resources.files("dra_sandbox").joinpath(name).read_text()
         with contextlib.suppress(ApiConflict):
             await api.request("POST", path, yaml.safe_load(text))

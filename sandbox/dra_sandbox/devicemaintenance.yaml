@@ -136,6 +136,17 @@ spec:
                   type: array
                   items: {type: string}
                 evicted: {description: Whether the eviction of any pod has begun., type: boolean}
+                evictedPods:
+                  description: For the maintenance of a repair, the first 100 pods whose eviction has begun.
+                  type: array
+                  items:
+                    type: object
+                    required: [namespace, name, uid]
+                    properties:
+                      namespace: {description: The namespace of the pod., type: string}
+                      name: {description: Its name., type: string}
+                      uid: {description: Its UID., type: string}
+                      owner: {description: "Its controller, such as Job/train. A pod without one was not replaced.", type: string}
                 answered: {description: "The annotation dragoman.internal/asked, by which dra drain sees that the operator runs.", type: string}
                 conditions:
                   description: Drained is true while no claim uses the devices.
@@ -146,9 +157,9 @@ spec:
                     type: object
                     required: [type, status]
                     properties:
-                      type: {type: string}
-                      status: {type: string}
-                      reason: {type: string}
-                      message: {type: string}
-                      observedGeneration: {type: integer}
-                      lastTransitionTime: {type: string, format: date-time}
+                      type: {description: The name of the condition., type: string}
+                      status: {description: True or False., type: string}
+                      reason: {description: "Why it has this status, in one word.", type: string}
+                      message: {description: The same for people., type: string}
+                      observedGeneration: {description: The generation that the condition is about., type: integer}
+                      lastTransitionTime: {description: When its status last changed., type: string, format: date-time}

@@ -147,8 +147,14 @@ FABRIC = {"name": "fabric", "options": {"url": "http://fabric-manager.default:86
             {},
         ),
         (["default", "operator"], ["operator-repair"], {}, {"repair": {"enabled": True}}),
+        (
+            ["default", "operator"],
+            ["operator-repair", "operator-reboots"],
+            {},
+            {"repair": {"enabled": True, "reboots": {"enabled": True}}},
+        ),
     ],
-    ids=["default", "more-rights", "other-paths", "repair"],
+    ids=["default", "more-rights", "other-paths", "repair", "reboots"],
 )
 def test_overlays_equal_the_chart(cluster, tmp_path, *, overlays, components, driver, operator):
     folder = kustomization(
@@ -164,6 +170,15 @@ def test_overlays_equal_the_chart(cluster, tmp_path, *, overlays, components, dr
         chart = {key: item for key, item in chart.items() if "repair" not in key[1]}
     assert rights(chart) == rights(kustomized)
     assert essence(chart) == essence(kustomized)
+
+
+@pytest.mark.parametrize("recipe", ["nvidia-taints-paused", "nvidia-alerts-paused"])
+@pytest.mark.parametrize("setup", ["standalone", "gpu-operator"])
+def test_the_values_of_a_recipe_name_its_clients(recipe, setup):
+    file = helm.CHART.parent / "repair" / recipe / "values" / setup / "dragoman.yaml"
+    rendered = template(**yaml.safe_load(file.read_text()))
+    assert "--client-daemonset=gpu.nvidia.com=" in rendered
+    assert ("--prometheus-url=" in rendered) is ("alerts" in recipe)
 
 
 def test_rights_follow_the_options():

@@ -15,8 +15,7 @@ from grafana_foundation_sdk.cog.plugins import register_default_plugins
 from grafana_foundation_sdk.models.dashboard import Dashboard
 
 from dra_operator.process.metrics import Metrics
-from testcluster import packages
-from testcluster.progress import Progress
+from dra_testing.promtool import find_promtool
 
 FOLDER = Path(__file__).parents[2] / "manifests" / "components" / "monitoring"
 DASHBOARD = json.loads((FOLDER / "dashboard.json").read_text())
@@ -28,6 +27,7 @@ CAUSES: dict[str, tuple[str, dict[str, str], int, int]] = {
     "DevicesTainted": ("devices", {"driver": "gpu.example.com", "state": "tainted"}, 0, 3),
     "DevicesUnhealthy": ("devices_unhealthy", {"driver": "gpu.example.com"}, 0, 3),
     "DeviceRepairsBraking": ("repairs_waiting", {"policy": "gpus"}, 0, 3),
+    "DeviceResetHangs": ("repair_resets_hanging", {"policy": "gpus"}, 0, 1),
     "DeviceRepairsHeld": ("repair_policy_held", {"policy": "gpus"}, 0, 1),
     "DeviceRepairsFailed": ("repairs", {"policy": "gpus", "phase": "Failed"}, 0, 3),
     "DeviceRepairsStuck": ("repairs", {"policy": "gpus", "phase": "Recovering"}, 0, 3),
@@ -70,13 +70,7 @@ def unread(wanted: Any, read: Any, where: str = "") -> list[str]:
 @pytest.fixture(scope="module")
 def promtool(tmp_path_factory: pytest.TempPathFactory) -> str:
     """From Debian's package, which is only unpacked: installed, it would run a server."""
-    if found := packages.program("promtool"):
-        return found
-    if not packages.program("apt-get"):
-        pytest.skip("needs promtool of Prometheus")
-    folder = tmp_path_factory.mktemp("prometheus")
-    packages.unpack(["prometheus"], folder, Progress())
-    return str(folder / "usr/bin/promtool")
+    return find_promtool(tmp_path_factory.mktemp("promtool"))
 
 
 @pytest.mark.slow

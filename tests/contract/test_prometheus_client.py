@@ -17,7 +17,7 @@ THEN = "2026-01-01T00:00:00.123456789Z"
 
 
 def rules(*alerts, **fields):
-    rule = {"name": "Xid", "health": "ok", "alerts": alerts} | fields
+    rule = {"name": "Xid", "health": "ok", "alerts": alerts, "lastEvaluation": THEN} | fields
     return json.dumps({"status": "success", "data": {"groups": [{"rules": [rule]}]}}).encode()
 
 
@@ -58,6 +58,9 @@ def ask(source):
         (200, rules(), ""),
         (200, rules(health="unknown"), "has not evaluated the rule Xid yet"),
         (200, rules(health="err", lastError="many-to-many\x1b[2J"), "fails: many-to-many [2J"),
+        (200, rules(lastEvaluation=None), "has not evaluated the rule Xid yet"),
+        (200, rules(lastEvaluation="0001-01-01T00:00:00Z"), "has not evaluated the rule Xid yet"),
+        (200, b'{"warnings": ["a store is down"], ' + rules()[1:], "is partial: a store is down"),
         (200, rules(name="Other"), "Prometheus has no alerting rule Xid"),
         (200, rules(*map(alert, "abc")), "Xid has 3 alerts; only 2 are read"),
         (200, rules({"state": "firing"}), "the answer has no rules"),
@@ -80,12 +83,22 @@ def test_what_is_no_answer_is_not_taken_for_no_alerts(server, monkeypatch, statu
 
 
 def test_an_alert_keeps_its_time_across_a_restart_of_prometheus_only(server):
-    source, later = prometheus.Prometheus(server.url, None, None, CLOCK), "2026-01-02T00:00:00Z"
+    clock = SimpleNamespace(now=lambda: times.parse(THEN), monotonic=lambda: 0.0)
+    source = prometheus.Prometheus(server.url, None, None, clock)
+    later = "2026-01-02T00:00:00Z"
     days = []
     again = rules(alert(since=later))
     for server.body in (rules(alert()), b"", rules(health="unknown"), again, rules(), again):
         days += [item.since.day for item in ask(source).alerts]
     assert days == [1, 1, 2]
+
+
+def test_the_alert_of_a_replica_that_lags_is_the_same_fault(server):
+    clock = SimpleNamespace(now=lambda: times.parse("2026-01-01T00:02:00Z"), monotonic=lambda: 0.0)
+    source = prometheus.Prometheus(server.url, None, None, clock)
+    for server.body in (rules(alert()), rules(), rules(alert(since="2026-01-01T00:00:14Z"))):
+        answer = ask(source)
+    assert answer.alerts[0].since == answer.evaluated["Xid"] == times.parse(THEN)
 
 
 def test_the_token_is_read_anew_and_never_shown(server, tmp_path):
@@ -124,6 +137,7 @@ def test_nothing_is_asked_until_a_policy_has_alerts(server):
         (["--driver-daemonset=gpu.nvidia.com=plugin"], "must be DRIVER=NAMESPACE/NAME"),
         (["--driver-daemonset=a.com=../b/c"], "the namespace of --driver-daemonset"),
         (["--driver-daemonset=a.com=b/c", "--driver-daemonset=a.com=b/d"], "two DaemonSets"),
+        (["--client-daemonset=a.com=b/c"], "add --driver-daemonset=a.com="),
     ],
 )
 def test_a_wrong_setting_is_refused(flags, text):

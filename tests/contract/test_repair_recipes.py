@@ -1,8 +1,7 @@
-"""The recipes in manifests/repair: their scripts, and their policies on a control plane."""
+"""The recipes in manifests/repair: their rule, and their policies on a control plane."""
 
 import contextlib
 import json
-import os
 import socket
 import subprocess
 import threading
@@ -17,7 +16,8 @@ from dra_core.control.repair import PATH
 from dra_testing import operator_harness
 from dra_testing.card_world import DRIVER, Card
 from dra_testing.command_line import dra, resource, resource_slice
-from dra_testing.nvidia_world import RECIPES
+from dra_testing.nvidia_world import NO_FAULT_OF_THE_CARD, RECIPES
+from dra_testing.promtool import find_promtool
 from dra_testing.scheduling_harness import RESOURCES
 from testcluster import packages
 from testcluster.polling import wait_for
@@ -34,29 +34,66 @@ def test_the_recipes_are_dry_runs_without_a_warning():
     assert "Namespace" not in {item["kind"] for item in found}
 
 
-@pytest.mark.parametrize(
-    ("uuid", "mode", "refuses", "calls"),
-    [
-        ("GPU-1", "Enabled", "", ["-pm 0", "--gpu-reset", "-pm 1"]),
-        ("GPU-1", "Enabled", "--gpu-reset", ["-pm 0", "--gpu-reset", "-pm 1"]),
-        ("GPU-1", "Disabled", "", ["--gpu-reset"]),
-        ("", "Enabled", "", []),
-    ],
-)
-def test_the_reset_touches_one_gpu_and_restores_its_mode(tmp_path, uuid, mode, refuses, calls):
-    template = next(yaml.safe_load_all((RECIPES / "nvidia-pods" / "templates.yaml").read_text()))
-    log, chroot = tmp_path / "log", tmp_path / "chroot"
-    log.touch()
-    chroot.write_text(
-        f'#!/bin/sh\ncase "$5" in --query*) echo {mode};; *) echo "$*" >>{log};; esac\n'
-        f'test "$5" != "{refuses}"'
-    )
-    chroot.chmod(0o755)
-    variables = {"PATH": f"{tmp_path}:{os.environ['PATH']}", "REPAIR_UUID": uuid}
-    command = template["template"]["spec"]["containers"][0]["command"]
-    status = subprocess.run(command, env=variables, check=False).returncode
-    assert bool(status) == bool(refuses or not uuid)
-    assert log.read_text().splitlines() == [f"/driver-root nvidia-smi -i GPU-1 {c}" for c in calls]
+def series(name, values, **labels):
+    labels = {"UUID": "a", "hostname": "n"} | labels
+    text = ",".join(f'{key}="{value}"' for key, value in labels.items())
+    return {"series": f"DCGM_{name}{{{text}}}", "values": values}
+
+
+def rule_case(name, given, *alerts, temperature="40x20"):
+    """``alerts`` are those after five minutes: what each needs, or the card that is unmonitored."""
+    query = 'count by (is) (label_join(ALERTS, "is", "/", "alertname", "needs", "UUID"))'
+    samples = [{"labels": f'{{is="NvidiaGpu{alert}"}}', "value": 1} for alert in alerts]
+    return {
+        "name": name,
+        "interval": "15s",
+        "input_series": [series("FI_DEV_GPU_TEMP", temperature), *given],
+        "promql_expr_test": [{"expr": query, "eval_time": "5m", "exp_samples": samples}],
+    }
+
+
+@pytest.mark.slow
+def test_the_rule_tells_reset_reboot_replacement_and_blindness_apart(tmp_path):
+    def xid(number, uuid="a"):
+        return series("FI_DEV_XID_ERRORS", f"_x17 {number}x3", err_code=number, UUID=uuid)
+
+    def action(number):
+        return series("FI_DEV_GPU_RECOVERY_ACTION", f"0x16 {number}x3")
+
+    old = series("FI_DEV_XID_ERRORS", "48x20", err_code=48)
+    other = series("FI_DEV_GPU_TEMP", "40x20", UUID="b")
+    harmless = [xid(number, number) for number in NO_FAULT_OF_THE_CARD]
+    harmless += [series("FI_DEV_GPU_TEMP", "40x20", UUID=n) for n in NO_FAULT_OF_THE_CARD]
+    remap = series("FI_DEV_ROW_REMAP_FAILURE", "0x16 1x3")
+    cases = [
+        rule_case("harmless", harmless),
+        rule_case("from before the rule", [old]),
+        rule_case("48", [xid(48)], "Xid/reset/a"),
+        rule_case("79", [xid(79)], "Xid/reboot/a"),
+        rule_case("64", [xid(64), remap], "Xid/reset/a", "Xid/replacement/a"),
+        rule_case("109 of an application", [xid(109), action(0)]),
+        rule_case("109 of the card", [xid(109), action(1)], "Xid/reset/a"),
+        rule_case("hidden behind 45", [xid(45), action(4)], "Xid/reset/a"),
+        rule_case("repeated", [old, action(2)], "Xid/reboot/a"),
+        rule_case("counted", [series("EXP_XID_ERRORS_COUNT", "1x20", xid=62)], "Xid/reset/a"),
+        rule_case("no series", [], "Unmonitored//", temperature="_x20"),
+        rule_case("paused", [other], "Unmonitored//a", temperature="40x12 stale"),
+        rule_case("scraped again", [other], temperature="40x5 stale _x12 40x1"),
+    ]
+    rules = yaml.safe_load((RECIPES / "nvidia-alerts" / "rule.yaml").read_text())["spec"]
+    (tmp_path / "rules.yaml").write_text(json.dumps(rules))
+    tests = {"rule_files": ["rules.yaml"], "evaluation_interval": "15s", "tests": cases}
+    (tmp_path / "tests.yaml").write_text(json.dumps(tests))
+    command = [find_promtool(tmp_path), "test", "rules", tmp_path / "tests.yaml"]
+    done = subprocess.run(command, capture_output=True, text=True, check=False)
+    assert done.returncode == 0, done.stdout + done.stderr
+
+
+def test_the_values_make_the_driver_ignore_what_is_harmless():
+    files = [file for file in RECIPES.rglob("*.yaml") if "XIDS_TO_IGNORE" in file.read_text()]
+    assert len(files) == 2
+    for file in files:
+        assert f'"{",".join(map(str, sorted(NO_FAULT_OF_THE_CARD)))}"' in file.read_text()
 
 
 @contextlib.contextmanager

@@ -70,7 +70,9 @@ def test_a_start_that_fails_silently_says_how(script, reason, short_path, monkey
         Sandbox.start("silent")
 
 
-@pytest.mark.parametrize("name", ["devicemaintenance.yaml", "devicerepairpolicy.yaml"])
+@pytest.mark.parametrize(
+    "name", ["devicemaintenance.yaml", "devicerepairpolicy.yaml", "devicerepair.yaml"]
+)
 def test_its_definitions_are_those_of_the_manifests(name) -> None:
     """It is a copy, since some checkouts turn a symbolic link into a file with its path."""
     root = Path(__file__).parents[2]

@@ -12,7 +12,13 @@ MANIFESTS = Path(__file__).parents[2] / "manifests"
 
 @pytest.mark.parametrize("name", sorted(p.name for p in MANIFESTS.glob("chart/files/*")))
 def test_the_chart_has_the_files_of_the_overlays(name):
-    folders = ("base", "components/operator", "components/operator-repair", "components/monitoring")
+    folders = (
+        "base",
+        "components/operator",
+        "components/operator-repair",
+        "components/operator-reboots",
+        "components/monitoring",
+    )
     (source,) = (file for folder in folders if (file := MANIFESTS / folder / name).exists())
     copy = MANIFESTS / "chart" / "files" / name
     assert copy.read_text() == source.read_text(), "run: make manifests"

@@ -97,6 +97,8 @@ class Server:
         with self._request():
             return [self.slice()]
 
+    named_slices = slices
+
     def create_rule(self, data: JSON) -> None:
         with self._request():
             name = data["metadata"]["name"]

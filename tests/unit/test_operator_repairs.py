@@ -221,11 +221,12 @@ def test_of_two_policies_that_notice_a_fault_together_only_one_repairs():
     assert "another DeviceMaintenance" in world.events.record.call_args.args[3]
 
 
-def test_a_policy_that_is_deleted_and_made_again_counts_the_devices_that_it_left_out():
+def test_a_new_policy_counts_the_devices_that_an_earlier_one_left_out_without_a_record():
     world = World(2)
     world.fail(GPU)
     world.run(10, lambda _: None)
     del world.policy["status"]
+    world.records.clear()
     world.restart()
     world.fail("gpu-1-0")
     world.run(10)

@@ -11,7 +11,7 @@ from dra_core.errors import InvalidField
 from dra_core.model.taints import DeviceTaint
 from dra_operator.repair import latching
 from dra_testing.card_world import LAYOUTS, XID
-from dra_testing.nvidia_world import ALERT, NvidiaWorld
+from dra_testing.nvidia_world import ALERT, NO_FAULT_OF_THE_CARD, NvidiaWorld
 from dra_testing.soak import FACTOR
 
 FATAL = {"taints": [{"key": XID, "effects": ["NoSchedule"]}], "for": "0s"}
@@ -106,10 +106,10 @@ def test_intels_changing_keys_are_one_fault():
 # -- the recipe for NVIDIA
 
 
-def test_a_tenants_crash_evicts_nobody():
+def test_an_xid_that_is_harmless_to_the_card_evicts_nobody():
     world = world_of(2)
     world.schedule(world.cards[0])
-    world.xid(world.cards[0], 43)
+    world.xid(world.cards[0], *NO_FAULT_OF_THE_CARD)
     world.run(30)
     assert (world.evictions, world.ends()) == ([], {})
     assert is_clean(world)
@@ -131,7 +131,7 @@ def test_a_fault_that_is_overwritten_at_once_is_repaired(layout):
 def test_of_two_failed_cards_both_return_and_the_third_never_notices(when):
     world = world_of(3, when=when)
     pod = world.schedule(world.cards[2])
-    world.xid(world.cards[0], 79)
+    world.xid(world.cards[0], 119)
     world.xid(world.cards[1], 48)
     for _ in range(120):
         world.run(1)
@@ -152,7 +152,39 @@ def test_a_fault_during_the_test_counts_though_it_is_overwritten():
     assert is_clean(world)
 
 
+@pytest.mark.parametrize("when", [FATAL | {"latch": True}, FATAL], ids=["latch", "no latch"])
+def test_a_fault_during_the_restart_ends_the_attempt(when):
+    world = world_of(1, when=when)
+    world.xid(world.cards[0], 48)
+    until(world, lambda: world.restarts)
+    world.xid(world.cards[0], 62)
+    world.run(60, lambda name: world.works(name) and "Succeeded")
+    assert (world.ends(), world.repair()["attempt"], world.broken) == ({0: "Returned"}, 2, set())
+
+
+def test_the_status_counts_the_cards_with_a_taint_that_no_policy_matches():
+    world = world_of(3)
+    for card in world.cards:
+        world.fail(card, key="gpu.nvidia.com/gpu-lost", value="")
+    world.run(1)
+    assert (
+        "matches the taint gpu.nvidia.com/gpu-lost:NoSchedule of 3 cards" in world.status["message"]
+    )
+
+
 # -- latches
+
+
+def test_a_dry_run_says_that_the_source_of_a_latch_is_gone():
+    world = world_of(1, dryRun=True)
+    world.xid(world.cards[0], 48)
+    world.run(2)
+    assert "is gone" not in details(world)
+    world.cards[0].taint = None
+    world.run(2)
+    assert "the source of its fault is gone, but the latch still counts; to dismiss" in details(
+        world
+    )
 
 
 def test_a_latched_card_takes_no_pods_behind_the_brake_and_outlives_the_operator():
@@ -219,7 +251,7 @@ def test_returning_a_card_by_hand_ends_its_latch_and_its_cordon():
 
 
 def test_without_repair_and_test_a_latched_card_waits_for_a_person():
-    world = world_of(1, repair=None, restartDriver=None, test=None)
+    world = world_of(1, repair=None, restartDriver=None, test=None, retestAfterReboot=None)
     world.xid(world.cards[0], 48, 45)
     world.run(20)
     assert (world.ends(), world.held()) == ({0: "Failed"}, {"gpu-0"})
@@ -289,8 +321,14 @@ def test_a_wiped_taint_that_no_policy_repairs_waits_for_a_person():
     assert is_clean(world)
 
 
-def test_no_restart_runs_beside_a_reset_or_another_restart():
+@pytest.mark.parametrize("sidecars", [[], [{"name": "proxy"}]], ids=["plain", "webhook"])
+def test_no_restart_runs_beside_a_reset_or_another_restart(sidecars):
+    def admit(body, **options):
+        body["spec"]["containers"][:0] = sidecars
+        return create_pod(body, **options)
+
     world = world_of(8, maxUnavailable=3)
+    create_pod, world.create_pod = world.create_pod, admit
     slow = world.cards[1]
     for card in world.cards[:2]:
         world.xid(card, 48)
@@ -446,6 +484,19 @@ def test_a_card_stays_out_while_its_alert_fires_or_prometheus_is_silent():
     assert (world.ends(), world.repair()["attempt"]) == ({0: "Returned"}, 1)
 
 
+@pytest.mark.parametrize("is_old", [True, False])
+def test_an_alert_from_before_the_reset_is_no_relapse(is_old):
+    world = alerted()
+    world.alert(world.cards[0])
+    world.run(2)
+    of_other_replica = world.alerts.pop()
+    until(world, lambda: world.ends() == {0: "Returned"})
+    world.restart()
+    world.alerts.append(of_other_replica) if is_old else world.alert(world.cards[0])
+    world.run(15)
+    assert world.outcomes() == ["Returned"] + ["Failed Relapse"] * (not is_old)
+
+
 # -- random histories
 
 
@@ -461,7 +512,7 @@ def test_no_broken_card_is_ever_free_and_all_are_repaired(number):
         match rng.randrange(10):
             case 0 if card.published:
                 world.faults.clear()
-                world.xid(card, *rng.choice([(48,), (79,), (48, 45), (43,)]))
+                world.xid(card, *rng.choice([(48,), (119,), (48, 45), (43,)]))
                 world.run(1)  # the fault is in the status before the operator can crash
             case 1 | 2 if card.published and card not in world.broken:
                 world.schedule(card, rng.choice(card.names))

@@ -8,9 +8,10 @@ from unittest.mock import Mock
 
 import pytest
 
+from dra_core.control.eviction import JOINED_CLAIM
 from dra_core.control.repair_states import STATES, Phase
 from dra_core.errors import ApiForbidden
-from dra_testing.card_world import DRIVER, LAYOUTS, XID, CardWorld
+from dra_testing.card_world import ADDRESS, DRIVER, LAYOUTS, XID, CardWorld
 from dra_testing.command_line import resource
 from dra_testing.soak import FACTOR
 
@@ -181,7 +182,71 @@ def test_together_that_is_written_out_drains_no_more_than_it_says():
     assert world.held() == {"gpu-0-mig-0"}
 
 
+def test_an_empty_together_drains_the_whole_card():
+    world = CardWorld("static", together={})
+    (card,) = world.cards
+    users = [world.schedule(card, name) for name in card.names]
+    world.fail(card)
+    world.run(30, cures(world))
+    ends(world, "Returned")
+    assert world.evictions == users
+
+
+def intel(*functions):
+    """Each function is an address and a type, and has nothing that names its parent."""
+    world = CardWorld(*["plain"] * len(functions), test=None)
+    for card, (address, kind) in zip(world.cards, map(str.split, functions), strict=True):
+        attributes = {ADDRESS: {"string": f"0000:{address}"}, "type": {"string": kind}}
+        device = {"name": f"gpu-{card.minor}", "attributes": attributes}
+        card.devices = lambda c=card, d=device: [d | {"taints": [c.taint] if c.taint else []}]
+    return world
+
+
+@pytest.mark.parametrize(
+    ("functions", "held", "is_certain"),
+    [
+        (["06:00.0 gpu", "06:00.1 vf", "06:01.0 vf", "07:00.0 gpu", "07:00.1 vf"], 3, True),
+        (["06:00.0 pf", "06:00.1 pf"], 1, True),
+        (["06:00.0 pf", "06:00.1 pf", "06:00.2 vf"], 1, False),
+        (["06:00.0 gpu", "07:00.0 vf"], 1, False),
+        (["06:00.1 vf", "06:00.2 vf"], 1, False),
+    ],
+)
+def test_virtual_functions_belong_to_their_card_or_no_reset_starts(functions, held, is_certain):
+    world = intel(*functions)
+    world.fail(world.cards[0])
+    world.run(15, lambda _: None)
+    (drain,) = world.drains.values()
+    assert world.held() == {f"gpu-{number}" for number in range(held)}
+    assert bool(world.resets) is is_certain
+    assert ("may be the same hardware" in str(drain["status"]["details"])) is not is_certain
+
+
+def test_a_cordon_reads_only_the_slices_of_its_node():
+    world = CardWorld("plain", nodes=[f"n{number}" for number in range(30)])
+    world.run(1)
+    world.slices = Mock(wraps=world.slices)
+    world.admin_drain("card", world.cards[3])
+    world.admin_drain("node", node="n7")
+    world.run(5)
+    assert [call.kwargs for call in world.slices.call_args_list] == [{"node": "n3"}, {"node": "n7"}]
+    assert len(world.rules) == 2
+
+
 # -- every repair ends
+
+
+def test_new_pods_that_join_a_claim_on_the_card_fail_the_repair_in_time():
+    world = CardWorld("plain", waitTimeout="0.5m")
+    world.schedule(world.cards[0])
+    world.budget_open = False
+    world.fail(world.cards[0])
+    world.run(45)
+    ends(world, "Draining")
+    world.pod_metadata = {"creationTimestamp": world.now().isoformat()}
+    world.run(35)
+    ends(world, "Failed", JOINED_CLAIM)
+    assert world.repair()["reason"] == "DrainBlocked"
 
 
 @pytest.mark.parametrize("registers_again", [False, True])
@@ -299,6 +364,22 @@ def test_what_counts_as_a_mass_fault(cards, failed, apart, share, is_held):
         world.run(25 if apart else 0, cures(world))
     world.run(5)
     assert (world.status["phase"] == "Held") is is_held
+
+
+@pytest.mark.parametrize("test", [{"template": "check", "deviceClassName": "gpu"}, None])
+@pytest.mark.parametrize("recovers", [True, False])
+def test_a_fault_from_pods_ends_only_once_a_pod_calls_the_card_healthy(test, recovers):
+    world = CardWorld("plain", test=test, attempts=1)
+    (card,) = world.cards
+    world.has_short_tests = True
+    world.schedule(card)
+    world.suspects.add(card)
+    card.unhealthy = True
+    world.run(30 if recovers else 90, cures(world) if recovers else lambda _: "Succeeded")
+    if recovers:
+        ends(world, "Returned")
+    else:
+        ends(world, "Failed", "no pod's status has called the device Healthy: Unhealthy")
 
 
 @pytest.mark.parametrize(("recovers", "phase"), [(True, "Returned"), (False, "Failed")])
@@ -505,6 +586,7 @@ def test_the_maintenance_of_an_earlier_policy_frees_the_brake_with_its_node():
     world.fail(world.cards[0])
     world.run(10, lambda _: None)
     del world.policy["status"]
+    world.records.clear()
     world.restart()
     world.fail(world.cards[1])
     world.delete_node("a")
@@ -533,7 +615,7 @@ def test_a_test_pod_that_is_refused_leaves_no_claims_and_is_named():
 
 
 def test_the_page_shows_the_table_of_phases():
-    page = (Path(__file__).parents[2] / "docs" / "repair.md").read_text()
+    page = (Path(__file__).parents[2] / "docs" / "repair-rules.md").read_text()
     rows = re.findall(r"^\| `([A-Z][a-z]+)` \| (.*) \| (.*) \| (.*) \|$", page, re.MULTILINE)
     assert rows == [
         (
@@ -572,7 +654,7 @@ def test_random_histories_of_cards_end_without_harm(number):
         world.seconds += 30
         world.run(15, cures(world))
     left = [item for item in world.status["repairs"] if not item.get("nodeDeletedAt")]
-    assert not [item for item in left if STATES[Phase(item["phase"])].exits]
+    assert not [item for item in left if STATES[Phase(item["phase"])].limits]
     assert not world.violations
 
 

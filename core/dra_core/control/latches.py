@@ -17,9 +17,11 @@ from typing import Any, Final, Self
 from dra_core import times
 from dra_core.control import maintenance
 from dra_core.control.maintenance import GROUP, POLICY_LABEL, Selector
+from dra_core.control.repair_states import Remedy
 from dra_core.model.devices import DeviceId
 from dra_core.model.taints import DeviceTaint
 from dra_core.wire import JSON
+from dra_core.wire.metadata import annotation_of, created_at, label_of
 
 #: On cordons. The value says why: LATCHED or WIPED.
 CORDON_LABEL: Final = f"{GROUP}/cordon"
@@ -29,6 +31,9 @@ DISMISSED: Final = "dragoman/dismissed"
 #: The size of the status is limited.
 LATCHES_MAX: Final = 500
 _TAINTS: Final = f"{GROUP}/wiped-taints"
+#: The cordon of a latch has a copy of it, for a policy that has lost its status.
+_LATCH: Final = f"{GROUP}/latch"
+_WAITS: Final = "waits for repair: "
 
 
 @dataclass(frozen=True, slots=True)
@@ -50,6 +55,14 @@ class Latch:
     #: Once the cordon is known to exist. If it is then missing, the latch is dismissed.
     maintenance_uid: str = ""
     node_deleted: datetime | None = None
+    #: A card has one latch for each remedy.
+    needs: Remedy = Remedy.RESET
+    #: Of the node when the newest fault was latched. Only set if a reboot matters to the policy.
+    boot_id: str = ""
+
+    @property
+    def card(self) -> Selector:
+        return self.holds[0]
 
     def is_dismissed(self, annotation: str, now: datetime) -> bool:
         try:
@@ -58,7 +71,30 @@ class Latch:
             return self.name in _names(annotation)
 
     def cordon(self, policy: str) -> JSON:
-        return _cordon(self.name, policy, LATCHED, self.holds, f"waits for repair: {self.fault}")
+        body = _cordon(self.name, policy, LATCHED, self.holds, f"{_WAITS}{self.fault}")
+        body["metadata"]["annotations"] = {_LATCH: json.dumps(self.to_json())}
+        return body
+
+    @classmethod
+    def of_cordon(cls, data: Mapping[str, Any]) -> Self:
+        """Without a copy of the latch, as from earlier releases, the cordon's spec is used."""
+        try:
+            latch = cls.read(json.loads(annotation_of(data, _LATCH)))
+        except (LookupError, TypeError, ValueError, RecursionError):
+            holds = tuple(map(Selector.read, data["spec"]["devices"]))
+            card = holds[0]
+            latch = cls(
+                device=DeviceId._make((card.driver, card.pool, card.device or card.uuid)),
+                node=card.node or card.pool,
+                holds=holds,
+                fault=data["spec"].get("reason", "").partition(_WAITS)[2] or "a latched fault",
+                since=created_at(data),
+                latest=times.FIRST,
+                from_pods=False,
+            )
+        metadata = data["metadata"]
+        # The card may have failed again since the boot that the copy names.
+        return replace(latch, name=metadata["name"], maintenance_uid=metadata["uid"], boot_id="")
 
     def to_json(self) -> JSON:
         values = {
@@ -66,6 +102,8 @@ class Latch:
             "node": self.node,
             "holds": [replace(item, driver="", pool="").to_json() for item in self.holds],
             "fault": self.fault,
+            "needs": self.needs is not Remedy.RESET and self.needs.value,
+            "bootID": self.boot_id,
             "fromPods": self.from_pods,
             "since": times.text(self.since),
             "latest": self.latest != times.FIRST and times.text(self.latest),
@@ -85,6 +123,8 @@ class Latch:
             since=times.parse(data["since"]),
             latest=times.parse(data["latest"]) if "latest" in data else times.FIRST,
             from_pods=data.get("fromPods", False),
+            needs=Remedy(data.get("needs", Remedy.RESET.value)),
+            boot_id=data.get("bootID", ""),
             name=data["name"],
             maintenance_uid=data.get("maintenanceUID", ""),
             node_deleted=times.parse(data["nodeDeletedAt"]) if "nodeDeletedAt" in data else None,
@@ -105,7 +145,7 @@ def _names(annotation: str) -> list[str]:
 
 def cordon_kind(data: Mapping[str, Any]) -> str:
     """Returns LATCHED or WIPED for a DeviceMaintenance that is a cordon, otherwise ""."""
-    return str((data["metadata"].get("labels") or {}).get(CORDON_LABEL, ""))
+    return label_of(data, CORDON_LABEL)
 
 
 def cordon_for_restart(

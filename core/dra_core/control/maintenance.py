@@ -29,6 +29,7 @@ PATH: Final = f"/apis/{GROUP}/{VERSION}/{PLURAL}"
 OPERATOR_LEASE: Final = "dragoman-operator"
 #: The value of this taint is the name of the maintenance.
 TAINT_KEY: Final = f"{GROUP}/maintenance"
+RULE_PREFIX: Final = "dragoman-maintenance-"
 #: On the maintenances, pods and claims of a DeviceRepairPolicy. The value is its name.
 POLICY_LABEL: Final = f"{GROUP}/repair-policy"
 #: The operator copies this annotation to ``status.answered``, which shows that it is running.
@@ -120,7 +121,7 @@ class Selector:
 
 SELECTOR_FIELDS: Final = ("driver", "pool", "device", "node", "expression")
 CARD_FIELDS: Final = ("uuid", "pciAddress")
-_SPEC_FIELDS: Final = {
+SPEC_FIELDS: Final = {
     "devices": dict.fromkeys((*SELECTOR_FIELDS, *CARD_FIELDS)),
     **dict.fromkeys(("dryRun", "evict")),
     **dict.fromkeys(("maxTerminating", "deadline", "reason"), custom_fields.MAY_BE_EMPTY),
@@ -128,9 +129,9 @@ _SPEC_FIELDS: Final = {
 
 
 def _mistake(data: Mapping[str, Any]) -> str:
-    found = [*custom_fields.mistakes(data, _SPEC_FIELDS)]
+    found = [*custom_fields.mistakes(data, SPEC_FIELDS)]
     if (data.get("status") or {}).get("phase") in (None, Phase.REFUSED.value):  # it has not begun
-        found += custom_fields.applied_nulls(data, _SPEC_FIELDS)
+        found += custom_fields.applied_nulls(data, SPEC_FIELDS)
     found += card_mistakes(data["spec"])
     return str(found[0]) if found else ""
 
@@ -213,7 +214,7 @@ class Maintenance:
     @property
     def rule_prefix(self) -> str:
         """Returns the name prefix of the DeviceTaintRules, which is unique to this maintenance."""
-        return f"dragoman-maintenance-{_digest([self.uid])}-"
+        return f"{RULE_PREFIX}{_digest([self.uid])}-"
 
     def rule_name(self, device: DeviceId, effect: Effect) -> str:
         return self.rule_prefix + _digest([*device, effect.value])

@@ -5,6 +5,7 @@ Such faults have one cause, for example a new driver. Repairs would evict every 
 
 from __future__ import annotations
 
+import re
 from bisect import bisect_right
 from collections.abc import Collection, Mapping
 from dataclasses import dataclass, replace
@@ -48,6 +49,9 @@ class MassFault:
     def holds(self) -> bool:
         return self.state == "Held"
 
+    def concerns(self, driver: str) -> bool:
+        return self.state != "Over" and driver in self.drivers
+
     def next(self, struck: Mapping[str, str], faulty: Collection[str], confirmed: str) -> Self:
         """``struck`` has a message for each driver with too many faults, ``faulty`` any driver
         whose cards have a fault now. ``confirmed`` is the annotation.
@@ -55,9 +59,17 @@ class MassFault:
         known = () if self.state == "Over" else self.drivers
         if new := sorted(name for name in struck if name in faulty and name not in known):
             drivers = (*(name for name in known if self.holds or name in struck), *new)
-            return type(self)(self.number + 1, "Held", drivers, struck[new[0]])
+            # A restored policy has lost the number, and kept the annotation.
+            number = max(self.number, _confirmed_number(confirmed)) + 1
+            return type(self)(number, "Held", drivers, struck[new[0]])
         if not any(name in struck or (self.holds and name in faulty) for name in known):
             return replace(self, state="Over")
-        if confirmed == str(self.number) or (confirmed == _CONFIRMS_FIRST and self.number == 1):
+        if _confirmed_number(confirmed) == self.number:
             return replace(self, state="Confirmed")
         return self
+
+
+def _confirmed_number(annotation: str) -> int:
+    if annotation == _CONFIRMS_FIRST:
+        return 1
+    return int(annotation) if re.fullmatch("[0-9]{1,15}", annotation) else 0

@@ -1,4 +1,4 @@
-"""A DeviceRepairPolicy, and the repairs in its status."""
+"""A DeviceRepairPolicy."""
 
 from __future__ import annotations
 
@@ -6,22 +6,22 @@ import hashlib
 import math
 import re
 from collections.abc import Mapping, Sequence
-from dataclasses import dataclass, replace
-from datetime import datetime
+from dataclasses import dataclass
 from typing import Any, Final, Self
 
 from dra_core import times
+from dra_core.allocation.allocator.devices import PublishedDevice
 from dra_core.cel import CelError, compile_selector
 from dra_core.control import custom_fields, maintenance
 from dra_core.control.latches import DISMISSED, Latch
 from dra_core.control.maintenance import DEVICES_MAX, GROUP, VERSION, Selector
 from dra_core.control.mass_faults import MassFault
+from dra_core.control.repair_progress import Repair
 from dra_core.control.repair_sources import ALERT_FIELDS, TAINT_FIELDS, AlertPattern, TaintPattern
-from dra_core.control.repair_states import STATES, Phase
+from dra_core.control.repair_states import Remedy
 from dra_core.errors import InvalidField, InvalidValue, shorten
-from dra_core.model.devices import DeviceId
 from dra_core.model.taints import DeviceTaint
-from dra_core.pools.cards import Card
+from dra_core.pools import hardware
 from dra_core.wire import JSON
 from dra_core.wire.reduced import CONFIRMED
 
@@ -30,22 +30,37 @@ KIND: Final = {"apiVersion": f"{GROUP}/{VERSION}", "kind": "DeviceRepairPolicy"}
 PATH: Final = f"/apis/{GROUP}/{VERSION}/{PLURAL}"
 LABEL: Final = maintenance.POLICY_LABEL
 #: The status has an entry for each repair, and for each recent return. Its size is limited.
-REPAIRS_MAX, RETURNED_MAX = 100, 300
+REPAIRS_MAX: Final = 100
+FAILED_MAX: Final = 300
+RETURNED_MAX: Final = 300
 #: Seconds for which the cards of a deleted node stay held, in case it registers again.
 NODE_GRACE: Final = 86400
 
 _JOB: Final = {"template": None, "timeout": None}
-_SPEC_FIELDS: Final = {
-    "when": {"taints": TAINT_FIELDS, "alerts": ALERT_FIELDS}
-    | dict.fromkeys(("unhealthy", "for", "latch")),
+#: The CRD describes the fields and their defaults. A test holds this module equal to it.
+SPEC_FIELDS: Final = {
+    "when": {
+        "taints": TAINT_FIELDS,
+        "alerts": ALERT_FIELDS,
+        "blind": {"alert": None, "after": None},
+        **dict.fromkeys(("unhealthy", "for", "latch")),
+    },
     "devices": dict.fromkeys(maintenance.SELECTOR_FIELDS),
     "together": {"attributes": None, "counterSets": None},
     "drain": {"evict": None, "deadline": None, "maxTerminating": None},
-    "repair": _JOB,
-    "test": _JOB | {"deviceClassName": None},
-    **dict.fromkeys(("attempts", "relapseWindow", "maxUnavailable", "dryRun")),
-    **dict.fromkeys(("waitTimeout", "massFaultShare", "restartDriver")),
+    "repair": {**_JOB, "exitCodes": {"needsReboot": None, "needsReplacement": None}},
+    "test": {**_JOB, "deviceClassName": None},
+    "repeatedFaults": {"count": None, "days": None},
+    **dict.fromkeys(("attempts", "relapseWindow", "maxUnavailable", "maxFailed", "dryRun")),
+    **dict.fromkeys(("waitTimeout", "massFaultShare", "restartDriver", "pauseClients")),
+    "retestAfterReboot": None,
 }
+
+
+@dataclass(frozen=True, slots=True)
+class RepeatedFaults:
+    count: int
+    days: int
 
 
 @dataclass(frozen=True, slots=True)
@@ -64,10 +79,12 @@ class Spec:
     unhealthy: bool
     #: Whether taints and Unhealthy latch. Alerts always do.
     latch: bool
-    #: Seconds for which a fault must have lasted.
-    patience: int
+    #: The alert for cards that are not monitored, and the seconds after which it is active.
+    blind_alert: str
+    blind_after: int
+    min_fault_seconds: int
     selectors: tuple[Selector, ...]
-    #: False if ``together`` is written out. Only then do the next two fields count.
+    #: False if ``together`` has a field. Only then do the next two fields count.
     by_card: bool
     attributes: tuple[str, ...]
     counter_sets: bool
@@ -75,13 +92,18 @@ class Spec:
     deadline: int | None
     max_terminating: int
     repair: Job | None
+    exit_codes: Mapping[int, Remedy]
+    pause_clients: bool
     restart_driver: bool
     test: Job | None
     attempts: int
     relapse_window: int
+    repeated_faults: RepeatedFaults | None
+    retest_after_reboot: bool
     #: Seconds for which a repair waits for anything but pods and people.
     wait_timeout: int
     max_unavailable: str
+    max_failed: str
     mass_fault_percent: int
     dry_run: bool
 
@@ -89,7 +111,7 @@ class Spec:
     def read(cls, data: Mapping[str, Any]) -> Self:
         """Parses a policy that the API server has validated. Raises InvalidField."""
         for check in (custom_fields.mistakes, custom_fields.applied_nulls):
-            for error in check(data, _SPEC_FIELDS):
+            for error in check(data, SPEC_FIELDS):
                 raise error
         spec = data["spec"]
         when, together, drain = (spec.get(name, {}) for name in ("when", "together", "drain"))
@@ -101,38 +123,40 @@ class Spec:
             AlertPattern.read(item, f"spec.when.alerts[{number}]")
             for number, item in enumerate(when.get("alerts", ()))
         )
-        if not (taints or alerts or when.get("unhealthy")):
-            raise InvalidField("spec.when", "names no fault; set taints, alerts or unhealthy: true")
-        if alerts and "test" not in spec:
-            detail = "is required with when.alerts: an alert also ends when its exporter stops"
-            raise InvalidField("spec.test", detail)
-        limit = str(spec.get("maxUnavailable", 1))
-        if not re.fullmatch(r"[0-9]{1,9}|(100|[0-9]{1,2})%", limit):
-            raise InvalidField("spec.maxUnavailable", f"{limit!r} is not a number, or 0% to 100%")
+        _check_combinations(spec)
         share = str(spec.get("massFaultShare", "50%"))
         if not re.fullmatch(r"(100|[0-9]{1,2})%", share):
             raise InvalidField("spec.massFaultShare", f"{share!r} is not 0% to 100%")
         deadline = drain.get("deadline")
+        blind = when.get("blind", {})
+        repeated = spec.get("repeatedFaults")
         return cls(
             taints=taints,
             alerts=alerts,
             latch=when.get("latch", False),
             unhealthy=when.get("unhealthy", False),
-            patience=_seconds("when.for", when.get("for", "1m")),
+            blind_alert=blind["alert"] if blind else "",
+            blind_after=_seconds("when.blind.after", blind.get("after", "2m")),
+            min_fault_seconds=_seconds("when.for", when.get("for", "1m")),
             selectors=_selectors(spec.get("devices", [{}])),
-            by_card="together" not in spec,
+            by_card=not together,
             attributes=tuple(together.get("attributes", ())),
             counter_sets=together.get("counterSets", True),
             evict=drain.get("evict", True),
             deadline=deadline and _seconds("drain.deadline", deadline),
             max_terminating=drain.get("maxTerminating", 5),
             repair=_job("repair", spec),
+            exit_codes=_exit_codes(spec.get("repair", {}).get("exitCodes", {})),
+            pause_clients=spec.get("pauseClients", False),
             restart_driver=spec.get("restartDriver", False),
             test=_job("test", spec),
             attempts=spec.get("attempts", 2),
             relapse_window=_seconds("relapseWindow", spec.get("relapseWindow", "1h")),
+            repeated_faults=RepeatedFaults(**repeated) if repeated else None,
+            retest_after_reboot=spec.get("retestAfterReboot", False),
             wait_timeout=_limit("waitTimeout", spec.get("waitTimeout", "30m")),
-            max_unavailable=limit,
+            max_unavailable=_number_or_share("maxUnavailable", spec.get("maxUnavailable", 1)),
+            max_failed=_number_or_share("maxFailed", spec.get("maxFailed", 0)),
             mass_fault_percent=int(share.removesuffix("%")),
             dry_run=spec.get("dryRun", False),
         )
@@ -143,12 +167,81 @@ class Spec:
     def has_key(self, key: str) -> bool:
         return any(item.has_key(key) for item in self.taints)
 
+    def links(self, device: PublishedDevice) -> tuple[str, ...]:
+        """Returns what ties a device to others, if ``together`` has a field."""
+        if self.by_card:
+            return ()
+        found = hardware.links(
+            device.id.driver, device.device, self.attributes, counter_sets=self.counter_sets
+        )
+        return device.traits.original, *found
+
+    def needs(self, taint: DeviceTaint) -> Remedy:
+        """Of several items that match, the one with the gravest remedy counts."""
+        found = {item.needs for item in self.taints if item.matches(taint)}
+        return max(found, key=list(Remedy).index, default=Remedy.RESET)
+
+    @property
+    def alert_names(self) -> set[str]:
+        return {self.blind_alert, *(item.name for item in self.alerts)} - {""}
+
+    @property
+    def follows_boots(self) -> bool:
+        """Whether it matters that a node has rebooted since a fault."""
+        remedies = [item.needs for item in self.taints] + [item.needs for item in self.alerts]
+        return self.retest_after_reboot or Remedy.REBOOT in (*remedies, *self.exit_codes.values())
+
+    @property
+    def replaces_driver_pod(self) -> bool:
+        return self.restart_driver or self.pause_clients
+
     def limit(self, total: int) -> int:
-        """How many of ``total`` may be out of service. A share is rounded down, but not to 0."""
-        number = int(self.max_unavailable.removesuffix("%"))
-        if number and self.max_unavailable.endswith("%"):
-            number = max(1, total * number // 100)
-        return min(number, REPAIRS_MAX)
+        """Returns how many of ``total`` cards may be out of service."""
+        return min(_number_of(self.max_unavailable, total), REPAIRS_MAX)
+
+    def failed_limit(self, total: int) -> int:
+        """Returns how many Failed cards do not count for :meth:`limit`."""
+        return min(_number_of(self.max_failed, total), FAILED_MAX)
+
+
+def _number_of(number_or_share: str, total: int) -> int:
+    """A share is rounded down, but not to 0."""
+    number = int(number_or_share.removesuffix("%"))
+    if number and number_or_share.endswith("%"):
+        return max(1, total * number // 100)
+    return number
+
+
+def _number_or_share(name: str, value: object) -> str:
+    text = str(value)
+    if not re.fullmatch(r"[0-9]{1,9}|(100|[0-9]{1,2})%", text):
+        raise InvalidField(f"spec.{name}", f"{text!r} is not a number, or 0% to 100%")
+    return text
+
+
+def _check_combinations(spec: Mapping[str, Any]) -> None:
+    when = spec.get("when", {})
+    if not (when.get("taints") or when.get("alerts") or when.get("unhealthy")):
+        raise InvalidField("spec.when", "names no fault; set taints, alerts or unhealthy: true")
+    if "alerts" in when and "test" not in spec:
+        detail = "is required with when.alerts: an alert also ends when its exporter stops"
+        raise InvalidField("spec.test", detail)
+    if spec.get("retestAfterReboot") and "test" not in spec:
+        raise InvalidField("spec.test", "is required with retestAfterReboot")
+    if spec.get("pauseClients") and "repair" not in spec:
+        raise InvalidField("spec.repair", "is required with pauseClients; or use restartDriver")
+    if "blind" in when and "alerts" not in when:
+        raise InvalidField("spec.when.alerts", "is required with when.blind")
+    if spec.get("pauseClients") and "alerts" in when and "blind" not in when:
+        detail = "is required with alerts and pauseClients: a pause ends the alerts of its node"
+        raise InvalidField("spec.when.blind", detail)
+
+
+def _exit_codes(codes: Mapping[str, int]) -> dict[int, Remedy]:
+    remedies = {code: Remedy(name.removeprefix("needs")) for name, code in codes.items()}
+    if len(remedies) < len(codes):
+        raise InvalidField("spec.repair.exitCodes", f"has {min(remedies)} twice; change one")
+    return remedies
 
 
 def _seconds(name: str, text: str) -> int:
@@ -182,160 +275,29 @@ def _job(name: str, spec: Mapping[str, Any]) -> Job | None:
     return Job(spec[name]["template"], timeout, spec[name].get("deviceClassName", ""))
 
 
-@dataclass(frozen=True, slots=True)
-class Repair:
-    """An item of ``status.repairs``. It is written before anything is done that it describes."""
-
-    #: The failed device, or what its card is called now.
-    device: DeviceId
-    node: str
-    #: The names of all devices of the pool that are drained with it, as last published.
-    devices: tuple[str, ...]
-    fault: str
-    #: The name of its DeviceMaintenance.
-    name: str
-    phase: Phase
-    #: When the phase began, or its pod was created.
-    since: datetime
-    message: str = ""
-    attempt: int = 1
-    #: Why it must stay out of service once it is drained; "" if it can be repaired.
-    hopeless: str = ""
-    #: Whether the fault is only known from pods, so that it cannot be seen once they are gone.
-    from_pods: bool = False
-    tested: bool = False
-    #: UIDs, once the objects are known to exist. If they are then missing, they were deleted.
-    maintenance_uid: str = ""
-    pod_uid: str = ""
-    #: Why the pod has not started. Such a pod is deleted at its time limit, and leaves no log.
-    pending_reason: str = ""
-    #: What its maintenances select, first its own card. Empty if a release that knew only names
-    #: began the repair.
-    holds: tuple[Selector, ...] = ()
-    #: Of the card that was last seen; another one is a replacement.
-    uuid: str = ""
-    failed_at: datetime | None = None
-    #: Since when ``waitTimeout`` runs.
-    waiting_since: datetime | None = None
-    #: Counts the pods of this attempt that were repeated, so that each has its own name.
-    run: int = 0
-    #: Those among them that were tests on an Unhealthy device.
-    retests: int = 0
-    #: Why the pod does not count, and is to be repeated.
-    void: str = ""
-    #: What the status of the test pod last said against the device.
-    unhealthy: str = ""
-    #: Whether the repair can still be called off, and whether it was.
-    revocable: bool = False
-    called_off: bool = False
-    node_seen: bool = False
-    #: Since then the repair does not count for the brake.
-    node_deleted: datetime | None = None
-    #: The pod of the driver that is, or is about to be, evicted.
-    driver_pod_uid: str = ""
-    #: When reset and restart of this attempt were over. A fault that begins later is a new one.
-    repaired_at: datetime | None = None
-
-    @property
-    def device_ids(self) -> frozenset[DeviceId]:
-        return frozenset(DeviceId._make((*self.device[:2], name)) for name in self.devices)
-
-    @property
-    def selectors(self) -> tuple[Selector, ...]:
-        return self.holds or tuple(Selector(*d) for d in sorted(self.device_ids or {self.device}))
-
-    def among(self, pool: Mapping[DeviceId, Card]) -> frozenset[DeviceId]:
-        """Returns the published devices that the repair holds."""
-        return frozenset().union(*(item.among(pool) for item in self.selectors))
-
-    def owns(self, maintenance_name: str) -> bool:
-        return self.name in (maintenance_name, maintenance_name.rpartition("-")[0])
-
-    @property
-    def pod_name(self) -> str:
-        """Also the name of the claim of a test."""
-        name = f"{self.name}-{'test' if self.phase is Phase.TESTING else 'fix'}-{self.attempt}"
-        return f"{name}-{self.run}" if self.run else name
-
-    def enter(self, phase: Phase, now: datetime, message: str = "", **changes: Any) -> Self:
-        assert phase in (self.phase, *STATES[self.phase].exits), phase  # noqa: S101
-        without_pod = replace(self, pod_uid="", pending_reason="", void="", unhealthy="")
-        changes |= {"waiting_since": None, "revocable": False, "driver_pod_uid": ""}
-        return replace(without_pod, phase=phase, since=now, message=message, **changes)
-
-    def maintenance(self, policy: str, spec: Spec) -> JSON:
-        """It has no owner: deleting a policy must not put broken devices back into service."""
-        body: JSON = {
-            "devices": [item.to_json() for item in self.selectors],
-            "maxTerminating": spec.max_terminating,
-            "reason": f"DeviceRepairPolicy {policy}: {self.fault}"[: maintenance.REASON_MAX],
-        }
-        if not spec.evict:
-            body["evict"] = False
-        if spec.deadline is not None:
-            body["deadline"] = times.text(times.add_seconds(self.since, spec.deadline))
-        metadata = {"name": self.name, "labels": {LABEL: policy}}
-        return {**maintenance.KIND, "metadata": metadata, "spec": body}
-
-    def supplement(self, policy: str, spec: Spec, selectors: Sequence[Selector]) -> JSON:
-        """The devices of a maintenance cannot change. Further ones get another, which it owns."""
-        devices = [item.to_json() for item in selectors[:DEVICES_MAX]]
-        body, digest = self.maintenance(policy, spec), hashlib.sha256(repr(devices).encode())
-        body["metadata"] |= {"name": f"{self.name}-{digest.hexdigest()[:6]}", **self.ownership}
-        body["spec"]["devices"] = devices
-        return body
-
-    @property
-    def ownership(self) -> JSON:
-        """The metadata by which an object is deleted with the repair's maintenance."""
-        owner = {**maintenance.KIND, "name": self.name, "uid": self.maintenance_uid}
-        return {"ownerReferences": [owner] if self.maintenance_uid else []}
-
-    def to_json(self) -> JSON:
-        values = {key: getattr(self, name) for name, key in _KEYS.items()}
-        values |= {
-            key: (t := getattr(self, name)) and times.text(t) for name, key in _TIMES.items()
-        }
-        values |= {"phase": self.phase.value, "devices": list(self.devices)}
-        values["holds"] = [replace(item, driver="", pool="").to_json() for item in self.holds]
-        return self.device._asdict() | {key: value for key, value in values.items() if value}
-
-    @classmethod
-    def read(cls, data: Mapping[str, Any]) -> Self:
-        pool = {"driver": data["driver"], "pool": data["pool"]}
-        values = {name: data[key] for name, key in _KEYS.items() if key in data}
-        values |= {name: times.parse(data[key]) for name, key in _TIMES.items() if key in data}
-        values |= {"devices": tuple(data.get("devices", ())), "node": data.get("node", "")}
-        values["holds"] = tuple(Selector.read(item | pool) for item in data.get("holds", ()))
-        return cls(DeviceId(**pool, device=data["device"]), phase=Phase(data["phase"]), **values)
+def maintenance_of(repair: Repair, policy: str, spec: Spec) -> JSON:
+    """It has no owner: deleting a policy must not put broken devices back into service."""
+    body: JSON = {
+        "devices": [item.to_json() for item in repair.selectors],
+        "maxTerminating": spec.max_terminating,
+        "reason": f"DeviceRepairPolicy {policy}: {repair.fault}"[: maintenance.REASON_MAX],
+    }
+    if not spec.evict:
+        body["evict"] = False
+    if spec.deadline is not None:
+        body["deadline"] = times.text(times.add_seconds(repair.since, spec.deadline))
+    metadata = {"name": repair.name, "labels": {LABEL: policy}}
+    return {**maintenance.KIND, "metadata": metadata, "spec": body}
 
 
-_KEYS: Final = {
-    **{name: name for name in ("node", "fault", "message", "attempt", "hopeless", "tested")},
-    **{name: name for name in ("uuid", "run", "retests", "void", "unhealthy", "revocable")},
-    "name": "maintenance",
-    "from_pods": "fromPods",
-    "maintenance_uid": "maintenanceUID",
-    "pod_uid": "podUID",
-    "pending_reason": "pendingReason",
-    "called_off": "calledOff",
-    "node_seen": "nodeSeen",
-    "driver_pod_uid": "driverPodUID",
-}
-_TIMES: Final = {
-    "since": "since",
-    "failed_at": "failedAt",
-    "waiting_since": "waitingSince",
-    "node_deleted": "nodeDeletedAt",
-    "repaired_at": "repairedAt",
-}
-
-
-def maintenance_name(device: DeviceId, unique: Sequence[str], kind: str = "repair") -> str:
-    """Leaves room for the suffixes of pods, whose names become host names of 63 characters."""
-    words = re.sub("[^a-z0-9]+", "-", f"{device.pool[-24:]}-{device.device}".lower())
-    digest = hashlib.sha256("\0".join([*device, *unique]).encode()).hexdigest()[:8]
-    return f"{kind}-{words[:38].strip('-')}-{digest}"
+def supplement_of(repair: Repair, policy: str, spec: Spec, selectors: Sequence[Selector]) -> JSON:
+    """The devices of a maintenance cannot change. Further ones get another, which it owns."""
+    devices = [item.to_json() for item in selectors[:DEVICES_MAX]]
+    digest = hashlib.sha256(repr(devices).encode()).hexdigest()
+    body = maintenance_of(repair, policy, spec)
+    body["metadata"] |= {"name": f"{repair.name}-{digest[:6]}", **repair.ownership}
+    body["spec"]["devices"] = devices
+    return body
 
 
 @dataclass(frozen=True, slots=True)

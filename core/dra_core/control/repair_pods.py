@@ -2,6 +2,7 @@
 
 from __future__ import annotations
 
+import enum
 import json
 import re
 from collections.abc import Iterable, Iterator, Mapping, Sequence
@@ -10,17 +11,37 @@ from typing import Any, Final, NamedTuple
 
 from dra_core.allocation.allocator.devices import PublishedDevice
 from dra_core.cel import CelError
-from dra_core.control.repair import LABEL, Job, Repair
+from dra_core.control.maintenance import GROUP
+from dra_core.control.repair import LABEL, Job
+from dra_core.control.repair_progress import Repair
+from dra_core.control.repair_states import Phase
 from dra_core.errors import InvalidValue, printable
 from dra_core.model.devices import AttributeValue, Device, RawAttribute, Version
 from dra_core.model.requests import DeviceClass
 from dra_core.pools import cards
 from dra_core.wire import JSON
+from dra_core.wire.metadata import annotation_of, label_of, owner_name
+from dra_core.wire.pods import containers_of
 
 #: The name of the claim in a test pod, and of its request.
 _CLAIM: Final = "tested-device"
 #: The most devices that a claim can have.
 _DEVICES_MAX: Final = 32
+_NOBODY: Final = 65534
+ROLE_LABEL: Final = f"{GROUP}/role"
+REPAIR_LABEL: Final = f"{GROUP}/repair"
+#: An annotation, since the name of a node can be too long for a label.
+_NODE: Final = f"{GROUP}/node"
+
+
+class Role(enum.StrEnum):
+    REPAIR = "repair"
+    TEST = "test"
+    #: Has the card until the kubelet reports its health.
+    PROBE = "probe"
+    #: The pods of a pause: see :mod:`dra_core.control.pauses`.
+    GATE = "gate"
+    HOLDER = "holder"
 
 
 def pod(
@@ -31,9 +52,14 @@ def pod(
     attributes: Mapping[str, AttributeValue],
 ) -> JSON:
     """A policy adds only the node, variables, a time limit and the claim to the ``template``."""
-    spec, given = deepcopy(template["spec"]), template.get("metadata") or {}
+    if repair.is_probing:
+        template = sleeping(template, job.timeout)
+    spec = deepcopy(template["spec"])
+    given = template.get("metadata") or {}
     published = cards.traits(repair.device.driver, Device(repair.device.device, attributes), "")
     address = published.address or repair.selectors[0].address
+    if published.is_virtual:
+        address = repair.selectors[0].address or address
     variables = {
         "DRIVER": repair.device.driver,
         "POOL": repair.device.pool,
@@ -51,26 +77,80 @@ def pod(
     env = [{"name": f"REPAIR_{k}", "value": v.replace("$", "$$")} for k, v in variables.items()]
     for container in (*spec.get("initContainers", ()), *spec["containers"]):
         container["env"] = [*env, *container.get("env", ())]
+        container["terminationMessagePolicy"] = "FallbackToLogsOnError"
         if job.device_class:
             container.setdefault("resources", {}).setdefault("claims", []).append({"name": _CLAIM})
     if job.device_class:
         used = {"name": _CLAIM, "resourceClaimName": repair.pod_name}
         spec.setdefault("resourceClaims", []).append(used)
-    spec |= {"restartPolicy": "Never", "activeDeadlineSeconds": job.timeout}
+    if not repair.is_probing:
+        spec |= {"restartPolicy": "Never", "activeDeadlineSeconds": job.timeout}
     if repair.node:
         _bind(spec, repair.node)
     metadata = _metadata(policy, repair)
     metadata["labels"] = (given.get("labels") or {}) | metadata["labels"]
-    metadata["annotations"] = given.get("annotations") or {}
+    metadata["annotations"] = (given.get("annotations") or {}) | metadata["annotations"]
     return {"apiVersion": "v1", "kind": "Pod", "metadata": metadata, "spec": spec}
 
 
-def repaired_node(pod: Mapping[str, Any]) -> str:
-    """Returns the node of a pod that :func:`pod` has made for a repair; "" for that of a test."""
-    if not re.search(r"-fix(-[0-9]+){1,2}$", pod["metadata"]["name"]):
-        return ""
-    variables = pod["spec"]["containers"][0].get("env") or ()
-    return next((v.get("value", "") for v in variables if v["name"] == "REPAIR_NODE"), "")
+def sleeping(template: Mapping[str, Any], seconds: int) -> JSON:
+    """Returns a template that only sleeps, in the image of another one, and requests nothing."""
+    given = template["spec"]
+    first = given["containers"][0]
+    container = {key: first[key] for key in ("image", "imagePullPolicy") if key in first}
+    container["name"] = "sleep"
+    container["command"] = ["sleep", str(seconds)]
+    container["securityContext"] = {
+        "allowPrivilegeEscalation": False,
+        "capabilities": {"drop": ["ALL"]},
+        "runAsNonRoot": True,
+        "runAsUser": _NOBODY,
+        "seccompProfile": {"type": "RuntimeDefault"},
+    }
+    kept = ("imagePullSecrets", "serviceAccountName", "tolerations")
+    spec = {key: given[key] for key in kept if key in given}
+    spec["containers"] = [container]
+    spec["automountServiceAccountToken"] = False
+    spec["terminationGracePeriodSeconds"] = 1
+    # The pod also serves if its container crashes, as in an image without sleep.
+    spec["restartPolicy"] = "Always"
+    spec["activeDeadlineSeconds"] = seconds
+    return {"spec": spec}
+
+
+def role_of(pod: Mapping[str, Any]) -> str:
+    """Pods of earlier releases have no such label."""
+    if role := label_of(pod, ROLE_LABEL):
+        return role
+    is_reset = re.search(r"-fix(-[0-9]+){1,2}$", pod["metadata"]["name"])
+    return Role.REPAIR if is_reset else Role.TEST
+
+
+def repair_of(pod: Mapping[str, Any]) -> str:
+    """Returns the name of the repair. Pods of earlier releases have only their owner."""
+    return label_of(pod, REPAIR_LABEL) or owner_name(pod)
+
+
+def target_node(pod: Mapping[str, Any]) -> str:
+    """Returns the node of the pod's card, also before the pod is scheduled."""
+    return annotation_of(pod, _NODE) or variable(pod, "REPAIR_NODE")
+
+
+def variable(pod: Mapping[str, Any], name: str) -> str:
+    for container in own_containers(pod):
+        for item in container["env"]:
+            if item["name"] == name:
+                return str(item.get("value", ""))
+    return ""
+
+
+def own_containers(pod: Mapping[str, Any]) -> list[JSON]:
+    """Returns the containers of the template, without those that a webhook has added."""
+    return [
+        container
+        for container in containers_of(pod)
+        if any(item["name"] == "REPAIR_NODE" for item in container.get("env") or ())
+    ]
 
 
 def _bind(spec: JSON, node: str) -> None:
@@ -84,8 +164,20 @@ def _bind(spec: JSON, node: str) -> None:
     spec.setdefault("tolerations", []).append({"operator": "Exists", "effect": "NoSchedule"})
 
 
+def metadata_of(policy: str, repair: Repair, name: str, role: Role) -> JSON:
+    return {
+        "name": name,
+        "labels": {LABEL: policy, REPAIR_LABEL: repair.name, ROLE_LABEL: role.value},
+        "annotations": {_NODE: repair.node},
+        **repair.ownership,
+    }
+
+
 def _metadata(policy: str, repair: Repair) -> JSON:
-    return {"name": repair.pod_name, "labels": {LABEL: policy}, **repair.ownership}
+    role = Role.REPAIR
+    if repair.phase is Phase.TESTING:
+        role = Role.PROBE if repair.is_probing else Role.TEST
+    return metadata_of(policy, repair, repair.pod_name, role)
 
 
 def _plain(value: AttributeValue) -> object:
@@ -113,6 +205,7 @@ def tested_devices(
     found = []
     for item in sorted(classes, key=lambda item: item.metadata.name):
         devices = [device for device in card if _is_selected(item, device)]
+        devices = [device for device in devices if not device.traits.is_virtual] or devices
         devices.sort(key=lambda device: (-device.size, device.id != repair.device, device.id))
         if devices:
             is_fixed = not any(device.counters for device in devices)

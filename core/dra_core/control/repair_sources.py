@@ -7,13 +7,14 @@ from dataclasses import dataclass
 from typing import Any, Final, Self
 
 from dra_core.control.maintenance import TAINT_KEY
+from dra_core.control.repair_states import Remedy
 from dra_core.errors import InvalidField
 from dra_core.model.taints import DeviceTaint
 
 #: The labels that name a card, by their fields. The defaults are those of NVIDIA's DCGM exporter.
 _LABELS: Final = {"uuidLabel": "UUID", "pciAddressLabel": "pci_bus_id", "nodeLabel": "hostname"}
-TAINT_FIELDS: Final = dict.fromkeys(("key", "keyPrefix", "values", "effects"))
-ALERT_FIELDS: Final = dict.fromkeys(("name", "matchLabels", *_LABELS))
+TAINT_FIELDS: Final = dict.fromkeys(("key", "keyPrefix", "values", "effects", "needs"))
+ALERT_FIELDS: Final = dict.fromkeys(("name", "matchLabels", "needs", *_LABELS))
 
 
 @dataclass(frozen=True, slots=True)
@@ -24,6 +25,7 @@ class TaintPattern:
     is_prefix: bool
     values: frozenset[str]
     effects: frozenset[str]
+    needs: Remedy
 
     @classmethod
     def read(cls, item: Mapping[str, Any], path: str) -> Self:
@@ -32,8 +34,13 @@ class TaintPattern:
             raise InvalidField(path, "must have either key or keyPrefix")
         if item.get("key") == TAINT_KEY:
             raise InvalidField("spec.when.taints", f"{TAINT_KEY} is no fault; remove it", ": ")
-        lists = (frozenset(item.get(name, ())) for name in ("values", "effects"))
-        return cls(item.get("key") or item["keyPrefix"], "keyPrefix" in item, *lists)
+        return cls(
+            key=item.get("key") or item["keyPrefix"],
+            is_prefix="keyPrefix" in item,
+            values=frozenset(item.get("values", ())),
+            effects=frozenset(item.get("effects", ())),
+            needs=_needs(item, path),
+        )
 
     def has_key(self, key: str) -> bool:
         return key.startswith(self.key) and key != TAINT_KEY if self.is_prefix else key == self.key
@@ -52,6 +59,7 @@ class AlertPattern:
 
     name: str
     labels: Mapping[str, str]
+    needs: Remedy
     uuid_label: str
     address_label: str
     node_label: str
@@ -62,10 +70,18 @@ class AlertPattern:
         for name in (name for name, value in item.get("matchLabels", {}).items() if not value):
             raise InvalidField(f"{path}.matchLabels.{name}", "is empty; give it a value")
         naming = (item.get(field, default) for field, default in _LABELS.items())
-        return cls(item["name"], item.get("matchLabels", {}), *naming)
+        return cls(item["name"], item.get("matchLabels", {}), _needs(item, path), *naming)
 
     def matches(self, name: str, labels: Mapping[str, str]) -> bool:
         return name == self.name and all(labels.get(k) == v for k, v in self.labels.items())
+
+
+def _needs(item: Mapping[str, Any], path: str) -> Remedy:
+    try:
+        return Remedy(item.get("needs", Remedy.RESET.value))
+    except ValueError as error:
+        detail = f"{item['needs']!r} is not Reset, Reboot or Replacement"
+        raise InvalidField(f"{path}.needs", detail) from error
 
 
 def keys_with_star(taints: tuple[TaintPattern, ...]) -> Iterator[tuple[str, str]]:

@@ -1,4 +1,4 @@
-"""The phases of a repair, with their limits and exits. ``docs/repair.md`` shows this table."""
+"""The phases of a repair, with their limits and exits. The reference shows these tables."""
 
 from __future__ import annotations
 
@@ -18,12 +18,69 @@ class Phase(enum.Enum):
     FAILED = "Failed"
 
 
+class PolicyPhase(enum.StrEnum):
+    WATCHING = "Watching"
+    REPAIRING = "Repairing"
+    #: Failed cards wait for ``maxUnavailable``.
+    BRAKING = "Braking"
+    #: A mass fault waits for a person.
+    HELD = "Held"
+    DRY_RUN = "DryRun"
+    REFUSED = "Refused"
+
+
+class Trigger(enum.Enum):
+    FAULT = "Fault"
+    MANUAL = "Manual"
+    #: Another card is in the slot of one that was out of service.
+    REPLACEMENT = "Replacement"
+
+
+class Mode(enum.Enum):
+    RESET = "Reset"
+    #: The card is reset only if it fails a test.
+    TEST_FIRST = "TestFirst"
+    TEST_ONLY = "TestOnly"
+
+
+class Remedy(enum.Enum):
+    """What a fault needs."""
+
+    RESET = "Reset"
+    REBOOT = "Reboot"
+    REPLACEMENT = "Replacement"
+
+
+class Reason(enum.Enum):
+    """Why a repair is Failed."""
+
+    DRAIN_BLOCKED = "DrainBlocked"
+    PAUSE_FAILED = "PauseFailed"
+    REPAIR_FAILED = "RepairFailed"
+    RESTART_FAILED = "RestartFailed"
+    TEST_FAILED = "TestFailed"
+    NOT_RECOVERED = "NotRecovered"
+    NO_REMEDY = "NoRemedy"
+    NEEDS_REBOOT = "NeedsReboot"
+    REBOOTED = "Rebooted"
+    NEEDS_REPLACEMENT = "NeedsReplacement"
+    RELAPSE = "Relapse"
+    REPEATED_FAULTS = "RepeatedFaults"
+    UNKNOWN = "Unknown"
+
+
+#: Such a card asks for no reboot, and no reboot returns it.
+PERMANENT: Final = frozenset({Reason.NEEDS_REPLACEMENT, Reason.RELAPSE, Reason.REPEATED_FAULTS})
+
+
 class State(NamedTuple):
     does: str
     #: The fields of the policy that limit its time.
     limits: tuple[str, ...]
     #: The phases that can follow. Draining is the next attempt.
     exits: tuple[Phase, ...]
+    #: The reason of a repair that fails in this phase, unless a more exact one is known.
+    failure: Reason = Reason.NOT_RECOVERED
 
 
 STATES: Final[Mapping[Phase, State]] = {
@@ -31,21 +88,25 @@ STATES: Final[Mapping[Phase, State]] = {
         "a DeviceMaintenance taints the card, and evicts its pods within their budgets",
         ("drain.deadline", "waitTimeout"),
         (Phase.REPAIRING, Phase.RESTARTING, Phase.TESTING, Phase.RECOVERING, Phase.FAILED),
+        Reason.DRAIN_BLOCKED,
     ),
     Phase.REPAIRING: State(
-        "the repair pod runs, once the card is empty",
+        "the repair pod runs, once the card is empty and any clients are paused",
         ("repair.timeout", "waitTimeout"),
         (Phase.RESTARTING, Phase.TESTING, Phase.RECOVERING, Phase.DRAINING, Phase.FAILED),
+        Reason.REPAIR_FAILED,
     ),
     Phase.RESTARTING: State(
-        "with `restartDriver`, the driver's pod on the node is replaced",
+        "the paused clients come back; or with `restartDriver`, the driver's pod is replaced",
         ("waitTimeout",),
-        (Phase.TESTING, Phase.RECOVERING, Phase.FAILED),
+        (Phase.TESTING, Phase.RECOVERING, Phase.DRAINING, Phase.FAILED),
+        Reason.RESTART_FAILED,
     ),
     Phase.TESTING: State(
         "the test pod runs, once the card is empty",
         ("test.timeout", "waitTimeout"),
         (Phase.RECOVERING, Phase.DRAINING, Phase.FAILED),
+        Reason.TEST_FAILED,
     ),
     Phase.RECOVERING: State(
         "waits until the card is published and nothing calls it broken",
@@ -58,5 +119,9 @@ STATES: Final[Mapping[Phase, State]] = {
         (Phase.RETURNED, Phase.RECOVERING, Phase.FAILED),
     ),
     Phase.RETURNED: State("the card is in service again", (), ()),
-    Phase.FAILED: State("the card stays out until a person returns it", (), ()),
+    Phase.FAILED: State(
+        "the card stays out until it is replaced, tested again, or returned by a person",
+        (),
+        (Phase.DRAINING,),
+    ),
 }

@@ -1,4 +1,4 @@
-"""Checks a DeviceMaintenance or a DeviceRepairPolicy as the API server and the operator do."""
+"""Checks an object of dragoman's CRDs as the API server and the operator do."""
 
 from __future__ import annotations
 
@@ -20,7 +20,7 @@ from dra_core.validation.unknown_fields import without_unknown
 
 #: As in :mod:`dra_core.control`, which takes long to import and which few files need.
 _GROUP, _REPAIR = "dragoman.internal", "DeviceRepairPolicy"
-_API, _KINDS = f"{_GROUP}/v1alpha1", ("DeviceMaintenance", _REPAIR)
+_API, _KINDS = f"{_GROUP}/v1alpha1", ("DeviceMaintenance", "DeviceRepair", _REPAIR)
 _TYPES: Final[Mapping[str, tuple[type, str]]] = {
     "object": (dict, "an object"),
     "array": (list, "a list"),
@@ -51,7 +51,7 @@ def errors(obj: Mapping[str, Any], kind: str, schema: Schema, server: Server) ->
     body = {key: value for key, value in obj.items() if key not in ("metadata", "status")}
     found = list(_value(schema, body, Path()))
     yield from found
-    if kind != _REPAIR and not found:
+    if kind == "DeviceMaintenance" and not found:
         from dra_core.control.maintenance import card_mistakes  # noqa: PLC0415 - see above
 
         yield from (
@@ -89,7 +89,8 @@ def _metadata(given: object, schema: Schema, server: Server) -> Iterator[Error]:
     read = reader.read(types.OBJECT_META, known["metadata"], path)
     yield from map(_error, reader.problems or metadata.created_metadata(read, server))
     if name := read.get("name"):
-        yield from map(_error, _limits(schema["properties"]["name"], name, path.child("name")))
+        for check in (_limits, _format):
+            yield from map(_error, check(schema["properties"]["name"], name, path.child("name")))
 
 
 def _value(schema: Schema, value: Any, path: Path) -> Iterator[Error]:

@@ -22,6 +22,10 @@ class DeviceId(NamedTuple):
     pool: PoolName
     device: DeviceName
 
+    @property
+    def pool_id(self) -> tuple[DriverName, PoolName]:
+        return self.driver, self.pool
+
     def __str__(self) -> str:
         return "/".join(self)
 

@@ -64,6 +64,7 @@ class Pod:
     extended_resources: tuple[str, ...] = ()
     #: Until then, the claim that the scheduler has made for these. It is also in ``claims``.
     extended_claim: str = ""
+    controller_name: str = ""
 
     @property
     def waits_for_scheduler(self) -> bool:
@@ -126,3 +127,5 @@ class SliceTaints:
     details: Mapping[DeviceName, Device] = empty_map()
     #: Why ``counter_sets`` and ``details`` could not be read. The taints count all the same.
     unreadable: str = ""
+    #: Empty unless the whole slice belongs to one node.
+    node: str = ""

@@ -127,6 +127,7 @@ def resource_slice(data: Mapping[str, Any]) -> usage.SliceTaints:
         slice_count=pool.slice_count,
         devices=frozenset(devices),
         taints=taints,
+        node=_text(spec, "nodeName"),
         **sharing,
     )
 
@@ -195,6 +196,7 @@ def pod(data: Mapping[str, Any]) -> usage.Pod:
         group=_text(group, "podGroupName"),
         pending_since=_pending_since(spec, status),
         controller=sys.intern(controller.kind) if controller else "",
+        controller_name=controller.name if controller else "",
         unhealthy=unhealthy(data),
         gated=bool(spec.get("schedulingGates")),
         extended_resources=awaited,

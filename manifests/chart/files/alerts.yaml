@@ -66,7 +66,7 @@ spec:
             summary: Policy {{ $labels.policy }} cannot repair devices.
             description: >-
               A repair was given up, or the policy is refused. `kubectl describe devicerepairpolicy
-              {{ $labels.policy }}` says why. `kubectl dra uncordon --name` returns a device that was repaired by hand.
+              {{ $labels.policy }}` says why. `kubectl dra repair start --test-only` returns a card that was mended by hand.
         - alert: DeviceRepairsStuck
           expr: max by (policy, phase) (dra_operator_repairs{phase!="Failed"}) > 0
           for: 75m
@@ -76,6 +76,15 @@ spec:
             description: >-
               Their devices are out of service, and count towards the brake. `kubectl describe devicerepairpolicy
               {{ $labels.policy }}` says what they wait for. `kubectl dra uncordon --name` returns a device by hand.
+        - alert: DeviceResetHangs
+          expr: max by (policy) (dra_operator_repair_resets_hanging) > 0
+          for: 1m
+          labels: {severity: critical}
+          annotations:
+            summary: A reset of policy {{ $labels.policy }} hangs, and keeps the driver off its node.
+            description: >-
+              No pod with such a device starts or ends there. `kubectl dra doctor` names the pod and the node, which
+              probably needs a reboot.
         - alert: DeviceDriverMissing
           expr: max(dra_operator_pods_without_driver) > 0
           for: 5m

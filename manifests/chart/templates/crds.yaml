@@ -3,10 +3,12 @@ Not in the folder crds, which Helm neither upgrades nor deletes. Helm deletes a 
 all its objects. Therefore the CRD of policies does not depend on operator.repair, and a CRD with objects stays.
 */}}
 {{- $wanted := or .Values.crds.enabled (and .Values.operator.enabled (kindIs "invalid" .Values.crds.enabled)) }}
+{{- range list "devicemaintenance" "devicerepairpolicy" "devicerepair" }}
 {{- /* Argo CD renders the chart without lookups. */}}
 {{- $annotations := dict "argocd.argoproj.io/sync-options" "Prune=false" }}
-{{- if .Values.crds.keep }}{{ $_ := set $annotations "helm.sh/resource-policy" "keep" }}{{ end }}
-{{- range list "devicemaintenance" "devicerepairpolicy" }}
+{{- /* The history of repairs must survive a rollback to a chart without its CRD. */}}
+{{- $hasHistory := and (eq . "devicerepair") ($.Values.operator.repair).enabled }}
+{{- if or $.Values.crds.keep $hasHistory }}{{ $_ := set $annotations "helm.sh/resource-policy" "keep" }}{{ end }}
 {{- $text := $.Files.Get (printf "files/%s.yaml" .) }}
 {{- $stays := false }}
 {{- if and (not $wanted) $.Release.IsUpgrade }}

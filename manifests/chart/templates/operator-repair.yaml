@@ -11,9 +11,15 @@ kind: ClusterRole
 rules:
   - {apiGroups: [dragoman.internal], resources: [devicerepairpolicies], verbs: [get, list, watch]}
   - {apiGroups: [dragoman.internal], resources: [devicerepairpolicies/status], verbs: [patch]}
+  - {apiGroups: [dragoman.internal], resources: [devicerepairs], verbs: [get, list, create, patch, delete]}
+  - {apiGroups: [dragoman.internal], resources: [devicerepairs/status], verbs: [update]}
   - {apiGroups: [dragoman.internal], resources: [devicemaintenances], verbs: [create, delete]}
   - {apiGroups: [resource.k8s.io], resources: [deviceclasses], verbs: [get]}
   - {apiGroups: [""], resources: [nodes], verbs: [get]}
+  {{- if ($values.reboots).enabled }}
+  - {apiGroups: [""], resources: [nodes], verbs: [list]}
+  - {apiGroups: [""], resources: [nodes/status], verbs: [patch]}
+  {{- end }}
 ---
 apiVersion: rbac.authorization.k8s.io/v1
 kind: ClusterRoleBinding
@@ -34,6 +40,9 @@ kind: RoleBinding
 {{ include "dragoman.clusterMetadata" (list . $name) }}
   namespace: {{ $values.namespace | quote }}
 {{ include "dragoman.binds" (list . "Role" $name $account) }}
+{{- if ($values.reboots).enabled }}
+{{- include "dragoman.objects" (list . (.Files.Get "files/reboot-admission.yaml") nil) }}
+{{- end }}
 {{- end }}
 {{- /* Policies can be written while repair is off, since their CRD exists. */}}
 {{- if .Values.operator.enabled }}

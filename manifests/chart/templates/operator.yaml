@@ -56,6 +56,25 @@ spec:
             {{- range $driver, $daemonSet := $values.repair.driverDaemonSets }}
             - {{ printf "--driver-daemonset=%s=%s" $driver $daemonSet | quote }}
             {{- end }}
+            {{- range $driver, $daemonSets := $values.repair.clientDaemonSets }}
+            {{- range $daemonSets }}
+            - {{ printf "--client-daemonset=%s=%s" $driver . | quote }}
+            {{- end }}
+            {{- end }}
+            {{- if ne ($values.priorityClassName | default "") "dragoman-operator" }}
+            - --pause-priority-class={{ $values.priorityClassName | default "" }}
+            {{- end }}
+            {{- range $key, $value := $values.repair.history }}
+            {{- if not (kindIs "invalid" $value) }}
+            - --repair-history-{{ $key }}={{ int $value }}
+            {{- end }}
+            {{- end }}
+            {{- if ($values.repair.reboots).enabled }}
+            - --request-reboots
+            {{- if not (kindIs "invalid" $values.repair.reboots.maxNodes) }}
+            - --max-rebooting-nodes={{ int $values.repair.reboots.maxNodes }}
+            {{- end }}
+            {{- end }}
             {{- range $key, $value := $values.repair.prometheus }}
             {{- with $value }}
             - {{ printf "--prometheus-%s=%s" (kebabcase $key) . | quote }}

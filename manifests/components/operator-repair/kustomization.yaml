@@ -5,6 +5,7 @@ kind: Component
 resources:
   - namespace.yaml
   - devicerepairpolicy.yaml
+  - devicerepair.yaml
   - repair-admission.yaml
   - rbac.yaml
 patches:
@@ -13,8 +14,8 @@ patches:
       - op: add
         path: /spec/template/spec/containers/0/args/-
         value: --repair-namespace=dragoman-repair
-  # When this component is removed, pruning must not delete the policies and templates of users.
-  - target: {kind: Namespace|CustomResourceDefinition, name: dragoman-repair|devicerepairpolicies.dragoman.internal}
+  # When this component is removed, pruning must not delete the policies and templates of users, or the history.
+  - target: {kind: Namespace|CustomResourceDefinition, name: dragoman-repair|devicerepairpolicies.dragoman.internal|devicerepairs.dragoman.internal}
     patch: |-
       kind: Any
       metadata:

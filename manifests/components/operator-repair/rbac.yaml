@@ -10,13 +10,19 @@ rules:
     resources: [devicerepairpolicies/status]
     verbs: [patch]
   - apiGroups: [dragoman.internal]
+    resources: [devicerepairs]
+    verbs: [get, list, create, patch, delete]
+  - apiGroups: [dragoman.internal]
+    resources: [devicerepairs/status]
+    verbs: [update]
+  - apiGroups: [dragoman.internal]
     resources: [devicemaintenances]
     verbs: [create, delete]
   # No device is drained for a test whose class does not exist.
   - apiGroups: [resource.k8s.io]
     resources: [deviceclasses]
     verbs: [get]
-  # A repair ends with its node.
+  # A repair ends with its node, and notices its reboot.
   - apiGroups: [""]
     resources: [nodes]
     verbs: [get]

@@ -48,7 +48,7 @@ rules:
     verbs: [list]
   # For `dra doctor`: objects that wait for the operator.
   - apiGroups: [dragoman.internal]
-    resources: [devicemaintenances, devicerepairpolicies]
+    resources: [devicemaintenances, devicerepairpolicies, devicerepairs]
     verbs: [list]
   - nonResourceURLs: [/metrics]
     verbs: [get]

@@ -11,8 +11,17 @@ spec:
   when:
     # Needs the operator's --prometheus-url.
     alerts:
-      - name: NvidiaGpuXid
+      - {name: NvidiaGpuXid}
+      - {name: NvidiaGpuXid, matchLabels: {needs: reboot}, needs: Reboot}
+      - {name: NvidiaGpuXid, matchLabels: {needs: replacement}, needs: Replacement}
+    blind: {alert: NvidiaGpuUnmonitored, after: 2m}
     for: 0s
-  repair: {template: nvidia-reset, timeout: 5m}
+  repair:
+    template: nvidia-reset
+    timeout: 5m
+    exitCodes: {needsReboot: 75, needsReplacement: 76}
   test: {template: nvidia-test, timeout: 10m, deviceClassName: gpu.nvidia.com}
-  maxUnavailable: 1
+  retestAfterReboot: true
+  # Each share allows at least one card.
+  maxUnavailable: 2%
+  maxFailed: 5%

@@ -9,23 +9,50 @@ spec:
     - name: nvidia-gpu-xid
       interval: 15s
       # DCGM_FI_DEV_XID_ERRORS is the last Xid, and stays after a reset. So only a change counts. The order of the rules
-      # matters: the first one compares with what the second one recorded at the last evaluation. The Xids that are left
-      # out are errors of applications, as in NVIDIA's DRA driver. Older exporters spell the label Hostname.
+      # matters: the first one compares with what the second one recorded at the last evaluation. Older exporters
+      # spell the label Hostname.
       rules:
         - record: gpu:new_xid
           expr: >-
-            max by (UUID, pci_bus_id, hostname, Hostname, err_code) (DCGM_FI_DEV_XID_ERRORS{err_code!~"0|13|31|43|45|68|109"})
+            max by (UUID, pci_bus_id, hostname, Hostname, err_code) (DCGM_FI_DEV_XID_ERRORS)
             != on (UUID) group_left () last_over_time(gpu:last_xid[1h])
         # The exporter may have no such series until the first Xid.
         - record: gpu:last_xid
           expr: max by (UUID) (DCGM_FI_DEV_XID_ERRORS) or max by (UUID) (DCGM_FI_DEV_GPU_TEMP) * 0
-        # The exporter has DCGM_EXP_XID_ERRORS_COUNT only if you turn it on. It also shows an Xid that repeats, or that
-        # another one follows before the next scrape.
+        # A card that is no longer scraped is remembered for a day.
+        - record: gpu:last_scrape
+          expr: >-
+            max by (UUID) (timestamp(DCGM_FI_DEV_GPU_TEMP))
+            or max by (UUID) (last_over_time(gpu:last_scrape[15m])) > time() - 86400
+
+        # The lists are those of NVIDIA's catalog. Applications also cause Xid 109, so only the recovery action decides
+        # on that. The exporter has this action and DCGM_EXP_XID_ERRORS_COUNT only if you turn them on. Both also show
+        # an Xid that repeats, or that another one follows before the next scrape.
         - alert: NvidiaGpuXid
           expr: >-
-            max by (UUID, pci_bus_id, hostname, Hostname) (last_over_time(gpu:new_xid[2m]))
-            or max by (UUID, pci_bus_id, hostname, Hostname) (DCGM_EXP_XID_ERRORS_COUNT{xid!~"|0|13|31|43|45|68|109"} > 0) * 0
-          labels:
-            severity: warning
+            max by (UUID, pci_bus_id, hostname, Hostname) (last_over_time(gpu:new_xid{err_code=~"46|48|62|64|74|95|110|119|120|136|140|143|155|156|158"}[2m]))
+            or max by (UUID, pci_bus_id, hostname, Hostname) (DCGM_EXP_XID_ERRORS_COUNT{xid=~"46|48|62|64|74|95|110|119|120|136|140|143|155|156|158"} > 0) * 0
+            or max by (UUID, pci_bus_id, hostname, Hostname) (DCGM_FI_DEV_GPU_RECOVERY_ACTION > 0 != 2 < 5) * 0
+          labels: {severity: warning, needs: reset}
           annotations:
-            summary: "{{ if $value }}Xid {{ $value }}{{ else }}a new Xid{{ end }} on {{ $labels.hostname }}{{ $labels.Hostname }}"
+            summary: "{{ if $value }}Xid {{ $value }}{{ else }}a GPU needs a reset{{ end }} on {{ $labels.hostname }}{{ $labels.Hostname }}"
+        - alert: NvidiaGpuXid
+          expr: >-
+            max by (UUID, pci_bus_id, hostname, Hostname) (last_over_time(gpu:new_xid{err_code=~"79|151"}[2m]))
+            or max by (UUID, pci_bus_id, hostname, Hostname) (DCGM_EXP_XID_ERRORS_COUNT{xid=~"79|151"} > 0) * 0
+            or max by (UUID, pci_bus_id, hostname, Hostname) (DCGM_FI_DEV_GPU_RECOVERY_ACTION == 2) * 0
+          labels: {severity: warning, needs: reboot}
+          annotations:
+            summary: "{{ if $value }}Xid {{ $value }}{{ else }}a GPU needs a reboot{{ end }} on {{ $labels.hostname }}{{ $labels.Hostname }}"
+        - alert: NvidiaGpuXid
+          expr: max by (UUID, pci_bus_id, hostname, Hostname) (DCGM_FI_DEV_ROW_REMAP_FAILURE == 1)
+          labels: {severity: warning, needs: replacement}
+          annotations:
+            summary: "row remapping has failed on {{ $labels.hostname }}{{ $labels.Hostname }}"
+        # The operator also heeds it while it is pending, as during each pause. It needs a scrape at least every minute.
+        - alert: NvidiaGpuUnmonitored
+          expr: time() - gpu:last_scrape > 90 or absent(DCGM_FI_DEV_GPU_TEMP)
+          for: 20m
+          labels: {severity: warning}
+          annotations:
+            summary: "Prometheus has no metrics of {{ or $labels.UUID `any GPU` }}; check the DCGM exporter"

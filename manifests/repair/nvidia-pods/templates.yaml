@@ -18,20 +18,87 @@ template:
           - |
             # Without an ID, nvidia-smi would reset all GPUs of the node.
             id="${REPAIR_UUID:?the card has no UUID}"
-            smi() { chroot /driver-root nvidia-smi -i "$id" "$@"; }
+            needs_reboot=75
+            needs_replacement=76
+            # The MIG layout outlasts this pod, so that a second attempt can restore it.
+            saved="/var/lib/dragoman-repair/$id"
+            # GKE keeps the driver's programs there.
+            export PATH="$PATH:/home/kubernetes/bin/nvidia/bin"
+
+            smi() { chroot /driver-root nvidia-smi "$@" -i "$id"; }
+            query() { smi "--query-gpu=$1" --format=csv,noheader; }
+            stop() { echo "$2"; exit "$1"; }
+            # Prints PROFILE:START for each GPU instance.
+            layout() { smi mig -lgi | awk '$3 == "MIG" { split($7, at, ":"); print $5 ":" at[1] }' | sort; }
+            has_instance() { layout | grep -qxF "$1"; }
+
+            check_card() {
+              code=0
+              report=$(smi -q) || code=$?
+              [ "$code" != 15 ] || stop $needs_reboot "the GPU has fallen off the bus"
+              [ "$code" = 0 ] || stop 1 "nvidia-smi has ended with $code: $report"
+              # Older GPUs remap no rows, and older drivers have no recovery action.
+              case $(smi --query-remapped-rows=remapped_rows.failure --format=csv,noheader) in
+                1 | Yes) stop $needs_replacement "row remapping has failed" ;;
+              esac
+              if echo "$report" | grep -q 'GPU Recovery Action *: .*Reboot'; then
+                stop $needs_reboot "the GPU's recovery action is a reboot"
+              fi
+            }
+
+            save_mig() {
+              find "$saved" -mmin +1440 -exec rm {} + 2>/dev/null || true
+              mig=$(query mig.mode.current)
+              [ "$mig" = Enabled ] || return 0
+              # It ends with 6 if there are no instances.
+              smi mig -lgi >/dev/null || [ $? = 6 ] || stop 1 "not reset: the MIG layout cannot be read"
+              # An earlier attempt has restored only a part.
+              if [ -e "$saved" ] && ! layout | grep -qvxFf "$saved"; then
+                return 0
+              fi
+              whole=$(smi mig -lci | awk '$4 == "MIG" && $5 !~ /^[0-9]+c[.]/' | wc -l)
+              if [ "$whole" != "$(layout | wc -l)" ]; then
+                stop 1 "not reset: only a MIG layout with one whole compute instance in each GPU instance can be restored"
+              fi
+              layout >"$saved.new"
+              mv "$saved.new" "$saved"
+            }
+
+            restore_mig() {
+              [ -e "$saved" ] || return 0
+              [ "$(query mig.mode.current)" = Enabled ] || smi -mig 1
+              for instance in $(cat "$saved"); do
+                has_instance "$instance" || smi mig -cgi "$instance" -C
+              done
+              [ "$(layout)" = "$(cat "$saved")" ] || stop 1 "the MIG layout in $saved was not restored"
+              rm "$saved"
+            }
+
+            check_card
+            save_mig
             # Persistence mode counts as a client, and no GPU with a client is reset.
-            mode=$(smi --query-gpu=persistence_mode --format=csv,noheader)
-            if [ "$mode" = Enabled ]; then
-              trap 'smi -pm 1' EXIT
-              smi -pm 0
-            fi
-            smi --gpu-reset
+            persistence=$(query persistence_mode)
+            [ "$persistence" != Enabled ] || smi -pm 0 >/dev/null
+            reset=0
+            smi --gpu-reset || reset=$?
+            [ "$persistence" != Enabled ] || smi -pm 1 >/dev/null || echo "persistence mode stays off"
+            check_card
+            restore_mig
+            [ "$reset" != 3 ] || stop $needs_reboot "this GPU cannot be reset, as in some virtual machines"
+            exit $reset
         volumeMounts:
           - {name: driver-root, mountPath: /driver-root}
+          # The root of a driver in a container lacks it.
+          - {name: sys, mountPath: /driver-root/sys}
+          - {name: state, mountPath: /var/lib/dragoman-repair}
     volumes:
       # The same as nvidiaDriverRoot of NVIDIA's chart: /run/nvidia/driver if the GPU Operator installs the driver.
       - name: driver-root
         hostPath: {path: /, type: Directory}
+      - name: sys
+        hostPath: {path: /sys, type: Directory}
+      - name: state
+        hostPath: {path: /var/lib/dragoman-repair, type: DirectoryOrCreate}
 ---
 apiVersion: v1
 kind: PodTemplate
@@ -41,6 +108,17 @@ metadata:
 template:
   spec:
     automountServiceAccountToken: false
+    initContainers:
+      # Such a card passes the sample, and after a reboot it is tested without the reset's check.
+      - name: rows
+        image: nvcr.io/nvidia/k8s/cuda-sample:vectoradd-cuda12.5.0-ubuntu22.04
+        command:
+          - sh
+          - -c
+          - |
+            case $(nvidia-smi --query-remapped-rows=remapped_rows.failure --format=csv,noheader -i "$REPAIR_UUID") in
+              1 | Yes) echo "row remapping has failed"; exit 1 ;;
+            esac
     containers:
       # Adds two vectors on the GPU. It shows that CUDA works, and is no test of memory or under load.
       - name: test

@@ -9,14 +9,26 @@ spec:
   devices:
     - driver: gpu.nvidia.com
   when:
-    # Errors of applications, such as Xid 43, have the effect None. gpu-lost is a fault of the whole node.
+    # By NVIDIA's catalog of Xids. The status counts the cards with other taints, such as gpu-lost.
     taints:
-      - {key: gpu.nvidia.com/xid, effects: [NoSchedule, NoExecute]}
+      - key: gpu.nvidia.com/xid
+        values: ["46", "48", "62", "64", "74", "95", "109", "110", "119", "120", "136", "140", "143", "155", "156", "158"]
+        effects: [NoSchedule, NoExecute]
+      - key: gpu.nvidia.com/xid
+        values: ["79", "151"]
+        effects: [NoSchedule, NoExecute]
+        needs: Reboot
     # A later, harmless Xid overwrites the taint.
     latch: true
     for: 0s
-  repair: {template: nvidia-reset, timeout: 5m}
+  repair:
+    template: nvidia-reset
+    timeout: 5m
+    exitCodes: {needsReboot: 75, needsReplacement: 76}
   # The driver lifts its taints only when it starts. Needs the operator's --driver-daemonset.
   restartDriver: true
   test: {template: nvidia-test, timeout: 10m, deviceClassName: gpu.nvidia.com}
-  maxUnavailable: 1
+  retestAfterReboot: true
+  # Each share allows at least one card.
+  maxUnavailable: 2%
+  maxFailed: 5%

@@ -16,7 +16,7 @@ from typing import Final, TypeVar
 from dra_core.cluster.counts import PoolObjects
 from dra_core.control import eviction
 from dra_core.control.eviction import EvictionDecision
-from dra_core.control.maintenance import Use
+from dra_core.control.maintenance import TAINT_KEY, Use
 from dra_core.model.devices import DeviceId
 from dra_core.model.taints import DeviceTaintRule, Effect
 from dra_core.model.usage import ClaimInUse, Pod, SliceTaints
@@ -62,6 +62,7 @@ class ClusterCache:
         self._slices: dict[str, SliceTaints] = {}
         self._rules = taints.Rules()
         self._rule_taints: dict[str, EffectiveTaint] = {}
+        self._rules_by_maintenance: dict[str, set[str]] = {}
         self._claim_by_name: dict[NamespacedName, str] = {}
         self._pods_by_claim: dict[NamespacedName, set[PodUID]] = {}
         self._claims_by_device: dict[Pool, dict[str, set[str]]] = {}
@@ -87,7 +88,7 @@ class ClusterCache:
             return self._remove_claim(uid)
         if plural == SLICES:
             return self._remove_slice(uid)
-        self._rule_taints.pop(uid, None)
+        self._unindex_rule(uid)
         return self._selected_by(self._rules.pop(uid))
 
     def uids(self, plural: str) -> frozenset[str]:
@@ -203,9 +204,16 @@ class ClusterCache:
         before = self.find_rule(uid)
         if before == rule:
             return NO_PODS
+        self._unindex_rule(uid)
         self._rules.add(uid, rule)
+        if rule.spec.taint.key == TAINT_KEY:
+            self._rules_by_maintenance.setdefault(rule.spec.taint.value, set()).add(uid)
         self._rule_taints[uid] = taints.rule_taint(rule, self._now())
         return self._selected_by(rule) | self._selected_by(before)
+
+    def _unindex_rule(self, uid: str) -> None:
+        if known := self._rule_taints.pop(uid, None):
+            discard(self._rules_by_maintenance, known.taint.value, uid)
 
     # -- queries
 
@@ -322,6 +330,10 @@ class ClusterCache:
     def published_pools(self, selection: Selection) -> list[Pool]:
         return _pools(self._slices_by_pool, selection)
 
+    def slices_of(self, selection: Selection) -> Iterator[SliceTaints]:
+        for pool in self.published_pools(selection):
+            yield from (self._slices[uid] for uid in self._slices_by_pool[pool])
+
     def objects_of(self, pool: Pool) -> PoolObjects:
         """Returns objects that never change, so they can be read without the lock."""
         slices = [self._slices[uid] for uid in self._slices_by_pool.get(pool, ())]
@@ -330,6 +342,10 @@ class ClusterCache:
 
     def rules(self) -> list[DeviceTaintRule]:
         return list(self._rules.by_key.values())
+
+    def rules_of_maintenance(self, name: str) -> list[DeviceTaintRule]:
+        """Returns the rules with the taint of a maintenance of this name, whoever owns them."""
+        return [self._rules.by_key[uid] for uid in sorted(self._rules_by_maintenance.get(name, ()))]
 
     def find_rule(self, uid: str) -> DeviceTaintRule | None:
         return self._rules.by_key.get(uid)

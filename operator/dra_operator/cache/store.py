@@ -2,6 +2,7 @@
 
 from __future__ import annotations
 
+import marshal
 import threading
 from collections import defaultdict
 from collections.abc import Callable, Iterable, Iterator, Mapping, Sequence
@@ -56,6 +57,24 @@ class Change:
     def devices(self) -> Sequence[PublishedDevice]:
         """The devices of a slice with their attributes, which are decoded only on demand."""
         return devices_of(self.data) if self.data else ()
+
+    @cached_property
+    def queued(self) -> QueuedSlice:
+        item = self.item or self.before
+        pool = (item.driver, item.pool) if isinstance(item, SliceTaints) else ("", "")
+        return QueuedSlice(self.uid, pool, marshal.dumps(dict(self.data)) if self.data else b"")
+
+
+@dataclass(frozen=True, slots=True)
+class QueuedSlice:
+    """A changed slice that waits for a controller. It is packed, since a new list queues all."""
+
+    uid: str
+    pool: tuple[str, str]
+    packed: bytes
+
+    def devices(self) -> Sequence[PublishedDevice]:
+        return devices_of(marshal.loads(self.packed)) if self.packed else ()  # noqa: S302 - our own
 
 
 def devices_of(data: Mapping[str, Any]) -> Sequence[PublishedDevice]:

@@ -8,11 +8,13 @@ from dra_operator.process.resources import MAINTENANCES, SLICES
 from dra_operator.repair import prometheus
 from dra_operator.repair.client import RepairClient
 from dra_operator.repair.controller import NAME, RepairController
-from dra_operator.repair.policy import Dependencies
+from dra_operator.repair.dependencies import Dependencies
 
 
 def setup(manager: Manager) -> None:
-    namespace, watches = manager.settings.repair_namespace, manager.watches
+    settings = manager.settings
+    namespace = settings.repair_namespace
+    watches = manager.watches
     if not namespace:
         return
 
@@ -32,7 +34,12 @@ def setup(manager: Manager) -> None:
             clock=manager.clock,
             may_write=lambda: watches.is_current() and manager.may_write(),
             prometheus=source.answer if source else None,
-            daemon_sets=manager.settings.driver_daemonsets,
+            daemon_sets=settings.driver_daemonsets,
+            client_daemon_sets=settings.client_daemonsets,
+            pause_priority_class=settings.pause_priority_class,
+            max_rebooting_nodes=settings.max_rebooting_nodes if settings.request_reboots else None,
+            history_days=settings.repair_history_days,
+            history_limit=settings.repair_history_limit,
         )
     )
     manager.memo["repairs"] = controller

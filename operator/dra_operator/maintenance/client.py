@@ -10,7 +10,14 @@ from dra_core.control.maintenance import PATH, Maintenance, Selector
 from dra_core.errors import ApiConflict, ApiForbidden, ApiNotFound
 from dra_core.model.usage import Pod
 from dra_core.wire.pods import has_condition
-from dra_operator.process.resources import RULES, SLICES, PathResolver, api_version, collection
+from dra_operator.process.resources import (
+    RULES,
+    SLICES,
+    SMALL_PAGES,
+    PathResolver,
+    api_version,
+    collection,
+)
 from dra_service.kube.client import JSON, MERGE, ApiClient
 from dra_service.kube.snapshots import list_objects
 
@@ -30,10 +37,12 @@ class MaintenanceClient:
         return None if gone else Maintenance.read(data)
 
     def is_paused(self, policy: str) -> bool:
-        """A policy pauses with ``dryRun`` or a mistake. The drains of a deleted one go on."""
+        """A policy pauses its drains with ``dryRun``, a mistake, or by being deleted."""
         try:
             spec = repair.Policy.read(self._api.request("GET", f"{repair.PATH}/{policy}")).spec
-        except (ApiForbidden, ApiNotFound):  # also if repairs were turned off
+        except ApiNotFound:
+            return True
+        except ApiForbidden:  # repairs were turned off
             return False
         return spec is None or spec.dry_run
 
@@ -47,7 +56,13 @@ class MaintenanceClient:
         drivers = {selector.driver for selector in selectors}
         driver = drivers.pop() if len(drivers) == 1 else ""
         query = {"fieldSelector": f"spec.driver={driver}"} if driver else {}
+        query |= SMALL_PAGES
         return list_objects(self._api, collection(self._path, SLICES), "ResourceSlice", query)
+
+    def named_slices(self, names: Sequence[str]) -> Iterator[JSON]:
+        for name in names:
+            with contextlib.suppress(ApiNotFound):
+                yield self._api.request("GET", f"{collection(self._path, SLICES)}/{name}")
 
     def create_rule(self, rule: JSON) -> None:
         path = collection(self._path, RULES)

@@ -12,7 +12,7 @@ from typing import Final
 import structlog
 
 from dra_core.errors import ApiConflict, ApiError
-from dra_operator.cache.store import Change
+from dra_operator.cache.store import Change, QueuedSlice
 from dra_operator.maintenance.drain import Dependencies, Drain
 from dra_operator.process.error_boundary import ErrorBoundary
 
@@ -27,7 +27,7 @@ class MaintenanceController:
         self._dependencies = dependencies
         #: UIDs of maintenances, each with its name, or with None if it was deleted.
         self._changes: deque[tuple[str, str | None]] = deque()
-        self._slices: deque[Change] = deque()
+        self._slices: deque[QueuedSlice] = deque()
         self._asked: deque[str] = deque()
         self._names: dict[str, str] = {}
         #: Empty unless this instance is the leader.
@@ -48,7 +48,7 @@ class MaintenanceController:
 
     def slice_changed(self, change: Change) -> None:
         if self._drains:
-            self._slices.append(change)
+            self._slices.append(change.queued)
 
     def run_due(self) -> None:
         self._apply_changes()
@@ -74,9 +74,11 @@ class MaintenanceController:
                 drain.wake()
         for _ in range(len(self._slices)):
             change = self._slices.popleft()
-            for drain in self._drains.values():
-                if drain.selection:
-                    drain.selection.update(change.uid, change.devices)
+            selections = (drain.selection for drain in self._drains.values())
+            concerned = [item for item in selections if item and item.concerns(change.pool)]
+            devices = change.devices() if concerned else ()
+            for selection in concerned:
+                selection.update(change.uid, devices)
 
     def _step(self, name: str, uid: str) -> None:
         try:

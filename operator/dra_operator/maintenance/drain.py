@@ -7,7 +7,7 @@ share claims and are evicted together).
 
 from __future__ import annotations
 
-from collections.abc import Callable, Iterator, Mapping
+from collections.abc import Callable, Iterable, Iterator, Mapping
 from contextlib import AbstractContextManager
 from dataclasses import dataclass, replace
 from itertools import islice
@@ -18,6 +18,7 @@ import structlog
 from dra_core.control.eviction import SCHEDULER_DELAY
 from dra_core.control.maintenance import (
     MAX_SELECTED,
+    RULE_PREFIX,
     Group,
     Maintenance,
     Phase,
@@ -30,6 +31,7 @@ from dra_core.model.devices import DeviceId
 from dra_core.model.taints import DeviceTaintRule, Effect
 from dra_core.model.usage import Pod
 from dra_core.pools.taints import single_device
+from dra_core.wire import JSON
 from dra_operator.cache.cluster import ClusterCache
 from dra_operator.cache.store import devices_of
 from dra_operator.maintenance.client import MaintenanceClient
@@ -46,6 +48,8 @@ EVICTION: Final = "DeviceMaintenanceEviction"
 _RULES_MAX, _CHECKS_MAX = 100, 20
 #: Seconds until a refused eviction is tried again, at least and at most.
 _RETRY, _RETRY_MAX = 2.0, 30.0
+#: More slices than this are listed, and not read one by one.
+_NAMED_SLICES_MAX: Final = 20
 #: Seconds between steps while nothing changes.
 _IDLE: Final = 60.0
 _ENABLE_RULES: Final = (
@@ -89,6 +93,8 @@ class _Observed:
     #: Whether pods may finish.
     waits: bool
     warning: str
+    #: By name: the rules of an earlier maintenance with this name, as after a restore.
+    orphans: Mapping[str, DeviceId]
 
     @property
     def pods(self) -> list[Pod]:
@@ -130,9 +136,14 @@ class Drain:
             return False
         self._maintenance = found
         self._missing_rights = self._dependencies.missing_rights() if found.deadline else ""
-        self._paused = bool(found.policy) and self._dependencies.client.is_paused(found.policy)
+        self._paused = False
         problem = self._select()
         seen = self._observe()
+        # A policy with many repairs is large, so it is only read if a pod depends on it.
+        may_evict = found.policy and seen.groups and (found.evict or found.deadline)
+        if may_evict and self._dependencies.client.is_paused(found.policy):
+            self._paused = True
+            seen = self._observe()
         report = Report(Phase.REFUSED, problem) if problem else self._reconcile(seen)
         if report is not None:
             self._write(report, seen)
@@ -151,26 +162,30 @@ class Drain:
                 selection = Selection(self._maintenance.selectors)
             except InvalidValue as error:
                 return str(error)
-            for item in self._dependencies.client.slices(self._maintenance.selectors):
+            for item in self._slices(selection):
                 selection.update(item["metadata"]["uid"], devices_of(item))
             self.selection = selection
         return ""
+
+    def _slices(self, selection: Selection) -> Iterator[JSON]:
+        """Reads only the slices that can matter. One that the cache lacks comes as a change."""
+        client = self._dependencies.client
+        with self._dependencies.cache() as cache:
+            names = selection.slice_names(cache)
+        if len(names) > _NAMED_SLICES_MAX:
+            return client.slices(self._maintenance.selectors)
+        return client.named_slices(sorted(names))
 
     def _observe(self) -> _Observed:
         """Read the selected devices, their pods and their DeviceTaintRules from the cache.
 
         A device that is already tainted stays selected, even if its ResourceSlice is deleted.
         """
-        maintenance, prefix = self._maintenance, self._maintenance.rule_prefix
+        maintenance = self._maintenance
         selection = self.selection or Selection(())
         published = selection.devices  # this can take long, so the cache is not locked yet
         with self._dependencies.cache() as cache:
-            rules = {
-                (device, effect): rule
-                for rule in cache.rules()
-                if rule.metadata.name.startswith(prefix) and (device := single_device(rule.spec))
-                for effect in [rule.spec.taint.known_effect]
-            }
+            rules, orphans = _own_and_orphaned(cache.rules_of_maintenance(self._name), maintenance)
             allocated = (
                 device
                 for selector in selection.by_name
@@ -178,6 +193,7 @@ class Drain:
                 if selector.has_names_of(device)
             )
             tainted = [t[0] for t in rules if rules[t].metadata.name == maintenance.rule_name(*t)]
+            tainted += filter(selection.may_have, orphans.values())
             devices = published.union(allocated, selection.still_held(tainted))
             found = groups(cache.uses(devices))
             unjudged = selection.unjudged(cache) - devices
@@ -188,7 +204,7 @@ class Drain:
         unwatched = self._dependencies.unwatched()
         waits = self._paused or not (maintenance.evict or maintenance.is_overdue(now))
         warning = selection.warning(devices)
-        return _Observed(devices, found, rules, taints, unwatched, error, waits, warning)
+        return _Observed(devices, found, rules, taints, unwatched, error, waits, warning, orphans)
 
     def _reconcile(self, seen: _Observed) -> Report | None:
         """Taint the devices and evict their pods. Returns the new status, or None if unchanged."""
@@ -197,6 +213,7 @@ class Drain:
             return Report(Phase.REFUSED, f"{text}; use several DeviceMaintenances")
         if self._maintenance.dry_run:
             return self._preview(seen)
+        self._delete_orphans(seen)
         if not seen.devices:
             return Report(
                 Phase.PENDING, "no device matches spec.devices", self._taint(seen, overdue=False)
@@ -213,6 +230,16 @@ class Drain:
             return None
         report = self._wait(seen) if seen.waits and seen.groups else self._drain(seen)
         return replace(report, details=[*overdue_errors, *report.details])
+
+    def _delete_orphans(self, seen: _Observed) -> None:
+        """Nothing else would: they have no owner. Each goes once an own rule has replaced it."""
+        replaced = (
+            name
+            for name, device in seen.orphans.items()
+            if device not in seen.devices or (device, Effect.NO_SCHEDULE) in seen.rules
+        )
+        for name in islice(replaced, _RULES_MAX):
+            self._dependencies.client.delete_rule(name)
 
     def _preview(self, seen: _Observed) -> Report:
         details = [
@@ -365,13 +392,28 @@ class Drain:
             notes = filter(None, [seen.selection_error, seen.warning, rights])
             report = replace(report, details=[*notes, *report.details])
         old, now = self._maintenance, self._dependencies.clock.now()
-        new = status(old, report, len(seen.devices), len(seen.pods), now)
+        new = status(old, report, len(seen.devices), seen.pods, now)
         if new == old.status:
             return
         self._maintenance = self._dependencies.client.write_status(old, new)
         if new["phase"] != old.status.get("phase"):
             fields = {"phase": new["phase"], "reason": report.message}
             _log.info("maintenance changed phase", maintenance=old.name, **fields)
+
+
+def _own_and_orphaned(
+    rules: Iterable[DeviceTaintRule], maintenance: Maintenance
+) -> tuple[dict[Taint, DeviceTaintRule], dict[str, DeviceId]]:
+    own = {}
+    orphans = {}
+    for rule in rules:
+        name = rule.metadata.name
+        device = single_device(rule.spec)
+        if device and name.startswith(maintenance.rule_prefix):
+            own[device, rule.spec.taint.known_effect] = rule
+        elif device and name.startswith(RULE_PREFIX):
+            orphans[name] = device
+    return own, orphans
 
 
 def describe_unwatched(unwatched: Mapping[str, str]) -> str:

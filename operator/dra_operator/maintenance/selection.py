@@ -29,6 +29,8 @@ class Selection:
             except CelError as error:
                 raise InvalidValue(f"spec.devices[{number}].expression: {error}") from error
         self._all = selectors
+        #: Pairs of a driver and a pool, where "" stands for all.
+        self.pools = {(item.driver, item.pool) for item in selectors}
         self._of_cards = [item for item in selectors if item.is_card]
         self._selectors = selectors = [item for item in selectors if not item.is_card]
         #: Selectors for devices that are allocated, but not published any more. A node stands for
@@ -57,6 +59,28 @@ class Selection:
             self._held[pool] = frozenset().union(*found)
         return frozenset().union(*self._devices.values(), *self._held.values())
 
+    def concerns(self, pool: tuple[str, str]) -> bool:
+        driver, name = pool
+        return not self.pools.isdisjoint((pool, (driver, ""), ("", name), ("", "")))
+
+    def slice_names(self, cache: ClusterCache) -> set[str]:
+        """Returns the cached slices in which a device can match."""
+        return {
+            item.name
+            for selector in self._all
+            for item in cache.slices_of((selector.driver or None, selector.pool or None, None))
+            if not item.node or selector.node in ("", item.node)
+        }
+
+    def may_have(self, device: DeviceId) -> bool:
+        """Returns whether a device that is not published could be selected once it is."""
+        if device in self._cards_of(device.pool_id):
+            return False
+        return any(
+            item.has_names_of(device) and device.pool in (item.pool, item.node)
+            for item in self._all
+        )
+
     def _cards_of(self, pool: Pool) -> dict[DeviceId, Card]:
         if pool not in self._cards:
             self._cards[pool] = cards(self._traits.of(pool))
@@ -82,6 +106,11 @@ class Selection:
         found = {self._cards_of(device[:2]).get(device) for device in selected}
         if others := {device for card in found if card for device in card.devices} - selected:
             return f"other partitions of the same hardware stay in service, such as {min(others)}"
+        if others := {device for card in found if card for device in card.uncertain} - selected:
+            return (
+                f"{min(others)} stays in service, and may be the same hardware: its driver does "
+                "not name the parent of a virtual function; drain it too before a reset"
+            )
         return ""
 
     def unjudged(self, cache: ClusterCache) -> set[DeviceId]:

@@ -8,10 +8,13 @@ from datetime import datetime
 from typing import Final
 
 from dra_core.control.maintenance import Maintenance, Phase
+from dra_core.model.usage import Pod
 from dra_core.wire import JSON
+from dra_core.wire.metadata import next_condition
 from dra_service.kube.events import truncate
 
 MAX_DETAILS: Final = 20
+EVICTED_MAX: Final = 100
 
 
 @dataclass(frozen=True, slots=True)
@@ -25,30 +28,43 @@ class Report:
 
 
 def status(
-    maintenance: Maintenance, report: Report, devices: int, pods: int, now: datetime
+    maintenance: Maintenance, report: Report, devices: int, pods: Sequence[Pod], now: datetime
 ) -> JSON:
-    drained, message = str(report.phase is Phase.DONE), truncate(report.message)
+    message = truncate(report.message)
     before = maintenance.status
-    unchanged = (c for c in before.get("conditions", ()) if c["status"] == drained)
-    condition = {
-        "lastTransitionTime": now.strftime("%Y-%m-%dT%H:%M:%SZ"),
-        **next(unchanged, {}),
-        "type": "Drained",
-        "status": drained,
-        "reason": report.phase.value,
-        "message": message,
-        "observedGeneration": maintenance.generation,
-    }
+    is_drained = report.phase is Phase.DONE
+    condition = next_condition(
+        before, "Drained", now, is_true=is_drained, reason=report.phase.value, message=message
+    )
+    condition["observedGeneration"] = maintenance.generation
     evicting = before.get("evicting", ()) if report.evicting is None else report.evicting
-    return {
+    data: JSON = {
         "observedGeneration": maintenance.generation,
         "phase": report.phase.value,
         "message": message,
         "devices": devices,
-        "pods": pods,
+        "pods": len(pods),
         "details": [truncate(text) for text in report.details[:MAX_DETAILS]],
         "evicting": sorted(evicting),
         "evicted": bool(evicting or before.get("evicted")),
         "answered": maintenance.asked,
         "conditions": [condition],
     }
+    if maintenance.policy:
+        data["evictedPods"] = _evicted_pods(before.get("evictedPods", ()), pods, evicting)
+    return data
+
+
+def _evicted_pods(
+    before: Sequence[JSON], pods: Sequence[Pod], evicting: Collection[str]
+) -> list[JSON]:
+    """Pods that Kubernetes evicts for a NoExecute taint count too; refused evictions do not."""
+    found = {item["uid"]: item for item in before}
+    for pod in pods:
+        if pod.uid in evicting or pod.evicted:
+            found[pod.uid] = {"namespace": pod.namespace, "name": pod.name, "uid": pod.uid}
+            if pod.controller:
+                found[pod.uid]["owner"] = f"{pod.controller}/{pod.controller_name}"
+        elif not pod.deleting:
+            found.pop(pod.uid, None)
+    return list(found.values())[:EVICTED_MAX]

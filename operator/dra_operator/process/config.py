@@ -8,7 +8,7 @@ from __future__ import annotations
 import os
 import re
 import socket
-from collections.abc import Mapping, Sequence
+from collections.abc import Container, Mapping, Sequence
 from dataclasses import dataclass
 from pathlib import Path
 from typing import Any, Final
@@ -24,6 +24,8 @@ from dra_service.process import settings
 from dra_service.process.settings import choice, flag, number
 
 PROGRAM: Final = "dra-operator"
+HISTORY_DAYS: Final = 90
+HISTORY_LIMIT: Final = 5000
 _DAY: Final = 86400.0
 _NAMESPACE_VARIABLES: Final = ("DRA_OPERATOR_NAMESPACE", "DRA_OPERATOR_NAMESPACES")
 
@@ -47,6 +49,12 @@ class Settings:
     attach_deadline: float
     repair_namespace: str | None
     driver_daemonsets: Mapping[str, tuple[str, str]]
+    client_daemonsets: Mapping[str, Sequence[tuple[str, str]]]
+    pause_priority_class: str
+    request_reboots: bool
+    max_rebooting_nodes: int
+    repair_history_days: int
+    repair_history_limit: int
     prometheus_url: str | None
     prometheus_token_file: Path | None
     prometheus_ca_file: Path | None
@@ -182,8 +190,47 @@ def _parameters() -> list[click.Parameter]:
             ["--driver-daemonset", "driver_daemonsets"],
             multiple=True,
             metavar="DRIVER=NAMESPACE/NAME",
-            help="The DaemonSet whose pod a repair with restartDriver evicts; can be repeated for "
-            "other drivers.  [default: none]",
+            help="The DaemonSet whose pod a repair with restartDriver or pauseClients evicts; can "
+            "be repeated for other drivers.  [default: none]",
+        ),
+        click.Option(
+            ["--client-daemonset", "client_daemonsets"],
+            multiple=True,
+            metavar="DRIVER=NAMESPACE/NAME",
+            help="Another DaemonSet that keeps this driver's devices open, and that pauseClients "
+            "takes off the node; can be repeated.  [default: none]",
+        ),
+        flag(
+            "--pause-priority-class",
+            "dragoman-operator",
+            "PriorityClass of the pods that no workload may preempt during a pause. It should be "
+            "the highest below the system's.",
+        ),
+        flag(
+            "--request-reboots/--no-request-reboots",
+            False,
+            "Set the condition DeviceNeedsReboot on a node whose card needs a reboot.",
+        ),
+        flag(
+            "--max-rebooting-nodes",
+            1,
+            "How many nodes have that condition at a time.",
+            type=click.IntRange(0, 100),
+            metavar="NUMBER",
+        ),
+        flag(
+            "--repair-history-days",
+            HISTORY_DAYS,
+            "How long finished DeviceRepairs stay.",
+            type=click.IntRange(1, 3650),
+            metavar="DAYS",
+        ),
+        flag(
+            "--repair-history-limit",
+            HISTORY_LIMIT,
+            "How many of them stay at most. Those of a card that is out of service always stay.",
+            type=click.IntRange(1, 50000),
+            metavar="NUMBER",
         ),
         click.Option(
             ["--prometheus-url"],
@@ -239,6 +286,7 @@ def _settings(**values: Any) -> Settings:
                 "namespaces use would look drained; remove one of the two"
             )
     values["driver_daemonsets"] = _daemon_sets(values["driver_daemonsets"])
+    values["client_daemonsets"] = _clients(values["client_daemonsets"], values["driver_daemonsets"])
     if values["prometheus_url"] is not None:
         _check_url(values["prometheus_url"])
     values["mode"] = Mode(values["mode"])
@@ -256,16 +304,32 @@ def _settings(**values: Any) -> Settings:
 def _daemon_sets(texts: Sequence[str]) -> dict[str, tuple[str, str]]:
     found: dict[str, tuple[str, str]] = {}
     for text in texts:
-        if not (parts := re.fullmatch("(.+)=(.+)/(.+)", text)):
-            raise InvalidValue(f"--driver-daemonset {text!r} must be DRIVER=NAMESPACE/NAME")
-        driver = names.check_driver_name(parts[1])
-        place = (
-            names.check_dns_label("the namespace of --driver-daemonset", parts[2]),
-            names.check_dns_subdomain("the name of --driver-daemonset", parts[3]),
-        )
+        driver, place = _daemon_set("--driver-daemonset", text)
         if found.setdefault(driver, place) != place:
             raise InvalidValue(f"--driver-daemonset has two DaemonSets for {driver}; remove one")
     return found
+
+
+def _clients(texts: Sequence[str], drivers: Container[str]) -> dict[str, list[tuple[str, str]]]:
+    found: dict[str, list[tuple[str, str]]] = {}
+    for text in dict.fromkeys(texts):
+        driver, place = _daemon_set("--client-daemonset", text)
+        if driver not in drivers:
+            raise InvalidValue(
+                f"--client-daemonset {text!r} is for a driver without a DaemonSet; add "
+                f"--driver-daemonset={driver}=NAMESPACE/NAME"
+            )
+        found.setdefault(driver, []).append(place)
+    return found
+
+
+def _daemon_set(option: str, text: str) -> tuple[str, tuple[str, str]]:
+    if not (parts := re.fullmatch("(.+)=(.+)/(.+)", text)):
+        raise InvalidValue(f"{option} {text!r} must be DRIVER=NAMESPACE/NAME")
+    driver = names.check_driver_name(parts[1])
+    namespace = names.check_dns_label(f"the namespace of {option}", parts[2])
+    name = names.check_dns_subdomain(f"the name of {option}", parts[3])
+    return driver, (namespace, name)
 
 
 def _check_url(url: str) -> None:

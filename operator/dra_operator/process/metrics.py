@@ -126,6 +126,17 @@ class Metrics(MetricSet):
         self.repairs_finished_total = self.counter(
             "repairs_finished_total", "Repairs that have ended, by result.", "result"
         )
+        self.repair_duration_seconds = self.histogram(
+            "repair_duration_seconds",
+            "Time from the beginning of a repair until it returned its card or failed, by result.",
+            "result",
+            buckets=(30, 60, 120, 300, 600, 1200, 1800, 3600, 7200, 21600, 86400),
+        )
+        self.repair_resets_hanging = self.gauge(
+            "repair_resets_hanging",
+            "Resets that cannot be ended, and keep the clients off their nodes.",
+            "policy",
+        )
         self.claims_pending = self.gauge(
             "claims_pending",
             "Unallocated claims and extended resources of pending pods, by namespace and class.",

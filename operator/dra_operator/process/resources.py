@@ -14,6 +14,8 @@ SLICES: Final = "resourceslices"
 RULES: Final = "devicetaintrules"
 MAINTENANCES: Final = maintenance.PLURAL
 POLICIES: Final = repair.PLURAL
+#: For lists of large objects, such as slices with dynamic MIG.
+SMALL_PAGES: Final = {"limit": "50"}
 
 #: Returns the URL path of a resource, given its plural name, or None if it is not watched.
 PathResolver = Callable[[str], str | None]

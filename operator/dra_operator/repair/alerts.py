@@ -2,66 +2,105 @@
 
 from __future__ import annotations
 
-from collections.abc import Collection, Sequence
-from dataclasses import dataclass, field
+from collections.abc import Collection, Iterator, Sequence
+from dataclasses import dataclass, field, replace
 from datetime import datetime
 
 from dra_core import times
 from dra_core.control.repair_sources import AlertPattern
+from dra_core.control.repair_steps import Wait
 from dra_core.errors import counted, listed, printable, shorten
 from dra_core.model.devices import DeviceId
 from dra_core.pools.cards import Card, spelling
 from dra_operator.repair.fleet import Fleet, Symptom
 from dra_operator.repair.prometheus import Alert, Answer
-from dra_operator.repair.standing import Wait
 
 
 @dataclass(slots=True)
 class Alerts:
     """What an answer of Prometheus means for one policy."""
 
-    #: When it was asked; for a policy without alerts, no answer is too old.
+    #: When the rules were evaluated; for a policy without alerts, no answer is too old.
     time: datetime = times.LAST
     symptoms: list[Symptom] = field(default_factory=list)
     #: The name of a firing or pending alert for each device of its card.
     active: dict[DeviceId, str] = field(default_factory=dict)
-    #: Why alerts are not known, and which of them name no single card.
+    #: Why alerts are not known.
     problems: list[str] = field(default_factory=list)
-    unusable: list[str] = field(default_factory=list)
+    #: About alerts that name no single card, and cards that are not monitored.
+    warnings: list[str] = field(default_factory=list)
+    #: The firing alerts that name no published card.
+    unplaced: list[Alert] = field(default_factory=list)
 
     def obstacle(self, devices: Collection[DeviceId], since: datetime) -> Wait | None:
-        """Returns None if Prometheus has said after ``since`` that no alert names the devices."""
+        """Returns None if Prometheus has found after ``since`` that no alert names the devices."""
         for device in sorted(self.active.keys() & devices):
             return Wait(f"stays out while it has the alert {self.active[device]}")
         if self.problems or self.time < since:
-            return Wait(": ".join(["stays out until its alerts are known", *self.problems[:1]]))
+            why = next(iter(self.problems), f"waits for an evaluation after {times.text(since)}")
+            return Wait(f"stays out until its alerts are known: {why}")
         return None
 
 
-def read(answer: Answer, patterns: Sequence[AlertPattern], fleet: Fleet) -> Alerts:
-    problems = filter(None, (answer.problem(pattern.name) for pattern in patterns))
-    result = Alerts(answer.time, problems=list(dict.fromkeys(problems)))
-    named = [
-        (alert, [alert.labels.get(n, "") for n in (p.uuid_label, p.address_label, p.node_label)], p)
-        for alert in answer.alerts
-        for p in patterns
-        if p.matches(alert.name, alert.labels)
-    ]
-    known = fleet.cards_named({spelling(text) for _, names, _ in named for text in names[:2]})
-    for alert, (uuid, address, node), pattern in named:
-        by_uuid, by_address = (known.get(spelling(text), set()) for text in (uuid, address))
-        found = _choose(by_uuid, by_address, node, has_uuid=bool(uuid))
-        if len(found) == 1:
-            (card,) = found
+def read(answer: Answer, fleet: Fleet) -> Alerts:
+    names = sorted(fleet.spec.alert_names)
+    problems = filter(None, map(answer.problem, names))
+    evaluated = min(answer.evaluated.get(name, answer.time) for name in names)
+    result = Alerts(min(answer.time, evaluated), problems=list(dict.fromkeys(problems)))
+    for alert, pattern, cards in _placed(answer, fleet.spec.alerts, fleet):
+        if len(cards) == 1:
+            (card,) = cards
             result.active |= dict.fromkeys(card.devices, alert.name)
-            text = f"alert {alert.name}: {alert.summary}".removesuffix(": ")
             if alert.is_firing and (device := fleet.selected(card.devices)):
-                result.symptoms.append(Symptom(alert.since, device, text))
+                symptom = Symptom(alert.since, device, _describe(alert), needs=pattern.needs)
+                result.symptoms.append(symptom)
         elif alert.is_firing:
-            result.unusable.append(
-                f"alert {alert.name} starts nothing: {_why(alert, pattern, len(found))}"
-            )
-    return result
+            why = _why(alert, pattern, len(cards))
+            result.warnings.append(f"alert {alert.name} starts nothing: {why}")
+            if not cards:
+                result.unplaced.append(alert)
+    return _with_blindness(result, answer, fleet)
+
+
+def _with_blindness(alerts: Alerts, answer: Answer, fleet: Fleet) -> Alerts:
+    pattern = replace(fleet.spec.alerts[0], name=fleet.spec.blind_alert, labels={})
+    problems = list(alerts.problems)
+    warnings = list(alerts.warnings)
+    unmonitored: set[Card] = set()
+    for alert, _, cards in _placed(answer, [pattern], fleet):
+        unmonitored |= cards
+        if alert.labels.keys().isdisjoint((pattern.uuid_label, pattern.address_label)):
+            problems.append(f"the policy is blind: {_describe(alert)}")
+    if unmonitored:
+        nodes = listed(sorted({card.node for card in unmonitored}))
+        count = counted(len(unmonitored), "card")
+        warnings.insert(0, f"the policy is blind for {count} on {nodes}: alert {pattern.name}")
+    active = {device: pattern.name for card in unmonitored for device in card.devices}
+    return replace(alerts, problems=problems, warnings=warnings, active=active | alerts.active)
+
+
+def _placed(
+    answer: Answer, patterns: Sequence[AlertPattern], fleet: Fleet
+) -> Iterator[tuple[Alert, AlertPattern, set[Card]]]:
+    """Yields each alert that matches a pattern, with the cards that its labels name."""
+    matching = [(a, p) for a in answer.alerts for p in patterns if p.matches(a.name, a.labels)]
+    names = {
+        spelling(alert.labels.get(label, ""))
+        for alert, pattern in matching
+        for label in (pattern.uuid_label, pattern.address_label)
+    }
+    known = fleet.cards_named(names)
+    for alert, pattern in matching:
+        uuid = alert.labels.get(pattern.uuid_label, "")
+        address = alert.labels.get(pattern.address_label, "")
+        node = alert.labels.get(pattern.node_label, "")
+        by_uuid = known.get(spelling(uuid), set())
+        by_address = known.get(spelling(address), set())
+        yield alert, pattern, _choose(by_uuid, by_address, node, has_uuid=bool(uuid))
+
+
+def _describe(alert: Alert) -> str:
+    return f"alert {alert.name}: {alert.summary}".removesuffix(": ")
 
 
 def _why(alert: Alert, pattern: AlertPattern, count: int) -> str:

@@ -3,22 +3,21 @@
 from __future__ import annotations
 
 import contextlib
-from collections.abc import Iterator
+from collections.abc import Iterator, Mapping
 from typing import cast
 from urllib.parse import quote
 
 from dra_core import wire
-from dra_core.control import maintenance
+from dra_core.control import device_repair, maintenance
+from dra_core.control.device_repair import DeviceRepair
 from dra_core.control.repair import LABEL, PATH, Policy
 from dra_core.errors import ApiConflict, ApiError, ApiNotFound
 from dra_core.model.requests import DeviceClass
 from dra_core.wire import reduced
 from dra_operator.eviction.pod_client import PodClient
-from dra_operator.process.resources import SLICES, PathResolver, collection
-from dra_service.kube.client import JSON, MERGE, ApiClient
+from dra_operator.process.resources import SLICES, SMALL_PAGES, PathResolver, collection
+from dra_service.kube.client import JSON, MERGE, STRATEGIC, ApiClient
 from dra_service.kube.snapshots import CORE, RESOURCES, list_objects
-
-_METADATA = "application/json;as=PartialObjectMetadata;g=meta.k8s.io;v=v1,application/json"
 
 
 class RepairClient:
@@ -56,6 +55,8 @@ class RepairClient:
         if node is not None:
             terms.append(f"spec.nodeName={node}")
         query = {"fieldSelector": ",".join(terms)} if terms else {}
+        if node is None:
+            query |= SMALL_PAGES
         return list_objects(self._api, collection(self._path, SLICES), "ResourceSlice", query)
 
     def maintenances(self) -> dict[str, JSON]:
@@ -65,14 +66,15 @@ class RepairClient:
     def policies(self) -> list[Policy]:
         return [Policy.read(item) for item in list_objects(self._api, PATH, "DeviceRepairPolicy")]
 
-    def pods(self, policy: str = "") -> dict[str, JSON]:
-        """Returns the pods of the repairs of one policy, or of all."""
-        query = {"labelSelector": f"{LABEL}={policy}" if policy else LABEL}
-        return self._by_name(self._pods, "Pod", query)
+    def pods(self) -> dict[str, JSON]:
+        """Returns the pods of the repairs of all policies."""
+        return self._by_name(self._pods, "Pod", {"labelSelector": LABEL})
 
-    def pods_on_node(self, node: str, namespace: str) -> list[JSON]:
-        path, query = f"{CORE}/namespaces/{namespace}/pods", f"spec.nodeName={node}"
-        return list(list_objects(self._api, path, "Pod", {"fieldSelector": query}))
+    def pods_on_node(self, node: str, namespace: str = "") -> list[JSON]:
+        path = f"{CORE}/namespaces/{namespace}/pods" if namespace else f"{CORE}/pods"
+        return list(
+            list_objects(self._api, path, "Pod", {"fieldSelector": f"spec.nodeName={node}"})
+        )
 
     def evict_pod(self, pod: JSON) -> None:
         """Of any namespace. A pod that has taken its name is left alone."""
@@ -88,12 +90,49 @@ class RepairClient:
         query = {"fieldSelector": f"metadata.name={name}"}
         return self._by_name(f"{CORE}/namespaces/{namespace}/pods", "Pod", query).get(name)
 
-    def has_node(self, name: str) -> bool:
+    def node(self, name: str) -> JSON | None:
         try:
-            self._api.request("GET", f"{CORE}/nodes/{name}", accept=_METADATA)
+            return self._api.request("GET", f"{CORE}/nodes/{quote(name, safe='')}")
         except ApiNotFound:
-            return False
-        return True
+            return None
+
+    def all_nodes(self) -> Iterator[JSON]:
+        return list_objects(self._api, f"{CORE}/nodes", "Node", SMALL_PAGES)
+
+    def set_node_condition(self, node: JSON, condition: JSON) -> None:
+        """Raises ApiConflict if the node has changed since it was read, as by a reboot."""
+        metadata = {"resourceVersion": node["metadata"]["resourceVersion"]}
+        body = {"metadata": metadata, "status": {"conditions": [condition]}}
+        path = f"{CORE}/nodes/{node['metadata']['name']}/status"
+        self._api.request("PATCH", path, None, body, content=STRATEGIC)
+
+    def device_repairs(self, label_selector: str) -> Iterator[DeviceRepair]:
+        query = {"labelSelector": label_selector}
+        try:
+            for item in list_objects(self._api, device_repair.PATH, "DeviceRepair", query):
+                yield DeviceRepair(item)
+        except ApiNotFound as error:
+            raise ApiNotFound(
+                "the DeviceRepair CRD is not installed; apply the manifests of this release"
+            ) from error
+
+    def device_repair(self, name: str) -> DeviceRepair:
+        return DeviceRepair(self._api.request("GET", f"{device_repair.PATH}/{name}"))
+
+    def create_device_repair(self, body: JSON) -> DeviceRepair:
+        return DeviceRepair(self._api.request("POST", device_repair.PATH, None, body))
+
+    def write_device_repair_status(self, record: DeviceRepair, status: JSON) -> DeviceRepair:
+        path = f"{device_repair.PATH}/{record.name}/status"
+        return DeviceRepair(self._api.request("PUT", path, None, record.data | {"status": status}))
+
+    def label_device_repair(self, record: DeviceRepair, labels: Mapping[str, str | None]) -> None:
+        version = record.data["metadata"]["resourceVersion"]
+        body = {"metadata": {"resourceVersion": version, "labels": labels}}
+        self._api.request("PATCH", f"{device_repair.PATH}/{record.name}", None, body, content=MERGE)
+
+    def delete_device_repair(self, name: str) -> None:
+        self._delete(f"{device_repair.PATH}/{name}")
 
     def create_maintenance(self, body: JSON) -> JSON:
         return self._api.request("POST", maintenance.PATH, None, body)

@@ -4,7 +4,7 @@ from __future__ import annotations
 
 from collections import Counter
 from collections.abc import Callable, Collection, Iterable, Iterator, Mapping, Sequence
-from dataclasses import dataclass, replace
+from dataclasses import dataclass
 from datetime import datetime
 from typing import Final, NamedTuple
 
@@ -13,7 +13,9 @@ from dra_core.allocation.allocator.devices import PublishedDevice
 from dra_core.cel import CelError
 from dra_core.control.latches import Latch
 from dra_core.control.maintenance import Selector
-from dra_core.control.repair import Repair, Spec
+from dra_core.control.repair import Spec
+from dra_core.control.repair_progress import Repair
+from dra_core.control.repair_states import Remedy
 from dra_core.errors import printable
 from dra_core.model.devices import DeviceId
 from dra_core.model.taints import DeviceTaint
@@ -51,16 +53,21 @@ class Symptom(NamedTuple):
     from_pods: bool = False
     #: If the source is a latch or a cordon: when the newest fault that it keeps began.
     kept: datetime | None = None
+    needs: Remedy = Remedy.RESET
+    #: For a latch: the boot ID of the node at the fault, if it is known.
+    boot_id: str = ""
+    #: For a latch whose card has been replaced by this one: the UUID of that card.
+    replaced_uuid: str = ""
 
 
 @dataclass(frozen=True, slots=True)
 class Fault:
-    device: DeviceId
-    node: str
+    """All that is said of the devices that are drained together."""
+
     #: The device, and those that are drained with it.
+    device: DeviceId
     group: frozenset[DeviceId]
-    holds: tuple[Selector, ...]
-    uuid: str
+    symptoms: tuple[Symptom, ...]
     #: The cards of the group that have a fault, each with its beginning.
     failed: dict[Selector, datetime]
     text: str
@@ -68,8 +75,18 @@ class Fault:
     since: datetime
     #: Whether it has lasted for ``when.for``.
     has_lasted: bool
-    #: Whether it is on record, and so cannot go by itself.
-    is_kept: bool = False
+    #: Set if the card has no fault of its own.
+    replaced_uuid: str
+
+    @property
+    def is_kept(self) -> bool:
+        """Whether it is on record, and so cannot go by itself."""
+        return any(item.kept for item in self.symptoms)
+
+    def is_before_boot(self, boot_id: str) -> bool:
+        """Returns whether all that is on record is from before this boot of the node."""
+        boots = {item.boot_id for item in self.symptoms if item.kept}
+        return bool(boot_id and boots) and boots.isdisjoint({"", boot_id})
 
 
 @dataclass(frozen=True, slots=True)
@@ -124,9 +141,12 @@ class Fleet:
         elif names and not any(m.has_attribute for part in parts for m in part.values()):
             yield f"spec.together.attributes: no device has the attribute {' or '.join(names)}"
 
+    def wants(self, driver: str) -> bool:
+        return "" in self._drivers or driver in self._drivers
+
     def update(self, uid: str, devices: Sequence[PublishedDevice]) -> None:
         self._errors.pop(uid, None)
-        is_wanted = devices and ("" in self._drivers or devices[0].id.driver in self._drivers)
+        is_wanted = devices and self.wants(devices[0].id.driver)
         kept = devices if is_wanted else ()
         if pool := self._members.update(uid, kept, lambda device: self._member(uid, device)):
             self._sizes.pop(pool, None)
@@ -136,7 +156,7 @@ class Fleet:
                 for device, member in self._members.of(pool).items():
                     for taint in member.faults:
                         since = taint.time_added or times.FIRST
-                        self._sighted(self, Symptom(since, device, f"taint {taint}"))
+                        self._sighted(self, self.symptom_of(device, taint, since))
 
     def _member(self, uid: str, device: PublishedDevice) -> _Member:
         spec, selected = self.spec, False
@@ -146,12 +166,8 @@ class Fleet:
             except CelError as error:
                 text = f"the expression fails for {device.id}: {error}; set driver or use has()"
                 self._errors.setdefault(uid, text)
-        traits, driver = device.traits, device.id.driver
-        links = hardware.links(
-            driver, device.device, spec.attributes, counter_sets=spec.counter_sets
-        )
         faults = tuple(filter(spec.is_fault, device.device.taints))
-        return _Member(traits, selected, () if spec.by_card else (traits.original, *links), faults)
+        return _Member(device.traits, selected, spec.links(device), faults)
 
     def _new_layout(self, pool: Pool) -> _Layout:
         members = self._members.of(pool)
@@ -178,7 +194,7 @@ class Fleet:
         return first if first in found else min(found, default=None)
 
     def _is_selected(self, device: DeviceId) -> bool:
-        member = self._layout(device[:2]).members.get(device)
+        member = self._layout(device.pool_id).members.get(device)
         return bool(member and member.selected)
 
     def cards_named(self, names: set[str]) -> dict[str, set[Card]]:
@@ -196,18 +212,41 @@ class Fleet:
 
     def latch(self, symptom: Symptom, now: datetime) -> Latch | None:
         """Returns None if the policy does not select the device."""
-        device, layout = symptom.device, self._layout(symptom.device[:2])
+        device = symptom.device
         if not self._is_selected(device):
             return None
-        holds = tuple(layout.holds(layout.groups[device], {device}))
-        # The Unhealthy of a test pod has its own rules, and must not count as a new fault.
-        latest = times.FIRST if symptom.from_pods else symptom.since.replace(microsecond=0)
-        node = layout.cards[device].node
-        return Latch(device, node, holds, symptom.text, now, latest, symptom.from_pods)
+        return Latch(
+            device=device,
+            node=self.cards(device.pool_id)[device].node,
+            holds=self.selectors(device),
+            fault=symptom.text,
+            since=now,
+            # The Unhealthy of a test pod has its own rules, and must not count as a new fault.
+            latest=times.FIRST if symptom.from_pods else symptom.since.replace(microsecond=0),
+            from_pods=symptom.from_pods,
+            needs=symptom.needs,
+        )
+
+    def group(self, device: DeviceId) -> frozenset[DeviceId]:
+        """Returns a published device, and those that are drained with it."""
+        return self._layout(device.pool_id).groups[device]
+
+    def selectors(self, device: DeviceId) -> tuple[Selector, ...]:
+        """Returns what holds the group of a published device, first its own card."""
+        return tuple(self._layout(device.pool_id).holds(self.group(device), {device}))
+
+    def is_card_of(self, repair: Repair, device: DeviceId) -> bool:
+        """A card in the slot or with the name of a repaired one has a history of its own."""
+        if repair.device.pool_id != device.pool_id:
+            return False
+        pool = self.cards(device.pool_id)
+        if repair.uuid and pool[device].uuid and repair.holds:
+            return repair.uuid == pool[device].uuid
+        return not repair.among(pool).isdisjoint(self.group(device))
 
     def widened(self, repair: Repair, own: frozenset[DeviceId]) -> tuple[Selector, ...]:
         """Returns what a repair must hold, now that ``own`` stand for its failed device."""
-        layout = self._layout(repair.device[:2])
+        layout = self._layout(repair.device.pool_id)
         by_name = not repair.selectors[0].is_card
         held = repair.among(layout.cards)
         group = frozenset().union(*(layout.groups[d] for d in (held if by_name else own)))
@@ -241,7 +280,7 @@ class Fleet:
 
     def card_key(self, device: DeviceId, uuid: str = "") -> Selector:
         """Returns the same for all devices of a card. ``uuid`` is that of the card, if known."""
-        card = self.cards(device[:2]).get(device)
+        card = self.cards(device.pool_id).get(device)
         if uuid := uuid or (card.uuid if card else ""):
             return Selector(device.driver, device.pool, uuid=uuid)
         return (card and Selector.of_card(card)) or Selector(
@@ -250,27 +289,32 @@ class Fleet:
 
     def faults(self, symptoms: Iterable[Symptom], now: datetime) -> list[Fault]:
         """Returns one fault for each group, the oldest first."""
-        before = times.add_seconds(now, -self.spec.patience)
-        found: dict[frozenset[DeviceId], Fault] = {}
-        kept = set()
-        for item in sorted(symptoms, key=lambda item: item[:4]):
-            device, layout, lasted = (
-                item.device,
-                self._layout(item.device[:2]),
-                item.since <= before,
-            )
-            if not self._is_selected(device):
-                continue
-            group, card = layout.groups[device], layout.cards[device]
-            failed = found[group].failed if group in found else {}
-            failed.setdefault(self.card_key(device), item.since)
-            if group not in found or (lasted and found[group].from_pods > item.from_pods):
-                holds = tuple(layout.holds(group, {device}))
-                about = item.text, item.from_pods, item.since, lasted
-                found[group] = Fault(device, card.node, group, holds, card.uuid, failed, *about)
-            if item.kept:
-                kept.add(group)
-        return [replace(fault, is_kept=group in kept) for group, fault in found.items()]
+        by_group: dict[frozenset[DeviceId], list[Symptom]] = {}
+        for item in sorted(symptoms, key=lambda item: (item.since, item.device, item.text)):
+            if self._is_selected(item.device):
+                by_group.setdefault(self.group(item.device), []).append(item)
+        before = times.add_seconds(now, -self.spec.min_fault_seconds)
+        return [self._fault(found, before) for found in by_group.values()]
+
+    def _fault(self, symptoms: Sequence[Symptom], before: datetime) -> Fault:
+        own = [item for item in symptoms if not item.replaced_uuid] or symptoms
+        # A taint or an alert can still be seen once the pods are gone.
+        lasting = [item for item in own if item.since <= before and not item.from_pods]
+        first = (lasting or own)[0]
+        return Fault(
+            device=first.device,
+            group=self.group(first.device),
+            symptoms=tuple(own),
+            failed={self.card_key(item.device): item.since for item in reversed(own)},
+            text=first.text,
+            from_pods=first.from_pods,
+            since=first.since,
+            has_lasted=first.since <= before,
+            replaced_uuid=first.replaced_uuid,
+        )
+
+    def symptom_of(self, device: DeviceId, taint: DeviceTaint, since: datetime) -> Symptom:
+        return Symptom(since, device, f"taint {taint}", needs=self.spec.needs(taint))
 
     def symptoms(self, cache: ClusterCache, now: datetime) -> Iterator[Symptom]:
         """Yields what taints and the status of pods say now."""
@@ -278,7 +322,7 @@ class Fleet:
         for device in cache.tainted_devices(spec.has_key):
             for item in cache.taints_of(device):
                 if spec.is_fault(item.taint):
-                    yield Symptom(item.since, device, f"taint {item.taint}")
+                    yield self.symptom_of(device, item.taint, item.since)
         unhealthy = cache.unhealthy_devices() if spec.unhealthy else {}
         known = self._unhealthy_since
         self._unhealthy_since = {device: known.get(device, now) for device in unhealthy}

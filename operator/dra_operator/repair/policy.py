@@ -1,329 +1,388 @@
-"""Carries out one DeviceRepairPolicy: starts repairs as far as its brake allows, and reports.
+"""Carries out one DeviceRepairPolicy: observe, advance the repairs, admit new ones, store.
 
-The status is the only record. It is written with the resourceVersion that was read, so two
-instances cannot both start a repair in the last free place.
+The status is the lock of the brake. It is written with the resourceVersion that was read, so two
+instances cannot both start a repair in the last free place. The DeviceRepairs follow it.
 """
 
 from __future__ import annotations
 
-from collections.abc import Callable, Collection, Mapping, Sequence
-from contextlib import AbstractContextManager
-from dataclasses import dataclass, field, replace
+from collections.abc import Iterator, Sequence
+from dataclasses import dataclass, replace
+from datetime import datetime
 from typing import Final
 
-import structlog
-
 from dra_core import times
-from dra_core.control import repair_sources
+from dra_core.control import repair_pods, repair_sources
 from dra_core.control.latches import cordon_kind
 from dra_core.control.maintenance import Selector
 from dra_core.control.mass_faults import MassFault
-from dra_core.control.repair import (
-    KIND,
-    LABEL,
-    RETURNED_MAX,
-    Policy,
-    Repair,
-    Spec,
-)
+from dra_core.control.repair import LABEL, RETURNED_MAX, Policy, Spec
+from dra_core.control.repair_progress import Repair, repair_name
 from dra_core.control.repair_states import Phase
-from dra_core.errors import ApiError, ApiForbidden, InvalidValue
-from dra_core.wire import JSON
-from dra_operator.cache.cluster import ClusterCache
+from dra_core.errors import ApiError, InvalidValue
+from dra_core.names import DriverName
+from dra_core.wire.metadata import label_of
 from dra_operator.cache.store import devices_of
-from dra_operator.process.interfaces import Clock, EventRecorder, OwnObject
-from dra_operator.process.metrics import Metrics
-from dra_operator.repair import alerts
+from dra_operator.repair import adoption
 from dra_operator.repair.admission import Admission
-from dra_operator.repair.client import RepairClient
+from dra_operator.repair.alerts import Alerts
+from dra_operator.repair.dependencies import Dependencies
 from dra_operator.repair.fleet import Fault, Fleet, Symptom
+from dra_operator.repair.history import History
 from dra_operator.repair.latching import Latches
-from dra_operator.repair.phases import Round
-from dra_operator.repair.prometheus import Answer
+from dra_operator.repair.nodes import Nodes
+from dra_operator.repair.observed import Observed
+from dra_operator.repair.pausing import hanging_resets
 from dra_operator.repair.recent_faults import RecentFaults
+from dra_operator.repair.reconciler import RepairReconciler
+from dra_operator.repair.reporting import Reporter
 from dra_operator.repair.restarts import Restarts
-from dra_operator.repair.status import Outcome, status
+from dra_operator.repair.setup_checks import SetupChecks
+from dra_operator.repair.sources import Peers, Sources
+from dra_operator.repair.standby import SeenTaint
+from dra_operator.repair.status import Plan, status
+from dra_operator.repair.whereabouts import Whereabouts
 from dra_service.kube.events import truncate
 
-_log = structlog.get_logger(__name__)
-
-#: Seconds between steps while no fault comes or goes: if repairs only wait, and if there is none.
-_WAITING, _IDLE = 3.0, 60.0
-#: Seconds for which the check of a node holds.
-_RECHECK_NODE: Final = 3.0
+#: Seconds between steps while the sources say nothing new: if something waits, and otherwise.
+_WAITING: Final = 3.0
+_IDLE: Final = 60.0
 #: Seconds for which requests may fail before the status says so.
 _OUTAGE: Final = 10.0
 _AT_REST: Final = (Phase.RECOVERING, Phase.FAILED, Phase.RETURNED)
-_EVENTS: Final = {
-    Phase.DRAINING: ("Warning", "RepairDraining"),
-    Phase.REPAIRING: ("Normal", "RepairRunning"),
-    Phase.RESTARTING: ("Normal", "RepairRestarting"),
-    Phase.TESTING: ("Normal", "RepairTesting"),
-    Phase.RETURNED: ("Normal", "RepairSucceeded"),
-    Phase.FAILED: ("Warning", "RepairFailed"),
-}
-_WARNINGS: Final = {"Braking": "RepairBraking", "Held": "RepairHeld", "Refused": "RepairRefused"}
 
 
 @dataclass(frozen=True, slots=True)
-class Dependencies:
-    client: RepairClient
-    #: Locks the cache of the cluster for the duration of a ``with`` block.
-    cache: Callable[[], AbstractContextManager[ClusterCache]]
-    #: Returns why no device can be drained in this cluster, or "".
-    obstacle: Callable[[], str]
-    events: EventRecorder
-    metrics: Metrics
-    clock: Clock
-    #: Returns whether this instance leads and its caches are synced.
-    may_write: Callable[[], bool]
-    #: Returns the last answer about these alerts. None if the operator knows no Prometheus.
-    prometheus: Callable[[Collection[str]], Answer] | None = None
-    #: The namespace and name of each driver's DaemonSet.
-    daemon_sets: Mapping[str, tuple[str, str]] = field(default_factory=dict)
+class _News:
+    """What is known without a request. If it changes, a step is due."""
+
+    faults: Sequence[Fault] = ()
+    warnings: tuple[str, ...] = ()
+    moved: tuple[str, ...] = ()
 
 
 class PolicyRunner:
-    """Not thread-safe."""
+    """Serves the policies of one name, so it outlives one that is recreated. Not thread-safe."""
 
-    def __init__(self, name: str, uid: str, dependencies: Dependencies) -> None:
-        self._subject = OwnObject(KIND["kind"], name, uid)
+    def __init__(
+        self,
+        name: str,
+        dependencies: Dependencies,
+        history: History,
+        peers: Peers,
+        missed: Sequence[SeenTaint],
+    ) -> None:
+        self._name = name
         self._dependencies = dependencies
-        self.fleet: Fleet | None = None
-        self._generation = 0
-        self._admission = Admission(dependencies.client, dependencies.cache, dependencies.clock)
-        #: While the faults are these, no request is needed until this time.
-        self._idle: tuple[float, list[Fault]] | None = None
-        self._failing_since: float | None = None
+        self._client = dependencies.client
+        self._clock = dependencies.clock
+        self._history = history
+        self._missed = missed
+        self._nodes = Nodes(self._client, self._clock)
+        self._latches = Latches(self._client, self._nodes)
+        self._sources = Sources(dependencies, self._latches, peers)
+        self._whereabouts = Whereabouts(name, history, self._clock)
         self._recent = RecentFaults()
-        self._latches = Latches(dependencies.client, self._has_node)
-        self._alerts = alerts.Alerts()
-        #: Whether each node exists, with the monotonic time of the check.
-        self._nodes: dict[str, tuple[float, bool | None]] = {}
-        self.outcome = Outcome([], MassFault())
+        self._checks = SetupChecks(dependencies)
+        #: The UID and generation of the policy for which ``fleet`` was read.
+        self._loaded = ("", 0)
+        self._news = _News()
+        self._due_at = float("-inf")
+        self._failing_since: float | None = None
+        self.fleet: Fleet | None = None
+        self.plan = Plan()
+        #: Why the last step could not carry on the repairs, or "".
+        self.problem = ""
 
     def wake(self) -> None:
-        """Read the policy at the next step."""
-        self._idle = None
+        self._due_at = float("-inf")
 
-    def step(self) -> bool:
-        """Reconcile the policy once. Returns False if it is deleted. Raises ApiError."""
-        d, subject = self._dependencies, self._subject
-        if self._idle and d.clock.monotonic() < self._idle[0] and self._is_calm(self._idle[1]):
+    def step(self, uid: str) -> bool:
+        """Reconcile the policy if that is due. Returns False if it is deleted. Raises ApiError."""
+        if self._clock.monotonic() < self._due_at and not self._has_news():
             self._latches.stored()
             return True
-        self._idle = None
-        policy = d.client.read(subject.name, subject.uid)
+        self.wake()
+        policy = self._client.read(self._name, uid)
         if policy is None:
             return False
-        outcome = Outcome(list(policy.repairs), policy.mass_fault, policy.mistake or d.obstacle())
-        outcome.latched = list(policy.latched)
-        faults: list[Fault] = []
-        is_reconciled = False
-        if policy.spec and not outcome.refusal:
-            try:
-                faults = self._reconcile(policy, self._load(policy, policy.spec), outcome)
-                self._failing_since, is_reconciled = None, True
-            except InvalidValue as error:
-                outcome.refusal = str(error)
-            except ApiError as error:
-                if self._failing_since is None:
-                    self._failing_since = d.clock.monotonic()
-                if d.clock.monotonic() < self._failing_since + _OUTAGE:
-                    raise
-                outcome.refusal = f"a request keeps failing: {error}"
-        if outcome.dry_run or (outcome.refusal and not outcome.has_advanced):  # no limit runs
-            outcome.repairs = [replace(repair, waiting_since=None) for repair in outcome.repairs]
-        if self._write(policy, outcome) and is_reconciled:
-            self._latches.stored()
-        self.outcome = outcome
-        self._rest(outcome, faults)
+        requeue_after = self._reconcile(policy)
+        self._due_at = self._clock.monotonic() + requeue_after
         return True
 
-    def _rest(self, outcome: Outcome, faults: list[Fault]) -> None:
-        frozen = outcome.dry_run or not self.fleet
-        if frozen or all(r.phase in _AT_REST or r.node_deleted for r in outcome.repairs):
-            busy = outcome.open or outcome.latched or outcome.refusal or outcome.mass_fault.holds
-            pause = _WAITING if busy or faults else _IDLE
-            self._idle = self._dependencies.clock.monotonic() + pause, faults
+    def _reconcile(self, policy: Policy) -> float:
+        """Returns the seconds until the next step."""
+        try:
+            observed = self._observe(policy)
+            adopted = self._adopt(observed)
+            restarts = Restarts(self._dependencies, observed)
+            plan = self._plan(observed, self._advance(observed, adopted, restarts))
+        except (ApiError, InvalidValue) as error:
+            self.problem = self._refusal(error)
+            stopped = tuple(replace(repair, waiting_since=None) for repair in policy.repairs)
+            plan = Plan(stopped, policy.latched, policy.mass_fault, self.problem)
+            self._store(policy, policy.repairs, plan)
+            return _WAITING
+        self.problem = ""
+        try:
+            plan = self._admit(observed, plan, restarts)
+            self._failing_since = None
+        except ApiError as error:  # the repairs that have begun go on
+            plan = replace(plan, refusal=self._refusal(error))
+        if self._store(policy, adopted, plan):
+            self._latches.stored()
+            Reporter(self._dependencies, policy).report_dismissed(self._latches.dismissed)
+            self._history.record(observed, plan.repairs, plan.answers)
+        return self._requeue_after(observed, plan)
 
-    def _load(self, policy: Policy, spec: Spec) -> Fleet:
-        if self.fleet is None or policy.generation != self._generation:
-            d = self._dependencies
-            self.fleet, self._admission = None, Admission(d.client, d.cache, d.clock)
-            drivers = {selector.driver for selector in spec.selectors}
-            drivers |= {repair.device.driver for repair in policy.repairs}
-            drivers |= {latch.device.driver for latch in policy.latched}
-            fleet = Fleet(spec, drivers, self._note)
-            for item in d.client.slices(min(drivers) if len(drivers) == 1 else ""):
-                fleet.update(item["metadata"]["uid"], devices_of(item))
-            self.fleet, self._generation = fleet, policy.generation
-        return self.fleet
+    def _refusal(self, error: ApiError | InvalidValue) -> str:
+        """Raises an ApiError again until requests have failed for some time."""
+        if isinstance(error, InvalidValue):
+            return str(error)
+        now = self._clock.monotonic()
+        if self._failing_since is None:
+            self._failing_since = now
+        if now < self._failing_since + _OUTAGE:
+            raise error
+        return f"a request keeps failing: {error}"
 
-    def _note(self, fleet: Fleet, symptom: Symptom) -> None:
-        if latch := fleet.latch(symptom, self._dependencies.clock.now().replace(microsecond=0)):
-            self._latches.note(latch)
+    def _requeue_after(self, observed: Observed, plan: Plan) -> float:
+        has_new_request = any(not observed.records[name].state for name in plan.answers)
+        if has_new_request or plan.repairs != observed.policy.repairs:
+            return 0.0
+        for repair in plan.repairs:
+            is_resting = repair.phase in _AT_REST or observed.is_paused(repair)
+            if not repair.node_deleted and (repair.pause or not is_resting):
+                return 0.0
+        is_waiting = observed.records or observed.faults or plan.latched or plan.inherited
+        has_problem = plan.refusal or plan.mass_fault.holds or self._name in self._history.errors
+        return _WAITING if is_waiting or has_problem or plan.out else _IDLE
 
-    def _look(self, fleet: Fleet) -> list[Symptom]:
-        """Returns what the sources say now, and notes what is to be latched."""
-        d, spec = self._dependencies, fleet.spec
-        with d.cache() as cache:
-            symptoms = list(fleet.symptoms(cache, d.clock.now()))
-        self._alerts = alerts.Alerts()
-        if spec.alerts and d.prometheus:
-            answer = d.prometheus({item.name for item in spec.alerts})
-            self._alerts = alerts.read(answer, spec.alerts, fleet)
-        for symptom in (*(symptoms if spec.latch else ()), *self._alerts.symptoms):
-            self._note(fleet, symptom)
-        return symptoms + self._alerts.symptoms
+    # -- observe
 
-    def _is_calm(self, faults: Sequence[Fault]) -> bool:
-        """Returns whether the sources say what they said at the last step."""
-        if not (fleet := self.fleet):
-            return not faults
-        before, symptoms = self._alerts, self._look(fleet)
-        symptoms += self._latches.symptoms(fleet)
-        return (
-            fleet.faults(symptoms, self._dependencies.clock.now()) == faults
-            and (before.problems, before.unusable) == (self._alerts.problems, self._alerts.unusable)
-            and not self._latches.has_news(fleet)
-        )
-
-    def _reconcile(self, policy: Policy, fleet: Fleet, outcome: Outcome) -> list[Fault]:
-        """Returns the faults that it has acted on."""
-        d, spec, now = self._dependencies, fleet.spec, self._dependencies.clock.now()
-        if spec.alerts and not d.prometheus:
+    def _observe(self, policy: Policy) -> Observed:
+        """Raises InvalidValue if the policy cannot work."""
+        problem = policy.mistake or self._dependencies.obstacle()
+        if problem or policy.spec is None:
+            raise InvalidValue(problem)
+        if policy.spec.alerts and not self._dependencies.prometheus:
             raise InvalidValue(
                 "spec.when.alerts needs the operator's setting --prometheus-url (in the chart: "
                 "operator.repair.prometheus.url)"
             )
-        symptoms, maintenances = self._look(fleet), d.client.maintenances()
-        outcome.dismissed = self._latches.load(
-            policy, fleet, maintenances, now.replace(microsecond=0)
+        records = {
+            item.name: item for item in self._history.unclosed() if item.policy == self._name
+        }
+        fleet = self._load(policy, policy.spec, {item.device.driver for item in records.values()})
+        self._sources.catch_up(fleet, self._missed, self._history)
+        self._missed = ()
+        present, alerts = self._sources.look(fleet, policy.repairs)
+        now = self._clock.now().replace(microsecond=0)
+        maintenances = self._client.maintenances()
+        self._latches.load(policy, fleet, maintenances, now)
+        self._whereabouts.refresh()
+        symptoms = [*present, *self._on_record(fleet)]
+        self._news = self._read_news(fleet, symptoms, alerts, policy.repairs)
+        return Observed(
+            policy=policy,
+            fleet=fleet,
+            now=now,
+            maintenances=maintenances,
+            pods=self._client.pods(),
+            records=records,
+            alerts=alerts,
+            symptoms=symptoms,
+            faults=self._news.faults,
         )
-        kept = list(self._latches.symptoms(fleet))
-        faults, now = fleet.faults([*symptoms, *kept], now), now.replace(microsecond=0)
-        outcome.dry_run, outcome.limit = spec.dry_run, spec.limit(fleet.sizes()[0])
-        self._warn(fleet, outcome)
-        struck = self._recent.struck(faults, outcome.repairs, fleet, spec.mass_fault_percent, now)
-        is_held = outcome.mass_fault.holds
-        faulty = {f.device.driver for f in faults if f.has_lasted or f.is_kept or is_held}
-        outcome.mass_fault = outcome.mass_fault.next(struck, faulty, policy.confirmed)
-        before = fleet.among(item for repair in outcome.open for item in repair.selectors)
-        restarts = Restarts(d.client, d.cache, d.daemon_sets, policy.name, now)
-        if outcome.open and not spec.dry_run:
-            objects = maintenances, d.client.pods(policy.name), self._has_node, restarts
-            step = Round(
-                d.client, d.cache, policy.name, spec, fleet, now, *objects, self._alerts, kept
-            )
-            self._advance(step, outcome)
-        self._nodes = {k: v for k, v in self._nodes.items() if d.clock.monotonic() < v[0] + _IDLE}
-        if any(exists is None for _, exists in self._nodes.values()):
-            outcome.details.append("not allowed to get Nodes, so a deleted one is not noticed")
-        oldest = times.add_seconds(now, -spec.relapse_window - spec.patience)
-        returned = [r for r in outcome.repairs if r.phase is Phase.RETURNED and r.since > oldest]
-        outcome.repairs = outcome.open + sorted(returned, key=lambda r: r.since)[-RETURNED_MAX:]
-        outcome.latched = self._latches.items
-        outcome.refusal = self._admission.check_restarts(restarts, fleet, outcome)
-        outcome.refusal = outcome.refusal or self._admission.check_templates(policy.name, spec)
-        own = {repair.name for repair in policy.repairs}
-        for name in sorted(maintenances.keys() - own):
-            if self._is_inherited(maintenances[name], fleet):
-                outcome.inherited += 1
-                outcome.details.append(
-                    "an earlier policy of this name left a device out, which counts towards "
-                    f"maxUnavailable; to return it, run: dra uncordon --name {name}"
-                )
-        outcome.details += self._latches.details(policy, fleet, maintenances, now)
-        new = [fault for fault in faults if fault.has_lasted and before.isdisjoint(fault.group)]
-        if not outcome.refusal:
-            startable = self._admission.startable(new, fleet, maintenances, outcome)
-            self._admission.admit(policy, restarts, fleet, startable, outcome)
-        if not (spec.dry_run or outcome.mass_fault.holds) and d.may_write():
-            outcome.details += self._latches.cordon(policy, fleet, outcome.open, maintenances)
-        return faults
 
-    def _warn(self, fleet: Fleet, outcome: Outcome) -> None:
-        taints, outcome.blind = fleet.spec.taints, next(iter(self._alerts.problems), "")
-        outcome.details += (": ".join(item) for item in repair_sources.keys_with_star(taints))
-        outcome.details += (*self._alerts.problems, *fleet.warnings(), *self._alerts.unusable[:5])
-        outcome.hints += (" ".join(item) for item in repair_sources.items_without_effects(taints))
+    def _load(self, policy: Policy, spec: Spec, drivers: set[DriverName]) -> Fleet:
+        version = policy.uid, policy.generation
+        if self.fleet is None or version != self._loaded:
+            self.fleet = None
+            self._checks = SetupChecks(self._dependencies)
+            wanted = {*drivers, *(selector.driver for selector in spec.selectors)}
+            wanted |= {repair.device.driver for repair in policy.repairs}
+            wanted |= {latch.device.driver for latch in policy.latched}
+            fleet = Fleet(spec, wanted, self._sources.latch)
+            for item in self._client.slices(min(wanted) if len(wanted) == 1 else ""):
+                fleet.update(item["metadata"]["uid"], devices_of(item))
+            self.fleet = fleet
+            self._loaded = version
+        return self.fleet
 
-    def _advance(self, step: Round, outcome: Outcome) -> None:
-        repairs, ended = [], []
-        for repair in outcome.repairs:
-            is_due = repair.phase is not Phase.RETURNED and self._dependencies.may_write()
-            new = step.advance(repair) if is_due else repair
-            if new:
-                repairs.append(new)
-            if is_due and repair.maintenance_uid and (not new or new.phase is Phase.RETURNED):
-                ended += [] if repair.called_off else [new or repair]
-        # Before the status says so, or a failure here would leave their cordons for good.
-        self._latches.release(ended, step.fleet, step.maintenances)
-        outcome.repairs, outcome.has_advanced = repairs, True
+    def _on_record(self, fleet: Fleet) -> list[Symptom]:
+        return [*self._latches.symptoms(fleet), *self._whereabouts.symptoms(fleet)]
 
-    def _is_inherited(self, data: JSON, fleet: Fleet) -> bool:
-        """One whose node is gone does not count. A pool is taken to be named after its node."""
-        metadata, first = data["metadata"], Selector.read(data["spec"]["devices"][0])
-        is_own = (metadata.get("labels") or {}).get(LABEL) == self._subject.name
-        if not is_own or metadata.get("ownerReferences") or cordon_kind(data):
+    def _read_news(
+        self, fleet: Fleet, symptoms: Sequence[Symptom], alerts: Alerts, repairs: Sequence[Repair]
+    ) -> _News:
+        unmatched = self._sources.unmatched(fleet)
+        return _News(
+            faults=fleet.faults(symptoms, self._clock.now()),
+            warnings=(*alerts.problems, *fleet.warnings(), *alerts.warnings[:5], *unmatched),
+            moved=tuple(self._whereabouts.moved(fleet, repairs)),
+        )
+
+    def _has_news(self) -> bool:
+        fleet = self.fleet
+        if fleet is None:
             return False
-        node = first.node or first.pool.partition("/")[0]
-        return (
-            bool(not node or fleet.cards((first.driver, first.pool)))
-            or self._has_node(node) is not False
+        present, alerts = self._sources.look(fleet, self.plan.repairs)
+        news = self._read_news(fleet, present + self._on_record(fleet), alerts, self.plan.repairs)
+        return news != self._news or self._latches.has_news(fleet)
+
+    # -- decide and act
+
+    def _adopt(self, observed: Observed) -> list[Repair]:
+        repairs = adoption.repairs(observed)
+        if not observed.policy.status:
+            returned = self._history.returned(self._name)
+            repairs += adoption.returns(returned, _oldest_return(observed))
+        return repairs
+
+    def _advance(
+        self, observed: Observed, repairs: Sequence[Repair], restarts: Restarts
+    ) -> list[Repair]:
+        """A repair that was adopted in this step is stored before it goes on."""
+        stored = {repair.name: repair for repair in observed.policy.repairs}
+        advanced = []
+        dealt_with = []
+        for repair in repairs:
+            is_due = repair.is_open and stored.get(repair.name) == repair
+            if not (is_due and self._dependencies.may_write()):
+                advanced.append(repair)
+                continue
+            reconciler = RepairReconciler(
+                self._dependencies, observed, self._nodes, restarts, repair
+            )
+            new = reconciler.reconcile()
+            if new:
+                advanced.append(replace(new, message=truncate(new.message)))
+            has_ended = new is None or not new.is_open
+            if has_ended and repair.maintenance_uid and not (repair.called_off or repair.successor):
+                dealt_with.append(new or repair)
+        # Before the status says so, or a failure here would leave their cordons for good.
+        self._latches.release(dealt_with, observed.fleet, observed.maintenances)
+        return advanced
+
+    def _plan(self, observed: Observed, repairs: Sequence[Repair]) -> Plan:
+        spec = observed.spec
+        total = observed.fleet.sizes()[0]
+        inherited = list(self._inherited(observed, repairs))
+        running = [item for item in repairs if item.is_out and item.phase is not Phase.FAILED]
+        return Plan(
+            repairs=_without_old_returns(repairs, observed),
+            latched=tuple(self._latches.items),
+            mass_fault=self._mass_fault(observed, repairs),
+            dry_run=spec.dry_run,
+            paused=sum(map(observed.is_paused, running)),
+            limit=spec.limit(total),
+            failed_limit=spec.failed_limit(total),
+            inherited=len(inherited),
+            details=tuple(self._details(observed, inherited)),
+            hints=tuple(map(" ".join, repair_sources.items_without_effects(spec.taints))),
+            daemon_sets=self._stopped_daemon_sets(spec),
+            moved=self._news.moved,
+            hanging=tuple(_hanging(observed)),
+            alerts_error=next(iter(observed.alerts.problems), ""),
         )
 
-    def _has_node(self, name: str) -> bool | None:
-        now = self._dependencies.clock.monotonic()
-        if name not in self._nodes or now >= self._nodes[name][0] + _RECHECK_NODE:
-            try:
-                self._nodes[name] = now, self._dependencies.client.has_node(name)
-            except ApiForbidden:
-                self._nodes[name] = now, None
-        return self._nodes[name][1]
+    def _stopped_daemon_sets(self, spec: Spec) -> tuple[tuple[str, str], ...]:
+        settings = self._dependencies
+        found = []
+        for driver in settings.daemon_sets if spec.replaces_driver_pod else ():
+            clients = settings.clients_of(driver)
+            found += [(driver, name) for name in (clients if spec.pause_clients else clients[-1:])]
+        return tuple(found)
 
-    def _write(self, policy: Policy, outcome: Outcome) -> bool:
-        """Returns whether the server has the status now."""
-        d = self._dependencies
-        outcome.repairs = [replace(r, message=truncate(r.message)) for r in outcome.repairs]
-        new = status(policy, outcome, d.clock.now())
-        if new == policy.status or not d.may_write():
-            return new == policy.status
-        d.client.write_status(policy, new)
-        self._report(policy, outcome, new)
+    def _mass_fault(self, observed: Observed, repairs: Sequence[Repair]) -> MassFault:
+        before = observed.policy.mass_fault
+        faults = [fault for fault in observed.faults if not fault.replaced_uuid]
+        percent = observed.spec.mass_fault_percent
+        messages = self._recent.struck(faults, repairs, observed.fleet, percent, observed.now)
+        faulty = {f.device.driver for f in faults if f.has_lasted or f.is_kept or before.holds}
+        return before.next(messages, faulty, observed.policy.confirmed)
+
+    def _inherited(self, observed: Observed, repairs: Sequence[Repair]) -> Iterator[str]:
+        """Yields the maintenances that an earlier policy left without a record, on living nodes."""
+        known = {repair.name for repair in (*observed.policy.repairs, *repairs)}
+        for name, data in sorted(observed.maintenances.items()):
+            is_repair = label_of(data, LABEL) == self._name and not cordon_kind(data)
+            if not is_repair or name in known or name != repair_name(name):
+                continue
+            first = Selector.read(data["spec"]["devices"][0])
+            node = first.node or first.pool.partition("/")[0]  # pools are named after their nodes
+            is_published = observed.fleet.cards((first.driver, first.pool))
+            if is_published or self._nodes.state(node).exists is not False:
+                yield name
+
+    def _details(self, observed: Observed, inherited: Sequence[str]) -> Iterator[str]:
+        yield from map(": ".join, repair_sources.keys_with_star(observed.spec.taints))
+        yield from self._news.warnings
+        if self._nodes.is_forbidden:
+            yield "not allowed to get Nodes, so a deleted one is not noticed"
+        if error := self._history.errors.get(self._name):
+            yield error
+        for name in inherited:
+            yield (
+                "an earlier policy of this name left a device out, which counts towards "
+                f"maxUnavailable; to return it, run: dra uncordon --name {name}"
+            )
+        yield from self._latches.details(observed)
+
+    def _admit(self, observed: Observed, plan: Plan, restarts: Restarts) -> Plan:
+        plan = replace(plan, refusal=self._checks.refusal(observed, restarts))
+        if not plan.refusal and len(plan.out) == plan.failed:
+            plan = plan.with_details(*self._checks.warnings(observed, restarts))
+        admission = Admission(
+            self._dependencies,
+            observed,
+            nodes=self._nodes,
+            history=self._history,
+            restarts=restarts,
+            checks=self._checks,
+        )
+        plan = admission.admit(plan)
+        plan = plan.with_details(*self._latches.without_source(observed, plan.repairs))
+        if not (plan.dry_run or plan.mass_fault.holds) and self._dependencies.may_write():
+            plan = plan.with_details(*self._latches.cordon(observed, plan.repairs))
+        return replace(plan, latched=tuple(self._latches.items))
+
+    # -- store
+
+    def _store(self, policy: Policy, before: Sequence[Repair], plan: Plan) -> bool:
+        """Returns whether the server has the status now, and this instance may act on it."""
+        if not self._dependencies.may_write():
+            return False
+        new = status(policy, plan, self._clock.now())
+        if new != policy.status:
+            self._client.write_status(policy, new)
+            Reporter(self._dependencies, policy).report(before, plan, new)
+        self.plan = plan
         return True
 
-    def _report(self, policy: Policy, outcome: Outcome, new: JSON) -> None:
-        """Write the Events and metrics for what the ``new`` status has changed."""
-        d = self._dependencies
-        phases = {repair.name: repair.phase for repair in policy.repairs}
-        for repair in outcome.repairs:
-            if phases.pop(repair.name, None) is not repair.phase:
-                self._announce(repair)
-        for repair in policy.repairs:
-            if phases.get(repair.name) not in (None, Phase.RETURNED):
-                d.metrics.repairs_finished_total.labels(result="cancelled").inc()
-                note = f"{repair.device}: DeviceMaintenance {repair.name} was deleted"
-                if repair.called_off:
-                    note = f"{repair.device}: called off, since the fault went before any eviction"
-                elif repair.node_deleted:
-                    note = f"{repair.device}: node {repair.node} was deleted"
-                elif not repair.maintenance_uid:
-                    note = f"{repair.device}: left alone, since another DeviceMaintenance has it"
-                d.events.record(self._subject, "Normal", "RepairCancelled", note)
-        for latch in outcome.dismissed:
-            note = f"{latch.device}: dismissed by a person: {latch.fault}"
-            d.events.record(self._subject, "Normal", "RepairCancelled", note)
-        if new["phase"] != policy.status.get("phase") and new["phase"] in _WARNINGS:
-            d.events.record(self._subject, "Warning", _WARNINGS[new["phase"]], new["message"])
 
-    def _announce(self, repair: Repair) -> None:
-        text, phase = repair.message or repair.fault, repair.phase
-        _log.info("repair changed phase", device=str(repair.device), phase=phase.value, reason=text)
-        if phase in (Phase.RETURNED, Phase.FAILED):
-            result = phase.value.lower()
-            self._dependencies.metrics.repairs_finished_total.labels(result=result).inc()
-        if phase in _EVENTS:
-            note = f"{repair.device}, attempt {repair.attempt}: {text}"
-            self._dependencies.events.record(self._subject, *_EVENTS[phase], note)
+def _oldest_return(observed: Observed) -> datetime:
+    spec = observed.spec
+    return times.add_seconds(observed.now, -spec.relapse_window - spec.min_fault_seconds)
+
+
+def _without_old_returns(repairs: Sequence[Repair], observed: Observed) -> tuple[Repair, ...]:
+    """Each return is stored at least once, so that it is reported."""
+    oldest = _oldest_return(observed)
+    returned = [
+        repair
+        for repair in repairs
+        if not repair.is_open and (repair.since > oldest or repair.name in observed.records)
+    ]
+    returned.sort(key=lambda repair: repair.since)
+    return *(repair for repair in repairs if repair.is_open), *returned[-RETURNED_MAX:]
+
+
+def _hanging(observed: Observed) -> Iterator[str]:
+    for pod in hanging_resets(observed.pods, observed.now):
+        if label_of(pod, LABEL) == observed.policy.name:
+            yield (
+                f"the reset {pod['metadata']['name']} hangs, and keeps the driver and its clients "
+                f"off node {repair_pods.target_node(pod)}; reboot that node"
+            )

@@ -31,6 +31,10 @@ _SECONDS, _BYTES, _ALERTS_MAX = 10.0, 16 * 2**20, 5000
 #: Seconds for which an answer counts, and a name is read after a policy has asked for it.
 _FORGET: Final = 120.0
 _TEXT_MAX: Final = 200
+#: Seconds for which an alert is remembered after its end, since another replica may still have it.
+_REMEMBER: Final = 3600
+
+_Key = tuple[str, frozenset[tuple[str, str]]]
 
 
 class Alert(NamedTuple):
@@ -41,6 +45,19 @@ class Alert(NamedTuple):
     is_firing: bool
     since: datetime
 
+    @property
+    def key(self) -> _Key:
+        return self.name, frozenset(self.labels.items())
+
+
+class _Episode(NamedTuple):
+    """One fault, however often its alert begins anew."""
+
+    since: datetime
+    last_seen: datetime
+    #: Whether an answer that counts has lacked the alert since.
+    has_ended: bool = False
+
 
 @dataclass(frozen=True, slots=True)
 class Answer:
@@ -49,6 +66,8 @@ class Answer:
     alerts: tuple[Alert, ...] = ()
     #: For each name that was asked for: why its alerts are not known, or "".
     problems: Mapping[str, str] = field(default_factory=dict)
+    #: For each name: the last evaluation of the rule that has waited longest for one.
+    evaluated: Mapping[str, datetime] = field(default_factory=dict)
 
     def problem(self, name: str) -> str:
         return self.problems.get(name, "there is no recent answer of Prometheus yet")
@@ -62,8 +81,7 @@ class Prometheus:
         #: The monotonic time at which a policy last asked for each name.
         self._wanted: dict[str, float] = {}
         self._answer = Answer()
-        #: Prometheus counts the time of an alert anew when it restarts; it is the same fault.
-        self._since: dict[tuple[str, frozenset[tuple[str, str]]], datetime] = {}
+        self._episodes: dict[_Key, _Episode] = {}
         self._credentials()
 
     def answer(self, names: Collection[str]) -> Answer:
@@ -83,12 +101,27 @@ class Prometheus:
             answer = Answer(problems=dict.fromkeys(names, printable(error)))
         for text in {*answer.problems.values()} - {"", *self._answer.problems.values()}:
             _log.warning("alerts are not known", reason=text)
-        keyed = {(a.name, frozenset(a.labels.items())): a for a in answer.alerts}
-        unknown = {key: at for key, at in self._since.items() if answer.problems.get(key[0])}
-        self._since = unknown | {key: self._since.get(key, a.since) for key, a in keyed.items()}
-        alerts = tuple(alert._replace(since=self._since[key]) for key, alert in keyed.items())
+        alerts = self._with_first_times(answer, asked)
         self._answer = replace(answer, time=asked, alerts=alerts)
         return not any(answer.problems.values())
+
+    def _with_first_times(self, answer: Answer, now: datetime) -> tuple[Alert, ...]:
+        """Each replica has its own time for an alert, and counts it anew when it restarts."""
+        active = {alert.key: alert for alert in answer.alerts}
+        episodes = {}
+        for key, episode in self._episodes.items():
+            if answer.problems.get(key[0]):
+                episodes[key] = episode
+            elif now <= times.add_seconds(episode.last_seen, _REMEMBER):
+                episodes[key] = episode._replace(has_ended=True)
+        for key, alert in active.items():
+            known = self._episodes.get(key)
+            if known is None or (known.has_ended and alert.since > known.last_seen):
+                episodes[key] = _Episode(alert.since, now)
+            else:
+                episodes[key] = _Episode(known.since, now)
+        self._episodes = episodes
+        return tuple(alert._replace(since=episodes[key].since) for key, alert in active.items())
 
     def _credentials(self) -> tuple[ssl.SSLContext | None, dict[str, str]]:
         """Both files are read for each request, since Kubernetes rotates them."""
@@ -149,13 +182,17 @@ def _read(data: Mapping[str, Any], names: Collection[str]) -> Answer:
     """Several rules can have one name. Versions before 2.44 send all rules."""
     alerts: list[Alert] = []
     problems = {}
+    evaluated = {}
     try:
         every = [rule for group in data["data"]["groups"] or () for rule in group["rules"] or ()]
         for name in names:
             rules = [rule for rule in every if rule["name"] == name]
             found = [alert for rule in rules for alert in _alerts(rule)]
             problems[name] = next(filter(None, map(_problem, rules)), "")
-            if not rules:
+            evaluated[name] = min(map(_evaluated_at, rules), default=times.FIRST)
+            if partial := _why_partial(data):
+                problems[name] = f"the answer of Prometheus is partial: {partial}"
+            elif not rules:
                 problems[name] = f"Prometheus has no alerting rule {name}; load it there"
             elif len(found) > _ALERTS_MAX:
                 many = counted(len(found), "alert")
@@ -163,11 +200,26 @@ def _read(data: Mapping[str, Any], names: Collection[str]) -> Answer:
             alerts += found[:_ALERTS_MAX]
     except (AttributeError, LookupError, TypeError, ValueError) as error:
         raise ApiUnavailable("the answer has no rules; check --prometheus-url") from error
-    return Answer(alerts=tuple(alerts), problems=problems)
+    return Answer(alerts=tuple(alerts), problems=problems, evaluated=evaluated)
+
+
+def _why_partial(data: Mapping[str, Any]) -> str:
+    """Thanos warns of the servers that it has not reached, and VictoriaMetrics sets a flag."""
+    if data.get("warnings"):
+        return printable(data["warnings"][0], _TEXT_MAX)
+    if data.get("isPartial") or data["data"].get("groupNextToken"):
+        return "it lacks some groups of rules"
+    return ""
+
+
+def _evaluated_at(rule: Mapping[str, Any]) -> datetime:
+    """vmalert calls a rule healthy before it has evaluated it. Its time is then in the year 1."""
+    text = rule.get("lastEvaluation")
+    return times.parse(text) if text else times.FIRST
 
 
 def _problem(rule: Mapping[str, Any]) -> str:
-    if rule.get("health") == "unknown":
+    if rule.get("health") == "unknown" or _evaluated_at(rule) == times.FIRST:
         return f"Prometheus has not evaluated the rule {rule['name']} yet"
     if rule.get("health") == "err":
         return f"the rule {rule['name']} fails: {printable(rule.get('lastError'), _TEXT_MAX)}"

@@ -8,7 +8,7 @@ from datetime import datetime
 from dra_core import times
 from dra_core.control import mass_faults
 from dra_core.control.maintenance import Selector
-from dra_core.control.repair import Repair
+from dra_core.control.repair_progress import Repair
 from dra_core.control.repair_states import Phase
 from dra_operator.repair.fleet import Fault, Fleet
 

@@ -1,113 +1,175 @@
-"""The status of a DeviceRepairPolicy."""
+"""What one step of a DeviceRepairPolicy has decided, and the status that says it."""
 
 from __future__ import annotations
 
-from dataclasses import dataclass, field
+from collections.abc import Mapping
+from dataclasses import dataclass, field, replace
 from datetime import datetime
-from typing import Final
+from typing import Final, Self
 
-from dra_core import times
+from dra_core.control.device_repair import DeviceRepair
 from dra_core.control.latches import Latch
 from dra_core.control.mass_faults import MassFault
-from dra_core.control.repair import Policy, Repair
-from dra_core.control.repair_states import Phase
+from dra_core.control.repair import Policy
+from dra_core.control.repair_progress import Repair
+from dra_core.control.repair_states import Phase, PolicyPhase
 from dra_core.errors import counted
 from dra_core.wire import JSON
+from dra_core.wire.metadata import next_condition
 from dra_core.wire.reduced import CONFIRMED
 from dra_operator.maintenance.status import MAX_DETAILS
+from dra_operator.repair.record_status import Report
 from dra_service.kube.events import truncate
 
 _CALM: Final = "no device has failed"
 
 
-@dataclass(slots=True)
-class Outcome:
-    """The content of the status."""
+@dataclass(frozen=True, slots=True)
+class Plan:
+    """Each stage of a step returns a new one."""
 
-    repairs: list[Repair]
-    mass_fault: MassFault
+    repairs: tuple[Repair, ...] = ()
+    latched: tuple[Latch, ...] = ()
+    mass_fault: MassFault = field(default_factory=MassFault)
     refusal: str = ""
     dry_run: bool = False
-    #: Whether the repairs went on in this step.
-    has_advanced: bool = False
+    #: ``maxUnavailable`` and ``maxFailed`` as numbers.
     limit: int = 0
+    failed_limit: int = 0
     #: Failed devices that the brake or a mass fault holds back.
     waiting: int = 0
-    #: Devices that an earlier policy of this name has left out of service.
+    #: Devices that an earlier policy of this name has left out of service, without a record.
     inherited: int = 0
-    details: list[str] = field(default_factory=list)
+    #: Repairs that would have begun without the dry run.
+    previewed: int = 0
+    #: Repairs that it stops.
+    paused: int = 0
+    details: tuple[str, ...] = ()
     #: Details that are not worth the message.
-    hints: list[str] = field(default_factory=list)
-    latched: list[Latch] = field(default_factory=list)
-    dismissed: list[Latch] = field(default_factory=list)
-    #: Why the alerts of the policy are not known.
-    blind: str = ""
-
-    @property
-    def open(self) -> list[Repair]:
-        return [repair for repair in self.repairs if repair.phase is not Phase.RETURNED]
+    hints: tuple[str, ...] = ()
+    #: Messages about broken cards that another node publishes, and about resets that hang.
+    moved: tuple[str, ...] = ()
+    hanging: tuple[str, ...] = ()
+    alerts_error: str = ""
+    #: Those whose pod a repair stops, each with its driver.
+    daemon_sets: tuple[tuple[str, str], ...] = ()
+    #: For the requests that do not begin, by name.
+    answers: Mapping[str, Report] = field(default_factory=dict)
 
     @property
     def out(self) -> list[Repair]:
-        """The repairs that count for the brake."""
-        return [repair for repair in self.open if not repair.node_deleted]
+        return [repair for repair in self.repairs if repair.is_out]
+
+    @property
+    def failed(self) -> int:
+        return sum(repair.phase is Phase.FAILED for repair in self.out)
+
+    @property
+    def unavailable(self) -> int:
+        """What counts for the brake."""
+        return len(self.out) + self.inherited - min(self.failed, self.failed_limit)
+
+    def why_held_back(self, *, needs_room: bool = True) -> str:
+        if self.mass_fault.holds:
+            return "held back by the mass fault"
+        if needs_room and self.unavailable + self.previewed >= self.limit:
+            return "held back by maxUnavailable"
+        return ""
+
+    def with_details(self, *texts: str) -> Self:
+        return replace(self, details=(*self.details, *texts)[:MAX_DETAILS])
+
+    def with_answer(self, request: DeviceRepair, answer: Report) -> Self:
+        return replace(self, answers={**self.answers, request.name: answer})
+
+    def with_repair(self, repair: Repair) -> Self:
+        """Adds the repair, or replaces the one with its name."""
+        by_name = {item.name: item for item in (*self.repairs, repair)}
+        return replace(self, repairs=tuple(by_name.values()))
+
+    def with_successor(self, old: Repair, new: Repair) -> Self:
+        return self.with_repair(replace(old, successor=new.name)).with_repair(new)
 
 
-def status(policy: Policy, outcome: Outcome, now: datetime) -> JSON:
-    out = outcome.out
-    details = outcome.details + [
+def status(policy: Policy, plan: Plan, now: datetime) -> JSON:
+    phase = _phase(plan)
+    details = _details(plan)
+    data: JSON = {
+        "observedGeneration": policy.generation,
+        "phase": phase.value,
+        "message": truncate(_message(policy, plan, phase) or next(iter(details), _CALM)),
+        "inRepair": len(plan.out) - plan.failed,
+        "failed": plan.failed,
+        "waiting": plan.waiting,
+        "repairs": [repair.to_json() for repair in plan.repairs],
+        "details": [truncate(text) for text in (*details, *plan.hints)[:MAX_DETAILS]],
+        "conditions": _conditions(policy, plan, phase, now),
+    }
+    if plan.latched or "latched" in policy.status:
+        data["latched"] = [item.to_json() for item in plan.latched]
+    if plan.daemon_sets or "daemonSets" in policy.status:
+        data["daemonSets"] = [{"driver": driver, "name": name} for driver, name in plan.daemon_sets]
+    if plan.mass_fault.number:
+        data["massFault"] = plan.mass_fault.to_json()
+    return data
+
+
+def _phase(plan: Plan) -> PolicyPhase:
+    if plan.refusal:
+        return PolicyPhase.REFUSED
+    if plan.dry_run:
+        return PolicyPhase.DRY_RUN
+    if plan.mass_fault.holds:
+        return PolicyPhase.HELD
+    if plan.waiting:
+        return PolicyPhase.BRAKING
+    return PolicyPhase.REPAIRING if len(plan.out) > plan.failed else PolicyPhase.WATCHING
+
+
+def _details(plan: Plan) -> list[str]:
+    without_node = [
         f"{repair.device}: its node was deleted; it stays held for a day, and does not count"
-        for repair in outcome.open
-        if repair.node_deleted
+        for repair in plan.repairs
+        if repair.is_open and repair.node_deleted
     ]
-    failed = sum(repair.phase is Phase.FAILED for repair in out)
-    first = next(iter(sorted(out, key=lambda repair: repair.phase is Phase.FAILED)), None)
-    message = (
-        f"{first.device}: {first.phase.value}: {first.message or first.fault}" if first else ""
-    )
-    if outcome.refusal:
-        phase, message = "Refused", outcome.refusal
-    elif outcome.dry_run:
-        paused = f"{counted(len(out) - failed, 'repair')} paused" if len(out) > failed else ""
-        phase, message = "DryRun", paused or message or next(iter(details), _CALM)
-    elif outcome.mass_fault.holds:
-        phase = "Held"
-        message = (
-            f"{outcome.mass_fault.message}, so no repair starts; to repair them anyway, run: "
+    return [*plan.hanging, *plan.moved, *plan.details, *without_node]
+
+
+def _message(policy: Policy, plan: Plan, phase: PolicyPhase) -> str:
+    if phase is PolicyPhase.REFUSED:
+        return plan.refusal
+    if phase is PolicyPhase.HELD:
+        return (
+            f"{plan.mass_fault.message}, so no repair starts; to repair them anyway, run: "
             f"kubectl annotate --overwrite devicerepairpolicy {policy.name} "
-            f"{CONFIRMED}={outcome.mass_fault.number}"
+            f"{CONFIRMED}={plan.mass_fault.number}"
         )
-    elif outcome.waiting:
-        phase = "Braking"
-        message = (
-            f"{counted(len(out) + outcome.inherited, 'device')} out of service, and "
-            f"maxUnavailable allows {outcome.limit}; {outcome.waiting} more failed"
+    if phase is PolicyPhase.BRAKING:
+        text = (
+            f"{counted(len(plan.out) + plan.inherited, 'device')} out of service, and "
+            f"maxUnavailable allows {plan.limit}; {plan.waiting} more failed"
         )
-    else:
-        phase = "Repairing" if len(out) > failed else "Watching"
-        message = message or next(iter(details), _CALM)
-    latched = [item.to_json() for item in outcome.latched]
-    ready = str(not (outcome.refusal or outcome.blind))
-    unchanged = (c for c in policy.status.get("conditions", ()) if c["status"] == ready)
-    condition = {
-        "lastTransitionTime": times.text(now),
-        **next(unchanged, {}),
-        "type": "Ready",
-        "status": ready,
-        "reason": "AlertsUnknown" if outcome.blind and not outcome.refusal else phase,
-        "message": truncate(outcome.refusal or outcome.blind),
-        "observedGeneration": policy.generation,
-    }
-    return {
-        "observedGeneration": policy.generation,
-        "phase": phase,
-        "message": truncate(message),
-        "inRepair": len(out) - failed,
-        "failed": failed,
-        "waiting": outcome.waiting,
-        "repairs": [repair.to_json() for repair in outcome.repairs],
-        **({"latched": latched} if latched or "latched" in policy.status else {}),
-        **({"massFault": outcome.mass_fault.to_json()} if outcome.mass_fault.number else {}),
-        "details": [truncate(text) for text in (*details, *outcome.hints)[:MAX_DETAILS]],
-        "conditions": [condition],
-    }
+        if plan.failed:
+            text += f"; {plan.failed} given up, and maxFailed sets aside {plan.failed_limit}"
+        return text
+    if plan.paused:
+        return f"{counted(plan.paused, 'repair')} paused"
+    for first in sorted(plan.out, key=lambda repair: repair.phase is Phase.FAILED):
+        return f"{first.device}: {first.phase.value}: {first.message or first.fault}"
+    return ""
+
+
+def _conditions(policy: Policy, plan: Plan, phase: PolicyPhase, now: datetime) -> list[JSON]:
+    def condition(kind: str, is_true: bool, reason: str, message: str) -> JSON:
+        made = next_condition(
+            policy.status, kind, now, is_true=is_true, reason=reason, message=truncate(message)
+        )
+        return made | {"observedGeneration": policy.generation}
+
+    problem = plan.refusal or plan.alerts_error
+    reason = "AlertsUnknown" if problem and not plan.refusal else phase.value
+    found = [condition("Ready", not problem, reason, problem)]
+    for kind, texts in (("CardMoved", plan.moved), ("ResetHangs", plan.hanging)):
+        if texts:
+            found.append(condition(kind, True, kind, "\n".join(texts)))
+    return found

@@ -146,7 +146,7 @@ class ApiClient:
         self, path: str, query: Mapping[str, str] | None = None, accept: str = _JSON
     ) -> Iterator[JSON]:
         """Yields the pages of a list. Raises ApiExpired if the ``continue`` token expires."""
-        asked = {**(query or {}), "limit": str(_PAGE)}
+        asked = {"limit": str(_PAGE), **(query or {})}
         while True:
             page = self.request("GET", path, asked, accept=accept)
             yield page

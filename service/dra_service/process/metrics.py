@@ -32,8 +32,10 @@ class MetricSet:
     def gauge(self, name: str, text: str, *labels: str) -> Gauge:
         return self._declare(Gauge, name, text, labels)
 
-    def histogram(self, name: str, text: str, *labels: str) -> Histogram:
-        return self._declare(Histogram, name, text, labels, buckets=_BUCKETS)
+    def histogram(
+        self, name: str, text: str, *labels: str, buckets: tuple[float, ...] = _BUCKETS
+    ) -> Histogram:
+        return self._declare(Histogram, name, text, labels, buckets=buckets)
 
     def _declare(
         self, kind: type[M], name: str, text: str, labels: tuple[str, ...], **options: Any

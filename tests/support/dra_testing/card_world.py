@@ -10,18 +10,20 @@ from dataclasses import dataclass, field
 from types import SimpleNamespace
 
 from dra_core import wire
+from dra_core.control import device_repair
 from dra_core.control.latches import cordon_kind
 from dra_core.control.maintenance import KIND, POLICY_LABEL, Maintenance
 from dra_core.control.repair import Policy
+from dra_core.control.repair_pods import role_of, variable
 from dra_core.errors import ApiConflict
 from dra_operator.cache.store import devices_of
 from dra_operator.maintenance import drain
 from dra_operator.maintenance.controller import MaintenanceController
 from dra_operator.process.interfaces import EvictionRefused
-from dra_operator.process.resources import CLAIMS, SLICES
+from dra_operator.process.resources import CLAIMS, PODS, SLICES
 from dra_testing import pods
 from dra_testing.command_line import resource, resource_slice
-from dra_testing.repair_world import V1, World, workload
+from dra_testing.repair_world import V1, World, health_status, workload
 
 DRIVER, XID = "gpu.nvidia.com", "gpu.nvidia.com/xid"
 ADDRESS = "resource.kubernetes.io/pciBusID"
@@ -75,12 +77,16 @@ class CardWorld(World):
         self.cards = [Card(n, at, at, kind) for n in nodes for at, kind in enumerate(layouts)]
         #: The node, the name of the device and the card of each workload.
         self.pods_on = {}
+        self.pod_metadata = {}
         self.budget_open, self.evictions = True, []
         #: By UUID: the phases with which tests of the card ended since its last reset.
         self.tests = {}
         #: The cards that may be drained, the card that each test got, and those that were reset.
         self.suspects, self.tested, self.resets = set(), {}, []
         self.reset_by = {}
+        #: Whether tests end before the kubelet has reported the health of their card.
+        self.has_short_tests = False
+        self.boots = dict.fromkeys(nodes, 1)
         super().__init__(0, **SPEC | spec)
 
     def restart(self):
@@ -89,9 +95,10 @@ class CardWorld(World):
             read=self._read_drain,
             write_status=self._write_drain,
             slices=lambda _: self.slices(),
+            named_slices=lambda names: [s for name in names for s in self.slices(node=name)],
             create_rule=self._create_rule,
             delete_rule=lambda name: self.rules.pop(name, None),
-            is_paused=lambda _: not (spec := Policy.read(self.policy).spec) or spec.dry_run,
+            is_paused=self._is_paused,
         )
         parts = self.store.locked, dict, self.events, self.metrics, self, lambda: True
         self.drainer = MaintenanceController(drain.Dependencies(client, self, *parts))
@@ -104,10 +111,7 @@ class CardWorld(World):
         for _ in range(seconds):
             self.seconds += 1
             for name, pod in list(self.jobs.items()):
-                if "deletionTimestamp" in pod["metadata"]:
-                    del self.jobs[name]
-                elif pod["status"]["phase"] == "Running" and (phase := job(name)):
-                    self._end(name, phase)
+                self._run_pod(name, pod, job)
             self.collect()
             self.sync()
             self.step(self.drainer)
@@ -169,6 +173,27 @@ class CardWorld(World):
         spec = {"devices": [selector], "maxTerminating": 5, "dryRun": False}
         self._add_drain({**KIND, "metadata": {"name": name}, "spec": spec})
 
+    def request(self, card, **spec):
+        """As dra repair start does. Returns the name of the DeviceRepair."""
+        self.suspects.add(card)
+        name = f"repair-by-hand-{next(self._numbers)}"
+        named = {"driver": DRIVER, "pool": card.node, "device": "gpu-0", "uuid": card.uuid}
+        self._insert(self.records, device_repair.new(name, {"policy": "p", "card": named, **spec}))
+        return name
+
+    def restore(self):
+        """From a backup: new UIDs, no status and no owners, and without the pods of repairs."""
+        self.jobs.clear()
+        self.claims.clear()
+        self.rules = copy.deepcopy(self.rules)
+        for item in (*self.drains.values(), *self.rules.values(), *self.records.values()):
+            item.pop("status", None)
+            item["metadata"].pop("ownerReferences", None)
+            item["metadata"]["uid"] = f"u{next(self._numbers)}"
+            item["metadata"]["creationTimestamp"] = self.now().isoformat()
+        self.recreate_policy()
+        self.restart()
+
     def confirm(self, number):
         self.policy["metadata"]["annotations"] = {"dragoman/confirmed": str(number)}
 
@@ -209,6 +234,7 @@ class CardWorld(World):
         found = {(SLICES, item["metadata"]["uid"]): item for item in self._slices()}
         for pod, (node, name, card) in self.pods_on.items():
             found |= workload(pod, node, name, unhealthy=card.unhealthy, driver=DRIVER)
+            found[PODS, pod]["metadata"] = found[PODS, pod]["metadata"] | self.pod_metadata
         for name, claim in self.claims.items():
             metadata = claim["metadata"] | {"namespace": self.namespace}
             found[CLAIMS, name] = copy.deepcopy(claim | {"metadata": metadata})
@@ -219,7 +245,9 @@ class CardWorld(World):
         is_deleted = "deletionTimestamp" in self.jobs[name]["metadata"]
         repairs = Policy.read(self.policy).repairs
         known = next((repair for repair in repairs if repair.pod_name == name), None)
-        return is_deleted or not known or known.void or not known.pod_uid
+        return (
+            is_deleted or not known or known.rerun_reason or known.replaced_by or not known.pod_uid
+        )
 
     def _start(self, name, pod):
         if (node := _variable(pod, "NODE")) not in self.nodes:
@@ -258,15 +286,31 @@ class CardWorld(World):
         if card and any(d["spec"]["devices"][0].get("uuid") == card.uuid for d in admins):
             self.violations.append(f"{name} started while an admin has the card")
 
-    def _end(self, name, phase):
-        status = self.jobs[name]["status"] = {"phase": phase}
+    def _end(self, name, result):
+        """``result`` is a phase, or an exit code with the pod's last words."""
+        pod = self.jobs[name]
+        if isinstance(result, tuple):
+            state = {"terminated": {"exitCode": result[0], "message": result[1]}}
+            container = {"name": pod["spec"]["containers"][-1]["name"], "state": state}
+            pod["status"] = {"phase": "Failed", "containerStatuses": [container]}
+        else:
+            pod["status"] = {"phase": result}
         if card := self.tested.get(name):
-            (_, _), (_, pod) = workload(name, "", "", unhealthy=card.unhealthy).items()
-            status["containerStatuses"] = pod["status"]["containerStatuses"]
-            status["containerStatuses"][0]["allocatedResourcesStatus"][0]["name"] = (
-                "claim:tested-device"
-            )
-            self.tests[card.uuid] = "Unhealthy" if card.unhealthy else phase
+            if not self.has_short_tests:
+                pod["status"] |= health_status(unhealthy=card.unhealthy)
+            self.tests[card.uuid] = "Unhealthy" if card.unhealthy else result
+
+    def _run_pod(self, name, pod, job):
+        if "deletionTimestamp" in pod["metadata"]:
+            del self.jobs[name]
+        elif pod["status"]["phase"] != "Running":
+            return
+        elif role_of(pod) == "probe":
+            card = self.tested[name]
+            pod["status"] |= health_status(unhealthy=card.unhealthy)
+            self.tests[card.uuid] = "Unhealthy" if card.unhealthy else "Succeeded"
+        elif result := job(name):
+            self._end(name, result)
 
     # -- the clients of the controllers
 
@@ -307,9 +351,16 @@ class CardWorld(World):
         with self._request():
             return [item for item in self._slices() if node in (None, item["spec"]["nodeName"])]
 
-    def has_node(self, name):
+    def node(self, name):
         with self._request():
-            return name in self.nodes
+            if name not in self.nodes:
+                return None
+            status = {"nodeInfo": {"bootID": f"boot-{self.boots[name]}"}}
+            return {"metadata": {"name": name}, "status": status}
+
+    def _is_paused(self, _policy):
+        spec = Policy.read(self.policy).spec
+        return not (self.has_policy and spec) or spec.dry_run
 
     def device_classes(self):
         with self._request():
@@ -333,11 +384,24 @@ class CardWorld(World):
             near = [card for card in self.cards if card.node == item["pool"] and card.published]
             card = next((card for card in near if card.uuid == item.get("uuid")), None)
             card = card or next((c for c in near if c.address == item.get("pciAddress")), None)
-            if item["pool"] in self.nodes and "device" not in item and not cordon_kind(found):
+            is_return = (
+                item["pool"] in self.nodes and "device" not in item and not cordon_kind(found)
+            )
+            if is_return and not (card and self._is_held_by_another_repair(card, name)):
                 is_tested = card and (version or self.tests.get(card.uuid) == "Succeeded")
                 if not is_tested or (card.taint and card.taint["effect"] != "None"):
                     self.violations.append(f"{name} was returned broken, or without its test")
             self.returned.append(self.drains.pop(name))
+
+    def _is_held_by_another_repair(self, card, name):
+        held = set()
+        for rule in self.rules.values():
+            owner = rule["spec"]["taint"].get("value", "")
+            selector = rule["spec"]["deviceSelector"]
+            is_other = owner.startswith("repair-") and owner != name and owner in self.drains
+            if is_other and selector["pool"] == card.node:
+                held.add(selector["device"])
+        return held >= set(card.names)
 
     def create_pod(self, body, *, dry_run=False):
         with self._request():
@@ -357,6 +421,4 @@ CLASSES = {kind: _selectors(kind) for kind in ("gpu", "mig")}
 
 
 def _variable(pod, name):
-    return next(
-        v["value"] for v in pod["spec"]["containers"][0]["env"] if v["name"] == f"REPAIR_{name}"
-    )
+    return variable(pod, f"REPAIR_{name}")

@@ -15,6 +15,14 @@ from dra_testing.card_world import DRIVER, CardWorld
 from dra_testing.repair_world import SPEC
 
 RECIPES = Path(__file__).parents[3] / "manifests" / "repair"
+#: NVIDIA's catalog advises to ignore these Xids, or to restart the application.
+NO_FAULT_OF_THE_CARD = (
+    *(14, 37, 38, 43, 44, 63, 66, 67, 92, 93, 106, 107, 108, 121, 137, 141, 152, 153, 157),
+    *(160, 161),
+    *(8, 11, 13, 25, 31, 32, 39, 40, 41, 60, *range(68, 73), 75, 76, 77, 80, *range(82, 87)),
+    *(88, 89, 94, *range(96, 106), *range(126, 136), 139),
+)  # fmt: skip
+#: The driver gives these the effect None.
 HARMLESS = (13, 31, 43, 45, 68, 109)
 ALERT = "NvidiaGpuXid"
 OWNER = {"apiVersion": "apps/v1", "kind": "DaemonSet", "name": "plugin", "controller": True}
@@ -35,7 +43,7 @@ class NvidiaWorld(CardWorld):
         self.templates = {"nvidia-reset", "nvidia-test"}
 
     def settings(self):
-        return self._answer, self.daemon_sets
+        return {"prometheus": self._answer, "daemon_sets": self.daemon_sets}
 
     def xid(self, card, *numbers):
         """The operator's watch sees each version of the slice, but it has no step in between."""
@@ -138,7 +146,7 @@ class NvidiaWorld(CardWorld):
 def _plugin(node, number, ready="True"):
     name = f"plugin-{node}-{number}"
     return {
-        "metadata": {"name": name, "uid": name, "ownerReferences": [OWNER]},
+        "metadata": {"name": name, "namespace": "nvidia", "uid": name, "ownerReferences": [OWNER]},
         "spec": {"nodeName": node},
         "status": {"phase": "Running", "conditions": [{"type": "Ready", "status": ready}]},
     }

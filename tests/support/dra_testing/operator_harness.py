@@ -13,7 +13,7 @@ from collections.abc import Sequence
 from pathlib import Path
 from typing import Any
 
-from dra_core.control import repair
+from dra_core.control import device_repair, repair
 from dra_testing import pods
 from dra_testing.driver_process import DriverProcess
 from testcluster import fixtures
@@ -28,6 +28,7 @@ NAMESPACE = "dragoman-operator"
 #: The user name of the service account.
 USER = "system:serviceaccount:dragoman-operator:dragoman-operator"
 GROUP = "/apis/resource.k8s.io/v1"
+REPAIR_FLAGS = "--mode=observe", "--no-leader-election", "--repair-namespace=dragoman-repair"
 _numbers = itertools.count(1)
 
 
@@ -79,19 +80,21 @@ class Operator(DriverProcess):
         wait_for("the operator is ready", lambda: self.get("/readyz")[0] == 200)
 
 
+def install_repair(cluster):
+    install(cluster)
+    names = ("namespace", "devicerepairpolicy", "devicerepair", "repair-admission", "rbac")
+    parts = (MANIFESTS.with_name("operator-repair") / f"{name}.yaml" for name in names)
+    cluster.apply(MANIFESTS / "devicemaintenance.yaml", *parts)
+    paths = repair.PATH, device_repair.PATH
+    wait_for("the CRDs", lambda: [cluster.api("GET", p) for p in paths], forgiving=(ApiError,))
+
+
 @contextlib.contextmanager
 def repairing(config, folder, *more_flags, **options):
     """Yields a cluster and its operator, which carries out policies with its own permissions."""
     with fixtures.running(config, **options) as cluster:
-        install(cluster)
-        names = ("namespace", "devicerepairpolicy", "repair-admission", "rbac")
-        parts = (MANIFESTS.with_name("operator-repair") / f"{name}.yaml" for name in names)
-        cluster.apply(MANIFESTS / "devicemaintenance.yaml", *parts)
-        wait_for(
-            "the CRD is served", lambda: cluster.api("GET", repair.PATH), forgiving=(ApiError,)
-        )
-        flags = "--mode=observe", "--no-leader-election", "--repair-namespace=dragoman-repair"
-        with Operator(cluster, folder / "operator.log", *flags, *more_flags) as operator:
+        install_repair(cluster)
+        with Operator(cluster, folder / "operator.log", *REPAIR_FLAGS, *more_flags) as operator:
             operator.wait_for("caches synced", timeout=120)
             yield cluster, operator
             assert not operator.events("unexpected error")

@@ -9,14 +9,16 @@ from unittest.mock import Mock
 from dra_core import wire
 from dra_core.control.maintenance import TAINT_KEY
 from dra_core.control.repair import Policy
+from dra_core.control.repair_pods import role_of
 from dra_core.errors import ApiConflict, ApiNotFound, ApiUnavailable
 from dra_operator.cache.cluster import ClusterCache
 from dra_operator.cache.store import Store
 from dra_operator.process.metrics import Metrics
 from dra_operator.process.resources import CLAIMS, PODS, RULES, SLICES
 from dra_operator.repair.controller import RepairController
-from dra_operator.repair.policy import Dependencies
+from dra_operator.repair.dependencies import Dependencies
 from dra_testing import pods
+from dra_testing.record_store import RecordStore, check, schema_of
 
 T0 = datetime(2026, 1, 1, tzinfo=UTC)
 V1, DRIVER, KEY = "resource.k8s.io/v1", "gpu.example.com", "gpu.example.com/xid"
@@ -32,7 +34,7 @@ class Crash(BaseException):
     pass
 
 
-class World:
+class World(RecordStore):
     """Has ``cards`` of two devices each, on one node; ``gpu-3-0`` and ``gpu-3-1`` are card 3."""
 
     namespace = "repair"
@@ -55,6 +57,9 @@ class World:
         self.done = {}
         self.created, self.returned, self.faults, self.violations = [], [], [], []
         self.most_out, self.evicted = 0, set()
+        self.records = {}
+        self.has_policy = True
+        self.is_leading = True
         self.events = Mock()
         self.restart()
 
@@ -72,16 +77,16 @@ class World:
                 self.events,
                 self.metrics,
                 self,
-                lambda: True,
-                *self.settings(),
+                lambda: self.is_leading,
+                **self.settings(),
             )
         )
         self.store.subscribe("repair", self.controller.slice_changed, SLICES)
-        self.controller.start("p", "p")
+        self.controller.start("p", self.policy["metadata"]["uid"])
         self.sync()
 
     def settings(self):
-        return ()
+        return {}
 
     def step(self, controller=None):
         try:
@@ -129,7 +134,18 @@ class World:
         self.policy["spec"] |= spec
         self.policy["metadata"]["generation"] += 1
         self.policy["metadata"]["resourceVersion"] = f"v{next(self._numbers)}"
-        self.controller.start("p", "p")
+        self.controller.start("p", self.policy["metadata"]["uid"])
+
+    def delete_policy(self):
+        self.has_policy = False
+        self.controller.stop(self.policy["metadata"]["uid"])
+        self.policy.pop("status", None)
+
+    def recreate_policy(self):
+        self.delete_policy()
+        self.has_policy = True
+        self.policy["metadata"] |= {"uid": f"u{next(self._numbers)}", "generation": 0}
+        self.change()
 
     # -- the rest of the cluster
 
@@ -172,6 +188,8 @@ class World:
         pod = self.jobs[name]
         if "deletionTimestamp" in pod["metadata"]:
             del self.jobs[name]
+        elif role_of(pod) == "probe":
+            pod["status"] |= health_status(unhealthy=False)
         elif phase and pod["status"]["phase"] == "Running":
             pod["status"] = {"phase": phase}
             self.done[_owner(pod)].append(f"{pod['spec']['containers'][0]['name']} {phase}")
@@ -221,14 +239,16 @@ class World:
         if fault:
             raise Crash if fault == "crash" else ApiUnavailable(fault)
 
-    def read(self, *_):
+    def read(self, _name, uid):
         with self._request():
-            return Policy.read(copy.deepcopy(self.policy))
+            exists = self.has_policy and uid == self.policy["metadata"]["uid"]
+            return Policy.read(copy.deepcopy(self.policy)) if exists else None
 
     def write_status(self, policy, status):
         with self._request():
             if policy.resource_version != self.policy["metadata"]["resourceVersion"]:
                 raise ApiConflict("changed")
+            check(status, schema_of("devicerepairpolicy")["status"])
             self.policy["status"] = copy.deepcopy(status)
             self.policy["metadata"]["resourceVersion"] = f"v{next(self._numbers)}"
 
@@ -240,11 +260,16 @@ class World:
         with self._request():
             return copy.deepcopy(self.drains)
 
-    def pods(self, _=""):
+    def pods(self):
         with self._request():
             return copy.deepcopy(self.jobs)
 
     def _create(self, objects, body):
+        made = self._insert(objects, body)
+        self.created.append(body)
+        return made
+
+    def _insert(self, objects, body):
         if body["metadata"]["name"] in objects:
             raise ApiConflict("exists")
         body["metadata"] |= {
@@ -254,7 +279,6 @@ class World:
             "creationTimestamp": self.now().isoformat(),
         }
         objects[body["metadata"]["name"]] = body
-        self.created.append(body)
         return copy.deepcopy(body)
 
     def create_maintenance(self, body):
@@ -269,9 +293,9 @@ class World:
         with self._request():
             return self._objects().get((PODS, name))
 
-    def has_node(self, _name):
+    def node(self, _name):
         with self._request():
-            return True
+            return {}
 
     def delete_maintenance(self, name, version=""):
         with self._request():
@@ -308,7 +332,8 @@ class World:
                 self.violations.append(f"{name} was started beside another pod")
             if any(other != name and _owner(c) == owner for other, c in self.claims.items()):
                 self.violations.append(f"{name} was started while a test has the device")
-            self.done[owner].append("started")
+            if role_of(body) != "probe":
+                self.done[owner].append("started")
             return self._create(self.jobs, body | {"status": {"phase": "Running"}})
 
     def delete_pod(self, name):
@@ -332,6 +357,13 @@ def _owner(item):
 
 def _names(maintenance):
     return {selector["device"] for selector in maintenance["spec"]["devices"]}
+
+
+def health_status(*, unhealthy):
+    """What the kubelet says of the device of a test."""
+    health = {"resourceID": "a/b=c", "health": "Unhealthy" if unhealthy else "Healthy"}
+    claim = {"name": "claim:tested-device", "resources": [health]}
+    return {"containerStatuses": [{"allocatedResourcesStatus": [claim]}]}
 
 
 def workload(name, node, device, *, unhealthy, driver=DRIVER):

@@ -5,19 +5,23 @@ from __future__ import annotations
 from collections.abc import Collection, Iterator, Mapping
 from dataclasses import dataclass, replace
 from datetime import datetime
-from typing import Final, NamedTuple
+from typing import Final
 
 from dra_core import times
 from dra_core.control import maintenance
 from dra_core.control.eviction import SCHEDULER_DELAY
 from dra_core.control.latches import cordon_kind
-from dra_core.control.maintenance import POLICY_LABEL, TAINT_KEY, Selector
-from dra_core.control.repair import Repair, Spec
+from dra_core.control.maintenance import POLICY_LABEL, TAINT_KEY, Group, Maintenance, Selector
+from dra_core.control.repair import Spec
+from dra_core.control.repair_progress import Repair, repair_name
+from dra_core.control.repair_steps import Wait
 from dra_core.model.devices import DeviceId
-from dra_core.model.taints import DeviceTaint, Effect
-from dra_core.pools.cards import Card
-from dra_core.pools.taints import EffectiveTaint, tolerates
+from dra_core.model.taints import Effect
+from dra_core.pools.cards import Card, spelling
+from dra_core.pools.taints import EffectiveTaint, single_device
 from dra_core.wire import JSON
+from dra_core.wire.metadata import created_at, label_of
+from dra_core.wire.pods import is_deleting
 from dra_operator.cache.cluster import ClusterCache
 
 #: Keys of the taints that dragoman's drivers give to a failed device.
@@ -25,15 +29,6 @@ _DRIVER_FAULTS: Final = ("/unhealthy", "/removed")
 #: A NoExecute taint by which a driver only says which of its layouts cannot be used now.
 NO_FAULT: Final = "gpu.amd.com/memory-partition-conflict"
 _CORDONED: Final = maintenance.Phase.CORDONED.value
-
-
-class Wait(NamedTuple):
-    """Why a repair cannot go on. If it is ``held``, by pods or by people, no limit runs."""
-
-    text: str
-    held: bool = False
-    #: Whether another attempt can help, once the limit is reached.
-    retry: bool = False
 
 
 def holders(
@@ -62,7 +57,7 @@ def holders(
 
 
 @dataclass(frozen=True, slots=True)
-class Standing:
+class CardState:
     """``cards`` are those of the repair's pool. ``maintenances`` were just read."""
 
     repair: Repair
@@ -92,16 +87,29 @@ class Standing:
         """The published devices, and the stored ones that nobody publishes."""
         return self.published | (self.repair.device_ids - self.lost_names)
 
+    @property
+    def replacement(self) -> str:
+        """The UUID of another card that is in the place of the repair's, or ""."""
+        uuids = {self.cards[device].uuid for device in self.own} - {""}
+        if not self.repair.uuid or spelling(self.repair.uuid) in map(spelling, uuids):
+            return ""
+        return min(uuids, default="")
+
+    @property
+    def uncertain(self) -> frozenset[DeviceId]:
+        """The devices that may be of the card, and that the repair does not hold."""
+        return frozenset().union(*(self.cards[d].uncertain for d in self.own)) - self.published
+
     def as_published(self) -> Repair:
-        """Returns the repair with the present names. A replacement has not been tested."""
-        repair, own = self.repair, self.own
+        """Returns the repair with the present names."""
+        own = self.own
         names = self.published if own else self.devices
-        repair = replace(repair, devices=tuple(sorted(device.device for device in names)))
+        repair = replace(self.repair, devices=tuple(sorted(device.device for device in names)))
         if own:
             device = repair.device if repair.device in own else min(own)
-            uuid = self.cards[device].uuid
-            is_same = repair.uuid in ("", uuid)
-            repair = replace(repair, device=device, uuid=uuid, tested=repair.tested and is_same)
+            card = self.cards[device]
+            uuid = repair.uuid or card.uuid
+            repair = replace(repair, device=device, uuid=uuid, node=repair.node or card.node)
         # A fault that a DeviceTaintRule reports stays with the old name, and only seems to be gone.
         is_renamed = (repair.device, repair.uuid) != (self.repair.device, self.repair.uuid)
         return replace(repair, revocable=False) if is_renamed or self.lost_names else repair
@@ -109,77 +117,97 @@ class Standing:
     def own_maintenances(self) -> dict[str, JSON]:
         return {name: data for name, data in self.maintenances.items() if self.repair.owns(name)}
 
+    def is_hidden_by_pause(self, cache: ClusterCache) -> bool:
+        """The kubelet deletes the slices of a stopped driver. The last published names count then.
+
+        No other name can have come to be of the card, since no driver could publish it.
+        """
+        return self.repair.pause is not None and not cache.is_complete(self.repair.device.pool_id)
+
+    def obstacle(self, cache: ClusterCache, now: datetime) -> Wait | None:
+        """Returns None if a pod of the repair may start."""
+        return self.other_holder(cache) or self.undrained(cache, now)
+
     def other_holder(self, cache: ClusterCache) -> Wait | None:
         """Of two repairs that have come to hold one card, the older one goes first."""
-
-        def is_younger_repair(name: str) -> bool:
-            theirs = self.maintenances.get(name, {}).get("metadata", {})
-            if POLICY_LABEL not in (theirs.get("labels") or {}):
-                return False
-            name = next((owner["name"] for owner in theirs.get("ownerReferences") or ()), name)
-            pair = (self.maintenances.get(n, {}).get("metadata", {}) for n in (name, repair.name))
-            first, own = (item.get("creationTimestamp", "") for item in pair)
-            return bool(own) and (first, name) > (own, repair.name)
-
-        repair, cards = self.repair, dict(self.cards)
+        repair = self.repair
+        cards = dict(self.cards)
         devices = self.devices or frozenset({repair.device._replace(device="")})
         if not self.own:  # the selectors of others are compared with what the card last was
-            unseen, address = devices.difference(cards), repair.selectors[0].address
-            cards |= dict.fromkeys(unseen, Card(unseen, repair.node, (repair.uuid,), (address,)))
-        found = holders(devices, cards, self.maintenances, cache)
-        others = [name for name in found if not (repair.owns(name) or is_younger_repair(name))]
-        if not others:
-            return None
-        return Wait(f"waits while DeviceMaintenance {min(others)} has the card", held=True)
+            unseen = devices.difference(cards)
+            last = Card(unseen, repair.node, (repair.uuid,), (repair.selectors[0].address,))
+            cards |= dict.fromkeys(unseen, last)
+        for name in sorted(holders(devices, cards, self.maintenances, cache)):
+            if not (repair.owns(name) or self._is_younger_repair(repair_name(name))):
+                return Wait(
+                    f"waits while DeviceMaintenance {name} has the card", pauses_timeout=True
+                )
+        return None
+
+    def _is_younger_repair(self, name: str) -> bool:
+        own = self.maintenances.get(self.repair.name)
+        other = self.maintenances.get(name)
+        if not (own and other and label_of(other, POLICY_LABEL)):
+            return False
+        return (created_at(other), name) > (created_at(own), self.repair.name)
 
     def undrained(self, cache: ClusterCache, now: datetime) -> Wait | None:
         """Returns None if all devices are tainted, and no pod can be using them."""
         for name, data in self.own_maintenances().items():
             status = data.get("status") or {}
-            if "deletionTimestamp" in data["metadata"]:
+            if is_deleting(data):
                 return Wait(f"DeviceMaintenance {name} is being deleted")
             if status.get("observedGeneration") != data["metadata"]["generation"]:
                 return Wait("the drain begins")
-            # If none of its names has ever been published, there is nothing to taint.
-            is_void = (status["phase"], status.get("devices")) == (
-                maintenance.Phase.PENDING.value,
-                0,
-            )
-            if status["phase"] != maintenance.Phase.DONE.value and not is_void:
+            if not (_is_drained(status) or self.is_hidden_by_pause(cache)):
                 text = "; ".join([status["message"], *status.get("details", ())[:1]])
-                return Wait(text, held=status["phase"] == _CORDONED or self._may_leave(cache))
+                may_finish = status["phase"] == _CORDONED
+                return Wait(text, pauses_timeout=may_finish or self._may_leave(cache, now))
         # That status may be older than a new name, or than a claim that tolerates the taint.
+        return self.untainted(cache, now) or self.in_use(cache, now)
+
+    def untainted(self, cache: ClusterCache, now: datetime) -> Wait | None:
+        """Returns None if the scheduler knows the repair's taint on each published device."""
         seen = times.add_seconds(now, -SCHEDULER_DELAY)
         for device in sorted(self.published):
             if not any(self._is_own(t) and t.since <= seen for t in cache.taints_of(device)):
                 return Wait(f"{device.device} is being tainted")
-        return self.in_use(cache)
+        return None
 
-    def in_use(self, cache: ClusterCache, but: str = "") -> Wait | None:
+    def in_use(self, cache: ClusterCache, now: datetime, but: str = "") -> Wait | None:
         """What cannot be judged counts as in use. ``but`` is a claim, as ``namespace/name``."""
-        pool = self.repair.device[:2]
-        unknown = cache.allocated_devices(*pool) - self.cards.keys()
         for claim, _ in cache.uses(self.devices):
             if str(claim) != but:
-                return Wait(f"claim {claim} uses the device", held=self._may_leave(cache))
-        for claim, _ in cache.uses(unknown):
+                may_leave = self._may_leave(cache, now)
+                return Wait(f"claim {claim} uses the device", pauses_timeout=may_leave)
+        if self.is_hidden_by_pause(cache):
+            return None
+        pool = self.repair.device.pool_id
+        for claim, _ in cache.uses(cache.allocated_devices(*pool) - self.cards.keys()):
             if str(claim) != but:
                 return Wait(f"claim {claim} uses a device that is not published, and may be of it")
         if cache.is_published(pool) and not cache.is_complete(pool):
             return Wait("the driver has not published all slices of the pool")
         return None
 
-    def _may_leave(self, cache: ClusterCache) -> bool:
+    def _may_leave(self, cache: ClusterCache, now: datetime) -> bool:
         """Returns whether a pod is left that waits for its budget, or terminates in time."""
-        taint = DeviceTaint(TAINT_KEY, Effect.NO_SCHEDULE.value, self.repair.name)
-        overdue = cache.overdue_terminations()
-        return any(
-            pod not in overdue if pod.deleting else not is_tolerant
-            for claim, pods in cache.uses(self.devices)
-            for tolerations in [(t for result in claim.results for t in result.tolerations)]
-            for is_tolerant in [any(tolerates(item, taint) for item in tolerations)]
-            for pod in pods
-        )
+        groups = maintenance.groups(cache.uses(self.devices))
+        return any(self._may_leave_together(group, cache, now) for group in groups)
+
+    def _may_leave_together(self, group: Group, cache: ClusterCache, now: datetime) -> bool:
+        if not group.running:
+            return not set(group.pods) <= set(cache.overdue_terminations())
+        drain = Maintenance.read(self.maintenances[self.repair.name])
+        if drain.deadline and not drain.is_overdue(now) and not group.is_refilled:
+            return True
+        rules = {
+            (device, rule.spec.taint.known_effect): rule
+            for name in self.own_maintenances()
+            for rule in cache.rules_of_maintenance(name)
+            if (device := single_device(rule.spec))
+        }
+        return not maintenance.obstacle(group, drain, self.devices, rules)
 
     def has_key_of(self, cache: ClusterCache, spec: Spec) -> bool:
         """NVIDIA's driver overwrites a fault with a later, harmless one under the same key."""
@@ -188,18 +216,22 @@ class Standing:
 
     def is_tainted(self, cache: ClusterCache) -> bool:
         """Returns whether a rule of the repair's maintenances is left."""
-        taints = (rule.spec.taint for rule in cache.objects_of(self.repair.device[:2]).rules)
+        taints = (rule.spec.taint for rule in cache.objects_of(self.repair.device.pool_id).rules)
         return any(taint.key == TAINT_KEY and self.repair.owns(taint.value) for taint in taints)
 
     def broken(self, cache: ClusterCache, spec: Spec) -> Wait | None:
         """Returns None if the card is published, and no source calls it broken."""
-        if not (self.own and cache.is_complete(self.repair.device[:2])):
+        if not (self.own and cache.is_complete(self.repair.device.pool_id)):
             return Wait("stays out until the driver publishes the device", retry=True)
         for item in self._faults(cache, spec):
             return Wait(f"stays out while it has the taint {item.taint}, from {item.source}")
         if spec.unhealthy and self.published & cache.unhealthy_devices().keys():
             return Wait("stays out while the status of a pod calls it Unhealthy")
         return None
+
+    def fault_taints(self, cache: ClusterCache, spec: Spec) -> list[EffectiveTaint]:
+        """Returns the driver's own taints that keep the card out."""
+        return [item for item in self._faults(cache, spec) if item.source.kind == "ResourceSlice"]
 
     def _faults(self, cache: ClusterCache, spec: Spec) -> Iterator[EffectiveTaint]:
         for item in (t for device in sorted(self.published) for t in cache.taints_of(device)):
@@ -215,3 +247,11 @@ class Standing:
 
     def _is_own(self, item: EffectiveTaint) -> bool:
         return item.taint.key == TAINT_KEY and self.repair.owns(item.taint.value)
+
+
+def _is_drained(status: JSON) -> bool:
+    """If none of a maintenance's names has ever been published, there is nothing to taint."""
+    phase = maintenance.Phase(status["phase"])
+    if phase is maintenance.Phase.PENDING:
+        return status.get("devices") == 0
+    return phase is maintenance.Phase.DONE

@@ -1,0 +1,233 @@
+"""A DeviceRepair: the request for one repair, its record, and afterwards its history (ADR 26)."""
+
+from __future__ import annotations
+
+import enum
+import hashlib
+import re
+from collections.abc import Mapping
+from dataclasses import dataclass
+from datetime import datetime
+from typing import Any, Final
+
+from dra_core import times
+from dra_core.control import custom_fields
+from dra_core.control.maintenance import GROUP, POLICY_LABEL, VERSION, Selector
+from dra_core.control.repair_progress import Repair
+from dra_core.control.repair_states import PERMANENT, Mode, Trigger
+from dra_core.errors import printable
+from dra_core.model.devices import DeviceId
+from dra_core.wire import JSON
+from dra_core.wire.metadata import created_at, label_of
+from dra_core.wire.pods import condition_of
+
+KIND: Final = {"apiVersion": f"{GROUP}/{VERSION}", "kind": "DeviceRepair"}
+PATH: Final = f"/apis/{GROUP}/{VERSION}/devicerepairs"
+NODE_LABEL: Final = f"{GROUP}/node"
+CARD_LABEL: Final = f"{GROUP}/card"
+#: These repeat the status, which a restored backup lacks.
+STATE_LABEL: Final = f"{GROUP}/state"
+OUTCOME_LABEL: Final = f"{GROUP}/outcome"
+REASON_LABEL: Final = f"{GROUP}/reason"
+#: The phase of a request that has not begun.
+PENDING: Final = "Pending"
+BY_HAND: Final = "started by a person"
+
+CARD_FIELDS: Final = ("driver", "pool", "device", "node", "uuid", "pciAddress")
+SPEC_FIELDS: Final = {
+    "card": dict.fromkeys(CARD_FIELDS),
+    "fault": dict.fromkeys(("message", "time", "fromPods")),
+    **dict.fromkeys(("policy", "trigger", "testOnly", "ignoreDryRun")),
+}
+
+
+class State(enum.StrEnum):
+    """A request that the operator has not seen has none."""
+
+    #: The repair waits or goes on, or it is Failed and holds its card.
+    OPEN = "Open"
+    CLOSED = "Closed"
+    #: Closed, and the card has left its place without a repair.
+    CARD_GONE = "CardGone"
+
+
+class Outcome(enum.StrEnum):
+    RETURNED = "Returned"
+    FAILED = "Failed"
+    CANCELLED = "Cancelled"
+    REFUSED = "Refused"
+
+
+#: Label selectors.
+UNSEEN: Final = f"!{STATE_LABEL}"
+NOT_CLOSED: Final = f"{STATE_LABEL} notin ({State.CLOSED},{State.CARD_GONE})"
+
+
+@dataclass(frozen=True, slots=True)
+class DeviceRepair:
+    """Reads an object that the API server has validated."""
+
+    data: JSON
+
+    @property
+    def name(self) -> str:
+        return str(self.data["metadata"]["name"])
+
+    @property
+    def spec(self) -> JSON:
+        spec: JSON = self.data["spec"]
+        return spec
+
+    @property
+    def status(self) -> JSON:
+        return self.data.get("status") or {}
+
+    @property
+    def policy(self) -> str:
+        return str(self.spec["policy"])
+
+    @property
+    def device(self) -> DeviceId:
+        card = self.spec["card"]
+        return DeviceId(card["driver"], card["pool"], card["device"])
+
+    @property
+    def node(self) -> str:
+        return str(self.spec["card"].get("node", ""))
+
+    @property
+    def uuid(self) -> str:
+        return str(self.spec["card"].get("uuid", ""))
+
+    @property
+    def card(self) -> Selector:
+        """Selects the card itself, and no other one in its slot."""
+        if self.uuid:
+            return Selector(*self.device.pool_id, uuid=self.uuid)
+        if address := self.spec["card"].get("pciAddress"):
+            return Selector(*self.device.pool_id, node=self.node, address=address)
+        return Selector(*self.device)
+
+    @property
+    def trigger(self) -> Trigger:
+        return Trigger(self.spec.get("trigger", Trigger.MANUAL.value))
+
+    @property
+    def mode(self) -> Mode:
+        return Mode.TEST_ONLY if self.spec.get("testOnly") else Mode.RESET
+
+    @property
+    def ignores_dry_run(self) -> bool:
+        return bool(self.spec.get("ignoreDryRun"))
+
+    @property
+    def fault(self) -> str:
+        return str(self.spec.get("fault", {}).get("message") or BY_HAND)
+
+    @property
+    def time(self) -> datetime:
+        """When the fault began. Unlike the time of creation, it survives a restore."""
+        text = self.spec.get("fault", {}).get("time")
+        return times.parse(text.upper()) if text else created_at(self.data)
+
+    @property
+    def completed_at(self) -> datetime | None:
+        text = self.status.get("completionTime")
+        return times.parse(text) if text else None
+
+    @property
+    def closed_at(self) -> datetime:
+        """When a closed repair let go of its card. A Failed one was complete before that."""
+        text = condition_of(self.data, "OutOfService").get("lastTransitionTime")
+        return times.parse(text) if text else self.completed_at or self.time
+
+    @property
+    def is_condemned(self) -> bool:
+        return any(reason.value == self.reason for reason in PERMANENT)
+
+    @property
+    def state(self) -> str:
+        return label_of(self.data, STATE_LABEL)
+
+    @property
+    def is_closed(self) -> bool:
+        return self.state in (State.CLOSED, State.CARD_GONE)
+
+    @property
+    def phase(self) -> str:
+        return str(self.status.get("phase") or label_of(self.data, OUTCOME_LABEL))
+
+    @property
+    def reason(self) -> str:
+        if self.status:
+            return str(self.status.get("reason", ""))
+        return label_of(self.data, REASON_LABEL)
+
+    @property
+    def is_request(self) -> bool:
+        """Whether a person waits for it to begin. A restored one has a state, and no status."""
+        is_new = not self.state and not self.phase
+        return self.trigger is Trigger.MANUAL and (is_new or self.phase == PENDING)
+
+    @property
+    def is_fault(self) -> bool:
+        """Whether it counts against its card. A fault that went by itself does not."""
+        return self.trigger is Trigger.FAULT and self.reason not in ("CalledOff", "LeftAlone")
+
+    @property
+    def mistake(self) -> str:
+        for check in (custom_fields.mistakes, custom_fields.applied_nulls):
+            for error in check(self.data, SPEC_FIELDS):
+                return str(error)
+        return ""
+
+    @property
+    def progress(self) -> Repair | None:
+        """None if the status has none, or somebody has damaged it."""
+        try:
+            repair = Repair.read(self.status["progress"])
+        except (AttributeError, LookupError, TypeError, ValueError):
+            return None
+        return repair if repair.name == self.name else None
+
+
+def new(name: str, spec: JSON) -> JSON:
+    return {**KIND, "metadata": {"name": name, "labels": labels_of(spec)}, "spec": spec}
+
+
+def spec_of(policy: str, repair: Repair) -> JSON:
+    began = repair.failed_at or repair.started_at or repair.since
+    fault: JSON = {"message": printable(repair.fault), "time": times.text(began)}
+    if repair.from_pods:
+        fault["fromPods"] = True
+    spec: JSON = {
+        "policy": policy,
+        "card": card_of(repair.device, repair.node, repair.uuid, repair.selectors[0].address),
+        "trigger": repair.trigger.value,
+        "fault": fault,
+    }
+    if repair.mode is Mode.TEST_ONLY:
+        spec["testOnly"] = True
+    return spec
+
+
+def card_of(device: DeviceId, node: str, uuid: str, address: str) -> JSON:
+    card = {**device._asdict(), "node": node, "uuid": uuid, "pciAddress": address}
+    return {key: value for key, value in card.items() if value}
+
+
+def labels_of(spec: Mapping[str, Any]) -> dict[str, str]:
+    card = spec["card"]
+    place = f"{card.get('node') or card['pool']}.{card.get('pciAddress') or card['device']}"
+    labels = {POLICY_LABEL: spec["policy"], CARD_LABEL: label_value(card.get("uuid") or place)}
+    if card.get("node"):
+        labels[NODE_LABEL] = label_value(card["node"])
+    return labels
+
+
+def label_value(text: str) -> str:
+    """A text that no label can hold is shortened, and gets a digest."""
+    value = re.sub("[^-_.A-Za-z0-9]", "-", text).strip("-_.")
+    if 0 < len(value) <= 63:
+        return value
+    return value[:55] + hashlib.sha256(text.encode()).hexdigest()[:8]

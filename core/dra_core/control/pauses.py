@@ -1,0 +1,140 @@
+"""Makes the pods that keep a card's clients off its node during a reset. See ADR 27.
+
+Two sleeping pods do it by their anti-affinity, and end by themselves:
+
+* the *gate* keeps new pods off the node, except those of DaemonSets. So none takes the holder's
+  slot, or the room of the clients. It comes first, and goes last;
+* the *holder* keeps new pods of DaemonSets in the clients' namespaces off. It is critical, since
+  critical clients would preempt it otherwise.
+
+The reset has the holder's anti-affinity, too. None of the three goes through the scheduler, which
+could preempt a neighbour for them, or start a reset after its pause.
+"""
+
+from __future__ import annotations
+
+from collections.abc import Iterable, Mapping
+from typing import Any, Final
+
+from dra_core.control import repair_pods
+from dra_core.control.repair import Job, Spec
+from dra_core.control.repair_pods import Role
+from dra_core.control.repair_progress import Repair
+from dra_core.errors import InvalidValue
+from dra_core.quantity import Quantity
+from dra_core.wire import JSON
+from dra_core.wire.pods import containers_of, has_ended
+
+#: The label of a node by which pods are kept off it.
+TOPOLOGY_KEY: Final = "kubernetes.io/hostname"
+#: Seconds for which the gate outlasts the holder, so that the clients get their room first.
+RETURN_SECONDS: Final = 120
+#: The most seconds from the beginning of a pause until the clients are gone.
+_STOP_SECONDS: Final = 300
+#: Seconds for the kubelet to admit the reset, and to end it at its time limit.
+_MARGIN: Final = 30
+#: Kubernetes gives this label to the pods of DaemonSets, and to no others.
+_DAEMON_LABEL: Final = "pod-template-generation"
+#: The kubelet admits a pod of this priority by killing others.
+_CRITICAL: Final = 2_000_000_000
+
+
+def stop_seconds(spec: Spec) -> int:
+    return min(spec.wait_timeout, _STOP_SECONDS)
+
+
+def hold_seconds(spec: Spec, job: Job) -> int:
+    return stop_seconds(spec) + job.timeout + _MARGIN
+
+
+def gate(template: JSON, policy: str, repair: Repair, seconds: int, priority_class: str) -> JSON:
+    """``seconds`` are those of the holder."""
+    pod = _sleeper(template, policy, repair, Role.GATE, seconds + RETURN_SECONDS)
+    if priority_class:
+        pod["spec"]["priorityClassName"] = priority_class
+    _keep_off(pod, _term("DoesNotExist") | {"namespaceSelector": {}})
+    return pod
+
+
+def holder(
+    template: JSON, policy: str, repair: Repair, seconds: int, clients: Iterable[str]
+) -> JSON:
+    pod = _sleeper(template, policy, repair, Role.HOLDER, seconds)
+    pod["spec"]["priorityClassName"] = "system-node-critical"
+    _keep_off(pod, _clients_term(clients))
+    return pod
+
+
+def adapt_reset(pod: JSON, node: str, clients: Iterable[str], priority_class: str) -> None:
+    """Raises InvalidValue."""
+    spec = pod["spec"]
+    if spec.get("resourceClaims"):
+        raise InvalidValue("no claim can be prepared during a pause; remove resourceClaims")
+    spec["nodeName"] = node
+    if priority_class:
+        spec.setdefault("priorityClassName", priority_class)
+    _keep_off(pod, _clients_term(clients))
+
+
+def keeps_clients_off(pod: Mapping[str, Any]) -> bool:
+    rules = pod["spec"].get("affinity", {}).get("podAntiAffinity", {})
+    terms = rules.get("requiredDuringSchedulingIgnoredDuringExecution", ())
+    selectors = [term.get("labelSelector") for term in terms]
+    return _term("Exists")["labelSelector"] in selectors and not has_ended(pod)
+
+
+def check_harmless(admitted: Mapping[str, Any]) -> None:
+    """Raises InvalidValue if the kubelet could kill others to make room for the pod's requests.
+
+    ``admitted`` is the answer to a dry run, so it has what LimitRanges and webhooks add.
+    """
+    spec = admitted["spec"]
+    if spec.get("priority", 0) < _CRITICAL:
+        return
+    amounts = list(spec.get("overhead", {}).items())
+    for part in (spec, *containers_of(admitted)):
+        amounts += part.get("resources", {}).get("requests", {}).items()
+    for name, amount in amounts:
+        if Quantity.from_json(amount).sign():
+            raise InvalidValue(
+                f"the critical {repair_pods.role_of(admitted)} pod would request {amount} {name}, "
+                "for which the kubelet kills other pods; it must request nothing, so remove the "
+                "request, or the LimitRange or webhook that adds it"
+            )
+
+
+def _sleeper(template: JSON, policy: str, repair: Repair, role: Role, seconds: int) -> JSON:
+    spec = repair_pods.sleeping(template, seconds)["spec"]
+    spec["nodeName"] = repair.node
+    spec["tolerations"] = [{"operator": "Exists"}]
+    metadata = repair_pods.metadata_of(policy, repair, repair.name_for(role), role)
+    return {"apiVersion": "v1", "kind": "Pod", "metadata": metadata, "spec": spec}
+
+
+def _clients_term(clients: Iterable[str]) -> JSON:
+    """The clients' own labels can change with an upgrade of their chart."""
+    namespaces = {client.partition("/")[0] for client in clients}
+    return _term("Exists") | {"namespaces": sorted(namespaces)}
+
+
+def _term(operator: str) -> JSON:
+    selector = {"matchExpressions": [{"key": _DAEMON_LABEL, "operator": operator}]}
+    return {"topologyKey": TOPOLOGY_KEY, "labelSelector": selector}
+
+
+def _keep_off(pod: JSON, term: JSON) -> None:
+    rules = pod["spec"].setdefault("affinity", {}).setdefault("podAntiAffinity", {})
+    rules.setdefault("requiredDuringSchedulingIgnoredDuringExecution", []).append(term)
+
+
+def pods_of(daemon_set: str, pods: Iterable[JSON]) -> list[JSON]:
+    """Returns those that have not ended. ``daemon_set`` is ``namespace/name``."""
+    return [pod for pod in pods if _daemon_set_of(pod) == daemon_set and not has_ended(pod)]
+
+
+def _daemon_set_of(pod: JSON) -> str:
+    for owner in pod["metadata"].get("ownerReferences") or ():
+        is_daemon_set = owner["apiVersion"] == "apps/v1" and owner["kind"] == "DaemonSet"
+        if is_daemon_set and owner.get("controller"):
+            return f"{pod['metadata']['namespace']}/{owner['name']}"
+    return ""

@@ -1,0 +1,239 @@
+"""How far one repair has come: an item of ``status.repairs``. The CRD describes each field.
+
+It is stored before anything is done that it describes. The item stays flat, so that earlier
+releases can go on from it after a rollback.
+"""
+
+# ruff: noqa: RUF009 - _text, _flag and _time return fields
+
+from __future__ import annotations
+
+import hashlib
+import re
+from collections.abc import Callable, Mapping, Sequence
+from dataclasses import dataclass, field, fields, replace
+from datetime import datetime
+from enum import Enum
+from typing import Any, Final, Self
+
+from dra_core import times
+from dra_core.control import maintenance
+from dra_core.control.maintenance import Selector
+from dra_core.control.repair_states import STATES, Mode, Phase, Reason, Trigger
+from dra_core.model.devices import DeviceId
+from dra_core.pools.cards import Card
+from dra_core.wire import JSON
+
+#: Ends the name of a further maintenance of a repair.
+_SUPPLEMENT: Final = re.compile("-[0-9a-f]{6}$")
+
+
+@dataclass(frozen=True, slots=True)
+class Pause:
+    since: datetime
+    #: DaemonSets as ``namespace/name``. The last is the driver.
+    clients: tuple[str, ...]
+    ended_at: datetime | None = None
+
+    def to_json(self) -> JSON:
+        data: JSON = {"since": times.text(self.since), "clients": list(self.clients)}
+        if self.ended_at:
+            data["endedAt"] = times.text(self.ended_at)
+        return data
+
+    @classmethod
+    def read(cls, data: Mapping[str, Any]) -> Self:
+        ended_at = times.parse(data["endedAt"]) if "endedAt" in data else None
+        return cls(times.parse(data["since"]), tuple(data["clients"]), ended_at)
+
+
+def _stored(key: str, parse: Callable[[Any], Any]) -> dict[str, Any]:
+    """Returns the metadata of a field that is stored under ``key``."""
+    return {"key": key, "parse": parse}
+
+
+def _text(key: str) -> Any:
+    return field(default="", metadata=_stored(key, str))
+
+
+def _flag(key: str) -> Any:
+    return field(default=False, metadata=_stored(key, bool))
+
+
+def _time(key: str) -> Any:
+    return field(default=None, metadata=_stored(key, times.parse))
+
+
+@dataclass(frozen=True, slots=True, kw_only=True)
+class Repair:
+    # -- the card
+    device: DeviceId
+    #: Empty if a release that knew only names began the repair.
+    holds: tuple[Selector, ...] = ()
+    devices: tuple[str, ...] = field(default=(), metadata=_stored("devices", tuple))
+    uuid: str = _text("uuid")
+    node: str = _text("node")
+    node_seen: bool = _flag("nodeSeen")
+    node_deleted: datetime | None = _time("nodeDeletedAt")
+    boot_id: str = _text("bootID")
+    rebooted: bool = _flag("rebooted")
+
+    # -- the fault
+    fault: str = field(metadata=_stored("fault", str))
+    trigger: Trigger = field(default=Trigger.FAULT, metadata=_stored("trigger", Trigger))
+    failed_at: datetime | None = _time("failedAt")
+    from_pods: bool = _flag("fromPods")
+    is_latched: bool = _flag("latched")
+
+    # -- the repair
+    #: Also the name of its DeviceMaintenance, and of its DeviceRepair.
+    name: str = field(metadata=_stored("maintenance", str))
+    maintenance_uid: str = _text("maintenanceUID")
+    started_at: datetime | None = _time("startedAt")
+    mode: Mode = field(default=Mode.RESET, metadata=_stored("mode", Mode))
+    reason: Reason | None = field(default=None, metadata=_stored("reason", Reason))
+    give_up_message: str = _text("hopeless")
+    revocable: bool = _flag("revocable")
+    called_off: bool = _flag("calledOff")
+    successor: str = _text("successor")
+    replaced_by: str = _text("replacedBy")
+
+    # -- the attempt
+    attempt: int = field(default=1, metadata=_stored("attempt", int))
+    run: int = field(default=0, metadata=_stored("run", int))
+    retests: int = field(default=0, metadata=_stored("retests", int))
+    repaired_at: datetime | None = _time("repairedAt")
+    new_fault_at: datetime | None = _time("newFaultAt")
+    tested: bool = _flag("tested")
+    is_healthy: bool = _flag("healthy")
+    pause: Pause | None = field(default=None, metadata=_stored("pause", Pause.read))
+    clients_ready_at: datetime | None = _time("clientsReadyAt")
+    driver_pod_uid: str = _text("driverPodUID")
+
+    # -- the phase and its pod
+    phase: Phase = field(metadata=_stored("phase", Phase))
+    since: datetime = field(metadata=_stored("since", times.parse))
+    message: str = _text("message")
+    waiting_since: datetime | None = _time("waitingSince")
+    pod_uid: str = _text("podUID")
+    is_probing: bool = _flag("probing")
+    pending_reason: str = _text("pendingReason")
+    rerun_reason: str = _text("void")
+    unhealthy: str = _text("unhealthy")
+
+    @property
+    def device_ids(self) -> frozenset[DeviceId]:
+        return frozenset(DeviceId._make((*self.device.pool_id, name)) for name in self.devices)
+
+    @property
+    def selectors(self) -> tuple[Selector, ...]:
+        return self.holds or tuple(Selector(*d) for d in sorted(self.device_ids or {self.device}))
+
+    @property
+    def title(self) -> str:
+        """Names the card in Events."""
+        return f"{self.device} ({self.uuid})" if self.uuid else str(self.device)
+
+    @property
+    def is_open(self) -> bool:
+        return self.phase is not Phase.RETURNED
+
+    @property
+    def is_out(self) -> bool:
+        """Whether it stands for a card of the fleet that is out of service."""
+        return self.is_open and not self.node_deleted and not self.successor
+
+    def among(self, pool: Mapping[DeviceId, Card]) -> frozenset[DeviceId]:
+        """Returns the published devices that the repair holds."""
+        return frozenset().union(*(item.among(pool) for item in self.selectors))
+
+    def owns(self, maintenance_name: str) -> bool:
+        if not maintenance_name.startswith(self.name):
+            return False
+        return self.name in (maintenance_name, repair_name(maintenance_name))
+
+    @property
+    def pod_name(self) -> str:
+        """Also the name of the claim of a test."""
+        return self.name_for("test" if self.phase is Phase.TESTING else "fix")
+
+    def name_for(self, kind: str) -> str:
+        name = f"{self.name}-{kind}-{self.attempt}"
+        return f"{name}-{self.run}" if self.run else name
+
+    @property
+    def ownership(self) -> JSON:
+        """The metadata by which an object is deleted with the repair's maintenance."""
+        owner = {**maintenance.KIND, "name": self.name, "uid": self.maintenance_uid}
+        return {"ownerReferences": [owner] if self.maintenance_uid else []}
+
+    def enter(self, phase: Phase, now: datetime, message: str = "", **changes: Any) -> Self:
+        """Begin a phase, or the same one anew. That forgets the pod, and ends a pause."""
+        assert phase in (self.phase, *STATES[self.phase].exits), phase  # noqa: S101
+        entered = replace(
+            self.with_pause_ended(now),
+            phase=phase,
+            since=now,
+            message=message,
+            waiting_since=None,
+            revocable=False,
+            driver_pod_uid=self.driver_pod_uid if self.pause else "",
+            pod_uid="",
+            is_probing=False,
+            pending_reason="",
+            rerun_reason="",
+            unhealthy="",
+        )
+        return replace(entered, **changes)
+
+    def with_pause_ended(self, now: datetime) -> Self:
+        if self.pause is None or self.pause.ended_at:
+            return self
+        return replace(self, pause=replace(self.pause, ended_at=now))
+
+    def to_json(self) -> JSON:
+        data: JSON = self.device._asdict()
+        data["attempt"] = self.attempt
+        if self.holds:
+            data["holds"] = [replace(item, driver="", pool="").to_json() for item in self.holds]
+        for item in STORED_FIELDS:
+            value = getattr(self, item.name)
+            if value != item.default:
+                data[item.metadata["key"]] = _to_json(value)
+        return data
+
+    @classmethod
+    def read(cls, data: Mapping[str, Any]) -> Self:
+        pool = {"driver": data["driver"], "pool": data["pool"]}
+        values = {
+            item.name: item.metadata["parse"](data[item.metadata["key"]])
+            for item in STORED_FIELDS
+            if item.metadata["key"] in data
+        }
+        holds = tuple(Selector.read(item | pool) for item in data.get("holds", ()))
+        return cls(device=DeviceId(**pool, device=data["device"]), holds=holds, **values)
+
+
+STORED_FIELDS: Final = tuple(item for item in fields(Repair) if item.metadata)
+
+
+def _to_json(value: object) -> object:
+    if isinstance(value, datetime):
+        return times.text(value)
+    if isinstance(value, Enum):
+        return value.value
+    if isinstance(value, Pause):
+        return value.to_json()
+    return list(value) if isinstance(value, tuple) else value
+
+
+def maintenance_name(device: DeviceId, unique: Sequence[str], kind: str = "repair") -> str:
+    """Leaves room for the suffixes of pods, whose names become host names of 63 characters."""
+    words = re.sub("[^a-z0-9]+", "-", f"{device.pool[-24:]}-{device.device}".lower())
+    digest = hashlib.sha256("\0".join([*device, *unique]).encode()).hexdigest()[:8]
+    return f"{kind}-{words[:38].strip('-')}-{digest}"
+
+
+def repair_name(maintenance_name: str) -> str:
+    """Returns the repair of a maintenance. A restored one has no owner that could say it."""
+    return _SUPPLEMENT.sub("", maintenance_name)

@@ -1,0 +1,115 @@
+"""Takes on the repairs of an earlier release, an earlier policy of the same name, or a backup."""
+
+from __future__ import annotations
+
+from collections.abc import Iterable, Iterator
+from dataclasses import replace
+from datetime import datetime
+
+from dra_core.control import repair_steps
+from dra_core.control.device_repair import DeviceRepair, Outcome
+from dra_core.control.maintenance import POLICY_LABEL, Selector
+from dra_core.control.repair_progress import Repair
+from dra_core.control.repair_states import Phase, Reason, Trigger
+from dra_core.wire import JSON
+from dra_core.wire.metadata import created_at, label_of
+from dra_operator.repair import record_status
+from dra_operator.repair.observed import Observed
+
+
+def repairs(observed: Observed) -> list[Repair]:
+    """Returns the repairs of the policy's status, and those that only their records know.
+
+    A record without its maintenance is not taken on, so it evicts nobody.
+    """
+    policy = observed.policy
+    found = {repair.name: repair for repair in policy.repairs}
+    for name, record in observed.records.items():
+        maintenance = observed.maintenances.get(name)
+        if name in found or not maintenance or label_of(maintenance, POLICY_LABEL) != policy.name:
+            continue
+        if progress := record.progress:
+            found[name] = replace(progress, waiting_since=None)
+        elif not (record.is_request or record_status.is_settled(record)):
+            found[name] = _restored(record, maintenance, observed.now)
+    return [_completed(repair, observed) for repair in found.values()]
+
+
+def _completed(repair: Repair, observed: Observed) -> Repair:
+    maintenance = observed.maintenances.get(repair.name)
+    if maintenance and repair.maintenance_uid:  # a restored one has another UID
+        repair = replace(repair, maintenance_uid=maintenance["metadata"]["uid"])
+    if repair.started_at:
+        return repair
+    repair = replace(repair, started_at=created_at(maintenance) if maintenance else repair.since)
+    return _upgraded(repair, observed.records.get(repair.name))
+
+
+def _upgraded(repair: Repair, record: DeviceRepair | None) -> Repair:
+    """For an item of an earlier release. After a rollback, its record has what that dropped."""
+    if record and (progress := record.progress):
+        repair = replace(
+            repair,
+            trigger=progress.trigger,
+            mode=progress.mode,
+            reason=progress.reason,
+            boot_id=progress.boot_id,
+            rebooted=progress.rebooted,
+            successor=progress.successor,
+            replaced_by=progress.replaced_by,
+        )
+    if repair.is_open:  # it has stored the UUID of a replacement in place of the card's
+        repair = replace(repair, uuid=repair.selectors[0].uuid or repair.uuid)
+    if repair.phase in (Phase.DRAINING, Phase.REPAIRING, Phase.RESTARTING):
+        repair = replace(repair, repaired_at=None)  # that of the last attempt
+    if repair.give_up_message:
+        return replace(repair, reason=repair.reason or Reason.RELAPSE)
+    if repair.phase is Phase.FAILED:
+        return replace(repair, reason=repair.reason or Reason.UNKNOWN)
+    return repair
+
+
+def _restored(record: DeviceRepair, maintenance: JSON, now: datetime) -> Repair:
+    """For a record without status. A Failed repair stays so; another one begins anew."""
+    repair = replace(
+        _of_spec(record, Phase.DRAINING, now),
+        holds=tuple(map(Selector.read, maintenance["spec"]["devices"])),
+        devices=(record.device.device,),
+        maintenance_uid=maintenance["metadata"]["uid"],
+    )
+    if not record.reason and record.phase != Outcome.FAILED:
+        return repair
+    reason = next((item for item in Reason if item.value == record.reason), Reason.UNKNOWN)
+    why = f"the repair was given up before a restore ({reason.value})"
+    # It is not known whether another fault has had its reboot.
+    rebooted = reason is not Reason.NEEDS_REBOOT
+    repair = replace(repair, reason=reason, give_up_message=why, rebooted=rebooted)
+    return repair_steps.give_up(repair, why, now) if record.phase == Outcome.FAILED else repair
+
+
+def returns(records: Iterable[DeviceRepair], oldest: datetime) -> Iterator[Repair]:
+    """Yields the recent returns, by which a new policy knows a relapse."""
+    for record in records:
+        if record.completed_at and record.completed_at > oldest:
+            repair = _of_spec(record, Phase.RETURNED, record.completed_at)
+            message = record.status.get("message", "")
+            yield replace(repair, holds=(record.card,), message=message, repaired_at=repair.since)
+
+
+def _of_spec(record: DeviceRepair, phase: Phase, since: datetime) -> Repair:
+    is_fault = record.trigger is Trigger.FAULT
+    return Repair(
+        name=record.name,
+        device=record.device,
+        node=record.node,
+        uuid=record.uuid,
+        fault=record.fault,
+        trigger=record.trigger,
+        mode=record.mode,
+        failed_at=record.time if is_fault else None,
+        from_pods=bool(record.spec.get("fault", {}).get("fromPods")),
+        is_latched=is_fault,  # not known any more, so silence is no recovery
+        started_at=record.time,
+        phase=phase,
+        since=since,
+    )

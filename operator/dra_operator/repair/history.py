@@ -1,0 +1,184 @@
+"""Writes the DeviceRepairs, answers questions about a card's past, and deletes old ones."""
+
+from __future__ import annotations
+
+from collections.abc import Iterator, Mapping, Sequence
+from contextlib import contextmanager
+from typing import Final
+
+import structlog
+
+from dra_core import times
+from dra_core.control import device_repair, repair_pods
+from dra_core.control.device_repair import CARD_LABEL, STATE_LABEL, DeviceRepair, Outcome, State
+from dra_core.control.maintenance import POLICY_LABEL
+from dra_core.control.repair_progress import Repair, repair_name
+from dra_core.errors import ApiConflict, ApiError
+from dra_core.wire import JSON
+from dra_core.wire.metadata import created_at, label_of
+from dra_operator.repair import record_status
+from dra_operator.repair.dependencies import Dependencies
+from dra_operator.repair.observed import Observed
+from dra_operator.repair.record_status import Report
+
+_log = structlog.get_logger(__name__)
+
+DAY: Final = 86400
+#: Seconds for which a restored record waits for its maintenance, which may be restored later.
+_RESTORE_GRACE: Final = 120
+#: The most records that one call deletes, since repairs wait meanwhile.
+_PRUNE_MAX: Final = 200
+
+
+class History:
+    def __init__(self, dependencies: Dependencies) -> None:
+        self._dependencies = dependencies
+        self._client = dependencies.client
+        #: Grows whenever a record is opened or closed.
+        self.version = 0
+        #: By policy: why one of its records could not be written at its last step.
+        self.errors: dict[str, str] = {}
+
+    # -- questions; they raise ApiError
+
+    def unclosed(self) -> list[DeviceRepair]:
+        return list(self._client.device_repairs(device_repair.NOT_CLOSED))
+
+    def of_card(self, spec: JSON) -> list[DeviceRepair]:
+        """Returns the repairs of the card in the spec of a DeviceRepair, the newest last.
+
+        Only those of its pool count: any node can publish any UUID.
+        """
+        label = device_repair.labels_of(spec)[CARD_LABEL]
+        pool = spec["card"]["driver"], spec["card"]["pool"]
+        found = [
+            record
+            for record in self._client.device_repairs(f"{CARD_LABEL}={label}")
+            if record.device.pool_id == pool
+            if record.phase != Outcome.REFUSED and not record.is_request
+        ]
+        return sorted(found, key=lambda record: (record.time, created_at(record.data)))
+
+    def returned(self, policy: str) -> Iterator[DeviceRepair]:
+        outcome = f"{device_repair.OUTCOME_LABEL}={Outcome.RETURNED}"
+        return self._client.device_repairs(f"{POLICY_LABEL}={policy},{outcome}")
+
+    def departed(self, policy: str) -> Iterator[DeviceRepair]:
+        state = f"{STATE_LABEL}={State.CARD_GONE}"
+        return self._client.device_repairs(f"{POLICY_LABEL}={policy},{state}")
+
+    # -- writes
+
+    def record(
+        self, observed: Observed, repairs: Sequence[Repair], answers: Mapping[str, Report]
+    ) -> None:
+        """Bring the records of a policy up to its stored status. ``answers`` are for requests."""
+        policy = observed.policy
+        self.errors.pop(policy.name, None)
+        others = dict(observed.records)
+        for repair in repairs:
+            record = others.pop(repair.name, None)
+            if record or repair.is_open or repair not in policy.repairs:
+                paused = "the policy is a dry run" if observed.is_paused(repair) else ""
+                with self._isolated(policy.name, repair.name):
+                    record = record or self._create(policy.name, repair)
+                    report = record_status.of_repair(repair, paused)
+                    self._write(record, report, observed.maintenances, observed.pods)
+        for name, record in others.items():
+            with self._isolated(policy.name, name):
+                if name in answers:
+                    self._write(record, answers[name], {}, None)
+                elif record_status.is_settled(record) or name not in observed.maintenances:
+                    self._close(record)
+
+    def record_idle(self, records: Sequence[DeviceRepair], problems: Mapping[str, str]) -> None:
+        """For records that no policy carries on; ``problems`` says why not. Raises ApiError."""
+        maintenances = self._client.maintenances() if records else {}
+        for record in records:
+            problem = problems.get(record.policy, "does not exist")
+            why = f"DeviceRepairPolicy {record.policy} {problem}"
+            with self._isolated(record.policy, record.name):
+                if record.is_request:
+                    report = Report(device_repair.PENDING, why, paused_message=why)
+                    self._write(record, report, {}, None)
+                elif record.name not in maintenances:
+                    self._close(record)
+                elif repair := record.progress:
+                    self._write(record, record_status.of_repair(repair, why), maintenances, None)
+
+    @contextmanager
+    def _isolated(self, policy: str, name: str) -> Iterator[None]:
+        """A record that cannot be written stops no repair. The next step tries again."""
+        try:
+            yield
+        except ApiError as error:
+            self.errors[policy] = f"DeviceRepair {name} cannot be written: {error}"
+
+    def _create(self, policy: str, repair: Repair) -> DeviceRepair:
+        body = device_repair.new(repair.name, device_repair.spec_of(policy, repair))
+        body["metadata"]["labels"][STATE_LABEL] = State.OPEN.value
+        self.version += 1
+        try:
+            return self._client.create_device_repair(body)
+        except ApiConflict:  # it was closed while its policy did not work
+            return self._client.device_repair(repair.name)
+
+    def _close(self, record: DeviceRepair) -> None:
+        if record_status.is_settled(record):
+            self._write_labels(record)
+        elif not record.is_request:
+            restored_until = times.add_seconds(created_at(record.data), _RESTORE_GRACE)
+            if record.status or self._dependencies.clock.now() >= restored_until:
+                self._write(record, record_status.of_ended(record), {}, {})
+
+    def _write(
+        self,
+        record: DeviceRepair,
+        report: Report,
+        maintenances: Mapping[str, JSON],
+        pods: Mapping[str, JSON] | None,
+    ) -> None:
+        name = record.name
+        own = [
+            data
+            for key, data in maintenances.items()
+            if key.startswith(name) and name in (key, repair_name(key))
+        ]
+        if pods is not None:
+            pods = {key: pod for key, pod in pods.items() if repair_pods.repair_of(pod) == name}
+        status = record_status.status(record, report, own, pods, self._dependencies.clock.now())
+        if status != record.status:
+            record = self._client.write_device_repair_status(record, status)
+        self._write_labels(record)
+
+    def _write_labels(self, record: DeviceRepair) -> None:
+        wanted = record_status.labels(record)
+        changes = {
+            key: value or None
+            for key, value in wanted.items()
+            if label_of(record.data, key) != value
+        }
+        if STATE_LABEL in changes:
+            self.version += 1
+        if changes:
+            self._client.label_device_repair(record, changes)
+
+    def prune(self) -> bool:
+        """Delete what is too old or too much. Returns whether more is left. Raises ApiError."""
+        settings = self._dependencies
+        out = set()
+        closed = []
+        for record in self._client.device_repairs(STATE_LABEL):
+            card = label_of(record.data, CARD_LABEL)
+            if record.is_closed:
+                closed.append((record.closed_at, record.name, card))
+            else:
+                out.add(card)
+        oldest = times.add_seconds(settings.clock.now(), -settings.history_days * DAY)
+        excess = len(closed) - settings.history_limit
+        deletable = sorted((time, name) for time, name, card in closed if card not in out)
+        due = [name for at, (time, name) in enumerate(deletable) if at < excess or time < oldest]
+        for name in due[:_PRUNE_MAX]:
+            self._client.delete_device_repair(name)
+            _log.debug("old repair deleted", repair=name)
+        return len(due) > _PRUNE_MAX

@@ -1,0 +1,195 @@
+"""Computes the status and the labels of a DeviceRepair."""
+
+from __future__ import annotations
+
+import enum
+from collections.abc import Iterable, Mapping
+from dataclasses import dataclass, replace
+from datetime import datetime
+
+from dra_core import times
+from dra_core.control import device_repair, repair_pods, repair_steps
+from dra_core.control.device_repair import DeviceRepair, Outcome, State
+from dra_core.control.repair_pods import Role
+from dra_core.control.repair_progress import Repair
+from dra_core.control.repair_states import Phase
+from dra_core.wire import JSON
+from dra_core.wire.metadata import created_at, next_condition
+from dra_core.wire.pods import condition_of, phase_of
+from dra_operator.maintenance.status import EVICTED_MAX
+from dra_operator.repair import pod_results
+from dra_service.kube.events import truncate
+
+
+class Ending(enum.StrEnum):
+    """Why a repair has let go of its card without a return."""
+
+    CALLED_OFF = "CalledOff"
+    LEFT_ALONE = "LeftAlone"
+    MAINTENANCE_DELETED = "MaintenanceDeleted"
+    NODE_DELETED = "NodeDeleted"
+    REPLACED = "Replaced"
+    TAKEN_OVER = "TakenOver"
+
+
+@dataclass(frozen=True, slots=True)
+class Report:
+    """What a DeviceRepair is to say."""
+
+    phase: str
+    message: str
+    reason: str = ""
+    #: Only while the repair holds its card.
+    progress: Repair | None = None
+    holds_card: bool = False
+    paused_message: str = ""
+    ending: Ending | None = None
+    ending_message: str = ""
+    started_at: datetime | None = None
+    #: When the phase began, if that was not now.
+    since: datetime | None = None
+
+
+def ending_of(repair: Repair) -> tuple[Ending, str]:
+    if repair.called_off:
+        return Ending.CALLED_OFF, "called off, since the fault went before any eviction"
+    if repair.node_deleted:
+        return Ending.NODE_DELETED, f"node {repair.node} was deleted"
+    if repair.successor and repair.replaced_by:
+        return Ending.REPLACED, f"replaced by {repair.replaced_by}; see {repair.successor}"
+    if repair.successor:
+        return Ending.TAKEN_OVER, f"{repair.successor} has taken over the card"
+    if not repair.maintenance_uid:
+        return Ending.LEFT_ALONE, "left alone, since another DeviceMaintenance has it"
+    return Ending.MAINTENANCE_DELETED, f"DeviceMaintenance {repair.name} was deleted"
+
+
+def of_repair(repair: Repair, paused_message: str = "") -> Report:
+    is_failed = repair.phase is Phase.FAILED
+    has_verdict = is_failed or repair.give_up_message
+    return Report(
+        phase=repair.phase.value,
+        message=repair.message,
+        reason=repair.reason.value if repair.reason and has_verdict else "",
+        progress=repair if repair.is_open else None,
+        holds_card=repair.is_open,
+        paused_message=paused_message if repair.is_open and not is_failed else "",
+        started_at=repair.started_at,
+        since=repair.since,
+    )
+
+
+def of_ended(record: DeviceRepair) -> Report:
+    """For a record whose repair and maintenance are gone."""
+    repair = record.progress
+    ending = Ending.MAINTENANCE_DELETED
+    text = f"DeviceMaintenance {record.name} does not exist"
+    if repair:
+        ending, text = ending_of(repair)
+    if repair and repair.phase is Phase.RETURNING and ending is Ending.MAINTENANCE_DELETED:
+        return Report(Outcome.RETURNED, "back in service")
+    report = Report(Outcome.CANCELLED, text, ending, ending=ending, ending_message=text)
+    if record.phase == Outcome.FAILED or record.reason:
+        why = repair_steps.without_advice(record.status.get("message", ""))
+        message = f"{why}; then: {text}" if why else text
+        return replace(report, phase=Outcome.FAILED, reason=record.reason, message=message)
+    return report
+
+
+def status(
+    record: DeviceRepair,
+    report: Report,
+    maintenances: Iterable[JSON],
+    pods: Mapping[str, JSON] | None,
+    now: datetime,
+) -> JSON:
+    """The maintenances and pods are those of the repair. ``pods`` is None if they are unknown."""
+    before = record.status
+    started = report.started_at and times.text(report.started_at)
+    completed = ""
+    if report.phase in tuple(Outcome):
+        is_same = before.get("phase") == report.phase
+        completed = (is_same and before.get("completionTime")) or times.text(report.since or now)
+    evicted = {item["uid"]: item for item in before.get("evictedPods", ())}
+    for data in maintenances:
+        evicted |= {item["uid"]: item for item in data.get("status", {}).get("evictedPods", ())}
+    attempts = before.get("attempts", [])
+    fields = {
+        "phase": str(report.phase),
+        "reason": str(report.reason),
+        "message": truncate(report.message),
+        "startTime": before.get("startTime") or started,
+        "completionTime": completed,
+        "attempts": attempts if pods is None else _attempts(attempts, pods),
+        "evictedPods": list(evicted.values())[:EVICTED_MAX],
+        "progress": report.progress and report.progress.to_json(),
+        "conditions": _conditions(before, report, now),
+    }
+    return {name: value for name, value in fields.items() if value}
+
+
+def _conditions(before: JSON, report: Report, now: datetime) -> list[JSON]:
+    def condition(kind: str, is_true: bool, reason: str | None = "", message: str = "") -> JSON:
+        why = str(reason or report.phase)
+        return next_condition(before, kind, now, is_true=is_true, reason=why, message=message)
+
+    paused = truncate(report.paused_message)
+    return [
+        condition("Finished", report.phase in tuple(Outcome)),
+        condition("Returned", report.phase == Outcome.RETURNED, report.reason),
+        condition("OutOfService", report.holds_card, report.ending, report.ending_message),
+        condition("Paused", bool(paused), "PolicyInactive" if paused else "", paused),
+    ]
+
+
+def _attempts(before: Iterable[JSON], pods: Mapping[str, JSON]) -> list[JSON]:
+    """The pods go with the maintenance, so what was seen of them is kept."""
+    runs: dict[int, dict[str, JSON]] = {}
+    for attempt in before:
+        for run in attempt["pods"]:
+            has_vanished = run["result"] in ("Pending", "Running")
+            kept = run | {"result": "Deleted"} if has_vanished else run
+            runs.setdefault(attempt["number"], {})[run["name"]] = kept
+    for pod in sorted(pods.values(), key=created_at):
+        number = repair_pods.variable(pod, "REPAIR_ATTEMPT")
+        if number.isdecimal():  # the pods of a pause have none
+            runs.setdefault(int(number), {})[pod["metadata"]["name"]] = _run(pod)
+    return [{"number": number, "pods": list(runs[number].values())} for number in sorted(runs)]
+
+
+def _run(pod: JSON) -> JSON:
+    role = repair_pods.role_of(pod)
+    run: JSON = {
+        "name": pod["metadata"]["name"],
+        "role": str(role),
+        "startTime": times.text(created_at(pod)),
+        "result": phase_of(pod),
+    }
+    if role == Role.PROBE and phase_of(pod) == "Failed":  # it is killed once it has served
+        return run | {"result": "Deleted"}
+    if (code := pod_results.exit_code(pod)) is not None:
+        run["exitCode"] = code
+    words = pod_results.last_words(pod) or pod_results.pending_reason(pod)
+    if words := words or pod.get("status", {}).get("message"):
+        run["message"] = truncate(words)
+    return run
+
+
+def is_settled(record: DeviceRepair) -> bool:
+    """Returns whether the status says that the repair is over, and holds no card."""
+    holds_card = condition_of(record.data, "OutOfService").get("status") != "False"
+    return record.phase in tuple(Outcome) and not holds_card
+
+
+def labels(record: DeviceRepair) -> dict[str, str]:
+    """Returns what follows from spec and status. An empty label is to be removed."""
+    state = State.OPEN
+    if is_settled(record):
+        ending = condition_of(record.data, "OutOfService").get("reason")
+        is_gone = ending in (Ending.REPLACED, Ending.NODE_DELETED)
+        state = State.CARD_GONE if is_gone else State.CLOSED
+    return device_repair.labels_of(record.spec) | {
+        device_repair.STATE_LABEL: state.value,
+        device_repair.OUTCOME_LABEL: record.phase if record.phase in tuple(Outcome) else "",
+        device_repair.REASON_LABEL: record.reason,
+    }

@@ -1,0 +1,98 @@
+"""Writes the Events, logs and counters for what a new status of a policy has changed."""
+
+from __future__ import annotations
+
+from collections.abc import Iterable, Mapping
+from typing import Final
+
+import structlog
+
+from dra_core.control.latches import Latch
+from dra_core.control.repair import KIND, Policy
+from dra_core.control.repair_progress import Repair
+from dra_core.control.repair_states import Phase, PolicyPhase
+from dra_core.wire import JSON
+from dra_operator.process.interfaces import OwnObject
+from dra_operator.repair import record_status
+from dra_operator.repair.dependencies import Dependencies
+from dra_operator.repair.status import Plan
+from dra_service.kube.events import truncate
+
+_log = structlog.get_logger(__name__)
+
+_EVENTS: Final = {
+    Phase.DRAINING: ("Warning", "RepairDraining"),
+    Phase.REPAIRING: ("Normal", "RepairRunning"),
+    Phase.RESTARTING: ("Normal", "RepairRestarting"),
+    Phase.TESTING: ("Normal", "RepairTesting"),
+    Phase.RETURNED: ("Normal", "RepairSucceeded"),
+    Phase.FAILED: ("Warning", "RepairFailed"),
+}
+_WARNINGS: Final[Mapping[str, str]] = {
+    PolicyPhase.BRAKING: "RepairBraking",
+    PolicyPhase.HELD: "RepairHeld",
+    PolicyPhase.REFUSED: "RepairRefused",
+}
+
+
+class Reporter:
+    def __init__(self, dependencies: Dependencies, policy: Policy) -> None:
+        self._events = dependencies.events
+        self._metrics = dependencies.metrics
+        self._policy = policy
+        self._subject = OwnObject(KIND["kind"], policy.name, policy.uid)
+
+    def report(self, before: Iterable[Repair], plan: Plan, status: JSON) -> None:
+        """``before`` includes the repairs that were adopted, which are no news."""
+        ended = {repair.name: repair for repair in before}
+        for repair in plan.repairs:
+            old = ended.pop(repair.name, None)
+            has_new_verdict = old and repair.phase is Phase.FAILED and old.reason != repair.reason
+            if old is None or old.phase is not repair.phase:
+                self._announce(repair)
+                self._count(repair)
+            elif has_new_verdict:
+                self._announce(repair)
+        for repair in ended.values():
+            if repair.is_open:
+                self._metrics.repairs_finished_total.labels(result="cancelled").inc()
+                note = f"{repair.title}: {record_status.ending_of(repair)[1]}"
+                self._events.record(self._subject, "Normal", "RepairCancelled", note)
+        self._warn(plan, status)
+
+    def report_dismissed(self, latches: Iterable[Latch]) -> None:
+        for latch in latches:
+            uuid = f" ({latch.card.uuid})" if latch.card.uuid else ""
+            note = f"{latch.device}: dismissed by a person: {latch.fault}{uuid}"
+            self._events.record(self._subject, "Normal", "RepairCancelled", note)
+
+    def _warn(self, plan: Plan, status: JSON) -> None:
+        before = self._policy.status
+        phase = status["phase"]
+        if phase != before.get("phase") and phase in _WARNINGS:
+            self._events.record(self._subject, "Warning", _WARNINGS[phase], status["message"])
+        for reason, texts in (("RepairCardMoved", plan.moved), ("RepairResetHangs", plan.hanging)):
+            for text in texts:
+                if truncate(text) not in before.get("details", ()):
+                    self._events.record(self._subject, "Warning", reason, text)
+
+    def _announce(self, repair: Repair) -> None:
+        text = repair.message or repair.fault
+        _log.info(
+            "repair changed phase",
+            repair=repair.name,
+            device=str(repair.device),
+            uuid=repair.uuid,
+            phase=repair.phase.value,
+            reason=text,
+        )
+        if repair.phase in _EVENTS:
+            note = f"{repair.title}, attempt {repair.attempt}: {text}"
+            self._events.record(self._subject, *_EVENTS[repair.phase], note)
+
+    def _count(self, repair: Repair) -> None:
+        if repair.phase in (Phase.RETURNED, Phase.FAILED):
+            result = repair.phase.value.lower()
+            duration = repair.since - (repair.started_at or repair.since)
+            self._metrics.repairs_finished_total.labels(result=result).inc()
+            self._metrics.repair_duration_seconds.labels(result).observe(duration.total_seconds())

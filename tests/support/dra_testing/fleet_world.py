@@ -1,0 +1,239 @@
+"""Nodes as NVIDIA's users run them: DaemonSets keep each card open, and some cards are dead.
+
+No reset works while a client runs. The scheduler honours the anti-affinity of a pause, the kubelet
+its deadlines, and the slices vanish 30 s after the driver has stopped.
+"""
+
+import copy
+from datetime import timedelta
+
+from dra_core.control import pauses
+from dra_core.control.repair import Policy
+from dra_core.control.repair_pods import role_of
+from dra_core.wire.metadata import created_at
+from dra_core.wire.pods import has_ended, is_deleting
+from dra_operator.process.resources import CLAIMS
+from dra_testing.card_world import DRIVER
+from dra_testing.nvidia_world import OWNER, NvidiaWorld
+from dra_testing.repair_world import workload
+
+CLIENTS = ("exporter", "agent", "plugin")
+NEEDS_REBOOT, NEEDS_REPLACEMENT = 75, 76
+
+
+class FleetWorld(NvidiaWorld):
+    def __init__(self, cards=2, *, nodes=("node",), max_rebooting_nodes=1, **spec):
+        #: By node and DaemonSet: its pod, and the second at which that was created or evicted.
+        self.clients, self._changed = {}, {}
+        #: The seconds that a client takes to stop and to become ready.
+        self.stop_seconds, self.start_seconds = 2, 2
+        self.stopped = []
+        #: Cards that only a reboot cures, and those that nothing does.
+        self.wedged, self.dead = set(), set()
+        self.hanging = set()
+        self.conditions, self.reboot_requests = {}, []
+        self.max_rebooting_nodes = max_rebooting_nodes
+        self.pod_slots = 110
+        #: The tolerations of the exporter's claim for all cards; None if it has no claim.
+        self.exporter_tolerations = None
+        #: What a LimitRange adds to each container.
+        self.default_requests = {}
+        self.is_operator_up = True
+        self._wiped = set()
+        for node in nodes:
+            for name in CLIENTS:
+                self._add_client(node, name, -100)
+        spec = {"pauseClients": True, "massFaultShare": "100%"} | spec
+        super().__init__(*["plain"] * cards, nodes=nodes, **spec)
+        self.run(1)
+
+    def settings(self):
+        return super().settings() | {
+            "client_daemon_sets": {DRIVER: [("nvidia", name) for name in CLIENTS[:-1]]},
+            "max_rebooting_nodes": self.max_rebooting_nodes,
+        }
+
+    def step(self, controller=None):
+        if self.is_operator_up:
+            super().step(controller)
+
+    def skip(self, seconds, job=None):
+        """Lets much time pass in few steps."""
+        for _ in range(seconds // 20):
+            self.seconds += 19
+            self.run(1, job)
+
+    def until(self, condition, job=None):
+        for _ in range(250):
+            if condition():
+                return
+            self.run(1, job)
+        raise AssertionError(f"not reached: {self.status}")
+
+    def settle(self, *outcomes):
+        self.until(lambda: self.outcomes() == list(outcomes))
+        self.run(8)
+        assert (self.outcomes(), self.violations) == (list(outcomes), [])
+
+    # -- hardware
+
+    def works(self, name):
+        card = self.reset_by.get(name)
+        if card is None:
+            return super().works(name)
+        if card in self.hanging:
+            return None
+        if card in self.dead:
+            return NEEDS_REPLACEMENT, "row remapping has failed"
+        if self.clients_on(card.node):
+            return 255, "In use by another client"
+        if card in self.wedged:
+            return NEEDS_REBOOT, "the recovery action is Reboot"
+        return super().works(name)
+
+    def reboot(self, node):
+        self.boots[node] += 1
+        for card in (card for card in self.cards if card.node == node):
+            card.taint = None
+            for cards in (self.broken, self.wedged, self.hanging):
+                cards.discard(card)
+        for name, pod in self.jobs.items():
+            card = self.reset_by.get(name) or self.tested.get(name)
+            if card and card.node == node and not has_ended(pod):
+                pod["status"] = {"phase": "Failed"}
+
+    def asking(self):
+        return sorted(node for node, item in self.conditions.items() if item["status"] == "True")
+
+    # -- DaemonSets, scheduler and kubelet
+
+    def clients_on(self, node):
+        return [name for name in CLIENTS if (node, name) in self.clients]
+
+    def live(self, role):
+        return [pod for pod in self.jobs.values() if role_of(pod) == role and not has_ended(pod)]
+
+    def _add_client(self, node, name, second):
+        unique = f"{name}-{node}-{second}"
+        metadata = {"name": unique, "uid": unique, "namespace": "nvidia"}
+        metadata["ownerReferences"] = [OWNER | {"name": name}]
+        pod = {"metadata": metadata, "spec": {"nodeName": node}, "status": {"phase": "Running"}}
+        self.clients[node, name] = pod
+        self._changed[node, name] = second
+
+    def _restart_drivers(self):
+        for node, name in self._changed:
+            pod = self.clients.get((node, name))
+            age = self.seconds - self._changed[node, name]
+            if pod is None:
+                self._schedule_client(node, name, age)
+            elif is_deleting(pod):
+                if age >= self.stop_seconds:
+                    del self.clients[node, name]
+            elif age >= self.start_seconds and "conditions" not in pod["status"]:
+                pod["status"]["conditions"] = [{"type": "Ready", "status": "True"}]
+                if name == "plugin":
+                    self._wiped.discard(node)
+                    for card in (card for card in self.cards if card.node == node):
+                        card.taint = None
+
+    def _schedule_client(self, node, name, age):
+        bound = (pod for pod in self.jobs.values() if pod["spec"].get("nodeName") == node)
+        if not any(map(pauses.keeps_clients_off, bound)):
+            self._add_client(node, name, self.seconds)
+        elif name == "plugin" and age >= 30:
+            self._wiped.add(node)
+
+    def _slices(self):
+        return (item for item in super()._slices() if item["spec"]["nodeName"] not in self._wiped)
+
+    def _objects(self):
+        found = super()._objects()
+        if self.exporter_tolerations is not None:
+            claim = workload("all", "node", "gpu-0", unhealthy=False, driver=DRIVER)[CLAIMS, "all"]
+            claim["metadata"]["namespace"] = "nvidia"
+            (result,) = claim["status"]["allocation"]["devices"]["results"]
+            result |= {"adminAccess": True, "tolerations": self.exporter_tolerations}
+            found[CLAIMS, "all"] = claim
+        return found
+
+    def _run_pod(self, name, pod, job):
+        deadline = created_at(pod) + timedelta(seconds=pod["spec"]["activeDeadlineSeconds"])
+        is_sleeper = role_of(pod) in ("gate", "holder")
+        if self.reset_by.get(name) in self.hanging and not has_ended(pod):
+            return
+        if is_deleting(pod) or has_ended(pod):
+            super()._run_pod(name, pod, job)
+        elif self.now() >= deadline:
+            pod["status"] = {"phase": "Failed", "reason": "DeadlineExceeded"}
+        elif is_sleeper:
+            pod["status"] = {"phase": "Running"}
+        else:
+            super()._run_pod(name, pod, job)
+
+    # -- the client of the controller
+
+    def create_pod(self, body, *, dry_run=False):
+        spec = body["spec"]
+        if spec.get("priorityClassName") == "system-node-critical":
+            spec["priority"] = 2_000_001_000
+        spec["containers"][0].setdefault("resources", {})["requests"] = self.default_requests
+        body["metadata"]["namespace"] = self.namespace
+        node = spec.get("nodeName")
+        if node and not dry_run:
+            if role_of(body) == "repair" and self.clients_on(node):
+                self.violations.append("a reset was created beside a client")
+            if any(pod["spec"].get("nodeName") == node for pod in self.live(role_of(body))):
+                self.violations.append(f"node {node} has two pauses")
+            if len(self._pods_on(node)) >= self.pod_slots:
+                self.violations.append("the kubelet has killed a pod to admit one of the pause")
+        return super().create_pod(body, dry_run=dry_run)
+
+    def _pods_on(self, node):
+        found = [*self.clients.values(), *(pod for pod in self.jobs.values() if not has_ended(pod))]
+        return [pod for pod in found if pod["spec"].get("nodeName") == node]
+
+    def pods_on_node(self, node, _namespace=""):
+        with self._request():
+            if self.exporter_tolerations is not None and (node, "exporter") in self.clients:
+                used = {"name": "all", "resourceClaimName": "all"}
+                self.clients[node, "exporter"]["spec"]["resourceClaims"] = [used]
+            return copy.deepcopy(self._pods_on(node))
+
+    def evict_pod(self, pod):
+        with self._request():
+            node = pod["spec"]["nodeName"]
+            name = pod["metadata"]["ownerReferences"][0]["name"]
+            for card in self.cards if name == "plugin" else ():
+                is_faulty = card.taint and card.taint["effect"] != "None"
+                if card.node == node and is_faulty and not self._is_held(card):
+                    self.violations.append(f"the restart frees {card.names}")
+            self.clients[node, name]["metadata"]["deletionTimestamp"] = "now"
+            self._changed[node, name] = self.seconds
+            self.stopped.append((name, self.clients_on(node)))
+
+    def policies(self):
+        with self._request():
+            found = [self.policy] * self.has_policy + self.other_policies
+            return [Policy.read(copy.deepcopy(item)) for item in found]
+
+    def node(self, name):
+        if node := super().node(name):
+            node["metadata"]["labels"] = {pauses.TOPOLOGY_KEY: name}
+            node["status"]["allocatable"] = {"pods": str(self.pod_slots)}
+            node["status"]["conditions"] = (
+                [self.conditions[name]] if name in self.conditions else []
+            )
+        return node
+
+    def all_nodes(self):
+        return [self.node(name) for name in self.nodes]
+
+    def set_node_condition(self, node, condition):
+        with self._request():
+            name = node["metadata"]["name"]
+            self.conditions[name] = condition
+            if condition["status"] == "True":
+                self.reboot_requests.append((condition["message"].split()[1], self.boots[name]))
+            if len(self.nodes.intersection(self.asking())) > self.max_rebooting_nodes:
+                self.violations.append(f"too many nodes ask for a reboot: {self.asking()}")

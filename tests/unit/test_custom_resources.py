@@ -1,0 +1,86 @@
+"""Our CRDs describe each field once. The code and the admission policy must say the same."""
+
+import ast
+import copy
+import re
+from collections.abc import Mapping
+
+import pytest
+import yaml
+
+from dra_core.control import device_repair, maintenance, repair
+from dra_core.control.repair_progress import STORED_FIELDS
+from dra_core.control.repair_states import Phase, Reason
+from dra_operator.repair.record_status import Ending
+from dra_testing.record_store import FILES, schema_of
+
+MODULES = {
+    "devicemaintenance": maintenance,
+    "devicerepairpolicy": repair,
+    "devicerepair": device_repair,
+}
+POLICY = schema_of("devicerepairpolicy")
+
+
+def fields_of(schema, path=()):
+    for name, inner in schema.get("items", schema).get("properties", {}).items():
+        yield (*path, name), inner
+        yield from fields_of(inner, (*path, name))
+
+
+def paths_of(known, path=()):
+    for name, inner in known.items():
+        yield *path, name
+        if isinstance(inner, Mapping):
+            yield from paths_of(inner, (*path, name))
+
+
+@pytest.mark.parametrize("name", MODULES)
+def test_each_field_has_a_meaning_and_the_code_knows_it(name):
+    schema = schema_of(name)
+    every = [*fields_of(schema["spec"]), *fields_of(schema["status"])]
+    assert [path for path, field in every if not field.get("description")] == []
+    assert set(paths_of(MODULES[name].SPEC_FIELDS)) == dict(fields_of(schema["spec"])).keys()
+
+
+def test_the_stored_keys_of_a_repair_are_those_of_the_crd():
+    described = POLICY["status"]["properties"]["repairs"]["items"]["properties"]
+    stored = {item.metadata["key"] for item in STORED_FIELDS}
+    assert stored | {"driver", "pool", "device", "holds"} == described.keys()
+    assert described["phase"]["enum"] == [phase.value for phase in Phase]
+
+
+def test_the_admission_policy_knows_the_fields_of_the_crd():
+    policy = next(yaml.safe_load_all((FILES / "repair-admission.yaml").read_text()))
+    variables = {item["name"]: item["expression"] for item in policy["spec"]["variables"]}
+    parts = ast.literal_eval(variables["parts"])
+    plain = ast.literal_eval(re.search(r"\['devices'.*?\]", variables["unknown"])[0])
+    described = POLICY["spec"]["properties"]
+    assert {*parts, *plain} == described.keys()
+    for name, inner in parts.items():
+        assert set(inner) == described[name]["properties"].keys()
+
+
+def test_a_default_that_is_written_out_changes_nothing_and_the_server_stores_none():
+    when = {"taints": [{"key": "k"}], "alerts": [{"name": "A"}], "blind": {"alert": "B"}}
+    spec = {"when": when, "drain": {}, "together": {"attributes": ["a"]}}
+    spec |= {"repair": {"template": "t"}, "test": {"template": "t"}}
+    written = copy.deepcopy(spec)
+    count = 0
+    for path, field in fields_of(POLICY["spec"]):
+        assert "default" not in field
+        found = re.search(r"The default is (?!all|never)([\w%]+)[.,]", field["description"])
+        if found:
+            part = written
+            for name in path[:-1]:
+                part = part[name][0] if isinstance(part[name], list) else part[name]
+            part[path[-1]] = yaml.safe_load(found[1])
+            count += 1
+    assert count >= 18
+    plain, full = (repair.Spec.read({"metadata": {}, "spec": item}) for item in (spec, written))
+    assert plain == full
+
+
+def test_the_page_explains_each_reason():
+    page = (FILES.parents[2] / "docs" / "repair-rules.md").read_text()
+    assert [item for item in (*Reason, *Ending) if f"`{item.value}`" not in page] == []
