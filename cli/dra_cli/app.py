@@ -50,6 +50,7 @@ _COMMANDS = {
     "host": ("host", "Offer host devices to pods: /dev/fuse, render nodes, USB sticks."),
     "lint": ("lint", "Validate resource.k8s.io objects without a cluster."),
     "new-driver": ("new_driver", "Write the project of a new DRA driver."),
+    "repair": ("repair", "Start the repair of a card, and list past repairs."),
     "sandbox": (
         "sandbox",
         "Try DRA drivers on an embedded Kubernetes, without root privileges or containers.",

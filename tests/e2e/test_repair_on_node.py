@@ -152,7 +152,11 @@ def test_a_failed_gpu_is_drained_repaired_tested_and_returned(cluster, team, whe
     wait_for(
         "nothing is left", lambda: not cluster.kubectl_json("-n", REPAIR, "get", left)["items"]
     )
+    (record,) = json.loads(dra(cluster, "repair", "list", device, "-o", "json"))["repairs"]
+    (evicted,) = record["evictedPods"]
+    assert (evicted["name"], evicted["owner"][:17]) == (before[device], "ReplicaSet/train-")
     team.delete("devicerepairpolicy", "gpus")
+    cluster.kubectl("delete", "devicerepairs", "--all")  # or the next fault would be a relapse
     log.unlink()
 
 

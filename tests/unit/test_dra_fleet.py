@@ -308,3 +308,41 @@ def test_doctor_names_a_policy_that_is_not_ready(tmp_path):
         "findings"
     ]
     assert (found["code"], found["text"]) == ("policy-not-ready", "is not ready: no PodTemplate")
+
+
+def test_doctor_and_devices_show_a_failed_card_that_is_not_published(tmp_path):
+    device = {"driver": "gpu.example.com", "pool": "n", "device": "gpu-1"}
+    repair = device | {"maintenance": "repair-1", "phase": "Failed", "reason": "NeedsReboot"}
+    repair |= {"node": "n", "uuid": "GPU-1", "fault": "Xid 79", "since": "2026-01-01T00:00:00Z"}
+    conditions = [
+        {"type": kind, "status": "True", "message": kind} for kind in ("CardMoved", "ResetHangs")
+    ]
+    statuses = {
+        "a": {"phase": "Braking", "repairs": [repair], "conditions": conditions},
+        "b": {"phase": "Held", "repairs": [repair | {"phase": "Testing", "device": "gpu-2"}]},
+    }
+    policies = [
+        resource("DeviceRepairPolicy", name, {}, "dragoman.internal/v1alpha1", status=status)
+        for name, status in statuses.items()
+    ]
+    taint = {"key": TAINT_KEY, "value": "repair-1", "effect": "NoSchedule"}
+    spec = {"deviceSelector": device, "taint": taint}
+    rule = resource("DeviceTaintRule", "dragoman-maintenance-1-2", spec)
+    file = write(tmp_path / "f.yaml", resource_slice("n", {"name": "gpu-0"}), rule, *policies)
+
+    findings = dra("doctor", "-f", file, "-o", "json").json()["findings"]
+    fixes = {item["code"]: item["fix"] for item in findings}
+    assert sorted(fixes) == [
+        *("card-moved", "card-unpublished", "policy-braking", "policy-held"),
+        *("repair-failed", "reset-hangs"),
+    ]
+    assert fixes["repair-failed"].startswith("reboot node n; ")
+    assert fixes["repair-failed"].endswith("dra repair start GPU-1 --test-only")
+    assert "gpu-1 maintenance repair: Failed; not published" in dra("devices", "-f", file).rows[2]
+    for flags in (
+        ["-o", "json"],
+        ["-o", "wide"],
+        ["--by", "node"],
+        ["--html", tmp_path / "m.html"],
+    ):
+        assert dra("devices", "-f", file, *flags).status == 0

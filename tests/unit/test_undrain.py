@@ -8,7 +8,7 @@ from typing import Any
 import pytest
 
 from dra_cli import app
-from dra_cli.commands import drain
+from dra_cli.commands import drain, drain_setup
 from dra_core.control.maintenance import PATH, TAINT_KEY
 from dra_service.kube.credentials import Credentials
 from dra_service.kube.kubeconfig import Target
@@ -68,6 +68,6 @@ def test_it_gives_up_only_after_90_seconds_without_progress(
     monkeypatch: pytest.MonkeyPatch, stuck: int, status: int, seconds: int
 ) -> None:
     collector = SlowCollector(stuck)
-    monkeypatch.setattr(drain, "connect", lambda _: (collector, "default"))
+    monkeypatch.setattr(drain_setup, "connect", lambda _: (collector, "default"))
     monkeypatch.setattr(drain, "time", collector)
     assert (app.main(["undrain", "--name=all"]), collector.now) == (status, seconds)

@@ -15,7 +15,7 @@ from dra_cli.inputs.device_filters import Filters, nearest, selectors_of
 from dra_cli.outputs import device_lists, device_map
 from dra_cli.outputs.device_changes import DeviceChanges
 from dra_core.cluster import totals
-from dra_core.cluster.inventory import ListedDevice, State, list_devices
+from dra_core.cluster.inventory import ListedDevice, State, list_devices, list_unpublished
 from dra_core.cluster.snapshot import ClusterSnapshot
 from dra_core.errors import DraError, InvalidValue
 from dra_service.kube import snapshots
@@ -142,7 +142,7 @@ def devices(
                 _watch(snapshot, changed, printed, filters())
         wanted = filters()
         with cluster.valid("the cluster"), terminal.progress("listing the devices"):
-            every = list(list_devices(snapshot))
+            every = _listed(snapshot)
             found = list(filter(wanted, every))
     except DraError as error:
         notice(connection_error(error))
@@ -182,6 +182,10 @@ def _read_files(files: Sequence[str], snapshot: ClusterSnapshot, notice: snapsho
             d.has_room for d in list_devices(snapshot)
         ):
             notice("the files contain no DeviceTaintRules: a device that one taints appears free")
+
+
+def _listed(snapshot: ClusterSnapshot) -> list[ListedDevice]:
+    return [*list_devices(snapshot), *list_unpublished(snapshot)]
 
 
 def _remark(
@@ -230,8 +234,8 @@ def _watch(
     printed: DeviceChanges,
     listed: Filters,
 ) -> NoReturn:
-    every = list(list_devices(snapshot))
+    every = _listed(snapshot)
     _remark(list(filter(listed, every)), every, listed, ())
     while True:
-        terminal.lines(printed.lines(list_devices(snapshot), listed))
+        terminal.lines(printed.lines(_listed(snapshot), listed))
         next(changed)

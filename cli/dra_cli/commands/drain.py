@@ -6,9 +6,8 @@ import contextlib
 import hashlib
 import math
 import re
-import sys
 import time
-from collections.abc import Callable, Iterator, Mapping, Sequence
+from collections.abc import Callable, Mapping, Sequence
 from dataclasses import astuple
 from datetime import UTC, datetime
 from typing import TYPE_CHECKING, Final
@@ -18,8 +17,17 @@ import click
 from dra_cli import terminal
 from dra_cli.commands.drain_forecast import forecast
 from dra_cli.commands.drain_progress import follow, question
+from dra_cli.commands.drain_setup import (
+    api_errors,
+    connect_and_tell,
+    is_interactive,
+    parse_duration,
+    read_devices,
+    refuse_empty_flags,
+    require_rules,
+)
 from dra_cli.inputs import drained_pods
-from dra_cli.inputs.connection import connect, connection_error, server_options
+from dra_cli.inputs.connection import server_options
 from dra_cli.inputs.named_devices import NamedDevices, is_card_of, tainted
 from dra_core import times
 from dra_core.cluster.snapshot import ClusterSnapshot
@@ -31,12 +39,11 @@ from dra_core.control.maintenance import (
     Maintenance,
     Phase,
     Selector,
-    how_to_enable_rules,
 )
-from dra_core.errors import ApiConflict, ApiError, ApiNotFound, InvalidValue, listed
+from dra_core.control.repair_progress import repair_name
+from dra_core.errors import ApiConflict, ApiNotFound, InvalidValue, listed
 from dra_core.model.devices import DeviceId
 from dra_core.wire import JSON
-from dra_core.wire.versions import VERSIONS
 from dra_service.kube import snapshots
 
 if TYPE_CHECKING:
@@ -47,15 +54,6 @@ _POLL, _NO_PROGRESS = 0.5, 90.0
 #: Annotation with the seconds of ``--deadline``, which tells a repeated command from a changed one.
 _DURATION: Final = f"{GROUP}/deadline-seconds"
 _ANOTHER: Final = "another DeviceMaintenance still drains devices"
-#: Without one of these flags a command does more, or does it in another cluster or as another user.
-_NOT_EMPTY: Final = ("node", "driver", "name")
-
-
-def _seconds(_context: click.Context, _option: click.Parameter, text: str | None) -> int | None:
-    try:
-        return None if text is None else math.ceil(times.duration(text))
-    except ValueError as error:
-        raise click.BadParameter(str(error)) from error
 
 
 def _device_options(command: Callable[..., int]) -> Callable[..., int]:
@@ -92,7 +90,7 @@ _REASON: Final = click.option(
 )
 @click.option(
     "--deadline",
-    callback=_seconds,
+    callback=parse_duration,
     metavar="DURATION",
     help="After this time, such as 30m, taint with NoExecute: Kubernetes then deletes the "
     "remaining pods, ignoring PodDisruptionBudgets. The same value again keeps the deadline.",
@@ -110,7 +108,10 @@ _REASON: Final = click.option(
 )
 @click.option("-y", "--yes", is_flag=True, help="Do not ask for confirmation.")
 @click.option(
-    "--timeout", callback=_seconds, metavar="DURATION", help="How long to wait. Default: no limit."
+    "--timeout",
+    callback=parse_duration,
+    metavar="DURATION",
+    help="How long to wait. Default: no limit.",
 )
 def drain(
     *,
@@ -143,7 +144,7 @@ def drain(
     Exit status: 0 when the devices are drained, 1 if they are not, 2 for invalid options.
     """
     client = _begin(devices, node, driver, connection)
-    with _api_errors():
+    with api_errors():
         existing, selectors, selected = _select(client, devices, node, driver)
         spec = _spec(selectors) | reason | {"dryRun": dry_run} | ({"evict": False} if wait else {})
         if max_terminating:
@@ -181,7 +182,7 @@ def cordon(
     Exit status: 0 when the devices are tainted, 1 if they are not, 2 for invalid options.
     """
     client = _begin(devices, node, driver, connection)
-    with _api_errors():
+    with api_errors():
         existing, selectors, _ = _select(client, devices, node, driver)
         name = name or _default_name(selectors)
         drains = any(item.name == name and item.evict and not item.dry_run for item in existing)
@@ -194,19 +195,19 @@ def cordon(
 def _begin(
     devices: Sequence[str], node: str, driver: str, connection: Mapping[str, object]
 ) -> ApiClient:
-    _refuse_empty_flags()
+    refuse_empty_flags()
     if not (devices or node or driver):
         raise click.UsageError("specify a DEVICE, --node or --driver")
-    return _connect(connection)
+    return connect_and_tell(connection)
 
 
 def _select(
     client: ApiClient, names: Sequence[str], node: str, driver: str
 ) -> tuple[list[Maintenance], list[Selector], set[DeviceId]]:
     """Returns the existing maintenances, and the selectors and devices of the new one."""
-    _require_rules(client)
+    require_rules(client)
     existing = _maintenances(client)  # fails if the operator is not installed
-    known = NamedDevices(_read_devices(client), node, driver)
+    known = NamedDevices(read_devices(client), node, driver)
     # A card that is drained already may be in another slot now, or not be published.
     stored = [s for m in existing if not m.policy for s in m.selectors if driver in ("", s.driver)]
     by_uuid = [name for name in names for s in stored if is_card_of(Selector(uuid=s.uuid), name)]
@@ -227,7 +228,7 @@ def _spec(selectors: Sequence[Selector]) -> JSON:
 def _tell_of_cards(client: ApiClient, selectors: Sequence[Selector]) -> int:
     """A drain by name leaves the other partitions of a card in use. Returns exit status 0."""
     if named := [item for item in selectors if item.device]:
-        snapshot = _read_devices(client)
+        snapshot = read_devices(client)
         known, used = NamedDevices(snapshot, "", ""), set(snapshot.devices.allocated())
         card_of, drained = known.cards(known.selected(named)), known.selected(selectors)
         for card in dict.fromkeys(card_of[d] for d in sorted(drained) if d in card_of):
@@ -258,12 +259,12 @@ def undrain(
 
     Exit status: 0 on success, 1 if a device is still under maintenance, 2 for invalid options.
     """
-    _refuse_empty_flags()
+    refuse_empty_flags()
     if bool(devices or node or driver) == bool(name):
         raise click.UsageError("specify either devices (DEVICE, --node, --driver) or --name")
-    client = _connect(connection)
-    with _api_errors():
-        existing, snapshot = _maintenances(client), _read_devices(client)
+    client = connect_and_tell(connection)
+    with api_errors():
+        existing, snapshot = _maintenances(client), read_devices(client)
         taints, known = tainted(snapshot), NamedDevices(snapshot, node, driver)
         stored = [s for m in existing for s in m.selectors if driver in ("", s.driver)]
         selectors = set() if name else _named(known, devices, node, stored)
@@ -272,7 +273,7 @@ def undrain(
             for m in existing
             if m.name == name or (not m.policy and selectors.issuperset(m.selectors))
         }
-        ended |= {m.name for m in existing if m.policy and m.name.rpartition("-")[0] == name}
+        ended |= {m.name for m in existing if m.policy and repair_name(m.name) == name}
         wanted = {device for device, owner in taints if owner in ended}
         wanted |= known.selected(selectors)
         holders = {owner for device, owner in taints if device in wanted}
@@ -327,56 +328,16 @@ uncordon = click.Command(
 )
 
 
-def _refuse_empty_flags() -> None:
-    context = click.get_current_context()
-    for flag in context.command.params:
-        name = str(flag.name)
-        given = context.get_parameter_source(name) is not click.core.ParameterSource.DEFAULT
-        if name in _NOT_EMPTY and given and not context.params[name].strip():
-            raise click.UsageError(f"{flag.opts[0]} is empty; give it a value, or leave it out")
-
-
-def _connect(options: Mapping[str, object]) -> ApiClient:
-    client, _ = connect(options)
-    terminal.line(f"Using context {client.credentials.target.context or '(none)'} ({client.url})")
-    return client
-
-
 def _is_confirmed(client: ApiClient, devices: set[DeviceId]) -> bool:
-    """Asks the user if the drain is risky. Scripts have no terminal, and are not asked."""
-    on_terminal = sys.stdin is not None and sys.stdin.isatty()
-    risks = drained_pods.risks(client, devices) if on_terminal else []
+    """Asks the user if the drain is risky."""
+    risks = drained_pods.risks(client, devices) if is_interactive() else []
     for text in risks:
         _warn(text)
     return not risks or click.confirm("Drain the devices?", err=True)
 
 
-@contextlib.contextmanager
-def _api_errors() -> Iterator[None]:
-    try:
-        yield
-    except ApiError as error:
-        _warn(connection_error(error))
-        raise click.exceptions.Exit(1) from error
-
-
 def _warn(text: str) -> None:
     terminal.notice(text)
-
-
-def _require_rules(client: ApiClient) -> None:
-    """Without DeviceTaintRules the operator would refuse, and the object would stay."""
-    for version in VERSIONS["DeviceTaintRule"]:
-        with contextlib.suppress(ApiNotFound):
-            served = client.request("GET", f"/apis/resource.k8s.io/{version}")
-            if any(item["name"] == "devicetaintrules" for item in served.get("resources") or ()):
-                return
-    minor = client.minor_version()
-    raise ApiNotFound(
-        f"nothing was changed: this cluster has no DeviceTaintRules, so new pods would get the "
-        f"same devices; {how_to_enable_rules(minor)}. Without them, empty the whole node with "
-        "kubectl drain"
-    )
 
 
 def _maintenances(client: ApiClient) -> list[Maintenance]:
@@ -387,12 +348,6 @@ def _maintenances(client: ApiClient) -> list[Maintenance]:
             "the DeviceMaintenance CRD is not installed; install the operator: with Helm, set "
             "operator.enabled=true; with kustomize, add components/operator"
         ) from error
-
-
-def _read_devices(client: ApiClient) -> ClusterSnapshot:
-    snapshot = ClusterSnapshot(whole=True)
-    snapshots.read_devices(client, snapshot, "", _warn)
-    return snapshot
 
 
 def _default_name(selectors: Sequence[Selector]) -> str:

@@ -89,6 +89,41 @@ def _print_progress(
         time.sleep(_POLL)
 
 
+class Liveness:
+    """Notices that the operator has stopped, by the maintenance of a repair."""
+
+    def __init__(self, client: ApiClient, name: str) -> None:
+        self._client = client
+        self._name = name
+        self._answered_at = time.monotonic()
+        self._has_warned = False
+
+    def is_lost(self, *, has_status: bool) -> bool:
+        """Without a maintenance that can be read, a status of the repair has to do."""
+        silence = time.monotonic() - self._answered_at
+        if silence >= _ASK and has_status and self._has_answered():
+            self._answered_at = time.monotonic()
+            self._has_warned = False
+            return False
+        if silence >= _ASK + _SILENT and not self._has_warned:
+            self._has_warned = True
+            terminal.notice(
+                f"DeviceRepair {self._name} gets no answer; check that dra-operator is running, "
+                "and that repair is turned on"
+            )
+        return silence >= _NO_OPERATOR
+
+    def _has_answered(self) -> bool:
+        try:
+            found = _read(self._client, self._name)
+        except (ApiForbidden, ApiNotFound):
+            return True
+        if found and not _answer(found):
+            return False
+        _ask(self._client, self._name)
+        return True
+
+
 def _read(client: ApiClient, name: str) -> Maintenance | None:
     try:
         return Maintenance.read(client.request("GET", f"{PATH}/{name}"))

@@ -35,6 +35,12 @@ def risks(client: ApiClient, devices: Collection[DeviceId]) -> list[str]:
     return found
 
 
+def users(client: ApiClient, devices: Collection[DeviceId]) -> list[Pod]:
+    """Raises ApiError."""
+    used = _devices_by_pod(client)
+    return sorted((pod for pod, own in used.items() if not own.isdisjoint(devices)), key=str)
+
+
 def _devices_by_pod(client: ApiClient) -> dict[Pod, set[DeviceId]]:
     listed = list_objects(client, f"{RESOURCES}/resourceclaims", "ResourceClaim")
     claims = {(claim.namespace, claim.name): claim for claim in map(reduced.claim, listed)}

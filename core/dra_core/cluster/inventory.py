@@ -106,6 +106,30 @@ def list_devices(cluster: ClusterSnapshot) -> Iterator[ListedDevice]:
             yield found
 
 
+def list_unpublished(cluster: ClusterSnapshot) -> Iterator[ListedDevice]:
+    """Yields a row for each card that a repair holds, and that its driver does not publish."""
+    for repair in repair_phases.unpublished(cluster):
+        attributes = {"uuid": {"string": repair.uuid}} if repair.uuid else {}
+        spec = {
+            "driver": repair.device.driver,
+            "pool": {"name": repair.device.pool, "generation": 0, "resourceSliceCount": 1},
+            "devices": [{"name": repair.device.device, "attributes": attributes}],
+            **({"nodeName": repair.node} if repair.node else {"allNodes": True}),
+        }
+        kind = {"apiVersion": "resource.k8s.io/v1", "kind": "ResourceSlice"}
+        devices = Devices()
+        devices.slice_changed("ADDED", {**kind, "metadata": {"name": ""}, "spec": spec})
+        yield ListedDevice(
+            published=devices.pools()[0].devices[0],
+            state=State.MAINTENANCE,
+            claims=(),
+            pods=(),
+            notes=(f"repair: {repair.phase.value}", "not published"),
+            marks=(State.MAINTENANCE,),
+            repair_phase=repair.phase.value,
+        )
+
+
 def _device_plugin(pool: PublishedPool, cluster: ClusterSnapshot) -> tuple[str, ...]:
     """Returns a note if pods can have the pool's hardware without a claim."""
     name = pool.devices[0].slice.node_name if pool.devices else None

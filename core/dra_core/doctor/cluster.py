@@ -6,7 +6,7 @@ from collections.abc import Callable, Iterator
 from dataclasses import dataclass
 from typing import Final
 
-from dra_core.doctor import claims, missing_cards, programs, published
+from dra_core.doctor import claims, missing_cards, programs, published, repairs
 from dra_core.doctor.findings import Code, Finding
 from dra_core.doctor.view import ApiFacts, View
 from dra_core.schema.servers import GATES
@@ -38,6 +38,7 @@ CHECKS: Final = (
     Check(programs.silent_drivers, "drivers that run and publish nothing", ("Pod",)),
     Check(programs.operator, "maintenances without an operator"),
     Check(programs.policies, "repair policies that are not ready"),
+    Check(repairs.stopped, "repairs that wait for a person"),
     Check(claims.unused, "claims that no pod uses", ("Pod",)),
     Check(claims.gone, "devices in use that are not published", ("ResourceSlice",)),
     Check(claims.removed, "removed devices in use"),

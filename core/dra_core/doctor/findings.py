@@ -69,6 +69,18 @@ class Code(enum.StrEnum):
     OPERATOR_MISSING = "operator-missing"
     #: The operator refuses a DeviceRepairPolicy, or cannot read its alerts.
     POLICY_NOT_READY = "policy-not-ready"
+    #: Failed cards wait for the brake of a DeviceRepairPolicy.
+    POLICY_BRAKING = "policy-braking"
+    #: A mass fault waits for a person.
+    POLICY_HELD = "policy-held"
+    #: A repair was given up, and its card stays out of service.
+    REPAIR_FAILED = "repair-failed"
+    #: The card of a repair is not published.
+    CARD_UNPUBLISHED = "card-unpublished"
+    #: Another node publishes a card that has failed and was not repaired.
+    CARD_MOVED = "card-moved"
+    #: A reset cannot be ended, and keeps the driver off its node.
+    RESET_HANGS = "reset-hangs"
     # Claims and pods
     #: A claim keeps devices, but its pods have ended.
     CLAIM_UNUSED = "claim-unused"
@@ -143,6 +155,12 @@ _ADVICE: Final[Mapping[Code, tuple[Severity, str]]] = {
     Code.DRIVER_SILENT: (_WARNING, "see the driver's log: it lacks hardware or permissions"),
     Code.OPERATOR_MISSING: (_ERROR, "install dra-operator, or see its log"),
     Code.POLICY_NOT_READY: (_WARNING, "follow the message: until then, faults are not repaired"),
+    Code.POLICY_BRAKING: (_WARNING, "mend the Failed cards, or raise maxFailed or maxUnavailable"),
+    Code.POLICY_HELD: (_WARNING, "look for the common cause, and then follow the message"),
+    Code.REPAIR_FAILED: (_WARNING, "mend the card, and run dra repair start CARD --test-only"),
+    Code.CARD_UNPUBLISHED: (_WARNING, "see the driver's log; a lost card often needs a reboot"),
+    Code.CARD_MOVED: (_WARNING, "drain the card on its new node, or test it: dra repair start"),
+    Code.RESET_HANGS: (_ERROR, "reboot the node"),
     Code.CLAIM_UNUSED: (_WARNING, "see the log of kube-controller-manager, or delete the claim"),
     Code.CLAIM_DELETED: (_WARNING, "delete the pods that use the claim, or check its finalizers"),
     Code.DEVICE_GONE: (_ERROR, "start the driver or check its log; pods need it to terminate"),

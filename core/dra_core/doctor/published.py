@@ -11,6 +11,7 @@ from dra_core.allocation.placement.nodes import allocatable_of, requests
 from dra_core.cel import CelError, compile_selector
 from dra_core.cluster import node_problems
 from dra_core.cluster.snapshot import namespace_of
+from dra_core.control.maintenance import RULE_PREFIX, TAINT_KEY
 from dra_core.doctor.findings import Code, Finding
 from dra_core.doctor.view import View, writes
 from dra_core.errors import counted, listed
@@ -191,6 +192,8 @@ def taint_rules(view: View) -> Iterator[Finding]:
     selected = Counter(name for device in devices for name in rules.selecting(device))
     for name, rule in rules.by_key.items():
         subject, taint = f"DeviceTaintRule {name}", rule.spec.taint
+        if taint.key == TAINT_KEY and name.startswith(RULE_PREFIX):
+            continue  # it holds its device until that is published again
         if not selected[name]:
             text = "selects no published device"
             originals = ((d, d._replace(device=original_name(d.device))) for d in devices)

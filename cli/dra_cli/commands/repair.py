@@ -1,0 +1,255 @@
+"""``dra repair start`` creates a DeviceRepair and follows it; ``list`` shows the history."""
+
+from __future__ import annotations
+
+import math
+import secrets
+import time
+from collections.abc import Iterator
+from datetime import UTC, datetime
+from typing import TYPE_CHECKING, Final
+
+import click
+
+from dra_cli import terminal
+from dra_cli.commands import drain_setup
+from dra_cli.commands.drain_progress import Liveness
+from dra_cli.inputs import drained_pods, repair_targets
+from dra_cli.inputs.connection import connect, server_options
+from dra_cli.inputs.repair_targets import Target
+from dra_cli.outputs import repair_history
+from dra_core import times
+from dra_core.control import device_repair
+from dra_core.control.device_repair import PATH, PENDING, DeviceRepair, Outcome
+from dra_core.control.maintenance import REASON_MAX
+from dra_core.control.repair_progress import maintenance_name
+from dra_core.control.repair_states import Trigger
+from dra_core.errors import ApiForbidden, ApiNotFound, ApiUnavailable, InvalidValue, listed
+from dra_core.wire import JSON
+from dra_core.wire.pods import condition_of
+
+if TYPE_CHECKING:
+    from dra_service.kube.client import ApiClient
+
+#: Seconds between requests.
+_POLL: Final = 0.5
+
+
+@click.group()
+def repair() -> None:
+    """Start the repair of a card, and list past repairs.
+
+    Needs dra-operator with repair turned on, and a DeviceRepairPolicy.
+    """
+
+
+@repair.command()
+@click.argument("card")
+@click.option("--node", default="", help="The node of the card, if its name is not unique.")
+@click.option("--driver", default="", help="The driver of the card, if its name is not unique.")
+@click.option("--policy", default="", help="The DeviceRepairPolicy, if several select the card.")
+@click.option("--test-only", is_flag=True, help="Do not reset the card: test and return it.")
+@click.option(
+    "--ignore-dry-run",
+    is_flag=True,
+    help="Run although the policy has dryRun. The card must be unused.",
+)
+@click.option("--reason", default="", metavar="TEXT", help="Why; kept in the history.")
+@click.option("-y", "--yes", is_flag=True, help="Do not ask for confirmation.")
+@click.option(
+    "--timeout",
+    callback=drain_setup.parse_duration,
+    metavar="DURATION",
+    help="How long to wait. Default: no limit.",
+)
+@server_options
+def start(
+    *,
+    card: str,
+    node: str,
+    driver: str,
+    policy: str,
+    test_only: bool,
+    ignore_dry_run: bool,
+    reason: str,
+    yes: bool,
+    timeout: int | None,
+    **connection: object,
+) -> int:
+    """Drain, reset, test and return one card with the pods of a policy.
+
+    Use it to prove a setup, or with --test-only to return a Failed card that you have mended. CARD
+    is a UUID, a PCI address, or one of its devices as for dra drain. PodDisruptionBudgets and the
+    limits of the policy hold.
+
+    Names the pods that it will stop, and on a terminal asks first. If you stop the command, the
+    repair continues; run it again to follow the repair.
+
+    Exit status: 0 when the card is back in service, 1 if it is not, 2 for invalid options.
+    """
+    drain_setup.refuse_empty_flags()
+    if len(reason) > REASON_MAX:
+        raise InvalidValue(f"--reason has {len(reason)} characters; shorten it to {REASON_MAX}")
+    client = drain_setup.connect_and_tell(connection)
+    with drain_setup.api_errors():
+        drain_setup.require_rules(client)
+        target = repair_targets.find(
+            client, drain_setup.read_devices(client), card, node, driver, policy
+        )
+        if running := repair_targets.running_repair(client, target):
+            terminal.notice(f"DeviceRepair {running.name} has the card already; following it")
+            return _follow(client, running.name, timeout)
+        _check(target, test_only=test_only, ignore_dry_run=ignore_dry_run)
+        effects = list(_effects(client, target, test_only=test_only))
+        for text in effects:
+            terminal.notice(text)
+        must_ask = effects and not yes and drain_setup.is_interactive()
+        if must_ask and not click.confirm("Start the repair?", err=True):
+            terminal.notice("nothing was changed")
+            return 1
+        flags = {"testOnly": test_only, "ignoreDryRun": ignore_dry_run}
+        name = _create(client, target, reason, flags)
+        terminal.line(f"devicerepair/{name} created")
+        return _follow(client, name, timeout)
+
+
+def _check(target: Target, *, test_only: bool, ignore_dry_run: bool) -> None:
+    policy = f"DeviceRepairPolicy {target.policy.name}"
+    if test_only and not target.spec.test:
+        raise InvalidValue(f"{policy} has no spec.test; add one, or use dra uncordon")
+    if target.spec.dry_run and not ignore_dry_run:
+        raise InvalidValue(
+            f"{policy} is a dry run; to run its pods on this card anyway, add --ignore-dry-run"
+        )
+
+
+def _effects(client: ApiClient, target: Target, *, test_only: bool) -> Iterator[str]:
+    """Yields a sentence for each kind of pod that the repair stops."""
+    try:
+        users = drained_pods.users(client, target.devices)
+    except ApiForbidden as error:
+        users = []
+        yield f"cannot tell which pods would be evicted: {error}"
+    if users and target.spec.dry_run:
+        raise InvalidValue(
+            f"the card is in use by {listed(map(str, users))}, and a dry run evicts nobody; "
+            "choose an unused card: dra devices --free"
+        )
+    if users:
+        yield f"these pods must leave the card: {listed(map(str, users), 10)}"
+    if lost := [str(pod) for pod in users if not pod.controller]:
+        yield f"no controller recreates these pods: {listed(lost, 10)}"
+    if stopped := repair_targets.stopped_pods(client, target, only_driver=test_only):
+        when = "if the driver still taints the card, " if test_only else ""
+        yield f"{when}these pods on node {target.card.node} are restarted: {', '.join(stopped)}"
+
+
+def _create(client: ApiClient, target: Target, reason: str, flags: dict[str, bool]) -> str:
+    card = target.card
+    spec: JSON = {
+        "policy": target.policy.name,
+        "card": device_repair.card_of(target.device, card.node, card.uuid, card.address),
+        "trigger": Trigger.MANUAL.value,
+        "fault": {
+            "message": reason or device_repair.BY_HAND,
+            "time": times.text(datetime.now(UTC)),
+        },
+        **{name: True for name, is_set in flags.items() if is_set},
+    }
+    name = maintenance_name(target.device, [secrets.token_hex()])
+    try:
+        client.request("POST", PATH, None, device_repair.new(name, spec))
+    except ApiForbidden as error:
+        advice = "ask an administrator for a role with this permission (docs/repair.md)"
+        raise ApiForbidden(f"{error}; {advice}") from error
+    return name
+
+
+def _follow(client: ApiClient, name: str, timeout: int | None) -> int:
+    phase = PENDING
+    try:
+        for phase in _print_progress(client, name, timeout):
+            if phase in tuple(Outcome):
+                return int(phase != Outcome.RETURNED)
+    except KeyboardInterrupt:
+        terminal.notice(f"interrupted; {_what_stays(name, phase)}")
+        raise
+    terminal.notice(f"timed out; {_what_stays(name, phase)}")
+    return 1
+
+
+def _what_stays(name: str, phase: str) -> str:
+    if phase == PENDING:
+        return f"the repair starts when it can, unless you run: kubectl delete devicerepair {name}"
+    return f"the repair goes on; see kubectl describe devicerepair {name}"
+
+
+def _print_progress(client: ApiClient, name: str, timeout: int | None) -> Iterator[str]:
+    """Yields each phase that it prints, until the time is over or no operator answers."""
+    end = time.monotonic() + (timeout or math.inf)
+    liveness = Liveness(client, name)
+    printed = ""
+    while time.monotonic() < end and not liveness.is_lost(has_status=bool(printed)):
+        record = _read(client, name)
+        if record and record.status:
+            paused = condition_of(record.data, "Paused").get("message")
+            line = f"{record.phase}: {paused or record.status.get('message', '')}".rstrip(": ")
+            if line != printed:
+                printed = line
+                terminal.line(line)
+                yield record.phase
+        time.sleep(_POLL)
+
+
+def _read(client: ApiClient, name: str) -> DeviceRepair | None:
+    try:
+        return DeviceRepair(client.request("GET", f"{PATH}/{name}"))
+    except ApiNotFound as error:
+        raise ApiNotFound(
+            f"DeviceRepair {name} was deleted; if it had begun, it goes on"
+        ) from error
+    except ApiUnavailable:
+        return None
+
+
+@repair.command("list")
+@click.argument("card", required=False)
+@click.option("--node", default="", help="Only repairs on this node.")
+@click.option("--policy", default="", help="Only repairs of this DeviceRepairPolicy.")
+@click.option(
+    "--by",
+    type=click.Choice(["card"]),
+    help="One row for each card. Those with the most faults come first.",
+)
+@click.option(
+    "-o",
+    "--output",
+    type=click.Choice(["text", "wide", "json", "yaml"]),
+    default="text",
+    help="wide adds the UUID, the owners of the evicted pods, and the message.",
+)
+@server_options
+def list_repairs(
+    *, card: str | None, node: str, policy: str, by: str | None, output: str, **connection: object
+) -> int:
+    """List present and past repairs, the newest last.
+
+    CARD is a UUID, a PCI address, or the name that a device had at its fault.
+    """
+    drain_setup.refuse_empty_flags()
+    client, _ = connect(connection)
+    with drain_setup.api_errors():
+        records = repair_targets.history(client, card, node, policy)
+    if by:
+        items = repair_history.by_card(records)
+        rows = repair_history.card_rows(items)
+    else:
+        items = [repair_history.summary(record) for record in records]
+        rows = repair_history.repair_rows(items, wide=output == "wide")
+    if output in ("json", "yaml"):
+        terminal.data({"cards" if by else "repairs": items}, output)
+    elif items:
+        terminal.lines(terminal.table(rows))
+    else:
+        terminal.notice("no repairs found")
+    return 0

@@ -1,0 +1,153 @@
+"""Finds the card, the policy and the repairs that a user of ``dra repair`` means."""
+
+from __future__ import annotations
+
+from collections.abc import Sequence
+from dataclasses import dataclass
+from typing import TYPE_CHECKING
+
+from dra_cli.inputs.named_devices import NamedDevices, is_card_of
+from dra_core.allocation.allocator.devices import PublishedDevice
+from dra_core.cel import CelError
+from dra_core.cluster.snapshot import ClusterSnapshot
+from dra_core.control import device_repair, pauses, repair
+from dra_core.control.device_repair import DeviceRepair, Outcome
+from dra_core.control.maintenance import Selector
+from dra_core.control.repair import Policy, Spec
+from dra_core.errors import ApiForbidden, ApiNotFound, InvalidValue, listed
+from dra_core.model.devices import DeviceId
+from dra_core.pools import hardware
+from dra_core.pools.cards import Card
+from dra_core.wire import JSON
+from dra_service.kube.snapshots import CORE, list_objects
+
+if TYPE_CHECKING:
+    from dra_service.kube.client import ApiClient
+
+
+@dataclass(frozen=True, slots=True)
+class Target:
+    card: Card
+    device: DeviceId
+    #: All that the policy drains with the device.
+    devices: frozenset[DeviceId]
+    policy: Policy
+    spec: Spec
+
+
+def find(  # noqa: PLR0917 - the words of the command line
+    client: ApiClient,
+    snapshot: ClusterSnapshot,
+    name: str,
+    node: str,
+    driver: str,
+    policy_name: str,
+) -> Target:
+    """Raises InvalidValue and ApiError."""
+    known = NamedDevices(snapshot, node, driver, noun="published card")
+    named = known.selected(known.selectors([name]))
+    cards = known.cards(named)
+    if not named & cards.keys():
+        raise InvalidValue(f"{name} is not published, so no pod can test it; see its driver's log")
+    if len({device.driver for device in named}) > 1:
+        raise InvalidValue(f"several drivers publish {name}; add --driver")
+    device = min(named & cards.keys())
+    card = cards[device]
+    (pool,) = (item.devices for item in snapshot.devices.pools() if item.id == device.pool_id)
+    policy = _policy(client, policy_name, card, [item for item in pool if item.id in card.devices])
+    if policy.spec is None:
+        raise InvalidValue(f"DeviceRepairPolicy {policy.name} has a mistake: {policy.mistake}")
+    devices = card.devices
+    if not policy.spec.by_card:
+        devices = hardware.together({item.id: policy.spec.links(item) for item in pool})[device]
+    return Target(card, device, devices, policy, policy.spec)
+
+
+def _policy(client: ApiClient, name: str, card: Card, devices: Sequence[PublishedDevice]) -> Policy:
+    """Of several that select the card, the one that holds it is meant."""
+    every = [Policy.read(item) for item in _list(client, repair.PATH, "DeviceRepairPolicy")]
+    found = [item for item in every if name in ("", item.name) and _selects(item, devices)]
+    pool = dict.fromkeys(card.devices, card)
+    holding = [item for item in found if any(r.is_out and r.among(pool) for r in item.repairs)]
+    found = holding or [item for item in found if item.spec] or found
+    if not found:
+        which = f"DeviceRepairPolicy {name!r}" if name else "DeviceRepairPolicy"
+        names = listed((item.name for item in every), 10) or "none"
+        raise InvalidValue(f"no {which} selects {min(card.devices)}; existing policies: {names}")
+    if len(found) > 1:
+        names = listed((item.name for item in found), 10)
+        raise InvalidValue(f"several policies select the card: {names}; choose one with --policy")
+    return found[0]
+
+
+def _selects(policy: Policy, devices: Sequence[PublishedDevice]) -> bool:
+    """One with a mistake may select anything."""
+    if policy.spec is None:
+        return True
+    for selector in policy.spec.selectors:
+        for device in devices:
+            try:
+                if selector.selects(device):
+                    return True
+            except CelError:
+                continue
+    return False
+
+
+def running_repair(client: ApiClient, target: Target) -> DeviceRepair | None:
+    pool = dict.fromkeys(target.card.devices, target.card)
+    for record in _records(client, device_repair.NOT_CLOSED):
+        if record.phase not in tuple(Outcome) and record.card.among(pool):
+            return record
+    return None
+
+
+def stopped_pods(client: ApiClient, target: Target, *, only_driver: bool) -> list[str]:
+    """Returns the pods of the driver and its clients that the repair takes off the node."""
+    if not target.spec.replaces_driver_pod:
+        return []
+    known = target.policy.status.get("daemonSets", ())
+    names = [item["name"] for item in known if item["driver"] == target.device.driver]
+    if not names:
+        return ["those of the driver and its clients, which the policy's status does not name yet"]
+    if only_driver:
+        names = names[-1:]
+    query = {"fieldSelector": f"spec.nodeName={target.card.node}"}
+    try:
+        on_node = list(list_objects(client, f"{CORE}/pods", "Pod", query))
+    except ApiForbidden:
+        return [f"that of DaemonSet {name}" for name in names]
+    pods = (pod["metadata"] for name in names for pod in pauses.pods_of(name, on_node))
+    return [f"{metadata['namespace']}/{metadata['name']}" for metadata in pods]
+
+
+def history(client: ApiClient, card: str | None, node: str, policy: str) -> list[DeviceRepair]:
+    """Returns the oldest first."""
+    found = [
+        record
+        for record in _records(client, "")
+        if node in ("", record.node) and policy in ("", record.policy)
+        if card is None or _is_named(record, card)
+    ]
+    return sorted(found, key=lambda record: (record.time, record.name))
+
+
+def _is_named(record: DeviceRepair, text: str) -> bool:
+    card = Selector(uuid=record.uuid, address=record.spec["card"].get("pciAddress", ""))
+    return is_card_of(card, text) or f"/{record.device}".endswith(f"/{text}")
+
+
+def _records(client: ApiClient, selector: str) -> list[DeviceRepair]:
+    return list(map(DeviceRepair, _list(client, device_repair.PATH, "DeviceRepair", selector)))
+
+
+def _list(client: ApiClient, path: str, kind: str, selector: str = "") -> list[JSON]:
+    try:
+        return list(
+            list_objects(client, path, kind, {"labelSelector": selector} if selector else {})
+        )
+    except ApiNotFound as error:
+        raise ApiNotFound(
+            f"the {kind} CRD is not installed; install this release with repair: with Helm, set "
+            "operator.repair.enabled=true; with kustomize, add components/operator-repair"
+        ) from error

@@ -1,0 +1,87 @@
+"""The data and the tables of ``dra repair list``."""
+
+from __future__ import annotations
+
+from collections.abc import Sequence
+
+from dra_core import times
+from dra_core.control import device_repair
+from dra_core.control.device_repair import PENDING, DeviceRepair, Outcome, State
+from dra_core.errors import listed
+from dra_core.wire import JSON
+
+
+def summary(record: DeviceRepair) -> JSON:
+    status = record.status
+    return {
+        "name": record.name,
+        "policy": record.policy,
+        **_card(record),
+        "trigger": record.trigger.value,
+        "fault": record.fault,
+        "time": times.text(record.time),
+        "phase": record.phase or PENDING,
+        "reason": record.reason,
+        "message": status.get("message", ""),
+        "outOfService": _holds_card(record),
+        "startTime": status.get("startTime"),
+        "completionTime": status.get("completionTime"),
+        "attempts": status.get("attempts", []),
+        "evictedPods": status.get("evictedPods", []),
+    }
+
+
+def by_card(records: Sequence[DeviceRepair]) -> list[JSON]:
+    """``records`` has the oldest first. Returns the worst card first."""
+    cards: dict[tuple[str, ...], list[DeviceRepair]] = {}
+    for record in records:
+        if record.phase != Outcome.REFUSED:
+            label = device_repair.labels_of(record.spec)[device_repair.CARD_LABEL]
+            cards.setdefault((*record.device.pool_id, label), []).append(record)
+    found = [_card_summary(own) for own in cards.values()]
+    return sorted(found, key=lambda c: (c["faults"], c["failed"], c["lastTime"]), reverse=True)
+
+
+def _card_summary(records: Sequence[DeviceRepair]) -> JSON:
+    faults = [record for record in records if record.is_fault]
+    last = (faults or records)[-1]
+    state = "gone" if records[-1].state == State.CARD_GONE else "in service"
+    return {
+        **_card(records[-1]),
+        "faults": len(faults),
+        "failed": sum(record.phase == Outcome.FAILED for record in records),
+        "evicted": sum(len(record.status.get("evictedPods", ())) for record in records),
+        "state": "out" if any(map(_holds_card, records)) else state,
+        "lastTime": times.text(last.time),
+        "lastFault": last.fault,
+        "repairs": [record.name for record in records],
+    }
+
+
+def _card(record: DeviceRepair) -> JSON:
+    return {name: record.spec["card"].get(name, "") for name in device_repair.CARD_FIELDS}
+
+
+def _holds_card(record: DeviceRepair) -> bool:
+    return record.state == State.OPEN and not record.is_request
+
+
+def repair_rows(items: Sequence[JSON], *, wide: bool) -> list[list[str]]:
+    header = ["NAME", "NODE", "DEVICE", "TIME", "PHASE", "EVICTED", "FAULT"]
+    rows = [[*header, "UUID", "OWNERS", "MESSAGE"]]
+    for item in items:
+        phase = f"{item['phase']} ({item['reason']})" if item["reason"] else item["phase"]
+        pods = item["evictedPods"]
+        owners = {f"{pod['namespace']}/{pod.get('owner') or pod['name']}" for pod in pods}
+        cells = [item["name"], item["node"], item["device"], item["time"], phase, str(len(pods))]
+        rows.append([*cells, item["fault"], item["uuid"], listed(sorted(owners)), item["message"]])
+    return rows if wide else [row[: len(header)] for row in rows]
+
+
+def card_rows(items: Sequence[JSON]) -> list[list[str]]:
+    keys = ["node", "device", "uuid", "faults", "failed", "evicted", "state"]
+    header = [*map(str.upper, keys), "LAST", "FAULT"]
+    return [
+        header,
+        *([str(item[key]) for key in (*keys, "lastTime", "lastFault")] for item in items),
+    ]

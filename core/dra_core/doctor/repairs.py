@@ -1,0 +1,54 @@
+"""Finds the repairs and policies that wait for a person."""
+
+from __future__ import annotations
+
+from collections.abc import Iterator, Mapping
+from typing import Final
+
+from dra_core.cluster import repair_phases
+from dra_core.control import repair_steps
+from dra_core.control.repair_progress import Repair
+from dra_core.control.repair_states import PERMANENT, Phase, PolicyPhase, Reason
+from dra_core.doctor.findings import Code, Finding
+from dra_core.doctor.view import View
+from dra_core.wire.pods import condition_of, status_of
+
+_PHASES: Final[Mapping[str, Code]] = {
+    PolicyPhase.BRAKING: Code.POLICY_BRAKING,
+    PolicyPhase.HELD: Code.POLICY_HELD,
+}
+_CONDITIONS: Final = {"CardMoved": Code.CARD_MOVED, "ResetHangs": Code.RESET_HANGS}
+
+
+def stopped(view: View) -> Iterator[Finding]:
+    yield from _policies(view)
+    unpublished = {repair.name for repair in repair_phases.unpublished(view.cluster)}
+    for repair in repair_phases.out_of_service(view.cluster):
+        subject = f"DeviceRepair {repair.name}"
+        if repair.phase is Phase.FAILED:
+            state = "stays out, and is not published" if repair.name in unpublished else "stays out"
+            text = f"{repair.title} {state}: {repair_steps.without_advice(repair.message)}"
+            yield Finding(Code.REPAIR_FAILED, subject, text, _next_step(repair))
+        elif repair.name in unpublished and not repair.driver_pod_uid:
+            text = f"{repair.title} is not published, in phase {repair.phase.value}"
+            yield Finding(Code.CARD_UNPUBLISHED, subject, text)
+
+
+def _policies(view: View) -> Iterator[Finding]:
+    for (_, name), policy in view.cluster.objects.get("DeviceRepairPolicy", {}).items():
+        subject = f"DeviceRepairPolicy {name}"
+        status = status_of(policy)
+        if code := _PHASES.get(status.get("phase", "")):
+            yield Finding(code, subject, status.get("message", ""))
+        for kind, code in _CONDITIONS.items():
+            for text in condition_of(policy, kind).get("message", "").splitlines():
+                yield Finding(code, subject, text)
+
+
+def _next_step(repair: Repair) -> str:
+    command = repair_steps.retest_command(repair)
+    if repair.reason in PERMANENT:
+        return "replace the card; the new one is tested and returned by itself"
+    if repair.reason is Reason.NEEDS_REBOOT:
+        return f"reboot node {repair.node}; without retestAfterReboot, then run: {command}"
+    return f"see kubectl describe devicerepair {repair.name}; mend the cause, and run: {command}"
