@@ -105,10 +105,18 @@ dra-operator:
     type: Warning
     object: DeviceRepairPolicy
     meaning: A [mass fault](../repair.md#a-mass-fault-waits-for-a-person) waits for a person. The note has the command that confirms it.
+  RepairCardMoved:
+    type: Warning
+    object: DeviceRepairPolicy
+    meaning: Another node publishes a card that has failed and was not repaired. It is free for pods there.
+  RepairResetHangs:
+    type: Warning
+    object: DeviceRepairPolicy
+    meaning: A reset cannot be ended, and keeps the driver and its clients off the node.
   RepairCancelled:
     type: Normal
     object: DeviceRepairPolicy
-    meaning: The DeviceMaintenance of a repair was deleted, so the device is back in service; or the repair was called off, its node is gone, or another maintenance got the device first; or a person has dismissed a latched fault.
+    meaning: The DeviceMaintenance of a repair was deleted, so the device is back in service; or the repair was called off, its node is gone, another repair has taken over, or another maintenance got the device first; or a person has dismissed a latched fault.
   RepairDraining:
     type: Warning
     object: DeviceRepairPolicy

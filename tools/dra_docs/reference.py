@@ -201,7 +201,8 @@ def _fields(schema: Mapping[str, Any], prefix: str) -> Iterator[list[str]]:
             continue
         rules = ["required"] if name in schema.get("required", ()) else []
         rules += [f"default {code(json.dumps(field['default']))}"] if "default" in field else []
-        rules += [f"{text} {field[key]}" for key, text in _LIMITS.items() if key in field]
+        shown = field | ({"enum": ", ".join(field["enum"])} if "enum" in field else {})
+        rules += [f"{text} {shown[key]}" for key, text in _LIMITS.items() if key in shown]
         item = field.get("items", field)
         kind = item.get("type", "any") + ("" if item is field else " list")
         yield [code(prefix + name), kind, "; ".join(rules), plain(field.get("description", ""))]
