@@ -58,7 +58,7 @@ def servers(request: pytest.FixtureRequest) -> Iterator[Servers]:
         account = {"apiVersion": "v1", "kind": "ServiceAccount", "metadata": {"name": "default"}}
         cluster.api("POST", "/api/v1/namespaces/default/serviceaccounts", account)
         with (
-            serve(minor) as embedded,
+            serve(minor, DRADeviceTaintRules=True) as embedded,
             closing(Server(cluster.client)) as real,
             closing(Server(embedded)) as ours,
         ):

@@ -135,7 +135,7 @@ def _object(schema: Schema, value: JSON) -> JSON:
         if name not in found:
             found[name] = _value(field, None)
     for name, field in schema.defaulted:
-        if name not in found:
+        if name not in found or (found[name] is None and not field.nullable):
             found[name] = field.default
     set_defaults(schema.name, found)
     return found

@@ -40,6 +40,7 @@ _VALUES: Final[dict[str, JSON]] = {
     "core.v1.DownwardAPIVolumeSource": _MODE,
     "core.v1.EphemeralContainer": _CONTAINER,
     "core.v1.HTTPGetAction": {"path": "/", "scheme": "HTTP"},
+    "core.v1.HostPathVolumeSource": {"type": ""},
     "core.v1.NamespaceStatus": {"phase": "Active"},
     "core.v1.ObjectFieldSelector": {"apiVersion": "v1"},
     "core.v1.PersistentVolumeClaimSpec": {"volumeMode": "Filesystem"},
@@ -85,9 +86,12 @@ def set_defaults(type_name: str, obj: JSON) -> None:
 
 
 def _container(container: JSON) -> None:
-    image = container.get("image", "")
-    latest = re.fullmatch(r"[^@]*?(:latest|/[^:@/]*|^[^:@/]+)", image)
-    container.setdefault("imagePullPolicy", "Always" if latest else "IfNotPresent")
+    container.setdefault("imagePullPolicy", _pull_policy(container.get("image", "")))
+
+
+def _pull_policy(image: str) -> str:
+    latest = re.fullmatch(r"[^@]*?(:latest(@.*)?|/[^:@/]*|^[^:@/]+)", image)
+    return "Always" if latest else "IfNotPresent"
 
 
 def _strategy(rolling_update: str, strategy: JSON) -> None:
@@ -167,6 +171,8 @@ def _taint(taint: JSON) -> None:
 def _volume(volume: JSON) -> None:
     if volume.keys() == {"name"}:
         volume["emptyDir"] = {}
+    if image := volume.get("image"):
+        image.setdefault("pullPolicy", _pull_policy(image.get("reference", "")))
 
 
 _RULES: Final[dict[str, Callable[[Any], None]]] = {

@@ -29,7 +29,9 @@ _NOT_SERVED: Final = frozenset({("resource.k8s.io", "v1beta1"), ("autoscaling", 
 #: Resources without stored objects.
 _NO_OBJECTS: Final = frozenset({"bindings", "componentstatuses"})
 #: The served subresources. Others need real containers, or no part of the sandbox uses them.
-_SUBRESOURCES: Final = frozenset({"binding", "eviction", "finalize", "log", "status", "token"})
+_SUBRESOURCES: Final = frozenset(
+    {"binding", "eviction", "finalize", "log", "scale", "status", "token"}
+)
 #: Events are served in two groups, but stored in one.
 _STORED_AS: Final[Mapping[GroupResource, GroupResource]] = {
     ("events.k8s.io", "events"): ("", "events")
@@ -71,12 +73,13 @@ class Resource:
 
 
 class Catalog:
-    def __init__(self, minor: int) -> None:
+    def __init__(self, minor: int, disabled: frozenset[str] = frozenset()) -> None:
+        """``disabled`` has the plural names of resources whose feature gate is off."""
         recorded = json.loads(lzma.decompress((_DATA / f"discovery-{minor}.json.xz").read_bytes()))
         self.version: JSON = recorded["version"]
         self.columns: Mapping[str, list[JSON]] = recorded["columns"]
-        self.core = _served(recorded["api"])
-        self._built_in = _served(recorded["apis"])
+        self.core = _served(recorded["api"], disabled)
+        self._built_in = _served(recorded["apis"], disabled)
         self.define(())
 
     def define(self, definitions: Iterable[JSON]) -> None:
@@ -167,23 +170,24 @@ def _aggregated(group: str, versions: Mapping[str, list[JSON]]) -> JSON:
     return {"metadata": {"name": group}, "versions": listed}
 
 
-def _served(document: JSON) -> JSON:
+def _served(document: JSON, disabled: frozenset[str]) -> JSON:
     groups = []
     for group in document["items"]:
         name = group["metadata"].get("name", "")
         versions = [
-            {**version, "resources": list(_served_resources(version))}
+            {**version, "resources": list(_served_resources(version, disabled))}
             for version in group["versions"]
             if (name, version["version"]) not in _NOT_SERVED
         ]
+        versions = [version for version in versions if version["resources"]]
         if versions:
             groups.append({**group, "versions": versions})
     return {**document, "items": groups}
 
 
-def _served_resources(version: JSON) -> Iterator[JSON]:
+def _served_resources(version: JSON, disabled: frozenset[str]) -> Iterator[JSON]:
     for resource in version["resources"]:
-        if resource["resource"] not in _NO_OBJECTS:
+        if resource["resource"] not in _NO_OBJECTS | disabled:
             found = [
                 subresource
                 for subresource in resource.get("subresources", ())

@@ -15,6 +15,7 @@ from dra_sandbox.apiserver.openapi import Types
 from dra_sandbox.apiserver.registry import Registry, Target, UpdateFunction, WriteOptions
 from dra_sandbox.apiserver.requests import Request, parse_body
 from dra_sandbox.apiserver.schema import JSON, encode
+from dra_sandbox.limits import WITHOUT_CONTROLLER, no_pods_warning
 
 
 @dataclass(frozen=True, slots=True)
@@ -67,6 +68,8 @@ class Endpoints:
         self, target: Target, obj: JSON, request: Request, options: WriteOptions
     ) -> Response:
         record = self._registry.create(self._stored(target), obj, options)
+        if target.resource.group_resource in WITHOUT_CONTROLLER:
+            request.warnings.append(no_pods_warning(target.resource.kind))
         return Response(201, self.view(target, request).encode_one(record))
 
     def _update(

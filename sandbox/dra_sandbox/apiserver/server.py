@@ -12,7 +12,7 @@ import structlog
 from aiohttp import web
 
 from dra_core.schema.servers import GATES, Server
-from dra_sandbox.apiserver import discovery, lists, logs, requests, statuses, subresources
+from dra_sandbox.apiserver import discovery, lists, logs, requests, scale, statuses, subresources
 from dra_sandbox.apiserver.custom_resources import DEFINITIONS
 from dra_sandbox.apiserver.discovery import Catalog
 from dra_sandbox.apiserver.endpoints import Endpoints, Response
@@ -43,9 +43,12 @@ class ApiServer:
     """
 
     def __init__(self, minor: int = 37, gates: Mapping[str, bool] | None = None) -> None:
-        self._catalog = Catalog(minor)
         self._types = Types(minor)
         self._server = Server(minor, dict(gates or {}))
+        has_rules = self._server.has("DRADeviceTaintRules")
+        self._catalog = Catalog(
+            minor, frozenset() if has_rules else frozenset({"devicetaintrules"})
+        )
         self._registry = Registry(Store(selectable), self._server, self._types)
         self._endpoints = Endpoints(self._catalog, self._types, self._registry)
         self._runner: web.ServerRunner | None = None
@@ -170,6 +173,8 @@ class ApiServer:
                 act = subresources.bind if target.subresource == "binding" else subresources.evict
                 act(self._registry, target, request.decode(self._types), dry_run=dry_run)
                 return Response.of(statuses.success(code=201), 201)
+            case "scale":
+                return Response.of(scale.handle(self._registry, self._types, target, request))
             case "token":
                 self._registry.get(target)
                 token = subresources.issue_token(target, request.decode(self._types))

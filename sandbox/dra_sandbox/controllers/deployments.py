@@ -8,6 +8,7 @@ import math
 from collections.abc import Iterable
 from typing import Final
 
+from dra_core.wire.pods import condition_of
 from dra_sandbox.client import JSON, AsyncApiClient, Informers, Key, key, now
 from dra_sandbox.controllers.replicasets import REPLICA_SETS
 from dra_sandbox.objects import (
@@ -28,7 +29,7 @@ class Deployments:
     """Replaces the pods of a Deployment when its pod template changes.
 
     All new pods are created at once. ``maxUnavailable`` limits how many old pods are deleted at a
-    time. ``maxSurge``, ``paused`` and rollbacks are not supported.
+    time. ``maxSurge``, ``paused`` and ``progressDeadlineSeconds`` are not supported.
     """
 
     def __init__(self, _api: AsyncApiClient, informers: Informers) -> None:
@@ -57,9 +58,12 @@ class Deployments:
         }
         version = template_hash(deployment)
         current = known.pop(version, None)
+        revision = max(map(_revision, known.values()), default=0) + 1
         if current is None:
-            made = _replica_set(deployment, version, len(known) + 1)
-            current = await self._sets.create(name[0], made)
+            current = await self._sets.create(name[0], _replica_set(deployment, version, revision))
+        elif _revision(current) < revision:  # the Deployment has gone back to this template
+            renumbered = {"metadata": {"annotations": {_REVISION: str(revision)}}}
+            current = await self._sets.patch(current, renumbered)
         wanted = deployment["spec"].get("replicas", 1)
         strategy = deployment["spec"]["strategy"]
         if strategy["type"] == "Recreate":
@@ -94,14 +98,15 @@ class Deployments:
             "unavailableReplicas": max(0, wanted - available),
         }
         before = deployment.get("status") or {}
-        is_available = "True" if available >= wanted else "False"
-        conditions = before.get("conditions") or []
-        same = any(c["type"] == "Available" and c["status"] == is_available for c in conditions)
-        if same and all(before.get(field, 0) == value for field, value in status.items()):
-            return
-        if not same:
-            conditions = [_available(is_available)]
-        await self._deployments.patch(deployment, {"status": status | {"conditions": conditions}})
+        is_complete = status["replicas"] == status["updatedReplicas"] == available == wanted
+        conditions = [
+            _available(is_available=available >= wanted),
+            _progressing(current["metadata"]["name"], is_complete=is_complete),
+        ]
+        conditions = [_with_times(new, condition_of(deployment, new["type"])) for new in conditions]
+        after = status | {"conditions": conditions}
+        if any(before.get(field, 0) != value for field, value in after.items()):
+            await self._deployments.patch(deployment, {"status": after})
 
 
 def template_hash(deployment: JSON) -> str:
@@ -131,17 +136,37 @@ def _replica_set(deployment: JSON, version: str, revision: int) -> JSON:
     }
 
 
+def _revision(replica_set: JSON) -> int:
+    number = (replica_set["metadata"].get("annotations") or {}).get(_REVISION, "")
+    return int(number) if number.isdecimal() else 0
+
+
 def _count(replica_set: JSON, field: str) -> int:
     return int((replica_set.get("status") or {}).get(field, 0))
 
 
-def _available(status: str) -> JSON:
-    time, available = now(), status == "True"
+def _available(*, is_available: bool) -> JSON:
     return {
         "type": "Available",
-        "status": status,
-        "reason": "MinimumReplicasAvailable" if available else "MinimumReplicasUnavailable",
-        "message": f"Deployment {'has' if available else 'does not have'} minimum availability.",
-        "lastUpdateTime": time,
-        "lastTransitionTime": time,
+        "status": str(is_available),
+        "reason": "MinimumReplicasAvailable" if is_available else "MinimumReplicasUnavailable",
+        "message": f"Deployment {'has' if is_available else 'does not have'} minimum availability.",
     }
+
+
+def _progressing(replica_set: str, *, is_complete: bool) -> JSON:
+    """``helm --wait`` waits for the reason NewReplicaSetAvailable."""
+    state = "has successfully progressed" if is_complete else "is progressing"
+    return {
+        "type": "Progressing",
+        "status": "True",
+        "reason": "NewReplicaSetAvailable" if is_complete else "ReplicaSetUpdated",
+        "message": f'ReplicaSet "{replica_set}" {state}.',
+    }
+
+
+def _with_times(new: JSON, old: JSON) -> JSON:
+    if new.items() <= old.items():
+        return old
+    since = old.get("lastTransitionTime") if old.get("status") == new["status"] else None
+    return new | {"lastUpdateTime": now(), "lastTransitionTime": since or now()}

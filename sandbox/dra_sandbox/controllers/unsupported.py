@@ -7,14 +7,10 @@ from typing import Final
 
 from dra_sandbox.client import JSON, AsyncApiClient, Informers, Key, key
 from dra_sandbox.events import record_event
+from dra_sandbox.limits import WITHOUT_CONTROLLER, no_pods_warning
 from dra_sandbox.reconciling import Reconciler
 
-_RESOURCES: Final = (
-    "/apis/apps/v1/daemonsets",
-    "/apis/apps/v1/statefulsets",
-    "/apis/batch/v1/cronjobs",
-    "/apis/batch/v1/jobs",
-)
+_RESOURCES: Final = [f"/apis/{group}/v1/{plural}" for group, plural in WITHOUT_CONTROLLER]
 
 
 class Unsupported:
@@ -34,10 +30,8 @@ class Unsupported:
     async def _reconcile(self, name: tuple[str, Key]) -> None:
         workload = self._workloads[name[0]].objects.get(name[1])
         if workload is not None:
-            kind, component = workload["kind"], "dragoman-sandbox"
-            message = (
-                f"The sandbox does not create pods for a {kind}. Use a Deployment or Pods instead."
-            )
+            component = "dragoman-sandbox"
+            message = no_pods_warning(workload["kind"])
             await record_event(
                 self._api, workload, "Warning", "NotSupported", message, component=component
             )
