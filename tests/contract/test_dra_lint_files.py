@@ -89,7 +89,8 @@ def test_errors_name_unreadable_files(tmp_path: Path, kind: str) -> None:
     UNREADABLE[kind](tmp_path / "a.yaml")
     write(tmp_path, b=BAD_NAME)
     done = lint(tmp_path)
-    assert done.returncode == 2
+    is_unrelated = kind in ("no YAML", "no bool", "no int", "Latin-1")
+    assert done.returncode == (1 if is_unrelated else 2)
     assert done.stderr.startswith("dra: a.yaml: ")
     assert "b.yaml:3: error: DeviceClass Gpu_1: metadata.name" in done.stdout
 

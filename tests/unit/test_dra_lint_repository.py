@@ -228,7 +228,8 @@ ONE = {"devices": [{"node": "a"}]}
 )
 def test_our_own_kinds(kind, spec, fields):
     files(a=[resource(kind, "m", spec, OWN)])
-    assert [found["field"].removeprefix("spec.") for found in lint()] == fields
+    own = [found for found in lint() if found["type"] != "unknown-pod-template"]
+    assert [found["field"].removeprefix("spec.") for found in own] == fields
 
 
 @pytest.mark.parametrize("form", ["list", "long list", "long yaml", "array", "stream"])

@@ -232,8 +232,8 @@ def test_a_node_resource_in_the_fields_of_both_versions() -> None:
         ({"claims": [{"name": "gpu"}], "requests": {"cpu": "4"}}, ["counted-twice"]),
         ({"claims": [{"name": "gpu"}], "limits": {"cpu": "4"}}, ["counted-twice"]),
         ({"claims": [{"name": "gpu"}], "requests": {"memory": "1Gi"}}, []),
-        ({"requests": {"cpu": "4"}}, []),
-        ({}, []),
+        ({"requests": {"cpu": "4"}}, ["unused-claim"]),
+        ({}, ["unused-claim"]),
     ],
 )
 @pytest.mark.parametrize("shape", ["nodeAllocatableResources", "nodeAllocatableResourceMappings"])

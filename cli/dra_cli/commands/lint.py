@@ -8,12 +8,13 @@ from collections.abc import Sequence
 import click
 
 from dra_cli import terminal
-from dra_cli.inputs import options, repository
+from dra_cli.inputs import device_sets, options, repository
 from dra_cli.inputs.documents import STANDARD_INPUT
 from dra_cli.inputs.servers import server_options, target_server
 from dra_cli.outputs.lint_reports import Report, placed, show
 from dra_core.claims.parameter_shapes import Shape, shape_of
 from dra_core.errors import InvalidValue, counted, listed
+from dra_core.lint import variables
 from dra_core.lint.findings import Target, find, is_checked
 from dra_core.wire.versions import GROUP, VERSIONS
 
@@ -72,9 +73,9 @@ def lint(
     pools, ambiguous names, useless tolerations, fields whose feature gate is disabled, taint
     rules that evict all pods, pods that request the same resource twice.
 
-    DeviceMaintenances and DeviceRepairPolicies are checked, too. In pods, and in the pod specs of
-    any other kind, only the fields for claims are checked. Other objects are skipped, as are the
-    templates of Helm charts and the patches of kustomize.
+    DeviceMaintenances, DeviceRepairPolicies and device sets are checked, too. In pods, and in the
+    pod specs of any other kind, only the fields for claims are checked. Other objects are skipped,
+    as are the templates of Helm charts and the patches of kustomize.
 
     Opaque parameters are checked if the files include the output of the driver's
     --admission-policy, or with --profile.
@@ -83,7 +84,8 @@ def lint(
     label resource.kubernetes.io/admin-access=true.
 
     Exit status: 0 without errors, 1 with errors, 2 if there are no objects, or if a file or
-    document cannot be read. The other documents are still checked.
+    document cannot be read. The other documents are still checked. In a folder, a file that cannot
+    be parsed and does not mention DRA only gets a notice.
     """
     names = [*paths, *files]
     if not names:
@@ -105,12 +107,20 @@ def lint(
         where = ", ".join(STANDARD_INPUT if name == "-" else name for name in names)
         note(InvalidValue(f"{where}: no objects to check"))
     with terminal.progress(f"checking {counted(len(documents), 'object')}"):
-        found = find(
-            [document.data for document in documents], read.sources, target, time.process_time
+        found, unresolved = variables.find_around(
+            [document.data for document in documents],
+            lambda data: find(data, read.sources, target, time.process_time),
         )
+        with_sets = [n for n, item in enumerate(documents) if device_sets.text_of(item)]
+        for index in with_sets:
+            found += device_sets.findings(index, documents[index])
         findings = [placed(finding, documents) for finding in found]
-        having = {finding.index for finding in found}
+        having = {finding.index for finding in found}.union(with_sets)
         checked = sum(n in having or is_checked(item.data) for n, item in enumerate(documents))
+    for index, name in unresolved:
+        terminal.notice(
+            f"{documents[index].source}: values with the variable {name} are not checked"
+        )
     left_out = [file for files in read.left_out.values() for file in files]
     report = Report(server, findings, checked, len(documents) - checked, unreadable, left_out)
     show(report, output)

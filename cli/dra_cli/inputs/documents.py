@@ -12,6 +12,7 @@ import stat
 import sys
 from collections.abc import Callable, Iterator, Mapping, Sequence
 from dataclasses import dataclass
+from functools import partial
 from pathlib import Path
 from typing import Any, BinaryIO, Final, NoReturn
 
@@ -60,12 +61,14 @@ def load(
     report: ErrorHandler = _raise,
     exclude: Sequence[str] = (),
     wanted: Callable[[Path], bool] = lambda _: True,
+    report_in_folder: Callable[[Path, InvalidValue], None] | None = None,
 ) -> Iterator[Document]:
     """Yields the Kubernetes objects in a file, a folder, or standard input (``-``).
 
     The items of a ``List`` or an array are yielded one by one. In a folder, YAML documents that are
     not objects are ignored. ``exclude`` contains patterns of paths to ignore, such as
-    ``charts/*/ci``. A file is read only if it is ``wanted``.
+    ``charts/*/ci``. A file is read only if it is ``wanted``. Errors in the files of a folder go to
+    ``report_in_folder``, if that is given.
     """
     if where == "-":
         # Without progress: it would garble what a user types, or a program before the pipe asks.
@@ -75,7 +78,8 @@ def load(
         if not files:
             report(InvalidValue(f"{where}: contains no files with suffix {', '.join(_SUFFIXES)}"))
         for file in filter(wanted, files):
-            yield from _file(file, report, mixed=True)
+            own_report = partial(report_in_folder, file) if report_in_folder else report
+            yield from _file(file, own_report, mixed=True)
     elif wanted(Path(where)):
         yield from _file(Path(where), report)
 

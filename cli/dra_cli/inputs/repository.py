@@ -3,14 +3,16 @@
 from __future__ import annotations
 
 import os
+import re
 from collections.abc import Iterator, Mapping, Sequence
 from dataclasses import dataclass, field
-from functools import cache
+from functools import cache, partial
 from pathlib import Path
 from typing import Any, Final
 
 from dra_cli.inputs import yaml_values
-from dra_cli.inputs.documents import STANDARD_INPUT, Document, ErrorHandler, load
+from dra_cli.inputs.documents import MAX_SIZE, STANDARD_INPUT, Document, ErrorHandler, load
+from dra_core.errors import InvalidValue
 from dra_core.lint.tree import Source
 
 _KUSTOMIZATIONS: Final = ("kustomization.yaml", "kustomization.yml", "Kustomization")
@@ -18,6 +20,11 @@ _TEMPLATE_SUFFIXES: Final = {".tmpl", ".tpl", ".template", ".gotmpl", ".j2"}
 _PATCH: Final = "patches of kustomize are not checked; use: kubectl kustomize DIR | dra lint -"
 _CHART: Final = "templates of Helm are not checked; use: helm template CHART | dra lint -"
 _TEMPLATE: Final = "templates are not checked; render them first"
+_UNPARSED: Final = "files that cannot be parsed and do not mention DRA are not checked"
+_ABOUT_DRA: Final = re.compile(
+    rb"resource\.k8s\.io|dragoman|resource(claim|slice)|device(class|taint|maint|repair)|^sets:",
+    re.IGNORECASE | re.MULTILINE,
+)
 
 
 @dataclass(slots=True)
@@ -52,10 +59,12 @@ def read(names: Sequence[str], report: ErrorHandler, exclude: Sequence[str]) -> 
             return False
         return True
 
+    named = {os.path.realpath(name) for name in names}
+    report_in_tree = partial(_report_in_tree, found, named, report)
     files: dict[tuple[str, bool], list[Document]] = {}
     for name in dict.fromkeys(names):
         in_tree = name != "-" and os.path.isdir(name)  # noqa: PTH112 - Path.is_dir() can raise
-        for document in load(name, report, exclude, wanted=is_wanted):
+        for document in load(name, report, exclude, is_wanted, report_in_tree):
             files.setdefault((document.place.file, in_tree), []).append(document)
     for (file, in_tree), documents in files.items():
         if os.path.realpath(file) in patches:
@@ -77,6 +86,25 @@ def schema_of(kind: str) -> Mapping[str, Any]:
 
 def _absolute(path: Path) -> Path:
     return Path(os.path.abspath(path))  # noqa: PTH100 - resolve() would follow links
+
+
+def _report_in_tree(
+    found: Repository, named: set[str], report: ErrorHandler, path: Path, error: InvalidValue
+) -> None:
+    if os.path.realpath(path) in named or _may_concern_dra(path):
+        report(error)
+    elif str(path) not in found.left_out.setdefault(_UNPARSED, []):
+        found.left_out[_UNPARSED].append(str(path))
+
+
+def _may_concern_dra(path: Path) -> bool:
+    try:
+        with path.open("rb") as file:
+            content = file.read(MAX_SIZE + 1)
+    except OSError:
+        return True
+    # Without its zeros, text in UTF-16 matches, too.
+    return len(content) > MAX_SIZE or bool(_ABOUT_DRA.search(content.replace(b"\0", b"")))
 
 
 def _has_placeholders(path: Path, marks: Sequence[bytes]) -> bool:

@@ -14,6 +14,8 @@ class Code(enum.StrEnum):
     #: The driver refuses these opaque parameters. Needs its admission policy among the files, or
     #: `--profile`.
     INVALID_PARAMETERS = "InvalidParameters"
+    #: The profile `host` refuses this device set.
+    INVALID_SET = "InvalidDeviceSet"
     # Warnings about any object
     #: The API server drops the field, because its feature gate is off.
     DROPPED_FIELD = "dropped-field"
@@ -36,6 +38,12 @@ class Code(enum.StrEnum):
     UNKNOWN_CLAIM = "unknown-claim"
     #: The container names a request that its claim does not have.
     UNKNOWN_REQUEST = "unknown-request"
+    #: The pod takes the devices of a claim, and no container gets them. Not for network devices.
+    UNUSED_CLAIM = "unused-claim"
+    #: The pod has a `nodeName`, so the scheduler never allocates the claim from its template.
+    NEVER_ALLOCATED = "never-allocated"
+    #: A DeviceRepairPolicy names a PodTemplate that is not among the files.
+    UNKNOWN_POD_TEMPLATE = "unknown-pod-template"
     #: A container requests cpu or memory that its claim requests, too; or a device has such a
     #: resource in the fields of both Kubernetes 1.36 and 1.37.
     COUNTED_TWICE = "counted-twice"

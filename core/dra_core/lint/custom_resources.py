@@ -4,7 +4,7 @@ from __future__ import annotations
 
 import difflib
 import re
-from collections.abc import Iterator, Mapping
+from collections.abc import Collection, Iterator, Mapping
 from typing import Any, Final
 
 from dra_core import times
@@ -75,6 +75,17 @@ def warnings(obj: Mapping[str, Any], kind: str) -> Iterator[Error]:
         yield from ((at, Code.STAR_IN_KEY, t) for at, t in repair_sources.keys_with_star(taints))
         for at, text in repair_sources.items_without_effects(taints):
             yield at, Code.MATCHES_EFFECT_NONE, text
+
+
+def missing_templates(obj: Mapping[str, Any], known: Collection[str]) -> Iterator[Error]:
+    """For an object without errors. ``known`` has the names of the given PodTemplates."""
+    for step in ("repair", "test"):
+        name = obj["spec"].get(step, {}).get("template")
+        if name and name not in known:
+            close = difflib.get_close_matches(name, known, 1)
+            hint = f"did you mean {close[0]!r}?" if close else "the policy needs it in the cluster"
+            text = f"PodTemplate {name!r} is not in the given files; {hint}"
+            yield f"spec.{step}.template", Code.UNKNOWN_POD_TEMPLATE, text
 
 
 def _error(problem: Problem) -> Error:

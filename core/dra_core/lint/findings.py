@@ -17,7 +17,7 @@ from dra_core.lint import custom_resources, device_selectors, parameters
 from dra_core.lint import objects as rules
 from dra_core.lint import pods as pod_lint
 from dra_core.lint.codes import Code
-from dra_core.lint.references import References, generated_templates
+from dra_core.lint.references import References, generated_templates, never_allocated
 from dra_core.lint.tree import Nearest, Source, Tree
 from dra_core.model.objects import empty_map
 from dra_core.schema.servers import Server
@@ -95,6 +95,11 @@ def find(
     data = [_in_namespace(obj, target.namespace) for obj in data]
     values: dict[int, wire.AnyObject] = {}
     namespaces, schema_of = _namespaces(data, sources), cache(target.schema_of)
+    pod_templates = {
+        str(_mapping(obj.get("metadata")).get("name"))
+        for obj in data
+        if obj.get("kind") == "PodTemplate"
+    }
     for index, obj in enumerate(data):
         errors: Iterable[custom_resources.Error] = ()
         if is_dra_object(obj):
@@ -107,12 +112,20 @@ def find(
                 errors = ((at, Code.INVALID_PARAMETERS, message) for at, message in refused)
         elif kind := custom_resources.kind_of(obj):
             errors = list(custom_resources.errors(obj, kind, schema_of(kind), target.server))
-            doubts = () if errors else custom_resources.warnings(obj, kind)
+            doubts = [] if errors else list(custom_resources.warnings(obj, kind))
+            if not errors and (pod_templates or sources[index].in_tree):
+                doubts += custom_resources.missing_templates(obj, pod_templates)
             findings += [Finding("warning", index, _name(obj), *doubt) for doubt in doubts]
         else:
             errors = _pod_errors(obj, target.server)
         findings += [Finding("error", index, _name(obj), *error) for error in errors]
-    findings += _warnings(data, sources, values, clock)
+    # A misspelt or misplaced field is why no container seems to use a claim.
+    invalid = {finding.index for finding in findings if finding.level == "error"}
+    findings += (
+        finding
+        for finding in _warnings(data, sources, values, clock)
+        if finding.type != Code.UNUSED_CLAIM or finding.index not in invalid
+    )
     return sorted(dict.fromkeys(findings), key=lambda finding: finding.index)
 
 
@@ -171,10 +184,22 @@ def _warnings(
         namespace = str(_mapping(obj.get("metadata")).get("namespace") or "")
         for place, part in () if is_dra_object(obj) else pod_lint.parts(obj):
             path, spec, _ = pods.decode(part)
-            for code, at, text in references.warnings(spec, namespace, sources[index]):
+            remarks = list(references.warnings(spec, namespace, sources[index]))
+            if _is_created_on_node(part, str(path)):
+                remarks += never_allocated(spec)
+            for code, at, text in remarks:
                 yield Finding(
                     "warning", index, _name(obj), _moved(f"{path}.{at}", place), code, text
                 )
+
+
+def _is_created_on_node(obj: Mapping[str, Any], spec_path: str) -> bool:
+    """A pod from a cluster may have its ``nodeName`` from the scheduler."""
+    if obj.get("kind") == "Pod" and (obj.get("status") or _mapping(obj.get("metadata")).get("uid")):
+        return False
+    for name in spec_path.split("."):
+        obj = _mapping(obj.get(name))
+    return bool(obj.get("nodeName"))
 
 
 def _namespaces(data: Sequence[Mapping[str, Any]], sources: Sequence[Source]) -> Nearest[bool]:

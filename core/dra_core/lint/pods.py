@@ -11,9 +11,8 @@ from typing import Any, Final
 from dra_core.validation import pods
 
 #: What is below these keys is a part of an object, or a pattern for one: in policies and charts.
-_PARTIAL: Final = frozenset(
-    {"anyPattern", "patch", "patchStrategicMerge", "pattern", "values", "valuesObject"}
-)
+_PATTERNS: Final = frozenset({"anyPattern", "patch", "patchStrategicMerge", "pattern"})
+_PARTIAL: Final = _PATTERNS | {"values", "valuesObject"}
 _ABOUT_CLAIMS: Final = re.compile(r"claims?|res\w*cl\w+", re.IGNORECASE)
 _OWN_GROUPS: Final = ("", "core", "app", "apps", "batch", "extensions")
 _Test = Callable[[Mapping[str, Any]], bool]
@@ -35,6 +34,26 @@ def has_pod_spec(obj: Mapping[str, Any]) -> bool:
     """Slices are most of a dump, and opaque parameters may only look like a pod."""
     is_of_dra = str(obj.get("apiVersion")).startswith("resource.k8s.io/")
     return not is_of_dra and any(_all_specs(obj, lambda _: True))
+
+
+def asks_for_devices(obj: Mapping[str, Any]) -> bool:
+    """Returns whether an object has claims or extended resources, in a pod spec or elsewhere."""
+    is_of_dra = str(obj.get("apiVersion")).startswith("resource.k8s.io/")
+    return not is_of_dra and "kind" in obj and _asks(obj.get("spec"))
+
+
+def _asks(value: object) -> bool:
+    if isinstance(value, list):
+        return any(map(_asks, value))
+    if not isinstance(value, Mapping):
+        return False
+    if isinstance(value.get("resourceClaims"), list) and value["resourceClaims"]:
+        return True
+    resources = value.get("resources")
+    limits = resources.get("limits") if isinstance(resources, Mapping) else None
+    if isinstance(limits, Mapping) and any("/" in str(name) for name in limits):
+        return True
+    return any(_asks(item) for key, item in value.items() if key not in _PATTERNS)
 
 
 def misnamed(obj: Mapping[str, Any]) -> tuple[str, str] | None:

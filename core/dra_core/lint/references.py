@@ -9,6 +9,7 @@ ResourceSlices, and a DeviceClass whose selector tests nothing but the driver na
 from __future__ import annotations
 
 import difflib
+import re
 from collections import defaultdict
 from collections.abc import Collection, Iterable, Iterator, Mapping, Sequence
 from typing import Any, Final
@@ -19,9 +20,14 @@ from dra_core.lint.objects import DRIVER_ONLY, Remark, devices_of, requests_of
 from dra_core.lint.tree import Nearest, Source, Tree
 from dra_core.model.claims import Claim, ClaimTemplate
 from dra_core.wire import AnyObject
+from dra_core.wire.pods import containers_of
 
 _CLAIM, _TEMPLATE = "resourceClaimName", "resourceClaimTemplateName"
 _KINDS: Final = {_CLAIM: "ResourceClaim", _TEMPLATE: "ResourceClaimTemplate"}
+#: In the name of a class or driver whose devices are moved into the pod's network namespace.
+_NETWORK: Final = re.compile(
+    r"net(?!es)|sriov|rdma|roce|infiniband|vlan|(?<![a-z])(nics?|vfs?|efa|cni|ib|eth)(?![a-z])"
+)
 _Named = Claim | ClaimTemplate
 
 
@@ -64,6 +70,36 @@ class References:
                 yield from _requests(at, resources.get("claims", ()), claims)
                 if field == "containers":
                     yield from self._counted_twice(at, resources, claims, source)
+        yield from self._unused(spec, claims, source)
+
+    def _unused(
+        self, spec: Mapping[str, Any], claims: Mapping[str, Sequence[_Named]], source: Source
+    ) -> Iterator[Remark]:
+        containers = containers_of({"spec": spec})
+        used = {use.get("name") for c in containers for use in c["resources"].get("claims", ())}
+        entries = spec.get("resourceClaims", ()) if containers else ()
+        for number, entry in enumerate(entries):
+            name = entry.get("name")
+            if name in claims:
+                is_needed = any(self._is_for_containers(claim, source) for claim in claims[name])
+            else:  # only names tell what it is
+                names = " ".join(entry.values())
+                is_needed = "gpu" in names and not _NETWORK.search(names)
+            if is_needed and name not in used:
+                text = (
+                    "the pod takes the devices of this claim, but no container gets them; add "
+                    f"resources.claims: [{{name: {name}}}] to a container"
+                )
+                yield Remark(Code.UNUSED_CLAIM, f"resourceClaims[{number}]", text)
+
+    def _is_for_containers(self, claim: _Named, source: Source) -> bool:
+        for _, request in requests_of("", devices_of(claim)[2]):
+            device_class = self._tree.device_class(request.device_class_name, source)
+            selectors = (*request.selectors, *(device_class.spec.selectors if device_class else ()))
+            words = [request.device_class_name, *(item.expression or "" for item in selectors)]
+            if not any(map(_NETWORK.search, words)):
+                return True
+        return False
 
     def _find(
         self, field: str, name: str, namespace: str, source: Source
@@ -126,6 +162,17 @@ class References:
                 if match := DRIVER_ONLY.fullmatch(selector.expression or ""):
                     found |= by_driver.get(match[2], set())
         return found
+
+
+def never_allocated(spec: Mapping[str, Any]) -> Iterator[Remark]:
+    """For the decoded spec of a pod that is created with a ``nodeName``."""
+    for entry in spec.get("resourceClaims", ()):
+        if entry.get(_TEMPLATE):
+            text = (
+                f"it bypasses the scheduler, so nothing allocates claim {entry.get('name')!r}; "
+                "use a nodeSelector with kubernetes.io/hostname"
+            )
+            yield Remark(Code.NEVER_ALLOCATED, "nodeName", text)
 
 
 def generated_templates(data: Iterable[Mapping[str, Any]]) -> Iterator[str]:

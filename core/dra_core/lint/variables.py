@@ -1,0 +1,63 @@
+"""Checks objects with variables such as ``${APP}``, which Flux or envsubst replace later."""
+
+from __future__ import annotations
+
+import copy
+import re
+from collections.abc import Callable, Iterator, Mapping, Sequence
+from typing import Any, Final
+
+from dra_core.lint.codes import Code
+from dra_core.lint.findings import Finding
+
+_VARIABLE: Final = re.compile(r"(?<!\$)\$\{[A-Za-z_][^{}]*\}")
+#: Tried in turn for a variable in a field that takes no text. None leaves the field out.
+_STAND_INS: Final = (1, None)
+_Objects = Sequence[Mapping[str, Any]]
+
+
+def find_around(
+    data: _Objects, find: Callable[[_Objects], list[Finding]]
+) -> tuple[list[Finding], list[tuple[int, str]]]:
+    """Returns the findings that no variable causes, and index and name of the variables that do."""
+    found = find(data)
+    excused = [(item.index, _variable(item, data[item.index])) for item in found]
+    filled = list(data)
+    for stand_in in _STAND_INS:
+        # A value of the wrong type ends the checks of its object.
+        blocking = [f for f in found if f.type == Code.UNDECODABLE and _variable(f, data[f.index])]
+        if not blocking:
+            break
+        for item in blocking:
+            filled[item.index] = copy.deepcopy(filled[item.index])
+            for parent, key in _places(filled[item.index], item.field):
+                parent[key] = stand_in
+        found = find(filled)
+    kept = [item for item in found if not _variable(item, data[item.index])]
+    return kept, [pair for pair in dict.fromkeys(excused) if pair[1]]
+
+
+def _variable(finding: Finding, obj: Mapping[str, Any]) -> str:
+    """Returns the variable that a finding is about, or ""."""
+    if finding.type == Code.UNKNOWN_FIELD:
+        return ""
+    values = [parent[key] for parent, key in _places(obj, finding.field)]
+    if finding.level == "error" or finding.type == Code.UNKNOWN_CLAIM:
+        values.append(finding.message)
+    for value in values:
+        if isinstance(value, str) and (match := _VARIABLE.search(value)):
+            return match[0]
+    return ""
+
+
+def _places(value: Any, field: str) -> Iterator[tuple[Any, Any]]:
+    """Yields the collection and the key for a path such as ``a.b[0].c[example.com/d]``."""
+    if not isinstance(value, Mapping | list):
+        return
+    field = field.removeprefix(".")
+    for key in list(value) if isinstance(value, Mapping) else range(len(value)):
+        for step in (str(key), f"[{key}]"):
+            if field == step:
+                yield value, key
+            elif field.startswith((f"{step}.", f"{step}[")):
+                yield from _places(value[key], field.removeprefix(step))
