@@ -32,7 +32,7 @@ SEED = os.environ["DRAGOMAN_SEED"] if FACTOR > 1 else "1"
 #: Workloads on one control plane.
 SIZE = 50
 ACCOUNT = "/api/v1/namespaces/default/serviceaccounts/default"
-NOT_MODELLED = {"volumes", "scheduler", "gates", "pod-group"}
+NOT_MODELLED = {"scheduler", "gates", "pod-group"}
 
 
 @pytest.mark.parametrize("batch", range(cases(1, 1)))

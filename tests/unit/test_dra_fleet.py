@@ -185,7 +185,7 @@ def test_a_nic_in_use_may_be_unpublished(tmp_path):
     moved = {"driver": "nic.io", "pool": "a", "device": "eth1", "networkData": {"ips": ["::1/64"]}}
     claim["status"]["devices"] = [moved]
     assert severities(claim, elsewhere, driver_pod("a")) == severities(claim, elsewhere) == ["info"]
-    assert severities(claim, elsewhere, driver_pod("a", phase="Pending")) == ["error"]
+    assert severities(claim, elsewhere, driver_pod("a", phase="Pending")) == ["error", "error"]
 
 
 @pytest.mark.parametrize("kind", ["DeviceMaintenance", "DeviceRepairPolicy"])

@@ -15,6 +15,7 @@ from dra_core.errors import DraError, counted
 from dra_core.model.devices import DeviceId
 from dra_core.model.taints import DeviceTaint
 from dra_core.wire import API_VERSION
+from dra_service.kube import snapshots
 from dra_service.kube.snapshots import Notice
 
 if TYPE_CHECKING:
@@ -27,6 +28,7 @@ def forecast(client: ApiClient, devices: Collection[DeviceId], notice: Notice) -
     try:
         cluster.from_server(client, snapshot, "", notice)
         if snapshot.has_all_pods:
+            snapshots.read_volumes(client, snapshot)
             return list(lines(snapshot, devices))
         notice("cannot tell whether evicted pods would find other devices")
     except DraError as error:

@@ -23,6 +23,7 @@ from dra_core.cluster.waiting import explain_one, explain_waiting, explain_workl
 from dra_core.errors import DraError, InvalidValue, counted
 from dra_core.lint.pods import has_pod_spec
 from dra_core.wire import JSON
+from dra_service.kube import snapshots
 
 if TYPE_CHECKING:
     from dra_service.kube.client import ApiClient
@@ -107,7 +108,7 @@ def explain(
             pods = _pods(found, scope, labels, snapshot)
             if client:
                 cluster.read_about(client, snapshot, [*pods, *found], terminal.notice)
-                cluster.read_admission(client, snapshot, map(namespace_of, [*pods, *found]))
+                snapshots.read_for_new_pods(client, snapshot, map(namespace_of, [*pods, *found]))
             results = [_explain(item, snapshot) for item in found]
             _print(results or [_list(pods, scope, snapshot)], found or [{}], output)
     except DraError as error:
@@ -168,7 +169,9 @@ def _explain(item: JSON, snapshot: ClusterSnapshot) -> Finding:
         if snapshot.whole and not snapshot.knows("Pod"):
             raise InvalidValue(f"not allowed to list the pods of {workloads.title(item)}")
         return explain_workload(item, snapshot)
-    return (explain_one if item["kind"] == "Pod" else explain_claim)(item, snapshot)
+    if item["kind"] == "Pod":
+        return explain_one(item, snapshot)
+    return explain_claim(item, snapshot, explain_one)
 
 
 def _list(pods: Sequence[JSON], scope: str, snapshot: ClusterSnapshot) -> Finding:

@@ -12,17 +12,20 @@ from dra_cli import terminal
 from dra_cli.commands import simulate_batch
 from dra_cli.inputs import cluster, manifests, options
 from dra_cli.inputs.connection import connect, server_options
-from dra_cli.inputs.documents import Document
+from dra_cli.inputs.documents import STANDARD_INPUT, Document
 from dra_cli.inputs.named_devices import NamedDevices
 from dra_cli.inputs.servers import scheduler_options, set_scheduler, target_server
 from dra_cli.outputs import simulations
-from dra_core.cluster import workloads
-from dra_core.cluster.simulation import Outcome, Simulation, Wanted
+from dra_core.cluster import rivals, workloads
+from dra_core.cluster.outcomes import Outcome, Wanted
+from dra_core.cluster.simulation import Simulation
 from dra_core.cluster.snapshot import HEADER, ClusterSnapshot, namespace_of
 from dra_core.errors import InvalidValue
 from dra_core.lint.pods import has_pod_spec
 from dra_core.schema.servers import DEFAULT_MINOR
 from dra_core.wire import JSON
+from dra_core.wire.pods import volume_claims
+from dra_service.kube import snapshots
 from dra_service.kube.snapshots import Notice
 
 
@@ -62,8 +65,9 @@ def simulate(
 
     Places the pods of the files, one after the other, as the scheduler would, and changes nothing.
     If the files contain Nodes or ResourceSlices, as the output of dra snapshot does, they stand for
-    the cluster; otherwise the cluster is read. For a Deployment or DaemonSet that runs already, it
-    tells whether the update can finish. What applies to a pod and is not modelled is named.
+    the cluster; otherwise the cluster is read. Running pods stay where they are, unless their
+    template changes: then it tells whether the update can finish. What applies to a pod and is not
+    modelled is named.
 
     Exit status: 0 if all pods would run; 1 if some would not, an update would hang, the API server
     would refuse an object, or a kind is not simulated; 2 if the objects cannot be read, or for
@@ -85,7 +89,9 @@ def simulate(
         notices.append(text)
         terminal.notice(text)
 
-    snapshot, documents, get = _read(files, namespace or "", connection, notice)
+    snapshot, documents, get = _read(
+        files, namespace or "", connection, notice, moves_pods=bool(without)
+    )
     set_scheduler(snapshot, kubernetes_version, feature_gates)
     with cluster.valid("the objects"):
         given = manifests.apply(documents, snapshot, get, pending=not without)
@@ -110,6 +116,11 @@ def _run(
     if not wanted and not without:
         raise InvalidValue("the files contain no workload, and no pod that lacks a node")
     simulation = Simulation(snapshot)
+    if count is not None:  # the replicas of a pod are new pods
+        wanted = [
+            replace(item, up_to_date=frozenset()) if item.workload["kind"] == "Pod" else item
+            for item in wanted
+        ]
     for item in wanted:
         if running := simulation.replace(item):
             pods = "1 pod counts" if running == 1 else f"{running} pods count"
@@ -126,11 +137,20 @@ def _run(
 
 
 def _read(
-    files: Sequence[str], namespace: str, connection: Mapping[str, object], notice: Notice
+    files: Sequence[str],
+    namespace: str,
+    connection: Mapping[str, object],
+    notice: Notice,
+    *,
+    moves_pods: bool,
 ) -> tuple[ClusterSnapshot, list[Document], Callable[[JSON], JSON | None]]:
     """Returns the cluster, the documents that are no snapshot, and a reader of its workloads."""
     by_file = [list(cluster.documents([name])) for name in files]
     kinds = [[item.data.get("kind") for item in found] for found in by_file]
+    for name, own in zip(files, kinds, strict=True):
+        if not any(own):  # it may be meant as the cluster, which would then be the live one
+            where = STANDARD_INPUT if name == "-" else name
+            raise InvalidValue(f"{where}: contains no objects; write it again, or leave it out")
     snapshot = ClusterSnapshot(whole=not any(k in manifests.OF_CLUSTER for f in kinds for k in f))
     client, default = connect(connection) if snapshot.whole else (None, "")
     documents: list[Document] = []
@@ -144,8 +164,11 @@ def _read(
     cluster.from_server(client, snapshot, "", notice, fallback=namespace or default)
     with cluster.valid("the objects"):
         spaces = [namespace_of(dict(item.data)) for item in documents if has_pod_spec(item.data)]
-    cluster.read_admission(client, snapshot, spaces or [""])
-    return snapshot, documents, functools.partial(cluster.stored, client)
+    if spaces:
+        others = [*rivals.waiting(snapshot), *(snapshot.fleet().pods if moves_pods else ())]
+        spaces += (namespace_of(pod) for pod in others if volume_claims(pod))
+    snapshots.read_for_new_pods(client, snapshot, spaces or [""])
+    return snapshot, documents, functools.partial(cluster.stored, client, snapshot)
 
 
 def _unknown(snapshot: ClusterSnapshot, *, is_new: bool) -> Iterator[str]:

@@ -12,10 +12,10 @@ from typing import TYPE_CHECKING, Final
 import click
 
 from dra_cli import terminal
-from dra_cli.inputs import api_facts, cluster
+from dra_cli.inputs import api_facts, cluster, pod_templates
 from dra_cli.inputs.connection import connect, server_options
 from dra_core import __version__, wire
-from dra_core.cluster import rejections, workloads
+from dra_core.cluster import namespaces, rejections, revisions, volumes, workloads
 from dra_core.cluster.snapshot import HEADER, ClusterSnapshot, namespace_of
 from dra_core.cluster.workloads import only, reduced_metadata
 from dra_core.errors import ApiForbidden, ApiNotFound, InvalidValue, counted
@@ -29,7 +29,7 @@ if TYPE_CHECKING:
 _KINDS: Final = (
     "Node", "DeviceClass", "ResourceSlice", "DeviceTaintRule", "ResourceClaimTemplate",
     "ResourceClaim", "Pod", "Event", "LimitRange", "ResourceQuota", "RuntimeClass", "PriorityClass",
-    "Namespace",
+    "Namespace", "ServiceAccount", volumes.CLAIM, volumes.VOLUME,
 )  # fmt: skip
 _EVENT: Final = (
     "involvedObject", "reason", "message", "type", "lastTimestamp", "eventTime", "source",
@@ -41,8 +41,13 @@ _FIELDS: Final = {
     "RuntimeClass": ("handler", "scheduling", "overhead"),
     "PriorityClass": ("value", "globalDefault", "preemptionPolicy"),
     "Namespace": (),
+    "ServiceAccount": (),
 }
-_APPLIED: Final = "kubectl.kubernetes.io/last-applied-configuration"
+#: The annotations that are kept. That of a class tells whether a field was dropped.
+_ANNOTATIONS: Final = {
+    "DeviceClass": (pod_templates.LAST_APPLIED,),
+    "Namespace": namespaces.PLACEMENT_ANNOTATIONS,
+}
 
 
 @click.command()
@@ -60,7 +65,7 @@ def snapshot(*, file: str, output: str | None, **connection: object) -> int:
     Give it to these commands with -f, in a bug report or in CI. Without FILE, it is printed.
 
     Variables, commands, images and annotations of pods and workloads are left out, and of volumes
-    all but the names of PersistentVolumeClaims. Names, labels, quotas, the configuration in claims
+    all but their names, access modes and nodes. Names, labels, quotas, the configuration in claims
     and classes, and the Events about what does not start are in it.
 
     Exit status: 0 on success, 2 if the objects cannot be read, or for invalid options.
@@ -82,13 +87,14 @@ def snapshot(*, file: str, output: str | None, **connection: object) -> int:
 def _items(client: ApiClient, namespace: str) -> Iterator[JSON]:
     found = ClusterSnapshot(whole=True)
     cluster.from_server(client, found, "", terminal.notice, fallback=namespace)
-    owners = list(_workloads(client))
+    every = list(_workloads(client, found))
+    owners = [item for item in every if workloads.uses_devices(workloads.new_pod(item))]
     pods = found.objects.get("Pod", {})
     pending = {
         key: pod for key, pod in pods.items() if is_pending(pod) and workloads.uses_devices(pod)
     }
     cluster.read_about(client, found, [*pending.values(), *owners], terminal.notice)
-    cluster.read_admission(client, found, [""])
+    snapshots.read_for_new_pods(client, found, [""])
     failures = [event for item in owners for event in workloads.creation_failures(item, found)]
     spec = {
         "time": datetime.now(UTC).strftime("%Y-%m-%dT%H:%M:%SZ"),
@@ -97,6 +103,7 @@ def _items(client: ApiClient, namespace: str) -> Iterator[JSON]:
         "kinds": [
             k for k in _KINDS if k not in found.unlisted and (k != "Pod" or found.has_all_pods)
         ],
+        "allNamespaces": True,
         "allClaims": found.has_all_claims,
         "dropsExtendedResources": found.drops_extended_resources,
         "server": asdict(api_facts.read(client, terminal.notice)),
@@ -107,29 +114,43 @@ def _items(client: ApiClient, namespace: str) -> Iterator[JSON]:
     for values in (found.classes.values(), slices, devices.rules.by_key.values()):
         yield from (_reduced(wire.write(value)) for value in values)
     for kind, items in found.objects.items():
+        if kind in (*workloads.KINDS, "ControllerRevision"):
+            continue
         for item in items.values():
             about = namespace_of(item), (item.get("involvedObject") or {}).get("name")
             is_needed = about in pending or item.get("reason") == rejections.REASON
-            if kind not in workloads.KINDS and (kind != "Event" or is_needed or item in failures):
-                yield _reduced(item)
-    yield from owners
+            if kind != "Event" or is_needed or item in failures:
+                yield workloads.reduced_pod(item) if kind == "Pod" else _reduced(item)
+    yield from (_reduced_workload(item, found) for item in every)
 
 
-def _workloads(client: ApiClient) -> Iterator[JSON]:
-    """Yields the workloads whose pods use devices, as far as the user may list them."""
+def _workloads(client: ApiClient, found: ClusterSnapshot) -> Iterator[JSON]:
+    """Yields the workloads that the user may list, and adds the revisions of Deployments."""
     for kind in workloads.KINDS:
         with contextlib.suppress(ApiForbidden, ApiNotFound):
             for item in snapshots.list_objects(client, cluster.path(kind), kind):
-                is_part = kind == "ReplicaSet" and item["metadata"].get("ownerReferences")
-                if not is_part and workloads.uses_devices(workloads.new_pod(item)):
-                    yield workloads.reduced_workload(item)
+                if kind == "ReplicaSet" and item["metadata"].get("ownerReferences"):
+                    found.add([item])
+                elif kind in revisions.UPDATED or workloads.uses_devices(workloads.new_pod(item)):
+                    yield item
+            found.listed.add((kind, ""))
+
+
+def _reduced_workload(item: JSON, found: ClusterSnapshot) -> JSON:
+    reduced = workloads.reduced_workload(item)
+    if item["kind"] in revisions.UPDATED:
+        reduced[revisions.CURRENT] = revisions.stated_revision(item, found)
+        reduced[pod_templates.SUMMARY] = pod_templates.summary(item, found)
+    return reduced
 
 
 def _reduced(item: JSON) -> JSON:
     kind = item["kind"]
-    if kind == "Pod":
-        return workloads.reduced_pod(item)
     found = only(item, ("apiVersion", "kind")) | {"metadata": reduced_metadata(item)}
+    if annotations := only(item["metadata"].get("annotations"), _ANNOTATIONS.get(kind, ())):
+        found["metadata"]["annotations"] = annotations
+    if kind in (volumes.CLAIM, volumes.VOLUME):
+        return found | volumes.reduced(item)
     if kind in _FIELDS:
         return found | only(item, _FIELDS[kind])
     if kind == "Workload":
@@ -144,8 +165,6 @@ def _reduced(item: JSON) -> JSON:
             "spec": only(item.get("spec"), ("taints", "unschedulable")),
             "status": status,
         }
-    if kind == "DeviceClass" and (applied := only(item["metadata"].get("annotations"), [_APPLIED])):
-        found["metadata"]["annotations"] = applied  # tells whether a field was dropped
     if kind == "ResourceClaimTemplate":
         return found | {"spec": only(item["spec"], ["spec"])}
     return found | only(item, ("spec", "status"))

@@ -15,8 +15,8 @@ from dra_core.allocation.placement.nodes import requests
 from dra_core.cluster import circumstances, workloads
 from dra_core.cluster.snapshot import ClusterSnapshot, namespace_of
 from dra_core.errors import ApiForbidden, ApiNotFound, InvalidObject, InvalidValue, listed
-from dra_core.lint.pods import has_pod_spec
-from dra_core.validation.claims import ADMIN_LABEL
+from dra_core.lint.pods import asks_for_devices, has_pod_spec
+from dra_core.lint.references import generated_templates
 from dra_service.kube import snapshots
 from dra_service.kube.snapshots import CORE, JSON, RESOURCES, Notice
 
@@ -25,14 +25,9 @@ if TYPE_CHECKING:
 
 _EXTENDED: Final = "DRAExtendedResource"
 _APPS: Final = {kind: f"/apis/{version}" for kind, version in workloads.KINDS.items()}
-_ROOTS: Final = {**dict.fromkeys(("Pod", "Event", "LimitRange", "ResourceQuota"), CORE), **_APPS}
+_CORE_KINDS: Final = ("Pod", "Event", *snapshots.OF_NAMESPACE)
+_ROOTS: Final = {**dict.fromkeys(_CORE_KINDS, CORE), **_APPS}
 _IN_NAMESPACE: Final = ("ResourceClaim", "ResourceClaimTemplate", "Workload")
-#: The objects of the whole cluster that admission consults, with their path and a query.
-_OF_ADMISSION: Final[dict[str, tuple[str, dict[str, str] | None]]] = {
-    "RuntimeClass": ("/apis/node.k8s.io/v1/runtimeclasses", None),
-    "PriorityClass": ("/apis/scheduling.k8s.io/v1/priorityclasses", None),
-    "Namespace": (f"{CORE}/namespaces", {"labelSelector": f"{ADMIN_LABEL}=true"}),
-}
 _KUEUE: Final = tuple(f"/apis/{circumstances.KUEUE}/{v}" for v in ("v1", "v1beta2", "v1beta1"))
 #: What an answer from files lacks without each kind.
 _NEEDED: Final = {
@@ -88,29 +83,19 @@ def from_server(
     snapshots.read_if_allowed(client, cluster, path(kind, namespace), kind, notice, missing=missing)
 
 
-def read_admission(client: ApiClient, cluster: ClusterSnapshot, namespaces: Iterable[str]) -> None:
-    """Adds what the API server applies to new pods of these namespaces; "" stands for all.
+def stored(client: ApiClient, cluster: ClusterSnapshot, item: JSON) -> JSON | None:
+    """Returns the workload of that name in the cluster, if there is one that may be read.
 
-    The answers say what could not be read. Raises ApiError.
+    Adds its earlier revisions to ``cluster``.
     """
-    lists = [(kind, where, query) for kind, (where, query) in _OF_ADMISSION.items()]
-    for namespace in sorted(set(namespaces)):
-        lists += [(kind, path(kind, namespace), None) for kind in ("LimitRange", "ResourceQuota")]
-    for kind, where, query in lists:
-        with contextlib.suppress(ApiNotFound):  # as in the sandbox
-            snapshots.read_if_allowed(
-                client, cluster, where, kind, lambda _: None, missing="", query=query
-            )
-
-
-def stored(client: ApiClient, item: JSON) -> JSON | None:
-    """Returns the workload of that name in the cluster, if there is one that may be read."""
     kind, name = item.get("kind"), (item.get("metadata") or {}).get("name")
     if kind not in workloads.KINDS or not name:
         return None
     with contextlib.suppress(ApiNotFound, ApiForbidden):
         where = path(kind, quote(namespace_of(item), safe=""))
-        return client.request("GET", f"{where}/{quote(str(name), safe='')}")
+        found = client.request("GET", f"{where}/{quote(str(name), safe='')}") | {"kind": kind}
+        snapshots.read_history(client, cluster, found)
+        return found
     return None
 
 
@@ -135,9 +120,13 @@ def read_about(
             )
     for namespace in {namespace_of(item) for item in items if item["kind"] in workloads.KINDS}:
         with contextlib.suppress(ApiForbidden):
-            query = {"fieldSelector": "reason=FailedCreate"}
-            cluster.add(snapshots.list_objects(client, path("Event", namespace), "Event", query))
-    snapshots.read_updated_workloads(client, cluster, pods)
+            for reason in workloads.CREATION_FAILURES:
+                query = {"fieldSelector": f"reason={reason}"}
+                where = path("Event", namespace)
+                cluster.add(snapshots.list_objects(client, where, "Event", query))
+    for item in items:
+        snapshots.read_history(client, cluster, item)
+    snapshots.read_owners(client, cluster, pods)
     for namespace in {namespace_of(item) for item in items if circumstances.is_queued(item)}:
         for root in _KUEUE:
             with contextlib.suppress(ApiNotFound, ApiForbidden):
@@ -177,8 +166,11 @@ def documents(files: Sequence[str]) -> Iterator[Document]:
 def in_namespace(document: Document, namespace: str) -> Document:
     """Puts an object into the namespace, if it needs one and has none."""
     kind, metadata = document.data.get("kind"), document.data.get("metadata")
-    needs = kind in (*_ROOTS, *_IN_NAMESPACE) or has_pod_spec(document.data)
-    if namespace and needs and isinstance(metadata, dict) and not metadata.get("namespace"):
+    if not namespace or not isinstance(metadata, dict) or metadata.get("namespace"):
+        return document
+    makes_pods = has_pod_spec(document.data) or asks_for_devices(document.data)
+    makes_templates = any(generated_templates([document.data]))
+    if kind in (*_ROOTS, *_IN_NAMESPACE) or makes_pods or makes_templates:
         data = {**document.data, "metadata": metadata | {"namespace": namespace}}
         return replace(document, data=data)
     return document

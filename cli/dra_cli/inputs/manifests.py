@@ -6,19 +6,20 @@ import functools
 import re
 import time
 from collections.abc import Callable, Iterator, Mapping, Sequence
-from dataclasses import dataclass
+from dataclasses import dataclass, replace
 from typing import Any, Final
 
-from dra_cli.inputs import api_types, cluster, repository
+from dra_cli.inputs import api_types, cluster, pod_templates, repository
 from dra_cli.inputs.documents import Document
 from dra_core import wire
 from dra_core.allocation.placement.neighbours import selects
 from dra_core.allocation.reasons import Code, Finding
-from dra_core.cluster import admission, revisions, workloads
-from dra_core.cluster.simulation import Wanted
+from dra_core.cluster import admission, omissions, revisions, templates, volumes, workloads
+from dra_core.cluster.outcomes import Wanted
 from dra_core.cluster.snapshot import HEADER, ClusterSnapshot, namespace_of
 from dra_core.lint import findings as lint
-from dra_core.lint.pods import has_pod_spec, misnamed
+from dra_core.lint.pods import asks_for_devices, has_pod_spec, misnamed
+from dra_core.lint.references import generated_templates
 from dra_core.lint.tree import Source
 from dra_core.schema.servers import GATES, Server, nearest
 from dra_core.validation import objects
@@ -33,6 +34,10 @@ _CLAIMS: Final = {
     "resourceClaimName": "ResourceClaim",
     "resourceClaimTemplateName": "ResourceClaimTemplate",
 }
+#: The kinds whose state in the cluster a manifest does not replace.
+_WITH_STATE: Final = ("Pod", "ResourceClaim", "ServiceAccount", volumes.CLAIM, volumes.VOLUME)
+#: In the stand-in for a template: the object whose controller makes it.
+_MAKER: Final = "madeFor"
 #: Kind, namespace and name.
 _Key = tuple[str, str, str]
 
@@ -62,7 +67,7 @@ def apply(
     exports = [item for item in documents if not _is_new(item.data)]
     before = {_key(item.data): snapshot.find(*_key(item.data)) for item in exports}
     cluster.add((item for item in exports if not _exists(item.data, snapshot)), snapshot)
-    new = [item for item in documents if _is_new(item.data)]
+    new = [_onto_namespace(item, snapshot) for item in documents if _is_new(item.data)]
     cluster.add((item for item in new if item.data.get("kind") == "Namespace"), snapshot)
     errors = _lint(new, snapshot, server)
     refused: dict[_Key, list[Finding]] = {}
@@ -76,6 +81,7 @@ def apply(
         else:
             refused.pop(key, None)
             cluster.add([] if _exists(item, snapshot) else [document], snapshot)
+    _add_generated_templates(documents, snapshot)
     wanted = [
         _wanted(item, before.get(_key(item)), refused, snapshot, get)
         for item in _to_place([dict(item.data) for item in documents], snapshot, pending=pending)
@@ -84,14 +90,42 @@ def apply(
     return Manifests(wanted, [f for found in refused.values() for f in found if f not in shown])
 
 
+def _onto_namespace(document: Document, snapshot: ClusterSnapshot) -> Document:
+    """Applying a Namespace keeps the labels and annotations that others have given it."""
+    stored = snapshot.find(*_key(document.data))
+    if not stored or stored["kind"] != "Namespace":
+        return document
+    given = document.data["metadata"]
+    metadata = stored["metadata"] | given
+    for field in ("labels", "annotations"):
+        metadata[field] = (stored["metadata"].get(field) or {}) | (given.get(field) or {})
+    return replace(document, data={**document.data, "metadata": metadata})
+
+
+def _add_generated_templates(documents: Sequence[Document], snapshot: ClusterSnapshot) -> None:
+    """A template that a controller is yet to make, as for a ComputeDomain, gets a stand-in."""
+    for document in documents:
+        kind, namespace, owner = _key(document.data)
+        for name in generated_templates([document.data]):
+            if not snapshot.find("ResourceClaimTemplate", namespace, name):
+                template = {
+                    "apiVersion": wire.API_VERSION,
+                    "kind": "ResourceClaimTemplate",
+                    "metadata": {"name": name, "namespace": namespace},
+                    "spec": {"spec": {"devices": {}}},
+                    _MAKER: f"{kind} {owner}",
+                }
+                snapshot.add([template])
+
+
 def _is_new(item: Mapping[str, Any]) -> bool:
     is_stored = (item.get("metadata") or {}).get("uid") or _has_state(item)
     return item.get("kind") not in OF_CLUSTER and not is_stored
 
 
 def _exists(item: Mapping[str, Any], snapshot: ClusterSnapshot) -> bool:
-    """Returns whether the cluster has this pod or claim: a manifest does not replace its state."""
-    known = snapshot.find(*_key(item)) if item.get("kind") in ("Pod", "ResourceClaim") else None
+    """Returns whether the cluster has this object: a manifest does not replace its state."""
+    known = snapshot.find(*_key(item)) if item.get("kind") in _WITH_STATE else None
     return known is not None and (item["kind"] == "Pod" or not _is_new(known))
 
 
@@ -170,7 +204,9 @@ def _of_workload(item: JSON, stored: JSON | None) -> Iterator[tuple[str, str]]:
     if stored and kind == "Job" and not stored["spec"].get("suspend"):
         before = stored["spec"]["template"]
         is_whole = "image" in before["spec"]["containers"][0]  # not in a snapshot
-        if is_whole and not revisions.is_made_from(spec["template"], before):
+        if is_whole and not templates.is_made_from(
+            pod_templates.as_stored(spec["template"]), before
+        ):
             yield "spec.template", immutable
 
 
@@ -208,7 +244,7 @@ def _is_foreign(item: JSON) -> bool:
     kind, api = str(item.get("kind")), item.get("apiVersion")
     if kind in _PLACED and (api in (None, _PLACED[kind]) or misnamed(item)):
         return False
-    return kind != "PodTemplate" and has_pod_spec(item)
+    return kind != "PodTemplate" and (has_pod_spec(item) or asks_for_devices(item))
 
 
 def _to_place(items: Sequence[JSON], snapshot: ClusterSnapshot, *, pending: bool) -> list[JSON]:
@@ -261,7 +297,18 @@ def _wanted(
         if entry.get(field)
     ]
     obstacles = [finding for key in dict.fromkeys(named) for finding in refused.get(key, ())]
-    return Wanted(item, stored, obstacles, list(_unchecked_access(named, snapshot)))
+    caveats = [*_unchecked_access(named, snapshot), *_stand_ins(named, snapshot)]
+    compared = pod_templates.compare(item, stored, snapshot)
+    if compared.doubt:
+        caveats.append(omissions.omission("template", compared.doubt))
+    return Wanted(item, stored, obstacles, caveats, compared.up_to_date, compared.is_unchanged)
+
+
+def _stand_ins(claims: Sequence[_Key], snapshot: ClusterSnapshot) -> Iterator[Finding]:
+    for kind, namespace, name in dict.fromkeys(claims):
+        if maker := (snapshot.find(kind, namespace, name) or {}).get(_MAKER):
+            text = f"the devices of template {name}, which is yet to be made for {maker}"
+            yield omissions.omission("generated-template", text, template=name)
 
 
 def _unchecked_access(claims: Sequence[_Key], snapshot: ClusterSnapshot) -> Iterator[Finding]:

@@ -21,7 +21,10 @@ _KINDS: Final = _SHORT | {
     for kind in ("Pod", "ResourceClaim", *workloads.KINDS)
     for ending in ("", "s")
 }
-_OTHER_KIND: Final = "; if {!r} is a kind and not a namespace, select its pods with -l LABELS"
+_OTHER_KIND: Final = (
+    "; if {!r} is a kind and not a namespace, select its pods with -l LABELS: that kind is not "
+    "supported"
+)
 _KEY, _VALUE = r"[A-Za-z0-9][\w./-]*", r"[\w.-]*"
 _REQUIREMENT: Final = re.compile(
     rf"""\s*(?: !\s*(?P<absent>{_KEY})
@@ -54,7 +57,7 @@ def parse(words: Sequence[str]) -> Iterator[Subject]:
         if bare or len(namespace) > 1 or not all(map(_is_name, parts)) or "." in "".join(namespace):
             raise click.UsageError(
                 f"unknown object {word!r}; use pod/NAME, NAMESPACE/NAME, claim/NAME, or a workload "
-                "such as deployment/NAME or job/NAME"
+                "such as deployment/NAME or job/NAME; other kinds are not supported"
             )
         doubt = _OTHER_KIND.format(*namespace) if namespace and not (own or kind) else ""
         yield Subject(own or kind or "Pod", "".join(namespace), name, doubt)

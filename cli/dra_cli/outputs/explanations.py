@@ -51,7 +51,7 @@ def how_to_apply(finding: Finding, subject: Mapping[str, Any]) -> Iterator[str]:
 
 def _commands(finding: Finding) -> Iterator[str]:
     if finding.code is Code.ROLLOUT_HANGS:
-        yield finding.details[0].facts["command"]
+        yield from (fix.facts["command"] for fix in finding.details[:1] if "command" in fix.facts)
     for detail in finding.details:
         yield from _commands(detail)
 

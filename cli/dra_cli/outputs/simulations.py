@@ -8,8 +8,9 @@ from typing import Final
 from dra_cli.outputs import explanations
 from dra_core.allocation.reasons import Code, Finding, cause_of
 from dra_core.cluster import workloads
+from dra_core.cluster.outcomes import Outcome
 from dra_core.cluster.replicas import Placed
-from dra_core.cluster.simulation import ROOM_MAX, Outcome, is_recreated
+from dra_core.cluster.simulation import ROOM_MAX, is_recreated
 from dra_core.cluster.snapshot import namespace_of
 from dra_core.errors import counted, listed
 from dra_core.wire import JSON
@@ -26,6 +27,10 @@ def lines(outcomes: Sequence[Outcome]) -> Iterator[str]:
         rollout = [outcome.rollout] if outcome.rollout and not outcome.hangs else []
         for finding in (*outcome.caveats, *rollout):
             yield from explanations.lines(finding, 1)
+        if outcome.kept:
+            why = "its pod template is unchanged: " if outcome.is_unchanged else ""
+            stay = "stays where it is" if outcome.kept == 1 else "stay where they are"
+            yield f"  {why}{counted(outcome.kept, 'pod')} {stay}"
         yield from explanations.details(outcome.reasons, 1, said=cause)
         if outcome.workload["kind"] != "Pod":
             for number, placed in enumerate(outcome.placed[:_LISTED], start=1):
@@ -83,6 +88,8 @@ def to_json(
                 "displaced": outcome.displaced,
                 "replicas": outcome.wanted,
                 "fitting": len(outcome.placed),
+                "unchanged": outcome.is_unchanged,
+                "kept": outcome.kept,
                 "room": outcome.room,
                 "pods": [
                     {

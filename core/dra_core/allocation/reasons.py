@@ -139,6 +139,14 @@ class Code(enum.StrEnum):
     CHANGE = "change"
     #: Changes to the pod, or to several claims, with which the whole pod fits.
     POD_CHANGE = "pod-change"
+    #: With this change one more pod would fit, but no more replicas of its workload would run.
+    NO_GAIN = "no-gain"
+    #: Other pods wait, too, and would get what the old pods of a workload free.
+    #: Fix: add devices, remove those pods, or give the workload a higher priority.
+    RIVAL = "rival"
+    #: The pod that uses the device is being deleted.
+    #: Fix: wait; if it lasts, see what the message names.
+    HOLDER_TERMINATING = "holder-terminating"
     # How far a claim has come
     #: The pod names a ResourceClaim that does not exist.
     #: Fix: create it, or correct the name.
@@ -238,7 +246,7 @@ class Code(enum.StrEnum):
     #: The kubelet of the node is older than 1.34, and does not know `resource.k8s.io/v1`.
     #: Fix: upgrade the node.
     KUBELET_OLD = "kubelet-old"
-    #: The scheduler says that a volume keeps the pod off nodes.
+    #: A PersistentVolumeClaim is missing or unusable, or the scheduler blames a volume.
     #: Fix: `kubectl describe pvc`.
     VOLUME = "volume"
     #: The kubelet still takes an extended resource for one of a device plugin that was removed.

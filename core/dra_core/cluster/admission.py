@@ -12,6 +12,7 @@ from typing import Final
 from dra_core.allocation.allocator.capacity import of_nanos
 from dra_core.allocation.placement.nodes import Amounts, container_requests, limits, parts_requests
 from dra_core.allocation.reasons import Code, Finding
+from dra_core.cluster import namespaces
 from dra_core.cluster.snapshot import ClusterSnapshot, namespace_of
 from dra_core.errors import listed
 from dra_core.quantity import stored_quantity
@@ -49,7 +50,11 @@ def admit(pod: JSON, cluster: ClusterSnapshot) -> Admitted:
             amounts = _amounts(_default_requests(rule))
             changes.append(f"LimitRange {name} gives containers the default requests {amounts}")
     admitted = pod | {"spec": spec}
-    texts = (*_missing_classes(spec, cluster), *violations(admitted, cluster, given=pod))
+    texts = (
+        *namespaces.refusals(pod, cluster),
+        *_missing_classes(spec, cluster),
+        *violations(admitted, cluster, given=pod),
+    )
     return Admitted(
         admitted,
         tuple(Finding(Code.ADMISSION, text) for text in changes),
@@ -72,6 +77,8 @@ def unchecked(pod: JSON, cluster: ClusterSnapshot) -> Iterator[Finding]:
         missing |= {kind: f"{kind}s" for kind in kinds}
     if missing:
         yield not_checked(listed(missing.values(), 4), list(missing), cluster)
+    if unread := namespaces.unread(pod, cluster):
+        yield not_checked(listed(unread.values()), list(unread), cluster)
 
 
 def not_checked(what: str, kinds: list[str], cluster: ClusterSnapshot) -> Finding:

@@ -16,6 +16,8 @@ from dra_core.control import maintenance
 from dra_core.model.devices import REMOVED_ATTRIBUTE
 from dra_core.model.taints import DeviceTaint, Effect
 from dra_core.pools import cards
+from dra_core.wire import JSON
+from dra_core.wire.pods import condition_of
 
 #: Attributes in which drivers name the model, the best first.
 _MODELS: Final = ("productName", "model", "modelName", "product", "accelerator", "pciDevice")
@@ -91,6 +93,7 @@ def list_devices(cluster: ClusterSnapshot) -> Iterator[ListedDevice]:
     is_sure = cluster.knows("ResourceClaim") and cluster.has_all_claims
     for pool in cluster.devices.pools():
         plugin = _device_plugin(pool, cluster)
+        closed = _closed_node(pool, cluster)
         for published in pool.devices:
             found = describe(published, pool, cluster.devices)
             if claims := found.claims:
@@ -99,6 +102,8 @@ def list_devices(cluster: ClusterSnapshot) -> Iterator[ListedDevice]:
                 found = replace(found, pods=tuple(pods), notes=notes)
             if found.state is State.FREE and (plugin or not is_sure):
                 found = replace(found, state=State.UNKNOWN, notes=plugin)
+            if closed and found.has_room:
+                found = replace(found, notes=(*found.notes, closed))
             if found.taints:
                 found = _with_taint_notes(found, repair_phases.of_device(found.taints, phases))
             if note := unhealthy.get(published.id):
@@ -130,10 +135,24 @@ def list_unpublished(cluster: ClusterSnapshot) -> Iterator[ListedDevice]:
         )
 
 
+def _node_of(pool: PublishedPool, cluster: ClusterSnapshot) -> JSON | None:
+    name = pool.devices[0].slice.node_name if pool.devices else None
+    return cluster.find("Node", "default", name) if name else None
+
+
+def _closed_node(pool: PublishedPool, cluster: ClusterSnapshot) -> str:
+    """Returns a note if the pool's node takes no new pods."""
+    node = _node_of(pool, cluster) or {}
+    if (node.get("spec") or {}).get("unschedulable"):
+        return "its node is cordoned"
+    if condition_of(node, "Ready").get("status") in ("False", "Unknown"):
+        return "its node is not ready"
+    return ""
+
+
 def _device_plugin(pool: PublishedPool, cluster: ClusterSnapshot) -> tuple[str, ...]:
     """Returns a note if pods can have the pool's hardware without a claim."""
-    name = pool.devices[0].slice.node_name if pool.devices else None
-    node = cluster.find("Node", "default", name) if name else None
+    node = _node_of(pool, cluster)
     resources = node_problems.plugin_resources(node, pool.id[0]) if node else ()
     return (f"a device plugin may have given it out as {min(resources)}",) if resources else ()
 

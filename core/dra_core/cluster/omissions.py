@@ -2,18 +2,19 @@
 
 from __future__ import annotations
 
-from collections.abc import Iterable, Iterator
+from collections.abc import Iterable, Iterator, Sequence
 from typing import Any, Final
 
 from dra_core.allocation.placement.neighbours import labels_of, required_terms
+from dra_core.allocation.placement.nodes import requests, untolerated
 from dra_core.allocation.placement.places import Fleet, places_for
 from dra_core.allocation.reasons import Code, Finding
-from dra_core.cluster import admission, circumstances, node_problems, quotas
+from dra_core.cluster import admission, circumstances, namespaces, node_problems, quotas, volumes
 from dra_core.cluster.pod_claims import PodClaims
 from dra_core.cluster.snapshot import ClusterSnapshot, namespace_of
 from dra_core.errors import listed
 from dra_core.wire import JSON
-from dra_core.wire.pods import other_scheduler, volume_claims
+from dra_core.wire.pods import other_scheduler
 
 #: Labels and annotations by which the coscheduling plugin, Volcano and Kueue know a pod's group.
 _GROUPS: Final = (
@@ -28,9 +29,12 @@ def omission(topic: str, text: str, **facts: Any) -> Finding:
 
 
 def of_pod(pod: JSON, cluster: ClusterSnapshot) -> Iterator[Finding]:
-    if volumes := volume_claims(pod):
-        text = f"volumes, which may be missing or tie the pod to some nodes: {listed(volumes)}"
-        yield omission("volumes", text, volumes=volumes)
+    if unknown := list(dict.fromkeys(volumes.of_pod(pod, cluster).unknown)):
+        text = (
+            "volumes that are not bound or were not read, which may be missing or tie the pod to "
+            f"some nodes: {listed(unknown)}"
+        )
+        yield omission("volumes", text, volumes=unknown)
     if scheduler := other_scheduler(pod):
         text = f"scheduler {scheduler} may decide otherwise than kube-scheduler, or ignore claims"
         yield omission("scheduler", text, scheduler=scheduler)
@@ -47,7 +51,43 @@ def of_pod(pod: JSON, cluster: ClusterSnapshot) -> Iterator[Finding]:
         if names := [quota["metadata"]["name"] for quota in scoped]:
             text = f"ResourceQuota {listed(names)} has scopes, and may refuse the pod"
             yield omission("quota-scopes", text, quotas=names)
+        yield from _of_namespace(pod, cluster)
     yield from admission.unchecked(pod, cluster)
+
+
+def _of_namespace(pod: JSON, cluster: ClusterSnapshot) -> Iterator[Finding]:
+    if level := namespaces.security_level(pod, cluster):
+        text = (
+            f"Pod Security: namespace {namespace_of(pod)} enforces the level {level}, which may "
+            "refuse the pod; kubectl apply --dry-run=server warns if it does"
+        )
+        yield omission("pod-security", text, level=level)
+    if names := namespaces.placement_annotations(pod, cluster):
+        text = f"admission may apply the annotation {listed(names)} of its namespace to the pod"
+        yield omission("namespace-annotations", text, annotations=names)
+
+
+def shared_volumes(pods: Sequence[JSON], cluster: ClusterSnapshot) -> Iterator[Finding]:
+    """``pods`` are on their nodes at the same time."""
+    if names := volumes.attached_twice(pods, cluster):
+        text = f"volume {listed(names)} is ReadWriteOnce, so pods on a second node may not start"
+        yield omission("volumes", text, volumes=names)
+
+
+def of_unschedulable(claims: PodClaims, cluster: ClusterSnapshot) -> Iterator[Finding]:
+    """Names what could let a pod run that does not fit."""
+    yield from _preemption(claims, cluster)
+    pod = claims.pod
+    resources = {name for name in requests(pod) if "/" in name}
+    if not resources or pod["metadata"].get("uid"):
+        return
+    taints = (taint for node in cluster.nodes() for taint in untolerated(pod, node))
+    if keys := sorted(resources & {t["key"] for t in taints if t["effect"] == "NoSchedule"}):
+        text = (
+            "where the admission plugin ExtendedResourceToleration is on, as on GKE and AKS, the "
+            f"pod tolerates the taint {listed(keys)}, and may run"
+        )
+        yield omission("extended-resource-toleration", text, taints=keys)
 
 
 def _group(pod: JSON) -> str:
@@ -95,7 +135,7 @@ def on_nodes(used: Iterable[tuple[str, str]], cluster: ClusterSnapshot) -> Itera
         yield omission("device-plugin", text, nodes=sorted(names), resource=resource)
 
 
-def preemption(claims: PodClaims, cluster: ClusterSnapshot) -> Iterator[Finding]:
+def _preemption(claims: PodClaims, cluster: ClusterSnapshot) -> Iterator[Finding]:
     """For a pod that does not fit: says so if it would without the pods of a lower priority.
 
     Their devices stay in use, since the scheduler does not preempt pods to free devices.
@@ -115,7 +155,13 @@ def preemption(claims: PodClaims, cluster: ClusterSnapshot) -> Iterator[Finding]
     for other in (other for other in fleet.pods if id(other) not in gone):
         kept.add(other)
     places = places_for(
-        pod, claims.allocated, kept, cluster.devices, cluster.classes, pinned=claims.pinned
+        pod,
+        claims.allocated,
+        kept,
+        cluster.devices,
+        cluster.classes,
+        pinned=claims.pinned,
+        volumes=claims.volumes.selectors,
     )
     if node := places.find_node(claims.waiting, places.nodes.values(), whole=True).node:
         there = [other for other in lower if other["spec"]["nodeName"] == node] or lower

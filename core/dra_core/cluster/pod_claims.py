@@ -13,11 +13,12 @@ from dra_core.allocation.placement.node_resources import replaces_requests
 from dra_core.allocation.placement.nodes import pinned_nodes
 from dra_core.allocation.placement.places import Places, places_for
 from dra_core.allocation.reasons import Code, Finding
-from dra_core.cluster import admission, quotas
+from dra_core.cluster import admission, quotas, volumes
 from dra_core.cluster.snapshot import ClusterSnapshot, namespace_of
+from dra_core.cluster.volumes import PodVolumes
 from dra_core.model.claims import PODS_MAX, Claim
 from dra_core.wire import JSON, claim_from_json, to_v1
-from dra_core.wire.pods import status_of
+from dra_core.wire.pods import node_of, status_of
 
 
 @dataclass(frozen=True, slots=True)
@@ -33,13 +34,19 @@ class PodClaims:
     allocated: list[Claim]
     obstacles: list[Finding]
     made: list[Claim]
+    volumes: PodVolumes
 
     @property
     def pinned(self) -> frozenset[str]:
         return pinned_nodes(self.pod)
 
     def places(
-        self, cluster: ClusterSnapshot, *, anywhere: bool = False, alone: bool = False
+        self,
+        cluster: ClusterSnapshot,
+        *,
+        anywhere: bool = False,
+        alone: bool = False,
+        only: frozenset[str] = frozenset(),
     ) -> Places:
         """With ``anywhere``, it does not matter where the allocated claims have their devices."""
         known = (
@@ -48,7 +55,13 @@ class PodClaims:
             cluster.devices,
             cluster.classes,
         )
-        found = places_for(self.pod, *known, pinned=self.pinned, alone=alone)
+        found = places_for(
+            self.pod,
+            *known,
+            pinned=only or self.pinned,
+            alone=alone,
+            volumes=self.volumes.selectors,
+        )
         return replace(found, admits=functools.partial(self._admits, cluster))
 
     def _admits(self, cluster: ClusterSnapshot, pod: JSON, claims: Sequence[Claim]) -> bool:
@@ -102,7 +115,9 @@ def pod_claims(pod: JSON, cluster: ClusterSnapshot, *, planned: bool = False) ->
     obstacles = [item for item in found.values() if isinstance(item, Finding)]
     obstacles += filter(None, (_not_shared(claim, pod, cluster) for claim in allocated))
     named = {**pod, "status": {**status, "resourceClaimStatuses": statuses}}
-    return PodClaims(named, [c for c in claims if c.results is None], allocated, obstacles, made)
+    mounted = PodVolumes() if node_of(pod) and status else volumes.of_pod(pod, cluster)
+    waiting = [claim for claim in claims if claim.results is None]
+    return PodClaims(named, waiting, allocated, obstacles + mounted.obstacles, made, mounted)
 
 
 def _claims(

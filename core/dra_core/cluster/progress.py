@@ -8,7 +8,7 @@ from __future__ import annotations
 
 import difflib
 from collections import Counter
-from collections.abc import Iterable, Iterator, Sequence
+from collections.abc import Callable, Iterable, Iterator, Sequence
 from dataclasses import replace
 from typing import Final
 
@@ -131,7 +131,9 @@ def _unscheduled(claims: PodClaims, cluster: ClusterSnapshot, *, exists: bool) -
     if any(
         item.code not in (*REMARKS, Code.SLOW_SEARCH, Code.BINDING, Code.VOLUME) for item in found
     ):
-        found += omissions.preemption(claims, cluster)
+        found += omissions.of_unschedulable(claims, cluster)
+    if any(item.facts.get("topic") == "preemption" for item in found):
+        found = [item for item in found if item.code is not Code.NO_PREEMPTION]
     return found
 
 
@@ -146,6 +148,7 @@ def _deleted(name: str, pod: JSON) -> Finding:
 def _pending(claims: PodClaims, cluster: ClusterSnapshot) -> Iterator[Finding]:
     pod, anywhere = claims.pod, claims.places(cluster, anywhere=True)
     if not anywhere.nodes:
+        yield from claims.volumes.obstacles
         if not claims.obstacles and (apart := supply.one_per_node(claims.waiting, anywhere)):
             yield apart
             return
@@ -228,8 +231,9 @@ def _scheduler(pod: JSON, cluster: ClusterSnapshot, devices: Sequence[Finding]) 
     if devices[-1].code is Code.SLOW_SEARCH:
         return Finding(Code.SCHEDULER, said)
     volumes = volume_claims(pod)
-    if volumes and "volume" in str(condition_of(pod, "PodScheduled").get("message")).lower():
-        summary = f"its volume {listed(volumes)} keeps it off the nodes that have its devices"
+    if "volume" in str(condition_of(pod, "PodScheduled").get("message")).lower():
+        which = f"its volume {listed(volumes)}" if volumes else "a volume"
+        summary = f"{which} keeps it off the nodes that have its devices"
         return Finding(Code.VOLUME, said, {"volumes": volumes}, summary=summary)
     if other_scheduler(pod):
         return Finding(Code.SCHEDULER, said)
@@ -303,10 +307,14 @@ def _binding(claim: Claim) -> Finding | None:
     return None
 
 
-def explain_claim(claim: JSON, cluster: ClusterSnapshot) -> Finding:
+def explain_claim(
+    claim: JSON,
+    cluster: ClusterSnapshot,
+    explain: Callable[[JSON, ClusterSnapshot], Finding] = explain_pod,
+) -> Finding:
     """Explains why the claim is not allocated, or else lists its devices and pods.
 
-    Raises InvalidObject if the claim is malformed.
+    ``explain`` is asked about a pod that waits for it. Raises InvalidObject if it is malformed.
     """
     namespace, name = claim["metadata"].get("namespace") or "default", claim["metadata"]["name"]
     found = find_claim(namespace, name, cluster)
@@ -328,7 +336,7 @@ def explain_claim(claim: JSON, cluster: ClusterSnapshot) -> Finding:
     if waiting:
         text = f"{whole} is not allocated; pod {waiting[0]} waits for it"
         pod = cluster.objects["Pod"][namespace, waiting[0]]
-        reasons = (d for d in explain_pod(pod, cluster).details if d.code is not Code.SCHEDULER)
+        reasons = (d for d in explain(pod, cluster).details if d.code is not Code.SCHEDULER)
         return Finding(Code.CLAIM_PENDING, text, {"pods": waiting}, tuple(reasons))
     places = places_for(None, (), cluster.fleet(), cluster.devices, cluster.classes)
     findings = tuple(_devices([found], places, cluster))

@@ -7,6 +7,7 @@ import itertools
 from collections import Counter
 from collections.abc import Collection, Iterator
 from dataclasses import dataclass
+from typing import Final
 
 from dra_core import wire
 from dra_core.allocation.allocator.results import allocation_of
@@ -14,11 +15,18 @@ from dra_core.allocation.placement.neighbours import Neighbours, own_topologies
 from dra_core.allocation.placement.node_resources import with_statuses
 from dra_core.allocation.placement.nodes import offered, requests, shortages
 from dra_core.allocation.placement.places import COMPARED, Attempt
+from dra_core.allocation.placement.scores import Scores, node_preference
 from dra_core.allocation.reasons import Aborted, AllocatorFailed, SearchStopped
+from dra_core.cluster import quotas
+from dra_core.cluster.chances import LIKELY, Chances
 from dra_core.cluster.pod_claims import pod_claims
 from dra_core.cluster.snapshot import ClusterSnapshot, namespace_of
 from dra_core.model.claims import Claim
 from dra_core.wire import JSON, tables
+from dra_core.wire.pods import claim_names, extended_claim_status, generated_claims
+
+#: The creation time of simulated pods, which are younger than all others.
+_LAST: Final = "9999-01-01T00:00:00Z"
 
 
 @dataclass(frozen=True, slots=True)
@@ -38,16 +46,79 @@ class Placed:
         return [result for devices in found for result in devices.get("results") or []]
 
 
+def placed_already(pod: JSON, cluster: ClusterSnapshot) -> Placed:
+    """Looks up the devices of a pod that has a node."""
+    names = [*claim_names(pod).values(), extended_claim_status(pod).get("resourceClaimName")]
+    claims = {}
+    for name in filter(None, names):
+        claim = cluster.find("ResourceClaim", namespace_of(pod), name) or {}
+        if allocation := (claim.get("status") or {}).get("allocation"):
+            claims[name] = tables.ALLOCATION.write(tables.ALLOCATION.read(allocation, name))
+    return Placed(pod, claims)
+
+
+def allowed_by_quota(pod: JSON, count: int, cluster: ClusterSnapshot) -> int:
+    if not quotas.of_namespace(namespace_of(pod), cluster):
+        return count
+    room = pod_claims(pod, cluster, planned=True).quota_room(cluster)
+    return min(count, room[0]) if room else count
+
+
+def place(
+    pod: JSON,
+    count: int,
+    cluster: ClusterSnapshot,
+    *,
+    nodes: Collection[str] | None = None,
+    first: int = 0,
+    chances: Chances | None = LIKELY,
+) -> list[Placed]:
+    """Adds up to ``count`` replicas, as far as nodes and quotas allow. See :class:`Replicas`."""
+    if count <= 0:
+        return []
+    count = allowed_by_quota(pod, count, cluster)
+    return list(itertools.islice(Replicas(pod, cluster, nodes, chances).placed(first=first), count))
+
+
+def add_pending(pod: JSON, name: str, cluster: ClusterSnapshot) -> JSON:
+    """Adds a replica without a node, and the claims of its templates."""
+    uid = cluster.new_uid()
+    if cluster.find("Pod", namespace_of(pod), name):
+        name = f"{name} {uid}"
+    claims = pod_claims(pod, cluster, planned=True)
+    statuses = []
+    for entry, claim in zip(generated_claims(claims.pod), claims.made, strict=True):
+        metadata = {"namespace": namespace_of(pod), "name": f"{name} {entry['name']}", "uid": uid}
+        cluster.add([wire.write(claim) | {"metadata": metadata}])
+        statuses.append(entry | {"resourceClaimName": metadata["name"]})
+    pending = pod | {
+        "metadata": pod["metadata"] | {"name": name, "uid": uid, "creationTimestamp": _LAST},
+        "status": {"resourceClaimStatuses": statuses},
+    }
+    cluster.add([pending])
+    return pending
+
+
 class Replicas:
     """Adds replicas of a pod to ``cluster``. What was found for a node holds until one changes it.
 
-    For a DaemonSet, ``nodes`` are those that are to get one pod each.
+    For a DaemonSet, ``nodes`` are those that are to get one pod each. Without ``chances``, nodes
+    are not scored, which is quicker. If ``pod`` is a pending pod of the cluster, it gets the node.
     """
 
     def __init__(
-        self, pod: JSON, cluster: ClusterSnapshot, nodes: Collection[str] | None = None
+        self,
+        pod: JSON,
+        cluster: ClusterSnapshot,
+        nodes: Collection[str] | None = None,
+        chances: Chances | None = LIKELY,
     ) -> None:
-        self._cluster, self._pod, self._each_node = cluster, pod, nodes is not None
+        self._cluster = cluster
+        self._pod = pod
+        self._each_node = nodes is not None
+        self._nodes = frozenset(nodes or ())
+        self._chances = chances
+        self._scores: Scores | None = None
         self._own: Counter[str] = Counter()
         self._needs = requests(pod)
         self._full = set() if nodes is None else set(cluster.fleet().nodes).difference(nodes)
@@ -63,43 +134,55 @@ class Replicas:
         )
 
     def _read(self) -> None:
-        self._places = self._claims.places(self._cluster, alone=True)
+        self._places = self._claims.places(self._cluster, alone=True, only=self._nodes)
         self._attempts: dict[str, Attempt] = {}
         self._loads = {name: self._load(name) for name in self._places.nodes}
         self._order = sorted(self._loads.values())
 
-    def _load(self, name: str) -> tuple[int, float, int, str]:
-        """Like the scheduler, prefers nodes with few replicas and much free cpu and memory."""
+    def _load(self, name: str) -> tuple[int, int, float, int, str]:
+        """Orders the nodes so that the promising ones are among the first that are scored."""
         node = self._places.nodes[name]
         used = self._places.fleet.used_on(node)
         share = sum(used[r] / (offered(node, r) or 1) for r in ("cpu", "memory"))
-        return self._own[name], round(share, 2), used["pods"], name
+        preference = node_preference(self._pod, node)
+        return -preference, self._own[name], round(share, 2), used["pods"], name
 
     def placed(self, *, numbered: bool = True, first: int = 0) -> Iterator[Placed]:
         name = self._pod["metadata"]["name"]
         for number in itertools.count(first + 1):
+            own_name = f"{name} (replica {number})" if numbered else name
             try:
-                attempt = self._best()
+                attempt = self._best(own_name)
             except Aborted:
                 return
             if attempt is None:
                 return
-            placed = self._bind(f"{name} (replica {number})" if numbered else name, attempt)
+            placed = self._bind(own_name, attempt)
             yield placed
+            if self._claims.volumes.is_exclusive:
+                return
             self._neighbours.add(placed.pod)
+            if self._scores:
+                self._scores.add(placed.pod)
             self._after(attempt)
 
-    def _best(self) -> Attempt | None:
+    def _best(self, pod_name: str) -> Attempt | None:
         bound = self._pod["spec"].get("nodeName")
         if self._claims.obstacles or (bound and self._claims.waiting):
             return None
         names = (load[-1] for load in self._order if bound in (None, "", load[-1]))
-        fitting = itertools.islice(filter(None, map(self._attempt, names)), COMPARED)
-        return min(fitting, key=lambda attempt: attempt.rank, default=None)
+        fitting = list(itertools.islice(filter(None, map(self._attempt, names)), COMPARED))
+        if self._chances is None or self._each_node or len(fitting) < 2:
+            return min(fitting, key=lambda attempt: attempt.rank, default=None)
+        if self._scores is None:
+            self._scores = Scores(self._pod, self._places.fleet)
+        return self._attempts[self._chances.node(self._scores.of(fitting), pod_name)]
 
     def _attempt(self, name: str) -> Attempt | None:
         node = self._places.nodes[name]
-        if name in self._full or (self._places.fleet.known and self._neighbours.refusal(node)):
+        if name in self._full or (
+            self._places.fleet.known and self._neighbours.refusal(node, is_brief=True)
+        ):
             return None
         if name not in self._attempts and self._stopped < 3:
             try:
@@ -120,11 +203,14 @@ class Replicas:
 
     def _bind(self, name: str, attempt: Attempt) -> Placed:
         """Adds the pod to the snapshot, and its claims with their devices."""
-        cluster, namespace, uid = self._cluster, namespace_of(self._pod), self._cluster.new_uid()
-        if cluster.find("Pod", namespace, name):
+        cluster = self._cluster
+        namespace = namespace_of(self._pod)
+        uid = cluster.new_uid()
+        namesake = cluster.find("Pod", namespace, name)
+        if namesake and namesake is not self._pod:
             name = f"{name} {uid}"
         claims: dict[str, JSON] = {}
-        status: JSON = {"resourceClaimStatuses": []}
+        status: JSON = {"resourceClaimStatuses": [*generated_claims(self._pod)]}
         for claim in (*self._claims.allocated, *attempt.claims):
             allocation = claim.allocation or allocation_of(
                 claim, attempt.answer.choices, attempt.node, cluster.new_uid

@@ -2,31 +2,24 @@
 
 from __future__ import annotations
 
-import hashlib
-import json
+import re
 from collections.abc import Sequence
 from dataclasses import dataclass
-from typing import Any, Final
+from typing import Final
 
+from dra_core.cluster import templates
+from dra_core.cluster.snapshot import ClusterSnapshot, key_of
 from dra_core.errors import InvalidField
-from dra_core.quantity import stored_quantity
 from dra_core.wire import JSON
-from dra_core.wire.pods import condition_of, is_deleting, node_of, status_of
+from dra_core.wire.pods import condition_of, created_at, node_of, status_of
 
 #: The field with the strategy of each kind whose new pods can wait for its old ones.
 STRATEGY: Final = {"Deployment": "strategy", "DaemonSet": "updateStrategy"}
-#: Where ``dra snapshot`` keeps :func:`digest`, since it leaves out most of a template.
-DIGEST: Final = "templateDigest"
-#: What the API server fills into a pod template.
-_DEFAULTS: Final[dict[str, object]] = {
-    "dnsPolicy": "ClusterFirst", "restartPolicy": "Always", "schedulerName": "default-scheduler",
-    "terminationGracePeriodSeconds": 30, "terminationMessagePath": "/dev/termination-log",
-    "terminationMessagePolicy": "File", "protocol": "TCP", "defaultMode": 0o644, "apiVersion": "v1",
-    "timeoutSeconds": 1, "periodSeconds": 10, "successThreshold": 1, "failureThreshold": 3,
-    "scheme": "HTTP", "divisor": "0", "volumeMode": "Filesystem", "expirationSeconds": 3600,
-}  # fmt: skip
-#: ``kubectl apply`` keeps the first, and the API server copies the second from another field.
-_IGNORED: Final = ("kubectl.kubernetes.io/restartedAt", "serviceAccount")
+#: The kinds whose controllers replace pods when the template changes.
+UPDATED: Final = (*STRATEGY, "StatefulSet")
+#: Where ``dra snapshot`` keeps the result of :func:`stated_revision` in a workload.
+CURRENT: Final = "currentRevision"
+_NUMBER: Final = "deployment.kubernetes.io/revision"
 
 
 @dataclass(frozen=True, slots=True)
@@ -40,6 +33,9 @@ class Strategy:
     def __str__(self) -> str:
         limits = f"maxSurge: {self.surge} and maxUnavailable: {self.unavailable}"
         return limits if self.type == "RollingUpdate" else f"strategy {self.type}"
+
+
+RECREATE: Final = Strategy("Recreate")
 
 
 def strategy_of(workload: JSON, replicas: int) -> Strategy:
@@ -74,58 +70,76 @@ def revision(pod: JSON) -> str:
     return str(found or (owners[0]["name"] if owners else ""))
 
 
-def outdated(pods: Sequence[JSON]) -> list[JSON]:
-    """Returns those of a workload's pods that are of another revision than the newest one."""
-    newest = max(
-        (pod for pod in pods if not is_deleting(pod)),
-        key=lambda pod: (pod["metadata"].get("creationTimestamp") or "", not is_available(pod)),
-        default=None,
-    )
-    return [pod for pod in pods if newest and revision(pod) != revision(newest)]
+def why_held(workload: JSON) -> str:
+    """Returns why the controller does not replace old pods, or ""."""
+    if workload["spec"].get("paused"):
+        return "it is paused"
+    if (workload["spec"].get("updateStrategy") or {}).get("type") == "OnDelete":
+        return "its strategy is OnDelete"
+    return ""
 
 
-def is_changed(workload: JSON, stored: JSON | None, pods: Sequence[JSON]) -> bool:
-    """Returns whether applying a workload replaces its pods. In doubt it does.
+def history_kind(workload: JSON) -> str:
+    return "ReplicaSet" if workload["kind"] == "Deployment" else "ControllerRevision"
 
-    Without the ``stored`` workload, the template is compared with the pods.
+
+def history(workload: JSON, cluster: ClusterSnapshot) -> dict[str, JSON]:
+    """Returns the known ReplicaSets or ControllerRevisions of a workload, by revision."""
+    namespace, name = key_of(workload)
+    found = {}
+    for key, item in cluster.objects.get(history_kind(workload), {}).items():
+        owners = item["metadata"].get("ownerReferences") if key[0] == namespace else None
+        if owners and owners[0]["kind"] == workload["kind"] and owners[0]["name"] == name:
+            # The pods of a StatefulSet have the whole name in their label, and others the hash.
+            is_whole = workload["kind"] == "StatefulSet"
+            found[key[1] if is_whole else key[1].rpartition("-")[2]] = item
+    return found
+
+
+def stated_revision(workload: JSON, cluster: ClusterSnapshot) -> str:
+    """Returns the revision that the controller is rolling out, or "" if no object tells it."""
+    if stated := workload.get(CURRENT) or status_of(workload).get("updateRevision"):
+        return str(stated)
+    numbered = {}
+    for name, item in history(workload, cluster).items():
+        annotations = item["metadata"].get("annotations") or {}
+        number = str(item.get("revision") or annotations.get(_NUMBER))
+        if number.isdecimal():
+            numbered[int(number)] = name
+    if numbered:
+        return numbered[max(numbered)]
+    named = re.search(r'"\S+-(\w+)"', condition_of(workload, "Progressing").get("message") or "")
+    return named[1] if named else ""
+
+
+def current_revision(workload: JSON, pods: Sequence[JSON], cluster: ClusterSnapshot) -> str | None:
+    """Returns the revision of a workload of the cluster; None if it is none that its pods have.
+
+    Age tells least: after an eviction, the newest pod can be of an old revision.
     """
-    if stored is not None:
-        return digest(workload) != digest(stored)
-    return not any(is_made_from(workload["spec"]["template"], pod) for pod in pods)
+    if stated := stated_revision(workload, cluster):
+        return stated
+    template = workload["spec"]["template"]
+    alike = [pod for pod in pods if templates.is_made_from(template, pod)]
+    candidates: dict[str, list[JSON]] = {}
+    for pod in alike or (pod for pod in pods if _may_be_from(template, pod)):
+        candidates.setdefault(revision(pod), []).append(pod)
+
+    def newness(name: str) -> tuple[bool, str]:
+        return not any(map(node_of, candidates[name])), min(map(created_at, candidates[name]))
+
+    return max(candidates, key=newness, default=None)
 
 
-def is_made_from(template: JSON, pod: JSON) -> bool:
-    """Returns whether a pod, or a stored template, has all that ``template`` has."""
-    return _is_within(_essence(template), _essence(pod))
+def _may_be_from(template: JSON, pod: JSON) -> bool:
+    """Compares only what admission leaves alone."""
+    claims = {"spec": {"resourceClaims": template["spec"].get("resourceClaims")}}
+    images = templates.images(pod)
+    if images and not templates.images(template) <= images:
+        return False
+    return templates.is_made_from(claims, pod)
 
 
-def digest(workload: JSON) -> str:
-    """Returns a short hash of the pod template, the same with and without the server's defaults."""
-    text = json.dumps(_essence(workload["spec"]["template"]), sort_keys=True)
-    return str(workload.get(DIGEST) or hashlib.sha256(text.encode()).hexdigest()[:8])
-
-
-def _essence(value: Any, name: str = "") -> Any:
-    if isinstance(value, list):
-        return [_essence(item) for item in value]
-    if not isinstance(value, dict):
-        return value
-    if name in ("requests", "limits"):
-        return {key: stored_quantity(amount).nanos for key, amount in value.items()}
-    tag = str(value.get("image")).rpartition("/")[2].partition(":")[2]
-    pull = "Always" if tag in ("", "latest") else "IfNotPresent"
-    parts = ((key, _essence(item, key)) for key, item in value.items() if key not in _IGNORED)
-    return {
-        key: item
-        for key, item in parts
-        if item not in (None, "", [], {}, pull if key == "imagePullPolicy" else _DEFAULTS.get(key))
-    }
-
-
-def _is_within(part: Any, whole: Any) -> bool:
-    """Admission adds fields and items to what the template has."""
-    if isinstance(part, dict) and isinstance(whole, dict):
-        return all(_is_within(item, whole.get(key)) for key, item in part.items())
-    if isinstance(part, list) and isinstance(whole, list):
-        return all(any(_is_within(item, other) for other in whole) for item in part)
-    return bool(part == whole)
+def outdated(workload: JSON, pods: Sequence[JSON], cluster: ClusterSnapshot) -> list[JSON]:
+    current = current_revision(workload, pods, cluster)
+    return [pod for pod in pods if revision(pod) != current]

@@ -2,22 +2,19 @@
 
 from __future__ import annotations
 
-import itertools
-from collections import Counter
 from collections.abc import Collection, Iterable, Mapping, Sequence
-from dataclasses import dataclass, field, replace
+from dataclasses import replace
 from typing import Final
 
 from dra_core import wire
-from dra_core.allocation.explaining.explanation import slow_search
-from dra_core.allocation.placement.places import Result
-from dra_core.allocation.reasons import Code, Finding, without_advice
-from dra_core.cluster import admission, evictions, omissions, quotas, revisions, workloads
-from dra_core.cluster.pod_claims import pod_claims
-from dra_core.cluster.progress import explain_new_pod
-from dra_core.cluster.replicas import Placed, Replicas
-from dra_core.cluster.rollouts import Rollout
-from dra_core.cluster.snapshot import ClusterSnapshot, namespace_of
+from dra_core.allocation.placement.places import COMPARED
+from dra_core.cluster import admission, evictions, omissions, quotas, revisions, rivals, workloads
+from dra_core.cluster.applying import Application
+from dra_core.cluster.chances import LIKELY, OTHERS, Chances
+from dra_core.cluster.outcomes import Outcome, Wanted
+from dra_core.cluster.replicas import place
+from dra_core.cluster.snapshot import ClusterSnapshot
+from dra_core.errors import counted
 from dra_core.model.devices import DeviceId
 from dra_core.model.taints import DeviceTaint
 from dra_core.pools.taints import tolerates
@@ -26,50 +23,8 @@ from dra_core.wire.pods import has_ended, is_deleting, node_of
 
 #: Further replicas are counted up to this number.
 ROOM_MAX: Final = 1000
-_CAVEATS: Final = (Code.NOT_MODELLED, Code.NOT_CHECKED)
-
-
-@dataclass(frozen=True, slots=True)
-class Wanted:
-    """A workload or pod to apply. ``stored`` is the workload of that name in the cluster.
-
-    ``obstacles`` says why it is not simulated, and ``caveats`` what could not be checked.
-    """
-
-    workload: JSON
-    stored: JSON | None = None
-    obstacles: Sequence[Finding] = ()
-    caveats: Sequence[Finding] = ()
-
-
-@dataclass(slots=True)
-class Outcome:
-    """What becomes of a workload or pod. ``room`` is how many more replicas would fit.
-
-    ``reasons`` says why the next replica does not fit, and has warnings. ``caveats`` names what
-    could make the answer wrong.
-    """
-
-    workload: JSON
-    wanted: int
-    placed: list[Placed] = field(default_factory=list)
-    room: int | None = None
-    reasons: list[Finding] = field(default_factory=list)
-    caveats: list[Finding] = field(default_factory=list)
-    #: Whether it is a running pod that loses its node or device.
-    displaced: bool = False
-    #: Whether no pod was tried, because the workload is refused or of an unknown kind.
-    is_skipped: bool = False
-    #: How the update of a running Deployment or DaemonSet ends.
-    rollout: Finding | None = None
-
-    @property
-    def hangs(self) -> bool:
-        return self.rollout is not None and self.rollout.code is Code.ROLLOUT_HANGS
-
-    @property
-    def fits(self) -> bool:
-        return len(self.placed) >= self.wanted and not self.is_skipped
+#: The runs with other chances together look at about so many nodes and pods.
+_WORK: Final = 400_000
 
 
 def is_recreated(pod: JSON) -> bool:
@@ -84,143 +39,90 @@ class Simulation:
         quotas.note_unseen_use(cluster)
 
     def replace(self, item: Wanted) -> int:
-        """Removes the pods that the workload has, unless it updates them step by step.
+        """Removes the pods that are in the way of a workload which no controller updates.
 
         Returns how many of them ran. Call it for all workloads before :meth:`run`.
         """
-        pods = [] if item.obstacles else workloads.pods_of(item.workload, self.cluster)
-        if self._outdated(item, pods):
+        if item.obstacles:
             return 0
-        evictions.evict(pods, self.cluster, for_good=True)
-        return sum(bool(node_of(pod) and pod.get("status")) for pod in pods)
-
-    @staticmethod
-    def _outdated(item: Wanted, pods: Sequence[JSON]) -> list[JSON]:
-        if item.workload["kind"] not in revisions.STRATEGY or not any(map(node_of, pods)):
-            return []
-        is_changed = revisions.is_changed(item.workload, item.stored, pods)
-        return list(pods) if is_changed else revisions.outdated(pods)
+        kind = item.workload["kind"]
+        replaced = []
+        others = []
+        for pod in workloads.pods_of(item.workload, self.cluster):
+            runs = node_of(pod) and not admission.is_manifest(pod)
+            if is_deleting(pod) or (kind == "Pod" and not runs):
+                others.append(pod)
+            elif kind not in revisions.UPDATED and revisions.revision(pod) not in item.up_to_date:
+                replaced.append(pod)
+        evictions.evict([*replaced, *others], self.cluster, for_good=True)
+        return len(list(filter(node_of, replaced)))
 
     def run(self, wanted: Sequence[Wanted], displaced: Sequence[JSON] = ()) -> list[Outcome]:
         """Places the pods that :meth:`evict` has returned, and the replicas of each workload.
 
         Displaced pods come first, except those that no controller would recreate.
         """
-
-        def again(pod: JSON) -> Outcome:
-            return replace(self._outcome(Wanted(pod), again=pod), displaced=True)
-
-        found = [again(pod) for pod in displaced if is_recreated(pod)]
-        found += map(self._outcome, wanted)
+        valid = [item for item in wanted if not item.obstacles]
+        again = [
+            Wanted(pod, is_displaced=True)
+            for pod in displaced
+            if not any(workloads.belongs(pod, item.workload) for item in valid)
+        ]
+        recreated = [item for item in again if is_recreated(item.workload)]
+        copies = [item for item in again if not is_recreated(item.workload)]
+        outcomes = iter(self._apply_with_doubts([*recreated, *valid]))
+        found = [
+            _skipped(item) if item.obstacles else next(outcomes) for item in (*recreated, *wanted)
+        ]
         for outcome in found:
             if outcome.fits and outcome.workload["kind"] not in ("Pod", "DaemonSet"):
                 outcome.room = self._room(outcome)
-        return found + [again(pod) for pod in displaced if not is_recreated(pod)]
+        return found + self._apply(copies, LIKELY)
 
-    def _outcome(self, item: Wanted, again: JSON | None = None) -> Outcome:
-        workload, cluster = item.workload, self.cluster
-        if item.obstacles:
-            return Outcome(workload, _stated(workload), reasons=[*item.obstacles], is_skipped=True)
-        given = again or workloads.new_pod(workload)
-        admitted = admission.admit(given, cluster)
-        pod = admitted.pod
-        outcome = Outcome(workload, workloads.wanted(workload, cluster))
-        if not admitted.refusals and not self._update(item, pod, outcome):
-            self._place(pod, outcome)
-        reasons = [*omissions.of_pod(pod, cluster)]
-        if not outcome.fits and not outcome.hangs:
-            nodes = workloads.daemon_nodes(workload, cluster) or set()
-            nodes -= {placed.node for placed in outcome.placed}
-            reasons = explain_new_pod(given, cluster, sorted(nodes))
-            if outcome.placed:  # it would be advised to wait for its own replicas
-                reasons = list(without_advice(reasons))
-            self._keep_waiting(pod, outcome.wanted - len(outcome.placed))
-        if any(reason.code is Code.SLOW_SEARCH for reason in reasons):
-            outcome.reasons = []
-        outcome.reasons[:0] = (r for r in reasons if r.code not in (Code.FITS, *_CAVEATS))
-        used = ((p.node, device["driver"]) for p in outcome.placed for device in p.devices)
-        outcome.caveats += (reason for reason in reasons if reason.code in _CAVEATS)
-        outcome.caveats += omissions.before_scheduling(workload, pod)
-        outcome.caveats += [*omissions.on_nodes(used, cluster), *item.caveats]
-        return outcome
+    def _apply_with_doubts(self, items: Sequence[Wanted]) -> list[Outcome]:
+        """Adds a caveat to each outcome that would be another one with other chances."""
+        alternatives = {}
+        for chances in self._other_chances(items):
+            with self.cluster.trial():
+                alternatives[chances] = self._apply(items, chances)
+        found = self._apply(items, LIKELY)
+        for index, outcome in enumerate(found):
+            for chances, others in alternatives.items():
+                if _verdict(others[index]) != _verdict(outcome):
+                    text = f"{chances.text}; it may also be that {_verdict(others[index])}"
+                    outcome.caveats.append(omissions.omission(chances.topic, text))
+                    break
+        return found
 
-    def _series(self, pod: JSON, nodes: set[str] | None = None) -> tuple[Replicas, int | None]:
-        """Also returns how many of these pods the quotas allow."""
-        room = pod_claims(pod, self.cluster, planned=True).quota_room(self.cluster)
-        return Replicas(pod, self.cluster, nodes), room[0] if room else None
+    def _other_chances(self, items: Sequence[Wanted]) -> Sequence[Chances]:
+        """How many equal pods fit does not depend on their order, so a new workload needs none."""
+        applications = [Application(item, self.cluster, LIKELY) for item in items]
+        active = [item for item in applications if not item.is_at_rest]
+        fleet = self.cluster.fleet()
+        has_rivals = len(fleet.nodes) <= COMPARED and rivals.waiting(self.cluster)
+        if not active or not (active[1:] or active[0].depends_on_nodes or has_rivals):
+            return ()
+        steps = sum(item.outcome.wanted if item.is_update else 1 for item in active)
+        work = steps * (len(fleet.nodes) + len(fleet.pods))
+        return OTHERS[: max(3, _WORK // (work or 1))]
 
-    def _place(self, pod: JSON, outcome: Outcome) -> None:
-        kind = outcome.workload["kind"]
-        series, allowed = self._series(pod, workloads.daemon_nodes(outcome.workload, self.cluster))
-        pods = itertools.islice(series.placed(numbered=kind != "Pod"), allowed)
-        outcome.placed += itertools.islice(pods, outcome.wanted)
-        outcome.reasons += slow_search(Result(hard=series.hard))
-        if series.follow_first and outcome.placed and outcome.wanted > 1:
-            text = "which node the scheduler chooses for the first replica; the others must follow"
-            outcome.caveats.append(omissions.omission("first-node", text))
-        if allowed is not None and allowed < outcome.wanted and _has_several_templates(pod):
-            text = "pods that get only some of their claims use up the quota, so fewer may run"
-            outcome.caveats.append(omissions.omission("quota-order", text))
-
-    def _keep_waiting(self, pod: JSON, count: int) -> None:
-        """The replicas that find no node are made all the same, and count against quotas."""
-        claims = pod_claims(pod, self.cluster, planned=True)
-        if room := claims.quota_room(self.cluster):
-            need = quotas.new_pod_usage(pod, claims.made, self.cluster)
-            use = self.cluster.unseen_use.setdefault(namespace_of(pod), Counter())
-            use.update({name: amount * min(count, room[0]) for name, amount in need.items()})
-
-    def _update(self, item: Wanted, pod: JSON, outcome: Outcome) -> bool:
-        """Returns whether the update of a workload hangs. If not, its old pods are removed."""
-        workload, cluster = item.workload, self.cluster
-        pods = (
-            workloads.pods_of(workload, cluster) if workload["kind"] in revisions.STRATEGY else []
-        )
-        if not (old := self._outdated(item, pods)):
-            return False
-        # Pods of an update that is under way are placed anew.
-        old = [other for other in old if not is_deleting(other)]
-        kept = set(map(id, old))
-        evictions.evict((p for p in pods if id(p) not in kept), cluster, for_good=True)
-        if len(old) == len(pods) and workload["kind"] == "Deployment":
-            old += self._scaled_up(item, old, outcome.wanted)
-        rollout = Rollout(workload, pod, outcome.wanted, old, (), cluster)
-        if workload["spec"].get("paused") or rollout.strategy.type == "OnDelete":
-            why = "it is paused" if workload["spec"].get("paused") else "its strategy is OnDelete"
-            text = f"{why}, so its old pods stay for now; the answer is for when they are gone"
-            outcome.caveats.append(omissions.omission("rollout", text))
-        elif (progress := rollout.tried(rollout.strategy)).finishes:
-            outcome.rollout = rollout.finish(finishes=True)
-            if progress.is_cut:
-                text = "the later steps of its update; they are taken to go as the first ones"
-                outcome.caveats.append(omissions.omission("rollout", text))
-        elif hang := rollout.hang(progress, is_planned=True):
-            outcome.rollout, outcome.placed = hang, rollout.play(rollout.strategy).placed
-            outcome.reasons.append(hang)
-            return True
-        else:
-            outcome.rollout = rollout.finish(finishes=False)
-        evictions.evict(old, cluster, for_good=True)
-        return False
-
-    def _scaled_up(self, item: Wanted, old: Sequence[JSON], wanted: int) -> list[JSON]:
-        """A Deployment that also gets more replicas first makes them from its old template."""
-        more = wanted - (workloads.replicas(item.stored) if item.stored else len(old))
-        if more <= 0 or len(set(map(revisions.revision, old))) > 1:
+    def _apply(self, items: Sequence[Wanted], chances: Chances) -> list[Outcome]:
+        if not items:
             return []
-        pod = evictions.recreated(old[0], self.cluster)
-        pod["metadata"]["name"] = f"{item.workload['metadata']['name']}-old"
-        series, allowed = self._series(pod)
-        pods = itertools.islice(series.placed(first=len(old)), allowed)
-        placed = [found.pod for found in itertools.islice(pods, more)]
-        return placed + [pod | {"metadata": {**pod["metadata"]}} for _ in range(more - len(placed))]
+        applications = [Application(item, self.cluster, chances) for item in items]
+        removed = [pod for item in applications for pod in item.scale_down()]
+        rivals.schedule(self.cluster, removed, chances=chances)
+        for item in reversed(applications) if chances.is_reversed else applications:
+            item.start()
+        return [item.finish() for item in applications]
 
     def _room(self, outcome: Outcome) -> int:
         admitted = admission.admit(workloads.new_pod(outcome.workload), self.cluster)
+        if admitted.refusals:
+            return 0
         with self.cluster.trial():
-            series, allowed = self._series(admitted.pod)
-            pods = itertools.islice(series.placed(first=outcome.wanted), allowed)
-            return len(list(itertools.islice(pods, 0 if admitted.refusals else ROOM_MAX)))
+            more = place(admitted.pod, ROOM_MAX, self.cluster, first=outcome.wanted, chances=None)
+        return len(more)
 
     def pods_using(
         self, devices: Collection[DeviceId], taint: DeviceTaint | None = None
@@ -282,6 +184,12 @@ def _stated(workload: JSON) -> int:
     return count if isinstance(count, int) else 1
 
 
-def _has_several_templates(pod: JSON) -> bool:
-    entries = pod["spec"].get("resourceClaims") or []
-    return sum("resourceClaimTemplateName" in entry for entry in entries) > 1
+def _skipped(item: Wanted) -> Outcome:
+    wanted = _stated(item.workload)
+    return Outcome(item.workload, wanted, reasons=[*item.obstacles], is_skipped=True)
+
+
+def _verdict(outcome: Outcome) -> str:
+    if outcome.hangs:
+        return "its update would hang"
+    return f"{len(outcome.placed)} of {counted(outcome.wanted, 'pod')} would run"

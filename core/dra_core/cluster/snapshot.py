@@ -16,7 +16,7 @@ from dra_core.allocation.placement.places import Fleet
 from dra_core.errors import counted, listed
 from dra_core.model.requests import DeviceClass
 from dra_core.wire import JSON
-from dra_core.wire.pods import has_ended, node_of
+from dra_core.wire.pods import condition_of, has_ended, is_deleting, node_of
 
 #: Namespace and name.
 Key = tuple[str, str]
@@ -45,10 +45,13 @@ class ClusterSnapshot:
         self.devices = Devices(gates_off)
         self.devices.describe_user = self._user
         self.devices.left_over = self._left_over
+        self.devices.terminating = self._terminating
         self.classes: dict[str, DeviceClass] = {}
         self.objects: dict[str, dict[Key, JSON]] = {}
         #: Kinds that the user may not list: an object that is missing here may exist.
         self.unlisted: set[str] = set()
+        #: Kind and namespace of the lists that are read only on demand; "" is all namespaces.
+        self.listed: set[tuple[str, str]] = set()
         #: Whether the API server is known to drop ``extendedResourceName`` of DeviceClasses.
         self.drops_extended_resources = False
         #: Whether all pods that have not ended were read, so that any other is gone.
@@ -101,9 +104,13 @@ class ClusterSnapshot:
 
     def _store(self, kind: str, item: JSON, *, deleted: bool) -> None:
         key = key_of(item)
-        if kind == "Pod" and self._fleet and not deleted and not self.find(kind, *key):
-            self._add_pod(self._fleet, item)
-        elif kind in ("Pod", "Node"):
+        if kind == "Pod" and self._fleet:
+            before = self.find(kind, *key)
+            if before and node_of(before) and not has_ended(before):
+                self._fleet.remove(before)
+            if not deleted:
+                self._add_pod(self._fleet, item)
+        elif kind == "Node":
             self._fleet = None
         if deleted:
             self.objects.get(kind, {}).pop(key, None)
@@ -116,6 +123,9 @@ class ClusterSnapshot:
     def _read_header(self, spec: JSON) -> None:
         self.header = spec
         self._kinds.update(spec["kinds"])
+        self.listed.update((kind, "") for kind in spec["kinds"])
+        if not spec.get("allNamespaces"):  # older snapshots have those that allow admin access
+            self.listed.discard(("Namespace", ""))
         self.minor = int(spec["minor"])
         self.has_all_pods = "Pod" in spec["kinds"]
         self.has_all_claims = bool(spec.get("allClaims", True))
@@ -137,20 +147,27 @@ class ClusterSnapshot:
             return kind not in self.unlisted if self.whole else kind in self.header["kinds"]
         return kind in self._kinds
 
+    def has_listed(self, kind: str, namespace: str) -> bool:
+        """Like :meth:`has_all`, for kinds that are read on demand. Manifests are not a list."""
+        if self.whole or self.header:
+            return (kind, "") in self.listed or (kind, namespace) in self.listed
+        return any(item["metadata"].get("uid") for item in self.objects.get(kind, {}).values())
+
     def new_uid(self) -> str:
         """Returns a UID for an object that a simulation makes up."""
         return f"00000000-0000-4000-8000-{next(self._numbers):012d}"
 
     @contextlib.contextmanager
     def trial(self) -> Iterator[None]:
-        """Undoes the changes to pods and claims that are made in the block."""
-        saved = {kind: dict(self.objects.get(kind, {})) for kind in ("Pod", "ResourceClaim")}
+        """Undoes the changes to pods, claims and templates that are made in the block."""
+        undone = ("Pod", "ResourceClaim", "ResourceClaimTemplate")
+        saved = {kind: dict(self.objects.get(kind, {})) for kind in undone}
         kinds = set(self._kinds)
         try:
             yield
         finally:
             for kind, before in saved.items():
-                for key, item in list(self.objects.get(kind, {}).items()):
+                for key, item in reversed(list(self.objects.get(kind, {}).items())):
                     if item is not before.get(key):
                         self._store(kind, item, deleted=True)
                 for key, item in before.items():
@@ -179,7 +196,7 @@ class ClusterSnapshot:
         return sorted(set(filter(None, needing)))
 
     def fleet(self) -> Fleet:
-        """Returns the nodes and their pods. Pods that are added later appear in the result."""
+        """Returns the nodes and their pods. The result follows later changes to pods."""
         if self._fleet is None:
             nodes = {node["metadata"]["name"]: node for node in self.nodes()}
             fleet = Fleet(nodes, self.knows_nodes)
@@ -236,6 +253,24 @@ class ClusterSnapshot:
         if len(users) == 1 and users[0].get("resource") == "pods":
             return f"pod {claim.partition('/')[0]}/{users[0]['name']}"
         return f"claim {claim} ({counted(len(users), 'pod') if users else 'no pods'})"
+
+    def _terminating(self, claim: str) -> str:
+        _, users, _ = self._claim(claim)
+        pods = [self.find("Pod", claim.partition("/")[0], user["name"]) for user in users]
+        leaving = [pod for pod in pods if pod and is_deleting(pod)]
+        if not leaving or len(leaving) < len(pods):
+            return ""
+        pod = leaving[0]
+        node = self.find("Node", "default", node_of(pod)) or {}
+        awaited = f"the kubelet of {node_of(pod)} to stop it and unprepare its devices"
+        if condition_of(node, "Ready").get("status") in ("False", "Unknown"):
+            awaited += ", but that node is not ready"
+        if finalizers := pod["metadata"].get("finalizers"):
+            awaited += f"; it also has the finalizer {listed(finalizers)}"
+        return (
+            f"pod {'/'.join(key_of(pod))} is terminating, with a grace period until "
+            f"{pod['metadata']['deletionTimestamp']}, and waits for {awaited}"
+        )
 
     def _left_over(self, claim: str) -> str:
         metadata, users, gone = self._claim(claim)

@@ -3,12 +3,21 @@
 from __future__ import annotations
 
 import json
+from collections import Counter, defaultdict
 from collections.abc import Iterable, Iterator, Sequence
 from dataclasses import replace
 from typing import Final
 
 from dra_core.allocation.reasons import REMARKS, Code, Finding, cause_of, without_advice
-from dra_core.cluster import admission, circumstances, rollouts, workloads
+from dra_core.cluster import (
+    admission,
+    advice,
+    circumstances,
+    hangs,
+    stateful_sets,
+    volumes,
+    workloads,
+)
 from dra_core.cluster.progress import explain_new_pod, explain_pod
 from dra_core.cluster.replicas import Replicas
 from dra_core.cluster.snapshot import ClusterSnapshot, namespace_of
@@ -25,9 +34,9 @@ _REPLICA_FAILURE: Final = ("ReplicaFailure", "True")
 
 def explain_one(pod: JSON, cluster: ClusterSnapshot) -> Finding:
     """Like :func:`explain_pod`, and recognises the pod of an update that hangs."""
-    found = explain_pod(pod, cluster)
+    found = advice.checked_for(pod, explain_pod(pod, cluster), cluster)
     for workload, hang in (
-        rollouts.hanging_among([pod], cluster) if found.summary and not node_of(pod) else ()
+        hangs.hanging_among([pod], cluster) if found.summary and not node_of(pod) else ()
     ):
         cause = f"it belongs to {workloads.title(workload)}, and {hang.summary}"
         text = f"pod {namespace_of(pod)}/{pod['metadata']['name']} is pending: {cause}"
@@ -67,8 +76,11 @@ def explain_workload(workload: JSON, cluster: ClusterSnapshot) -> Finding:
     groups = _groups(waiting, cluster, devices_only=False)
     count = len(waiting)
     text = f"{name}: {count or 'none'} of {_pods(len(pods))} {'are' if count > 1 else 'is'} pending"
-    hangs = (item for group in groups for item in group.details if item.code is Code.ROLLOUT_HANGS)
-    if hang := next(hangs, None):
+    stuck = (item for group in groups for item in group.details if item.code is Code.ROLLOUT_HANGS)
+    hang = next(stuck, None)
+    if hang is None and not admission.is_manifest(workload):  # a quota may allow no new pod
+        hang = hangs.hanging(workload, cluster)
+    if hang:
         text, details, cause = f"{name}: {hang.summary}", [hang, *details], hang.summary
         groups = tuple(_apart_from(hang, group) for group in groups)
     elif cause := cause_of(failures):
@@ -89,12 +101,18 @@ def _apart_from(hang: Finding, group: Finding) -> Finding:
 
 def _new(workload: JSON, cluster: ClusterSnapshot) -> list[Finding]:
     """Explains a new pod; for a DaemonSet, those that would not fit on their nodes."""
-    pod, nodes = workloads.new_pod(workload), workloads.daemon_nodes(workload, cluster) or set()
-    if nodes:
-        admitted = admission.admit(pod, cluster).pod
-        with cluster.trial():
-            nodes -= {placed.node for placed in Replicas(admitted, cluster, nodes).placed()}
-    return explain_new_pod(pod, cluster, sorted(nodes))
+    pod = workloads.new_pod(workload)
+    if workload["kind"] == "StatefulSet":
+        first = stateful_sets.ordinals(workload, 1).start
+        pod = stateful_sets.with_volumes(pod, workload, first, cluster)
+    admitted = admission.admit(pod, cluster).pod
+    nodes = workloads.daemon_nodes(workload, cluster)
+    wanted = max(workloads.wanted(workload, cluster), 1)
+    with cluster.trial():
+        placed = list(Replicas(admitted, cluster, nodes).placed()) if nodes else []
+    lacking = sorted((nodes or set()) - {item.node for item in placed})
+    replicated = advice.Replicated(admitted, (), wanted, cluster, nodes, running_before=len(placed))
+    return list(replicated.checked(explain_new_pod(pod, cluster, lacking)))
 
 
 def _failures(workload: JSON, pods: int, cluster: ClusterSnapshot) -> Iterator[Finding]:
@@ -121,6 +139,9 @@ def _groups(
     """Returns the explanation of one pod for each reason, with the names of all in ``pods``."""
     known: dict[str, tuple[Finding, object]] = {}
     groups: dict[object, tuple[Finding, list[str]]] = {}
+    nodes_of: dict[object, Counter[str]] = defaultdict(Counter)
+    for pod in cluster.objects.get("Pod", {}).values():
+        nodes_of[workloads.owner_of(pod)][node_of(pod)] += 1
     for pod in pods:
         if devices_only and not workloads.uses_devices(pod):
             continue
@@ -129,6 +150,8 @@ def _groups(
             [*claim_names(pod).values()],
         )
         shape = name if node_of(pod) else _shape(pod, claims, cluster)
+        if owner := workloads.owner_of(pod):  # a change is tried on all its replicas
+            shape += str(sorted(nodes_of[owner].items()))
         if shape not in known:
             found = _explained(pod, cluster)
             asked = [claim["spec"] for claim in _stored(pod, claims, cluster) if claim]
@@ -173,10 +196,11 @@ def _shape(pod: JSON, claims: Sequence[str], cluster: ClusterSnapshot) -> str:
     ]
     reduced = workloads.reduced_pod(pod)
     spec, metadata = reduced["spec"], reduced["metadata"]
-    spec["volumes"] = len(spec.get("volumes") or ())  # each pod of a StatefulSet has its own
+    mounted = volumes.of_pod(pod, cluster)  # each pod of a StatefulSet has its own
+    spec["volumes"] = [len(mounted.unknown), mounted.selectors, mounted.obstacles]
     labels = metadata.get("labels") if spec.get("affinity") else None
     made, owners = extended_claim_status(pod), metadata.get("ownerReferences") or []
-    updaters = [owner["name"] for owner in owners if owner["kind"] == "ReplicaSet"]
+    updaters = [owner["name"] for owner in owners if owner["kind"] in ("ReplicaSet", "StatefulSet")]
     return json.dumps([namespace_of(pod), spec, labels, made, parts, updaters], default=str)
 
 

@@ -10,13 +10,16 @@ from typing import Final
 from dra_core.allocation.placement.neighbours import labels_of, selects
 from dra_core.allocation.placement.nodes import check_node, container_requests
 from dra_core.allocation.reasons import Unschedulable
-from dra_core.cluster import revisions
+from dra_core.cluster import revisions, templates
 from dra_core.cluster.snapshot import ClusterSnapshot, namespace_of
 from dra_core.wire import JSON
 from dra_core.wire.pods import (
+    condition_of,
     container_failure,
     containers_of,
+    has_condition,
     has_ended,
+    is_deleting,
     is_pending,
     node_of,
     status_of,
@@ -32,10 +35,17 @@ KINDS: Final = {
     "Job": "batch/v1",
     "CronJob": "batch/v1",
 }
+#: Reasons of Events. The sandbox writes the second for the kinds that it does not run.
+CREATION_FAILURES: Final = ("FailedCreate", "NotSupported")
 #: The taints that the controller of DaemonSets tolerates for their pods.
-_STATES: Final = (
-    "not-ready", "unreachable", "disk-pressure", "memory-pressure", "pid-pressure", "unschedulable",
-)  # fmt: skip
+_DAEMON_TAINTS: Final = {
+    "not-ready": "NoExecute",
+    "unreachable": "NoExecute",
+    "disk-pressure": "NoSchedule",
+    "memory-pressure": "NoSchedule",
+    "pid-pressure": "NoSchedule",
+    "unschedulable": "NoSchedule",
+}
 _METADATA: Final = (
     "name", "namespace", "uid", "labels", "ownerReferences", "finalizers", "creationTimestamp",
     "deletionTimestamp",
@@ -44,11 +54,11 @@ _SPEC: Final = (
     "nodeName", "nodeSelector", "affinity", "tolerations", "topologySpreadConstraints", "overhead",
     "resources", "resourceClaims", "schedulerName", "schedulingGates", "priority",
     "priorityClassName", "preemptionPolicy", "runtimeClassName", "schedulingGroup", "workloadRef",
-    "hostNetwork",
+    "hostNetwork", "serviceAccountName",
 )  # fmt: skip
 _OF_WORKLOAD: Final = (
     "replicas", "parallelism", "completions", "selector", "suspend", "strategy", "updateStrategy",
-    "paused",
+    "paused", "podManagementPolicy", "ordinals",
 )  # fmt: skip
 _STATUS: Final = (
     "phase", "conditions", "resourceClaimStatuses", "extendedResourceClaimStatus",
@@ -63,6 +73,11 @@ def title(item: JSON) -> str:
 def _spec(workload: JSON) -> JSON:
     spec: JSON = workload["spec"]
     return spec["jobTemplate"]["spec"] if workload["kind"] == "CronJob" else spec
+
+
+def template_of(workload: JSON) -> JSON:
+    """A pod is its own template."""
+    return workload if workload["kind"] == "Pod" else _spec(workload)["template"]
 
 
 def replicas(workload: JSON) -> int:
@@ -94,6 +109,16 @@ def wanted(workload: JSON, cluster: ClusterSnapshot) -> int:
     return replicas(workload) if nodes is None else len(nodes)
 
 
+def left_to_run(job: JSON, parallelism: int) -> int:
+    """Returns how many pods a Job of the cluster still runs at one time."""
+    if has_condition(job, "Complete") or has_condition(job, "Failed"):
+        return 0
+    if completions := job["spec"].get("completions"):
+        left = int(completions - (status_of(job).get("succeeded") or 0))
+        return max(min(parallelism, left), 0)
+    return parallelism
+
+
 def pinned(pod: JSON, nodes: Iterable[str]) -> JSON:
     """Returns the pod as a DaemonSet makes it, but for any of these nodes."""
     names = ({"key": "metadata.name", "operator": "In", "values": [name]} for name in nodes)
@@ -119,65 +144,126 @@ def scaled(workload: JSON, count: int) -> JSON:
     return {"kind": kind, "metadata": workload["metadata"], "spec": spec}
 
 
-def new_pod(workload: JSON) -> JSON:
+def new_pod(workload: JSON, revision: str = "new") -> JSON:
     """Returns a pod as the workload would create it, with the workload's name."""
-    template = workload if workload["kind"] == "Pod" else _spec(workload)["template"]
+    template = template_of(workload)
     name, spec = workload["metadata"]["name"], template["spec"]
     metadata = only(template.get("metadata"), ["annotations"])
     labels = dict((template.get("metadata") or {}).get("labels") or {})
     if workload["kind"] == "Deployment":
-        labels.setdefault("pod-template-hash", "new")
+        labels.setdefault("pod-template-hash", revision)
+        metadata["ownerReferences"] = [{"kind": "ReplicaSet", "name": f"{name}-{revision}"}]
+    elif workload["kind"] in ("ReplicaSet", "StatefulSet"):
+        metadata["ownerReferences"] = [{"kind": workload["kind"], "name": name}]
     if claims := workload["spec"].get("volumeClaimTemplates"):
         volumes = [{"name": item["metadata"]["name"], "ephemeral": {}} for item in claims]
         spec = spec | {"volumes": [*(spec.get("volumes") or []), *volumes]}
     if workload["kind"] in ("Job", "CronJob"):
         labels |= {"job-name": name, "batch.kubernetes.io/job-name": name}
     if workload["kind"] == "DaemonSet":
-        added = [{"key": f"node.kubernetes.io/{state}", "operator": "Exists"} for state in _STATES]
+        added = _daemon_tolerations(spec)
         spec = spec | {"tolerations": [*(spec.get("tolerations") or []), *added]}
     metadata |= {"name": name, "namespace": namespace_of(workload), "labels": labels}
     metadata |= only(template["metadata"], ["uid"]) if workload["kind"] == "Pod" else {}
     return {"apiVersion": "v1", "kind": "Pod", "metadata": metadata, "spec": spec}
 
 
+def _daemon_tolerations(spec: JSON) -> list[JSON]:
+    taints = dict(_DAEMON_TAINTS)
+    if spec.get("hostNetwork"):
+        taints["network-unavailable"] = "NoSchedule"
+    return [
+        {"key": f"node.kubernetes.io/{state}", "operator": "Exists", "effect": effect}
+        for state, effect in taints.items()
+    ]
+
+
+def belongs(pod: JSON, workload: JSON) -> bool:
+    name = workload["metadata"]["name"]
+    kind = workload["kind"]
+    if namespace_of(pod) != namespace_of(workload):
+        return False
+    if kind == "Pod":
+        return bool(pod["metadata"]["name"] == name)
+    for owner in pod["metadata"].get("ownerReferences") or []:
+        if (owner["kind"], kind) in (("ReplicaSet", "Deployment"), ("Job", "CronJob")):
+            return bool(owner["name"].rpartition("-")[0] == name)
+        return bool((owner["kind"], owner["name"]) == (kind, name))
+    return selects(workload["spec"].get("selector"), labels_of(pod))
+
+
+def _pods_in(namespace: str, cluster: ClusterSnapshot) -> list[JSON]:
+    pods = cluster.objects.get("Pod", {}).items()
+    return [pod for key, pod in pods if key[0] == namespace and not has_ended(pod)]
+
+
 def pods_of(workload: JSON, cluster: ClusterSnapshot) -> list[JSON]:
     """Returns the workload's pods that have not ended."""
-    name, kind = workload["metadata"]["name"], workload["kind"]
+    return [pod for pod in _pods_in(namespace_of(workload), cluster) if belongs(pod, workload)]
 
-    def belongs(pod: JSON) -> bool:
-        if kind == "Pod":
-            return bool(pod["metadata"]["name"] == name)
-        for owner in pod["metadata"].get("ownerReferences") or []:
-            if (owner["kind"], kind) in (("ReplicaSet", "Deployment"), ("Job", "CronJob")):
-                return bool(owner["name"].rpartition("-")[0] == name)
-            return bool((owner["kind"], owner["name"]) == (kind, name))
-        return selects(workload["spec"].get("selector"), labels_of(pod))
 
-    pods = cluster.objects.get("Pod", {}).items()
-    namespace = namespace_of(workload)
-    return [pod for key, pod in pods if key[0] == namespace and not has_ended(pod) and belongs(pod)]
+def siblings(pod: JSON, cluster: ClusterSnapshot) -> list[JSON]:
+    """Returns the pod and the other replicas of its workload.
+
+    The pods of other kinds of owners can have several templates, so only those alike count.
+    """
+    owner = owner_of(pod)
+    if owner is None:
+        return [pod]
+    found = [
+        other
+        for other in _pods_in(namespace_of(pod), cluster)
+        if owner_of(other) == owner and not is_deleting(other)
+    ]
+    if owner[0] not in KINDS:
+        claims = pod["spec"].get("resourceClaims")
+        found = [other for other in found if other["spec"].get("resourceClaims") == claims]
+    return found or [pod]
 
 
 def in_update(pods: Iterable[JSON], cluster: ClusterSnapshot) -> dict[tuple[str, str, str], JSON]:
-    """Finds those of the pods that lack a node while their workload has pods of another revision.
+    """Finds those of the pods that lack a node while their workload may be in an update.
 
-    Returns one for each kind, namespace and name of such a Deployment or DaemonSet.
+    Returns one for each kind, namespace and name of such a workload.
     """
-    waiting = {_updater(pod): pod for pod in pods if is_pending(pod) and not node_of(pod)}
-    return {
-        key: waiting[key]
-        for other in (cluster.objects.get("Pod", {}).values() if waiting else ())
-        if (key := _updater(other)) and key in waiting
-        if revisions.revision(other) != revisions.revision(waiting[key])
-    }
+    waiting = {owner_of(pod): pod for pod in pods if is_pending(pod) and not node_of(pod)}
+    found = {}
+    for other in cluster.objects.get("Pod", {}).values() if any(waiting) else ():
+        owner = owner_of(other)
+        if owner is None or owner not in waiting:
+            continue
+        differs = revisions.revision(other) != revisions.revision(waiting[owner])
+        is_known_set = owner[0] == "StatefulSet" and cluster.find(*owner)
+        if is_known_set or (owner[0] in revisions.STRATEGY and differs):
+            found[owner] = waiting[owner]
+    return found
 
 
-def _updater(pod: JSON) -> tuple[str, str, str] | None:
+def without_new_pods(cluster: ClusterSnapshot) -> list[JSON]:
+    """Returns the workloads with devices whose update may lack pods, as under a full quota."""
+    every = (item for kind in revisions.STRATEGY for item in cluster.objects.get(kind, {}).values())
+    stored = (item for item in every if item["metadata"].get("uid"))
+    return [item for item in stored if uses_devices(new_pod(item)) and not _is_rolled_out(item)]
+
+
+def _is_rolled_out(workload: JSON) -> bool:
+    status = status_of(workload)
+    if "desiredNumberScheduled" in status:
+        return bool(status.get("updatedNumberScheduled", 0) >= status["desiredNumberScheduled"])
+    is_complete = condition_of(workload, "Progressing").get("reason") == "NewReplicaSetAvailable"
+    return is_complete and not has_condition(workload, "ReplicaFailure")
+
+
+def owner_of(pod: JSON) -> tuple[str, str, str] | None:
+    """Returns kind, namespace and name of a pod's workload. A ReplicaSet is a Deployment's."""
     for owner in pod["metadata"].get("ownerReferences") or []:
         if owner["kind"] == "ReplicaSet":
-            return "Deployment", namespace_of(pod), owner["name"].rpartition("-")[0]
-        if owner["kind"] == "DaemonSet":
-            return "DaemonSet", namespace_of(pod), owner["name"]
+            return (
+                "Deployment",
+                namespace_of(pod),
+                owner["name"].rpartition("-")[0] or owner["name"],
+            )
+        return owner["kind"], namespace_of(pod), owner["name"]
     return None
 
 
@@ -198,7 +284,8 @@ def creation_failures(workload: JSON, cluster: ClusterSnapshot) -> list[JSON]:
     found = (
         event
         for (namespace, _), event in cluster.objects.get("Event", {}).items()
-        if (namespace, event.get("reason")) == (namespace_of(workload), "FailedCreate")
+        if namespace == namespace_of(workload)
+        and event.get("reason") in CREATION_FAILURES
         and is_about(event.get("involvedObject") or {})
     )
     return sorted(found, key=lambda e: str(e.get("lastTimestamp") or e.get("eventTime") or ""))
@@ -233,8 +320,8 @@ def reduced_pod(pod: JSON) -> JSON:
     Of the volumes, only the names of PersistentVolumeClaims stay.
     """
     spec, status = only(pod["spec"], _SPEC), only(pod.get("status"), _STATUS)
-    if volumes := volume_claims(pod):
-        spec["volumes"] = [{"persistentVolumeClaim": {"claimName": name}} for name in volumes]
+    if volume_claims(pod):
+        spec["volumes"] = list(filter(None, map(_reduced_volume, pod["spec"]["volumes"])))
     for name in pod["spec"].keys() & {"containers", "initContainers"}:
         fields = ("name", "resources", "restartPolicy", "ports")
         spec[name] = [only(container, fields) for container in pod["spec"][name] or []]
@@ -242,6 +329,14 @@ def reduced_pod(pod: JSON) -> JSON:
         status[name] = list(filter(None, map(_container_status, pod["status"][name] or [])))
     found = only(pod, ("apiVersion", "kind")) | {"metadata": only(pod.get("metadata"), _METADATA)}
     return found | {"spec": spec} | ({"status": status} if status else {})
+
+
+def _reduced_volume(volume: JSON) -> JSON:
+    if source := volume.get("persistentVolumeClaim"):
+        return {"persistentVolumeClaim": only(source, ["claimName"])}
+    if volume.get("ephemeral") is not None:
+        return {"name": volume["name"], "ephemeral": {}}
+    return {}
 
 
 def _container_status(status: JSON) -> JSON:
@@ -265,6 +360,7 @@ def reduced_workload(workload: JSON) -> JSON:
     spec = {"jobTemplate": {"spec": inner}} if workload["kind"] == "CronJob" else inner
     found = only(workload, ("apiVersion", "kind")) | {"spec": spec}
     if workload["kind"] != "CronJob":
-        found[revisions.DIGEST] = revisions.digest(workload)
+        found[templates.DIGEST] = templates.digest(workload)
     metadata = only(workload["metadata"], _METADATA)
-    return found | {"metadata": metadata, "status": only(workload.get("status"), ["conditions"])}
+    status = only(workload.get("status"), ["conditions", "succeeded"])
+    return found | {"metadata": metadata, "status": status}

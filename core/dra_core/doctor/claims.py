@@ -7,7 +7,7 @@ import re
 from collections import defaultdict
 from collections.abc import Iterator
 
-from dra_core.cluster import health, rollouts, workloads
+from dra_core.cluster import hangs, health, workloads
 from dra_core.cluster.former_plugins import blocked_by_former_plugin
 from dra_core.cluster.snapshot import namespace_of
 from dra_core.doctor import programs
@@ -20,7 +20,7 @@ from dra_core.model.taints import Effect
 from dra_core.pools.pool_state import in_use
 from dra_core.pools.taints import tolerates
 from dra_core.wire import JSON
-from dra_core.wire.pods import condition_of, has_condition, has_ended, phase_of
+from dra_core.wire.pods import condition_of, has_condition, has_ended, node_of, phase_of
 from dra_core.wire.tables import ALLOCATION
 
 #: The names of DraNet and the SR-IOV driver, which move a NIC into its pod.
@@ -70,6 +70,16 @@ def gone(view: View) -> Iterator[Finding]:
         code = Code.DEVICE_UNLISTED if is_meant else Code.DEVICE_GONE
         text = f"devices in use are not published any more: {listed(devices)}"
         yield Finding(code, f"pool {name} of driver {driver}", text)
+
+
+def twice(view: View) -> Iterator[Finding]:
+    devices = view.cluster.devices
+    for device in devices.allocated_twice():
+        text = (
+            f"cannot be shared, but is allocated to the claims {listed(devices.claims(device))}, "
+            f"for {listed(devices.users(device))}"
+        )
+        yield Finding(Code.ALLOCATED_TWICE, f"device {device}", text)
 
 
 def _hidden_pools(view: View) -> set[tuple[str, str]]:
@@ -161,9 +171,20 @@ def hanging_updates(view: View) -> Iterator[Finding]:
         for pod in view.cluster.objects.get("Pod", {}).values()
         if workloads.uses_devices(pod) and view.lasts([pod["metadata"].get("creationTimestamp")])
     ]
-    for workload, hang in rollouts.hanging_among(pods, view.cluster):
+    found = list(hangs.hanging_among(pods, view.cluster))
+    for workload in workloads.without_new_pods(view.cluster):
+        since = condition_of(workload, "ReplicaFailure").get("lastTransitionTime")
+        has_pending = not all(map(node_of, workloads.pods_of(workload, view.cluster)))
+        if (
+            not has_pending
+            and view.lasts([since])
+            and (hang := hangs.hanging(workload, view.cluster))
+        ):
+            found.append((workload, hang))
+    for workload, hang in found:
         subject = f"{workload['kind']} {namespace_of(workload)}/{workload['metadata']['name']}"
-        yield Finding(Code.ROLLOUT_HANGS, subject, hang.summary, hang.details[0].facts["command"])
+        advice = next((fix.facts.get("command") or fix.text for fix in hang.details), "")
+        yield Finding(Code.ROLLOUT_HANGS, subject, hang.summary, advice)
 
 
 def _is_about(event: JSON, pod: JSON) -> bool:

@@ -6,7 +6,7 @@ from collections.abc import Callable, Iterator
 from dataclasses import dataclass
 from typing import Final
 
-from dra_core.doctor import claims, missing_cards, programs, published, repairs
+from dra_core.doctor import claims, missing_cards, programs, published, repairs, stopped_drivers
 from dra_core.doctor.findings import Code, Finding
 from dra_core.doctor.view import ApiFacts, View
 from dra_core.schema.servers import GATES
@@ -34,6 +34,9 @@ CHECKS: Final = (
     Check(published.old_kubelets, "the versions of kubelets", ("Node",)),
     Check(published.classes, "DeviceClasses"),
     Check(published.taint_rules, "DeviceTaintRules"),
+    Check(stopped_drivers.failing_pods, "drivers that do not run", ("Pod",)),
+    Check(stopped_drivers.missing_pods, "nodes without a driver's pod", ("Pod", "Node")),
+    Check(stopped_drivers.awaited, "drivers for which pods wait", ("Pod",)),
     Check(programs.empty_drivers, "drivers without devices"),
     Check(programs.silent_drivers, "drivers that run and publish nothing", ("Pod",)),
     Check(programs.operator, "maintenances without an operator"),
@@ -41,6 +44,7 @@ CHECKS: Final = (
     Check(repairs.stopped, "repairs that wait for a person"),
     Check(claims.unused, "claims that no pod uses", ("Pod",)),
     Check(claims.gone, "devices in use that are not published", ("ResourceSlice",)),
+    Check(claims.twice, "devices in two claims"),
     Check(claims.removed, "removed devices in use"),
     Check(claims.tainted, "tainted devices in use"),
     Check(claims.unhealthy, "unhealthy devices", ("Pod",)),

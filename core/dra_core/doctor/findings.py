@@ -59,6 +59,10 @@ class Code(enum.StrEnum):
     #: A DeviceTaintRule taints all devices.
     RULE_FOR_ALL_DEVICES = "rule-for-all-devices"
     # Drivers and the operator
+    #: The pod of a driver crashes, cannot start or is missing on a node.
+    DRIVER_DOWN = "driver-down"
+    #: The DaemonSet of a driver selects no node, or pods wait for a driver without ResourceSlices.
+    DRIVER_NOWHERE = "driver-nowhere"
     #: A driver has ResourceSlices, but no device in any of them.
     DRIVER_EMPTY = "driver-empty"
     #: All devices of a driver on a node are invalid, or the API server refuses them.
@@ -84,6 +88,8 @@ class Code(enum.StrEnum):
     # Claims and pods
     #: A claim keeps devices, but its pods have ended.
     CLAIM_UNUSED = "claim-unused"
+    #: Two claims have a device that cannot be shared.
+    ALLOCATED_TWICE = "allocated-twice"
     #: A deleted claim still exists, because a pod or a finalizer keeps it.
     CLAIM_DELETED = "claim-deleted"
     #: A claim has a device whose pool is not published any more; often its driver does not run.
@@ -147,6 +153,8 @@ _ADVICE: Final[Mapping[Code, tuple[Severity, str]]] = {
     Code.CLASS_FAILS: (_ERROR, "start the selector with: device.driver == '…' && …"),
     Code.RULE_WITHOUT_DEVICES: (_WARNING, "correct its deviceSelector, or delete the rule"),
     Code.RULE_FOR_ALL_DEVICES: (_WARNING, "set driver, pool or device in its deviceSelector"),
+    Code.DRIVER_DOWN: (_ERROR, "see the driver's log, and the Events of its pod"),
+    Code.DRIVER_NOWHERE: (_WARNING, "label the nodes, or correct its selectors and tolerations"),
     Code.DRIVER_EMPTY: (_WARNING, "see the driver's log and settings: it has found no hardware"),
     Code.DEVICES_REJECTED: (
         _ERROR,
@@ -162,6 +170,7 @@ _ADVICE: Final[Mapping[Code, tuple[Severity, str]]] = {
     Code.CARD_MOVED: (_WARNING, "drain the card on its new node, or test it: dra repair start"),
     Code.RESET_HANGS: (_ERROR, "reboot the node"),
     Code.CLAIM_UNUSED: (_WARNING, "see the log of kube-controller-manager, or delete the claim"),
+    Code.ALLOCATED_TWICE: (_ERROR, "delete the pods of one claim; do two schedulers allocate?"),
     Code.CLAIM_DELETED: (_WARNING, "delete the pods that use the claim, or check its finalizers"),
     Code.DEVICE_GONE: (_ERROR, "start the driver or check its log; pods need it to terminate"),
     Code.DEVICE_UNLISTED: (

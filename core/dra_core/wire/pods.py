@@ -39,6 +39,11 @@ def is_pending(pod: Mapping[str, Any]) -> bool:
     return phase_of(pod) == "Pending" and not is_deleting(pod)
 
 
+def created_at(pod: Mapping[str, Any]) -> str:
+    """Returns ``creationTimestamp``, which sorts as text, or ""."""
+    return str(pod["metadata"].get("creationTimestamp") or "")
+
+
 def node_of(pod: Mapping[str, Any]) -> str:
     """Returns the name of the pod's node, or "" if it has none yet."""
     return pod["spec"].get("nodeName") or ""

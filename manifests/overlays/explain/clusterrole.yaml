@@ -32,9 +32,17 @@ rules:
   - apiGroups: [kueue.x-k8s.io]
     resources: [workloads]
     verbs: [list]
+  # Which pods of a DaemonSet or StatefulSet an update replaces.
+  - apiGroups: [apps]
+    resources: [controllerrevisions]
+    verbs: [list]
+  # To which nodes volumes tie their pods.
+  - apiGroups: [""]
+    resources: [persistentvolumeclaims, persistentvolumes]
+    verbs: [list]
   # What the API server applies to new pods and claims.
   - apiGroups: [""]
-    resources: [limitranges, resourcequotas, namespaces]
+    resources: [limitranges, resourcequotas, namespaces, serviceaccounts]
     verbs: [list]
   - apiGroups: [node.k8s.io]
     resources: [runtimeclasses]

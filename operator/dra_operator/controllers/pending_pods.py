@@ -13,6 +13,7 @@ import structlog
 
 from dra_core import times
 from dra_core.allocation.reasons import REMARKS, Code, Finding
+from dra_core.cluster import advice
 from dra_core.cluster.progress import explain_pod
 from dra_core.cluster.snapshot import ClusterSnapshot
 from dra_core.errors import ApiError, DraError
@@ -89,7 +90,7 @@ class PendingPods:
     def _explain(self, pod: JSON, cluster: ClusterSnapshot) -> None:
         subject = reduced.pod(pod)
         try:
-            found = explain_pod(pod, cluster)
+            found = advice.checked_for(pod, explain_pod(pod, cluster), cluster)
         except DraError as error:
             _log.warning("failed to explain pod", pod=str(subject), error=str(error))
             return

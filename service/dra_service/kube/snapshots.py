@@ -6,16 +6,18 @@ import contextlib
 from collections.abc import Callable, Iterable, Iterator, Mapping
 from itertools import islice
 from typing import TYPE_CHECKING, Any, Final
+from urllib.parse import quote
 
 from dra_core.allocation.allocator.gates import DEFAULT_OFF, default_off
-from dra_core.cluster import rejections
+from dra_core.cluster import rejections, revisions, volumes, workloads
 from dra_core.cluster.driver_pods import is_driver
 from dra_core.cluster.former_plugins import blocked_resource
-from dra_core.cluster.snapshot import ClusterSnapshot, key_of
-from dra_core.cluster.workloads import in_update, reduced_pod
+from dra_core.cluster.snapshot import ClusterSnapshot, key_of, namespace_of
+from dra_core.cluster.workloads import reduced_pod
 from dra_core.control import maintenance, repair
 from dra_core.errors import ApiForbidden, ApiNotFound
 from dra_core.schema.servers import newer_notice
+from dra_core.wire.pods import is_pending, node_of
 from dra_core.wire.reduced import needs_devices, unhealthy
 from dra_core.wire.versions import GROUP, VERSIONS
 
@@ -34,6 +36,14 @@ _SMALL, _NODES = 200, 20
 _RUNNING: Final = {"fieldSelector": "status.phase!=Succeeded,status.phase!=Failed"}
 #: If claims are in use in more namespaces than this, the pods of all are read with one list.
 _NAMESPACES: Final = 20
+_APPS: Final = "/apis/apps/v1"
+#: What decides about new pods besides nodes and devices: in their namespace, and elsewhere.
+OF_NAMESPACE: Final = ("LimitRange", "ResourceQuota", "ServiceAccount", volumes.CLAIM)
+_OF_CLUSTER: Final = {
+    "RuntimeClass": "/apis/node.k8s.io/v1/runtimeclasses",
+    "PriorityClass": "/apis/scheduling.k8s.io/v1/priorityclasses",
+    "Namespace": f"{CORE}/namespaces",
+}
 
 
 def read(
@@ -85,7 +95,18 @@ def read_all(client: ApiClient, cluster: ClusterSnapshot, namespace: str, notice
     read_devices(client, cluster, namespace, notice)
     read_kind("Node")
     read_operator(client, cluster, notice)
-    if read_updated_workloads(client, cluster, cluster.objects.get("Pod", {}).values()):
+    with contextlib.suppress(ApiForbidden, ApiNotFound):
+        for kind in revisions.UPDATED:
+            found = list_objects(client, f"{_APPS}/{kind.lower()}s", kind)
+            cluster.add(item for item in found if is_wanted(workloads.new_pod(item)))
+    updating = [
+        *workloads.in_update(cluster.objects.get("Pod", {}).values(), cluster),
+        *((item["kind"], *key_of(item)) for item in workloads.without_new_pods(cluster)),
+    ]
+    for workload in filter(None, (cluster.find(*key) for key in updating)):
+        read_history(client, cluster, workload)
+    if updating:
+        read_for_new_pods(client, cluster, (namespace for _, namespace, _ in updating))
         # Whether their updates hang depends on all pods.
         with contextlib.suppress(ApiForbidden):
             pods = map(reduced_pod, list_objects(client, f"{CORE}/pods", "Pod", _RUNNING))
@@ -94,16 +115,67 @@ def read_all(client: ApiClient, cluster: ClusterSnapshot, namespace: str, notice
             cluster.add(list_objects(client, f"{RESOURCES}/resourceclaimtemplates", kind))
 
 
-def read_updated_workloads(
-    client: ApiClient, cluster: ClusterSnapshot, pods: Iterable[JSON]
-) -> bool:
-    """Load the workloads in whose update one of the pods waits. Returns whether there are any."""
-    found = in_update(pods, cluster)
-    for kind, namespace, name in found:
-        with contextlib.suppress(ApiForbidden, ApiNotFound):
-            path = f"/apis/apps/v1/namespaces/{namespace}/{kind.lower()}s/{name}"
-            cluster.add([client.request("GET", path) | {"kind": kind}])
-    return bool(found)
+def read_for_new_pods(
+    client: ApiClient, cluster: ClusterSnapshot, namespaces: Iterable[str]
+) -> None:
+    """Load the volumes of these namespaces, and what admission applies; "" stands for all.
+
+    The answers say what could not be read. Raises ApiError.
+    """
+    for kind, path in _OF_CLUSTER.items():
+        _read_once(client, cluster, path, kind)
+    wanted = set(namespaces)
+    for namespace in [""] if "" in wanted else sorted(wanted):
+        for kind in OF_NAMESPACE:
+            _read_once(client, cluster, _path(CORE, kind, namespace), kind, namespace)
+    if cluster.objects.get(volumes.CLAIM):
+        _read_once(client, cluster, _path(CORE, volumes.VOLUME, ""), volumes.VOLUME)
+
+
+def read_volumes(client: ApiClient, cluster: ClusterSnapshot) -> None:
+    """Load all volumes and their claims, as far as that is allowed. Raises ApiError."""
+    for kind in (volumes.CLAIM, volumes.VOLUME):
+        _read_once(client, cluster, _path(CORE, kind, ""), kind)
+
+
+def read_history(client: ApiClient, cluster: ClusterSnapshot, workload: JSON) -> None:
+    """Load the ReplicaSets or ControllerRevisions of a workload's namespace. Raises ApiError."""
+    if workload["kind"] in revisions.UPDATED:
+        kind = revisions.history_kind(workload)
+        namespace = namespace_of(workload)
+        _read_once(client, cluster, _path(_APPS, kind, namespace), kind, namespace)
+
+
+def _path(root: str, kind: str, namespace: str) -> str:
+    scope = f"/namespaces/{quote(namespace, safe='')}" if namespace else ""
+    return f"{root}{scope}/{kind.lower()}s"
+
+
+def _read_once(
+    client: ApiClient, cluster: ClusterSnapshot, path: str, kind: str, namespace: str = ""
+) -> None:
+    if cluster.has_listed(kind, namespace):
+        return
+    try:
+        cluster.add(list_objects(client, path, kind))
+    except ApiForbidden:
+        cluster.unlisted.add(kind)
+    except ApiNotFound:
+        pass  # the server does not have this kind
+    else:
+        cluster.listed.add((kind, namespace))
+
+
+def read_owners(client: ApiClient, cluster: ClusterSnapshot, pods: Iterable[JSON]) -> None:
+    """Load the Deployments, DaemonSets and StatefulSets of those pods that lack a node."""
+    owners = {workloads.owner_of(pod) for pod in pods if is_pending(pod) and not node_of(pod)}
+    for kind, namespace, name in sorted(filter(None, owners)):
+        if kind in revisions.UPDATED:
+            with contextlib.suppress(ApiForbidden, ApiNotFound):
+                path = f"{_path(_APPS, kind, namespace)}/{quote(name, safe='')}"
+                workload = client.request("GET", path) | {"kind": kind}
+                cluster.add([workload])
+                read_history(client, cluster, workload)
 
 
 def read_rejections(client: ApiClient, cluster: ClusterSnapshot) -> None:
@@ -170,10 +242,11 @@ def read_devices(
 
 
 def read_few_nodes(client: ApiClient, cluster: ClusterSnapshot) -> None:
-    """Add the Nodes, which show device plugins, unless that is forbidden or takes long."""
-    if len(cluster.devices.pools()) <= _SMALL:
-        with contextlib.suppress(ApiForbidden):
-            cluster.add(islice(list_objects(client, f"{CORE}/nodes", "Node"), 2 * _SMALL))
+    """Add the Nodes, which show device plugins; in a large cluster, only the cordoned ones."""
+    is_small = len(cluster.devices.pools()) <= _SMALL
+    query = None if is_small else {"fieldSelector": "spec.unschedulable=true"}
+    with contextlib.suppress(ApiForbidden):
+        cluster.add(islice(list_objects(client, f"{CORE}/nodes", "Node", query), 2 * _SMALL))
 
 
 def read_repairs(client: ApiClient, cluster: ClusterSnapshot, notice: Notice) -> None:

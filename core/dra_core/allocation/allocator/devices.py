@@ -52,6 +52,8 @@ class Devices:
         self.describe_user: Callable[[str], str] = str
         #: Returns why a claim keeps its devices although no pod uses them, or "".
         self.left_over: Callable[[str], str] = lambda _: ""
+        #: Returns what the pods of a claim wait for if all are being deleted, or "".
+        self.terminating: Callable[[str], str] = lambda _: ""
         self._slices: dict[PoolId, dict[str, PublishedSlice]] = {}
         self._views: dict[PoolId, dict[object, NodePool | None]] = {}
         self._with_counters: set[PoolId] = set()
@@ -62,7 +64,7 @@ class Devices:
         self.rules = taints.Rules()
         self._allocations: dict[str, list[tuple[DeviceId, Counter[str] | None]]] = {}
         #: The claims that use a whole device, and those that use shares, with their number.
-        self._in_use: dict[DeviceId, str] = {}
+        self._in_use: dict[DeviceId, list[str]] = {}
         self._shares: dict[DeviceId, Counter[str]] = {}
         self._consumed: dict[DeviceId, Counter[str]] = {}
         self._counters: dict[PoolId, dict[object, tuple[Counters, list[Device]]]] = {}
@@ -152,12 +154,14 @@ class Devices:
                 self._shares[device] -= Counter({claim: 1})
                 if not self._shares[device]:
                     del self._shares[device], self._consumed[device]
-            elif self._in_use.get(device) == claim:
-                del self._in_use[device]
+            else:
+                self._in_use[device].remove(claim)
+                if not self._in_use[device]:
+                    del self._in_use[device]
         for device, amounts in current:
             self._use_changed(device[:2])
             if amounts is None:
-                self._in_use[device] = claim
+                self._in_use.setdefault(device, []).append(claim)
             else:
                 self._consumed.setdefault(device, Counter()).update(amounts)
                 self._shares.setdefault(device, Counter())[claim] += 1
@@ -193,8 +197,11 @@ class Devices:
         )
 
     def claims(self, device: DeviceId) -> list[str]:
-        whole = self._in_use.get(device)
-        return sorted(self._shares.get(device, ())) if whole is None else [whole]
+        return sorted({*self._in_use.get(device, ()), *self._shares.get(device, ())})
+
+    def allocated_twice(self) -> list[DeviceId]:
+        """Returns the devices that one claim has as a whole, and another claim has, too."""
+        return sorted(device for device in self._in_use if len(self.claims(device)) > 1)
 
     def users(self, device: DeviceId) -> list[str]:
         return [self.describe_user(claim) for claim in self.claims(device)]

@@ -291,13 +291,18 @@ def _details(
 def _holders(
     option: Option, in_use: Group, trial: RequestTrials, *, advise: bool
 ) -> tuple[Finding, ...]:
-    """Names claims that keep devices for nobody, or advises to wait if that can help."""
+    """Names claims that keep devices for nobody or are being released, or advises to wait."""
     devices = trial.places.devices
     claims = dict.fromkeys(claim for item in in_use.devices for claim in devices.claims(item.id))
     left_over = [
         Finding(Code.CLAIM_LEFT_OVER, text, {"claim": claim})
         for claim in claims
         if (text := devices.left_over(claim))
+    ]
+    left_over += [
+        Finding(Code.HOLDER_TERMINATING, text, {"claim": claim})
+        for claim in claims
+        if not devices.left_over(claim) and (text := devices.terminating(claim))
     ]
     if left_over or not advise:
         return tuple(left_over[:3])

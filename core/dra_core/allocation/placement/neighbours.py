@@ -11,6 +11,7 @@ from typing import Final
 
 from dra_core.allocation.allocator.node_selectors import holds
 from dra_core.allocation.placement.nodes import has_affinity, untolerated
+from dra_core.errors import listed
 from dra_core.model.nodes import NodeSelectorRequirement
 from dra_core.wire import JSON
 from dra_core.wire.pods import containers_of, is_deleting
@@ -51,10 +52,10 @@ def repels(pod: JSON) -> bool:
 
 def own_topologies(pod: JSON, kind: str) -> list[str]:
     """Returns the ``topologyKey`` of each rule that ties the pod to its own replicas."""
-    return [term["topologyKey"] for term in required_terms(pod, kind) if _applies(term, pod, pod)]
+    return [term["topologyKey"] for term in required_terms(pod, kind) if applies(term, pod, pod)]
 
 
-def _applies(term: JSON, owner: JSON, other: JSON) -> bool:
+def applies(term: JSON, owner: JSON, other: JSON) -> bool:
     names, selector = term.get("namespaces") or [], term.get("namespaceSelector")
     namespace, own, labels = _namespace(other), labels_of(owner), labels_of(other)
     if not names and selector is None:
@@ -89,7 +90,7 @@ class Neighbours:
         self._ports_used: dict[str, int] = {}
         self._avoided: set[tuple[str, str | None]] = set()
         self._near: set[tuple[str, str | None]] = set()
-        self._wants_itself = all(_applies(term, pod, pod) for term in self._wanted)
+        self._wants_itself = all(applies(term, pod, pod) for term in self._wanted)
         self._spread = [
             _Spread(item, pod, nodes)
             for item in pod["spec"].get("topologySpreadConstraints") or []
@@ -106,10 +107,10 @@ class Neighbours:
             same = (own for own in self._ports if own[:2] == port[:2])
             if any(own[2] == port[2] or "" in (own[2], port[2]) for own in same):
                 self._ports_used[other["spec"]["nodeName"]] = port[0]
-        against = [term for term in self._unwanted if _applies(term, pod, other)]
-        against += [t for t in required_terms(other, "podAntiAffinity") if _applies(t, other, pod)]
+        against = [term for term in self._unwanted if applies(term, pod, other)]
+        against += [t for t in required_terms(other, "podAntiAffinity") if applies(t, other, pod)]
         self._avoided.update(self._domain(other, term) for term in against)
-        if all(_applies(term, pod, other) for term in self._wanted):
+        if all(applies(term, pod, other) for term in self._wanted):
             self._near.update(self._domain(other, term) for term in self._wanted)
         for spread in self._spread:
             spread.add(other)
@@ -118,8 +119,8 @@ class Neighbours:
         node = self._nodes.get(other["spec"]["nodeName"])
         return term["topologyKey"], labels_of(node).get(term["topologyKey"]) if node else None
 
-    def refusal(self, node: JSON) -> str:
-        """Returns why other pods keep the pod off the node, or ""."""
+    def refusal(self, node: JSON, *, is_brief: bool = False) -> str:
+        """Returns why other pods keep the pod off the node, or "". A brief answer is quicker."""
         labels = labels_of(node)
         if port := self._ports_used.get(node["metadata"]["name"]):
             return f"host port {port} is in use"
@@ -132,7 +133,8 @@ class Neighbours:
                 return "ruled out by the pod's affinity to other pods"
         for spread in self._spread:
             if not spread.allows(labels):
-                return f"ruled out by the topology spread over {spread.key}"
+                why = "" if is_brief else f" ({spread.why(labels)})"
+                return f"ruled out by the topology spread over {spread.key}{why}"
         return ""
 
 
@@ -152,14 +154,16 @@ class _Spread:
             and (any_taints or not list(untolerated(pod, node)))
         }
         self._counts = Counter(dict.fromkeys(self._domains.values(), 0))
-        self._own = _applies(constraint, pod, pod)
+        self._own = applies(constraint, pod, pod)
         self._least: int | None = None
+        self._emptiest = ""
 
     def add(self, other: JSON) -> None:
         domain = self._domains.get(other["spec"]["nodeName"])
         if domain is not None and not is_deleting(other):
-            self._counts[domain] += _applies(self._constraint, self._pod, other)
+            self._counts[domain] += applies(self._constraint, self._pod, other)
             self._least = None
+            self._emptiest = ""
 
     def allows(self, labels: Mapping[str, str]) -> bool:
         if self._least is None:
@@ -169,3 +173,14 @@ class _Spread:
             return False
         skew = self._counts[labels[self.key]] + self._own - self._least
         return bool(skew <= self._constraint["maxSkew"])
+
+    def why(self, labels: Mapping[str, str]) -> str:
+        """For a node that is not allowed: names the domains that must get a pod first."""
+        if self.key not in labels:
+            return "the node lacks that label"
+        if not self._emptiest:
+            names = (name for name, count in self._counts.items() if count == self._least)
+            self._emptiest = listed(sorted(names))
+        if not self._emptiest:
+            return "there are fewer domains than minDomains"
+        return f"{self._emptiest} must get a replica first"

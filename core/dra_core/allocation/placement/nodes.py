@@ -93,7 +93,8 @@ def missing_labels(pod: JSON, nodes: Iterable[JSON]) -> Iterator[str]:
             yield f"no node has the label {key}: {value}{others}"
 
 
-def untolerated(pod: JSON, node: JSON) -> Iterable[JSON]:
+def untolerated(pod: JSON, node: JSON, *, preferred: bool = False) -> Iterable[JSON]:
+    """With ``preferred``, yields the taints with the effect PreferNoSchedule, and no others."""
     tolerations = pod["spec"].get("tolerations") or []
     fields = ("key", "operator", "value", "effect")
     known = [DeviceToleration(*(item.get(name, "") for name in fields)) for item in tolerations]
@@ -103,7 +104,8 @@ def untolerated(pod: JSON, node: JSON) -> Iterable[JSON]:
         taints.append(_CORDONED)
     for taint in taints:
         placed = DeviceTaint(taint["key"], taint["effect"], taint.get("value", ""))
-        if taint["effect"] != "PreferNoSchedule" and not any(tolerates(t, placed) for t in known):
+        is_preference = taint["effect"] == "PreferNoSchedule"
+        if is_preference == preferred and not any(tolerates(t, placed) for t in known):
             yield taint
 
 

@@ -30,6 +30,7 @@ from dra_core.allocation.reasons import (
     Unschedulable,
 )
 from dra_core.model.claims import Claim
+from dra_core.model.nodes import NodeSelector
 from dra_core.model.requests import DeviceClass
 from dra_core.wire import JSON
 from dra_core.wire.pods import extended_claim_status
@@ -55,6 +56,13 @@ class Fleet:
         self.pods.append(pod)
         if repels(pod):
             self.repelling.append(pod)
+
+    def remove(self, pod: JSON) -> None:
+        self.used[pod["spec"]["nodeName"]].subtract(requests(pod))
+        for pods in (self.pods, self.repelling) if repels(pod) else (self.pods,):
+            # Most pods that are removed were added last, by a simulation.
+            index = next(i for i in reversed(range(len(pods))) if pods[i] is pod)
+            del pods[index]
 
     def used_on(self, node: JSON) -> Amounts:
         return self.used.get(node["metadata"]["name"]) or Counter()
@@ -124,6 +132,8 @@ class Places:
     allocated: Sequence[Claim] = ()
     backed: Mapping[str, DeviceClass] = field(default_factory=dict)
     pinned: frozenset[str] = frozenset()
+    #: The pod's PersistentVolumeClaims, with the nodes that can reach their volumes.
+    volumes: Sequence[tuple[str, NodeSelector]] = ()
     #: Returns whether the API server would create the pod and its claims after a suggested change.
     admits: Callable[[JSON, Sequence[Claim]], bool] | None = None
     _extended: dict[tuple[str, ...], ExtendedClaim] = field(default_factory=dict)
@@ -131,7 +141,7 @@ class Places:
 
     def with_pod(self, pod: JSON) -> Places:
         known = self.allocated, self.fleet, self.devices, self.classes
-        return places_for(pod, *known, pinned=self.pinned)
+        return places_for(pod, *known, pinned=self.pinned, volumes=self.volumes)
 
     def of(self, published: PublishedDevice) -> Iterator[JSON]:
         """Yields the nodes on which the pod can use the device."""
@@ -249,6 +259,7 @@ def places_for(
     *,
     pinned: frozenset[str] = frozenset(),
     alone: bool = False,
+    volumes: Sequence[tuple[str, NodeSelector]] = (),
 ) -> Places:
     """Finds the nodes on which the pod can run, and can reach its ``allocated`` claims.
 
@@ -272,15 +283,20 @@ def places_for(
                 why = neighbours.refusal(node) if neighbours else ""
             except Unschedulable as error:
                 why = str(error)
-        if why := why or _out_of_reach(allocated, node):
+        if why := why or _out_of_reach(allocated, volumes, node):
             refused[name] = why
         else:
             nodes[name] = node
     backed = {} if made else backed
-    return Places(devices, classes, nodes, refused, pod, fleet, allocated, backed, pinned)
+    return Places(devices, classes, nodes, refused, pod, fleet, allocated, backed, pinned, volumes)
 
 
-def _out_of_reach(allocated: Sequence[Claim], node: JSON) -> str:
+def _out_of_reach(
+    allocated: Sequence[Claim], volumes: Sequence[tuple[str, NodeSelector]], node: JSON
+) -> str:
+    for name, reach in volumes:
+        if not matches_node(reach, node):
+            return f"ruled out by the node affinity of its volume {name}"
     for claim in allocated:
         selector = claim.allocation.node_selector if claim.allocation else None
         if selector and not matches_node(selector, node):

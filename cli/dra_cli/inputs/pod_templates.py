@@ -1,0 +1,242 @@
+"""Tells whether applying a workload changes its pod template, and which of its pods stay.
+
+Templates are compared as the API server stores them. The sandbox's API server has those rules:
+from the recorded types it knows which empty values are dropped, and it sets the defaults.
+"""
+
+from __future__ import annotations
+
+import contextlib
+import functools
+import hashlib
+import json
+from collections.abc import Callable, Sequence
+from dataclasses import dataclass
+from typing import Any, Final
+
+from dra_cli.inputs import api_types
+from dra_core.cluster import revisions, templates, workloads
+from dra_core.cluster.snapshot import ClusterSnapshot
+from dra_core.errors import InvalidValue
+from dra_core.quantity import stored_quantity
+from dra_core.wire import JSON
+from dra_sandbox.apiserver.openapi import Types
+from dra_sandbox.apiserver.schema import Schema
+
+#: Where ``dra snapshot`` keeps :func:`summary` in a workload.
+SUMMARY: Final = "storedTemplate"
+LAST_APPLIED: Final = "kubectl.kubernetes.io/last-applied-configuration"
+#: ``kubectl rollout restart`` writes it into the template, and applying a manifest keeps it.
+_RESTARTED: Final = "kubectl.kubernetes.io/restartedAt"
+#: The API server checks neither annotations nor the data of ControllerRevisions.
+_MALFORMED: Final = (
+    AttributeError,
+    LookupError,
+    RecursionError,
+    TypeError,
+    ValueError,
+    InvalidValue,
+)
+_KIND: Final = ("", "v1", "PodTemplate")
+
+
+@dataclass(frozen=True, slots=True)
+class Comparison:
+    #: The revisions of the pods that stay.
+    up_to_date: frozenset[str] = frozenset()
+    is_unchanged: bool = False
+    #: Why the result may be wrong.
+    doubt: str = ""
+
+
+@functools.cache
+def _types() -> Types:
+    return Types(api_types.MINOR)
+
+
+def as_stored(template: JSON) -> JSON:
+    """Raises InvalidValue for a value of the wrong type."""
+    with_defaults = _types().canonical(_KIND, {"template": _with_quantities(template, _bounded)})
+    found: JSON = _types().stored(_KIND, with_defaults)["template"]
+    return found
+
+
+def _digest(template: JSON, restarted_at: str | None = None) -> str:
+    """It is short, so that it does not confirm a guess at a secret in the template."""
+    stored = as_stored(template)
+    stored["metadata"].setdefault("labels", {}).pop("pod-template-hash", None)
+    if restarted_at:
+        stored["metadata"].setdefault("annotations", {}).setdefault(_RESTARTED, restarted_at)
+    plain = _with_quantities(stored, _thousandths)
+    return hashlib.sha256(json.dumps(plain, sort_keys=True).encode()).hexdigest()[:8]
+
+
+def _thousandths(quantity: object) -> int:
+    """Quantities are equal if their values are, after rounding up."""
+    return -(-stored_quantity(quantity).nanos // 10**6)
+
+
+def _bounded(quantity: object) -> str:
+    """An API server stores quantities that are too large to calculate with."""
+    found = stored_quantity(quantity)
+    return str(found) if abs(found.nanos) < 10**100 else "1e99"
+
+
+def _with_quantities(template: JSON, convert: Callable[[object], object]) -> Any:
+    def walk(schema: Schema | None, value: Any) -> Any:
+        if schema is None or value is None:
+            return value
+        if schema.type == "quantity":
+            return convert(value)
+        if isinstance(value, dict):
+            return {key: walk(schema.child(key), item) for key, item in value.items()}
+        if isinstance(value, list):
+            return [walk(schema.items, item) for item in value]
+        return value
+
+    return walk(_types().schema(_KIND).fields["template"], template)
+
+
+def summary(stored: JSON, cluster: ClusterSnapshot) -> JSON:
+    """Returns what :func:`compare` needs to know of a workload of the cluster."""
+    template = stored["spec"]["template"]
+    annotations = (template.get("metadata") or {}).get("annotations") or {}
+    found: JSON = {
+        "digest": _digest(template),
+        "restartedAt": annotations.get(_RESTARTED),
+        "managers": _managers(stored),
+        "revisions": {},
+    }
+    for name, item in revisions.history(stored, cluster).items():
+        with contextlib.suppress(*_MALFORMED):
+            spec = item.get("data", item)["spec"]
+            if spec.get("replicas") != 0:
+                found["revisions"][name] = _digest(spec["template"])
+    if applied := _last_applied(stored):
+        found["appliedDigest"] = _digest(applied, found["restartedAt"])
+        found["hasAllApplied"] = templates.is_made_from(applied, as_stored(template))
+    return found
+
+
+def _last_applied(stored: JSON) -> JSON | None:
+    try:
+        applied = json.loads(stored["metadata"]["annotations"][LAST_APPLIED])
+        return as_stored(applied["spec"]["template"])
+    except _MALFORMED:
+        return None
+
+
+def _managers(stored: JSON) -> list[str]:
+    """Returns the programs that have set fields of the template."""
+    found = set()
+    for entry in stored["metadata"].get("managedFields") or ():
+        if "f:template" in (entry.get("fieldsV1") or {}).get("f:spec", {}):
+            found.add(str(entry.get("manager")))
+    return sorted(found - {"kubectl-rollout"})
+
+
+def compare(item: JSON, stored: JSON | None, cluster: ClusterSnapshot) -> Comparison:
+    """``stored`` is the workload of that name in the cluster, if it is known."""
+    pods = workloads.pods_of(item, cluster)
+    kind = item["kind"]
+    if not pods and (stored is None or kind not in revisions.UPDATED):
+        return Comparison()
+    if kind == "ReplicaSet":  # it does not replace pods
+        return Comparison(frozenset(map(revisions.revision, pods)))
+    template = workloads.template_of(item)
+    if kind not in revisions.UPDATED:
+        return Comparison(_alike(template, pods))
+    if stored is None or _is_without_digest(stored, cluster):
+        return _with_pods(template, pods)
+    current = revisions.current_revision(stored, pods, cluster)
+    others = [pod for pod in pods if revisions.revision(pod) != current]
+    if templates.DIGEST in item:  # it comes from the snapshot itself
+        changed = None
+    elif templates.DIGEST in stored and SUMMARY not in stored:  # an older snapshot
+        digest = templates.digest({"spec": {"template": as_stored(template)}})
+        changed = None if digest == stored[templates.DIGEST] else _going_back(template, others)
+    else:
+        changed = _with_summary(template, stored, others, cluster)
+    if changed:
+        return changed
+    doubt = ""
+    if unknown := _types().pruned(_KIND, {"template": template})[1]:  # of a newer Kubernetes
+        doubt = f"whether {unknown[0]} changes, since dra does not know that field"
+    return Comparison(
+        frozenset([] if current is None else [current]), is_unchanged=True, doubt=doubt
+    )
+
+
+def _is_without_digest(stored: JSON, cluster: ClusterSnapshot) -> bool:
+    """The oldest snapshots have only a part of the template."""
+    is_reduced = bool(cluster.header) and not templates.images(stored["spec"]["template"])
+    return is_reduced and templates.DIGEST not in stored
+
+
+def _with_summary(
+    template: JSON, stored: JSON, others: Sequence[JSON], cluster: ClusterSnapshot
+) -> Comparison | None:
+    """Returns None if nothing changes. ``others`` are the pods of earlier revisions."""
+    known = stored.get(SUMMARY) or summary(stored, cluster)
+    digest = _digest(template, known["restartedAt"])
+    was_applied = digest == known.get("appliedDigest")
+    # kubectl apply keeps the fields that others have added.
+    if digest == known["digest"] or (was_applied and known["hasAllApplied"]):
+        return None
+    if earlier := [name for name, own in known["revisions"].items() if own == digest]:
+        return Comparison(frozenset(earlier))
+    unknown = [pod for pod in others if revisions.revision(pod) not in known["revisions"]]
+    if (back := _going_back(template, unknown)) != Comparison():
+        return back
+    if was_applied:
+        return _taken_as_changed("it was applied before, but the cluster has other values")
+    return Comparison() if "appliedDigest" in known else _without_last_applied(template, stored)
+
+
+def _without_last_applied(template: JSON, stored: JSON) -> Comparison:
+    """Helm and server-side apply also keep what others have added, but do not tell what that is."""
+    if SUMMARY in stored:
+        if len(stored[SUMMARY]["managers"]) > 1:
+            return _taken_as_changed("several programs have set fields of it")
+    elif templates.has_fewer_fields(as_stored(template), as_stored(stored["spec"]["template"])):
+        return _taken_as_changed("the cluster's has more fields, which stay if others set them")
+    return Comparison()
+
+
+def _taken_as_changed(why: str) -> Comparison:
+    return Comparison(doubt=f"whether its pod template changes: {why}; it is taken to change")
+
+
+def _with_pods(template: JSON, pods: Sequence[JSON]) -> Comparison:
+    alike = _alike(template, pods)
+    if not alike:
+        return Comparison()
+    if templates.images(template) and not templates.images(pods[0]):
+        return _taken_as_changed("the one in the cluster is not known")
+    doubt = (
+        "whether its pod template changes: the one in the cluster is not known; its pods have all "
+        "that the manifest has, and are taken to stay"
+    )
+    return Comparison(alike, doubt=doubt)
+
+
+def _going_back(template: JSON, pods: Sequence[JSON]) -> Comparison:
+    """``pods`` are of earlier revisions, whose templates are not known."""
+    alike = _alike(template, pods)
+    if alike and not templates.images(pods[0]):
+        doubt = "whether its pod template is that of its older pods; it is taken to be a new one"
+        return Comparison(doubt=doubt)
+    return Comparison(alike)
+
+
+def _alike(template: JSON, pods: Sequence[JSON]) -> frozenset[str]:
+    """Returns the revisions of the pods that have all of the template, as far as they are known."""
+    stored = as_stored(template)
+    stored["metadata"] = workloads.only(stored["metadata"], ("labels", "annotations"))
+    reduced = workloads.reduced_pod(stored)
+    reduced["spec"].pop("serviceAccountName", None)  # older snapshots lack it
+    return frozenset(
+        revisions.revision(pod)
+        for pod in pods
+        if templates.is_made_from(stored if templates.images(pod) else reduced, pod)
+    )

@@ -1,0 +1,188 @@
+"""Scores the nodes on which a pod fits, as the default profile of kube-scheduler 1.37 does.
+
+Each plugin gives a node 0 to 100 points, which count with the plugin's weight. ImageLocality is
+left out, since snapshots have no images, and so are the preferences of pods that already run.
+"""
+
+from __future__ import annotations
+
+import math
+from collections import Counter, defaultdict
+from collections.abc import Sequence
+from typing import Final
+
+from dra_core.allocation.allocator.node_selectors import matches_node
+from dra_core.allocation.placement.neighbours import applies, labels_of
+from dra_core.allocation.placement.nodes import (
+    Amounts,
+    container_requests,
+    offered,
+    requests,
+    untolerated,
+)
+from dra_core.allocation.placement.places import Attempt, Fleet
+from dra_core.wire import JSON, tables
+from dra_core.wire.pods import node_of
+
+#: The most that a plugin gives, and so the lead that a node with the pod's images can make up.
+MAX_SCORE: Final = 100
+_PREFERRED: Final = "preferredDuringSchedulingIgnoredDuringExecution"
+#: What a container without a request counts as, in units of 10^-9.
+_ASSUMED_REQUESTS: Final = {"cpu": 10**8, "memory": 200 * 2**20 * 10**9}
+#: ``maxSkew`` of the constraints for replicas that have none of their own.
+_DEFAULT_SKEWS: Final = {"kubernetes.io/hostname": 3, "topology.kubernetes.io/zone": 5}
+_SUBREQUESTS_MAX: Final = 8
+
+
+class Scores:
+    """Scores nodes for the replicas of one pod. Call :meth:`add` for each that is placed."""
+
+    def __init__(self, pod: JSON, fleet: Fleet) -> None:
+        self._pod = pod
+        self._fleet = fleet
+        self._requests = requests(pod)
+        self._pods_on: dict[str, list[JSON]] = defaultdict(list)
+        self._resource_scores: dict[str, int] = {}
+        self._spread = [(rule, Counter[str]()) for rule in _spread_rules(pod)]
+        self._affinity = [(rule, Counter[str]()) for rule in _affinity_rules(pod)]
+        for other in fleet.pods:
+            self.add(other)
+
+    def add(self, other: JSON) -> None:
+        name = node_of(other)
+        if name not in self._fleet.nodes:
+            return
+        self._pods_on[name].append(other)
+        self._resource_scores.pop(name, None)
+        labels = labels_of(self._fleet.nodes[name])
+        for rule, counts in (*self._spread, *self._affinity):
+            if rule["topologyKey"] in labels and applies(rule, self._pod, other):
+                counts[labels[rule["topologyKey"]]] += 1
+
+    def of(self, attempts: Sequence[Attempt]) -> dict[str, int]:
+        """Returns the score of each node. It depends on which others it is compared with."""
+        nodes = [self._fleet.nodes[attempt.node] for attempt in attempts]
+        taints = [len(list(untolerated(self._pod, node, preferred=True))) for node in nodes]
+        plugins = (
+            (3, [MAX_SCORE - score for score in _normalized(taints)]),
+            (2, _normalized([node_preference(self._pod, node) for node in nodes])),
+            (2, _normalized([_subrequest_score(attempt) for attempt in attempts])),
+            (2, self._topology_spread(nodes)),
+            (2, self._pod_affinity(nodes)),
+            (1, [self._resources(attempt.node) for attempt in attempts]),
+        )
+        return {
+            attempt.node: sum(weight * scores[index] for weight, scores in plugins)
+            for index, attempt in enumerate(attempts)
+        }
+
+    def _resources(self, name: str) -> int:
+        """NodeResourcesFit and NodeResourcesBalancedAllocation, with the pod on the node."""
+        if name not in self._resource_scores:
+            node = self._fleet.nodes[name]
+            before = self._fleet.used_on(node)
+            after = before + self._requests
+            assumed = _assumed_requests([self._pod, *self._pods_on[name]])
+            gain = _balance(node, after) - _balance(node, before)
+            balanced = (3 * MAX_SCORE // 2 + gain) // 2
+            self._resource_scores[name] = _least_allocated(node, after + assumed) + balanced
+        return self._resource_scores[name]
+
+    def _topology_spread(self, nodes: Sequence[JSON]) -> list[int]:
+        needed: set[str] = set()
+        if self._pod["spec"].get("topologySpreadConstraints"):
+            needed = {rule["topologyKey"] for rule, _ in self._spread}
+        crowding = {
+            index: 0.0 for index, node in enumerate(nodes) if needed <= labels_of(node).keys()
+        }
+        for rule, counts in self._spread:
+            domains = {i: labels_of(nodes[i]).get(rule["topologyKey"]) for i in crowding}
+            weight = math.log(len(set(domains.values())) + 2)
+            for index, domain in domains.items():
+                if domain is not None:
+                    crowding[index] += counts[domain] * weight + rule["maxSkew"] - 1
+        least = round(min(crowding.values(), default=0))
+        most = round(max(crowding.values(), default=0)) or 1
+        scores = [0] * len(nodes)
+        for index, value in crowding.items():
+            scores[index] = MAX_SCORE * (most + least - round(value)) // most
+        return scores
+
+    def _pod_affinity(self, nodes: Sequence[JSON]) -> list[int]:
+        sums = [0] * len(nodes)
+        for rule, counts in self._affinity:
+            for index, node in enumerate(nodes):
+                sums[index] += rule["weight"] * counts[labels_of(node).get(rule["topologyKey"], "")]
+        least = min(sums)
+        return _normalized([value - least for value in sums])
+
+
+def node_preference(pod: JSON, node: JSON) -> int:
+    """Adds up the weights of the pod's preferred node affinity that the node matches."""
+    total = 0
+    for term in _preferred(pod, "nodeAffinity"):
+        terms = {"nodeSelectorTerms": [term["preference"]]}
+        if matches_node(tables.NODE_SELECTOR.read(terms, "nodeAffinity"), node):
+            total += term["weight"]
+    return total
+
+
+def _preferred(pod: JSON, kind: str) -> list[JSON]:
+    affinity = pod["spec"].get("affinity") or {}
+    return (affinity.get(kind) or {}).get(_PREFERRED) or []
+
+
+def _affinity_rules(pod: JSON) -> list[JSON]:
+    return [
+        term["podAffinityTerm"] | {"weight": sign * term["weight"]}
+        for kind, sign in (("podAffinity", 1), ("podAntiAffinity", -1))
+        for term in _preferred(pod, kind)
+    ]
+
+
+def _spread_rules(pod: JSON) -> list[JSON]:
+    if own := pod["spec"].get("topologySpreadConstraints"):
+        return [rule for rule in own if rule.get("whenUnsatisfiable") == "ScheduleAnyway"]
+    owners = {owner["kind"] for owner in pod["metadata"].get("ownerReferences") or []}
+    if owners.isdisjoint({"ReplicaSet", "StatefulSet"}):
+        return []
+    selector = {"matchLabels": labels_of(pod)}
+    return [
+        {"topologyKey": key, "maxSkew": skew, "labelSelector": selector}
+        for key, skew in _DEFAULT_SKEWS.items()
+    ]
+
+
+def _normalized(values: Sequence[int]) -> list[int]:
+    most = max(values) or 1
+    return [MAX_SCORE * value // most for value in values]
+
+
+def _subrequest_score(attempt: Attempt) -> int:
+    asked = (request for claim in attempt.claims for request in claim.spec.devices.requests)
+    return sum(_SUBREQUESTS_MAX for request in asked if request.first_available) - attempt.rank
+
+
+def _assumed_requests(pods: Sequence[JSON]) -> Amounts:
+    total: Amounts = Counter()
+    for pod in pods:
+        for container in pod["spec"]["containers"]:
+            for resource in _ASSUMED_REQUESTS.keys() - container_requests(container).keys():
+                total[resource] += _ASSUMED_REQUESTS[resource]
+    return total
+
+
+def _used_shares(node: JSON, used: Amounts) -> list[float]:
+    totals = {resource: offered(node, resource) for resource in ("cpu", "memory")}
+    return [min(used[resource] / total, 1) for resource, total in totals.items() if total]
+
+
+def _least_allocated(node: JSON, used: Amounts) -> int:
+    free = [int((1 - share) * MAX_SCORE) for share in _used_shares(node, used)]
+    return sum(free) // (len(free) or 1)
+
+
+def _balance(node: JSON, used: Amounts) -> int:
+    shares = _used_shares(node, used) or [0]
+    deviation = (max(shares) - min(shares)) / 2
+    return int((1 - deviation) * MAX_SCORE)

@@ -1,0 +1,155 @@
+"""Tries the changes with which one pod would fit on its whole workload, among the pods that wait.
+
+A change to a template replaces the replicas that run, too. They may not fit with it, or lose their
+devices to other pods.
+"""
+
+from __future__ import annotations
+
+from collections.abc import Iterable, Sequence
+from dataclasses import dataclass, replace
+
+from dra_core.allocation.placement.nodes import pinned_nodes
+from dra_core.allocation.reasons import Code, Finding
+from dra_core.cluster import admission, circumstances, evictions, rivals, workloads
+from dra_core.cluster.pod_claims import pod_claims
+from dra_core.cluster.replicas import Placed, place
+from dra_core.cluster.rollouts import Rollout
+from dra_core.cluster.snapshot import ClusterSnapshot, key_of, namespace_of
+from dra_core.errors import counted
+from dra_core.wire import API_VERSION, JSON, to_v1
+from dra_core.wire.pods import claim_names, node_of, volume_claims
+
+
+@dataclass(frozen=True, slots=True)
+class Replicated:
+    """``pod`` does not fit. It is one of ``wanted`` replicas, of which ``pods`` exist."""
+
+    pod: JSON
+    pods: Sequence[JSON]
+    wanted: int
+    cluster: ClusterSnapshot
+    #: For a DaemonSet, the nodes that are to have a pod.
+    nodes: set[str] | None = None
+    #: The Deployment whose strategy would replace ``pods``.
+    deployment: JSON | None = None
+    #: How many replicas ran before a simulation replaced them.
+    running_before: int = 0
+
+    def checked(self, findings: Iterable[Finding]) -> tuple[Finding, ...]:
+        """Returns the findings with only those changes called "tried" that let more pods run."""
+        found = []
+        for item in findings:
+            if item.code in (Code.CHANGE, Code.POD_CHANGE):
+                found += self._judge(item)
+            else:
+                found.append(replace(item, details=self.checked(item.details)))
+        return tuple(found)
+
+    def _judge(self, change: Finding) -> list[Finding]:
+        running = max(len(list(filter(node_of, self.pods))), self.running_before)
+        others = [pod for pod in rivals.waiting(self.cluster) if key_of(pod) != key_of(self.pod)]
+        if self.wanted <= 1 and not running and not others:
+            return [change]
+        with self.cluster.trial():
+            ahead = rivals.schedule(self.cluster, ahead_of=self.pod, without=self.pods)
+            fitting, winners = self._try(change, running)
+        facts = {"replicas": self.wanted, "fitting": fitting}
+        share = f"{fitting} of {counted(self.wanted, 'replica')}"
+        if fitting < running or (fitting == running and fitting < self.wanted):
+            what = change.text.removeprefix("would fit ").removesuffix(" (tried)")
+            text = f"no gain {what}: {share} would run instead of {running}"
+            if fitting == running:
+                text = f"no gain {what}: still {share} would run"
+            if winners or ahead:
+                first = "/".join(key_of((winners or ahead)[0].pod))
+                text += f"; pod {first} waits, too, and comes first"
+            return [Finding(Code.NO_GAIN, text, facts)]
+        if self.wanted > 1:
+            change = replace(change, facts={**change.facts, **facts})
+        if fitting < self.wanted:
+            change = replace(change, text=f"{share} {change.text}")
+        return [rivals.finding(winners, ", with the next change"), change] if winners else [change]
+
+    def _try(self, change: Finding, running: int) -> tuple[int, list[Placed]]:
+        """Returns how many replicas run after the change, and the other pods that gain by it."""
+        pod = self._changed(change)
+        most = self.wanted
+        if self.deployment:
+            rollout = Rollout(self.deployment, pod, self.wanted, self.pods, (), self.cluster)
+            end = rollout.tried(rollout.strategy)
+            most = len(end.placed) + len(list(filter(node_of, end.old)))
+        evictions.evict(self.pods, self.cluster, for_good=True)
+        winners = []
+        if running:
+            winners = rivals.schedule(self.cluster, self.pods)
+        # The pods of a StatefulSet each have their own volumes.
+        tied = [other for other in self.pods if volume_claims(other) != volume_claims(pod)]
+        placed = []
+        for other in tied:
+            spec = pod["spec"] | {"volumes": other["spec"].get("volumes")}
+            placed += place(pod | {"spec": spec}, 1, self.cluster, nodes=self.nodes)
+        placed += place(pod, self.wanted - len(tied), self.cluster, nodes=self.nodes)
+        return min(len(placed), most), winners
+
+    def _changed(self, change: Finding) -> JSON:
+        """Returns a new replica with the change, and adds what it refers to to the cluster."""
+        spec = dict(self.pod["spec"])
+        for name, value in change.facts.get("spec", {}).items():
+            if name in ("containers", "initContainers"):
+                spec[name] = [old | new for old, new in zip(spec[name], value, strict=True)]
+            else:
+                spec[name] = value
+        if pinned_nodes(self.pod):
+            spec["affinity"] = spec["affinity"] | {"nodeAffinity": {}}
+        if change.code is Code.CHANGE:
+            devices = {change.facts["claim"]: change.facts["devices"]}
+        else:
+            devices = change.facts["claims"]
+        names = claim_names(pod_claims(self.pod, self.cluster, planned=True).pod)
+        spec["resourceClaims"] = [
+            self._entry(entry, names[entry["name"]], devices)
+            for entry in spec.get("resourceClaims") or []
+            if entry["name"] in names
+        ]
+        return {"kind": "Pod", "metadata": self.pod["metadata"], "spec": spec}
+
+    def _entry(self, entry: JSON, claim_name: str, devices: JSON) -> JSON:
+        namespace = namespace_of(self.pod)
+        claim = self.cluster.find("ResourceClaim", namespace, claim_name)
+        if claim_name in devices:
+            spec = {"devices": devices[claim_name]}
+        elif claim:  # its template may not be known
+            spec = to_v1(claim)["spec"]
+        else:
+            return entry
+        if claim and entry.get("resourceClaimName"):
+            self.cluster.change("MODIFIED", claim | {"apiVersion": API_VERSION, "spec": spec})
+            return entry
+        name = self.cluster.new_uid()
+        template = {
+            "apiVersion": API_VERSION,
+            "kind": "ResourceClaimTemplate",
+            "metadata": {"name": name, "namespace": namespace},
+            "spec": {"spec": spec},
+        }
+        self.cluster.add([template])
+        return {"name": entry["name"], "resourceClaimTemplateName": name}
+
+
+def checked_for(pod: JSON, explanation: Finding, cluster: ClusterSnapshot) -> Finding:
+    """Checks the changes in the explanation of a pod that exists."""
+    if {Code.CHANGE, Code.POD_CHANGE}.isdisjoint(circumstances.codes([explanation])):
+        return explanation
+    pods = workloads.siblings(pod, cluster)
+    replicated = Replicated(admission.admit(pod, cluster).pod, pods, len(pods), cluster)
+    owner = workloads.owner_of(pod)
+    workload = cluster.find(*owner) if owner else None
+    if pinned_nodes(pod):
+        nodes = {name for other in pods for name in pinned_nodes(other) or [node_of(other)]}
+        replicated = replace(replicated, nodes=nodes, wanted=len(nodes))
+    elif workload and workload["kind"] == "Deployment":
+        replicated = replace(replicated, wanted=workloads.replicas(workload), deployment=workload)
+    elif workload and workload["kind"] == "StatefulSet":
+        replicated = replace(replicated, wanted=workloads.replicas(workload))
+    return replace(explanation, details=replicated.checked(explanation.details))

@@ -1,0 +1,348 @@
+"""Does in a snapshot what controllers and scheduler do when one workload is applied."""
+
+from __future__ import annotations
+
+import itertools
+from collections.abc import Sequence
+from typing import Final
+
+from dra_core.allocation.explaining.explanation import slow_search
+from dra_core.allocation.placement.places import Result
+from dra_core.allocation.reasons import Code, Finding, without_advice
+from dra_core.cluster import (
+    admission,
+    evictions,
+    hangs,
+    omissions,
+    revisions,
+    rivals,
+    stateful_sets,
+    workloads,
+)
+from dra_core.cluster.advice import Replicated
+from dra_core.cluster.chances import LIKELY, Chances
+from dra_core.cluster.outcomes import Outcome, Wanted
+from dra_core.cluster.pod_claims import pod_claims
+from dra_core.cluster.progress import explain_new_pod
+from dra_core.cluster.replicas import Replicas, add_pending, allowed_by_quota, place, placed_already
+from dra_core.cluster.rollouts import Progress, Rollout
+from dra_core.cluster.snapshot import ClusterSnapshot, Key, key_of
+from dra_core.wire import JSON
+from dra_core.wire.pods import node_of
+
+_CAVEATS: Final = (Code.NOT_MODELLED, Code.NOT_CHECKED)
+#: So many replicas that find no node are added to the cluster, to compete with other workloads.
+_PENDING_MAX: Final = 1000
+_LATER_STEPS: Final = "the later steps of its update; they are taken to go as the first ones"
+
+
+class Application:
+    """Call :meth:`scale_down` for all workloads, then :meth:`start`, and then :meth:`finish`.
+
+    Only with the likely chances is the outcome explained.
+    """
+
+    def __init__(self, item: Wanted, cluster: ClusterSnapshot, chances: Chances) -> None:
+        self._item = item
+        self._workload = item.workload
+        self._kind = item.workload["kind"]
+        self._cluster = cluster
+        self._chances = chances
+        self._nodes = workloads.daemon_nodes(item.workload, cluster)
+        #: A new pod before admission; once one has found no node, that one.
+        self._given = item.workload
+        #: The pods that it had before.
+        self._before: list[JSON] = []
+        if not item.is_displaced:
+            self._given = workloads.new_pod(item.workload, min(item.up_to_date, default="new"))
+            self._before = workloads.pods_of(item.workload, cluster)
+        self._admitted = admission.admit(self._given, cluster)
+        self._pending: list[Key] = []
+        self._needs_explanation = chances is LIKELY
+        wanted = workloads.wanted(item.workload, cluster)
+        if item.stored and self._kind == "Job":
+            wanted = workloads.left_to_run(item.stored, wanted)
+        self.outcome = Outcome(item.workload, wanted, displaced=item.is_displaced)
+
+    @property
+    def is_update(self) -> bool:
+        return any(map(self._is_old, self._before))
+
+    @property
+    def depends_on_nodes(self) -> bool:
+        """Whether the nodes of its first pods can decide about the others."""
+        spread = self._given["spec"].get("topologySpreadConstraints") or ()
+        return self.is_update or self._kind == "StatefulSet" or len(spread) > 1
+
+    @property
+    def is_at_rest(self) -> bool:
+        """Whether it has just the pods that it wants, so that nothing happens."""
+        has_all = len(self._before) == self.outcome.wanted and all(map(node_of, self._before))
+        return has_all and not self.is_update
+
+    def _is_old(self, pod: JSON) -> bool:
+        return revisions.revision(pod) not in self._item.up_to_date
+
+    def _existing(self, keys: Sequence[Key]) -> list[JSON]:
+        """Looks pods up again, since they may have been removed or given a node meanwhile."""
+        found = (self._cluster.find("Pod", *key) for key in keys)
+        return [pod for pod in found if pod]
+
+    def _remove(self, pods: Sequence[JSON]) -> None:
+        evictions.evict(pods, self._cluster, for_good=True)
+
+    def _doubt(self, topic: str, text: str) -> None:
+        self.outcome.caveats.append(omissions.omission(topic, text))
+
+    def scale_down(self) -> list[JSON]:
+        """Removes the pods that are too many, and returns them."""
+        surplus = []
+        if self._kind == "StatefulSet":
+            wanted = stateful_sets.ordinals(self._workload, self.outcome.wanted)
+            pods = stateful_sets.by_ordinal(self._before)
+            surplus = [pod for ordinal, pod in pods.items() if ordinal not in wanted]
+        elif self._kind not in ("DaemonSet", "CronJob"):
+            current = [pod for pod in self._before if not self._is_old(pod)]
+            count = max(len(current) - self.outcome.wanted, 0)
+            surplus = self._chances.in_order_of_removal(current)[:count]
+        self._remove(surplus)
+        return surplus
+
+    def start(self) -> None:
+        """Creates the pods that are missing, and replaces those of another template."""
+        pods = self._existing([key_of(pod) for pod in self._before])
+        old = list(filter(self._is_old, pods))
+        current = [pod for pod in pods if not self._is_old(pod)]
+        if old and (why := revisions.why_held(self._workload)):
+            text = f"{why}, so its old pods stay for now; the answer is for when they are gone"
+            self._doubt("rollout", text)
+            self._remove(old)
+            old = []
+        if self._kind == "StatefulSet" and not self._admitted.refusals:
+            self._start_in_order([*old, *current])
+            return
+        self._remove([pod for pod in current if not node_of(pod)])
+        kept = list(filter(node_of, current))
+        if self._nodes is not None:  # a pod on a tainted node stays, but does not count
+            kept = [pod for pod in kept if node_of(pod) in self._nodes]
+        self.outcome.placed += (
+            placed_already(pod, self._cluster) for pod in kept[: self.outcome.wanted]
+        )
+        if self._admitted.refusals:
+            return
+        if self._kind in revisions.STRATEGY and old and any(map(node_of, pods)):
+            self._update(old, kept)
+        else:
+            self._remove(old)
+            self._create()
+            self._keep_pending(self._admitted.pod, self._missing)
+
+    @property
+    def _missing(self) -> int:
+        return self.outcome.wanted - len(self.outcome.placed)
+
+    def _lacking_nodes(self) -> set[str] | None:
+        if self._nodes is None:
+            return None
+        return self._nodes - {placed.node for placed in self.outcome.placed}
+
+    def _create(self) -> None:
+        pod = self._admitted.pod
+        outcome = self.outcome
+        if not self._missing:
+            return
+        count = allowed_by_quota(pod, self._missing, self._cluster)
+        if count < self._missing and _has_several_templates(pod):
+            text = "pods that get only some of their claims use up the quota, so fewer may run"
+            self._doubt("quota-order", text)
+        kept = len(outcome.placed)
+        series = Replicas(pod, self._cluster, self._lacking_nodes(), self._chances)
+        placed = series.placed(numbered=self._kind != "Pod", first=kept)
+        outcome.placed += itertools.islice(placed, count)
+        outcome.reasons += slow_search(Result(hard=series.hard))
+        if series.follow_first and outcome.placed and outcome.wanted > 1 and not kept:
+            text = "which node the scheduler chooses for the first replica; the others must follow"
+            self._doubt("first-node", text)
+
+    def _keep_pending(self, pod: JSON, count: int) -> None:
+        """The replicas that find no node are made all the same: they use quota, and are rivals."""
+        if count <= 0 or self._item.is_displaced or node_of(pod):
+            return
+        nodes = sorted(self._lacking_nodes() or ())
+        for index in range(allowed_by_quota(pod, min(count, _PENDING_MAX), self._cluster)):
+            number = len(self.outcome.placed) + len(self._pending) + 1
+            own = workloads.pinned(pod, [nodes[index]]) if nodes else pod
+            name = f"{pod['metadata']['name']} (replica {number})"
+            self._pending.append(key_of(add_pending(own, name, self._cluster)))
+
+    def _start_in_order(self, pods: Sequence[JSON]) -> None:
+        outcome = self.outcome
+        pod = self._admitted.pod
+        ordered = stateful_sets.StatefulSet(
+            self._workload, pod, outcome.wanted, self._cluster, self._chances
+        )
+        ordered.play(pods, self._item.up_to_date)
+        outcome.placed += ordered.placed
+        if ordered.blocker:
+            outcome.rollout = stateful_sets.hang(
+                ordered.blocker, len(ordered.placed), is_planned=True
+            )
+            outcome.reasons.append(outcome.rollout)
+        if ordered.is_cut:
+            self._doubt("rollout", _LATER_STEPS)
+        if self.is_update and not ordered.is_ordered and ordered.old:
+            self._doubt("rollout", "how many pods its controller replaces while others are pending")
+        if ordered.pending and ordered.winners:
+            outcome.reasons.append(rivals.finding(ordered.winners))
+        for ordinal in ordered.pending[:_PENDING_MAX]:
+            own = stateful_sets.with_volumes(pod, self._workload, ordinal, self._cluster)
+            self._keep_pending(own, 1)
+        if ordered.pending:
+            self._given = stateful_sets.with_volumes(
+                self._given, self._workload, ordered.pending[0], self._cluster
+            )
+
+    def _update(self, old: list[JSON], kept: Sequence[JSON]) -> None:
+        outcome = self.outcome
+        if self._kind == "Deployment":
+            old = old + self._scale_old_template(old)
+        pod = self._admitted.pod
+        rollout = Rollout(
+            self._workload, pod, outcome.wanted, old, kept, self._cluster, self._chances
+        )
+        end = rollout.tried(rollout.strategy)
+        facts = rollout.facts(finishes=end.finishes)
+        if not end.finishes and not rollout.fits_alone():
+            text = "its update cannot finish with any strategy, since not all replicas fit"
+            outcome.rollout = Finding(Code.ROLLOUT, text, facts)
+            if end.old:
+                self._count_without(old)
+                rollout.play(rollout.strategy)
+                return
+        else:
+            outcome.rollout = self._describe(rollout, end)
+        end = rollout.play(rollout.strategy)
+        outcome.placed += end.placed
+        if end.is_cut:
+            self._doubt("rollout", _LATER_STEPS)
+        if outcome.hangs:
+            outcome.reasons.append(outcome.rollout)
+        elif end.winners and not end.finishes:
+            outcome.reasons.append(rivals.finding(end.winners))
+        self._keep_pending(pod, rollout.most_new(rollout.strategy, end) - len(outcome.placed))
+
+    def _describe(self, rollout: Rollout, end: Progress) -> Finding:
+        facts = rollout.facts(finishes=end.finishes)
+        if end.finishes:
+            return Finding(Code.ROLLOUT, f"its update can finish with {rollout.strategy}", facts)
+        if not end.old:
+            text = f"its update stops the old pods, and cannot finish with {rollout.strategy}"
+            return Finding(Code.ROLLOUT, text, facts)
+        if not self._needs_explanation:
+            return Finding(Code.ROLLOUT_HANGS, "its update would hang", facts)
+        return hangs.explain_hang(rollout, end, is_planned=True)
+
+    def _count_without(self, old: Sequence[JSON]) -> None:
+        """Tells how many replicas fit at best. For other workloads, the old pods stay."""
+        with self._cluster.trial():
+            self._remove(old)
+            self._create()
+            self._explain()
+
+    def _scale_old_template(self, old: Sequence[JSON]) -> list[JSON]:
+        """A Deployment that also gets more replicas first makes them from its old template."""
+        stored = self._item.stored
+        more = self.outcome.wanted - (workloads.replicas(stored) if stored else len(old))
+        if len(set(map(revisions.revision, self._before))) > 1:
+            if more and stored:
+                self._doubt("rollout", "how its ReplicaSets share a new number of replicas")
+            return []
+        if more <= 0:
+            return []
+        pod = evictions.recreated(old[0], self._cluster)
+        pod["metadata"]["name"] = f"{self._workload['metadata']['name']}-old"
+        count = 0 if self._chances.is_reversed else more
+        placed = place(pod, count, self._cluster, first=len(old), chances=self._chances)
+        return [item.pod for item in placed] + [dict(pod) for _ in range(more - len(placed))]
+
+    def finish(self) -> Outcome:
+        """Counts the pods that other workloads have made room for, and explains the outcome."""
+        outcome = self.outcome
+        late = list(filter(node_of, self._existing(self._pending)))
+        outcome.placed += (placed_already(pod, self._cluster) for pod in late)
+        if late and (outcome.rollout or self._kind == "StatefulSet"):
+            self._doubt("order", "how it goes on once other workloads have made room for it")
+        running = {key_of(pod) for pod in self._before if node_of(pod)}
+        outcome.kept = sum(key_of(placed.pod) in running for placed in outcome.placed)
+        outcome.is_unchanged = self._item.is_unchanged
+        self._explain()
+        return outcome
+
+    def _explain(self) -> None:
+        if not self._needs_explanation:
+            return
+        self._needs_explanation = False
+        outcome = self.outcome
+        if self._kind == "Job" and not outcome.wanted and workloads.replicas(self._workload):
+            text = "it has ended, and makes no more pods; to run it again, delete it first"
+            outcome.reasons.append(Finding(Code.ADVICE, text))
+        if self.is_at_rest and outcome.fits:
+            outcome.caveats += self._item.caveats
+            return
+        pod = self._admitted.pod
+        if outcome.fits or outcome.hangs:
+            found = list(omissions.of_pod(self._with_used_volumes(pod), self._cluster))
+        else:
+            found = self._why_not()
+        if any(item.code is Code.SLOW_SEARCH for item in found):
+            outcome.reasons = [r for r in outcome.reasons if r.code is not Code.SLOW_SEARCH]
+        outcome.reasons[:0] = (item for item in found if item.code not in (Code.FITS, *_CAVEATS))
+        outcome.reasons.sort(key=lambda item: item.code is not Code.RIVAL)
+        outcome.caveats += (item for item in found if item.code in _CAVEATS)
+        if outcome.hangs:
+            outcome.caveats += omissions.of_unschedulable(
+                pod_claims(pod, self._cluster, planned=True), self._cluster
+            )
+        outcome.caveats += omissions.before_scheduling(self._workload, pod)
+        used = ((p.node, device["driver"]) for p in outcome.placed for device in p.devices)
+        outcome.caveats += omissions.on_nodes(used, self._cluster)
+        together = [placed.pod for placed in outcome.placed]
+        if outcome.rollout and outcome.rollout.facts["maxSurge"]:
+            together += self._before
+        outcome.caveats += omissions.shared_volumes(together, self._cluster)
+        outcome.caveats += self._item.caveats
+
+    def _with_used_volumes(self, pod: JSON) -> JSON:
+        """Gives the pod of a StatefulSet the volumes of all its ordinals."""
+        if not self._workload["spec"].get("volumeClaimTemplates"):
+            return pod
+        used = []
+        for ordinal in stateful_sets.ordinals(self._workload, self.outcome.wanted):
+            own = stateful_sets.with_volumes(pod, self._workload, ordinal, self._cluster)
+            used += own["spec"]["volumes"]
+        return pod | {"spec": pod["spec"] | {"volumes": used}}
+
+    def _why_not(self) -> list[Finding]:
+        """Explains the next replica. The others that are pending must not use up its quota."""
+        outcome = self.outcome
+        cluster = self._cluster
+        with cluster.trial():
+            self._remove([pod for pod in self._existing(self._pending) if not node_of(pod)])
+            found = explain_new_pod(self._given, cluster, sorted(self._lacking_nodes() or ()))
+            if outcome.placed:  # it would be advised to wait for its own replicas
+                found = list(without_advice(found))
+            own = [*self._before, *(placed.pod for placed in outcome.placed)]
+            replicated = Replicated(
+                pod=admission.admit(self._given, cluster).pod,
+                pods=self._existing(list(dict.fromkeys(map(key_of, own)))),
+                wanted=outcome.wanted,
+                cluster=cluster,
+                nodes=self._nodes,
+                running_before=min(len(list(filter(node_of, self._before))), outcome.wanted),
+            )
+            return list(replicated.checked(found))
+
+
+def _has_several_templates(pod: JSON) -> bool:
+    entries = pod["spec"].get("resourceClaims") or []
+    return sum("resourceClaimTemplateName" in entry for entry in entries) > 1

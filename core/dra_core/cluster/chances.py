@@ -1,0 +1,81 @@
+"""What a real cluster leaves to chance, and the ways in which a simulation decides it."""
+
+from __future__ import annotations
+
+import enum
+import hashlib
+from collections import Counter
+from collections.abc import Mapping, Sequence
+from dataclasses import dataclass
+from typing import Final
+
+from dra_core.allocation.placement.scores import MAX_SCORE
+from dra_core.cluster.revisions import is_available
+from dra_core.wire import JSON
+from dra_core.wire.pods import created_at, node_of
+
+
+class NodeChoice(enum.Enum):
+    """Which node a pod gets, of those whose score is near the best."""
+
+    BEST = enum.auto()
+    FIRST_NAME = enum.auto()
+    LAST_NAME = enum.auto()
+    RANDOM = enum.auto()
+
+
+@dataclass(frozen=True, slots=True)
+class Chances:
+    """``topic`` and ``text`` make the caveat for a verdict that differs with these chances."""
+
+    topic: str = ""
+    text: str = ""
+    choice: NodeChoice = NodeChoice.BEST
+    seed: int = 0
+    #: Whether the pods that are made last reach the scheduler first.
+    is_reversed: bool = False
+    #: Whether pods that already wait get free devices before new pods do.
+    rivals_win: bool = True
+
+    def node(self, scores: Mapping[str, int], pod_name: str) -> str:
+        best = max(scores, key=scores.__getitem__)
+        if self.choice is NodeChoice.BEST:
+            return best
+        near = [name for name, score in scores.items() if scores[best] - score < MAX_SCORE]
+        return self._ordered(near, pod_name)[0]
+
+    def in_order_of_removal(self, pods: Sequence[JSON]) -> list[JSON]:
+        """A ReplicaSet first removes pods that do not run, then those that share a node.
+
+        Then come the newest, but among pods of a similar age it chooses at random.
+        """
+        beside = Counter(map(node_of, pods))
+        ordered = sorted(pods, key=created_at, reverse=True)
+        if self.choice is not NodeChoice.BEST:
+            ranks = {name: rank for rank, name in enumerate(self._ordered(list(beside), ""))}
+            ordered.sort(key=lambda pod: ranks[node_of(pod)])
+        ordered.sort(key=lambda pod: (bool(node_of(pod)), is_available(pod), -beside[node_of(pod)]))
+        return ordered
+
+    def _ordered(self, nodes: Sequence[str], salt: str) -> list[str]:
+        def lot(node: str) -> bytes:
+            return hashlib.sha256(repr((self.seed, salt, node)).encode()).digest()
+
+        if self.choice is NodeChoice.RANDOM:
+            return sorted(nodes, key=lot)
+        return sorted(nodes, reverse=self.choice is NodeChoice.LAST_NAME)
+
+
+_NODES: Final = "which of several suitable nodes get or lose pods"
+_ORDER: Final = "which of the new pods reach the scheduler first"
+LIKELY: Final = Chances()
+#: The most telling come first, since a large cluster leaves time for only some.
+OTHERS: Final = (
+    Chances("node-choice", _NODES, NodeChoice.LAST_NAME),
+    Chances("order", _ORDER, is_reversed=True),
+    Chances("rivals", "whether pods that already wait get free devices first", rivals_win=False),
+    Chances("node-choice", _NODES, NodeChoice.FIRST_NAME),
+    *(Chances("node-choice", _NODES, NodeChoice.RANDOM, seed) for seed in range(3)),
+    Chances("order", _ORDER, NodeChoice.LAST_NAME, is_reversed=True),
+    Chances("order", _ORDER, NodeChoice.FIRST_NAME, is_reversed=True),
+)

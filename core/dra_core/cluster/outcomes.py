@@ -1,0 +1,63 @@
+"""What a simulation is asked about a workload, and what it answers."""
+
+from __future__ import annotations
+
+from collections.abc import Sequence
+from dataclasses import dataclass, field
+
+from dra_core.allocation.reasons import Code, Finding
+from dra_core.cluster.replicas import Placed
+from dra_core.wire import JSON
+
+
+@dataclass(frozen=True, slots=True)
+class Wanted:
+    """A workload or pod to apply. ``stored`` is the workload of that name in the cluster.
+
+    ``obstacles`` says why it is not simulated, and ``caveats`` what could not be checked.
+    """
+
+    workload: JSON
+    stored: JSON | None = None
+    obstacles: Sequence[Finding] = ()
+    caveats: Sequence[Finding] = ()
+    #: The revisions of those of its pods that applying it does not replace.
+    up_to_date: frozenset[str] = frozenset()
+    #: Whether the cluster has it with the same pod template.
+    is_unchanged: bool = False
+    #: Whether it is a pod that is made again after it has lost its node or device.
+    is_displaced: bool = False
+
+
+@dataclass(slots=True)
+class Outcome:
+    """What becomes of a workload or pod. ``room`` is how many more replicas would fit.
+
+    ``reasons`` says why the next replica does not fit, and has warnings. ``caveats`` names what
+    could make the answer wrong.
+    """
+
+    workload: JSON
+    wanted: int
+    placed: list[Placed] = field(default_factory=list)
+    room: int | None = None
+    reasons: list[Finding] = field(default_factory=list)
+    caveats: list[Finding] = field(default_factory=list)
+    #: Whether it is a running pod that loses its node or device.
+    displaced: bool = False
+    #: Whether no pod was tried, because the workload is refused or of an unknown kind.
+    is_skipped: bool = False
+    #: How the update of a running workload ends.
+    rollout: Finding | None = None
+    #: Whether the cluster has it with the same pod template.
+    is_unchanged: bool = False
+    #: How many of ``placed`` were on their nodes before.
+    kept: int = 0
+
+    @property
+    def hangs(self) -> bool:
+        return self.rollout is not None and self.rollout.code is Code.ROLLOUT_HANGS
+
+    @property
+    def fits(self) -> bool:
+        return len(self.placed) >= self.wanted and not self.is_skipped

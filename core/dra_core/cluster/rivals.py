@@ -1,0 +1,87 @@
+"""The pods that wait for a node, and take what becomes free before a new pod gets it.
+
+The scheduler's queue goes by priority, and then by the time of the last attempt. So a pod that is
+younger than another can still come first.
+"""
+
+from __future__ import annotations
+
+import json
+from collections.abc import Iterable, Sequence
+from typing import Final
+
+from dra_core.allocation.reasons import Code, Finding
+from dra_core.cluster import admission, workloads
+from dra_core.cluster.chances import LIKELY, Chances
+from dra_core.cluster.replicas import Placed, Replicas
+from dra_core.cluster.snapshot import ClusterSnapshot, key_of, namespace_of
+from dra_core.errors import InvalidValue, listed
+from dra_core.wire import JSON
+from dra_core.wire.pods import created_at, is_pending, node_of
+
+#: Up to so many pairs of a node and a waiting pod, all are tried.
+_ATTEMPTS_MAX: Final = 1000
+
+
+def waiting(cluster: ClusterSnapshot) -> list[JSON]:
+    """Returns the pods in the scheduler's queue, in the order in which it probably takes them."""
+    pods = filter(_is_queued, cluster.objects.get("Pod", {}).values())
+    return sorted(pods, key=lambda pod: (-_priority(pod, cluster), created_at(pod)))
+
+
+def _is_queued(pod: JSON) -> bool:
+    if not is_pending(pod) or node_of(pod):
+        return False
+    return not admission.is_manifest(pod) and not pod["spec"].get("schedulingGates")
+
+
+def _priority(pod: JSON, cluster: ClusterSnapshot) -> int:
+    return admission.priority_of(pod, cluster) or 0
+
+
+def schedule(
+    cluster: ClusterSnapshot,
+    removed: Iterable[JSON] = (),
+    *,
+    ahead_of: JSON | None = None,
+    without: Iterable[JSON] = (),
+    chances: Chances = LIKELY,
+) -> list[Placed]:
+    """Gives nodes to the waiting pods that fit, except those of a lower priority than ``ahead_of``.
+
+    With many nodes or pods, only the nodes of the ``removed`` pods are tried: the scheduler has
+    already found no room on the others.
+    """
+    nodes = None
+    queue = waiting(cluster)
+    if len(cluster.fleet().nodes) * len(queue) > _ATTEMPTS_MAX:
+        nodes = set(filter(None, map(node_of, removed)))
+    if not chances.rivals_win or nodes == set():
+        return []
+    left_out = set(map(key_of, without))
+    unschedulable: set[str] = set()
+    found = []
+    for pod in queue:
+        if ahead_of and _priority(pod, cluster) < _priority(ahead_of, cluster):
+            break
+        shape = json.dumps([namespace_of(pod), workloads.reduced_pod(pod)["spec"]], default=str)
+        if key_of(pod) in left_out or shape in unschedulable:
+            continue
+        try:
+            placed = next(Replicas(pod, cluster, nodes, chances).placed(numbered=False), None)
+        except InvalidValue:  # the scheduler cannot place a pod with a malformed claim either
+            placed = None
+        if placed:
+            found.append(placed)
+        else:
+            unschedulable.add(shape)
+    return found
+
+
+def finding(winners: Sequence[Placed], consequence: str = "") -> Finding:
+    """Says that these pods get what the pods of a workload give up."""
+    names = ["/".join(key_of(item.pod)) for item in winners]
+    who = f"pods {listed(names)} wait" if len(names) > 1 else f"pod {names[0]} waits"
+    what = "devices" if any(item.devices for item in winners) else "places"
+    text = f"{who}, too, and would get the {what} that old pods free{consequence}"
+    return Finding(Code.RIVAL, text, {"pods": names})

@@ -1,0 +1,161 @@
+"""Plays what the controller of StatefulSets does: pods have ordinals, and volumes of their own."""
+
+from __future__ import annotations
+
+import itertools
+from collections.abc import Collection, Iterable, Sequence
+
+from dra_core.allocation.reasons import Code, Finding
+from dra_core.cluster import evictions, revisions, rivals, volumes
+from dra_core.cluster.chances import Chances
+from dra_core.cluster.replicas import Placed, place, placed_already
+from dra_core.cluster.rollouts import affordable_steps
+from dra_core.cluster.snapshot import ClusterSnapshot, key_of, namespace_of
+from dra_core.wire import JSON
+from dra_core.wire.pods import container_states, node_of, phase_of
+
+
+def ordinals(workload: JSON, wanted: int) -> range:
+    start = (workload["spec"].get("ordinals") or {}).get("start") or 0
+    return range(start, start + wanted)
+
+
+def by_ordinal(pods: Sequence[JSON]) -> dict[int, JSON]:
+    found = {}
+    for position, pod in enumerate(pods):
+        suffix = pod["metadata"]["name"].rpartition("-")[2]
+        found[int(suffix) if suffix.isdecimal() else position] = pod
+    return found
+
+
+def with_volumes(pod: JSON, workload: JSON, ordinal: int, cluster: ClusterSnapshot) -> JSON:
+    """Gives a new pod those PersistentVolumeClaims of its ordinal that exist."""
+    existing = {}
+    for template in workload["spec"].get("volumeClaimTemplates") or ():
+        name = template["metadata"]["name"]
+        claim = f"{name}-{workload['metadata']['name']}-{ordinal}"
+        if cluster.find(volumes.CLAIM, namespace_of(workload), claim):
+            existing[name] = {"name": name, "persistentVolumeClaim": {"claimName": claim}}
+    if not existing:
+        return pod
+    own = [existing.get(volume.get("name"), volume) for volume in pod["spec"]["volumes"]]
+    return pod | {"spec": pod["spec"] | {"volumes": own}}
+
+
+class StatefulSet:
+    """Creates and replaces the pods of a StatefulSet in ``cluster``. ``pod`` is a new one."""
+
+    def __init__(
+        self, workload: JSON, pod: JSON, wanted: int, cluster: ClusterSnapshot, chances: Chances
+    ) -> None:
+        self._workload = workload
+        self._pod = pod
+        self._cluster = cluster
+        self._chances = chances
+        self._ordinals = ordinals(workload, wanted)
+        self.is_ordered = workload["spec"].get("podManagementPolicy") != "Parallel"
+        #: The pods that stay, and the new ones that get a node.
+        self.placed: list[Placed] = []
+        #: The pods that are yet to be replaced, by ordinal.
+        self.old: dict[int, JSON] = {}
+        #: The ordinals whose pods are made and find no node.
+        self.pending: list[int] = []
+        self.winners: list[Placed] = []
+        #: An old pod for which the controller waits in vain.
+        self.blocker: JSON | None = None
+        self.is_cut = False
+
+    def play(self, pods: Sequence[JSON], up_to_date: Collection[str]) -> None:
+        strategy = self._workload["spec"].get("updateStrategy") or {}
+        partition = (strategy.get("rollingUpdate") or {}).get("partition") or 0
+        existing = by_ordinal(pods)
+        missing = []
+        for position, ordinal in enumerate(self._ordinals):
+            pod = existing.get(ordinal)
+            if pod and position >= partition and revisions.revision(pod) not in up_to_date:
+                self.old[ordinal] = pod
+            elif pod and node_of(pod):
+                self.placed.append(placed_already(pod, self._cluster))
+            else:
+                evictions.evict([pod] if pod else [], self._cluster, for_good=True)
+                missing.append(ordinal)
+        unready = [ordinal for ordinal, pod in self.old.items() if _is_stuck(pod)]
+        if unready and self.is_ordered:
+            self.blocker = self.old[unready[0]]
+            self._create(ordinal for ordinal in missing if ordinal < unready[0])
+            return
+        self._create(missing)
+        self._update()
+
+    def _create(self, missing: Iterable[int]) -> None:
+        def pod_for(ordinal: int) -> JSON:
+            return with_volumes(self._pod, self._workload, ordinal, self._cluster)
+
+        for pod, group in itertools.groupby(missing, pod_for):
+            alike = list(group)
+            first = alike[0] - self._ordinals.start
+            placed = place(pod, len(alike), self._cluster, first=first, chances=self._chances)
+            self.placed += placed
+            self.pending += alike[len(placed) :]
+            if self.pending and self.is_ordered:
+                del self.pending[1:]
+                return
+
+    def _update(self) -> None:
+        """Replaces pods from the highest ordinal down, until a new one finds no node."""
+        steps_left = affordable_steps(self._cluster)
+        while self.old and not self.pending:
+            self.is_cut = steps_left <= 0
+            step = sorted(self.old) if self.is_cut else [max(self.old)]
+            steps_left -= 1
+            leaving = [self.old.pop(ordinal) for ordinal in step]
+            evictions.evict(leaving, self._cluster, for_good=True)
+            self.winners += rivals.schedule(
+                self._cluster, leaving, without=self.old.values(), chances=self._chances
+            )
+            self._create(step)
+
+
+def _is_stuck(pod: JSON) -> bool:
+    """A pod that is starting on its node is taken to become ready."""
+    if not node_of(pod):
+        return True
+    return not revisions.is_available(pod) and (phase_of(pod) == "Running" or _backs_off(pod))
+
+
+def _backs_off(pod: JSON) -> bool:
+    reasons = ((state.get("waiting") or {}).get("reason") for state in container_states(pod))
+    return any(reason not in (None, "ContainerCreating", "PodInitializing") for reason in reasons)
+
+
+def hang(blocker: JSON, updated: int, *, is_planned: bool) -> Finding:
+    namespace, name = key_of(blocker)
+    command = f"kubectl -n {namespace} delete pod {name}"
+    summary = (
+        f"its update {'would hang' if is_planned else 'hangs'}: with OrderedReady, pod {name} is "
+        "not replaced while it is not ready, and must be deleted"
+    )
+    facts = {
+        "finishes": False,
+        "strategy": "RollingUpdate",
+        "maxSurge": 0,
+        "maxUnavailable": 1,
+        "updated": updated,
+        "oldPods": [f"{namespace}/{name}"],
+    }
+    text = f"once the new template is applied, delete the pod: {command}"
+    fix = Finding(Code.ADVICE, text, {"command": command})
+    return Finding(Code.ROLLOUT_HANGS, summary, facts, (fix,), summary)
+
+
+def hanging(workload: JSON, pods: Sequence[JSON], cluster: ClusterSnapshot) -> Finding | None:
+    """Recognises a StatefulSet that waits for a pending pod of an earlier template."""
+    strategy = workload["spec"].get("updateStrategy") or {}
+    is_partial = (strategy.get("rollingUpdate") or {}).get("partition")
+    if is_partial or workload["spec"].get("podManagementPolicy") == "Parallel":
+        return None
+    old = revisions.outdated(workload, pods, cluster)
+    for pod in old:
+        if not node_of(pod):
+            return hang(pod, len(pods) - len(old), is_planned=False)
+    return None

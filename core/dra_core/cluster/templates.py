@@ -1,0 +1,75 @@
+"""Compares pod templates loosely: with pods, and with the digests in older snapshots.
+
+The exact comparison needs the types of the API; it is in ``dra_cli.inputs.pod_templates``.
+"""
+
+from __future__ import annotations
+
+import hashlib
+import json
+from typing import Any, Final
+
+from dra_core.quantity import stored_quantity
+from dra_core.wire import JSON
+from dra_core.wire.pods import containers_of
+
+#: Where ``dra snapshot`` keeps :func:`digest`, since it leaves out most of a template.
+DIGEST: Final = "templateDigest"
+#: What the API server fills into a pod template.
+_DEFAULTS: Final[dict[str, object]] = {
+    "dnsPolicy": "ClusterFirst", "restartPolicy": "Always", "schedulerName": "default-scheduler",
+    "terminationGracePeriodSeconds": 30, "terminationMessagePath": "/dev/termination-log",
+    "terminationMessagePolicy": "File", "protocol": "TCP", "defaultMode": 0o644, "apiVersion": "v1",
+    "timeoutSeconds": 1, "periodSeconds": 10, "successThreshold": 1, "failureThreshold": 3,
+    "scheme": "HTTP", "divisor": "0", "volumeMode": "Filesystem", "expirationSeconds": 3600,
+}  # fmt: skip
+#: ``kubectl apply`` keeps the first, and the API server copies the second from another field.
+_IGNORED: Final = ("kubectl.kubernetes.io/restartedAt", "serviceAccount")
+
+
+def images(pod: JSON) -> set[str]:
+    """Returns names and tags, which webhooks rarely change. In a snapshot, there are none."""
+    names = (container.get("image") for container in containers_of(pod))
+    return {name.rpartition("/")[2].partition("@")[0] for name in names if name}
+
+
+def is_made_from(template: JSON, pod: JSON) -> bool:
+    """Returns whether a pod, or a stored template, has all that ``template`` has."""
+    return _is_within(_essence(template), _essence(pod))
+
+
+def has_fewer_fields(template: JSON, other: JSON) -> bool:
+    """Returns whether ``other`` has all that ``template`` has, and more."""
+    return is_made_from(template, other) and not is_made_from(other, template)
+
+
+def digest(workload: JSON) -> str:
+    """Returns a short hash of the pod template, the same with and without the server's defaults."""
+    text = json.dumps(_essence(workload["spec"]["template"]), sort_keys=True)
+    return str(workload.get(DIGEST) or hashlib.sha256(text.encode()).hexdigest()[:8])
+
+
+def _essence(value: Any, name: str = "") -> Any:
+    if isinstance(value, list):
+        return [_essence(item) for item in value]
+    if not isinstance(value, dict):
+        return value
+    if name in ("requests", "limits"):
+        return {key: stored_quantity(amount).nanos for key, amount in value.items()}
+    tag = str(value.get("image")).rpartition("/")[2].partition(":")[2]
+    pull = "Always" if tag in ("", "latest") else "IfNotPresent"
+    parts = ((key, _essence(item, key)) for key, item in value.items() if key not in _IGNORED)
+    return {
+        key: item
+        for key, item in parts
+        if item not in (None, "", [], {}, pull if key == "imagePullPolicy" else _DEFAULTS.get(key))
+    }
+
+
+def _is_within(part: Any, whole: Any) -> bool:
+    """Admission adds fields and items to what the template has."""
+    if isinstance(part, dict) and isinstance(whole, dict):
+        return all(_is_within(item, whole.get(key)) for key, item in part.items())
+    if isinstance(part, list) and isinstance(whole, list) and isinstance(part[0], dict):
+        return all(any(_is_within(item, other) for other in whole) for item in part)
+    return bool(part == whole)

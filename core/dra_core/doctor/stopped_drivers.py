@@ -1,0 +1,125 @@
+"""The checks of ``dra doctor`` for drivers that do not run, on one node or on any."""
+
+from __future__ import annotations
+
+import re
+from collections import defaultdict
+from collections.abc import Iterator
+from typing import Final
+
+from dra_core.allocation.placement.nodes import pinned_nodes
+from dra_core.cluster import driver_pods, workloads
+from dra_core.cluster.snapshot import key_of
+from dra_core.doctor import programs
+from dra_core.doctor.findings import Code, Finding
+from dra_core.doctor.view import View
+from dra_core.errors import listed
+from dra_core.wire import JSON, claim_from_json, to_v1
+from dra_core.wire.pods import (
+    claim_names,
+    condition_of,
+    container_states,
+    created_at,
+    has_ended,
+    is_deleting,
+    is_pending,
+    node_of,
+    phase_of,
+    status_of,
+)
+
+_DRIVER: Final = re.compile(r"""\s*device\.driver\s*==\s*['"]([\w.-]+)['"]\s*(&&[^|]*)?""")
+
+
+def failing_pods(view: View) -> Iterator[Finding]:
+    """Reports the pods of drivers that crash, cannot start, or get no node."""
+    failing: dict[tuple[str, str], list[JSON]] = defaultdict(list)
+    for pod in view.cluster.objects.get("Pod", {}).values():
+        if not driver_pods.is_driver(pod) or is_deleting(pod) or has_ended(pod):
+            continue
+        # Each restart renews the times in the status, so only the age of the pod counts.
+        if (why := _failure(pod)) and view.lasts([created_at(pod)]):
+            kind, namespace, name = workloads.owner_of(pod) or ("Pod", *key_of(pod))
+            failing[f"{kind} {namespace}/{name}", why].append(pod)
+    for (subject, why), pods in failing.items():
+        nodes = sorted({node_of(pod) or min(pinned_nodes(pod), default="any node") for pod in pods})
+        namespace, name = key_of(pods[0])
+        text = f"the DRA driver does not run on {listed(nodes)}: pod {name}: {why}"
+        if set(nodes).isdisjoint(view.cluster.devices.node_names()):
+            text += "; no devices are published there"
+        advice = f"see the pod's log, and: kubectl -n {namespace} describe pod {name}"
+        yield Finding(Code.DRIVER_DOWN, subject, text, advice)
+
+
+def _failure(pod: JSON) -> str:
+    if not node_of(pod):
+        return str(condition_of(pod, "PodScheduled").get("message") or "not scheduled")
+    for state in container_states(pod):
+        if "waiting" in state:
+            return str(state["waiting"].get("reason") or "a container waits")
+        if code := (state.get("terminated") or {}).get("exitCode"):
+            return f"a container has exited with status {code}"
+    return "" if programs.is_running(pod) else phase_of(pod)
+
+
+def missing_pods(view: View) -> Iterator[Finding]:
+    """Reports the DaemonSets of drivers that select no node, or cannot create their pods."""
+    for (namespace, name), item in view.cluster.objects.get("DaemonSet", {}).items():
+        is_installed = item["metadata"].get("uid") and not is_deleting(item)
+        if not is_installed or not driver_pods.is_driver(item["spec"]["template"]):
+            continue
+        if not view.lasts([created_at(item)]):
+            continue
+        subject = f"DaemonSet {namespace}/{name}"
+        pods = workloads.pods_of(item, view.cluster)
+        wanted = workloads.daemon_nodes(item, view.cluster) or set()
+        served = {node for pod in pods for node in (node_of(pod), *pinned_nodes(pod))}
+        nodes = view.cluster.fleet().nodes
+        lacking = sorted(node for node in wanted - served if view.lasts([created_at(nodes[node])]))
+        if lacking and not _has_all_pods(item):
+            text = f"the DRA driver has no pod on {listed(lacking)}"
+            advice = f"see its Events: kubectl -n {namespace} describe daemonset {name}"
+            yield Finding(Code.DRIVER_DOWN, subject, text, advice)
+        elif not pods and not wanted:
+            text = "the DRA driver runs nowhere: no node matches its selectors and tolerations"
+            yield Finding(Code.DRIVER_NOWHERE, subject, text)
+
+
+def _has_all_pods(daemon_set: JSON) -> bool:
+    """Files may have the pods of only some namespaces."""
+    status = status_of(daemon_set)
+    return bool(
+        0 < status.get("desiredNumberScheduled", 0) <= status.get("currentNumberScheduled", 0)
+    )
+
+
+def awaited(view: View) -> Iterator[Finding]:
+    """Reports drivers without any ResourceSlice for whose devices pods wait."""
+    publishing = {pool.id[0] for pool in view.cluster.devices.pools()}
+    absent = {}
+    for name, device_class in view.cluster.classes.items():
+        for selector in device_class.spec.selectors:
+            named = _DRIVER.fullmatch(selector.expression or "")
+            if named and named[1] not in publishing:
+                absent[name] = named[1]
+    waiting: dict[str, set[str]] = defaultdict(set)
+    for key, pod in view.cluster.objects.get("Pod", {}).items() if absent else ():
+        if is_pending(pod) and not node_of(pod) and view.lasts([created_at(pod)]):
+            for name in absent.keys() & _needed_classes(pod, view):
+                waiting[absent[name]].add("/".join(key))
+    in_use = {device.driver for device in view.cluster.devices.allocated()}
+    for driver in sorted(waiting.keys() - in_use):  # some drivers hide the devices in use
+        pods = listed(sorted(waiting[driver]))
+        text = f"pods wait for its devices, and it has no ResourceSlice on any node: {pods}"
+        if not view.cluster.knows("ResourceSlice"):
+            text += "; or the files leave the slices out"
+        advice = "install or start the driver, or add a node that has such devices"
+        yield Finding(Code.DRIVER_NOWHERE, f"driver {driver}", text, advice)
+
+
+def _needed_classes(pod: JSON, view: View) -> Iterator[str]:
+    for name in claim_names(pod).values():
+        if claim := view.cluster.find("ResourceClaim", key_of(pod)[0], name):
+            for request in claim_from_json(to_v1(claim)).spec.devices.requests:
+                if request.exactly:
+                    yield request.exactly.device_class_name
