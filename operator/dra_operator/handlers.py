@@ -48,6 +48,7 @@ async def log_in(memo: Any, **_: Any) -> kopf.AiohttpSession:
 async def store_object(event: kopf.RawEvent, resource: kopf.Resource, memo: Any, **_: Any) -> None:
     """Pods, ResourceClaims, ResourceSlices, DeviceTaintRules, and objects of our own CRDs."""
     memo.store.handle(resource.plural, event["type"], event["object"])
+    memo.requests.note_object(resource.plural, event["object"]["metadata"].get("namespace", ""))
 
 
 @kopf.on.create(is_maintenance, group=OWN_GROUP, registry=REGISTRY)

@@ -200,6 +200,18 @@ def test_each_namespace_needs_its_watch(monkeypatch: pytest.MonkeyPatch) -> None
     assert requests.after(START_LIMIT + 1) == (False, True)
 
 
+def test_objects_keep_only_their_own_namespace_alive(monkeypatch: pytest.MonkeyPatch) -> None:
+    paths = [f"/api/v1/namespaces/{name}/pods" for name in "ab"]
+    requests = Requests(monkeypatch, *paths)
+    for path in paths:
+        requests.send(f"{path}?limit=200")
+    requests.now = 100
+    requests.followed.note_object(PODS, "a")
+    assert (requests.followed.alive_at(PODS), requests.followed.given_up()) == (0, {PODS})
+    requests.followed.note_object(PODS, "b")
+    assert (requests.followed.alive_at(PODS), requests.followed.given_up()) == (100, set())
+
+
 class Server:
     """Answers discovery, and nothing from the first request for objects until ``stop``."""
 

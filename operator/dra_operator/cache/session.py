@@ -5,7 +5,7 @@ from __future__ import annotations
 import asyncio
 import ssl
 import weakref
-from collections.abc import AsyncIterator
+from collections.abc import AsyncIterator, Callable
 from http import HTTPStatus
 from typing import Any, Final, cast
 from urllib.parse import urlsplit
@@ -14,7 +14,7 @@ import aiohttp
 import aiohttp_socks
 
 from dra_core.errors import ApiError
-from dra_core.wire import json_text
+from dra_core.wire import JSON, json_text
 from dra_service.kube.client import ApiClient
 from dra_service.kube.credentials import Credentials
 
@@ -25,11 +25,15 @@ _SOCKS_ERRORS: Final = (
     aiohttp_socks.ProxyTimeoutError,
 )
 
+#: Gets a resource and the objects on a page of its list. Returns those that kopf is to handle.
+PageFilter = Callable[[str, list[JSON]], list[JSON]]
+
 
 def create_session(
     api: ApiClient,
     transports: weakref.WeakSet[asyncio.Transport],
     observer: aiohttp.ClientMiddlewareType,
+    page_filter: PageFilter | None = None,
 ) -> aiohttp.ClientSession:
     """``transports`` gets each connection, so that they can be closed when kopf stops."""
     credentials = api.credentials
@@ -54,6 +58,11 @@ def create_session(
             raise aiohttp.ClientConnectionError(f"proxy: {error}") from error
         if response.status == HTTPStatus.UNAUTHORIZED:  # kopf then asks for a new session
             credentials.renew(request.headers.get("Authorization", ""))
+        if response.status == HTTPStatus.GONE and "continue" in request.url.query:
+            # After this error kopf repeats the one list. The status would end all of its watches.
+            response.close()
+            raise aiohttp.ClientPayloadError("the list has expired")
+        cast("_Response", response).page_filter = page_filter
         if response.ok and "watch" in request.url.query:
             response.content = cast("aiohttp.StreamReader", _Events(response.content))
         return response
@@ -76,9 +85,14 @@ def create_session(
 
 
 class _Response(aiohttp.ClientResponse):
+    page_filter: PageFilter | None = None
+
     async def json(self, **_: Any) -> Any:
         """kopf reads lists with this, which must not fail for what one user has stored."""
-        return json_text.loads(await self.read())
+        data = json_text.loads(await self.read())
+        if self.page_filter and self.ok and data.get("items"):
+            data["items"] = self.page_filter(self.url.name, data["items"])
+        return data
 
 
 class _Events:

@@ -17,7 +17,7 @@ from dra_core.allocation.allocator.devices import Devices, PublishedDevice
 from dra_core.errors import InvalidObject
 from dra_core.model.taints import DeviceTaintRule
 from dra_core.model.usage import ClaimInUse, Pod, SliceTaints
-from dra_core.wire import reduced
+from dra_core.wire import JSON, reduced
 from dra_core.wire.versions import to_v1
 from dra_operator.cache.cluster import CachedObject, ClusterCache, PodUIDs
 from dra_operator.cache.discovery import resource_version
@@ -172,6 +172,8 @@ class WatchProgress:
         self._lock = threading.Lock()
         #: By resource, until it is synced: the UIDs of its objects. kopf repeats a failed list.
         self._received: defaultdict[str, set[str]] = defaultdict(set)
+        #: By resource and UID: the resourceVersion that was last handled. Of the large lists.
+        self._versions: dict[str, dict[str, int]] = {PODS: {}, CLAIMS: {}, SLICES: {}}
         self._newest: dict[str, int] = {}
         self._synced: set[str] = set()
         #: Resources that kopf had to list again, so that deletions may have been missed.
@@ -180,6 +182,11 @@ class WatchProgress:
     def record(self, plural: str, kind: str | None, uid: str, version: int) -> None:
         with self._lock:
             self._newest[plural] = max(version, self._newest.get(plural, 0))
+            versions = self._versions.get(plural, {})
+            if kind == "DELETED" or not version:
+                versions.pop(uid, None)
+            else:
+                versions[uid] = version
             if plural in self._synced:
                 if kind is None:
                     self.relisted.add(plural)
@@ -187,6 +194,29 @@ class WatchProgress:
                 self._received[plural].discard(uid)
             else:
                 self._received[plural].add(uid)
+
+    def unknown(self, plural: str, page: list[JSON]) -> list[JSON]:
+        """Returns the listed objects that have not been handled in their present version.
+
+        The API server lets a list expire after some minutes. One that takes longer can only end
+        because each attempt passes quickly over what the earlier ones have delivered.
+        """
+        with self._lock:
+            versions = self._versions.get(plural, {})
+            found = [
+                item
+                for item in page
+                if versions.get(item["metadata"]["uid"]) != resource_version(item["metadata"])
+            ]
+            if len(found) < len(page):
+                self.relisted.add(plural)
+            return found
+
+    def forget_all_but(self, plural: str, existing: set[str]) -> None:
+        with self._lock:
+            versions = self._versions.get(plural, {})
+            for uid in versions.keys() - existing:
+                del versions[uid]
 
     def newest_version(self, plural: str) -> int:
         with self._lock:

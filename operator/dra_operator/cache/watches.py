@@ -38,9 +38,10 @@ _log = structlog.get_logger(__name__)
 #: Seconds between checks of kopf's requests, between discoveries of served resources, between
 #: starts or logins of kopf, and until kopf is cancelled if it does not stop.
 _CHECK, _DISCOVERY, _RESTART, _STOP = 1.0, 20.0, 2.0, 15.0
-#: Seconds without a working watch after which ``/healthz`` fails if the API server is available,
-#: and after which the caches count as outdated.
-LIMIT, OUTDATED = 60.0, 10.0
+#: Seconds without a watch or progress after which ``/healthz`` fails, if the API server answers.
+LIMIT = 60.0
+#: Seconds without a working watch after which the caches count as outdated.
+OUTDATED = 10.0
 #: What users are told about the effect of each resource that is not watched.
 _EFFECTS: Final = {
     RULES: "only taints in ResourceSlices evict pods",
@@ -71,6 +72,11 @@ class WatchStatus:
     served: ServedResources | None = None
     #: When the watch last worked.
     last_seen: dict[str, float] = field(default_factory=dict)
+    #: When it was last open, or its list or backlog advanced.
+    alive_at: dict[str, float] = field(default_factory=dict)
+    #: When a page or an object last arrived.
+    progressed_at: dict[str, float] = field(default_factory=dict)
+    listing: frozenset[str] = frozenset()
     #: A resourceVersion that the watch has not reached yet, and since when it is known to exist.
     expected: dict[str, tuple[int, float]] = field(default_factory=dict)
     #: The resources whose watch did not work at the last check.
@@ -91,7 +97,7 @@ class WatchStatus:
 class Watches:
     """Runs the watches. ``on_synced`` is called when all caches are synced for the first time.
 
-    The ``handlers`` find the store and the items of ``memo`` in kopf's ``memo``.
+    The ``handlers`` find ``store``, ``requests`` and the items of ``memo`` in kopf's ``memo``.
     """
 
     def __init__(
@@ -139,7 +145,9 @@ class Watches:
     def resync_if_due(self, interval: float) -> float:
         """Resync on request, after a new list, and every ``interval`` s. Returns a pause in s."""
         relisted, asked = self._store.progress.relisted, self._resync_requested
-        if asked.is_set() or relisted or time.monotonic() >= self._resynced_at + interval:
+        # Not during the list, which a resync every few seconds would slow down.
+        has_relisted = relisted - self.status.listing
+        if asked.is_set() or has_relisted or time.monotonic() >= self._resynced_at + interval:
             asked.clear()
             relisted.clear()
             self._resync()
@@ -163,6 +171,7 @@ class Watches:
             # Do not wait for a version that no object has any more.
             version, since = self.status.expected.get(plural, (newest, time.monotonic()))
             self.status.expected[plural] = min(version, newest), since
+            self._store.progress.forget_all_but(plural, existing)
             deleted = cached - existing
             self._metrics.cached_objects.labels(resource=plural).set(float(len(cached)))
             if deleted:
@@ -194,7 +203,8 @@ class Watches:
         """Returns an error message if watches have been failing for over a minute, otherwise "".
 
         The time during which the API server is unavailable does not count: a restart of the
-        operator would not help, and would lose the caches.
+        operator would not help, and would lose the caches. Nor would it help a list or a backlog
+        that advances, however slowly.
         """
         now = time.monotonic()
         served = self.status.served
@@ -206,8 +216,10 @@ class Watches:
             return f"the API server has rejected the credentials for more than {LIMIT:g} s"
         if self._outage or now - self._outage_at <= LIMIT:
             return ""
+        advancing = {plural for plural, at in self.status.alive_at.items() if now - at <= LIMIT}
+        stuck = [plural for plural in self._not_watched_for(LIMIT) if plural not in advancing]
         faults = {
-            "resources not watched": self._not_watched_for(LIMIT),
+            "resources not watched": stuck,
             "no events": [plural for plural in served.watched if self._is_stalled(plural, now)],
         }
         return "; ".join(
@@ -246,7 +258,7 @@ class Watches:
         if self._store.progress.newest_version(plural) >= version:
             self.status.expected.pop(plural, None)
             return False
-        return now - since > LIMIT
+        return now - max(since, self.status.progressed_at.get(plural, since)) > LIMIT
 
     def _report_resources(self, served: ServedResources) -> None:
         for plural, reason in served.unwatched.items():
@@ -275,11 +287,16 @@ class Watches:
         # kopf does not need the identity here. But without one it would look up the user's name,
         # which fails in many containers.
         scope["identity"] = self._api.user_agent
-        create_session = partial(self._create_session, requests)
+        memo = kopf.Memo(
+            self._memo,
+            store=self._store,
+            requests=requests,
+            create_session=partial(self._create_session, requests),
+        )
         operator = asyncio.create_task(
             kopf.operator(
                 registry=self._handlers,
-                memo=kopf.Memo(self._memo, store=self._store, create_session=create_session),
+                memo=memo,
                 settings=kopf_settings.settings(),
                 stop_flag=stop,
                 **scope,
@@ -304,12 +321,15 @@ class Watches:
     async def _supervise(
         self, operator: asyncio.Task[None], served: ServedResources, requests: WatchRequests
     ) -> None:
-        changes = asyncio.create_task(self._wait_for_changes(served))
+        changes = asyncio.create_task(self._wait_for_changes(served, requests))
         try:
             while not self._stop.is_set():
+                due_at = time.monotonic() + _CHECK
                 await asyncio.wait(
                     {operator, changes}, timeout=_CHECK, return_when=asyncio.FIRST_COMPLETED
                 )
+                requests.postpone(max(0.0, time.monotonic() - due_at))
+                self._note_progress(served, requests)
                 self._set_down(served, requests.not_working())
                 if self.status.synced:
                     self.status.last_error = requests.error
@@ -324,7 +344,13 @@ class Watches:
         finally:
             changes.cancel()
 
-    async def _wait_for_changes(self, served: ServedResources) -> None:
+    def _note_progress(self, served: ServedResources, requests: WatchRequests) -> None:
+        status = self.status
+        status.listing = requests.listing()
+        status.alive_at = _latest(status.alive_at, requests.alive_at, served)
+        status.progressed_at = _latest(status.progressed_at, requests.progressed_at, served)
+
+    async def _wait_for_changes(self, served: ServedResources, requests: WatchRequests) -> None:
         """Return when the served resources or the operator's permissions have changed.
 
         With a slow API server, one check can take minutes.
@@ -335,7 +361,7 @@ class Watches:
             await asyncio.sleep(_CHECK)
             try:
                 if not self.status.synced:
-                    await loop.run_in_executor(None, self._check_synced, served)
+                    await loop.run_in_executor(None, self._check_synced, served, requests.listing())
                 if time.monotonic() - discovered_at > (_RESTART if self._outage else _DISCOVERY):
                     discovered_at = time.monotonic()
                     if await loop.run_in_executor(None, self._discovery.discover) != served:
@@ -364,10 +390,11 @@ class Watches:
                 self.status.last_seen[plural] = time.monotonic()
         self.status.down = frozenset(down)
 
-    def _check_synced(self, served: ServedResources) -> None:
+    def _check_synced(self, served: ServedResources, listing: frozenset[str]) -> None:
         for plural, resource in served.watched.items():
             count = self._discovery.count(resource)
-            if not self._store.progress.is_synced(plural, count):
+            # The count alone can mislead: objects are deleted during a long list.
+            if plural in listing or not self._store.progress.is_synced(plural, count):
                 self.status.last_error = f"not all of the {count} {plural} have been read yet"
                 return
         self.status.synced, self.status.last_error = True, ""
@@ -379,5 +406,15 @@ class Watches:
         since = time.monotonic() - self._logged_in_at
         await asyncio.sleep(max(0.0, _RESTART - since))
         self._logged_in_at = time.monotonic()
-        session = create_session(self._api, self._transports, requests)
+        session = create_session(
+            self._api, self._transports, requests, self._store.progress.unknown
+        )
         return kopf.AiohttpSession(server=self._api.url, aiohttp_session=session)
+
+
+def _latest(
+    before: Mapping[str, float], time_of: Callable[[str], float], served: ServedResources
+) -> dict[str, float]:
+    """The times of an earlier run of kopf still count."""
+    never = float("-inf")
+    return {plural: max(before.get(plural, never), time_of(plural)) for plural in served.watched}
