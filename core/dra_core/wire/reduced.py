@@ -6,16 +6,18 @@ Objects may be of any version that :mod:`dra_core.wire.versions` knows. All func
 
 from __future__ import annotations
 
+import json
 import sys
 from collections.abc import Mapping
 from dataclasses import replace
 from datetime import datetime
+from functools import lru_cache
 from typing import Any, Final
 
 from dra_core.errors import InvalidObject
 from dra_core.model import usage
 from dra_core.model.claims import Allocation
-from dra_core.model.devices import REMOVED_ATTRIBUTE
+from dra_core.model.devices import REMOVED_ATTRIBUTE, Device
 from dra_core.model.health import UNHEALTHY, UnhealthyResource
 from dra_core.model.nodes import NodeSelector
 from dra_core.model.objects import Metadata
@@ -144,9 +146,15 @@ def _sharing(spec: JSON) -> dict[str, Any]:
             kept = _only(device, (*_DETAILS, "capacity") if device.get(_SHAREABLE) else _DETAILS)
             if is_removed:
                 kept["attributes"] = _only(attributes, (REMOVED_ATTRIBUTE,))
-            read = tables.DEVICE.read(kept, f"spec.devices[{index}]")
+            read = _shared_device(json.dumps(kept), index)
             found.setdefault("details", {})[read.name] = read
     return found
+
+
+@lru_cache(maxsize=2048)
+def _shared_device(text: str, index: int) -> Device:
+    """Nodes of one kind have the same partitions, so their slices can share these values."""
+    return tables.DEVICE.read(json.loads(text), f"spec.devices[{index}]")
 
 
 def rule(data: Mapping[str, Any]) -> DeviceTaintRule:

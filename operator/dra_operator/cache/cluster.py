@@ -63,6 +63,7 @@ class ClusterCache:
         self._rules = taints.Rules()
         self._rule_taints: dict[str, EffectiveTaint] = {}
         self._rules_by_maintenance: dict[str, set[str]] = {}
+        self._rules_by_taint_key: dict[str, set[str]] = {}
         self._claim_by_name: dict[NamespacedName, str] = {}
         self._pods_by_claim: dict[NamespacedName, set[PodUID]] = {}
         self._claims_by_device: dict[Pool, dict[str, set[str]]] = {}
@@ -206,6 +207,7 @@ class ClusterCache:
             return NO_PODS
         self._unindex_rule(uid)
         self._rules.add(uid, rule)
+        self._rules_by_taint_key.setdefault(rule.spec.taint.key, set()).add(uid)
         if rule.spec.taint.key == TAINT_KEY:
             self._rules_by_maintenance.setdefault(rule.spec.taint.value, set()).add(uid)
         self._rule_taints[uid] = taints.rule_taint(rule, self._now())
@@ -214,6 +216,7 @@ class ClusterCache:
     def _unindex_rule(self, uid: str) -> None:
         if known := self._rule_taints.pop(uid, None):
             discard(self._rules_by_maintenance, known.taint.value, uid)
+            discard(self._rules_by_taint_key, known.taint.key, uid)
 
     # -- queries
 
@@ -308,8 +311,9 @@ class ClusterCache:
             for name, items in devices.items()
             if any(is_wanted(item.taint.key) for item in items)
         }
-        for rule in self._rules.by_key.values():
-            if is_wanted(rule.spec.taint.key) and (selection := taints.selection(rule.spec)):
+        keys = filter(is_wanted, self._rules_by_taint_key)
+        for uid in (uid for key in keys for uid in self._rules_by_taint_key[key]):
+            if selection := taints.selection(self._rules.by_key[uid].spec):
                 for pool in _pools(self._slices_by_pool, selection):
                     names = (name for name in self._names(pool) if selection[2] in (None, name))
                     found.update(DeviceId(*pool, name) for name in names)
@@ -338,7 +342,10 @@ class ClusterCache:
         """Returns objects that never change, so they can be read without the lock."""
         slices = [self._slices[uid] for uid in self._slices_by_pool.get(pool, ())]
         rules = (self._rules.by_key[uid] for uid in self._rules.for_pool(*pool))
-        return PoolObjects(slices, self._claims_with(self._allocated((*pool, None))), list(rules))
+        return PoolObjects(slices, self.claims_of(*pool), list(rules))
+
+    def claims_of(self, driver: str, pool: str) -> list[ClaimInUse]:
+        return self._claims_with(self._allocated((driver, pool, None)))
 
     def rules(self) -> list[DeviceTaintRule]:
         return list(self._rules.by_key.values())

@@ -29,7 +29,7 @@ from dra_core.control.maintenance import (
 from dra_core.errors import ApiError, InvalidValue, counted
 from dra_core.model.devices import DeviceId
 from dra_core.model.taints import DeviceTaintRule, Effect
-from dra_core.model.usage import Pod
+from dra_core.model.usage import ClaimInUse, Pod
 from dra_core.pools.taints import single_device
 from dra_core.wire import JSON
 from dra_operator.cache.cluster import ClusterCache
@@ -101,6 +101,16 @@ class _Observed:
         return [pod for group in self.groups for pod in group.pods]
 
 
+@dataclass(frozen=True, slots=True)
+class _Inputs:
+    """All that the state of an empty drain depends on. It is much cheaper to read and compare."""
+
+    selection_version: int
+    rules: list[DeviceTaintRule]
+    claims: list[list[ClaimInUse]]
+    unwatched: Mapping[str, str]
+
+
 class Drain:
     """Drains the devices of one DeviceMaintenance. A changed spec needs a new instance."""
 
@@ -120,6 +130,8 @@ class Drain:
         self._evicted_at = dependencies.clock.monotonic()
         #: While the observed state equals this one, no request is needed until this time.
         self._idle: tuple[float, _Observed] | None = None
+        #: The inputs that are known to give that state.
+        self._idle_inputs: _Inputs | None = None
 
     def wake(self) -> None:
         """Read the DeviceMaintenance at the next step."""
@@ -128,9 +140,10 @@ class Drain:
     def step(self) -> bool:
         """Reconcile the DeviceMaintenance once. Returns False if it is deleted. Raises ApiError."""
         now = self._dependencies.clock.monotonic()
-        if self._idle and now < self._idle[0] and self._observe() == self._idle[1]:
+        if self._idle and now < self._idle[0] and self._is_unchanged(self._idle[1]):
             return True
         self._idle = None
+        self._idle_inputs = None
         found = self._dependencies.client.read(self._name, self._uid)
         if found is None:
             return False
@@ -150,6 +163,30 @@ class Drain:
             if report.phase not in (Phase.PENDING, Phase.DRAINING) or not seen.devices:
                 self._idle = now + (_RETRY if self._paused else _IDLE), seen
         return True
+
+    def _is_unchanged(self, seen: _Observed) -> bool:
+        inputs = self._inputs(seen)
+        if inputs and inputs == self._idle_inputs:
+            return True
+        if self._observe() != seen:
+            return False
+        if inputs == self._inputs(seen):  # the cache was not locked in between
+            self._idle_inputs = inputs
+        return True
+
+    def _inputs(self, seen: _Observed) -> _Inputs | None:
+        """Returns None if the state also depends on pods, on the time or on any pool."""
+        selection = self.selection
+        if seen.groups or self._maintenance.deadline or not (selection and selection.is_by_pool):
+            return None
+        pools = selection.pools | {device.pool_id for device in seen.devices}
+        with self._dependencies.cache() as cache:
+            return _Inputs(
+                selection_version=selection.version,
+                rules=cache.rules_of_maintenance(self._name),
+                claims=[cache.claims_of(*pool) for pool in sorted(pools)],
+                unwatched=dict(self._dependencies.unwatched()),
+            )
 
     def _select(self) -> str:
         """Select the devices to drain. Returns an error message, or "" on success."""

@@ -31,6 +31,10 @@ class Selection:
         self._all = selectors
         #: Pairs of a driver and a pool, where "" stands for all.
         self.pools = {(item.driver, item.pool) for item in selectors}
+        #: Whether each selector names its pool, and none depends on the pods of a node.
+        self.is_by_pool = all(item.driver and item.pool and not item.node for item in selectors)
+        #: Grows with each update.
+        self.version = 0
         self._of_cards = [item for item in selectors if item.is_card]
         self._selectors = selectors = [item for item in selectors if not item.is_card]
         #: Selectors for devices that are allocated, but not published any more. A node stands for
@@ -128,6 +132,7 @@ class Selection:
         return found.difference(*self._judged.values())
 
     def update(self, uid: str, devices: Sequence[PublishedDevice]) -> None:
+        self.version += 1
         for known in (self._devices, self._judged, self._errors):
             known.pop(uid, None)
         if judged := [device.id for device in devices if self._needs_slice(device)]:

@@ -8,6 +8,7 @@ from dataclasses import replace
 from dra_core import times
 from dra_core.control import device_repair, repair_steps
 from dra_core.control.device_repair import PENDING, DeviceRepair, Outcome, State
+from dra_core.control.latches import cordon_kind
 from dra_core.control.maintenance import DEVICES_MAX
 from dra_core.control.repair_progress import Repair, maintenance_name
 from dra_core.control.repair_states import PERMANENT, Mode, Phase, Reason, Remedy, Trigger
@@ -46,6 +47,11 @@ class Admission:
         self._history = history
         self._restarts = restarts
         self._checks = checks
+        #: Each fault may have a cordon, so these are set apart once and not for each fault.
+        self._cordons = {name for name, data in observed.maintenances.items() if cordon_kind(data)}
+        self._drains = {
+            name: data for name, data in observed.maintenances.items() if name not in self._cordons
+        }
 
     def admit(self, plan: Plan) -> Plan:
         for repair in plan.out:
@@ -79,7 +85,7 @@ class Admission:
         group = self._fleet.group(device)
         cards = self._fleet.cards(device.pool_id)
         with self._cache() as cache:
-            found = holders(group, cards, self._observed.maintenances, cache)
+            found = holders(group, cards, self._drains, cache) - self._cordons
         if others := [name for name in found if not (but and but.owns(name))]:
             return f"left alone, since DeviceMaintenance {min(others)} has it"
         if len(group) > DEVICES_MAX:

@@ -4,7 +4,7 @@ from __future__ import annotations
 
 from collections import Counter
 from collections.abc import Callable, Collection, Iterable, Iterator, Mapping, Sequence
-from dataclasses import dataclass
+from dataclasses import dataclass, field
 from datetime import datetime
 from typing import Final, NamedTuple
 
@@ -96,6 +96,19 @@ class _Layout:
     members: Mapping[DeviceId, _Member]
     cards: Mapping[DeviceId, Card]
     groups: Mapping[DeviceId, frozenset[DeviceId]]
+    #: Each step asks the same about each faulty card, so the answers are kept.
+    _matches: dict[Selector, frozenset[DeviceId]] = field(default_factory=dict)
+    _selectors: dict[DeviceId, tuple[Selector, ...]] = field(default_factory=dict)
+
+    def matches(self, selector: Selector) -> frozenset[DeviceId]:
+        if selector not in self._matches:
+            self._matches[selector] = selector.among(self.cards)
+        return self._matches[selector]
+
+    def selectors(self, device: DeviceId) -> tuple[Selector, ...]:
+        if device not in self._selectors:
+            self._selectors[device] = tuple(self.holds(self.groups[device], {device}))
+        return self._selectors[device]
 
     def holds(self, devices: Collection[DeviceId], first: Collection[DeviceId]) -> list[Selector]:
         """Selects whole cards by what identifies them, and the rest by name."""
@@ -186,12 +199,15 @@ class Fleet:
 
     def among(self, selectors: Iterable[Selector]) -> frozenset[DeviceId]:
         """Returns the published devices of selectors that each name a driver and a pool."""
-        return frozenset().union(*(s.among(self.cards(_pool_of(s))) for s in selectors))
+        return frozenset().union(*(self._layout(_pool_of(s)).matches(s) for s in selectors))
 
-    def selected(self, card: Iterable[DeviceId], first: DeviceId | None = None) -> DeviceId | None:
+    def selected(
+        self, card: Collection[DeviceId], first: DeviceId | None = None
+    ) -> DeviceId | None:
         """Returns a device of a card that the policy selects, if possible ``first``."""
-        found = [device for device in card if self._is_selected(device)]
-        return first if first in found else min(found, default=None)
+        if first and first in card and self._is_selected(first):
+            return first
+        return min(filter(self._is_selected, card), default=None)
 
     def _is_selected(self, device: DeviceId) -> bool:
         member = self._layout(device.pool_id).members.get(device)
@@ -233,7 +249,7 @@ class Fleet:
 
     def selectors(self, device: DeviceId) -> tuple[Selector, ...]:
         """Returns what holds the group of a published device, first its own card."""
-        return tuple(self._layout(device.pool_id).holds(self.group(device), {device}))
+        return self._layout(device.pool_id).selectors(device)
 
     def is_card_of(self, repair: Repair, device: DeviceId) -> bool:
         """A card in the slot or with the name of a repaired one has a history of its own."""
