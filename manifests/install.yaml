@@ -238,17 +238,23 @@ spec:
                 items:
                   properties:
                     lastTransitionTime:
+                      description: When its status last changed.
                       format: date-time
                       type: string
                     message:
+                      description: The same for people.
                       type: string
                     observedGeneration:
+                      description: The generation that the condition is about.
                       type: integer
                     reason:
+                      description: Why it has this status, in one word.
                       type: string
                     status:
+                      description: True or False.
                       type: string
                     type:
+                      description: The name of the condition.
                       type: string
                   required:
                   - type
@@ -269,6 +275,30 @@ spec:
               evicted:
                 description: Whether the eviction of any pod has begun.
                 type: boolean
+              evictedPods:
+                description: For the maintenance of a repair, the first 100 pods whose
+                  eviction has begun.
+                items:
+                  properties:
+                    name:
+                      description: Its name.
+                      type: string
+                    namespace:
+                      description: The namespace of the pod.
+                      type: string
+                    owner:
+                      description: Its controller, such as Job/train. A pod without
+                        one was not replaced.
+                      type: string
+                    uid:
+                      description: Its UID.
+                      type: string
+                  required:
+                  - namespace
+                  - name
+                  - uid
+                  type: object
+                type: array
               evicting:
                 description: UIDs of the pods whose eviction has begun.
                 items:
@@ -338,7 +368,7 @@ spec:
     schema:
       openAPIV3Schema:
         description: Drains failed devices, repairs and tests them with pods, and
-          puts them back into service. Durations are written as 90s, 30m or 1h30m.
+          puts them back into service. Durations are written as 90s, 1.5h or 1h30m.
         properties:
           apiVersion:
             type: string
@@ -407,7 +437,7 @@ spec:
                   deadline:
                     description: After this time pods are evicted, and deleted if
                       the operator may do that. The default is never.
-                    pattern: ^([0-9]{1,9}[hms])+$
+                    pattern: ^([0-9]{1,9}([.][0-9]{1,9})?([hms]|ms))+$
                     type: string
                   evict:
                     description: If false, pods may finish, until the deadline. The
@@ -432,21 +462,49 @@ spec:
                   confirms it. The default is 50%, and 100% turns this off.
                 pattern: ^(100|[0-9]{1,2})%$
                 type: string
+              maxFailed:
+                description: How many Failed cards do not count for maxUnavailable,
+                  as a number or as a share such as 5%. The default is 0, and no more
+                  than 300 are left out.
+                x-kubernetes-int-or-string: true
               maxUnavailable:
                 description: 'The brake: how many of the selected devices may be out
                   of service, as a number or as a share such as 10%. The default is
                   1, and no more than 100 are.'
                 x-kubernetes-int-or-string: true
+              pauseClients:
+                description: Whether the driver and its other clients leave the node
+                  while the repair pod runs. This includes restartDriver. Needs the
+                  operator's --driver-daemonset; --client-daemonset names the others.
+                nullable: true
+                type: boolean
               relapseWindow:
                 description: A device that fails again this soon after its return
                   stays out. The default is 1h.
-                pattern: ^([0-9]{1,9}[hms])+$
+                pattern: ^([0-9]{1,9}([.][0-9]{1,9})?([hms]|ms))+$
                 type: string
               repair:
                 description: A pod that repairs the device, on its node. It must exit
                   with 0.
                 nullable: true
                 properties:
+                  exitCodes:
+                    description: Exit codes by which the pod says that no reset can
+                      help. Other codes fail the attempt.
+                    nullable: true
+                    properties:
+                      needsReboot:
+                        description: The node must reboot.
+                        maximum: 125
+                        minimum: 3
+                        type: integer
+                      needsReplacement:
+                        description: The card must be replaced.
+                        maximum: 125
+                        minimum: 3
+                        type: integer
+                    type: object
+                    x-kubernetes-preserve-unknown-fields: true
                   template:
                     description: Name of a PodTemplate in the operator's --repair-namespace.
                     maxLength: 253
@@ -454,15 +512,41 @@ spec:
                     type: string
                   timeout:
                     description: The time limit of the pod. The default is 15m.
-                    pattern: ^([0-9]{1,9}[hms])+$
+                    pattern: ^([0-9]{1,9}([.][0-9]{1,9})?([hms]|ms))+$
                     type: string
                 required:
                 - template
                 type: object
                 x-kubernetes-preserve-unknown-fields: true
+              repeatedFaults:
+                description: A card with so many faults in so many days, the present
+                  one included, stays out.
+                nullable: true
+                properties:
+                  count:
+                    description: The number of faults.
+                    maximum: 100
+                    minimum: 2
+                    type: integer
+                  days:
+                    description: The number of days. Only faults whose DeviceRepairs
+                      still exist are counted.
+                    maximum: 3650
+                    minimum: 1
+                    type: integer
+                required:
+                - count
+                - days
+                type: object
+                x-kubernetes-preserve-unknown-fields: true
               restartDriver:
                 description: Whether the driver's pod on the node is replaced between
                   repair and test. Needs the operator's --driver-daemonset.
+                nullable: true
+                type: boolean
+              retestAfterReboot:
+                description: Whether a Failed card is tested again after its node
+                  has rebooted, and a latched one is tested before it is reset.
                 nullable: true
                 type: boolean
               test:
@@ -484,7 +568,7 @@ spec:
                     type: string
                   timeout:
                     description: The time limit of the pod. The default is 15m.
-                    pattern: ^([0-9]{1,9}[hms])+$
+                    pattern: ^([0-9]{1,9}([.][0-9]{1,9})?([hms]|ms))+$
                     type: string
                 required:
                 - template
@@ -512,7 +596,7 @@ spec:
               waitTimeout:
                 description: How long a repair waits for anything but pods and people,
                   such as for its card to be published. The default is 30m.
-                pattern: ^([0-9]{1,9}[hms])+$
+                pattern: ^([0-9]{1,9}([.][0-9]{1,9})?([hms]|ms))+$
                 type: string
               when:
                 description: What counts as a fault.
@@ -535,6 +619,15 @@ spec:
                           description: The name of the alerting rule.
                           maxLength: 253
                           minLength: 1
+                          type: string
+                        needs:
+                          description: What cures such a fault. With Reboot or Replacement
+                            the card is drained, and not reset. The default is Reset.
+                          enum:
+                          - Reset
+                          - Reboot
+                          - Replacement
+                          nullable: true
                           type: string
                         nodeLabel:
                           description: The label with the name of its node. The default
@@ -561,10 +654,32 @@ spec:
                     maxItems: 16
                     minItems: 1
                     type: array
+                  blind:
+                    description: An alert that says that a card is not monitored,
+                      or without the labels of a card, that none is. No card returns
+                      while it is active. Required with alerts and pauseClients.
+                    nullable: true
+                    properties:
+                      after:
+                        description: How long after the last scrape the alert is pending
+                          or firing at the latest. After a pause, a card waits this
+                          long, which proves a new scrape. The default is 2m.
+                        pattern: ^([0-9]{1,9}([.][0-9]{1,9})?([hms]|ms))+$
+                        type: string
+                      alert:
+                        description: The name of the alerting rule. Its labels are
+                          read as those of the first item of alerts.
+                        maxLength: 253
+                        minLength: 1
+                        type: string
+                    required:
+                    - alert
+                    type: object
+                    x-kubernetes-preserve-unknown-fields: true
                   for:
                     description: How long the fault must have lasted. The default
                       is 1m.
-                    pattern: ^([0-9]{1,9}[hms])+$
+                    pattern: ^([0-9]{1,9}([.][0-9]{1,9})?([hms]|ms))+$
                     type: string
                   latch:
                     description: Whether a fault counts from first sight until its
@@ -598,6 +713,15 @@ spec:
                           description: All keys that begin with this count.
                           maxLength: 317
                           minLength: 1
+                          type: string
+                        needs:
+                          description: What cures such a fault. With Reboot or Replacement
+                            the card is drained, and not reset. The default is Reset.
+                          enum:
+                          - Reset
+                          - Reboot
+                          - Replacement
+                          nullable: true
                           type: string
                         values:
                           description: Only these values count. The default is all.
@@ -633,21 +757,29 @@ spec:
             properties:
               conditions:
                 description: Ready is true unless the policy is refused, or its alerts
-                  are not known.
+                  are not known. CardMoved is present while another node publishes
+                  a broken card, and ResetHangs while a reset that cannot be ended
+                  keeps the clients off its node.
                 items:
                   properties:
                     lastTransitionTime:
+                      description: When its status last changed.
                       format: date-time
                       type: string
                     message:
+                      description: The same for people.
                       type: string
                     observedGeneration:
+                      description: The generation that the condition is about.
                       type: integer
                     reason:
+                      description: Why it has this status, in one word.
                       type: string
                     status:
+                      description: True or False.
                       type: string
                     type:
+                      description: The name of the condition.
                       type: string
                   required:
                   - type
@@ -657,6 +789,19 @@ spec:
                 x-kubernetes-list-map-keys:
                 - type
                 x-kubernetes-list-type: map
+              daemonSets:
+                description: The DaemonSets whose pod on its node a repair stops,
+                  by the operator's settings.
+                items:
+                  properties:
+                    driver:
+                      description: For the cards of this driver.
+                      type: string
+                    name:
+                      description: As NAMESPACE/NAME.
+                      type: string
+                  type: object
+                type: array
               details:
                 description: Failed devices that are not being repaired, and why;
                   at most 20 items.
@@ -675,43 +820,71 @@ spec:
                   or a person dismisses them; at most 500.
                 items:
                   properties:
+                    bootID:
+                      description: The boot ID of the node at that time.
+                      type: string
                     device:
+                      description: The device, by its name at the time of the fault.
                       type: string
                     driver:
+                      description: The driver of the card.
                       type: string
                     fault:
+                      description: What the source of the fault said.
                       type: string
                     fromPods:
+                      description: Whether the status of a pod reported it.
                       type: boolean
                     holds:
+                      description: What is kept out of service, first the card itself.
                       items:
                         properties:
                           device:
+                            description: A device that is held by its name.
                             type: string
                           node:
+                            description: The node of a card, if the pool has another
+                              name.
                             type: string
                           pciAddress:
+                            description: Its address, which counts while the UUID
+                              is not published.
                             type: string
                           uuid:
+                            description: The UUID of a card.
                             type: string
                         type: object
                       minItems: 1
                       type: array
                     latest:
+                      description: When the card's newest fault began, according to
+                        its source.
                       format: date-time
                       type: string
                     maintenanceUID:
+                      description: Set once the cordon exists. If it is then missing,
+                        the fault is dismissed.
                       type: string
                     name:
+                      description: The name by which it is dismissed; also that of
+                        its cordon.
+                      type: string
+                    needs:
+                      description: Reboot or Replacement; absent if a reset can cure
+                        the fault.
                       type: string
                     node:
+                      description: Its node.
                       type: string
                     nodeDeletedAt:
+                      description: When the Node was found deleted.
                       format: date-time
                       type: string
                     pool:
+                      description: Its pool.
                       type: string
                     since:
+                      description: When the operator first saw it.
                       format: date-time
                       type: string
                   required:
@@ -763,57 +936,132 @@ spec:
                 items:
                   properties:
                     attempt:
+                      description: The number of the attempt, from 1.
                       type: integer
+                    bootID:
+                      description: The boot ID of the node, as last seen.
+                      type: string
                     calledOff:
+                      description: Whether it was called off.
                       type: boolean
+                    clientsReadyAt:
+                      description: When the clients were ready after the last pause.
+                      format: date-time
+                      type: string
                     device:
+                      description: The failed device, by its present name.
                       type: string
                     devices:
+                      description: The names of all devices that are drained with
+                        it.
                       items:
                         type: string
                       type: array
                     driver:
+                      description: The driver of the card.
                       type: string
                     driverPodUID:
+                      description: The driver's pod that is being replaced. Meanwhile
+                        no other repair starts a pod on the node.
                       type: string
                     failedAt:
+                      description: When the fault began.
                       format: date-time
                       type: string
                     fault:
+                      description: What the source of the fault said.
                       type: string
                     fromPods:
+                      description: Whether only the status of pods reported the fault.
+                      type: boolean
+                    healthy:
+                      description: Whether the status of a pod has called the card
+                        Healthy in this attempt.
                       type: boolean
                     holds:
+                      description: What is kept out of service, first the card itself.
                       items:
                         properties:
                           device:
+                            description: A device that is held by its name.
                             type: string
                           node:
+                            description: The node of a card, if the pool has another
+                              name.
                             type: string
                           pciAddress:
+                            description: Its address, which counts while the UUID
+                              is not published.
                             type: string
                           uuid:
+                            description: The UUID of a card.
                             type: string
                         type: object
                       type: array
                     hopeless:
+                      description: The message for a card that no reset can help,
+                        and that stays out once it is drained.
                       type: string
+                    latched:
+                      description: Whether the fault was latched, so that its silence
+                        is no recovery.
+                      type: boolean
                     maintenance:
+                      description: The name of its DeviceMaintenance, and of its DeviceRepair.
                       type: string
                     maintenanceUID:
+                      description: Set once the maintenance exists. If it is then
+                        missing, a person has returned the card.
                       type: string
                     message:
+                      description: What the repair waits for, or why it ended.
+                      type: string
+                    mode:
+                      description: TestOnly, or TestFirst if a reset follows a failed
+                        test; absent if the card is reset and then tested.
+                      type: string
+                    newFaultAt:
+                      description: When such a fault began.
+                      format: date-time
                       type: string
                     node:
+                      description: Its node.
                       type: string
                     nodeDeletedAt:
+                      description: When the Node was found deleted. Since then the
+                        repair does not count for the brake.
                       format: date-time
                       type: string
                     nodeSeen:
+                      description: Whether the Node has existed during the repair.
                       type: boolean
+                    pause:
+                      description: Present from the beginning of a pause until the
+                        clients are ready again.
+                      properties:
+                        clients:
+                          description: The DaemonSets that had a pod on the node,
+                            as NAMESPACE/NAME; the last is the driver.
+                          items:
+                            type: string
+                          type: array
+                        endedAt:
+                          description: Since when the clients may come back.
+                          format: date-time
+                          type: string
+                        since:
+                          description: When the pause began.
+                          format: date-time
+                          type: string
+                      required:
+                      - since
+                      - clients
+                      type: object
                     pendingReason:
+                      description: Why that pod has not started.
                       type: string
                     phase:
+                      description: How far the repair has come.
                       enum:
                       - Draining
                       - Repairing
@@ -825,30 +1073,69 @@ spec:
                       - Failed
                       type: string
                     podUID:
+                      description: Set once the pod of the phase exists.
                       type: string
                     pool:
+                      description: Its pool.
                       type: string
+                    probing:
+                      description: Whether the present pod only waits for such a status.
+                      type: boolean
+                    reason:
+                      description: Why the repair has failed, or will fail once the
+                        card is drained; as in a DeviceRepair.
+                      type: string
+                    rebooted:
+                      description: Whether the node has rebooted since the fault,
+                        which then asks for no reboot.
+                      type: boolean
                     repairedAt:
+                      description: When the reset of this attempt ended. A fault that
+                        begins later is a new one.
                       format: date-time
+                      type: string
+                    replacedBy:
+                      description: The UUID of the card that is now in its slot.
                       type: string
                     retests:
+                      description: How many of them were tests on an Unhealthy device.
                       type: integer
                     revocable:
+                      description: Whether the repair is called off if its fault goes.
                       type: boolean
                     run:
+                      description: How many pods of this attempt were repeated.
                       type: integer
                     since:
+                      description: When the phase began, or its pod was created.
                       format: date-time
                       type: string
+                    startedAt:
+                      description: When the repair began.
+                      format: date-time
+                      type: string
+                    successor:
+                      description: The repair that takes over the card or its slot.
+                      type: string
                     tested:
+                      description: Whether the card has passed the test of this attempt.
                       type: boolean
+                    trigger:
+                      description: Manual or Replacement; absent if a fault began
+                        the repair.
+                      type: string
                     unhealthy:
+                      description: What the status of the test pod last said against
+                        the card.
                       type: string
                     uuid:
+                      description: The UUID of the card. It never changes.
                       type: string
                     void:
+                      description: Why the present pod does not count, and is repeated.
                       type: string
                     waitingSince:
+                      description: Since when waitTimeout runs.
                       format: date-time
                       type: string
                   required:
@@ -870,6 +1157,295 @@ spec:
         - spec
         type: object
         x-kubernetes-preserve-unknown-fields: true
+    served: true
+    storage: true
+    subresources:
+      status: {}
+
+---
+# Source: dragoman/templates/crds.yaml
+apiVersion: apiextensions.k8s.io/v1
+kind: CustomResourceDefinition
+metadata:
+  annotations:
+    argocd.argoproj.io/sync-options: Prune=false
+  labels:
+    app.kubernetes.io/part-of: dragoman
+  name: devicerepairs.dragoman.internal
+spec:
+  group: dragoman.internal
+  names:
+    kind: DeviceRepair
+    listKind: DeviceRepairList
+    plural: devicerepairs
+    singular: devicerepair
+  scope: Cluster
+  versions:
+  - additionalPrinterColumns:
+    - jsonPath: .spec.policy
+      name: Policy
+      type: string
+    - jsonPath: .spec.card.node
+      name: Node
+      type: string
+    - jsonPath: .spec.card.device
+      name: Device
+      type: string
+    - jsonPath: .status.phase
+      name: Phase
+      type: string
+    - jsonPath: .status.reason
+      name: Reason
+      type: string
+    - jsonPath: .metadata.creationTimestamp
+      name: Age
+      type: date
+    - jsonPath: .spec.fault.message
+      name: Fault
+      type: string
+    - jsonPath: .spec.card.uuid
+      name: UUID
+      priority: 1
+      type: string
+    - jsonPath: .status.message
+      name: Message
+      priority: 1
+      type: string
+    name: v1alpha1
+    schema:
+      openAPIV3Schema:
+        description: One repair of one card, and afterwards its history. The operator
+          creates one for each fault; dra repair start creates one to ask for a repair.
+          Deleting it returns no card.
+        properties:
+          apiVersion:
+            type: string
+          kind:
+            type: string
+          metadata:
+            properties:
+              name:
+                maxLength: 54
+                pattern: ^repair-[-a-z0-9]*$
+                type: string
+            type: object
+          spec:
+            description: Which card is repaired, by which policy, and why. It cannot
+              be changed.
+            properties:
+              card:
+                description: The card. It is found by its UUID, or else by its address,
+                  or else by the name of the device.
+                properties:
+                  device:
+                    description: The name of one of its devices when the repair began.
+                    maxLength: 63
+                    minLength: 1
+                    type: string
+                  driver:
+                    description: Name of the DRA driver.
+                    maxLength: 63
+                    minLength: 1
+                    type: string
+                  node:
+                    description: Its node.
+                    maxLength: 253
+                    type: string
+                  pciAddress:
+                    description: Its PCI address.
+                    maxLength: 64
+                    type: string
+                  pool:
+                    description: Name of the pool.
+                    maxLength: 253
+                    minLength: 1
+                    type: string
+                  uuid:
+                    description: Its UUID.
+                    maxLength: 64
+                    type: string
+                required:
+                - driver
+                - pool
+                - device
+                type: object
+              fault:
+                description: Why the card is repaired.
+                properties:
+                  fromPods:
+                    description: Whether only the status of pods reported it.
+                    type: boolean
+                  message:
+                    description: What the source of the fault or the person said.
+                    maxLength: 1024
+                    type: string
+                  time:
+                    description: When the fault began.
+                    format: date-time
+                    type: string
+                type: object
+              ignoreDryRun:
+                description: Whether the repair runs although its policy has dryRun.
+                  The card must be unused.
+                type: boolean
+              policy:
+                description: The name of the DeviceRepairPolicy whose pods and limits
+                  apply.
+                maxLength: 63
+                pattern: ^[a-z0-9]([-.a-z0-9]*[a-z0-9])?$
+                type: string
+              testOnly:
+                description: Whether the card is tested without a reset.
+                nullable: true
+                type: boolean
+              trigger:
+                description: What began the repair. Only Manual asks for one; the
+                  others are written by the operator. The default is Manual.
+                enum:
+                - Manual
+                - Fault
+                - Replacement
+                type: string
+            required:
+            - policy
+            - card
+            type: object
+            x-kubernetes-preserve-unknown-fields: true
+            x-kubernetes-validations:
+            - message: the spec of a DeviceRepair cannot be changed; create another
+                one
+              rule: self == oldSelf
+          status:
+            description: The progress, written by dra-operator.
+            properties:
+              attempts:
+                description: The attempts that have run a pod.
+                items:
+                  properties:
+                    number:
+                      description: The number of the attempt, from 1.
+                      type: integer
+                    pods:
+                      description: Its pods, in their order.
+                      items:
+                        properties:
+                          exitCode:
+                            description: The exit code of its container.
+                            type: integer
+                          message:
+                            description: Its last words, or why it has not started.
+                            type: string
+                          name:
+                            description: The name of the pod.
+                            type: string
+                          result:
+                            description: Its phase, or Deleted if it went before it
+                              had ended.
+                            type: string
+                          role:
+                            description: repair, test or probe.
+                            type: string
+                          startTime:
+                            description: When it was created.
+                            format: date-time
+                            type: string
+                        required:
+                        - name
+                        - role
+                        - result
+                        type: object
+                      type: array
+                  required:
+                  - number
+                  - pods
+                  type: object
+                type: array
+              completionTime:
+                description: When it reached its outcome.
+                format: date-time
+                type: string
+              conditions:
+                description: Finished is true once the repair has an outcome, and
+                  Returned if that is success. OutOfService is true while it holds
+                  its card, and Paused while its policy is missing, has a mistake
+                  or is a dry run.
+                items:
+                  properties:
+                    lastTransitionTime:
+                      description: When its status last changed.
+                      format: date-time
+                      type: string
+                    message:
+                      description: The same for people.
+                      type: string
+                    observedGeneration:
+                      description: The generation that the condition is about.
+                      type: integer
+                    reason:
+                      description: Why it has this status, in one word.
+                      type: string
+                    status:
+                      description: True or False.
+                      type: string
+                    type:
+                      description: The name of the condition.
+                      type: string
+                  required:
+                  - type
+                  - status
+                  type: object
+                type: array
+                x-kubernetes-list-map-keys:
+                - type
+                x-kubernetes-list-type: map
+              evictedPods:
+                description: The first 100 pods that were evicted from the card.
+                items:
+                  properties:
+                    name:
+                      description: Its name.
+                      type: string
+                    namespace:
+                      description: The namespace of the pod.
+                      type: string
+                    owner:
+                      description: Its controller, such as Job/train. A pod without
+                        one was not replaced.
+                      type: string
+                    uid:
+                      description: Its UID.
+                      type: string
+                  required:
+                  - namespace
+                  - name
+                  - uid
+                  type: object
+                type: array
+              message:
+                description: What the repair waits for, or why it ended.
+                type: string
+              phase:
+                description: Pending, Draining, Repairing, Restarting, Testing, Recovering,
+                  Returning, Returned, Failed, Cancelled or Refused.
+                type: string
+              progress:
+                description: While the card is out, a copy of the repair's item in
+                  status.repairs of its policy. A new policy of that name goes on
+                  from it.
+                type: object
+                x-kubernetes-preserve-unknown-fields: true
+              reason:
+                description: Why the repair is Failed or Cancelled, in one word such
+                  as NeedsReboot.
+                type: string
+              startTime:
+                description: When the repair began.
+                format: date-time
+                type: string
+            type: object
+        required:
+        - spec
+        type: object
     served: true
     storage: true
     subresources:
@@ -1564,19 +2140,20 @@ spec:
   variables:
   - expression: dyn(object.spec)
     name: spec
-  - expression: '{''when'': [''taints'', ''alerts'', ''unhealthy'', ''for'', ''latch''],
-      ''together'': [''attributes'', ''counterSets''], ''drain'': [''evict'', ''deadline'',
-      ''maxTerminating''], ''repair'': [''template'', ''timeout''], ''test'': [''template'',
-      ''timeout'', ''deviceClassName'']}'
+  - expression: '{''when'': [''taints'', ''alerts'', ''unhealthy'', ''for'', ''latch'',
+      ''blind''], ''together'': [''attributes'', ''counterSets''], ''drain'': [''evict'',
+      ''deadline'', ''maxTerminating''], ''repair'': [''template'', ''timeout'', ''exitCodes''],
+      ''test'': [''template'', ''timeout'', ''deviceClassName''], ''repeatedFaults'':
+      [''count'', ''days'']}'
     name: parts
   - expression: dyn(object).filter(name, !(name in ['apiVersion', 'kind', 'metadata',
       'spec', 'status'])) + variables.spec.filter(name, variables.spec[name] == null
       || !(name in variables.parts || name in ['devices', 'attempts', 'relapseWindow',
-      'waitTimeout', 'maxUnavailable', 'massFaultShare', 'restartDriver', 'dryRun']))
-      + variables.spec.filter(part, part in variables.parts && variables.spec[part]
-      != null).map(part, variables.spec[part].filter(name, !(name in variables.parts[part])).map(name,
-      string(part) + '.' + string(name)) ).filter(names, size(names) > 0).map(names,
-      names[0])
+      'waitTimeout', 'maxUnavailable', 'massFaultShare', 'restartDriver', 'dryRun',
+      'maxFailed', 'pauseClients', 'retestAfterReboot'])) + variables.spec.filter(part,
+      part in variables.parts && variables.spec[part] != null).map(part, variables.spec[part].filter(name,
+      !(name in variables.parts[part])).map(name, string(part) + '.' + string(name))
+      ).filter(names, size(names) > 0).map(names, names[0])
     name: unknown
 
 ---

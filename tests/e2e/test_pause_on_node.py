@@ -175,6 +175,7 @@ def node(pytestconfig):
     with fixtures.running(pytestconfig, node=True) as cluster:
         cluster.node.import_image(ensure_driver_image())
         operator_harness.install_repair(cluster)
+        cluster.api("DELETE", f"/api/v1/nodes/{operator_harness.NODE}")
         tolerations = RECIPES / "components" / "monitor-claims" / "admission.yaml"
         cluster.apply(MANIFESTS / "priorityclass.yaml", tolerations)
         level = "pod-security.kubernetes.io/enforce=privileged"
