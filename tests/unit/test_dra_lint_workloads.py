@@ -26,7 +26,7 @@ FINDINGS = {
     "a container": ([template(), workload(pod_spec(resources=USED))], []),
     "a NIC": ([template(request("a", "dra.net")), workload()], []),
     "nodeName": ([workload(pod_spec(resources=USED, nodeName="a"))], ["never-allocated"]),
-    "a scheduled pod": ([pod("p", pod_spec(resources=USED, nodeName="a"))], []),
+    "a scheduled pod": ([pod("p", pod_spec(nodeName="a"))], []),
     "a variable in a name": ([template(name="${APP}-card")], []),
     "a variable for a number": ([template(request("a", count="${N:=1}", adminAccess="${A}"))], []),
     "a mistake beside variables": (

@@ -185,7 +185,10 @@ def _warnings(
         for place, part in () if is_dra_object(obj) else pod_lint.parts(obj):
             path, spec, _ = pods.decode(part)
             remarks = list(references.warnings(spec, namespace, sources[index]))
-            if _is_created_on_node(part, str(path)):
+            if obj.get("kind") == "Pod" and _is_from_cluster(obj):
+                # The scheduler sets nodeName, and replicas would repeat their template's warning.
+                remarks = [remark for remark in remarks if remark.code != Code.UNUSED_CLAIM]
+            elif _has_node_name(part, str(path)):
                 remarks += never_allocated(spec)
             for code, at, text in remarks:
                 yield Finding(
@@ -193,10 +196,11 @@ def _warnings(
                 )
 
 
-def _is_created_on_node(obj: Mapping[str, Any], spec_path: str) -> bool:
-    """A pod from a cluster may have its ``nodeName`` from the scheduler."""
-    if obj.get("kind") == "Pod" and (obj.get("status") or _mapping(obj.get("metadata")).get("uid")):
-        return False
+def _is_from_cluster(obj: Mapping[str, Any]) -> bool:
+    return bool(obj.get("status") or _mapping(obj.get("metadata")).get("uid"))
+
+
+def _has_node_name(obj: Mapping[str, Any], spec_path: str) -> bool:
     for name in spec_path.split("."):
         obj = _mapping(obj.get(name))
     return bool(obj.get("nodeName"))
