@@ -13,7 +13,8 @@ from collections.abc import Iterator, Mapping
 from importlib import resources
 from typing import Any, Final
 
-from dra_core.errors import shorten
+from dra_core.errors import InvalidValue, shorten
+from dra_core.quantity import stored_quantity
 
 #: The newest version whose types are recorded.
 MINOR: Final = 37
@@ -44,6 +45,7 @@ def problems(item: Mapping[str, Any], api: str, minor: int) -> Iterator[tuple[st
 def _problems(entry: Any, value: Any, path: str, *, is_newer: bool) -> Iterator[tuple[str, str]]:
     kind = entry.get("type", "object")
     if value is None or kind not in _TYPES:
+        yield from _of_quantity(value, path) if kind == "quantity" else ()
         return
     if type(value) not in _TYPES[kind][0]:
         yield path, f"{shorten(value)} is not {_TYPES[kind][1]}"
@@ -60,3 +62,10 @@ def _problems(entry: Any, value: Any, path: str, *, is_newer: bool) -> Iterator[
                 yield inner, f"unknown field, did you mean {near[0]!r}?"
             elif not is_newer:
                 yield inner, "unknown field"
+
+
+def _of_quantity(value: object, path: str) -> Iterator[tuple[str, str]]:
+    try:
+        stored_quantity(value)
+    except InvalidValue as error:
+        yield path, str(error)

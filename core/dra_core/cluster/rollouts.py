@@ -11,7 +11,7 @@ from dataclasses import dataclass, field, replace
 from typing import Final
 
 from dra_core.cluster import revisions, rivals, workloads
-from dra_core.cluster.chances import LIKELY, Chances
+from dra_core.cluster.chances import LIKELY, OTHERS, Chances
 from dra_core.cluster.evictions import evict
 from dra_core.cluster.replicas import Placed, place
 from dra_core.cluster.revisions import RECREATE, Strategy, is_available
@@ -23,9 +23,11 @@ from dra_core.wire.pods import node_of
 _WORK: Final = 100_000
 
 
-def affordable_steps(cluster: ClusterSnapshot) -> int:
+def affordable_steps(cluster: ClusterSnapshot, chances: Chances) -> int:
+    """The runs with other chances share what the likely one may take."""
+    work = _WORK if chances is LIKELY else _WORK // len(OTHERS)
     fleet = cluster.fleet()
-    return max(8, _WORK // (len(fleet.nodes) + len(fleet.pods) or 1))
+    return max(8, work // (len(fleet.nodes) + len(fleet.pods) or 1))
 
 
 @dataclass(slots=True)
@@ -64,7 +66,7 @@ class Rollout:
     def play(self, strategy: Strategy) -> Progress:
         """Changes the cluster."""
         progress = Progress(list(self.old))
-        steps_left = affordable_steps(self.cluster)
+        steps_left = affordable_steps(self.cluster, self.chances)
         while True:
             new = [*self.done, *(item.pod for item in progress.placed)]
             if steps_left <= 0 and progress.old:

@@ -103,7 +103,7 @@ class StatefulSet:
 
     def _update(self) -> None:
         """Replaces pods from the highest ordinal down, until a new one finds no node."""
-        steps_left = affordable_steps(self._cluster)
+        steps_left = affordable_steps(self._cluster, self._chances)
         while self.old and not self.pending:
             self.is_cut = steps_left <= 0
             step = sorted(self.old) if self.is_cut else [max(self.old)]
