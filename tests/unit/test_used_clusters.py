@@ -152,6 +152,12 @@ SIMULATIONS = {
         1,
         ["whether its pod template changes"],
     ),
+    "a wrong quantity": (
+        FULL,
+        [current(volumes=[{"name": "v", "emptyDir": {"sizeLimit": "x"}}])],
+        1,
+        ["sizeLimit: quantity 'x' is not valid"],
+    ),
     "going back": (HUNG, [current()], 0, ["can finish", "1 pod stays"]),
     "going back to a ReplicaSet": (
         [*HUNG, replica_set("1", "app:0"), replica_set("2", "app:2")],
@@ -390,6 +396,7 @@ DRIVER = pod_spec(volumes=MOUNTS, resourceClaims=[])
 CRASHING = [{"name": "main", "state": {"waiting": {"reason": "CrashLoopBackOff"}}}]
 ONE_POD = stored(resource("ResourceQuota", "q", {"hard": {"pods": "1"}}, "v1", namespace="ml"))
 AT_QUOTA = [*node("n1", 2), *replicas("n1/gpu-0"), stored(workload()), ONE_POD]
+REFUSED = {"type": "ReplicaFailure", "status": "True", "message": "exceeded quota"}
 TWICE = [*FULL, *running("other", "n1/gpu-0")]
 BY_VOLUME = "1 cannot allocate all claims, 1 didn't match PersistentVolume's node affinity"
 
@@ -419,6 +426,11 @@ ANSWERS = {
     ),
     "a quota": ("explain deploy/app", AT_QUOTA, ["wait for the quota"]),
     "a quota, by doctor": ("doctor", AT_QUOTA, ["wait for the quota"]),
+    "a quota that is not known": (
+        "doctor",
+        [*AT_QUOTA[:-1], stored(workload()) | {"status": {"conditions": [REFUSED]}}],
+        ["cannot create pods: exceeded quota"],
+    ),
     "a StatefulSet": (
         "doctor",
         [*PENDING_SET, stored(workload(kind="StatefulSet"))],

@@ -7,9 +7,8 @@ import re
 from collections import defaultdict
 from collections.abc import Iterator
 
-from dra_core.cluster import hangs, health, workloads
+from dra_core.cluster import health
 from dra_core.cluster.former_plugins import blocked_by_former_plugin
-from dra_core.cluster.snapshot import namespace_of
 from dra_core.doctor import programs
 from dra_core.doctor.findings import Code, Finding
 from dra_core.doctor.view import View, writes
@@ -20,7 +19,7 @@ from dra_core.model.taints import Effect
 from dra_core.pools.pool_state import in_use
 from dra_core.pools.taints import tolerates
 from dra_core.wire import JSON
-from dra_core.wire.pods import condition_of, has_condition, has_ended, node_of, phase_of
+from dra_core.wire.pods import condition_of, has_condition, has_ended, phase_of
 from dra_core.wire.tables import ALLOCATION
 
 #: The names of DraNet and the SR-IOV driver, which move a NIC into its pod.
@@ -163,28 +162,6 @@ def former_plugins(view: View) -> Iterator[Finding]:
     for key, pod in view.cluster.objects.get("Pod", {}).items():
         if blocked := blocked_by_former_plugin(pod, view.cluster):
             yield Finding(Code.FORMER_PLUGIN, f"Pod {'/'.join(key)}", blocked)
-
-
-def hanging_updates(view: View) -> Iterator[Finding]:
-    pods = [
-        pod
-        for pod in view.cluster.objects.get("Pod", {}).values()
-        if workloads.uses_devices(pod) and view.lasts([pod["metadata"].get("creationTimestamp")])
-    ]
-    found = list(hangs.hanging_among(pods, view.cluster))
-    for workload in workloads.without_new_pods(view.cluster):
-        since = condition_of(workload, "ReplicaFailure").get("lastTransitionTime")
-        has_pending = not all(map(node_of, workloads.pods_of(workload, view.cluster)))
-        if (
-            not has_pending
-            and view.lasts([since])
-            and (hang := hangs.hanging(workload, view.cluster))
-        ):
-            found.append((workload, hang))
-    for workload, hang in found:
-        subject = f"{workload['kind']} {namespace_of(workload)}/{workload['metadata']['name']}"
-        advice = next((fix.facts.get("command") or fix.text for fix in hang.details), "")
-        yield Finding(Code.ROLLOUT_HANGS, subject, hang.summary, advice)
 
 
 def _is_about(event: JSON, pod: JSON) -> bool:

@@ -6,7 +6,15 @@ from collections.abc import Callable, Iterator
 from dataclasses import dataclass
 from typing import Final
 
-from dra_core.doctor import claims, missing_cards, programs, published, repairs, stopped_drivers
+from dra_core.doctor import (
+    claims,
+    missing_cards,
+    programs,
+    published,
+    repairs,
+    stopped_drivers,
+    updates,
+)
 from dra_core.doctor.findings import Code, Finding
 from dra_core.doctor.view import ApiFacts, View
 from dra_core.schema.servers import GATES
@@ -50,7 +58,7 @@ CHECKS: Final = (
     Check(claims.unhealthy, "unhealthy devices", ("Pod",)),
     Check(claims.preparation, "pods whose devices cannot be prepared", ("Pod", "Event")),
     Check(claims.former_plugins, "pods that a removed device plugin blocks", ("Pod",)),
-    Check(claims.hanging_updates, "updates that hang", ("Pod",)),
+    Check(updates.hanging, "updates that hang", ("Pod",)),
 )
 
 

@@ -109,6 +109,8 @@ class Code(enum.StrEnum):
     FORMER_PLUGIN = "former-plugin"
     #: The new pods of an update wait for the devices of the old pods, which wait for the new ones.
     ROLLOUT_HANGS = "rollout-hangs"
+    #: The controller of a Deployment with devices fails to create pods, as under a full quota.
+    PODS_NOT_CREATED = "pods-not-created"
     # A node
     #: Drivers cannot register: the kubelet's folder is missing or not writable.
     KUBELET_FOLDER = "kubelet-folder"
@@ -149,6 +151,7 @@ _ADVICE: Final[Mapping[Code, tuple[Severity, str]]] = {
     Code.PLUGIN_BESIDE_DRIVER: (_WARNING, "run only one of them on the node, or split the devices"),
     Code.KUBELET_OLD: (_WARNING, "upgrade the node, or keep pods with claims off it"),
     Code.ROLLOUT_HANGS: (_ERROR, "let the strategy remove an old pod first: maxUnavailable: 1"),
+    Code.PODS_NOT_CREATED: (_WARNING, "follow the message; for a quota, raise it or remove pods"),
     Code.CLASS_EMPTY: (_INFO, "install the driver, or correct the selector: dra cel"),
     Code.CLASS_FAILS: (_ERROR, "start the selector with: device.driver == '…' && …"),
     Code.RULE_WITHOUT_DEVICES: (_WARNING, "correct its deviceSelector, or delete the rule"),

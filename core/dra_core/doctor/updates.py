@@ -1,0 +1,50 @@
+"""The check of ``dra doctor`` for workloads with devices whose new pods do not come."""
+
+from __future__ import annotations
+
+from collections.abc import Iterator
+
+from dra_core.allocation import reasons
+from dra_core.cluster import hangs, workloads
+from dra_core.cluster.snapshot import namespace_of
+from dra_core.doctor.findings import Code, Finding
+from dra_core.doctor.view import View
+from dra_core.wire import JSON
+from dra_core.wire.pods import condition_of, node_of
+
+
+def hanging(view: View) -> Iterator[Finding]:
+    pods = [
+        pod
+        for pod in view.cluster.objects.get("Pod", {}).values()
+        if workloads.uses_devices(pod) and view.lasts([pod["metadata"].get("creationTimestamp")])
+    ]
+    reported = set()
+    for workload, hang in hangs.hanging_among(pods, view.cluster):
+        reported.add(_subject(workload))
+        yield _hang_finding(workload, hang)
+    for workload in workloads.without_new_pods(view.cluster):
+        if _subject(workload) not in reported:
+            yield from _lacking_pods(workload, view)
+
+
+def _lacking_pods(workload: JSON, view: View) -> Iterator[Finding]:
+    """For a quota that is not known or has scopes, there is only the controller's message."""
+    failure = condition_of(workload, "ReplicaFailure")
+    if not view.lasts([failure.get("lastTransitionTime")]):
+        return
+    are_scheduled = all(map(node_of, workloads.pods_of(workload, view.cluster)))
+    if are_scheduled and (hang := hangs.hanging(workload, view.cluster)):
+        yield _hang_finding(workload, hang)
+    elif failure.get("status") == "True":
+        text = f"its controller cannot create pods: {failure.get('message')}"
+        yield Finding(Code.PODS_NOT_CREATED, _subject(workload), text)
+
+
+def _hang_finding(workload: JSON, hang: reasons.Finding) -> Finding:
+    advice = next((fix.facts.get("command") or fix.text for fix in hang.details), "")
+    return Finding(Code.ROLLOUT_HANGS, _subject(workload), hang.summary, advice)
+
+
+def _subject(workload: JSON) -> str:
+    return f"{workload['kind']} {namespace_of(workload)}/{workload['metadata']['name']}"
