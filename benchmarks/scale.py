@@ -1,10 +1,12 @@
 """``make bench NAME=scale``: our operator on a large cluster.
 
-A real API server of Kubernetes 1.37.2 has 10,000 pods as kubelets leave them, each with a claim and
-a device, and 5,000 slices of 8 devices: once in as many pools, as drivers of nodes publish them,
-once in a single pool, as a driver of devices in the network does. The operator starts, with the
-rights of the shipped service account; then pods, claims and slices change in turn, 100 a second for
-30 seconds. No controller runs, nor a scheduler: their load would only add to that of the machine.
+The operator runs with the rights of the shipped service account, on a real API server. No
+controller runs, nor a scheduler: their load would only add to that of the machine. ``PARTS=…``
+selects some of these; docs/benchmarks.md has the method of each.
+
+* ``changes``: 10,000 pods and claims and 5,000 slices, of which 100 change each second.
+* ``repairs``: cordons, a policy with a full history, and a change of leader, among 500 nodes.
+* ``mig``: the same with dynamic MIG.
 """
 
 from __future__ import annotations
@@ -15,12 +17,21 @@ import sys
 import tempfile
 import threading
 import time
-from collections.abc import Callable, Sequence
+from collections.abc import Callable, Iterator, Sequence
+from contextlib import closing, contextmanager
 from dataclasses import dataclass
+from functools import partial
 from pathlib import Path
+
+import yaml
 
 ROOT = Path(__file__).resolve().parents[1]
 sys.path[:0] = [str(ROOT / "tests" / "cluster"), str(ROOT / "tests" / "support")]
+sys.path.append(str(ROOT / "benchmarks"))
+
+import scale_repairs  # noqa: E402
+from gpu_fleet import GpuFleet  # noqa: E402
+from scale_repairs import FEW_NODES, HISTORY, NODES, CordonCost, Scenario  # noqa: E402
 
 from dra_testing import operator_harness, process_figures  # noqa: E402
 from dra_testing.load_harness import DEVICES, Harness, Requests  # noqa: E402
@@ -38,6 +49,8 @@ STARTS = 2
 #: What is asked for: seconds until ready, MB at the peak, part of a core; and how many changes a
 #: second the API server must have taken for the latter to count.
 MOST_TIME, MOST_MEMORY, MOST_CORE, LEAST_RATE = 90.0, 600.0, 0.40, 0.95 * RATE
+#: Of the processor time for a cordon among many nodes to that among few.
+MOST_RATIO = 2.0
 
 
 @dataclass
@@ -79,8 +92,7 @@ def run(cluster: Cluster, harness: Harness, folder: Path, number: int) -> Figure
         done = changes(harness)
         seconds = time.monotonic() - begun
         changed = process_figures.processor(pid) - used
-        if failed := [r for r in operator.records() if r.get("level") == "error"]:
-            raise SystemExit(f"the operator has failed: {failed[0]}")
+        scale_repairs.check_log(operator)
         return Figures(
             ready, started, changed, process_figures.peak(pid), changed / seconds, done / seconds
         )
@@ -110,20 +122,25 @@ def changes(harness: Harness) -> int:
     return RATE * SECONDS
 
 
-def measure(pools: int, folder: Path, progress: Progress) -> list[Figures]:
-    """A cluster with so many pools, and some starts of the operator on it."""
+@contextmanager
+def control_plane(progress: Progress) -> Iterator[tuple[Cluster, Requests, Path]]:
+    """Yields a new cluster, a client for it, and a folder for logs."""
     options = Options(f"scale{os.getpid()}", without=("kube-controller-manager", "kube-scheduler"))
     cluster = start.up(options, progress, owner=os.getpid())
     try:
         operator_harness.install(cluster)
-        requests = Requests(cluster)
-        harness = load_of(requests, pools)
-        populate(harness, progress)
-        found = [run(cluster, harness, folder, number) for number in range(STARTS)]
-        requests.close()
+        with closing(Requests(cluster)) as requests, tempfile.TemporaryDirectory() as folder:
+            yield cluster, requests, Path(folder)
     finally:
         start.down(options.name, progress)
-    return found
+
+
+def measure(pools: int, progress: Progress) -> list[Figures]:
+    """A cluster with so many pools, and some starts of the operator on it."""
+    with control_plane(progress) as (cluster, requests, folder):
+        harness = load_of(requests, pools)
+        populate(harness, progress)
+        return [run(cluster, harness, folder, number) for number in range(STARTS)]
 
 
 def rows(name: str, found: Sequence[Figures]) -> list[list[str]]:
@@ -148,27 +165,91 @@ def _row(
     return [text, f"{min(values):,.2f}", f"{max(values):,.2f}", bar, kept]
 
 
-HEAD = ["", "least", "most", "bar", "kept"]
-
-
-def main() -> int:
-    """The whole benchmark."""
-    progress, lines = Progress(), []
-    with tempfile.TemporaryDirectory() as name:
-        for pools in (SLICES, 1):
-            folder = Path(name) / str(pools)
-            folder.mkdir()
-            title = f"{pools:,} pool" + ("s" if pools > 1 else "")
-            lines += rows(title, measure(pools, folder, progress))
-    print(
-        f"Python {platform.python_version()}, {os.cpu_count()} CPUs, {platform.machine()}, load "
-        f"{os.getloadavg()[0]:.1f}"
-    )
+def changes_part(progress: Progress) -> list[list[str]]:
+    lines = rows(f"{SLICES:,} pools", measure(SLICES, progress))
+    lines += rows("1 pool", measure(1, progress))
     table(
         f"{PODS:,} pods, {PODS:,} claims, {SLICES:,} slices of {DEVICES} devices; {RATE} changes/s "
         f"for {SECONDS} s; {STARTS} starts",
-        HEAD,
+        ["", "least", "most", "bar", "kept"],
         lines,
+    )
+    return lines
+
+
+def repairs_part(progress: Progress, *, dynamic_mig: bool) -> list[list[str]]:
+    with control_plane(progress) as (cluster, requests, folder):
+        fleet = GpuFleet(requests, dynamic_mig=dynamic_mig)
+        scenario = Scenario(cluster, fleet, folder)
+        scenario.install()
+        fleet.grow_to(FEW_NODES)
+        with progress.step(f"cordons among {FEW_NODES} nodes"), scenario.operator("few") as leader:
+            few = scenario.measure_cordons(leader)
+        scenario.clear()
+        with progress.step(f"{NODES} nodes, {HISTORY:,} closed repairs"):
+            fleet.grow_to(NODES)
+            scenario.add_history()
+        with scenario.operator("leader") as leader:
+            with progress.step(f"cordons among {NODES} nodes"):
+                many = scenario.measure_cordons(leader)
+            cordon_lines = _report_cordons(few, many, "dynamic MIG" if dynamic_mig else "GPUs")
+            with progress.step(f"{NODES} faults"):
+                scenario.fail_a_card_of_each_node(leader)
+            with progress.step("a change of leader"):
+                found = scenario.measure_takeover(leader)
+    lines = [
+        _figure("start of the standby, processor seconds", found.standby_start),
+        _figure("its takeover, processor seconds", found.takeover),
+        _figure("idle afterwards, % of a core", 100 * found.idle_core),
+        _figure("peak memory of the old leader, MB", found.old_peak, _memory_limit()),
+        _figure("peak memory of the new leader, MB", found.new_peak, _memory_limit()),
+    ]
+    table(f"A change of leader with {NODES} latches", ["", "dragoman", "bar", "kept"], lines)
+    return cordon_lines + lines
+
+
+def _report_cordons(few: CordonCost, many: CordonCost, devices: str) -> list[list[str]]:
+    lines = []
+    for text, small, large in (
+        ("a cordon", few.without_policy, many.without_policy),
+        ("a cordon beside a policy", few.beside_policy, many.beside_policy),
+        ("a fault, with its latch and cordon", few.of_fault, many.of_fault),
+    ):
+        _, *ratio = _figure(text, large / small, MOST_RATIO)
+        lines.append([text, f"{1000 * small:.0f}", f"{1000 * large:.0f}", *ratio])
+    head = ["", f"{FEW_NODES} nodes", f"{NODES} nodes", "ratio", "bar", "kept"]
+    table(f"Nodes with {devices}: processor time, ms", head, lines)
+    return lines
+
+
+def _figure(text: str, value: float, most: float | None = None) -> list[str]:
+    """A row for what is measured once."""
+    return [text, *_row(text, [value], most)[2:]]
+
+
+def _memory_limit() -> float:
+    values = yaml.safe_load((ROOT / "manifests" / "chart" / "values.yaml").read_text())
+    return float(values["operator"]["resources"]["limits"]["memory"].removesuffix("Mi"))
+
+
+#: Each prints its tables, and returns their rows.
+PARTS: dict[str, Callable[[Progress], list[list[str]]]] = {
+    "changes": changes_part,
+    "repairs": partial(repairs_part, dynamic_mig=False),
+    "mig": partial(repairs_part, dynamic_mig=True),
+}
+
+
+def main() -> int:
+    names = os.environ.get("PARTS", "").replace(",", " ").split() or list(PARTS)
+    if unknown := [name for name in names if name not in PARTS]:
+        print(f"PARTS: there is no part {unknown[0]!r}; use {', '.join(PARTS)}", file=sys.stderr)
+        return 2
+    progress = Progress()
+    lines = [line for name in names for line in PARTS[name](progress)]
+    print(
+        f"\nPython {platform.python_version()}, {os.cpu_count()} CPUs, {platform.machine()}, load "
+        f"{os.getloadavg()[0]:.1f}"
     )
     missed = [line[0].strip() for line in lines if line[-1] == "NO"]
     if missed:
