@@ -14,7 +14,7 @@ import yaml
 
 from dra_cli import app
 from dra_cli.inputs import documents, yaml_values
-from dra_core import wire
+from dra_core import input_limits, wire
 from dra_core.allocation.allocator.published import PublishedSlice
 from dra_core.cel import CelError
 from dra_core.errors import InvalidValue
@@ -75,8 +75,8 @@ def test_all_commands_have_the_same_limits(command, tmp_path, monkeypatch, capsy
         assert app.main([*command.split(), "-f", str(tmp_path / "a.yaml")]) in (1, 2)
         return capsys.readouterr().err
 
-    monkeypatch.setattr(documents, "MAX_SIZE", 2**20)
-    monkeypatch.setattr(documents, "MAX_VALUES", 1000)
+    monkeypatch.setattr(input_limits, "MAX_SIZE", 2**20)
+    monkeypatch.setattr(input_limits, "MAX_VALUES", 1000)
     assert "larger than 1 MiB" in error("#" * 2**20 + "\n")
     assert "more than 1000 values" in error(json.dumps({"a": [0] * 999}))
     assert "deeper than 100 levels" in error('{"a":' * 101 + "1" + "}" * 101)
@@ -116,7 +116,7 @@ def test_yaml_needs_no_more_memory_than_json(tmp_path):
 
     whole = {"kind": "List", "items": [item(n) for n in range(500)]}
     with pytest.MonkeyPatch.context() as patch:
-        patch.setattr(documents, "MAX_SIZE", 2**18)  # read() reserves this much
+        patch.setattr(input_limits, "MAX_SIZE", 2**18)  # read() reserves this much
         assert peak("a.yaml", yaml.safe_dump(whole)) <= peak("a.json", json.dumps(whole, indent=4))
 
 
@@ -156,7 +156,7 @@ def test_device_sets_as_windows_saves_them(encoding, tmp_path):
 
 @pytest.mark.parametrize("text", ["[" + "{}," * 2000 + "{}]", "- {}\n" * 2000])
 def test_too_many_values_are_refused_before_they_are_built(text, monkeypatch):
-    monkeypatch.setattr(documents, "MAX_VALUES", 1000)
+    monkeypatch.setattr(input_limits, "MAX_VALUES", 1000)
     monkeypatch.delattr(yaml_values, "_read")
     assert "more than 1000 values" in dra("lint", "-", stdin=text).err
 

@@ -6,7 +6,6 @@ An error in one file or document does not prevent reading the others.
 from __future__ import annotations
 
 import codecs
-import gc
 import os
 import stat
 import sys
@@ -19,17 +18,11 @@ from typing import Any, BinaryIO, Final, NoReturn
 from dra_cli import terminal
 from dra_cli.inputs import yaml_values
 from dra_cli.inputs.lines import Place
+from dra_core import input_limits
 from dra_core.errors import InvalidValue
 from dra_core.wire.versions import GROUP
 
-#: The limits of all commands: bytes of a file; levels and values of a document; and the values that
-#: aliases add to it, with which a few lines could cost as much as a large cluster.
-MAX_SIZE: Final = 512 * 2**20
-MAX_DEPTH: Final = 100
-MAX_VALUES: Final = 50_000_000
-MAX_ALIASED: Final = 4_000_000
 STANDARD_INPUT: Final = "standard input"
-_NESTED: Final = (dict, list)
 _SUFFIXES: Final = (".yaml", ".yml", ".json")
 _OF_TOOLS: Final = (".git", ".devcontainer", ".vscode", "node_modules")
 #: Encodings by byte order mark, as in kubectl. Files without such a mark are UTF-8.
@@ -142,12 +135,12 @@ def _parsed(
         report(InvalidValue(f"{source}: {content}"))
         return
     with terminal.progress(f"reading {source}"):
-        found = list(yaml_values.values(content, MAX_VALUES))
+        found = list(yaml_values.values(content, input_limits.MAX_VALUES))
     for number, (value, text, line, has_aliases) in enumerate(found, start=1):
         name = source if len(found) == 1 else f"{source}, document {number}"
         if isinstance(value, InvalidValue):
             report(InvalidValue(f"{name}: {value}"))
-        elif reason := _excess(value, has_aliases=has_aliases):
+        elif reason := input_limits.excess(value, has_aliases=has_aliases):
             report(InvalidValue(f"{name}: {reason}"))
         elif isinstance(value, list) and (not value or any(map(_is_object, value))):
             for index, item in enumerate(value):  # as from `jq .items`
@@ -162,62 +155,15 @@ def _is_object(value: object) -> bool:
 
 
 def _text(file: BinaryIO) -> str | InvalidValue:
-    content = file.read(MAX_SIZE + 1)
-    if len(content) > MAX_SIZE:
-        return InvalidValue(f"the file is larger than {MAX_SIZE // 2**20} MiB; split it")
+    content = file.read(input_limits.MAX_SIZE + 1)
+    if reason := input_limits.excess_size(len(content)):
+        return InvalidValue(reason)
     mark = next((mark for mark in _ENCODINGS if content.startswith(mark)), b"")
     try:
         return content[len(mark) :].decode(_ENCODINGS.get(mark, "utf-8"))
     except UnicodeDecodeError as error:
         encoding = error.encoding.upper()
         return InvalidValue(f"the file is not valid {encoding} (byte {error.start})")
-
-
-def _is_within(tree: object) -> bool:
-    """Checks a document without aliases, level by level."""
-    level, count = [tree], 1
-    for _ in range(MAX_DEPTH):
-        level = gc.get_referents(*level)  # the values of all lists and dicts, without a loop
-        count += len(level)
-        if not level:
-            break
-    return count <= MAX_VALUES and not any(isinstance(value, _NESTED) for value in level)
-
-
-def _excess(data: object, *, has_aliases: bool) -> str:
-    """Returns an error message if a parsed document is too large or too deeply nested, else ""."""
-    if not has_aliases and _is_within(data):
-        return ""
-    #: The values and levels of each collection.
-    measures: dict[int, tuple[int, int]] = {}
-    written = 1
-
-    def measure(value: Any, depth: int) -> tuple[int, int]:
-        nonlocal written
-        known = measures.get(id(value))
-        if known is None and depth <= MAX_DEPTH:
-            measures[id(value)] = 0, 0
-            written += len(value)
-            size, levels = 1 + len(value), 0
-            for part in value.values() if isinstance(value, dict) else value:
-                if isinstance(part, _NESTED):
-                    inner, below = measure(part, depth + 1)
-                    size, levels = size + inner - 1, max(levels, below)
-            known = measures[id(value)] = size, levels + 1
-        if known is None or depth + known[1] - 1 > MAX_DEPTH:
-            raise InvalidValue(f"the document is nested deeper than {MAX_DEPTH} levels")
-        if not known[0]:
-            raise InvalidValue("the document contains a recursive YAML alias")
-        return known
-
-    try:
-        size = measure(data, 1)[0] if isinstance(data, _NESTED) else 1
-    except InvalidValue as error:
-        return str(error)
-    if size - written > MAX_ALIASED:
-        most = f"more than {MAX_ALIASED} additional values"
-        return f"the document has {most} after expanding YAML aliases"
-    return f"the document has more than {MAX_VALUES} values; split it" if size > MAX_VALUES else ""
 
 
 def _objects(source: str, data: object, place: Place, report: ErrorHandler) -> Iterator[Document]:

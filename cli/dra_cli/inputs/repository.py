@@ -11,8 +11,9 @@ from pathlib import Path
 from typing import Any, Final
 
 from dra_cli.inputs import yaml_values
-from dra_cli.inputs.documents import MAX_SIZE, STANDARD_INPUT, Document, ErrorHandler, load
+from dra_cli.inputs.documents import STANDARD_INPUT, Document, ErrorHandler, load
 from dra_core.errors import InvalidValue
+from dra_core.input_limits import MAX_SIZE
 from dra_core.lint.tree import Source
 
 _KUSTOMIZATIONS: Final = ("kustomization.yaml", "kustomization.yml", "Kustomization")

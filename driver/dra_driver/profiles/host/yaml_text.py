@@ -5,10 +5,12 @@ from __future__ import annotations
 import codecs
 import re
 from collections.abc import Hashable
-from typing import Any, Final
+from pathlib import Path
+from typing import IO, Any, Final
 
 import yaml
 
+from dra_core import input_limits
 from dra_driver import api
 
 #: What a copy from a web page or a chat brings along, and looks like YAML.
@@ -24,6 +26,12 @@ class _Loader(yaml.SafeLoader):
         """Keeps 0403 as text, instead of reading it as octal."""
         return int(node.value) if re.fullmatch("0|[1-9][0-9]{0,17}", node.value) else node.value
 
+    def construct_document(self, node: yaml.Node) -> Any:
+        """Checks the limits first, because merging with ``<<`` already expands aliases."""
+        if reason := input_limits.excess(_outline(node, {}), has_aliases=True):
+            raise api.InvalidValue(reason)
+        return super().construct_document(node)
+
     def compose_mapping_node(self, anchor: dict[Any, yaml.Node]) -> yaml.MappingNode:
         node = super().compose_mapping_node(anchor)
         lines: dict[Hashable, int] = {}
@@ -37,6 +45,19 @@ class _Loader(yaml.SafeLoader):
                     )
                 lines[key.value] = line
         return node
+
+
+def _outline(node: yaml.Node, seen: dict[yaml.Node, list[object]]) -> list[object] | None:
+    """Returns a list for each collection, and the same list for each of its aliases."""
+    if isinstance(node, yaml.ScalarNode):
+        return None
+    if node not in seen:
+        seen[node] = []
+        children = node.value
+        if isinstance(node, yaml.MappingNode):
+            children = [child for pair in node.value for child in pair]
+        seen[node].extend(_outline(child, seen) for child in children)
+    return seen[node]
 
 
 for _tag in ("int", "float", "timestamp"):
@@ -60,6 +81,24 @@ def _stray(text: str) -> str:
             if re.search(pattern, line):
                 return f"; line {number} {what}"
     return ""
+
+
+def read(path: Path) -> str:
+    """Returns the text of a file. Raises OSError and InvalidValue."""
+    # The limit is above that of the driver's memory, so a large file is not even read.
+    if reason := input_limits.excess_size(path.stat().st_size):
+        raise api.InvalidValue(reason)
+    with path.open("rb") as file:
+        return read_stream(file)
+
+
+def read_stream(file: IO[bytes]) -> str:
+    content = bytearray()
+    while chunk := file.read(2**20):
+        content += chunk
+        if reason := input_limits.excess_size(len(content)):
+            raise api.InvalidValue(reason)
+    return decoded(bytes(content))
 
 
 def decoded(content: bytes) -> str:
