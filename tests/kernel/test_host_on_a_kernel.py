@@ -209,6 +209,20 @@ def test_adapters_that_return_in_the_other_order_evict_their_pods(node, lines):
     node.unplug(first, second)
 
 
+def test_a_container_has_the_links_that_udev_makes_for_its_adapter_alone(node):
+    by_id = "/dev/serial/by-id/usb-QEMU_QEMU_USB_SERIAL_METER001-if00-port0"
+    by_path = "/dev/serial/by-path/pci-0000:00:03.0-usb-0:1.1:1.0-port0"
+    node.plug("relay", "meter")
+    until("udev has seen the other", lambda: node.call("shell", "ls /dev/serial/by-id/*RELAY*"))
+    node.run("meter", "line-meter001")
+    expected = {"/dev/ttyUSB1", "/dev/line", by_id, by_path}
+    until("it has its names", lambda: set(node.restart("meter")) == expected)
+    assert node.call("read_serial", "meter", by_id) == "meter"
+    node.end("meter")
+    node.unplug("relay", "meter")
+    until("the driver has noticed", lambda: "line-meter001" not in node.taints())
+
+
 def test_no_container_starts_while_a_stranger_has_the_path_of_its_adapter(node):
     node.plug("meter")
     assert "/dev/ttyUSB0" in node.run("meter", "line-meter001")

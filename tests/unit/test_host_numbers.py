@@ -9,6 +9,7 @@ import pytest
 
 from dra_core.errors import PreparationFailed
 from dra_core.publishing import features
+from dra_testing.host_kernel import GPU, NPU
 from dra_testing.host_node import Node
 from dra_testing.host_tree import CAPTURES
 from dra_testing.soak import FACTOR, cases
@@ -292,10 +293,20 @@ EVERY_KIND = {
     "twins": {"usb": [{"serial": "A50285BI"}], "give": ["tty"]},
     "disk": {"nodes": ["/dev/sd[b-z]"]},
     "card": CARDS,
+    "board": {"nodes": ["/dev/dri/by-path/platform-*"]},
 }
-BY_PATH = {"tty": {"nodes": ["/dev/ttyUSB*"]}, "group": GROUPS, "sg": {"nodes": ["/dev/sg*"]}}
-FIXED = {"one": {"nodes": ["/dev/ttyUSB0"]}, "two": {"together": ["/dev/ttyUSB1", "/dev/ttyUSB2"]}}
-PLACES = [METER, RELAY, TWIN1, TWIN2, CH340, "3-1", DISK, CARD1, CARD2]
+BY_PATH = {
+    "tty": {"nodes": ["/dev/ttyUSB*"]},
+    "group": GROUPS,
+    "sg": {"nodes": ["/dev/sg*"]},
+    "board": {"nodes": ["/dev/dri/renderD*"]},
+}
+FIXED = {
+    "one": {"nodes": ["/dev/ttyUSB0"]},
+    "two": {"together": ["/dev/ttyUSB1", "/dev/ttyUSB2"]},
+    "board": {"nodes": ["/dev/dri/renderD129"]},
+}
+PLACES = [METER, RELAY, TWIN1, TWIN2, CH340, "3-1", DISK, CARD1, CARD2, GPU, NPU]
 
 
 def behind(kernel, number):
@@ -313,6 +324,8 @@ class World:
     def __init__(self, folder, draw, sets):
         self.node, self.draw, self.kernel = (node := Node(folder, sets)), draw, node.kernel
         self.present, self.hardware, self.numbers = set(PLACES), {}, {}
+        self.kernel.plug(GPU, NPU)
+        node.see()
 
     def given(self, claim):
         return {self.kernel.files[path[1:]] for path in self.node.paths(claim) or ()}
@@ -356,6 +369,9 @@ class World:
             now = {number: behind(self.kernel, number) for number in self.given(claim)}
             assert set(now.values()) <= hardware, f"the CDI file of {claim} leads to {now}"
             assert now or claim not in self.node.taints(), f"{claim} is there and cannot start"
+            if paths := self.node.paths(claim):
+                expected = {path: path for path in paths} | self.kernel.links_to(paths)
+                assert self.node.names(claim) == expected
             holders += set(now.values()) - {None}
             self.numbers[claim] = now | self.numbers[claim]
             for number, place in self.numbers[claim].items():
@@ -367,6 +383,7 @@ class World:
 
 @pytest.mark.soak
 @pytest.mark.parametrize("seed", range(cases(3, 3)))
+@pytest.mark.slow
 def test_no_cdi_file_ever_leads_to_other_hardware(tmp_path, seed):
     draw = random.Random(f"{os.environ['DRAGOMAN_SEED']} {seed}")
     world = World(tmp_path, draw, (EVERY_KIND, BY_PATH, FIXED)[seed % 3])

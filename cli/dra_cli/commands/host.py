@@ -20,6 +20,7 @@ from dra_driver.profiles.host import (
     history,
     offers,
     sets,
+    yaml_text,
 )
 from dra_driver.profiles.host.cdi_specs import CdiSpecs
 from dra_driver.profiles.host.machine import Machine
@@ -88,6 +89,7 @@ def list_devices(
     terminal.lines(terminal.table(rows[no_headers:]))
     for name, text in offers.without_devices(machine, found.sets, present).items():
         terminal.line(f"{name}: {text}", err=True)
+    _print_problems(found.notes)
     _print_problems(offer.notes | containers.shared_paths(offer.devices, found.sets))
     problems = {**offer.problems, **found.problems}
     return _print_problems({**problems, **(specs.problems() if found.use_cdi else {})})
@@ -119,18 +121,19 @@ def classes(*, file: Path | None, domains: Sequence[str]) -> int:
         if domain == sets.DOMAIN or name not in names
     ]
     terminal.text(yaml.safe_dump_all(printed, sort_keys=False, width=1000))
+    _print_problems(found.notes)
     return _print_problems(found.problems)
 
 
 @host.command("convert")
-@click.argument("file", type=click.File(encoding="utf-8"))
+@click.argument("file", type=click.File("rb"))
 @click.option(
     "--dev",
     type=_FOLDER,
     help="Device folder of a node, in which to look up the patterns of smarter-device-manager. "
     "Default: assume the numbers 0 to 3.",
 )
-def convert_file(*, file: IO[str], dev: Path | None) -> int:
+def convert_file(*, file: IO[bytes], dev: Path | None) -> int:
     """Print device sets for the configuration of a device plugin.
 
     FILE, or - for standard input, configures generic-device-plugin, smarter-device-manager, akri
@@ -143,9 +146,10 @@ def convert_file(*, file: IO[str], dev: Path | None) -> int:
     Exit status: 1 if something was left out, 2 if the file has no such configuration.
     """
     try:
-        result = device_plugins.convert(file.read(), dev)
-    except UnicodeError as error:
+        text = yaml_text.read_stream(file)
+    except InvalidValue as error:
         raise InvalidValue(f"cannot read {file.name}: {error}") from error
+    result = device_plugins.convert(text, dev)
     terminal.text(result.text())
     for line in result.remarks():
         terminal.notice(line)

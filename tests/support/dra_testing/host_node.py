@@ -24,8 +24,8 @@ _NO_DEFAULTS = dict.fromkeys(("fuse", "tun", "kvm", "render"))
 class Node:
     """Claims have names. ``scans`` counts how often the driver has listed the USB devices."""
 
-    def __init__(self, folder, sets):
-        self.kernel = Kernel(folder)
+    def __init__(self, folder, sets, capture="all"):
+        self.kernel = Kernel(folder, capture)
         self.folder, self.cdi, self.specs = folder / "plugin", folder / "cdi", folder / "specs"
         self.claims, self.now, self.boots, self.scans = {}, 1000.0, 0, 0
         usb_devices = self.kernel.machine.usb_devices
@@ -120,6 +120,10 @@ class Node:
         found = [node["hostPath"] for node in (edits or {}).get("deviceNodes", ())]
         starts = edits and all((self.kernel.root / path[1:]).exists() for path in found)
         return list(dict.fromkeys(found)) if starts else None
+
+    def names(self, name):
+        """The paths in a container, each with its path on the host."""
+        return {node["path"]: node["hostPath"] for node in self.edits(name)["deviceNodes"]}
 
     def taints(self):
         """The offered devices, each with the effect of its taint."""

@@ -8,6 +8,7 @@ from collections.abc import Mapping, Sequence
 from typing import Final
 
 from dra_driver import api
+from dra_driver.profiles.host import udev
 from dra_driver.profiles.host.devices import HostDevice, main_node
 from dra_driver.profiles.host.machine import Node, subsystem
 from dra_driver.profiles.host.sets import DeviceSet
@@ -23,10 +24,30 @@ def paths(device: HostDevice, sets: Sequence[DeviceSet]) -> dict[str, Node]:
     A node that has a path of its own loses its host name if a set gives that name to a device.
     This depends on the sets alone, since a container can have devices of several claims.
     """
-    chosen = {s.alias for s in sets} | {path.mount_path for s in sets for path in s.group}
+    chosen = _chosen_paths(sets)
     named = set(device.names.values())
     kept = (node for node in device.nodes if not (node in named and node.path in chosen))
     return {**{node.path: node for node in kept}, **device.names}
+
+
+def _chosen_paths(sets: Sequence[DeviceSet]) -> set[str]:
+    aliases = {origin.alias for origin in sets}
+    mount_paths = {path.mount_path for origin in sets for path in origin.group}
+    return (aliases | mount_paths) - {""}
+
+
+def _with_links(device: HostDevice, sets: Sequence[DeviceSet]) -> dict[str, Node]:
+    """Adds udev's names to :func:`paths`, except where they are in the way of a set's own."""
+    found = paths(device, sets)
+    chosen = _chosen_paths(sets)
+    for link, node in device.links.items():
+        if not any(_is_within(link, path) or _is_within(path, link) for path in chosen):
+            found.setdefault(link, node)
+    return found
+
+
+def _is_within(path: str, outer: str) -> bool:
+    return path == outer or path.startswith(f"{outer}/")
 
 
 def shared_paths(found: Sequence[HostDevice], sets: Sequence[DeviceSet]) -> dict[str, str]:
@@ -50,7 +71,7 @@ def edits(
 
     Of two nodes that want one path, that with an alias or mountPath gets it, or else the first.
     """
-    wanted = [{} if device.cdi else paths(device, sets) for _, device in devices]
+    wanted = [{} if device.cdi else _with_links(device, sets) for _, device in devices]
     containers = [_container(request) for request, _ in devices]
     claims = sorted(
         (path not in devices[index][1].names, index, path)
@@ -86,6 +107,7 @@ def edits(
                 api.DeviceNode(path, n.kind, n.major, n.minor, n.permissions, host_path=n.path)
                 for path, n in nodes.items()
             ),
+            mounts=(udev.DATABASE,) if device.origin.udev else (),
             cdi_devices=(device.cdi,) if device.cdi else (),
         )
         for (_, device), nodes, mine in zip(devices, wanted, containers, strict=True)

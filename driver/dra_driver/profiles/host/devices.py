@@ -9,7 +9,7 @@ from dataclasses import dataclass, field, replace
 from glob import escape, has_magic
 from typing import Final
 
-from dra_driver.profiles.host import names, owners
+from dra_driver.profiles.host import names, owners, udev
 from dra_driver.profiles.host.cdi_specs import CdiSpecs
 from dra_driver.profiles.host.fields import GroupPath
 from dra_driver.profiles.host.machine import (
@@ -26,6 +26,7 @@ from dra_driver.profiles.host.names import Identity, Wish
 from dra_driver.profiles.host.sets import DeviceSet
 
 _UUID: Final = re.compile(r"[0-9a-f]{8}(-[0-9a-f]{4}){3}-[0-9a-f]{12}$", re.IGNORECASE)
+_DIGITS: Final = re.compile(r"\d+")
 _VFIO: Final = "/dev/vfio/vfio"
 #: ALSA needs it for each card.
 _TIMER: Final = "/dev/snd/timer"
@@ -69,6 +70,8 @@ class HostDevice:
     pinned: tuple[Node, ...] = ()
     #: Why no container could use it, if there is a reason.
     obstacle: str = ""
+    #: The further names that udev has given to its nodes on the host.
+    links: Mapping[str, Node] = field(default_factory=dict)
 
     @property
     def hardware_names(self) -> set[str]:
@@ -108,6 +111,7 @@ class _Search:
     def __init__(self, machine: Machine, sets: Sequence[DeviceSet], known: Known) -> None:
         self._machine = machine
         self._known = known
+        self._links = udev.links(machine.dev)
         self._usb = machine.usb_devices()
         self._serials = Counter((h.vendor, h.product, h.serial) for h, nodes in self._usb if nodes)
         self._sources: Counter[str] = Counter()
@@ -158,7 +162,7 @@ class _Search:
             if functions := self._machine.vfio_functions(first.path):
                 hardware = functions[0]
                 wish = replace(wish, label=hardware.pci or hardware.serial)
-            wish = _marked(wish, mark)
+            wish = _marked(wish, mark, owners.platform(self._machine, first, hardware))
             links = dict.fromkeys((p for p in paths if p != first.path), first)
             yield HostDevice("", origin, wish, hardware, nodes, links, needs=nodes, path=path)
 
@@ -201,9 +205,9 @@ class _Search:
         path = origin.group[0].path
         identity = Identity(origin.name, role=path, path=path)
         wish = Wish(identity, self._label(origin, path, literal=True))
-        exact = [device for _, device in (first, *others) if _part(device)]
+        exact = [device for _, device in (first, *others) if _is_identified(device)]
         pinned = tuple(node for device in exact for node in device.nodes)
-        lead = replace(first[1], wish=_marked(wish, _parts(exact)), pinned=pinned)
+        lead = replace(first[1], wish=_made_of(wish, exact), pinned=pinned)
         yield _joined(lead, dict(others))
 
     def together(self, origin: DeviceSet) -> Iterator[HostDevice]:
@@ -218,9 +222,9 @@ class _Search:
             links = {path: node for device in every for path, node in device.names.items()}
             hardware = self._common_hardware(nodes)
             # A wildcard or a folder stands for whatever is there, a path for its hardware.
-            exact = [d for d in every if d.path in origin.together and _part(d)]
+            exact = [d for d in every if d.path in origin.together and _is_identified(d)]
             needs = origin.together + tuple(node for device in exact for node in device.nodes)
-            wish = _marked(wish, _parts(exact))
+            wish = _made_of(wish, exact)
             yield HostDevice("", origin, wish, hardware, nodes, links, needs=needs)
 
     def by_usb(self, origin: DeviceSet) -> Iterator[HostDevice]:
@@ -285,10 +289,12 @@ class _Search:
         if set(device.nodes) - companions - common:
             companions |= common
         paths = {**device.names, origin.alias: main_node(device)} if origin.alias else device.names
+        nodes = tuple(dict.fromkeys((*device.nodes, *more)))
         return replace(
             device,
-            nodes=tuple(dict.fromkeys((*device.nodes, *more))),
+            nodes=nodes,
             names=paths,
+            links={link: node for node in nodes for link in self._links.get(node.path, ())},
             companions=companions,
             needs=(*device.needs, *origin.companions),
             obstacle=next(filter(None, map(self._obstacle, device.nodes)), ""),
@@ -312,8 +318,23 @@ def _of_function(nodes: Sequence[Node], *, exact: bool) -> tuple[Node, ...]:
     return tuple(n for n in nodes if subsystem(n) not in {*_PRIVATE, "graphics"})
 
 
-def _marked(wish: Wish, mark: str) -> Wish:
-    return replace(wish, identity=replace(wish.identity, mark=mark))
+def _marked(wish: Wish, mark: str, platform: str) -> Wish:
+    return replace(wish, identity=replace(wish.identity, mark=mark, platform=platform))
+
+
+def _made_of(wish: Wish, parts: Sequence[HostDevice]) -> Wish:
+    return _marked(wish, _parts(parts), " ".join(sorted(_platforms(parts))))
+
+
+def _is_identified(device: HostDevice) -> bool:
+    return bool(_part(device) or device.wish.identity.platform)
+
+
+def _platforms(parts: Sequence[HostDevice]) -> list[str]:
+    """Returns what identifies each part, if any of them is on a board."""
+    if not any(part.wish.identity.platform for part in parts):
+        return []
+    return [part.wish.identity.platform or _part(part) or part.path for part in parts]
 
 
 def _part(device: HostDevice) -> str:
@@ -329,7 +350,14 @@ def _parts(parts: Iterable[HostDevice]) -> str:
 
 
 def main_node(device: HostDevice) -> Node:
-    """The node that an alias and ``${path}`` stand for: of a camera the video node."""
+    """The node that an alias and ``${path}`` stand for: of a camera the video node.
+
+    An alias that is named like one kind of node, such as /dev/dri/renderD128, stands for that kind.
+    """
+    wanted = _DIGITS.sub("", device.origin.alias)
+    for node in device.nodes:
+        if node not in device.companions and _DIGITS.sub("", node.path) == wanted:
+            return node
     kinds = () if device.path or device.origin.together else _MAIN_KINDS
     return next(
         (n for kind in kinds for n in device.nodes if subsystem(n) == kind), device.nodes[0]
@@ -350,6 +378,7 @@ class _Pairs:
         for old in filter(None, known.values()):
             self._before.pop((old.set, old.part), None)
             self._before[old.set, old.part] = old.partners
+        self._platforms = {old.platform for old in known.values() if old and old.platform}
 
     def of(
         self, leads: Sequence[HostDevice]
@@ -377,6 +406,7 @@ class _Pairs:
             free.sort(key=lambda d: self._uses[path, d.path])
             fitting = [
                 *(d for d in free if _same_hardware(d, lead)),
+                *(d for d in free if self._were_joined_on_board(lead, d)),
                 *(d for d in free if d.wish.identity.part in before),
                 *(free if not strict or (path.optional and not has_magic(path.path)) else ()),
             ]
@@ -385,6 +415,10 @@ class _Pairs:
             elif not path.optional or (strict and free and not before):
                 return None
         return found
+
+    def _were_joined_on_board(self, lead: HostDevice, partner: HostDevice) -> bool:
+        parts = _platforms([lead, partner])
+        return bool(parts) and any(set(parts) <= set(old.split()) for old in self._platforms)
 
 
 def _same_hardware(first: HostDevice, second: HostDevice) -> bool:
@@ -398,9 +432,12 @@ def _joined(lead: HostDevice, partners: Mapping[GroupPath, HostDevice]) -> HostD
     others = tuple(d.wish.identity.part for d in needed if not _same_hardware(d, lead))
     own, theirs = lead.wish.identity, _parts(d for d in needed if not _same_hardware(d, lead))
     mark = f"{own.mark or own.role} {theirs}" if theirs else own.mark
+    platform = " ".join(_platforms([lead, *needed]))
     return replace(
         lead,
-        wish=replace(lead.wish, identity=replace(own, partners=others, mark=mark)),
+        wish=replace(
+            lead.wish, identity=replace(own, partners=others, mark=mark, platform=platform)
+        ),
         nodes=tuple(dict.fromkeys(node for part in parts for node in part.nodes)),
         names={name: node for part in parts for name, node in part.names.items()},
         companions=frozenset(n for p, d in partners.items() if p.limit > 1 for n in d.nodes),

@@ -23,6 +23,7 @@ from dra_driver.profiles.host import (
     history,
     offers,
     sets,
+    udev,
     uevents,
 )
 from dra_driver.profiles.host.cdi_specs import CdiSpecs
@@ -126,7 +127,7 @@ class HostProfile:
         withheld, reasons = self._plugins.check(self._sets, offer.devices)
         taken, rivals = self._other_drivers.check(offer.devices)
         withheld |= taken | scan.settling | self._hazards.withheld
-        reasons |= rivals | self._hazards.problems
+        reasons |= rivals | self._hazards.problems | self._given.problems
         shared = containers.shared_paths(offer.devices, self._sets.sets)
         with self._lock:
             clashes = dict(self._clashes.values())
@@ -166,8 +167,12 @@ class HostProfile:
         return Path(name) if name else None
 
     def _files(self) -> list[Path]:
-        file = self._file()
-        return [*([file] if file else []), *(self._specs.files() if self._sets.use_cdi else [])]
+        watched = udev.folders(self._machine.dev)
+        if file := self._file():
+            watched.append(file)
+        if self._sets.use_cdi:
+            watched += self._specs.files()
+        return watched
 
     def _read_sets(self) -> dict[str, str]:
         """Reload the device sets and return errors. Keep the old sets if the file is invalid."""
@@ -180,14 +185,18 @@ class HostProfile:
         if not self._was_read:
             self._adopt_names(read)
         self._sets, self._was_read = read, True
-        return {**read.problems, **(self._specs.problems() if read.use_cdi else {})}
+        return {**read.notes, **read.problems, **(self._specs.problems() if read.use_cdi else {})}
 
     def _adopt_names(self, read: sets.Sets) -> None:
         names, known = former_names.published(self._context.plugin_dir), self._history.known()
+        drivers = former_names.drivers(self._context.plugin_dir)
         if not all(map(known.get, names)):
             paths = former_names.given_out(self._context.cdi_folder, self._context.driver_name)
             found = devices.find(self._machine, read.sets, self._specs, known)
             self._history.adopt(found, names, paths)
+        elif any(old and not (old.place or old.platform) for old in map(known.get, drivers)):
+            found = devices.find(self._machine, read.sets, self._specs, known)
+            self._history.follow_drivers(found, drivers)
 
     def _find(self) -> list[HostDevice]:
         return devices.find(self._machine, self._sets.sets, self._specs, self._history.known())

@@ -163,6 +163,8 @@ def _list(read_item: Callable[[Any], Any]) -> Callable[[Any], tuple[Any, ...]]:
 
 
 def _path(value: object) -> str:
+    if isinstance(value, str) and value.startswith("/run/udev"):
+        raise ValueError(f"{value!r} is not below /dev/; remove it, and add udev: true to the set")
     parts = value.split("/") if isinstance(value, str) and value.startswith("/dev/") else []
     if not set(parts[2:]) - {"", "."} or ".." in parts:
         raise ValueError(f"{value!r} must be a path below /dev/, such as /dev/ttyUSB*")
@@ -288,6 +290,7 @@ _KEYS: Final = {
     "give": ("give", _kinds),
     "alias": ("alias", _path),
     "env": ("env", _environment),
+    "udev": ("udev", _boolean),
     "shares": ("shares", shares),
     "resourceName": ("resource_name", _resource_name),
     "yieldToOtherDrivers": ("yields", _boolean),

@@ -23,12 +23,21 @@ _UNREADABLE: Final = (OSError, ValueError, LookupError, TypeError, AttributeErro
 
 def published(folder: Path) -> dict[str, Identity]:
     """Returns the devices that were published last, with what their attributes tell."""
+    return {name: _identity(texts) for name, texts in _attributes(folder).items()}
+
+
+def drivers(folder: Path) -> dict[str, str]:
+    """Returns the kernel driver of each device that was published last, if it had one."""
+    return {name: texts["driver"] for name, texts in _attributes(folder).items() if texts["driver"]}
+
+
+def _attributes(folder: Path) -> Mapping[str, Mapping[str, str]]:
     found = {}
     try:
         for item in json.loads((folder / "published.json").read_bytes())["slices"]:
             for device in item["spec"].get("devices", ()):
                 texts = {k: v.get("string", "") for k, v in device["attributes"].items()}
-                found[COPY.sub("", device["name"])] = _identity(defaultdict(str, texts))
+                found[COPY.sub("", device["name"])] = defaultdict(str, texts)
     except _UNREADABLE:
         return {}
     return found

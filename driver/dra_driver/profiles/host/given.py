@@ -16,7 +16,7 @@ from pathlib import Path
 from typing import Any, Final, NamedTuple
 
 from dra_driver import api
-from dra_driver.profiles.host import names, owners
+from dra_driver.profiles.host import names, owners, state_files
 from dra_driver.profiles.host.devices import HostDevice
 from dra_driver.profiles.host.machine import Machine, Number
 from dra_driver.profiles.host.owners import Owner
@@ -69,6 +69,8 @@ class GivenNumbers:
         self._lock = threading.Lock()
         #: What the last review has found, in case it could not be stored.
         self._reused: dict[str, tuple[Reuse, ...]] = {}
+        #: The files of later releases that the last review has found.
+        self.problems: dict[str, str] = {}
 
     def add(
         self, uid: str, claim: str, devices: Sequence[tuple[str, HostDevice]], scan: Scan
@@ -79,22 +81,28 @@ class GivenNumbers:
             old = self.read(uid) or Holding(claim)
             kept = (item for item in old.given if item.device in dict(devices))
             holding = replace(old, given=tuple(dict.fromkeys((*kept, *new))))
-            if holding != old:
+            if holding != old and not self._newer(uid):
                 self._write(uid, holding)
 
     def remove(self, uid: str) -> None:
         with self._lock, contextlib.suppress(OSError):  # a review tries again
             self._reused.pop(uid, None)
-            self._path(uid).unlink()
+            if not self._newer(uid):
+                self._path(uid).unlink()
 
     def review(
         self, scan: Scan, current: Callable[[str], HostDevice | None]
     ) -> Mapping[str, Holding]:
         """Finds reused numbers. ``current`` returns the present device that a name stands for."""
         found = {}
+        self.problems = {}
         for uid in sorted(path.stem for path in self._folder.glob("*.json")):
             with self._lock:
                 old = self.read(uid)
+                if old is None and (problem := self._newer(uid)):
+                    effect = "until then, a reused device number of this claim evicts no pod"
+                    self.problems[f"claim {uid}"] = f"{problem}; {effect}"
+                    continue
                 if old is None or not self._context.is_prepared(uid):
                     with contextlib.suppress(OSError):
                         self._path(uid).unlink()
@@ -130,20 +138,28 @@ class GivenNumbers:
     def read(self, uid: str) -> Holding | None:
         """Returns None if the claim has no numbers of this boot, or its file is damaged."""
         try:
-            content = json.loads(self._path(uid).read_bytes())
+            content = state_files.read(self._path(uid), _VERSION)
             if content["bootID"] == self._context.boot_id:
                 return _holding(content)
-        except (OSError, ValueError, LookupError, TypeError):
+        except (state_files.NewerFile, ValueError, LookupError, TypeError):
             pass
         return None
+
+    def _newer(self, uid: str) -> str:
+        """Returns an error message if a later release has written the claim's file."""
+        try:
+            state_files.read(self._path(uid), _VERSION)
+        except state_files.NewerFile as error:
+            return str(error)
+        return ""
 
     def _write(self, uid: str, holding: Holding) -> None:
         content = {
             "version": _VERSION,
             "bootID": self._context.boot_id,
             "claim": holding.claim,
-            "given": [item._asdict() for item in holding.given],
-            "reused": [item._asdict() for item in holding.reused],
+            "given": [item._asdict() | _stored("owner", item.owner) for item in holding.given],
+            "reused": [item._asdict() | _stored("now", item.now) for item in holding.reused],
         }
         api.write_file(self._path(uid), json.dumps(content).encode(), 0o600, durable=False)
 
@@ -163,6 +179,8 @@ def _given(name: str, device: HostDevice, scan: Scan) -> Iterator[Given]:
 def _is_same(item: Given, now: Owner, device: HostDevice | None) -> bool:
     """A stick with a serial number may be in another port, and new firmware may have other IDs."""
     then = item.owner
+    if then.platform or now.platform:  # releases up to f5fa9a2 stored none
+        return then.stored == now.stored and then.platform in ("", now.platform)
     if device and item.number not in {node.number for node in device.nodes}:
         return False
     if (then.serial, then.part) != (now.serial, now.part):
@@ -172,13 +190,21 @@ def _is_same(item: Given, now: Owner, device: HostDevice | None) -> bool:
     return then.ids == now.ids and names.is_real_serial(now.serial)
 
 
+def _stored(key: str, owner: Owner) -> dict[str, object]:
+    return {key: owner.stored, "platform": owner.platform}
+
+
+def _owner(key: str, item: Mapping[str, Any]) -> Owner:
+    return Owner(*item[key])._replace(platform=item.get("platform", ""))
+
+
 def _holding(content: Mapping[str, Any]) -> Holding:
     given = (
-        Given(i["device"], i["path"], (*i["number"],), Owner(*i["owner"]), i["own"])
+        Given(i["device"], i["path"], (*i["number"],), _owner("owner", i), i["own"])
         for i in content["given"]
     )
     reused = (
-        Reuse(i["device"], i["path"], float(i["since"]), Owner(*i["now"]))
+        Reuse(i["device"], i["path"], float(i["since"]), _owner("now", i))
         for i in content["reused"]
     )
     return Holding(content["claim"], tuple(given), tuple(reused))

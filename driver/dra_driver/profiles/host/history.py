@@ -8,13 +8,13 @@ from __future__ import annotations
 
 import json
 from collections.abc import Mapping, Sequence
-from dataclasses import asdict, dataclass, replace
+from dataclasses import asdict, dataclass, field, replace
 from glob import escape
 from pathlib import Path
 from typing import Any, Final
 
 from dra_driver import api
-from dra_driver.profiles.host import former_names, owners
+from dra_driver.profiles.host import former_names, owners, state_files
 from dra_driver.profiles.host.cdi_specs import CdiSpecs
 from dra_driver.profiles.host.devices import HostDevice, Known
 from dra_driver.profiles.host.machine import Hardware, Machine, Node
@@ -35,12 +35,14 @@ class _Place:
 
     A name without ``identity`` is not given again, because its hardware has another one.
     ``owners`` has more about the hardware of each path. Releases up to 338e6bd did not store it.
+    ``platforms`` has the same for the devices of a board. Releases up to f5fa9a2 did not store it.
     """
 
     cdi: str
     nodes: tuple[tuple[str, str], ...]
     identity: Identity | None = None
     owners: Mapping[str, str] | None = None
+    platforms: Mapping[str, str] = field(default_factory=dict)
 
     @property
     def key(self) -> object:
@@ -94,6 +96,37 @@ class History:
                 places.setdefault(name, _Place("", (), new[name]))
         self._places = places
 
+    def follow_drivers(self, found: Sequence[HostDevice], drivers: Mapping[str, str]) -> None:
+        """Correct names that were stored without a platform device, if a reboot has swapped nodes.
+
+        ``drivers`` has the kernel driver with which each name was published last.
+        """
+        places = dict(self._places)
+        in_place = {d.name for d in found if not self._has_moved(d, drivers)}
+        moved = [device for device in found if device.name not in in_place]
+        corrected = {}
+        for name, old in self.known().items():
+            if old is None or old.platform or old.place or name in in_place:
+                continue
+            wanted = (old.set, drivers.get(name))
+            fitting = [d for d in moved if (d.origin.name, d.hardware.driver) == wanted]
+            if len(fitting) != 1:
+                continue
+            device = fitting[0]
+            moved.remove(device)
+            corrected[name] = self._place(device)
+            if displaced := places.get(device.name):  # its paths lead to other hardware now
+                unknown = dict.fromkeys(corrected[name].platforms, "unknown")
+                places[device.name] = replace(displaced, platforms=unknown)
+        self._places = places | corrected
+
+    def _has_moved(self, device: HostDevice, drivers: Mapping[str, str]) -> bool:
+        if not device.wish.identity.platform:
+            return False
+        if device.name in drivers:
+            return drivers[device.name] != device.hardware.driver
+        return device.name not in self._places
+
     def has_nodes(self, name: str) -> bool:
         return name in self._places and bool(self._places[name].nodes)
 
@@ -104,18 +137,19 @@ class History:
         absent = [(n, place) for n, place in self._merged(stored).items() if n not in present]
         self._places, self._stored = dict(absent[-_ABSENT_MAX:]) | present, stored
         self._present = {place.key: name for name, place in present.items()}
-        if list(self._places.items()) == list(stored.items()):
-            return {}
-        devices = {name: asdict(place) for name, place in self._places.items()}
         try:
-            api.write_file(
-                self._path, json.dumps({"version": _VERSION, "devices": devices}).encode()
-            )
+            state_files.read(self._path, _VERSION)  # raises NewerFile
+            if list(self._places.items()) != list(stored.items()):
+                self._write()
         except api.DraError as error:
             after = "after a restart, names can change and unplugged devices evict no pods"
             return {"device history": f"{error}; {after}"}
         self._stored = self._places
         return {}
+
+    def _write(self) -> None:
+        devices = {name: asdict(place) for name, place in self._places.items()}
+        api.write_file(self._path, json.dumps({"version": _VERSION, "devices": devices}).encode())
 
     def current_name(self, name: str, found: Sequence[HostDevice] | None = None) -> str | None:
         """Returns the name that the hardware has now, in ``found`` or at the last update."""
@@ -158,6 +192,7 @@ class History:
             return True
         known = [(path, text, self._identity) for path, text in place.nodes if text != _ANY]
         known += [(path, text, self._owner) for path, text in (place.owners or {}).items()]
+        known += [(path, text, self._platform) for path, text in place.platforms.items()]
         return any(read(node) != text for path, text, read in known for node in self._nodes(path))
 
     def _place(self, device: HostDevice) -> _Place:
@@ -165,23 +200,30 @@ class History:
             (need, _ANY) if isinstance(need, str) else (need.path, self._identity(need))
             for need in device.needs
         )
-        single = (node for node in (*device.needs, *device.pinned) if isinstance(node, Node))
+        single = [node for node in (*device.needs, *device.pinned) if isinstance(node, Node)]
         found = {node.path: self._owner(node) for node in single}
-        return _Place(device.cdi, nodes, device.wish.identity, found)
+        platforms = {}
+        if device.wish.identity.platform:
+            platforms = {node.path: self._platform(node) for node in single}
+        return _Place(device.cdi, nodes, device.wish.identity, found, platforms)
+
+    def _platform(self, node: Node) -> str:
+        return owners.platform(self._machine, node, self._machine.hardware(node))
 
     def _owner(self, node: Node) -> str:
-        return "/".join(owners.of(self._machine, node) or ())
+        owner = owners.of(self._machine, node)
+        return "/".join(owner.stored) if owner else ""
 
     def _identity(self, node: Node) -> str:
         found = self._machine.hardware(node)
         return "/".join((found.vendor, found.product, found.serial, found.port, found.pci))
 
     def _read(self) -> dict[str, _Place]:
-        """A file that cannot be read is written anew. Until then, no device is known as gone."""
+        """A damaged file is written anew. Until then, no device is known as gone."""
         try:
-            devices: Any = json.loads(self._path.read_bytes())["devices"]
+            devices = state_files.read(self._path, _VERSION)["devices"]
             return {name: _place_of(item) for name, item in devices.items()}
-        except (OSError, ValueError, LookupError, TypeError, AttributeError):
+        except (state_files.NewerFile, ValueError, LookupError, TypeError, AttributeError):
             return {}
 
 
@@ -197,6 +239,8 @@ def _place_of(item: Mapping[str, Any]) -> _Place:
         texts = (str(stored[key]) for key in ("set", "serial", "place", "ids", "role", "path"))
         partners, mark = tuple(map(str, stored["partners"])), str(stored.get("mark", ""))
         identity = replace(Identity(*texts), partners=partners, mark=mark)  # type: ignore[arg-type]
+        identity = replace(identity, platform=str(stored.get("platform", "")))
     nodes = tuple((str(a), str(b)) for a, b in item["nodes"])
     found = item.get("owners")
-    return _Place(str(item["cdi"]), nodes, identity, None if found is None else dict(found))
+    by_path = None if found is None else dict(found)
+    return _Place(str(item["cdi"]), nodes, identity, by_path, dict(item.get("platforms", {})))

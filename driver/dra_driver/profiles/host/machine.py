@@ -77,6 +77,10 @@ class Machine:
         self._sys = Path(os.path.realpath(sys))
         self._status = status
 
+    @property
+    def dev(self) -> Path:
+        return self._dev
+
     def matches(self, pattern: str) -> list[tuple[str, tuple[Node, ...]]]:
         """Returns matching paths on the host, each with its device nodes.
 
@@ -175,7 +179,7 @@ class Machine:
             hardware = _pci(folder)
             nodes = sorted(nodes_below(folder), key=_serial_ports_first)
             if "vfio" in hardware.driver:
-                group = _link_name(folder / "iommu_group")
+                group = link_name(folder / "iommu_group")
                 paths = (f"/dev/vfio/{group}", f"/dev/vfio/noiommu-{group}") if group else ()
                 nodes[:0] = [n for path in paths for _, more in self.matches(path) for n in more]
             found.append((hardware, tuple(nodes)))
@@ -192,7 +196,7 @@ class Machine:
         links = _children(self._sys / "kernel/iommu_groups" / match[1] / "devices") or [
             link
             for link in _children(self._sys / "bus/pci/devices")
-            if _link_name(link / "iommu_group") == match[1]
+            if link_name(link / "iommu_group") == match[1]
         ]
         links.sort(key=lambda link: (text(link / "class").startswith(_PCI_BRIDGE), link.name))
         return [
@@ -212,20 +216,20 @@ class Machine:
                 break
             if (folder / "idVendor").exists():
                 interface = Path(folder, *node.sysfs.relative_to(folder).parts[:1])
-                return replace(_usb(folder), driver=_link_name(interface / "driver") or driver)
+                return replace(_usb(folder), driver=link_name(interface / "driver") or driver)
             if _PCI_ADDRESS.fullmatch(folder.name):
                 return replace(_pci(folder), driver=driver)
         return Hardware(driver=driver)
 
 
 def subsystem(node: Node) -> str:
-    return _link_name(node.sysfs / "subsystem") if node.sysfs else ""
+    return link_name(node.sysfs / "subsystem") if node.sysfs else ""
 
 
 def interface_drivers(folder: Path) -> list[str]:
     """Returns the driver of each interface of a USB device, as ``lsusb -t`` does; "" for none."""
     interfaces = (path for path in _children(folder) if path.name.startswith(f"{folder.name}:"))
-    return [name for path in interfaces if (name := _link_name(path / "driver")) != "usbfs"]
+    return [name for path in interfaces if (name := link_name(path / "driver")) != "usbfs"]
 
 
 def role(node: Node) -> str:
@@ -250,7 +254,7 @@ def _pci(folder: Path) -> Hardware:
     return Hardware(
         vendor=text(folder / "vendor").removeprefix("0x"),
         product=text(folder / "device").removeprefix("0x"),
-        driver=_link_name(folder / "driver"),
+        driver=link_name(folder / "driver"),
         pci=folder.name,
     )
 
@@ -281,7 +285,7 @@ def nodes_below(folder: Path) -> Iterator[Node]:
             continue
         values = _uevent(here)
         if name := values.get("DEVNAME"):
-            kind = "b" if _link_name(here / "subsystem") == "block" else "c"
+            kind = "b" if link_name(here / "subsystem") == "block" else "c"
             numbers = int(values["MAJOR"]), int(values["MINOR"])
             yield Node(f"/dev/{name}", kind, *numbers, here)
 
@@ -300,12 +304,12 @@ def _children(folder: Path) -> list[Path]:
 def _driver(folder: Path | None) -> str:
     """Returns the kernel driver of a sysfs device, or of its nearest parent that has one."""
     for above in (folder, *folder.parents) if folder else ():
-        if name := _link_name(above / "driver"):
+        if name := link_name(above / "driver"):
             return name
     return ""
 
 
-def _link_name(path: Path) -> str:
+def link_name(path: Path) -> str:
     try:
         return path.readlink().name
     except OSError:

@@ -10,7 +10,7 @@ import hashlib
 import re
 from collections import defaultdict
 from collections.abc import Callable, Iterator, Mapping, Sequence
-from dataclasses import dataclass, replace
+from dataclasses import dataclass, field, replace
 from typing import Final, TypeVar
 
 from dra_driver.profiles.host.machine import Hardware
@@ -32,6 +32,7 @@ class Identity:
     of that hardware the device is, and is empty for all of it; without such hardware it is a path.
     ``path`` decides between equal roles. ``partners`` are the other pieces of hardware of a group.
     ``mark`` takes the place of a ``role`` that other hardware could get, such as /dev/vfio/12.
+    ``platform`` takes the place of all three for the devices of a board; see ``boards``.
     """
 
     set: str
@@ -42,12 +43,18 @@ class Identity:
     path: str = ""
     partners: tuple[str, ...] = ()
     mark: str = ""
+    platform: str = field(default="", repr=False)
 
     @classmethod
     def of(cls, origin: str, hardware: Hardware, role: str = "", path: str = "") -> Identity:
         serial = hardware.serial if is_real_serial(hardware.serial) else ""
         ids = f"{hardware.vendor}:{hardware.product}" if hardware.vendor else ""
         return cls(origin, serial, hardware.port or hardware.pci, ids, role, path)
+
+    @property
+    def key(self) -> str:
+        """What tells it from the other devices in its place."""
+        return self.platform or self.mark or self.role
 
     @property
     def part(self) -> str:
@@ -88,15 +95,15 @@ def _digest(text: str) -> str:
 
 def assign(wishes: Sequence[Wish], known: Mapping[str, Identity | None]) -> list[str]:
     """Returns a name for each wish. ``known`` has the names that were ever given; None: retired."""
-    known = _with_marks(wishes, known)
+    known = _with_platforms(wishes, _with_marks(wishes, known))
     alike: defaultdict[Identity, list[int]] = defaultdict(list)
     for index, wish in enumerate(wishes):
         new = wish.identity
-        alike[replace(new, role=new.mark or new.role, path="")].append(index)
+        alike[replace(new, role=new.key, path="")].append(index)
     by_role: defaultdict[tuple[str, str, str], dict[str, Identity]] = defaultdict(dict)
     for name, old in known.items():
         if old:
-            by_role[old.set, old.serial, old.mark or old.role][name] = old
+            by_role[old.set, old.serial, old.key][name] = old
     names: dict[int, str] = {}
     for identity, indexes in alike.items():
         wish = wishes[indexes[0]]
@@ -141,6 +148,27 @@ def _with_marks(
     return result
 
 
+def _with_platforms(
+    wishes: Sequence[Wish], known: Mapping[str, Identity | None]
+) -> Mapping[str, Identity | None]:
+    """Earlier releases knew the devices of a board by path. A name goes to what is there now."""
+    result = dict(known)
+    plain = {name: old for name, old in known.items() if old and not old.platform}
+    placed = {(old.set, old.platform) for old in known.values() if old}
+    for wish in wishes:
+        new = wish.identity
+        if not new.platform or (new.set, new.platform) in placed:
+            continue
+        wanted = (new.set, new.serial, new.mark or new.role)
+        candidates = {
+            n: old for n, old in plain.items() if (old.set, old.serial, old.key) == wanted
+        }
+        if former := _former(wish, candidates):
+            latest = list(former)[-1]
+            result[latest] = replace(plain.pop(latest), platform=new.platform)
+    return result
+
+
 def _sorted(items: Mapping[_T, object], path: Callable[[_T], str]) -> list[_T]:
     return sorted(items, key=lambda item: (len(path(item)), path(item)))
 
@@ -149,7 +177,9 @@ def _former(wish: Wish, candidates: Mapping[str, Identity]) -> dict[str, Identit
     """Returns the names that this hardware had: in this place, or else in its only other one."""
     new = wish.identity
     same = {
-        n: i for n, i in candidates.items() if _same_ids(i, wish) and i.partners == new.partners
+        n: i
+        for n, i in candidates.items()
+        if _same_ids(i, wish) and (i.platform or i.partners == new.partners)
     }
     here = {name: old for name, old in same.items() if old.place == new.place}
     # A serial number that was seen in two places at once identifies nothing.

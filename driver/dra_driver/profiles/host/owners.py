@@ -11,6 +11,7 @@ from collections.abc import Iterator
 from pathlib import Path
 from typing import Final, NamedTuple
 
+from dra_driver.profiles.host import boards
 from dra_driver.profiles.host import machine as sysfs
 from dra_driver.profiles.host.machine import Hardware, Machine, Node, Number
 
@@ -27,8 +28,16 @@ class Owner(NamedTuple):
     serial: str
     place: str
     part: str
+    #: See :func:`platform`. Files have it under a key of its own, which earlier releases ignore.
+    platform: str = ""
+
+    @property
+    def stored(self) -> tuple[str, str, str, str]:
+        return self.ids, self.serial, self.place, self.part
 
     def __str__(self) -> str:
+        if self.platform:
+            return boards.device_of(self.platform)
         where = self.place and f"at {self.place}"
         return " ".join(filter(None, (self.ids, self.serial, where))) or self.part
 
@@ -44,7 +53,8 @@ def of(machine: Machine, node: Node) -> Owner | None:
     else:
         in_hardware = hardware.port or hardware.pci
         part = mark(machine, node) or (sysfs.role(node) if in_hardware else node.sysfs.name)
-    return whole(hardware, part) if sysfs.text(node.sysfs / "dev") else None
+    owner = whole(hardware, part)._replace(platform=platform(machine, node, hardware))
+    return owner if sysfs.text(node.sysfs / "dev") else None
 
 
 def whole(hardware: Hardware, part: str = "") -> Owner:
@@ -58,13 +68,20 @@ def of_number(machine: Machine, number: Number) -> Owner | None:
     return of(machine, node) if node else None
 
 
+def platform(machine: Machine, node: Node, hardware: Hardware) -> str:
+    """Returns where a node is on a board, unless something better identifies it."""
+    if hardware.port or hardware.pci or "/devices/virtual/" in str(node.sysfs):
+        return ""
+    return "" if mark(machine, node) else boards.position(node)
+
+
 def mark(machine: Machine, node: Node) -> str:
     """Returns what identifies a node if its USB port or PCI address and its role do not.
 
     These are VFIO groups, disks, and the serial ports of a PCI card. For others it is empty.
     """
     if functions := machine.vfio_functions(node.path):
-        return "/".join(whole(functions[0]))
+        return "/".join(whole(functions[0]).stored)
     if node.sysfs is None:
         return ""
     kind = sysfs.subsystem(node)

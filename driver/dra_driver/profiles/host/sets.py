@@ -28,6 +28,8 @@ DEFAULT_NAMES: Final = tuple(yaml_text.load(DEFAULTS)["sets"])
 DOMAIN: Final = "devic.es"
 #: That of the name of an extended resource, without its domain.
 NAME_MAX: Final = 63
+#: Characters that stay at each end of a long error message.
+_MESSAGE_END: Final = 300
 _SELECTORS: Final = ("nodes", "usb", "pci", "together", "cdi")
 _NOT_WITH_CDI: Final = {"nodes", "optional", "usb", "pci", "together", "with", "give", "alias"}
 #: Keys of generic-device-plugin; only the first two concern devices.
@@ -41,7 +43,7 @@ class DeviceSet:
     ``shares`` is how many claims can use a device at the same time; None means no limit. ``group``
     is used only for entries that were converted from a generic-device-plugin configuration.
     ``companions`` are the nodes of the key ``with``. If it ``yields``, it offers no hardware that
-    another DRA driver publishes.
+    another DRA driver publishes. With ``udev``, containers can read the database of udev.
     """
 
     name: str
@@ -61,6 +63,7 @@ class DeviceSet:
     resource_name: str = ""
     is_default: bool = False
     yields: bool = False
+    udev: bool = False
 
     @property
     def exclusive(self) -> bool:
@@ -78,6 +81,8 @@ class Sets:
     sets: tuple[DeviceSet, ...]
     problems: Mapping[str, str] = field(default_factory=dict)
     domain: str = DOMAIN
+    #: What is valid, but probably not meant.
+    notes: Mapping[str, str] = field(default_factory=dict)
 
     @property
     def use_cdi(self) -> bool:
@@ -86,14 +91,21 @@ class Sets:
 
 def read(path: Path | None) -> Sets:
     """Returns the default device sets merged with those in the file. Raises InvalidValue."""
+    if path is None:
+        return parse("")
     try:
-        return parse(yaml_text.decoded(path.read_bytes()) if path else "")
+        content = _content(yaml_text.read(path))
     except FileNotFoundError as error:
-        if path and path.is_symlink():
+        if path.is_symlink():
             raise api.InvalidValue(f"cannot read {path}: it is a link to nothing") from error
         return parse("")
     except OSError as error:
         raise api.InvalidValue(f"cannot read {path}: {error}") from error
+    found = _merged_with_defaults(content)
+    if all(value is None for value in content.values()):
+        note = f"{path} is empty, so the default sets apply; if that is meant, write sets: {{}}"
+        return replace(found, notes={"device sets": note})
+    return found
 
 
 def parse(text: str) -> Sets:
@@ -101,7 +113,10 @@ def parse(text: str) -> Sets:
 
     To disable a built-in device set, the configuration gives ``null`` as its value.
     """
-    content = _content(text)
+    return _merged_with_defaults(_content(text))
+
+
+def _merged_with_defaults(content: Mapping[str, Any]) -> Sets:
     given = _given(content)
     replaced = {name for name, _ in given}
     found = [
@@ -126,7 +141,7 @@ def parse(text: str) -> Sets:
                     "name, add 'nodes' or remove it"
                 )
         except ValueError as error:
-            problems[f"set {name}"] = str(error)
+            problems[f"set {name}"] = _shortened(str(error))
     owners = {
         f"{d}/{s.name}": s.name for s in found if not s.resource_name for d in (DOMAIN, domain)
     }
@@ -137,6 +152,13 @@ def parse(text: str) -> Sets:
                 f"resourceName: {item.resource_name} is also that of set {owner}; choose another"
             )
     return Sets(tuple(found), problems, domain)
+
+
+def _shortened(message: str) -> str:
+    """A message quotes a value, which can be most of the file."""
+    if len(message) <= 2 * _MESSAGE_END:
+        return message
+    return f"{message[:_MESSAGE_END]} … {message[-_MESSAGE_END:]}"
 
 
 def _content(text: str) -> dict[str, Any]:
@@ -156,7 +178,7 @@ def _given(content: Mapping[str, Any]) -> list[tuple[str, object]]:
     """Returns the name and unparsed value of each device set in the file. Names may repeat."""
     sets = {} if content.get("sets") is None else content["sets"]
     if not isinstance(sets, dict):
-        raise api.InvalidValue(f"'sets' must map names to device sets, but is {sets!r}")
+        raise api.InvalidValue(_shortened(f"'sets' must map names to device sets, but is {sets!r}"))
     found: list[tuple[str, object]] = [(str(name), value) for name, value in sets.items()]
     for key in ("devices", "device"):
         if content.get(key) is not None:

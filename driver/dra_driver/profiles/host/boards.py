@@ -1,0 +1,63 @@
+"""Identifies the devices of a board, which have neither a USB port nor a PCI address.
+
+The kernel numbers their nodes in the order in which drivers get ready. The name of the platform
+device above a node, such as fb000000.gpu, comes from the firmware and is the same in each boot.
+"""
+
+from __future__ import annotations
+
+import re
+from pathlib import Path
+from typing import Final
+
+from dra_driver.profiles.host import machine as sysfs
+from dra_driver.profiles.host.machine import Node
+
+_BUSES: Final = ("platform", "amba")
+#: A device of the device tree that has registers is named after their address.
+_WITH_ADDRESS: Final = re.compile(r"[0-9a-f]{4,}\.[a-z].*")
+#: An ID that the kernel has counted, as in hdmi-audio-codec.3.auto.
+_COUNTED: Final = re.compile(r"\.\d+\.auto$")
+#: It holds the legacy serial ports that no other device has claimed. Their names are fixed.
+_LEGACY_PORTS: Final = "serial8250"
+#: A chip on I2C (10-0036) or SPI (spi0.1). Its address is fixed; the number of its bus is not.
+_CHIP: Final = re.compile(r"(?:\d+-|spi\d+\.)([0-9a-f]+)")
+#: A role drops the first number of a name, which in these is not the one that the kernel counts.
+_NUMBER_AT_END: Final = re.compile(r"/dev/(i2c|v4l-[a-z]+)")
+#: In the name of a bus behind an I2C multiplexer.
+_CHANNEL: Final = re.compile(r"\(chan_id (\d+)\)")
+
+
+def position(node: Node) -> str:
+    """Returns a node's platform device and which part of that it is; empty if it has none."""
+    if node.sysfs is None:
+        return ""
+    numbered = _NUMBER_AT_END.match(node.path)
+    parts = [numbered[1] if numbered else sysfs.role(node)]
+    for folder in node.sysfs.parents:
+        if folder.name in ("devices", _LEGACY_PORTS):
+            break
+        if _is_platform_device(folder):
+            return "/".join((_COUNTED.sub("", folder.name), *parts))
+        if address := _address(folder):
+            parts.insert(0, address)
+    return ""
+
+
+def device_of(position: str) -> str:
+    """Returns the name of the platform device in a result of :func:`position`."""
+    return position.partition("/")[0]
+
+
+def _is_platform_device(folder: Path) -> bool:
+    if folder.parent.name == "platform" or _WITH_ADDRESS.fullmatch(folder.name):
+        return True
+    return sysfs.link_name(folder / "subsystem") in _BUSES and not _COUNTED.search(folder.name)
+
+
+def _address(folder: Path) -> str:
+    if folder.name.startswith("i2c-"):
+        match = _CHANNEL.search(sysfs.text(folder / "name"))
+    else:
+        match = _CHIP.fullmatch(folder.name)
+    return match[1] if match else ""
