@@ -37,6 +37,7 @@ from dra_driver.health.faults import Faults
 from dra_driver.health.monitor import HealthMonitor
 from dra_driver.interfaces import Context, Driver, FindDevices, HealthSource, Profile
 from dra_driver.kubelet import health, pod_resources, services, sockets
+from dra_driver.kubelet.registration_wait import RegistrationWait
 from dra_driver.kubelet.unix_server import EventLoop, UnixServer
 from dra_driver.linux import files
 from dra_driver.process import config
@@ -147,7 +148,7 @@ class _KubeletPlugin:
             for path in (*stale, *sockets.remove_stale_of_others(own, s.driver_name)):
                 _log.info("stale socket removed", socket=str(path))
             self._health = self._create_monitor(claims, report)
-            self._serve(stack, lock, api, claims, events=events)
+            self._serve(stack, lock, api, claims, events=events, report=report)
         return self._lifetime.end()
 
     def _create_driver(self, api: ApiClient) -> Driver:
@@ -221,6 +222,7 @@ class _KubeletPlugin:
         claims: ClaimController,
         *,
         events: EventSender,
+        report: Callable[[str, str], None],
     ) -> None:
         s, node, own = self._settings, self._node, lock.sockets
         stack.callback(self._end_claims, claims)
@@ -271,12 +273,20 @@ class _KubeletPlugin:
         )
         stack.callback(registry.stop)
         registry.start()
+        waiting = RegistrationWait(
+            registration.once_registered,
+            node.registry_dir.parent,
+            node.registration_timeout,
+            withhold=controller.withhold,
+            report=report,
+        )
 
         def repair() -> None:
             if not registry.is_intact():  # without the socket the kubelet deregisters the driver
                 registration.registered.clear()
             service.repair()
             registry.repair()
+            waiting.check()
 
         checks = _Checks(node, service, registry, controller, registration, claims)
         self._lifetime.serve_probes(stack, self._metrics, alive=checks.alive, ready=checks.ready)
@@ -290,7 +300,9 @@ class _KubeletPlugin:
             registration=str(own.registration),
         )
         self._lifetime.wait(repair)
-        if s.on_stop == "withdraw" and not self._lifetime.failed and controller.withdraw():
+        if waiting.must_delete_slices():
+            controller.withdraw()
+        elif s.on_stop == "withdraw" and not self._lifetime.failed and controller.withdraw():
             time.sleep(_AFTER_WITHDRAWING)
 
     def _end_claims(self, claims: ClaimController) -> None:

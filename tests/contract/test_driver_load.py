@@ -67,6 +67,8 @@ class Node:
                 end = scans() + count
                 wait_for("scans", lambda: scans() >= end)
 
+            driver.wait_for("serving", timeout=60.0)
+            self.harness.kubelet().notify(registered=True)
             wait_for("published", lambda: driver.conditions()["Published"][0], 60)
             scan(2)
             started = len(self.proxy.calls)

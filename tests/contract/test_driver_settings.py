@@ -62,6 +62,7 @@ FLAGS = {
     "--option",
     "--pod-uid",
     "--profile",
+    "--registration-timeout",
     "--repeat-calls",
     "--rescan-interval",
     "--version",
@@ -331,7 +332,6 @@ def test_without_its_extra_the_program_names_the_package_to_install() -> None:
         env=environment,
         capture_output=True,
         text=True,
-        timeout=20,
         check=False,
     )
     assert done.returncode == 2

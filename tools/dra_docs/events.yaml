@@ -48,6 +48,10 @@ dra-driver:
     type: Warning
     object: Node
     meaning: Removed devices stay published, because it is unknown whether claims use them.
+  NotRegistered:
+    type: Warning
+    object: Node
+    meaning: No kubelet has [registered the driver](../troubleshooting.md#no-kubelet-registers-the-driver) since its start, usually because `--kubelet-root` is wrong.
   PoolNameConflict:
     type: Warning
     object: Node

@@ -34,6 +34,7 @@ _KINDS: Final = (
 _EVENT: Final = (
     "involvedObject", "reason", "message", "type", "lastTimestamp", "eventTime", "source",
     "reportingComponent",
+    "reportingInstance",
 )  # fmt: skip
 #: The fields of kinds that have no ``spec``.
 _FIELDS: Final = {
@@ -118,7 +119,7 @@ def _items(client: ApiClient, namespace: str) -> Iterator[JSON]:
             continue
         for item in items.values():
             about = namespace_of(item), (item.get("involvedObject") or {}).get("name")
-            is_needed = about in pending or item.get("reason") == rejections.REASON
+            is_needed = about in pending or item.get("reason") in rejections.REASONS
             if kind != "Event" or is_needed or item in failures:
                 yield workloads.reduced_pod(item) if kind == "Pod" else _reduced(item)
     yield from (_reduced_workload(item, found) for item in every)

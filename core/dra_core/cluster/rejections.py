@@ -10,6 +10,9 @@ from dra_core.errors import listed
 from dra_core.model.devices import REMOVED_ATTRIBUTE, Device
 
 REASON: Final = "DevicesRejected"
+NOT_REGISTERED: Final = "NotRegistered"
+#: The Events with which a driver says why it offers nothing.
+REASONS: Final = (REASON, NOT_REGISTERED)
 
 
 def by_driver(cluster: ClusterSnapshot) -> dict[str, str]:
@@ -17,13 +20,7 @@ def by_driver(cluster: ClusterSnapshot) -> dict[str, str]:
     events = [e for e in cluster.objects.get("Event", {}).values() if e.get("reason") == REASON]
     if not events:
         return {}
-    offering = {
-        (published.id.driver, node)
-        for pool in cluster.devices.pools()
-        for published in pool.devices
-        if not _is_removed(published.device, published.id.driver)
-        for node in ("", published.node_selection[0] or pool.id[1])
-    }
+    offering = offering_nodes(cluster)
     notes: defaultdict[str, dict[str, object]] = defaultdict(dict)
     for event in sorted(events, key=lambda event: str(event.get("eventTime")), reverse=True):
         about, driver = event.get("involvedObject") or {}, str(event.get("reportingComponent"))
@@ -35,6 +32,17 @@ def by_driver(cluster: ClusterSnapshot) -> dict[str, str]:
         driver: f"offers no devices on {listed(sorted(filter(None, of_node))) or 'any node'}; "
         f"Event {REASON}: {next(iter(of_node.values()))}"
         for driver, of_node in notes.items()
+    }
+
+
+def offering_nodes(cluster: ClusterSnapshot) -> set[tuple[str, str]]:
+    """Returns each driver with each node on which it has devices, and with "" for any node."""
+    return {
+        (published.id.driver, node)
+        for pool in cluster.devices.pools()
+        for published in pool.devices
+        if not _is_removed(published.device, published.id.driver)
+        for node in ("", published.node_selection[0] or pool.id[1])
     }
 
 

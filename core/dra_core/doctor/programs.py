@@ -13,6 +13,7 @@ from typing import Final
 from dra_core import times
 from dra_core.cluster import driver_pods, rejections
 from dra_core.control.maintenance import OPERATOR_LEASE
+from dra_core.doctor import registration
 from dra_core.doctor.findings import Code, Finding
 from dra_core.doctor.view import View, writes
 from dra_core.errors import listed
@@ -93,6 +94,7 @@ def silent_drivers(view: View) -> Iterator[Finding]:
     """Reports drivers that run on a node, and have no slice for it."""
     # A pool is mostly named after its node, and may vanish while all its devices are in use.
     heard: set[tuple[str, str | None]] = set(_in_use(view))
+    heard.update(registration.unregistered(view.cluster))  # they have a finding of their own
     for pool in view.cluster.devices.pools():
         heard.update((pool.id[0], s.spec.node_name) for s in view.cluster.devices.slices(pool.id))
     for found in installations(view):

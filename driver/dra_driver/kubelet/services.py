@@ -50,6 +50,7 @@ class Registration(pluginregistration_v1_pb2_grpc.RegistrationServicer):
             supported_versions=[*VERSIONS, *more],
         )
         self.registered = threading.Event()
+        self.once_registered = threading.Event()
 
     def register(self, server: grpc.aio.Server) -> None:
         pluginregistration_v1_pb2_grpc.add_RegistrationServicer_to_server(self, server)
@@ -70,6 +71,7 @@ class Registration(pluginregistration_v1_pb2_grpc.RegistrationServicer):
         if request.plugin_registered:
             _log.info("registered with the kubelet", driver=self._info.name)
             self.registered.set()
+            self.once_registered.set()
         else:
             _log.error(
                 "registration rejected by the kubelet, which will retry",

@@ -44,6 +44,7 @@ _ON_NODE: Final = (
     "repeat_calls",
     "health_interval",
     "health_recovery",
+    "registration_timeout",
 )
 _WITHOUT_NODE: Final = ("leader_election", "lease_namespace", "lease_name", "identity")
 #: Error messages say where an invalid setting comes from, unless it is a flag.
@@ -72,6 +73,7 @@ class NodeSettings:
     health_interval: float
     health_recovery: float
     repeat_calls: bool = False
+    registration_timeout: float = 0.0
 
 
 @dataclass(frozen=True, slots=True)

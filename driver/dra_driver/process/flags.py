@@ -37,6 +37,13 @@ def _on_node() -> list[click.Parameter]:
         ),
         flag("--cdi-dir", "/var/run/cdi", "CDI folder of the container runtime.", type=PATH),
         number(
+            "--registration-timeout",
+            0.0,
+            (0.0, 86400.0),
+            "If no kubelet has registered the driver this long after its start, withdraw its "
+            "unused devices until one does. 0: never.",
+        ),
+        number(
             "--claim-timeout",
             40.0,
             (0.1, 44.0),

@@ -23,7 +23,7 @@ from dra_driver.process.config import Settings
 from dra_driver.process.event_sender import EventSender
 from dra_driver.process.metrics import Metrics
 from dra_driver.publishing.conflicts import PublisherConflicts
-from dra_driver.publishing.discovery import Discovery
+from dra_driver.publishing.discovery import Discovery, DiscoveryResult
 from dra_driver.publishing.events import EventRecorder
 from dra_driver.publishing.other_drivers import OtherDrivers
 from dra_driver.publishing.publisher import Publisher
@@ -99,9 +99,9 @@ class SliceController:
             watch_shared=self._watch_shared,
             scopes=tuple(Scope) if shared else (Scope.NODE,),
         )
-        enqueue = self._publisher.enqueue
+        self._withheld = False
         self._discovery: Discovery = Discovery(
-            source.pools, enqueue, rescan=settings.rescan_interval, on_pools=on_pools
+            source.pools, self._discovered, rescan=settings.rescan_interval, on_pools=on_pools
         )
         scopes = Scope if node else (Scope.SHARED,)
         watched = SliceClient(api, driver, node, others)
@@ -119,6 +119,14 @@ class SliceController:
             self._thread(f"slice-watch-{scope.value}", partial(watch.run, self._publisher.enqueue))
         self._thread("discovery", self._discovery.run)
 
+    def withhold(self, withheld: bool) -> None:
+        """While withheld, only the devices that claims use stay published. No pod is evicted."""
+        self._withheld = withheld
+        self.refresh()
+
+    def _discovered(self, found: DiscoveryResult) -> None:
+        self._publisher.enqueue(DiscoveryResult() if self._withheld else found)
+
     def _publish(self) -> None:
         self._lock.wait_until_known()
         self._publisher.run()
@@ -134,6 +142,8 @@ class SliceController:
         published = (
             "another instance is the publisher" if publisher.standby else "all pools are published"
         )
+        if self._withheld:
+            error = error or "unused devices are withdrawn until a kubelet registers the driver"
         unavailable = publisher.features.reasons()
         reasons = "; ".join(f"{gate}: {reason}" for gate, reason in sorted(unavailable.items()))
         version, accounting = "not known yet", "not known yet"

@@ -179,11 +179,12 @@ def read_owners(client: ApiClient, cluster: ClusterSnapshot, pods: Iterable[JSON
 
 
 def read_rejections(client: ApiClient, cluster: ClusterSnapshot) -> None:
-    """Load the Events of drivers about rejected devices. Those about Nodes are in ``default``."""
-    query = {"fieldSelector": f"reason={rejections.REASON}"}
+    """Load the Events of drivers that offer nothing. Those about Nodes are in ``default``."""
     for scope in ("", "/namespaces/default"):
         with contextlib.suppress(ApiForbidden):
-            cluster.add(list_objects(client, f"{CORE}{scope}/events", "Event", query))
+            for reason in rejections.REASONS:
+                query = {"fieldSelector": f"reason={reason}"}
+                cluster.add(list_objects(client, f"{CORE}{scope}/events", "Event", query))
             return
 
 

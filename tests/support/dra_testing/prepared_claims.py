@@ -87,8 +87,9 @@ class Node:
         ]
 
     def event_reasons(self) -> list[str]:
-        """Of the Events about this node."""
+        """Of the Events about this node, except that no kubelet runs here."""
         items = self.cluster.api("GET", "/apis/events.k8s.io/v1/namespaces/default/events")["items"]
+        items = [e for e in items if e["reason"] != "NotRegistered"]
         return [e["reason"] for e in items if e["regarding"].get("name") == self.harness.node]
 
     def reboot(self, boot_id: str = "an earlier boot") -> None:

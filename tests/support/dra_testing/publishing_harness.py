@@ -154,10 +154,11 @@ class PublishingHarness:
         return "\n".join(["requests:", *calls, "events:", *moments, "log:", *log, now])
 
     def events(self) -> list[JSON]:
-        """The driver's Events about the Node."""
+        """The driver's Events about the Node, except that no kubelet runs here."""
         path = "/apis/events.k8s.io/v1/namespaces/default/events"
         listed: list[JSON] = self.cluster.api("GET", path)["items"]
         ours = [item for item in listed if item["reportingController"] == DRIVER]
+        ours = [item for item in ours if item["reason"] != "NotRegistered"]
         return [item for item in ours if item["regarding"]["name"] == self.node]
 
     def wait_until_published(self) -> None:

@@ -1,0 +1,76 @@
+"""Notices that no kubelet registers the driver, which then cannot prepare any claim."""
+
+from __future__ import annotations
+
+import threading
+import time
+from collections.abc import Callable
+from pathlib import Path
+from typing import Final
+
+import structlog
+
+_log = structlog.get_logger(__name__)
+
+#: Seconds within which a running kubelet registers a driver.
+_USUAL: Final = 5.0
+#: Seconds until the first Event, and between Events. The API server keeps one for an hour.
+_FIRST_REPORT: Final = 30.0
+_REPORT_INTERVAL: Final = 1800.0
+
+
+class RegistrationWait:
+    """Waits for the first registration alone: a kubelet that goes away later will return.
+
+    After ``timeout`` seconds it calls ``withhold(True)``; 0 means never.
+    """
+
+    def __init__(
+        self,
+        once_registered: threading.Event,
+        kubelet_root: Path,
+        timeout: float,
+        *,
+        withhold: Callable[[bool], None],
+        report: Callable[[str, str], None],
+        clock: Callable[[], float] = time.monotonic,
+    ) -> None:
+        self._once_registered = once_registered
+        self._kubelet_root = kubelet_root
+        self._timeout = timeout
+        self._withhold = withhold
+        self._report = report
+        self._clock = clock
+        self._started = clock()
+        self._next_report = min(timeout or _FIRST_REPORT, _FIRST_REPORT)
+        self._withheld = False
+
+    def check(self) -> None:
+        """Call it every few seconds."""
+        waited = self._clock() - self._started
+        is_missing = not self._once_registered.is_set()
+        is_late = is_missing and 0 < self._timeout <= waited
+        if is_late != self._withheld:
+            self._withheld = is_late
+            self._withhold(is_late)
+            _log.info("unused devices withdrawn" if is_late else "devices offered again")
+        if is_missing and waited >= self._next_report:
+            self._next_report = waited + _REPORT_INTERVAL
+            _log.error("not registered with the kubelet", kubelet_root=str(self._kubelet_root))
+            self._report("NotRegistered", self._note())
+
+    def must_delete_slices(self) -> bool:
+        """Whether a driver that stops must do so. A kubelet cleans up only for drivers it knows."""
+        if self._once_registered.is_set() or not self._timeout:
+            return False
+        return self._clock() - self._started >= min(self._timeout, _USUAL)
+
+    def _note(self) -> str:
+        effect = "pods cannot get its devices"
+        if self._timeout:
+            effect = f"its unused devices are withdrawn {self._timeout:g} s after its start"
+        return (
+            f"no kubelet has registered this driver, so {effect}; check that the kubelet's "
+            f"--root-dir is {self._kubelet_root}, or else set driver.kubeletRoot or distribution "
+            "in the chart (the flag --kubelet-root)"
+        )

@@ -1,0 +1,80 @@
+"""A driver whose sockets are in a folder that no kubelet watches."""
+
+import json
+import threading
+from pathlib import Path
+from unittest.mock import Mock
+
+import pytest
+
+from dra_driver.kubelet.registration_wait import RegistrationWait
+from dra_sandbox import pytest_plugin
+from dra_testing import pods
+from dra_testing.command_line import dra
+from dra_testing.kubelet import Kubelet
+from testcluster.polling import wait_for
+
+DRIVER = "gpu.example.com"
+
+
+@pytest.fixture
+def sandbox(request):
+    with pytest_plugin.running(request) as sandbox:
+        yield sandbox
+
+
+def test_it_says_so_and_offers_nothing_until_it_is_registered(sandbox, start_driver, short_path):
+    def start(*flags):
+        driver = start_driver(
+            *("--node-name=node-1", f"--kubeconfig={sandbox.kubeconfig}", "--option=count=2"),
+            *(f"--kubelet-root={short_path}", f"--cdi-dir={short_path}/cdi", *flags),
+        )
+        driver.wait_for("slices synchronized")
+        return driver
+
+    def taints():
+        devices = (d for item in sandbox.objects("ResourceSlice") for d in item["spec"]["devices"])
+        return {d["name"]: [taint["effect"] for taint in d.get("taints", ())] for d in devices}
+
+    def findings():
+        dra("snapshot", short_path / "all.json", f"--kubeconfig={sandbox.kubeconfig}")
+        return dra("doctor", "-f", short_path / "all.json", "-o", "json").out
+
+    start().stop()
+    sandbox.apply(json.dumps(pods.device_class(DRIVER, DRIVER)))
+    sandbox.apply(json.dumps(pods.claim("one", pods.request("gpu"))))
+    sandbox.apply(json.dumps(pods.pod("p", {"c": {"resourceClaimName": "one"}}, {"a": ["c"]})))
+    wait_for("an allocation", lambda: sandbox.objects("ResourceClaim")[0]["status"]["allocation"])
+
+    driver = start("--registration-timeout=0.1")
+    wait_for("only the used device is left", lambda: taints() == {"gpu-0": ["NoSchedule"]})
+    wait_for("the finding", lambda: "not-registered" in findings())
+    assert f"--root-dir is {short_path}, or else set driver.kubeletRoot" in findings()
+    assert driver.stop() == 0
+    assert not sandbox.objects("ResourceSlice")
+
+    start("--registration-timeout=0.1").wait_for("unused devices withdrawn")
+    wait_for("the slice shows it", lambda: "gpu-1" not in taints())
+    Kubelet(Path(), *short_path.glob("plugins_registry/*.sock")).notify(registered=True)
+    wait_for("all are offered", lambda: taints() == {"gpu-0": [], "gpu-1": []})
+    assert "not-registered" not in findings()
+
+
+@pytest.mark.parametrize(("timeout", "was_registered", "events"), [(0, False, 2), (60, True, 0)])
+def test_nothing_is_withdrawn_without_a_timeout_or_after_a_registration(
+    timeout, was_registered, events
+):
+    registered = threading.Event()
+    if was_registered:
+        registered.set()
+    calls = Mock()
+    calls.clock.return_value = 0
+    waiting = RegistrationWait(
+        registered, Path(), timeout, withhold=calls.withhold, report=calls.report, clock=calls.clock
+    )
+    for seconds in range(0, 3600, 20):
+        calls.clock.return_value = seconds
+        waiting.check()
+    assert calls.report.call_count == events
+    calls.withhold.assert_not_called()
+    assert not waiting.must_delete_slices()
