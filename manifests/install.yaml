@@ -1641,6 +1641,8 @@ spec:
               value: "/var/lib/kubelet"
             - name: DRA_DRIVER_CDI_DIR
               value: "/var/run/cdi"
+            - name: DRA_DRIVER_REGISTRATION_TIMEOUT
+              value: "60"
           ports:
             - name: probes
               containerPort: 8080
@@ -1670,6 +1672,8 @@ spec:
               - ALL
             readOnlyRootFilesystem: true
             runAsUser: 0
+            seLinuxOptions:
+              type: spc_t
             seccompProfile:
               type: RuntimeDefault
           volumeMounts:

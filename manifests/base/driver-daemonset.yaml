@@ -44,6 +44,8 @@ spec:
               value: /KUBELET_ROOT
             - name: DRA_DRIVER_CDI_DIR
               value: /CDI_DIR
+            - name: DRA_DRIVER_REGISTRATION_TIMEOUT
+              value: "60"
           ports:
             - name: probes
               containerPort: 8080
@@ -71,6 +73,8 @@ spec:
             readOnlyRootFilesystem: true
             capabilities: {drop: [ALL]}
             seccompProfile: {type: RuntimeDefault}
+            # SELinux keeps other types out of the folders of the kubelet and of CDI.
+            seLinuxOptions: {type: spc_t}
           volumeMounts:
             - {name: plugin, mountPath: /KUBELET_ROOT/plugins/gpu.example.com}
             - {name: registry, mountPath: /KUBELET_ROOT/plugins_registry}

@@ -12,7 +12,7 @@ image:
 # For example [{name: registry-credentials}].
 imagePullSecrets: []
 
-# k3s, microk8s, talos, gke or openshift: sets the paths on the nodes, and for OpenShift the SCC and the UIDs.
+# k0s, k3s, rke2, microk8s, talos, gke or openshift: sets the paths on the nodes, and for OpenShift the SCC and the UIDs.
 distribution: ""
 
 # The devices that profile host offers (docs/host-devices.md). Each set gets the DeviceClass host-NAME, with the
@@ -55,6 +55,8 @@ driver:
   cdiDir: ""
   # Profile host: the folder with other vendors' CDI specs, or `none`.
   vendorSpecsDir: ""
+  # Seconds after which a driver that no kubelet has registered withdraws its unused devices; 0: never.
+  registrationTimeout: 60
   # Other profiles than host: a DeviceClass with the name of the driver, for all its devices.
   deviceClass:
     create: true
@@ -85,6 +87,8 @@ driver:
     readOnlyRootFilesystem: true
     capabilities: {drop: [ALL]}
     seccompProfile: {type: RuntimeDefault}
+    # SELinux keeps other types out of the folders of the kubelet and of CDI. Nodes without SELinux ignore it.
+    seLinuxOptions: {type: spc_t}
   # On how many nodes, or which percentage, an upgrade replaces the driver at a time. The old one stops first.
   maxUnavailable: 1
   # If not 0, it counts in place of maxUnavailable, and the new driver starts before the old one stops. On a full node

@@ -311,7 +311,9 @@ def test_a_parent_chart_turns_a_set_off(tmp_path):
     assert "kvm: null" in found["ConfigMap", "dragoman-device-sets"]["data"]["sets.yaml"]
 
 
-@pytest.mark.parametrize("distribution", ["k3s", "microk8s", "talos", "gke", "openshift"])
+@pytest.mark.parametrize(
+    "distribution", ["k0s", "k3s", "rke2", "microk8s", "talos", "gke", "openshift"]
+)
 def test_the_api_server_accepts_every_distribution(cluster, distribution):
     text = template(distribution=distribution, sets={"zigbee": ZIGBEE})
     found = objects(text)
@@ -321,9 +323,18 @@ def test_the_api_server_accepts_every_distribution(cluster, distribution):
     paths = [volume["hostPath"]["path"] for volume in driver["volumes"] if "hostPath" in volume]
     assert ("/etc/cdi" in paths) == (distribution != "talos")
     assert paths[0].startswith("/var/snap/") == (distribution == "microk8s")
+    assert paths[0].startswith("/var/lib/k0s/kubelet/") == (distribution == "k0s")
+    assert driver["containers"][0]["securityContext"]["seLinuxOptions"] == {"type": "spc_t"}
     openshift = distribution == "openshift"
     assert (("RoleBinding", "dragoman-driver-scc") in found) == openshift
     assert ("runAsUser" not in pod_of(found, "Deployment")["securityContext"]) == openshift
+
+
+@pytest.mark.parametrize("options", [{"type": "mine_t"}, None])
+def test_a_value_changes_the_selinux_type(options):
+    found = objects(template(driver={"securityContext": {"seLinuxOptions": options}}))
+    (container,) = pod_of(found, "DaemonSet")["containers"]
+    assert container["securityContext"].get("seLinuxOptions") == options
 
 
 def test_prometheus_finds_driver_and_operator():

@@ -143,6 +143,7 @@ def test_the_driver_has_no_unnecessary_privileges(control_plane: Cluster, overla
     pod = driver_pod(items)
     (container,) = pod["containers"]
     assert container["securityContext"] == {
+        "seLinuxOptions": {"type": "spc_t"},
         "runAsUser": 0,
         "allowPrivilegeEscalation": False,
         "readOnlyRootFilesystem": True,

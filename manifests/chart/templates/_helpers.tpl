@@ -113,6 +113,8 @@ seccompProfile: {type: RuntimeDefault}
 {{- $paths := dict "kubeletRoot" "/var/lib/kubelet" "cdiDir" "/var/run/cdi" "vendorSpecsDir" "/etc/cdi" -}}
 {{- if eq .Values.distribution "microk8s" -}}
 {{- $_ := set $paths "kubeletRoot" "/var/snap/microk8s/common/var/lib/kubelet" -}}
+{{- else if eq .Values.distribution "k0s" -}}
+{{- $_ := set $paths "kubeletRoot" "/var/lib/k0s/kubelet" -}}
 {{- else if eq .Values.distribution "talos" -}}
 {{- /* /etc is read-only. */ -}}
 {{- $_ := set $paths "vendorSpecsDir" "none" -}}

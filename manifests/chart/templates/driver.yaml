@@ -19,7 +19,7 @@
 {{- $_ := unset $security "allowPrivilegeEscalation" }}
 {{- end }}
 {{- if eq .Values.distribution "openshift" }}
-{{- /* SELinux keeps other types out of the folders of the kubelet and of CDI. */}}
+{{- /* Also with --reuse-values from a chart whose defaults lacked it. */}}
 {{- $_ := merge $security (dict "seLinuxOptions" (dict "type" "spc_t")) }}
 {{- end }}
 apiVersion: apps/v1
@@ -86,6 +86,9 @@ spec:
               value: {{ quote $paths.kubeletRoot }}
             - name: DRA_DRIVER_CDI_DIR
               value: {{ quote $paths.cdiDir }}
+            {{- /* A variable, because an older image would refuse the flag. */}}
+            - name: DRA_DRIVER_REGISTRATION_TIMEOUT
+              value: {{ $values.registrationTimeout | default 0 | quote }}
             {{- with $values.extraEnv }}
             {{- toYaml . | nindent 12 }}
             {{- end }}

@@ -1,0 +1,81 @@
+"""The chart on a real node: with a wrong folder of the kubelet, and rolled back on a full node."""
+
+import re
+import shlex
+import subprocess
+
+import pytest
+
+from dra_core.quantity import Quantity
+from dra_testing.command_line import dra
+from dra_testing.pods import Namespace, claim, pod, request
+from testcluster import helm, installation
+from testcluster.driver_image import ensure_driver_image
+from testcluster.fixtures import running
+from testcluster.installation import NAMESPACE, REPOSITORY
+from testcluster.polling import wait_for
+
+pytestmark = pytest.mark.node
+
+
+@pytest.fixture
+def cluster(pytestconfig):
+    image = ensure_driver_image()
+    with running(pytestconfig, node=True) as made:
+        made.node.import_image(image)
+        yield made
+
+
+def test_a_driver_in_the_wrong_folder_says_so_and_offers_nothing(cluster):
+    def doctor():
+        return dra("doctor", "--min-age=0", "-o", "json", f"--kubeconfig={cluster.kubeconfig}").out
+
+    def slices():
+        return cluster.api("GET", "/apis/resource.k8s.io/v1/resourceslices")["items"]
+
+    wrong = f"--set=driver.kubeletRoot={cluster.run}/wrong,driver.registrationTimeout=3"
+    helm.install(cluster, wrong, operator={"enabled": False})
+    wait_for("the Event", lambda: "NotRegistered" in cluster.kubectl("get", "events"), 120.0)
+    wait_for("the devices are withdrawn", lambda: not slices())
+    found = doctor()
+    assert "not-registered" in found
+    assert "driver.kubeletRoot" in found
+    assert "driver-silent" not in found
+
+    helm.install(cluster, operator={"enabled": False})
+    installation.wait_ready(cluster)
+    wait_for("the devices are offered", slices)
+    assert "not-registered" not in doctor()
+
+
+@pytest.mark.versions
+def test_the_documented_way_back_to_338e6bd_preempts_no_pod(cluster, tmp_path, monkeypatch):
+    """Both charts run today's image: preemption depends on the manifests alone."""
+    released = REPOSITORY / "tests/data/releases/338e6bd/manifests.tar.gz"
+    subprocess.run(["tar", "-xzf", released], cwd=tmp_path, check=True)
+    with monkeypatch.context() as patch:
+        patch.setattr(helm, "CHART", str(tmp_path / "chart"))
+        helm.install(cluster, "--wait")
+    helm.install(cluster, "--wait")
+
+    def requests():
+        return cluster.kubectl("get", "pods", "-n", NAMESPACE, "-ojsonpath={..spec..cpu}").split()
+
+    wait_for("only one driver and two operators run", lambda: len(requests()) == 3, 90.0)
+    (node,) = cluster.kubectl_json("get", "nodes")["items"]
+    free = Quantity.parse(node["status"]["allocatable"]["cpu"]).milli_value()
+    free -= sum(Quantity.parse(cpu).milli_value() for cpu in requests())
+    user = pod("user", {"c": {"resourceClaimName": "c"}}, {"a": ["c"]})
+    user["spec"]["containers"][0]["resources"]["requests"] = {"cpu": f"{free - 10}m"}
+    namespace = Namespace(cluster, "users")
+    namespace.apply(claim("c", request("fuse", "host-fuse")), user)
+    namespace.running("user", timeout=90.0)
+
+    page = (REPOSITORY / "docs/upgrade.md").read_text()
+    cluster.kubectl(*shlex.split(re.search(r"kubectl (delete daemonset,deployment .*)", page)[1]))
+    helm.run(cluster, "rollback", "dragoman", "1", "--wait")
+
+    installation.wait_ready(cluster)
+    assert len(requests()) == 3
+    assert "deletionTimestamp" not in namespace.get("pod", "user")["metadata"]
+    assert namespace.sh("user", "a", "true </dev/fuse && echo opened").strip() == "opened"
