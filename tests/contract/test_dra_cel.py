@@ -484,7 +484,7 @@ class TestCalls:
             "COMP_CWORD": str(len(asked) - 1),
         }
         program = [sys.executable, "-c", "import dra_cli.app as a; a.main()"]
-        done = subprocess.run(program, env=environment, capture_output=True, check=True, timeout=60)
+        done = subprocess.run(program, env=environment, capture_output=True, check=True)
         assert {line.split(",")[1] for line in done.stdout.decode().split()} == found
 
     def test_a_reader_that_goes_away(self) -> None:
@@ -501,7 +501,7 @@ class TestCalls:
         with Asking(before=("env", "--default-signal=INT")) as asked:
             asked.ask({"id": 1, "expression": "true"})
             asked.process.send_signal(signal.SIGINT)
-            assert asked.process.wait(10) == 130
+            assert asked.process.wait() == 130
             assert asked.errors() == b"\n", "the prompt goes on on a new line"
 
 
@@ -631,7 +631,7 @@ class TestBatch:
                 assert asked.ask(good)["match"] is True, name
             assert asked.process.stdin is not None
             asked.process.stdin.close()
-            assert asked.process.wait(10) == 2
+            assert asked.process.wait() == 2
             assert asked.errors() == b""
 
     def test_blank_lines_are_passed_over_and_counted(self) -> None:

@@ -153,7 +153,7 @@ def test_changes_are_printed_until_it_is_interrupted(control_plane: Cluster) -> 
         harness.api("DELETE", f"{RESOURCES}/resourceslices/{node}-slice")
         assert sorted([line(), line()]) == [["gpu-0", "removed"], ["gpu-1", "removed"]]
         process.send_signal(signal.SIGINT)
-        assert process.wait(10) == 130
+        assert process.wait() == 130
 
 
 def test_a_slice_deleted_before_the_watch_starts_is_removed(

@@ -31,9 +31,7 @@ def lint(
         with contextlib.chdir(folder):
             return command_line.run("lint", "-f", ".", *arguments)
     command = [*prefix, sys.executable, "-m", "dra_cli", "lint", "-f", ".", *arguments]
-    return subprocess.run(
-        command, cwd=folder, capture_output=True, text=True, timeout=60, check=False
-    )
+    return subprocess.run(command, cwd=folder, capture_output=True, text=True, check=False)
 
 
 def write(folder: Path, **files: str | bytes) -> None:

@@ -43,9 +43,9 @@ def run(node: Node, capsys: pytest.CaptureFixture[str]) -> Run:
     return run
 
 
-def contents(node: Node) -> Mapping[Path, bytes]:
+def contents(node: Node, pattern: str = "*") -> Mapping[Path, bytes]:
     folders = (node.harness.plugin_dir, node.harness.cdi)
-    return {p: p.read_bytes() for folder in folders for p in folder.rglob("*") if p.is_file()}
+    return {p: p.read_bytes() for folder in folders for p in folder.rglob(pattern) if p.is_file()}
 
 
 def title(claim: Claim) -> str:
@@ -94,9 +94,11 @@ def test_the_devices_of_a_forgotten_claim_become_free_beside_a_running_driver(
     node.start()
     assert [node.prepare(claim) for claim in (forgotten, other)] == ["", ""]
     assert "is in use on this node" in node.prepare(waiting)
-    before = contents(node)
+    of_claims = "*-*-*-*-*.json"  # the running driver writes published.json at any time
+    before = contents(node, of_claims)
+    assert len(before) == 4
     assert title(forgotten) in run("repair", f"--forget={forgotten[2]}")[1][0]
-    assert contents(node) == before
+    assert contents(node, of_claims) == before
     assert run("repair", "--forget=unknown", "--yes")[0] == 2
 
     assert run("repair", f"--forget={forgotten[2]}", "--yes")[1][-1] == "done"

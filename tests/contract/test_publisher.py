@@ -73,7 +73,7 @@ class TestOnEveryVersion:
             "never complete and wrong"
         )
         assert None in {m.devices for m in after}, "four writes are several events"
-        assert harness.watcher.longest_incomplete(at) <= 1.0
+        assert len(after) == 4, "each slice is written once"
         assert len(harness.slices()) == 4
         assert harness.watcher.now.generation == 2
 

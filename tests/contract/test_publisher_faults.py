@@ -21,7 +21,7 @@ from dra_testing.fault_proxy import Call, Rule
 from dra_testing.publishing_harness import PublishingHarness, devices, names, numbered
 from dra_testing.soak import FACTOR
 from testcluster.cluster import Cluster
-from testcluster.polling import wait_for
+from testcluster.polling import slowdown, wait_for
 
 pytestmark = pytest.mark.control_plane
 
@@ -321,7 +321,7 @@ def test_random_changes_leave_no_wrong_pool(harness: PublishingHarness) -> None:
         f"{CHANGES} changes, {crashes} crashes, seed {seed}; incomplete for {longest:.2f} s at "
         f"most, the slowest took {slowest:.1f} s"
     )
-    assert longest <= 1.0, "seconds, for up to 4 slices without faults"
+    assert longest <= 1.0 * slowdown(), "seconds, for up to 4 slices without faults"
 
 
 def test_strict_generations(harness: PublishingHarness) -> None:

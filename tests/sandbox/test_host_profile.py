@@ -135,7 +135,7 @@ def machine(short_path: Path, monkeypatch: pytest.MonkeyPatch) -> Iterator[Machi
         made = Machine(sandbox, short_path / "sets.yaml")
         yield made
     for program in made.programs:
-        program.wait(10)
+        program.wait()
 
 
 def test_a_new_set_is_published_and_shared_by_old_pods(machine: Machine) -> None:

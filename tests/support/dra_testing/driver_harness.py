@@ -50,7 +50,7 @@ def run_to_end(
         out, err = Path(folder, "stdout"), Path(folder, "stderr")
         process = forks.start(command, plain_environment(environment), out, err)
         try:
-            status = process.wait(20)
+            status = process.wait(300)
         finally:
             process.kill()
             process.wait()

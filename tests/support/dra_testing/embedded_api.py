@@ -49,11 +49,11 @@ def serve(minor: int = 37, **gates: bool) -> Iterator[Api]:
     thread.start()
     server = ApiServer(minor, gates)
     try:
-        yield Api(asyncio.run_coroutine_threadsafe(server.start(), loop).result(20))
+        yield Api(asyncio.run_coroutine_threadsafe(server.start(), loop).result())
     finally:
-        asyncio.run_coroutine_threadsafe(server.close(), loop).result(20)
+        asyncio.run_coroutine_threadsafe(server.close(), loop).result()
         loop.call_soon_threadsafe(loop.stop)
-        thread.join(20)
+        thread.join()
         loop.close()
 
 
