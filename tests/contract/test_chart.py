@@ -175,7 +175,7 @@ def test_overlays_equal_the_chart(cluster, tmp_path, *, overlays, components, dr
 @pytest.mark.parametrize("recipe", ["nvidia-taints-paused", "nvidia-alerts-paused"])
 @pytest.mark.parametrize("setup", ["standalone", "gpu-operator"])
 def test_the_values_of_a_recipe_name_its_clients(recipe, setup):
-    file = helm.CHART.parent / "repair" / recipe / "values" / setup / "dragoman.yaml"
+    file = MANIFESTS / "repair" / recipe / "values" / setup / "dragoman.yaml"
     rendered = template(**yaml.safe_load(file.read_text()))
     assert "--client-daemonset=gpu.nvidia.com=" in rendered
     assert ("--prometheus-url=" in rendered) is ("alerts" in recipe)
