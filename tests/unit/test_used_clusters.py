@@ -500,3 +500,27 @@ def test_other_commands(name, tmp_path):
     file = write(tmp_path / "cluster.yaml", *TEMPLATES, *cluster)
     found = dra(*command.split(), "-n", "ml", "-f", file)
     check(found.out or found.err, parts)
+
+
+@pytest.mark.parametrize(
+    ("end", "expected"),
+    [
+        ({}, {"node-paused"}),
+        ({"endedAt": LONG_AGO}, {"driver-down", "device-gone", "card-unpublished"}),
+    ],
+)
+def test_a_driver_is_not_missed_while_a_repair_pauses_it(end, expected, tmp_path):
+    first, resource_slice, _ = node("n1", 2)
+    repair = {"driver": resource_slice["spec"]["driver"], "pool": "n1", "device": "gpu-1"}
+    repair |= {"maintenance": "repair-1", "node": "n1", "phase": "Repairing", "since": LONG_AGO}
+    repair["fault"] = "Xid 48"
+    repair["pause"] = {"since": LONG_AGO, "clients": ["ml/app"], **end}
+    status = {"repairs": [repair]}
+    policy = resource("DeviceRepairPolicy", "p", {}, "dragoman.internal/v1alpha1", status=status)
+    terms = [{"matchFields": [{"key": "metadata.name", "operator": "In", "values": ["n1"]}]}]
+    required = {"requiredDuringSchedulingIgnoredDuringExecution": {"nodeSelectorTerms": terms}}
+    driver = pod("d", DRIVER | {"affinity": {"nodeAffinity": required}}, "DaemonSet")
+    cluster = [first, *node("n2", 1), *running("train", "n1/gpu-0"), driver, policy]
+
+    found = dra("doctor", "-f", write(tmp_path / "cluster.yaml", *cluster), "-o", "json")
+    assert {item["code"] for item in found.json()["findings"]} == expected

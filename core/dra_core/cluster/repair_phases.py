@@ -44,6 +44,13 @@ def out_of_service(cluster: ClusterSnapshot) -> Iterator[Repair]:
                 yield repair
 
 
+def pausing(cluster: ClusterSnapshot) -> Iterator[Repair]:
+    """Yields the repairs that keep the driver and the other clients off their node."""
+    for repair in out_of_service(cluster):
+        if repair.pause and not repair.pause.ended_at:
+            yield repair
+
+
 def unpublished(cluster: ClusterSnapshot) -> Iterator[Repair]:
     """Yields the repairs whose card is in no ResourceSlice."""
     if not cluster.knows("ResourceSlice"):

@@ -7,7 +7,7 @@ import re
 from collections import defaultdict
 from collections.abc import Iterator
 
-from dra_core.cluster import health
+from dra_core.cluster import health, repair_phases
 from dra_core.cluster.former_plugins import blocked_by_former_plugin
 from dra_core.doctor import programs
 from dra_core.doctor.findings import Code, Finding
@@ -63,6 +63,8 @@ def gone(view: View) -> Iterator[Finding]:
         if result.device_id not in known and not (pool in pools and pools[pool].problems):
             found[pool].append(f"{result.device} of claim {claim}")
     hidden = _hidden_pools(view) if found.keys() - pools.keys() else set()
+    for repair in repair_phases.pausing(view.cluster):
+        found.pop(repair.device.pool_id, None)
     for (driver, name), devices in found.items():
         # Some drivers take a device out of the pool while a pod has it, and the pool with the last.
         is_meant = (driver, name) in pools or (driver, name) in hidden

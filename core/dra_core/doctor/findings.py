@@ -85,6 +85,8 @@ class Code(enum.StrEnum):
     CARD_MOVED = "card-moved"
     #: A reset cannot be ended, and keeps the driver off its node.
     RESET_HANGS = "reset-hangs"
+    #: A repair has stopped the driver and the monitors of a node, to reset a card.
+    NODE_PAUSED = "node-paused"
     # Claims and pods
     #: A claim keeps devices, but its pods have ended.
     CLAIM_UNUSED = "claim-unused"
@@ -172,6 +174,7 @@ _ADVICE: Final[Mapping[Code, tuple[Severity, str]]] = {
     Code.CARD_UNPUBLISHED: (_WARNING, "see the driver's log; a lost card often needs a reboot"),
     Code.CARD_MOVED: (_WARNING, "drain the card on its new node, or test it: dra repair start"),
     Code.RESET_HANGS: (_ERROR, "reboot the node"),
+    Code.NODE_PAUSED: (Severity.INFO, "nothing; they come back when the reset has ended"),
     Code.CLAIM_UNUSED: (_WARNING, "see the log of kube-controller-manager, or delete the claim"),
     Code.ALLOCATED_TWICE: (_ERROR, "delete the pods of one claim; do two schedulers allocate?"),
     Code.CLAIM_DELETED: (_WARNING, "delete the pods that use the claim, or check its finalizers"),

@@ -23,13 +23,19 @@ _CONDITIONS: Final = {"CardMoved": Code.CARD_MOVED, "ResetHangs": Code.RESET_HAN
 def stopped(view: View) -> Iterator[Finding]:
     yield from _policies(view)
     unpublished = {repair.name for repair in repair_phases.unpublished(view.cluster)}
+    pausing = list(repair_phases.pausing(view.cluster))
+    paused_pools = {repair.device.pool_id for repair in pausing}
+    for repair in pausing:
+        text = f"the driver and the monitors are paused for DeviceRepair {repair.name}"
+        yield Finding(Code.NODE_PAUSED, f"node {repair.node}", text)
     for repair in repair_phases.out_of_service(view.cluster):
+        is_driver_stopped = repair.driver_pod_uid or repair.device.pool_id in paused_pools
         subject = f"DeviceRepair {repair.name}"
         if repair.phase is Phase.FAILED:
             state = "stays out, and is not published" if repair.name in unpublished else "stays out"
             text = f"{repair.title} {state}: {repair_steps.without_advice(repair.message)}"
             yield Finding(Code.REPAIR_FAILED, subject, text, _next_step(repair))
-        elif repair.name in unpublished and not repair.driver_pod_uid:
+        elif repair.name in unpublished and not is_driver_stopped:
             text = f"{repair.title} is not published, in phase {repair.phase.value}"
             yield Finding(Code.CARD_UNPUBLISHED, subject, text)
 

@@ -8,7 +8,7 @@ from collections.abc import Iterator
 from typing import Final
 
 from dra_core.allocation.placement.nodes import pinned_nodes
-from dra_core.cluster import driver_pods, workloads
+from dra_core.cluster import driver_pods, repair_phases, workloads
 from dra_core.cluster.snapshot import key_of
 from dra_core.doctor import programs
 from dra_core.doctor.findings import Code, Finding
@@ -34,8 +34,11 @@ _DRIVER: Final = re.compile(r"""\s*device\.driver\s*==\s*['"]([\w.-]+)['"]\s*(&&
 def failing_pods(view: View) -> Iterator[Finding]:
     """Reports the pods of drivers that crash, cannot start, or get no node."""
     failing: dict[tuple[str, str], list[JSON]] = defaultdict(list)
+    paused = {repair.node for repair in repair_phases.pausing(view.cluster)}
     for pod in view.cluster.objects.get("Pod", {}).values():
         if not driver_pods.is_driver(pod) or is_deleting(pod) or has_ended(pod):
+            continue
+        if not node_of(pod) and paused.intersection(pinned_nodes(pod)):
             continue
         # Each restart renews the times in the status, so only the age of the pod counts.
         if (why := _failure(pod)) and view.lasts([created_at(pod)]):
