@@ -13,7 +13,7 @@ from dra_testing.command_line import dra, resource_slice
 from dra_testing.nvidia_world import RECIPES
 from dra_testing.operator_harness import MANIFESTS, USER
 from dra_testing.scheduling_harness import RESOURCES
-from testcluster.errors import ApiError, ClusterError
+from testcluster.errors import ApiError
 from testcluster.polling import wait_for
 
 pytestmark = pytest.mark.control_plane
@@ -132,15 +132,15 @@ def test_kubectl_waits_for_a_repair_and_cannot_change_its_spec(cluster):
     ],
 )
 def test_the_operator_may_change_nothing_else_of_a_node(cluster, patch):
-    def refusal():
-        command = "patch", "node", operator_harness.NODE, "--subresource=status", "--dry-run=server"
-        try:
-            cluster.kubectl(*command, "-p", json.dumps(patch), f"--as={USER}")
-        except ClusterError as error:
-            return "the operator may" in str(error)
-        return False
+    node = {"apiVersion": "v1", "kind": "Node", "metadata": {"name": "guarded"}}
+    cluster.api("PATCH", "/api/v1/nodes/guarded?fieldManager=tests", node, patch="apply")
 
-    assert wait_for("the policy refuses it", refusal)
+    def refusal():
+        path = "/api/v1/nodes/guarded/status?dryRun=All"
+        reply = cluster.client.call("PATCH", path, patch, headers={"Impersonate-User": USER})
+        return reply.code == 422 and reply.body["message"]
+
+    assert "the operator may" in wait_for("the policy refuses it", refusal)
 
 
 def test_only_the_monitors_claims_get_tolerations(cluster, tmp_path):
