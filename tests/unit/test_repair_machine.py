@@ -26,12 +26,12 @@ def test_a_fleet_with_a_past_keeps_the_rules(number):
         assert not world.violations
 
     world.faults, world.budget_open = [], True
-    world.run(8)
-    for _ in range(60):
-        if not world.status["inRepair"]:
+    quiet = 0  # seconds; after a pause the next repair does not begin at once
+    for _ in range(600):
+        world.run(1)
+        quiet = 0 if world.status["inRepair"] else quiet + 1
+        if quiet == 20:
             break
-        world.run(8)
-    world.run(10)
     assert (world.status["inRepair"], world.violations) == (0, [])
     assert all(world.clients_on(node) == list(CLIENTS) for node in world.nodes)
     assert not world.live("gate")

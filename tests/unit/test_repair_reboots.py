@@ -36,6 +36,18 @@ def test_a_fault_that_outlasts_its_reboot_asks_for_no_second_one(retest, outcome
     assert (world.asking(), len(world.reboot_requests)) == ([], 1)
 
 
+def test_a_backup_from_the_test_after_a_reboot_asks_for_no_second_one():
+    world = FleetWorld()
+    world.xid(world.cards[0], 79)
+    world.settle("Failed NeedsReboot")
+    world.reboot("node")
+    world.until(lambda: world.tested)
+    world.xid(world.cards[0], 79)
+    world.restore()
+    world.run(30)
+    assert (world.asking(), len(world.reboot_requests)) == ([], 1)
+
+
 def test_nodes_have_their_own_limit_across_policies():
     world = FleetWorld(1, nodes=("a", "b"))
     world.xid(world.cards[0], 79)

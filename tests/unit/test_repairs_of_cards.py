@@ -614,6 +614,22 @@ def test_a_test_pod_that_is_refused_leaves_no_claims_and_is_named():
     assert len(world.created) == 1
 
 
+@pytest.mark.parametrize("seconds", [2, 3])
+def test_a_replacement_that_vanishes_does_not_hold_the_brake(seconds):
+    world = CardWorld("plain", "plain", waitTimeout="20s", massFaultShare="100%", maxFailed=2)
+    world.fail(world.cards[0])
+    until(world, lambda: world.rules)
+    world.replace(world.cards[0])
+    world.run(seconds)
+    (new,) = (card for card in world.cards if "gpu-0" in card.names)
+    new.published = False
+    world.run(60)
+    assert world.status["inRepair"] == 0
+    new.published = True
+    world.run(10)
+    assert (world.repair()["uuid"], world.held(), world.violations) == (new.uuid, {"gpu-0"}, [])
+
+
 def test_the_page_shows_the_table_of_phases():
     page = (Path(__file__).parents[2] / "docs" / "repair-rules.md").read_text()
     rows = re.findall(r"^\| `([A-Z][a-z]+)` \| (.*) \| (.*) \| (.*) \|$", page, re.MULTILINE)

@@ -76,14 +76,14 @@ def _restored(record: DeviceRepair, maintenance: JSON, now: datetime) -> Repair:
         holds=tuple(map(Selector.read, maintenance["spec"]["devices"])),
         devices=(record.device.device,),
         maintenance_uid=maintenance["metadata"]["uid"],
+        # It is not known whether another fault has had its reboot.
+        rebooted=record.reason != Reason.NEEDS_REBOOT.value,
     )
     if not record.reason and record.phase != Outcome.FAILED:
         return repair
     reason = next((item for item in Reason if item.value == record.reason), Reason.UNKNOWN)
     why = f"the repair was given up before a restore ({reason.value})"
-    # It is not known whether another fault has had its reboot.
-    rebooted = reason is not Reason.NEEDS_REBOOT
-    repair = replace(repair, reason=reason, give_up_message=why, rebooted=rebooted)
+    repair = replace(repair, reason=reason, give_up_message=why)
     return repair_steps.give_up(repair, why, now) if record.phase == Outcome.FAILED else repair
 
 

@@ -9,6 +9,7 @@ from __future__ import annotations
 
 from collections.abc import Iterator
 from dataclasses import replace
+from typing import Final
 
 from dra_core import times
 from dra_core.control import repair_pods, repair_steps
@@ -31,6 +32,8 @@ from dra_operator.repair.restarts import Restarts
 
 #: The repair as it is to be stored, why it waits, or None if it is over.
 Step = Repair | Wait | None
+
+_UNPUBLISHED: Final = Wait("the driver does not publish the card")
 
 
 class RepairReconciler:
@@ -69,6 +72,9 @@ class RepairReconciler:
         repair = self._repair
         with self._cache() as cache:
             is_held = self._card.other_holder(cache) is not None
+        if self._is_handover_stuck:  # the two repairs would wait for each other
+            wait = _UNPUBLISHED
+            is_held = False
         if is_held or self._restarts.other_pause(repair):
             wait = wait._replace(pauses_timeout=True)
         after = repair_steps.after_wait(repair, self._spec, wait, self._now)
@@ -76,6 +82,16 @@ class RepairReconciler:
         if has_timed_out and repair.maintenance_uid and not self._has_maintenance:
             return None
         return after
+
+    @property
+    def _takes_over(self) -> bool:
+        return any(other.successor == self._repair.name for other in self._observed.policy.repairs)
+
+    @property
+    def _is_handover_stuck(self) -> bool:
+        if self._card.published or self._observed.is_paused(self._repair):
+            return False
+        return bool(self._repair.successor) or self._takes_over
 
     @property
     def _has_maintenance(self) -> bool:
@@ -123,9 +139,8 @@ class RepairReconciler:
         policy = self._observed.policy
         found = self._observed.maintenances.get(repair.name)
         if not found:
-            takes_over = any(other.successor == repair.name for other in policy.repairs)
             with self._cache() as cache:
-                if self._card.other_holder(cache) and not takes_over:
+                if self._card.other_holder(cache) and not self._takes_over:
                     return None  # another policy has noticed the fault at the same time
             found = self._client.create_maintenance(maintenance_of(repair, policy.name, self._spec))
         return replace(repair, maintenance_uid=found["metadata"]["uid"])
@@ -164,6 +179,8 @@ class RepairReconciler:
             self._delete_maintenances()
         elif successors[0].phase is Phase.FAILED and not card.own_maintenances():
             return replace(repair, successor="")
+        elif not card.published:
+            return _UNPUBLISHED
         return repair
 
     def _stop_pods(self) -> str:
