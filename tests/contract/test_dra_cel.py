@@ -468,7 +468,7 @@ class TestCalls:
             (
                 "dra ",
                 {"cel", "demo", "devices", "doctor", "explain", "host", "lint", "sandbox", "state"}
-                | {"drain", "undrain", "version", "simulate", "snapshot"}
+                | {"drain", "undrain", "version", "simulate", "snapshot", "repair"}
                 | {"cordon", "uncordon", "help", "completion", "new-driver", "conformance"},
             ),
             ("dra cel --d", {"--derived", "--device"}),

@@ -63,5 +63,8 @@ def running(options: Options) -> Iterator[Cluster]:
     """A sandbox without nodes."""
     version = versions.find(options.version).number.rpartition(".")[0]
     without = [_PARTS[part] for part in options.without if part in _PARTS]
-    with Sandbox.start(options.name, nodes=(), version=version, without=without) as sandbox:
+    gates = {"DRADeviceTaintRules": True}  # as on the real control planes of the tests
+    with Sandbox.start(
+        options.name, nodes=(), version=version, without=without, feature_gates=gates
+    ) as sandbox:
         yield SandboxCluster(sandbox, options)
