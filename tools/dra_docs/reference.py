@@ -33,6 +33,7 @@ def pages() -> dict[str, str]:
         "commands.md": ("Commands", _commands()),
         "driver-settings.md": ("Settings of the driver", _settings("dra-driver", _profiles())),
         "operator-settings.md": ("Settings of the operator", _settings("dra-operator")),
+        "chart-values.md": ("Values of the chart", _chart_values()),
         "metrics.md": ("Metrics", _metrics()),
         "events.md": ("Events", _events()),
         "codes.md": ("Codes of lint, explain and doctor", _codes()),
@@ -148,6 +149,12 @@ def _metrics() -> str:
         rows = [[code(m.name), m.type, code(*m.labels), plain(m.help)] for m in metrics]
         parts += [f"## {program}", table(["Metric", "Type", "Labels", "Meaning"], rows)]
     return blocks(*parts)
+
+
+def _chart_values() -> str:
+    intro = "These are the defaults. [Install](../install.md) says how to change them."
+    values = (ROOT / "manifests" / "chart" / "values.yaml").read_text()
+    return blocks(intro, fence(values.rstrip(), "yaml"))
 
 
 def _events() -> str:
