@@ -107,6 +107,7 @@ def test_start_says_what_is_wrong_before_it_creates_anything(cluster, tmp_path):
     team.pod_with("gpu-0", "train", driver=DRIVER, pool="b")
     assert f"in use by {team.name}/train" in error("b/gpu-0", "--policy=b", "--ignore-dry-run")
     assert run(cluster, "list", "--node=b", "-o", "json").json() == {"repairs": []}
+    assert "a node with --node" in run(cluster, "list", "b").err
 
 
 def test_kubectl_waits_for_a_repair_and_cannot_change_its_spec(cluster):

@@ -373,6 +373,22 @@ def test_a_test_alone_returns_a_failed_card_that_was_mended(dry_run):
     assert (world.resets, world.drains, world.asking()) == ([], {}, [])
 
 
+def test_a_template_that_was_just_deleted_stops_the_drain():
+    world = FleetWorld()
+    world.templates = ()
+    world.request(world.cards[0])
+    world.run(15)
+    assert (world.status["phase"], world.drains) == ("Refused", {})
+    assert "waits: no new repair starts" in world.status["details"][0]
+
+
+def test_the_advice_after_a_failed_reset_does_not_skip_the_reset():
+    world = FleetWorld(pauseClients=False)
+    world.xid(world.cards[0], 48)
+    world.settle("Failed RepairFailed")
+    assert f"run: dra repair start {world.cards[0].uuid}; " in world.repair()["message"]
+
+
 def test_a_failed_test_by_hand_does_not_lift_a_verdict():
     world = with_dead_card()
     world.request(world.cards[0], testOnly=True)

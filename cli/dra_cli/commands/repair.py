@@ -23,7 +23,7 @@ from dra_core.control import device_repair
 from dra_core.control.device_repair import PATH, PENDING, DeviceRepair, Outcome
 from dra_core.control.maintenance import REASON_MAX
 from dra_core.control.repair_progress import maintenance_name
-from dra_core.control.repair_states import Trigger
+from dra_core.control.repair_states import Mode, Trigger
 from dra_core.errors import ApiForbidden, ApiNotFound, ApiUnavailable, InvalidValue, listed
 from dra_core.wire import JSON
 from dra_core.wire.pods import condition_of
@@ -98,6 +98,8 @@ def start(
         )
         if running := repair_targets.running_repair(client, target):
             terminal.notice(f"DeviceRepair {running.name} has the card already; following it")
+            if running.mode is Mode.TEST_ONLY and not test_only:
+                terminal.notice("it only tests the card; for a reset, run this again afterwards")
             return _follow(client, running.name, timeout)
         _check(target, test_only=test_only, ignore_dry_run=ignore_dry_run)
         effects = list(_effects(client, target, test_only=test_only))
@@ -250,6 +252,11 @@ def list_repairs(
         terminal.data({"cards" if by else "repairs": items}, output)
     elif items:
         terminal.lines(terminal.table(rows))
+    elif card:
+        hint = "name it by UUID, PCI address or device, and a node with --node"
+        terminal.notice(f"no repairs found for the card {card!r}; {hint}")
+    elif node or policy:
+        terminal.notice("no repairs found; without --node and --policy, all are listed")
     else:
         terminal.notice("no repairs found")
     return 0

@@ -71,6 +71,8 @@ class Reason(enum.Enum):
 
 #: Such a card asks for no reboot, and no reboot returns it.
 PERMANENT: Final = frozenset({Reason.NEEDS_REPLACEMENT, Reason.RELAPSE, Reason.REPEATED_FAULTS})
+#: Such a card still needs its reset.
+NOT_RESET: Final = frozenset({Reason.DRAIN_BLOCKED, Reason.PAUSE_FAILED, Reason.REPAIR_FAILED})
 
 
 class State(NamedTuple):

@@ -9,7 +9,7 @@ from typing import Final, NamedTuple
 from dra_core import times
 from dra_core.control.repair import Spec
 from dra_core.control.repair_progress import Repair
-from dra_core.control.repair_states import PERMANENT, STATES, Mode, Phase, Reason, Remedy
+from dra_core.control.repair_states import NOT_RESET, PERMANENT, STATES, Mode, Phase, Reason, Remedy
 
 #: A driver may need some time to notice a repair. So a test that passes on an Unhealthy device is
 #: repeated this often, each time after so many seconds, before the attempt has failed.
@@ -17,7 +17,8 @@ RETESTS: Final = 2
 RETEST_PAUSE: Final = 30
 #: How often the pods of one attempt are repeated at most, for any reason.
 _RUNS_MAX: Final = 8
-_ADVICE: Final = "; to test and return the card, run: "
+_TEST_ADVICE: Final = "; to test and return the card, run: "
+_RESET_ADVICE: Final = "; to repair the card again, run: "
 
 
 class Wait(NamedTuple):
@@ -163,21 +164,27 @@ def _next_attempt(repair: Repair, why: str, now: datetime) -> Repair:
 def give_up(repair: Repair, why: str, now: datetime, reason: Reason | None = None) -> Repair:
     """A verdict on the card comes before the reason of the step that has failed."""
     reason = repair.reason or reason or STATES[repair.phase].failure
-    text = (
-        f"{why}{_ADVICE}{retest_command(repair)}; "
-        f"to return it untested, run: dra uncordon --name {repair.name}"
-    )
+    advice = _TEST_ADVICE + retest_command(repair)
+    if reason in NOT_RESET:
+        advice = _RESET_ADVICE + start_command(repair)
+    text = f"{why}{advice}; to return it untested, run: dra uncordon --name {repair.name}"
     return repair.enter(Phase.FAILED, now, text, reason=reason)
 
 
 def without_advice(message: str) -> str:
-    return message.partition(_ADVICE)[0]
+    for advice in (_TEST_ADVICE, _RESET_ADVICE):
+        message = message.partition(advice)[0]
+    return message
 
 
 def retest_command(repair: Repair) -> str:
+    return f"{start_command(repair)} --test-only"
+
+
+def start_command(repair: Repair) -> str:
     """A name is safe in a shell, which a driver's UUID need not be."""
     is_plain = repair.uuid.replace("-", "").isalnum()
-    return f"dra repair start {repair.uuid if is_plain else repair.device} --test-only"
+    return f"dra repair start {repair.uuid if is_plain else repair.device}"
 
 
 def escalate(repair: Repair, remedy: Remedy, evidence: str, now: datetime) -> Repair:

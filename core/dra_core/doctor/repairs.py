@@ -8,7 +8,7 @@ from typing import Final
 from dra_core.cluster import repair_phases
 from dra_core.control import repair_steps
 from dra_core.control.repair_progress import Repair
-from dra_core.control.repair_states import PERMANENT, Phase, PolicyPhase, Reason
+from dra_core.control.repair_states import NOT_RESET, PERMANENT, Phase, PolicyPhase, Reason
 from dra_core.doctor.findings import Code, Finding
 from dra_core.doctor.view import View
 from dra_core.wire.pods import condition_of, status_of
@@ -53,6 +53,8 @@ def _policies(view: View) -> Iterator[Finding]:
 
 def _next_step(repair: Repair) -> str:
     command = repair_steps.retest_command(repair)
+    if repair.reason in NOT_RESET:
+        command = repair_steps.start_command(repair)
     if repair.reason in PERMANENT:
         return "replace the card; the new one is tested and returned by itself"
     if repair.reason is Reason.NEEDS_REBOOT:

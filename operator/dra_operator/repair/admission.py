@@ -129,6 +129,7 @@ class Admission:
         if why := self._why_invalid(record) or self._why_taken(device, holder):
             return plan.with_answer(record, Report(Outcome.REFUSED, why))
         if why := plan.refusal or plan.why_held_back(needs_room=holder is None):
+            plan = plan.with_details(f"{device}: DeviceRepair {record.name} waits: {why}")
             return plan.with_answer(record, Report(PENDING, why))
         # Only a request that has been marked as seen is not started again after a restore.
         if not record.state:

@@ -83,7 +83,7 @@ class SetupChecks:
         return ""
 
     def why_futile(self, observed: Observed, restarts: Restarts, repair: Repair) -> str:
-        """Returns why the repair could not restart the driver or test the card, or ""."""
+        """Returns why the repair could not run its pods, restart the driver or test, or ""."""
         now = self._dependencies.clock.monotonic()
         if known := self.known_problem(repair.device):
             return known
@@ -98,7 +98,12 @@ class SetupChecks:
         if test and test.device_class and (why := jobs.why_untestable(self._client, test, repair)):
             self._cards[repair.device] = _Result(now + _RECHECK_CARD, why)
             return why
-        return ""
+        if observed.spec.dry_run:
+            return ""
+        # Pods are about to be evicted, so a good result of some seconds ago is not enough.
+        if not (self._pods and self._pods.problem):
+            self._pods = _Result(now + _RECHECK, self._check_pods(observed, restarts))
+        return self._pods.problem
 
     def _check_pods(self, observed: Observed, restarts: Restarts) -> str:
         spec = observed.spec
