@@ -309,6 +309,7 @@ def test_a_pod_that_its_devices_keep_pending_is_explained(in_tree: Cluster, tmp_
         assert notes[0].split("; ") == [
             f"request r of claim large (class {harness.name}): the only device does not fit",
             "1 of 1: memory 40Gi, requested 80Gi",
-            "would fit with memory: 40Gi (tried)",
+            "no gain with memory: 40Gi: still 0 of 1 replica would run",
+            f"pod {harness.name}/fits waits, too, and comes first",
         ]
         assert harness.events("fits") == []
