@@ -100,7 +100,7 @@ ifeq ($(filter-out control-planes,$(VERSION)),)
 	@$(TESTCLUSTER) build all
 	@$(PYTEST) -n $(or $(WORKERS),2) --suite=versions --ignore=$(STORIES) tests
 	@DRAGOMAN_OLDER=1 DRAGOMAN_SOAK=7 $(PYTEST) -n $(or $(WORKERS),2) --suite=versions --timeout=3000 \
-	  $(foreach kind,slice claim cel,tests/contract/test_$(kind)_verdicts.py)
+	  $(addprefix tests/contract/core/,validation/test_slice_verdicts.py validation/test_claim_verdicts.py cel/test_cel_verdicts.py)
 endif
 
 LOWEST := build/lowest-venv

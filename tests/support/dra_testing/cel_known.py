@@ -1,6 +1,6 @@
 """Known differences between our CEL and cel-go: at most 15, each with an expression.
 
-``tests/contract/test_cel.py`` evaluates every expression in this list, and fails if there is no
+``test_cel.py`` evaluates every expression in this list, and fails if there is no
 difference any more. The random expressions of that test show none of these differences.
 """
 

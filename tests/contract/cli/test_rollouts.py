@@ -1,0 +1,148 @@
+"""An update on a cluster without a spare device is foretold, explained, and ended by the fix."""
+
+from __future__ import annotations
+
+import shlex
+from collections.abc import Callable
+from concurrent.futures import ThreadPoolExecutor
+from pathlib import Path
+from typing import Any, NamedTuple
+
+from dra_testing.command_line import dra, write
+from dra_testing.scheduling_harness import Harness, from_template, pod_spec
+from testcluster.cluster import Cluster
+from testcluster.polling import wait_for
+
+ROLE = Path(__file__).parents[3] / "manifests" / "overlays" / "explain"
+SURGE = {"rollingUpdate": {"maxSurge": 1, "maxUnavailable": 0}}
+
+
+class Update(NamedTuple):
+    kind: str
+    #: Of each node.
+    devices: tuple[int, ...]
+    before: dict[str, Any]
+    after: dict[str, Any]
+    #: How many new pods run when it hangs; None if it finishes.
+    stops_at: int | None
+
+
+UPDATES = {
+    "last device": Update("Deployment", (1,), {"replicas": 1}, {}, 0),
+    "spare device": Update("Deployment", (2, 1), {"replicas": 2}, {}, None),
+    "a quarter may be unavailable": Update("Deployment", (2, 2), {"replicas": 4}, {}, None),
+    "recreate": Update(
+        "Deployment", (1,), {"replicas": 1}, {"strategy": {"type": "Recreate"}}, None
+    ),
+    "scaled down at once": Update("Deployment", (2,), {"replicas": 2}, {"replicas": 1}, None),
+    "daemons": Update("DaemonSet", (1, 1), {}, {}, None),
+    "daemons with surge": Update("DaemonSet", (1, 1), {}, {"updateStrategy": SURGE}, 0),
+}
+
+
+class Workload:
+    """Stands in for the kubelets of its nodes, too."""
+
+    def __init__(self, cluster: Cluster, update: Update) -> None:
+        self.cluster, self.update, self.harness = cluster, update, Harness(cluster.api)
+        for number, count in enumerate(update.devices):
+            self.harness.slice(self.harness.node(f"n{number}"), *(f"d{n}" for n in range(count)))
+        self.harness.template("t", self.harness.request())
+        self.name = f"{update.kind.lower()}/{self.harness.name}/w"
+
+    def manifest(self, version: str) -> Any:
+        spec = pod_spec(from_template("t")) | {
+            "nodeSelector": {"harness": self.harness.name},
+            "tolerations": [{"operator": "Exists"}],
+            "terminationGracePeriodSeconds": 0,
+        }
+        spec["containers"][0] |= {
+            "image": f"example.com/app:{version}",
+            "ports": [{"containerPort": 80}],
+            "readinessProbe": {"httpGet": {"path": "/", "port": 80}},
+            "env": [{"name": "A", "valueFrom": {"fieldRef": {"fieldPath": "metadata.name"}}}],
+        }
+        spec["containers"][0]["resources"]["requests"] = {"cpu": 0.1}
+        labels = {"app": "w"}
+        own = self.update.before | (self.update.after if version == "2" else {})
+        template = {"metadata": {"labels": labels}, "spec": spec}
+        return {
+            "apiVersion": "apps/v1",
+            "kind": self.update.kind,
+            "metadata": {"name": "w", "namespace": self.harness.name},
+            "spec": {"selector": {"matchLabels": labels}, "template": template, **own},
+        }
+
+    def pods(self) -> list[tuple[str, bool]]:
+        """The version of each pod, and whether it has a node. Starts those that have one."""
+        found = []
+        for pod in self.harness.pods():
+            if pod["spec"].get("nodeName") and pod["status"]["phase"] == "Pending":
+                self.harness.set_phase(pod["metadata"]["name"])
+            found.append((pod["spec"]["containers"][0]["image"][-1], "nodeName" in pod["spec"]))
+        return found
+
+    def wait_running(self, version: str) -> None:
+        count = self.manifest(version)["spec"].get("replicas", len(self.update.devices))
+        probe = lambda: self.pods() == [(version, True)] * count  # noqa: E731
+        wait_for(f"{self.update} runs version {version}", probe, timeout=120, interval=0.3)
+        self.pods()
+
+
+def test_updates(make_control_plane: Callable[..., Cluster], tmp_path: Path) -> None:
+    cluster = make_control_plane(controllers="*,-node-lifecycle-controller")
+    cluster.kubectl("apply", "-k", str(ROLE))
+    cluster.kubectl("create", "clusterrolebinding", "v", "--user=v", "--clusterrole=dra-explain")
+    live, dump = f"--kubeconfig={cluster.kubeconfig_for('v')}", tmp_path / "cluster.json"
+    with ThreadPoolExecutor(len(UPDATES)) as pool:
+        every = list(pool.map(lambda update: Workload(cluster, update), UPDATES.values()))
+        old, new = (write(tmp_path / f"{v}.json", *(w.manifest(v) for w in every)) for v in "12")
+        cluster.kubectl("apply", "-f", str(old))
+        list(pool.map(lambda workload: workload.wait_running("1"), every))
+
+        assert dra("snapshot", dump, live).status == 0
+        for source in ([live], ["-f", dump]):
+            unchanged = dra("simulate", "-f", old, *source, "-o", "json")
+            assert [item["rollout"] for item in unchanged.json()["workloads"]] == [None] * len(
+                every
+            )
+            assert unchanged.status == 0
+            changed = dra("simulate", "-f", new, *source, "-o", "json")
+            answers = dict(zip(UPDATES, changed.json()["workloads"], strict=True))
+            foretold = {name: a["rollout"]["facts"].get("updated") for name, a in answers.items()}
+            assert foretold == {name: update.stops_at for name, update in UPDATES.items()}
+            assert (changed.status, [a["caveats"] for a in answers.values()]) == (
+                1,
+                [[]] * len(every),
+            )
+
+        cluster.kubectl("apply", "-f", str(new))
+        stuck = [workload for workload in every if workload.update.stops_at is not None]
+        list(pool.map(lambda w: w.wait_running("2"), (w for w in every if w not in stuck)))
+
+    for workload in stuck:
+
+        def hangs(workload: Workload = workload) -> bool:
+            assert ("2", False) in (pods := workload.pods())
+            assert pods.count(("2", True)) == workload.update.stops_at
+            assert (
+                "its update hangs: new pods wait for the devices"
+                in dra("explain", workload.name, live).out
+            )
+            return True
+
+        wait_for(f"{workload.update} is explained", hangs, timeout=60, interval=0.3)
+    assert dra("snapshot", dump, live).status == 0
+    for source in ([live], ["-f", dump]):
+        listed = dra("explain", "-A", *source).out
+        assert (listed.count("its update hangs"), "wait, or" in listed) == (len(stuck), False), (
+            listed
+        )
+        found = dra("doctor", "--min-age=0", *source, "-o", "json").json()["findings"]
+        fixes = [finding["fix"] for finding in found if finding["code"] == "rollout-hangs"]
+        assert len(fixes) == len(stuck), found
+    for fix in fixes:
+        assert fix in listed
+        cluster.kubectl(*shlex.split(fix)[1:])
+    for workload in stuck:
+        workload.wait_running("2")

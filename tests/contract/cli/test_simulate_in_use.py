@@ -1,0 +1,203 @@
+"""``dra simulate`` and ``dra explain`` beside a real control plane that already runs workloads.
+
+A manifest that was applied is unchanged; a verdict is right or has a caveat; and no change that was
+"tried" lowers the running replicas. ``make soak`` draws more than 500 workloads.
+"""
+
+from __future__ import annotations
+
+import contextlib
+import os
+import sys
+import time
+from collections import Counter
+from concurrent.futures import ThreadPoolExecutor
+from pathlib import Path
+
+import pytest
+
+from dra_testing.command_line import dra, write
+from dra_testing.scheduling_harness import RESOURCES, Harness
+from dra_testing.soak import FACTOR, cases
+from dra_testing.used_clusters import Team
+from testcluster.errors import NotFound
+from testcluster.polling import wait_for
+
+pytestmark = pytest.mark.soak
+
+SEED = os.environ["DRAGOMAN_SEED"] if FACTOR > 1 else "1"
+ROLE = Path(__file__).parents[3] / "manifests" / "overlays" / "explain"
+TEAMS = 10
+#: A stuck update has no state of its own. It counts as stuck after so many seconds without change.
+QUIET = 3
+
+
+class UsedCluster:
+    """Stands in for the kubelets, too."""
+
+    def __init__(self, cluster, folder, seed):
+        self.cluster = cluster
+        self.folder = folder
+        cluster.kubectl("apply", "-k", str(ROLE))
+        cluster.kubectl(
+            "create", "clusterrolebinding", "v", "--user=v", "--clusterrole=dra-explain"
+        )
+        self.live = f"--kubeconfig={cluster.kubeconfig_for('v')}"
+        wait_for("the controllers run", lambda: self.items("/api/v1/serviceaccounts"), timeout=120)
+        harnesses = [Harness(cluster.api) for _ in range(TEAMS)]
+        with ThreadPoolExecutor(4) as pool:
+            teams = pool.map(Team, harnesses, (f"{seed}/{number}" for number in range(TEAMS)))
+            self.teams = {team.harness.name: team for team in teams}
+        self.pods = []
+
+    def items(self, path):
+        return self.cluster.api("GET", path)["items"]
+
+    def file(self, part=slice(None)):
+        teams = list(self.teams.values())[part]
+        return write(self.folder / "app.yaml", *(m for t in teams for m in t.manifests.values()))
+
+    def apply(self):
+        """Only kubectl's own kind of apply leaves the manifest in an annotation."""
+        self.cluster.kubectl("apply", "-f", str(self.file(slice(3))))
+        self.cluster.kubectl("apply", "--server-side", "-f", str(self.file(slice(3, None))))
+
+    def wait_bound(self):
+        def is_bound():
+            claims = self.items("/api/v1/persistentvolumeclaims")
+            return all(claim["status"]["phase"] == "Bound" for claim in claims)
+
+        wait_for("the volumes are bound", is_bound, timeout=120, interval=0.5)
+
+    def settle(self, check):
+        """Waits until the controllers have nothing left to do, and ``check`` passes."""
+        first_seen = {}
+
+        def probe():
+            self.pods = self.items("/api/v1/pods")
+            for pod in self.pods:
+                if "nodeName" in pod["spec"] and pod["status"]["phase"] == "Pending":
+                    harness = self.teams[pod["metadata"]["namespace"]].harness
+                    with contextlib.suppress(NotFound):
+                        harness.set_phase(pod["metadata"]["name"])
+            claims = self.items(f"{RESOURCES}/resourceclaims")
+            state = tuple(item["metadata"]["resourceVersion"] for item in (*self.pods, *claims))
+            quiet = time.monotonic() - first_seen.setdefault(state, time.monotonic())
+            assert quiet > QUIET
+            assert len(claims) == len(self.pods)
+            assert all(pod["status"].get("conditions") for pod in self.pods)
+            for plural in ("deployments", "replicasets", "statefulsets", "daemonsets"):
+                for item in self.items(f"/apis/apps/v1/{plural}"):
+                    assert (
+                        item["status"].get("observedGeneration") == item["metadata"]["generation"]
+                    )
+            try:
+                check()
+            except AssertionError as error:
+                if quiet > 10 * QUIET:
+                    pytest.fail(f"{error}\nthe cluster: {self.snapshot('failed.json')[1]}")
+                raise
+            return True
+
+        wait_for("the cluster is at rest", probe, timeout=120, interval=0.4)
+
+    def running(self, namespace, name):
+        return [
+            pod
+            for pod in self.pods
+            if pod["metadata"]["namespace"] == namespace
+            and pod["metadata"]["labels"]["app"] == name
+            if "nodeName" in pod["spec"]
+        ]
+
+    def simulate(self, *source):
+        return dra("simulate", *source, "-f", self.file(), "-o", "json").json()["workloads"]
+
+    def snapshot(self, name="cluster.json"):
+        assert dra("snapshot", self.folder / name, self.live).status == 0
+        return "-f", self.folder / name
+
+
+def check_unchanged(used):
+    for answer in used.simulate(used.live):
+        pods = used.running(answer["namespace"], answer["name"])
+        assert answer["unchanged"], answer
+        assert answer["rollout"] is None, answer
+        nodes = Counter(pod["spec"]["nodeName"] for pod in pods)
+        assert Counter(pod["node"] for pod in answer["pods"]) == nodes, answer
+
+
+def check_verdicts(used, answers):
+    for answer in answers:
+        team = used.teams[answer["namespace"]]
+        template = team.manifests[answer["name"]]["spec"]["template"]
+        pods = used.running(answer["namespace"], answer["name"])
+        new = sum(image(pod) == image(template) for pod in pods)
+        rollout = answer["rollout"] or {"text": ""}
+        about = team, answer["name"], answer["kind"], answer["cause"], rollout["text"]
+        if "with any strategy" in rollout["text"]:  # the answer has the number at best
+            assert new < answer["replicas"], about
+        else:
+            assert new == answer["fitting"], about
+
+
+def image(pod):
+    return pod["spec"]["containers"][0]["image"]
+
+
+def tried(finding):
+    if finding["text"].endswith("(tried)"):
+        yield finding
+    for detail in finding["details"]:
+        yield from tried(detail)
+
+
+def follow_advice(used):
+    """Makes one change in each team. Returns how many replicas ran before."""
+    keys = [(namespace, name) for namespace, team in used.teams.items() for name in team.manifests]
+    kinds = [used.teams[namespace].manifests[name]["kind"] for namespace, name in keys]
+    subjects = ["/".join([kind, *key]) for kind, key in zip(kinds, keys, strict=True)]
+    explained = dra("explain", *subjects, used.live, "-o", "json").json()["details"]
+    followed = {}
+    for (namespace, name), finding in zip(keys, explained, strict=True):
+        change = next(tried(finding), None)
+        if change and namespace not in followed:
+            used.teams[namespace].follow(name, change["facts"])
+            followed[namespace] = name, len(used.running(namespace, name)), change["text"]
+    return followed
+
+
+def check_no_harm(used, followed):
+    for namespace, (name, before, text) in followed.items():
+        assert len(used.running(namespace, name)) >= before, (used.teams[namespace], name, text)
+
+
+@pytest.mark.parametrize("batch", range(cases(1, 1)))
+def test_random_workloads_in_a_used_cluster(batch, make_control_plane, tmp_path):
+    cluster = make_control_plane(controllers="*,-node-lifecycle-controller")
+    used = UsedCluster(cluster, tmp_path, f"{SEED}/{batch}")
+    used.wait_bound()
+    used.apply()
+    used.settle(lambda: check_unchanged(used))
+    assert any("nodeName" not in pod["spec"] for pod in used.pods)
+
+    for team in used.teams.values():
+        team.change()
+    used.wait_bound()
+    answers = used.simulate(used.live)
+    assert used.simulate(*used.snapshot()) == answers
+    sure = [answer for answer in answers if not answer["caveats"]]
+    used.apply()
+    used.settle(lambda: check_verdicts(used, sure))
+
+    followed = follow_advice(used)
+    used.apply()
+    used.settle(lambda: check_no_harm(used, followed))
+
+    edited = [a for a in answers if a["name"] in used.teams[a["namespace"]].changes]
+    sys.stdout.write(
+        f"with a caveat: {len(answers) - len(sure)} of {len(answers)} workloads, "
+        f"{sum(a not in sure for a in edited)} of {len(edited)} edited ones; "
+        f"changes followed: {len(followed)}\n"
+    )
+    assert len(sure) > len(answers) / 2

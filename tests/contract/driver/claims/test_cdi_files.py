@@ -1,0 +1,72 @@
+"""The library of the container runtimes accepts the CDI files of a running driver."""
+
+from __future__ import annotations
+
+import json
+import subprocess
+from collections.abc import Callable
+from pathlib import Path
+
+import pytest
+
+from dra_sandbox.kubelet.cdi_validation import first_mistake
+from dra_testing.driver_process import DriverProcess
+from dra_testing.prepared_claims import Node
+from testcluster import build
+from testcluster.cluster import Cluster
+from testcluster.progress import Progress
+
+READER = build.Target("cdi", takes="some seconds", folder=Path(__file__).parents[2] / "go" / "cdi")
+
+
+@pytest.mark.control_plane
+def test_each_file_has_the_lowest_version_that_its_content_allows(
+    short_path: Path, control_plane: Cluster, start_driver: Callable[..., DriverProcess]
+) -> None:
+    """Device names begin with the UID of the claim, and old versions forbid a digit there."""
+    node = Node(short_path, control_plane, start_driver)
+    node.start()
+    initials: list[str] = []
+    while len(set(initials)) < 16:
+        kind = ("plain", "foreign", "edits")[len(initials) % 3]
+        claim = node.claim(f"{kind}-{len(initials)}")
+        assert node.prepare(claim) == ""
+        initials.append(claim[2][0])
+    command = [build.provide(READER, Progress()) / "kube", *node.harness.cdi.iterdir()]
+    versions = subprocess.check_output(command, text=True).splitlines()
+    node.claims.delete_all()
+    assert len(versions) == len(initials)
+    assert set(versions) == {"0.6.0 0.6.0", "0.7.0 0.7.0"}
+
+
+@pytest.mark.go
+def test_the_conformance_checks_refuse_the_files_that_the_library_refuses(tmp_path):
+    edits = [
+        {},
+        {"env": ["A"]},
+        {"env": ["A=1"], "volumes": []},
+        {"mounts": [{"hostPath": "/a", "containerPath": "/a", "type": "bind"}]},
+        {"mounts": [{"hostPath": "/a"}]},
+        {"deviceNodes": [{"path": "/a", "hostPath": "/b"}]},
+        {"deviceNodes": [{"path": "/a", "type": "char"}]},
+        {"deviceNodes": [{"path": "/a", "permissions": "rwx"}]},
+        {"hooks": [{"hookName": "createContainer", "path": "/a"}]},
+        {"hooks": [{"hookName": "create", "path": "/a"}]},
+        {"additionalGids": [5]},
+        {"intelRdt": {"closID": "a"}},
+        {"intelRdt": {"enableMonitoring": True}},
+        {"netDevices": [{"hostInterfaceName": "a", "name": "b"}]},
+    ]
+    plain = {"name": "chip", "containerEdits": {"env": ["A=1"]}}
+    changes = [{"name": "0a"}, {"name": "a/b"}, {"annotations": {"a": "b"}}]
+    changes += [{"containerEdits": item} for item in edits]
+    specs = [{"kind": "example.com/chip", "devices": [plain | change]} for change in changes]
+    specs += [{"kind": kind, "devices": [plain]} for kind in ("a.com/b.c", "chip", "3com.com/nic")]
+    file = tmp_path / "spec.json"
+    command = [build.provide(READER, Progress()) / "kube", file]
+    for spec in specs:
+        for version in ("0.2.0", "0.3.0", "0.4.0", "0.5.0", "0.6.0", "0.7.0", "0.9.0", "v1.1.0"):
+            spec["cdiVersion"] = version
+            file.write_text(json.dumps(spec))
+            done = subprocess.run(command, capture_output=True, check=False)
+            assert bool(first_mistake(spec)) == bool(done.returncode), (spec, done.stderr)

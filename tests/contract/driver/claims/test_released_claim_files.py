@@ -1,0 +1,180 @@
+"""The files that released drivers left on a node (tests/data/releases) open whole."""
+
+from __future__ import annotations
+
+import hashlib
+import json
+import shutil
+from pathlib import Path
+
+import pytest
+
+from dra_cli import app
+from dra_testing.driver_harness import VENDOR, Result
+from dra_testing.prepared_claims import Node
+from testcluster.polling import wait_for
+
+pytestmark = pytest.mark.sandbox
+
+
+@pytest.fixture
+def node(short_path, control_plane, start_driver):
+    made = Node(short_path, control_plane, start_driver)
+    yield made
+    made.claims.delete_all()
+
+
+RELEASES = Path(__file__).parents[3] / "data" / "releases"
+OPTIONS = "--option=card=yes", "--option=count=3", "--option=shared=2Gi"
+
+
+def install(node, release):
+    """Copy the files of a release to the node; returns the UIDs of the claims."""
+    node.harness.node = node.claims.node = "node-1"
+    shutil.copytree(RELEASES / release / "cdi", node.harness.cdi)
+    node.harness.plugin_dir.mkdir(parents=True)
+    if (RELEASES / release / VENDOR).exists():
+        shutil.copytree(RELEASES / release / VENDOR, node.harness.plugin_dir, dirs_exist_ok=True)
+    return [path.stem.rpartition("_")[2] for path in node.harness.cdi.iterdir()]
+
+
+def prepare_as_1037c30(node, claim, device="part-half-0"):
+    """Write the CDI file of that release for another claim."""
+    folder = RELEASES / "1037c30" / "cdi"
+    (path,) = (path for path in folder.iterdir() if "part-half-0" in path.read_text())
+    text = path.read_text().replace(path.stem.rpartition("_")[2], claim[2])
+    node.harness.cdi.mkdir(exist_ok=True)
+    node.harness.cdi_file(claim[2]).write_text(text.replace("part-half-0", device))
+
+
+def state(node, command, *more):
+    folders = str(node.harness.plugin_dir), f"--cdi-dir={node.harness.cdi}"
+    return app.main(["state", command, *folders, *more])
+
+
+@pytest.mark.parametrize("release", ["1037c30", "143b76f"])
+def test_claims_of_a_release_keep_their_devices(node, capsys, release):
+    uids = install(node, release)
+    assert state(node, "inspect") == 0
+    listed = capsys.readouterr().out
+    devices = "plain-0", "plain-1", "plain-2", "part-half-0", "shared"
+    assert all(word in listed for word in (*uids, *devices))
+    if release == "143b76f":
+        assert state(node, "verify") == 0
+        (node.harness.folder / "hidden").write_text("part-half-0")  # published.json has it
+
+    with node.outage() as proxy:
+        new = [node.claim(d) for d in ("plain-0", "plain-1", "shared", "part-whole", "part-half-1")]
+        proxy.clear()
+        proxy.add(lambda call: not call.path.endswith(tuple(c[1] for c in new)), status=503)
+        driver = node.start(*OPTIONS)
+
+        *refused, fitting = map(node.prepare, new)
+        assert [sum(uid in error for uid in uids) for error in refused] == [1] * 4
+        assert fitting == ""
+        assert not driver.events("claim record damaged")
+        assert [node.unprepare(("default", "any", uid)) for uid in uids] == [""] * 4
+        assert len(node.files()) == 2
+        assert node.prepare(new[0]) == ""
+        driver.kill()
+
+
+def test_a_record_of_today_has_all_that_143b76f_reads(node):
+    """That release checks version and checksum, and keeps the fields that it does not know."""
+    folder = RELEASES / "143b76f" / VENDOR / "claims"
+    (path,) = (path for path in folder.iterdir() if "part-half-0" in path.read_text())
+    node.harness.node = node.claims.node = "node-1"
+    claim = node.claim("part-half-0")
+    node.claims.allocate(claim, [Result("part-half-0", VENDOR)], node="node-1")
+    node.start(*OPTIONS)
+    assert node.prepare(claim) == ""
+
+    header, body = node.harness.record(claim[2]).read_bytes().splitlines()
+
+    assert json.loads(header) == {"version": 1, "sha256": hashlib.sha256(body).hexdigest()}
+    old = json.loads(path.read_text().replace(path.stem, claim[2]).splitlines()[1])
+    new = json.loads(body)
+    assert new["cdi"] == old["cdi"]
+    assert type(new["bootID"]) is str
+    assert new["claim"]["status"] == old["claim"]["status"]
+    assert new["claim"].keys() == old["claim"].keys()
+
+
+def test_claims_of_1037c30_get_records_and_a_deleted_one_is_reported(node):
+    running, deleted, moved = (node.claim(f"plain-{n}") for n in range(3))
+    for number, claim in enumerate((running, deleted, moved)):
+        prepare_as_1037c30(node, claim, f"plain-{number}")
+    node.claims.delete(deleted[1])
+    node.claims.allocate(moved, [Result("plain-2", VENDOR, pool="other")], node="other")
+    before = json.loads(node.harness.cdi_file(running[2]).read_text())
+
+    driver = node.start("--orphan-interval=0.2", "--http-address=127.0.0.1:0", "--log-level=debug")
+
+    wait_for("a record", node.harness.record(running[2]).exists)
+    assert node.device_ids(running) == [f"{before['kind']}={before['devices'][0]['name']}"]
+    wait_for("the metric", lambda: "dra_driver_orphaned_claims 2" in driver.get("/metrics")[1])
+    wait_for("an Event", lambda: "ClaimOrphaned" in node.event_reasons())
+    assert deleted[2] in node.prepare(node.claim("plain-1")), "its containers may run"
+    assert moved[2] in node.prepare(node.claim("plain-2"))
+    assert node.harness.calls() == [f"prepare {running[2]}"]
+    driver.kill()
+
+    node.start("--orphan-interval=0.2", "--on-orphan=unprepare")
+    wait_for("both are unprepared", lambda: len(node.files()) == 2)
+    assert node.prepare(node.claim("plain-1", "plain-2")) == ""
+
+
+def test_a_claim_of_1037c30_can_be_forgotten_before_the_driver_starts(node):
+    uid, *others = install(node, "1037c30")
+    assert state(node, "repair", f"--forget={uid}", "--yes") == 0
+    assert node.files() == {node.harness.cdi_file(other).name for other in others}
+
+
+@pytest.mark.parametrize("lost", ["the records", "the kubelet's folder"])
+def test_a_deleted_claim_without_a_record_is_released_only_with_the_kubelets_folder(node, lost):
+    """A kubelet that was installed anew does not run its containers, and never unprepares it."""
+    claim, other = node.claim("plain-0"), node.claim("plain-0")
+    driver = node.start()
+    assert node.prepare(claim) == ""
+    driver.kill()
+    node.claims.delete(claim[1])
+    records = node.harness.record(claim[2])
+    records.unlink() if lost == "the records" else shutil.rmtree(node.harness.kubelet_root)
+
+    driver = node.start()
+
+    driver.wait_for("claim orphaned" if lost == "the records" else "stale claim released")
+    assert (claim[2] in node.prepare(other)) == (lost == "the records")
+
+
+@pytest.mark.parametrize("outage", [False, True])
+def test_records_that_a_rollback_to_1037c30_replaced_hold_no_device(node, outage):
+    """That release changes only CDI files."""
+    ended, moved, forced, same = claims = [node.claim(f"plain-{n}") for n in range(4)]
+    driver = node.start()
+    assert not any(map(node.prepare, claims))
+    driver.kill()
+    node.harness.cdi_file(ended[2]).unlink()
+    node.claims.delete(ended[1])
+    node.claims.allocate(moved, [Result("plain-7", VENDOR)], node=node.harness.node)
+    prepare_as_1037c30(node, moved, "plain-7")
+    prepare_as_1037c30(node, forced, "plain-8")
+    node.claims.delete(forced[1])
+    record = node.harness.record(same[2])
+    record.rename(record.with_suffix(".undo"))
+    prepare_as_1037c30(node, same, "plain-3")
+    if outage:
+        with node.outage():
+            driver = node.start()
+            wait_for("the CDI file is restored", node.harness.cdi_file(ended[2]).exists)
+            driver.kill()
+
+    node.start("--orphan-interval=0.2")
+
+    free = node.claim("plain-1", "plain-2")
+    wait_for("the old devices are free", lambda: node.prepare(free) == "")
+    assert ended[2] in node.prepare(node.claim("plain-0")), "the CDI file might have been lost"
+    for claim, device in ((moved, "plain-7"), (forced, "plain-8"), (same, "plain-3")):
+        assert claim[2] in node.prepare(node.claim(device))
+        assert node.devices_in_cdi_file(claim) == [device]
+    assert not [call for call in node.harness.calls() if call.startswith("un")]

@@ -1,0 +1,246 @@
+"""The kind cluster, as far as it can be tested without Docker.
+
+The types of kind (``go/kind``) decode the configuration. ``kind.sh`` runs with replacements for
+docker, kind and kubectl, which record their calls.
+"""
+
+from __future__ import annotations
+
+import json
+import os
+import re
+import subprocess
+from pathlib import Path
+from typing import Any
+
+import pytest
+import yaml
+
+from testcluster import versions
+
+ROOT = Path(__file__).resolve().parents[3]
+CONFIG = ROOT / "manifests" / "kind" / "cluster.yaml"
+SCRIPT = ROOT / "manifests" / "kind" / "kind.sh"
+GO_PROGRAM = Path(__file__).resolve().parents[1] / "go" / "kind"
+# The only other programs in PATH.
+TOOLS = ("bash", "dirname", "grep")
+
+
+@pytest.fixture(scope="module")
+def program(tmp_path_factory: pytest.TempPathFactory) -> Path:
+    built = tmp_path_factory.mktemp("kind") / "kind"
+    subprocess.run(
+        ["go", "build", "-mod=readonly", "-buildvcs=false", "-o", str(built), "."],
+        cwd=GO_PROGRAM,
+        env={**os.environ, "CGO_ENABLED": "0", "GOFLAGS": "", "GOWORK": "off"},
+        check=True,
+    )
+    return built
+
+
+def decode(program: Path, text: str) -> subprocess.CompletedProcess[str]:
+    return subprocess.run([program], input=text, capture_output=True, text=True, check=False)
+
+
+@pytest.fixture(scope="module")
+def decoded(program: Path) -> dict[str, Any]:
+    done = decode(program, CONFIG.read_text())
+    assert done.returncode == 0, done.stderr
+    content: dict[str, Any] = json.loads(done.stdout)
+    return content
+
+
+@pytest.mark.go
+def test_kind_understands_every_field(decoded: dict[str, Any]) -> None:
+    cluster = decoded["cluster"]
+    assert [node["role"] for node in cluster["nodes"]] == ["control-plane", "worker"]
+    written = yaml.safe_load(CONFIG.read_text())
+    for field in ("name", "featureGates", "runtimeConfig", "containerdConfigPatches"):
+        assert cluster[field] == written[field]
+
+
+@pytest.mark.go
+@pytest.mark.parametrize(
+    ("old", "new", "reason"),
+    [
+        ("name: dragoman", "nam: dragoman", "field nam not found"),
+        ("  - role: worker", "  - role: worker\n    gates: {}", "field gates not found"),
+        ("GenericWorkload: true", "GenericWorkload: maybe", "cannot unmarshal"),
+        ("v1alpha4", "v1alpha5", "v1alpha5"),
+        ("enable_cdi = true", "enable_cdi = perhaps", "containerdConfigPatches"),
+    ],
+)
+def test_kind_rejects_unknown_fields_and_invalid_values(
+    program: Path, old: str, new: str, reason: str
+) -> None:
+    text = CONFIG.read_text()
+    assert old in text
+    done = decode(program, text.replace(old, new))
+    assert done.returncode == 1
+    assert reason in done.stderr
+
+
+@pytest.mark.go
+def test_the_node_image_is_the_default_of_that_kind(decoded: dict[str, Any]) -> None:
+    images = {node["image"] for node in decoded["cluster"]["nodes"]}
+    assert images == {decoded["defaultImage"]}
+
+
+@pytest.mark.go
+def test_cdi_is_on_whichever_configuration_the_node_has(decoded: dict[str, Any]) -> None:
+    tables = {2: "io.containerd.grpc.v1.cri", 3: "io.containerd.cri.v1.runtime"}
+    for patch in decoded["containerd"]:
+        settings = patch["plugins"][tables.pop(patch["version"])]
+        assert settings == {"enable_cdi": True, "cdi_spec_dirs": ["/etc/cdi", "/var/run/cdi"]}
+    assert not tables
+
+
+def test_gates_are_those_of_the_test_cluster() -> None:
+    """Components do not start with unknown gates."""
+    config = yaml.safe_load(CONFIG.read_text())
+    found = re.fullmatch(r"kindest/node:v(\d+\.\d+)\.\d+@sha256:\w+", config["nodes"][0]["image"])
+    assert found
+    assert config["featureGates"] == dict.fromkeys(versions.find(found[1]).gates, True)
+    newer = set(versions.find("1.37").gates) - set(versions.find("1.36").gates)
+    lines = CONFIG.read_text().splitlines()
+    marked = {line.split(":")[0].strip() for line in lines if line.endswith("# 1.37")}
+    assert marked == newer
+
+
+class FakePrograms:
+    """A PATH with programs that record their arguments."""
+
+    def __init__(self, folder: Path) -> None:
+        self._bin = folder / "bin"
+        self._bin.mkdir()
+        self._calls = folder / "calls"
+        self._tree = folder / "tree"
+        (self._tree / "manifests" / "kind").mkdir(parents=True)
+        (self._tree / "manifests" / "kind" / "kind.sh").write_bytes(SCRIPT.read_bytes())
+        (self._tree / "manifests" / "examples" / "two-pods").mkdir(parents=True)
+        for tool in TOOLS:
+            found = next(p for d in ("/usr/bin", "/bin") if (p := Path(d) / tool).exists())
+            (self._bin / tool).symlink_to(found)
+
+    def add(self, name: str, code: str = "") -> None:
+        """``code`` is a shell script that runs after the call is recorded."""
+        program = self._bin / name
+        program.write_text(f'#!/bin/bash\necho "{name} $*" >> {self._calls}\n{code}\n')
+        program.chmod(0o755)
+
+    def run(self, *words: str, **environment: str) -> subprocess.CompletedProcess[str]:
+        self._calls.write_text("")
+        return subprocess.run(
+            ["/bin/bash", str(self._tree / "manifests" / "kind" / "kind.sh"), *words],
+            env={"PATH": str(self._bin), **environment},
+            capture_output=True,
+            text=True,
+            check=False,
+        )
+
+    def calls(self) -> list[str]:
+        return self._calls.read_text().splitlines()
+
+
+@pytest.fixture
+def programs(tmp_path: Path) -> FakePrograms:
+    made = FakePrograms(tmp_path)
+    made.add("docker")
+    made.add("kind")
+    made.add("helm")
+    made.add("kubectl", 'case "$*" in *"get pods -o name") echo pod/pod-1;; esac')
+    return made
+
+
+def test_up_builds_loads_and_installs_in_this_order(programs: FakePrograms) -> None:
+    done = programs.run("up")
+    assert done.returncode == 0, done.stderr
+    kube = "kubectl --context kind-dragoman"
+    daemonset = "daemonset/dragoman-driver"
+    assert programs.calls() == [
+        "docker info",
+        "docker build --tag localhost/dragoman:dev .",
+        "kind get clusters",
+        "kind create cluster --name dragoman --config manifests/kind/cluster.yaml --wait 120s",
+        "kind load docker-image localhost/dragoman:dev --name dragoman",
+        f"{kube} -n dragoman-system get {daemonset} --ignore-not-found -o name",
+        (
+            "helm --kube-context kind-dragoman upgrade --install dragoman manifests/chart "
+            "-n dragoman-system --create-namespace --set driver.profile=gpu "
+            "--set-string image.repository=localhost/dragoman,image.tag=dev"
+        ),
+        f"{kube} -n dragoman-system rollout status {daemonset} --timeout=180s",
+    ]
+
+
+def test_only_a_driver_that_was_installed_before_is_restarted(programs: FakePrograms) -> None:
+    programs.add("kubectl", 'case "$*" in *" get daemonset"*) echo daemonset.apps/x;; esac')
+    assert programs.run("up").returncode == 0
+    install, restart = programs.calls()[-3:-1]
+    assert install.startswith("helm")
+    assert restart.endswith("restart daemonset/dragoman-driver deployment/dragoman-operator")
+
+
+def test_an_existing_cluster_is_kept_and_the_node_image_can_be_set(programs: FakePrograms) -> None:
+    programs.run("up", KIND_CLUSTER="other", KIND_IMAGE="kindest/node:v1.36.1")
+    (made,) = [call for call in programs.calls() if call.startswith("kind create")]
+    assert "--name other" in made
+    assert made.endswith("--image kindest/node:v1.36.1")
+    programs.add("kind", "[ $1 = get ] && printf 'another\\ndragoman\\n' || true")
+    assert programs.run("up").returncode == 0
+    assert not [call for call in programs.calls() if call.startswith("kind create")]
+
+
+def test_the_demo_shows_the_example_and_removes_it(programs: FakePrograms) -> None:
+    programs.add("kind", "[ $1 = get ] && echo dragoman")
+    done = programs.run("demo")
+    assert done.returncode == 0, done.stderr
+    words = [call.removeprefix("kubectl --context kind-dragoman ") for call in programs.calls()]
+    assert words[2:] == [
+        "get resourceslices",
+        "apply -k manifests/examples/two-pods",
+        "get pods -o name",
+        "wait --for=condition=Ready pod --all --timeout=180s",
+        "get pods,resourceclaims",
+        "logs pod/pod-1 --all-containers --prefix",
+        "delete -k manifests/examples/two-pods --wait=true",
+    ]
+
+
+def test_an_example_needs_no_pods(programs: FakePrograms) -> None:
+    programs.add("kind", "[ $1 = get ] && echo dragoman")
+    programs.add("kubectl", 'case "$*" in *" wait --for"*) exit 1;; esac')
+    assert programs.run("demo").returncode == 0
+
+
+def test_the_example_is_deleted_if_its_pods_never_run(programs: FakePrograms) -> None:
+    programs.add("kind", "[ $1 = get ] && echo dragoman")
+    programs.add(
+        "kubectl", 'case "$*" in *" wait "*) exit 1;; *"get pods -o name") echo pod/pod-1;; esac'
+    )
+    assert programs.run("demo").returncode == 1
+    assert programs.calls()[-1].endswith("delete -k manifests/examples/two-pods --wait=true")
+
+
+@pytest.mark.parametrize("command", ["check", "up", "demo", "down"])
+@pytest.mark.parametrize("lacking", ["docker", "kind"])
+def test_a_missing_program_is_an_error_with_status_2(
+    programs: FakePrograms, tmp_path: Path, command: str, lacking: str
+) -> None:
+    (tmp_path / "bin" / lacking).unlink()
+    done = programs.run(command)
+    assert done.returncode == 2
+    assert done.stderr == f"kind.sh: {lacking} not found in PATH; without Docker run: make demo\n"
+    assert programs.calls() == []
+
+
+def test_a_missing_engine_or_cluster_is_an_error_with_status_2(
+    programs: FakePrograms,
+) -> None:
+    done = programs.run("demo")
+    assert (done.returncode, "cluster dragoman does not exist" in done.stderr) == (2, True)
+    programs.add("docker", "exit 1")
+    done = programs.run("up")
+    assert (done.returncode, "engine is not running" in done.stderr) == (2, True)
+    assert programs.calls() == ["docker info"]
+    assert programs.run("sideways").returncode == 2

@@ -1,0 +1,119 @@
+"""Alerts and dashboard are what Prometheus and Grafana read, about metrics that exist."""
+
+from __future__ import annotations
+
+import json
+import re
+import subprocess
+from pathlib import Path
+from typing import Any
+
+import pytest
+import yaml
+from grafana_foundation_sdk.cog.encoder import JSONEncoder
+from grafana_foundation_sdk.cog.plugins import register_default_plugins
+from grafana_foundation_sdk.models.dashboard import Dashboard
+
+from dra_operator.process.metrics import Metrics
+from dra_testing.promtool import find_promtool
+
+FOLDER = Path(__file__).parents[3] / "manifests" / "components" / "monitoring"
+DASHBOARD = json.loads((FOLDER / "dashboard.json").read_text())
+RULES = yaml.safe_load((FOLDER / "alerts.yaml").read_text())["spec"]
+ALERTS = {rule["alert"]: rule for group in RULES["groups"] for rule in group["rules"]}
+#: For each alert a metric, its labels, and its value in a healthy cluster and in an ill one.
+CAUSES: dict[str, tuple[str, dict[str, str], int, int]] = {
+    "DeviceClaimsPending": ("claims_pending", {"namespace": "ml", "class": "gpu"}, 0, 3),
+    "DevicesTainted": ("devices", {"driver": "gpu.example.com", "state": "tainted"}, 0, 3),
+    "DevicesUnhealthy": ("devices_unhealthy", {"driver": "gpu.example.com"}, 0, 3),
+    "DeviceRepairsBraking": ("repairs_waiting", {"policy": "gpus"}, 0, 3),
+    "DeviceResetHangs": ("repair_resets_hanging", {"policy": "gpus"}, 0, 1),
+    "DeviceRepairsHeld": ("repair_policy_held", {"policy": "gpus"}, 0, 1),
+    "DeviceRepairsFailed": ("repairs", {"policy": "gpus", "phase": "Failed"}, 0, 3),
+    "DeviceRepairsStuck": ("repairs", {"policy": "gpus", "phase": "Recovering"}, 0, 3),
+    "DeviceDriverMissing": ("pods_without_driver", {}, 0, 3),
+    "EvictedPodsStuck": ("pods_stuck", {}, 0, 3),
+    "DeviceOperatorBlind": ("unwatched", {"resource": "pods"}, 0, 1),
+    "DeviceOperatorDown": ("leading", {}, 1, 0),
+}
+
+
+def test_every_metric_is_exported() -> None:
+    used = re.findall(r"dra_operator_(\w+)", json.dumps([RULES, DASHBOARD]))
+    assert {"devices", "devices_in_use", "claims_pending"} <= set(used)
+    assert {f"dra_operator_{name}" for name in used} <= Metrics().declared.keys()
+
+
+def test_every_alert_names_a_command_that_tells_more() -> None:
+    for name, alert in ALERTS.items():
+        assert re.search(r"`(kubectl )?dra \w+", alert["annotations"]["description"]), name
+
+
+def test_grafana_reads_every_field_of_the_dashboard() -> None:
+    register_default_plugins()
+    read = json.loads(JSONEncoder().encode(Dashboard.from_json(DASHBOARD)))
+    assert unread(DASHBOARD, read) == []
+    (source, *_) = DASHBOARD["templating"]["list"]
+    assert (source["type"], source["name"]) == ("datasource", "datasource")
+    assert {panel["datasource"]["uid"] for panel in DASHBOARD["panels"]} == {"${datasource}"}
+
+
+def unread(wanted: Any, read: Any, where: str = "") -> list[str]:
+    """The fields of ``wanted`` that ``read`` lacks, or has with another value."""
+    if isinstance(wanted, dict) and isinstance(read, dict):
+        return [f for key in wanted for f in unread(wanted[key], read.get(key), f"{where}.{key}")]
+    if isinstance(wanted, list) and isinstance(read, list) and len(wanted) == len(read):
+        return [f for n, item in enumerate(wanted) for f in unread(item, read[n], f"{where}.{n}")]
+    return [] if wanted == read else [where]
+
+
+@pytest.fixture(scope="module")
+def promtool(tmp_path_factory: pytest.TempPathFactory) -> str:
+    """From Debian's package, which is only unpacked: installed, it would run a server."""
+    return find_promtool(tmp_path_factory.mktemp("promtool"))
+
+
+@pytest.mark.slow
+def test_prometheus_reads_the_queries_of_the_dashboard(promtool: str, tmp_path: Path) -> None:
+    queries = [target["expr"] for panel in DASHBOARD["panels"] for target in panel["targets"]]
+    rules = [{"record": f"panel:{n}", "expr": query} for n, query in enumerate(queries)]
+    file = tmp_path / "queries.yaml"
+    file.write_text(json.dumps({"groups": [{"name": "dashboard", "rules": rules}]}))
+    done = subprocess.run(
+        [promtool, "check", "rules", file], capture_output=True, text=True, check=False
+    )
+    assert f"SUCCESS: {len(queries)} rules found" in done.stdout, done.stderr
+
+
+@pytest.mark.slow
+def test_alerts_are_silent_in_a_healthy_cluster_and_fire_in_an_ill_one(
+    promtool: str, tmp_path: Path
+) -> None:
+    def case(*, ill: bool) -> dict[str, Any]:
+        series, expected = [], []
+        for alert, (metric, labels, *values) in CAUSES.items():
+            shown = ",".join(f'{name}="{value}"' for name, value in labels.items())
+            series.append(
+                {"series": f"dra_operator_{metric}{{{shown}}}", "values": f"{values[ill]}x90"}
+            )
+            fired = [fires(ALERTS[alert], labels, values[ill])] if ill else []
+            expected.append({"eval_time": "80m", "alertname": alert, "exp_alerts": fired})
+        return {"interval": "1m", "input_series": series, "alert_rule_test": expected}
+
+    assert CAUSES.keys() == ALERTS.keys()
+    (tmp_path / "alerts.yaml").write_text(json.dumps(RULES))
+    tests = {"rule_files": ["alerts.yaml"], "tests": [case(ill=False), case(ill=True)]}
+    (tmp_path / "tests.yaml").write_text(json.dumps(tests))
+    command = [promtool, "test", "rules", str(tmp_path / "tests.yaml")]
+    done = subprocess.run(command, capture_output=True, text=True, check=False)
+    assert done.returncode == 0, done.stdout + done.stderr
+
+
+def fires(alert: dict[str, Any], labels: dict[str, str], value: int) -> dict[str, Any]:
+    """What Prometheus sends: the labels by which the alert groups, and its texts with values."""
+    texts = json.dumps(alert["annotations"]).replace("{{ $value }}", str(value))
+    for name, text in labels.items():
+        texts = texts.replace(f"{{{{ $labels.{name} }}}}", text)
+    grouped = re.search(r"by \((.*?)\)", alert["expr"])
+    kept = {name: labels[name] for name in grouped[1].split(", ")} if grouped else {}
+    return {"exp_labels": kept | alert["labels"], "exp_annotations": json.loads(texts)}

@@ -1,0 +1,79 @@
+"""The operator's manager and its use of kopf, with a fake API server."""
+
+from __future__ import annotations
+
+import contextlib
+import re
+import shutil
+from collections.abc import Iterator
+from pathlib import Path
+
+import kopf
+
+from dra_testing.api_server_134 import ApiServer134
+from dra_testing.operator_harness import Operator
+from testcluster.polling import wait_for
+
+ARCHITECTURE = Path(__file__).parents[3] / "docs" / "architecture.md"
+POD = {
+    "metadata": {"namespace": "ns", "name": "a", "uid": "a", "resourceVersion": "1"},
+    "spec": {"resourceClaims": [{"name": "x", "resourceClaimName": "missing"}]},
+}
+#: Adds the documented controller, and one that always fails.
+SITE = """
+import missing_claims
+from dra_operator import app
+app.CONTROLLERS += (missing_claims.setup, lambda manager: manager.add("broken", lambda: 1 / 0))
+"""
+
+
+@contextlib.contextmanager
+def running(folder: Path) -> Iterator[tuple[ApiServer134, Operator]]:
+    """The operator imports from ``folder`` first."""
+    flags = "--mode=evict", "--no-leader-election"
+    prefix = "env", f"PYTHONPATH={folder}"
+    with (
+        contextlib.closing(ApiServer134(folder, pods=[POD])) as server,
+        Operator(None, folder / "log", *flags, account=server.kubeconfig, prefix=prefix) as made,
+    ):
+        made.wait_for("caches synced", timeout=60)
+        yield server, made
+        assert made.stop() == 0
+
+
+def value(operator: Operator, series: str) -> float:
+    lines = (line.rpartition(" ") for line in operator.get("/metrics")[1].splitlines())
+    return float({name: number for name, _, number in lines}[f"dra_operator_{series}"])
+
+
+def test_liveness_does_not_depend_on_the_names_of_kopfs_tasks(tmp_path: Path) -> None:
+    shutil.copytree(Path(kopf.__file__).parent, tmp_path / "kopf")
+    changed = [p for p in (tmp_path / "kopf").rglob("*.py") if '"watcher for ' in p.read_text()]
+    assert changed
+    for path in changed:
+        path.write_text(path.read_text().replace('"watcher for ', '"observer of '))
+    with running(tmp_path) as (_, operator):
+        healthy = (True, "all watches are healthy")
+        wait_for("it watches", lambda: value(operator, 'watch_up{resource="pods"}') == 1)
+        wait_for("it says so", lambda: operator.conditions("/healthz")["WatchesHealthy"] == healthy)
+        assert value(operator, "watch_starts_total") == 1
+        assert [r for r in operator.records() if r.get("level") != "info"] == []
+
+
+def test_the_documented_controller_runs_beside_one_that_fails(tmp_path: Path) -> None:
+    section = ARCHITECTURE.read_text().partition("### Add a controller")[2]
+    (tmp_path / "missing_claims.py").write_text(
+        re.findall(r"```python\n(.*?)```", section, re.DOTALL)[0]
+    )
+    (tmp_path / "sitecustomize.py").write_text(SITE)
+    with running(tmp_path) as (server, operator):
+        wait_for("an Event", lambda: [e for e in server.events() if e[:2] == ("ClaimMissing", "a")])
+        errors = 'controller_errors_total{{controller="{}"}}'.format
+        wait_for("it is called again", lambda: value(operator, errors("broken")) > 1)
+        assert operator.events("unexpected error")[0]["task"] == "broken"
+        for name in ("missing claims", "evictions", "maintenance", "attachments", "resync"):
+            assert value(operator, f'controller_run_seconds_count{{controller="{name}"}}') > 0
+            assert value(operator, errors(name)) == 0
+        for series in ("rules_held_total", 'eviction_attempts_total{result="evicted"}'):
+            assert value(operator, series) == 0, "present before the first increment"
+        assert operator.get("/healthz")[0] == 200

@@ -1,0 +1,96 @@
+"""``make install``, with scripts in place of docker, kubectl and helm."""
+
+import re
+import subprocess
+from pathlib import Path
+
+import pytest
+
+import dra_core
+
+ROOT = Path(__file__).resolve().parents[3]
+REGISTRY = "REGISTRY=registry.example.com:5000/team"
+IMAGE = "registry.example.com:5000/team/dragoman"
+
+
+@pytest.fixture
+def install(tmp_path):
+    """Returns the status, the messages, and the calls other than kubectl's with TAG for the tag."""
+
+    def run(*settings, nodes=("amd64", "amd64"), failing="nothing"):
+        calls = tmp_path / "calls"
+        calls.write_text("")
+        listed = "".join(f"echo linux/{node}; " for node in nodes)
+        for name in ("docker", "podman", "helm", "kubectl"):
+            code = f'echo "{name} $*" >>{calls}'
+            if name == "kubectl":
+                code = f'if [ "$1" = config ]; then echo current; else {listed}true; fi'
+            fail = f'case "{name} $*" in *"{failing}"*) exit 1;; esac'
+            (tmp_path / name).write_text(f"#!/bin/sh\n{fail}\n{code}\n")
+            (tmp_path / name).chmod(0o755)
+        done = subprocess.run(
+            ["make", "install", *settings],
+            cwd=ROOT,
+            env={"PATH": f"{tmp_path}:/usr/bin:/bin"},
+            capture_output=True,
+            text=True,
+            check=False,
+        )
+        text = calls.read_text()
+        for tag in re.findall(rf"{re.escape(dra_core.__version__)}-\d{{14}}", text)[:1]:
+            text = text.replace(tag, "TAG")
+        return done.returncode, done.stderr, text.splitlines()
+
+    return run
+
+
+def test_it_builds_for_the_nodes_pushes_and_keeps_the_values_of_the_release(install):
+    status, messages, calls = install(REGISTRY, "HELM_ARGS=-f my.yaml", nodes=["arm64", "arm64"])
+    assert (status, messages) == (0, "")
+    tried, build, push, helm = calls
+    assert tried == f"{helm} --dry-run=server"
+    assert build.startswith("docker build --platform linux/arm64 ")
+    assert build.endswith(f"--tag {IMAGE}:TAG .")
+    assert push == f"docker push {IMAGE}:TAG"
+    assert " --kube-context current " in helm
+    assert " --reset-then-reuse-values " in helm
+    assert helm.endswith(f"image.repository={IMAGE},image.tag=TAG,image.digest= -f my.yaml")
+
+
+@pytest.mark.parametrize(
+    ("tool", "pushed"),
+    [("docker", f"--tag {IMAGE}:TAG --push ."), ("podman", f"docker://{IMAGE}:TAG")],
+)
+def test_nodes_of_two_architectures_get_one_image_for_both(install, tool, pushed):
+    _, _, calls = install(REGISTRY, f"CONTAINER_TOOL={tool}", nodes=["arm64", "amd64", "arm64"])
+    assert " --platform linux/amd64,linux/arm64 " in calls[1]
+    assert calls[-2].endswith(pushed)
+
+
+@pytest.mark.parametrize(
+    ("settings", "machine", "message"),
+    [
+        ([], {}, "REGISTRY is missing"),
+        (["REGISTRY=https://registry.example.com"], {}, "is not HOST[:PORT][/PATH]"),
+        ([REGISTRY, "HELM=no-helm"], {}, "no-helm not found in PATH"),
+        ([REGISTRY], {"failing": "current-context"}, "no current context"),
+        ([REGISTRY], {"failing": "get nodes"}, "cannot list the nodes of context current"),
+        ([REGISTRY], {"failing": "--dry-run"}, "Error 1"),
+        ([REGISTRY], {"nodes": []}, "has no Linux node"),
+    ],
+)
+def test_a_mistake_is_found_before_the_build(install, settings, machine, message):
+    status, messages, calls = install(*settings, **machine)
+    assert (status, calls) == (2, [])
+    assert message in messages
+
+
+def test_a_driver_that_does_not_start_is_a_failure(install):
+    status, _, calls = install(REGISTRY, failing="rollout status daemonset")
+    assert (status, calls[-1].split()[:2]) == (2, ["helm", "upgrade"])
+
+
+def test_an_image_that_was_not_pushed_is_not_installed(install):
+    status, _, calls = install(REGISTRY, failing="docker push")
+    assert status == 2
+    assert [call.split()[:2] for call in calls[1:]] == [["docker", "build"]]

@@ -1,0 +1,213 @@
+"""``dra host convert``: the printed sets find the devices, under the resource names of before."""
+
+import textwrap
+from pathlib import Path
+
+import pytest
+import yaml
+
+from dra_cli import app
+from dra_testing.host_driver import Host
+from dra_testing.host_tree import HostTree
+
+_, *PLUGINS = (
+    (Path(__file__).parents[2] / "data/driver/generic-device-plugin.yaml")
+    .read_text()
+    .split("---  # ")
+)
+
+
+@pytest.fixture
+def host(tmp_path):
+    tree = HostTree(tmp_path)
+    tree.usb("1-1", "10c4:ea60", {"ttyUSB0": "tty"}, serial="abc123")
+    tree.usb("1-2", "046d:c31c", {"input/event0": "input"})
+    tree.virtual("fuse", "net/tun", "ttyACM7", "video0", "snd/controlC0", "snd/pcmC0D0c")
+    return Host(tree, tmp_path / "sets.yaml")
+
+
+@pytest.fixture
+def convert(host, tmp_path, capsys):
+    def run(text, *options):
+        """Returns the status, the remarks, and the nodes that each resource gives."""
+        (file := tmp_path / "input.yaml").write_text(textwrap.dedent(text))
+        capsys.readouterr()
+        status = app.main(["host", "convert", str(file), *options])
+        printed, remarks = capsys.readouterr()
+        host.configure(printed)
+        assert app.main(["host", "classes", "-f", str(host.config)]) == 0
+        classes = [item["spec"] for item in yaml.safe_load_all(capsys.readouterr().out)]
+        nodes = host.nodes()
+        published = host.pool().devices
+        return (
+            status,
+            remarks,
+            {
+                spec["extendedResourceName"]: [
+                    nodes[device.name]
+                    for device in published
+                    if f".set == '{device.attributes['set']}'"
+                    in spec["selectors"][0]["cel"]["expression"]
+                ]
+                for spec in classes
+            },
+        )
+
+    return run
+
+
+@pytest.mark.parametrize("text", PLUGINS, ids=lambda text: text.partition("\n")[0])
+def test_a_file_of_the_plugin_gives_what_it_gives_unconverted(host, convert, text):
+    text = text.partition("\n")[2]
+    host.configure(text)
+    before = sorted(host.nodes().values())
+    status, _, found = convert(text)
+    content = yaml.safe_load(text)
+    for device in content.get("devices") or content["device"]:
+        assert f"{content.get('domain', 'squat.ai')}/{device['name']}" in found
+    assert (status, sorted(host.nodes().values())) == (0, before)
+
+
+def test_the_arguments_of_a_daemon_set(convert):
+    status, remarks, found = convert("""
+        kind: DaemonSet
+        spec:
+          template:
+            spec:
+              containers:
+                - args:
+                    - --domain
+                    - example.com
+                    - --device
+                    - |
+                      name: capture
+                      groups:
+                        - paths: [{path: /dev/snd/controlC0}, {path: /dev/snd/pcmC0D0c}]
+                    - '--device={"name": "zigbee", "count": 2, "groups": [{"usb": [{"Vendor": "10C4", "Product": "EA60"}]}]}'
+                    - '--device={"name": "all", "groups": [{"usb": [{"vendorId": "10c4"}]}]}'
+                    - '--device={"name": "files", "groups": [{"paths": [{"path": "/etc/x", "type": "Mount"}]}]}'
+    """)  # noqa: E501
+    assert found["example.com/capture"] == [["/dev/snd/controlC0", "/dev/snd/pcmC0D0c"]]
+    assert found["example.com/zigbee"] == [["/dev/bus/usb/001/002"]]
+    assert "example.com/all" not in found
+    assert status == 1
+    for text in (
+        "zigbee: the key 'count' is dropped",
+        "all: not carried over",
+        "/etc/x is no device",
+    ):
+        assert text in remarks
+
+
+def test_a_config_map_has_the_domain_of_its_daemon_set(convert):
+    _, _, found = convert("""
+        kind: ConfigMap
+        data:
+          config.yaml: |
+            devices:
+              - {name: tun, groups: [{count: 1000, paths: [{path: /dev/net/tun}]}]}
+        ---
+        kind: DaemonSet
+        spec: {template: {spec: {containers: [{args: [--config=/c.yaml, --domain=example.com]}]}}}
+    """)
+    assert found["example.com/tun"] == [["/dev/net/tun"]]
+
+
+@pytest.mark.parametrize(
+    "wrap",
+    [
+        lambda device: {"data": {"config.json": f'{{"devices": [{device}]}}'}},
+        lambda device: {"command": ["sh", "-c", f"set -e\nexec /plugin --device '{device}'\n"]},
+        lambda device: {"values": {"config": {"data": f"devices:\n- {device}"}}},
+        lambda device: [device],
+    ],
+    ids=["json", "script", "values", "list"],
+)
+def test_a_device_is_found_in_any_wrapping(convert, wrap):
+    device = '{"name": "cam", "groups": [{"paths": [{"path": "/dev/video0"}]}]}'
+    status, _, found = convert(yaml.safe_dump(wrap(device)))
+    assert (status, found["devic.es/cam"], found["squat.ai/cam"]) == (0, *[[["/dev/video0"]]] * 2)
+
+
+SMARTER = """
+    kind: ConfigMap
+    data:
+      conf.yaml: |
+        - {devicematch: ^fuse$, nummaxdevices: 20}
+        - {devicematch: ^net/tun$, nummaxdevices: 1}
+        - {devicematch: ^snd$, nummaxdevices: 20}
+        - {devicematch: "^tty(USB|ACM)[0-9]*$", nummaxdevices: 1}
+"""
+
+
+def test_smarter_device_manager_has_a_resource_for_each_file(host, convert):
+    status, remarks, found = convert(SMARTER)
+    assert status == 0
+    assert found["smarter-devices/fuse"] == found["devic.es/fuse"] == [["/dev/fuse"]]
+    assert (found["smarter-devices/net_tun"], found["devic.es/tun"]) == ([["/dev/net/tun"]], [])
+    assert found["smarter-devices/ttyUSB0"] == [["/dev/ttyUSB0"]]
+    assert len(found["smarter-devices/snd"][0]) == 2
+    assert "assumed ttyUSB0, ttyUSB1" in remarks
+    assert "smarter-devices/ttyACM7" not in found
+    pod = "    ---\n    limits: {smarter-devices/ttyACM7: 1}"
+    for _, _, found in (convert(SMARTER, "--dev", str(host.tree.dev)), convert(SMARTER + pod)):
+        assert found["smarter-devices/ttyACM7"] == [["/dev/ttyACM7"]]
+
+
+@pytest.mark.parametrize(
+    ("rule", "nodes"),
+    [
+        ('KERNEL=="video[0-9]*"', [["/dev/video0"]]),
+        ('SUBSYSTEM=="sound", KERNEL=="pcmC*"', [["/dev/snd/pcmC0D0c"]]),
+        ('SUBSYSTEM=="tty", ATTRS{idVendor}=="1a86|10c4", MODE="0666"', [["/dev/ttyUSB0"]]),
+        (
+            'ATTRS{idVendor}=="10c4", ATTRS{idProduct}=="ea60"',
+            [["/dev/ttyUSB0", "/dev/bus/usb/001/002"]],
+        ),
+        ('ATTR{idVendor}=="10c4"', [["/dev/bus/usb/001/002"]]),
+        ('KERNEL=="video*", ENV{ID_V4L_CAPABILITIES}==":capture:"', None),
+        ('SUBSYSTEM=="tty", ATTRS{idVendor}!="10c4"', None),
+        ('SUBSYSTEM=="usb"', None),
+    ],
+)
+def test_a_rule_of_akri_is_carried_over_whole_or_not_at_all(convert, rule, nodes):
+    details = yaml.safe_dump({"groupRecursive": True, "udevRules": [rule]})
+    spec = {"capacity": 2, "discoveryHandler": {"name": "udev", "discoveryDetails": details}}
+    header = {"apiVersion": "akri.sh/v0", "kind": "Configuration", "metadata": {"name": "my.thing"}}
+    status, remarks, found = convert(yaml.safe_dump(header | {"spec": spec}))
+    assert found.get("akri.sh/my.thing") == nodes
+    assert "akri.sh/akri-udev" not in found
+    assert (status, "not carried over" in remarks) == (int(not nodes), not nodes)
+
+
+def test_the_permitted_host_devices_of_kubevirt(host, convert):
+    host.tree.virtual("vfio/vfio", "vfio/7")
+    folder = "devices/pci0000:00/0000:01:00.0"
+    host.tree.device(folder, {"vendor": "0x10de", "device": "0x1eb8", "numa_node": "0"}, "vfio-pci")
+    (host.tree.sys / folder / "iommu_group").symlink_to("../../kernel/iommu_groups/7")
+    status, remarks, found = convert("""
+        kind: KubeVirt
+        spec:
+          configuration:
+            permittedHostDevices:
+              pciHostDevices:
+                - {pciVendorSelector: "10DE:1EB8", resourceName: nvidia.com/TU104GL_Tesla_T4}
+                - {pciVendorSelector: "8086:6F54", resourceName: intel.com/qat, externalResourceProvider: true}
+              mediatedDevices: [{mdevNameSelector: GRID T4-1Q, resourceName: nvidia.com/GRID_T4-1Q}]
+              usb: [{resourceName: kubevirt.io/sky-connect, selectors: [{vendor: "10c4", product: "ea60"}]}]
+    """)  # noqa: E501
+    assert found["nvidia.com/TU104GL_Tesla_T4"] == [["/dev/vfio/7", "/dev/vfio/vfio"]]
+    assert [host.prepared(name).env for name in host.names()[-2:]] == [
+        {"PCI_RESOURCE_NVIDIA_COM_TU104GL_TESLA_T4": "0000:01:00.0"},
+        {"USB_RESOURCE_KUBEVIRT_IO_SKY-CONNECT": "1:2"},
+    ]
+    assert status == 1
+    assert "intel.com/qat: not carried over" in remarks
+    assert "nvidia.com/GRID_T4-1Q: not carried over" in remarks
+
+
+@pytest.mark.parametrize("text", ["", "kind: Pod", "a: {", "a: &a [*a]"])
+def test_a_file_without_a_configuration_is_an_error(tmp_path, capsys, text):
+    (file := tmp_path / "input.yaml").write_text(text)
+    assert app.main(["host", "convert", str(file)]) == 2
+    assert not capsys.readouterr().out

@@ -1,0 +1,29 @@
+"""What can be checked of the chart without Helm."""
+
+from pathlib import Path
+
+import pytest
+import yaml
+
+import dra_core
+
+MANIFESTS = Path(__file__).parents[3] / "manifests"
+
+
+@pytest.mark.parametrize("name", sorted(p.name for p in MANIFESTS.glob("chart/files/*")))
+def test_the_chart_has_the_files_of_the_overlays(name):
+    folders = (
+        "base",
+        "components/operator",
+        "components/operator-repair",
+        "components/operator-reboots",
+        "components/monitoring",
+    )
+    (source,) = (file for folder in folders if (file := MANIFESTS / folder / name).exists())
+    copy = MANIFESTS / "chart" / "files" / name
+    assert copy.read_text() == source.read_text(), "run: make manifests"
+
+
+def test_the_chart_has_the_version_of_the_package():
+    chart = yaml.safe_load((MANIFESTS / "chart" / "Chart.yaml").read_text())
+    assert chart["appVersion"] == dra_core.__version__
