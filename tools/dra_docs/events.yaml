@@ -31,7 +31,7 @@ dra-driver:
   FeatureUnavailable:
     type: Warning
     object: Node
-    meaning: The cluster lacks [a feature](../publishing.md#features-that-the-cluster-lacks) that devices need.
+    meaning: The cluster lacks [a feature](../publishing-rules.md#features-that-the-cluster-lacks) that devices need.
   FieldsDropped:
     type: Warning
     object: Node
@@ -60,12 +60,12 @@ dra-driver:
     type: Warning
     object: Node
     meaning: >-
-      [Another publisher](../publishing.md#conflicts-between-publishers) writes the same slices, or tried to.
+      [Another publisher](../publishing-rules.md#conflicts-between-publishers) writes the same slices, or tried to.
   RemovedDevicesInUse:
     type: Warning
     object: Node
     meaning: >-
-      [Removed devices](../publishing.md#removed-devices-that-are-in-use) stay published, because claims use them.
+      [Removed devices](../publishing-rules.md#removed-devices-that-are-in-use) stay published, because claims use them.
 dra-operator:
   DeviceAttachFailed:
     type: Warning

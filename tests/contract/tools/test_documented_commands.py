@@ -14,6 +14,8 @@ PAGES = [
         for n in ("repair", "maintenance", "operator", "health", "publishing", "claims")
     ),
     *(f"docs/{n}.md" for n in ("getting-started", "write-a-driver", "conformance", "lint", "cel")),
+    "docs/binding.md",
+    "docs/node-resources.md",
 ]
 #: `make test` follows these. The others start sandboxes for features that have tests of their own.
 QUICK = {"README.md", "docs/lint.md", "docs/cel.md"}
