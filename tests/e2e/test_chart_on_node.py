@@ -6,6 +6,7 @@ import subprocess
 
 import pytest
 
+import dra_core
 from dra_core.quantity import Quantity
 from dra_testing.command_line import dra
 from dra_testing.pods import Namespace, claim, pod, request
@@ -46,6 +47,10 @@ def test_a_driver_in_the_wrong_folder_says_so_and_offers_nothing(cluster):
     installation.wait_ready(cluster)
     wait_for("the devices are offered", slices)
     assert "not-registered" not in doctor()
+
+    page = (REPOSITORY / "docs/upgrade.md").read_text()
+    which_release = shlex.split(re.search(r"kubectl (exec .* --version)", page)[1])
+    assert cluster.kubectl(*which_release).strip() == f"dra, version {dra_core.__version__}"
 
 
 @pytest.mark.versions

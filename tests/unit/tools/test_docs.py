@@ -1,9 +1,11 @@
 """The documentation: the reference is current, and links lead somewhere."""
 
+import re
 from pathlib import Path
 
 import pytest
 
+import dra_core
 from dra_docs import ROOT, links, reference
 
 FOLDERS = "benchmarks cli core docs driver manifests operator sandbox service tests tools .github"
@@ -49,3 +51,13 @@ def test_the_index_has_every_page(index, pages):
     folder = ROOT / "docs" / index
     listed = {folder / target for target in links.targets(folder / "README.md")}
     assert {*folder.glob(pages)} - listed - {folder / "README.md"} == set()
+
+
+def test_the_changelog_has_this_version():
+    assert f"\n## {dra_core.__version__}\n" in (ROOT / "CHANGELOG.md").read_text()
+
+
+def test_only_the_upgrade_notes_name_a_commit():
+    commit = re.compile(r"(?<![\w-])(?=\w*\d)(?=\w*[a-f])[0-9a-f]{7}(?![\w-])")
+    pages = [*ROOT.glob("*.md"), *(ROOT / "docs").rglob("*.md")]
+    assert [page.name for page in pages if commit.search(page.read_text())] == ["upgrade.md"]
