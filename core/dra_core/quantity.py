@@ -70,8 +70,11 @@ _MAX_BITS: Final = (10**_MAX_DIGITS).bit_length()
 class Quantity:
     """An exact amount: ``Quantity("80Gi")`` or ``Quantity(8)``. Raises InvalidValue if invalid."""
 
+    #: The amount is ``unscaled * 10**exponent``.
     unscaled: int
+    #: The power of ten: -3 for thousandths.
     exponent: int = 0
+    #: The kind of suffix with which it is printed: ``M``, ``Mi`` or ``e6``.
     format: Format = Format.DECIMAL_SI
     #: Whether Go stores the quantity as an int64 and a power of ten.
     fast: bool = True

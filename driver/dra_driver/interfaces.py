@@ -29,33 +29,37 @@ FindDevices = Callable[[Collection[str]], Mapping[str, Mapping[DeviceId, Device]
 
 @dataclass(frozen=True, slots=True)
 class Option:
-    """A setting of a driver, which users set with ``--option NAME=VALUE``.
+    """A setting of a driver, which users set with ``--option NAME=VALUE``."""
 
-    The framework calls ``check`` with the value as text. ``check`` must raise ``ValueError`` if the
-    value is not valid. The user sees its message, for example "option count='x' of profile 'gpu' is
-    not valid: expected a whole number from 0 to 10000".
-    """
-
+    #: The ``NAME`` that users write.
     name: str
+    #: The value if the user sets none.
     default: str
+    #: One line for ``--help``.
     help: str
+    #: Gets the value as text, and must raise ``ValueError`` if it is not valid. The user sees its
+    #: message, for example "option count='x' of profile 'gpu' is not valid: expected a whole number
+    #: from 0 to 10000".
     check: Callable[[str], object] = str
 
 
 @dataclass(frozen=True, slots=True)
 class BindingConditionUpdate:
-    """The new status of a binding condition, or binding failure condition, of an allocated device.
+    """The new status of a binding condition or failure condition of an allocated device."""
 
-    ``condition`` is the type of the condition. Its status becomes "True" if ``met``, otherwise
-    "False". ``reason`` must be one word in CamelCase.
-    """
-
+    #: The claim to which the device is allocated.
     claim: ClaimReference
+    #: The pool that has the device.
     pool: PoolName
+    #: The name of the device in its pool.
     device: DeviceName
+    #: The type of the condition.
     condition: str
+    #: Whether its status becomes "True" or "False".
     met: bool
+    #: One word in CamelCase, such as ``DeviceFound``.
     reason: str
+    #: Details for people.
     message: str = ""
 
 
@@ -74,13 +78,16 @@ def _start_thread(name: str, work: Callable[[], object]) -> None:
 class Context:
     """Settings and callbacks that the framework passes to a driver. Callbacks are thread-safe.
 
-    ``node`` is the name of the node, ``folder`` the driver's folder on the node. Both are None with
-    ``--no-node``. A driver that always needs a node should use ``node_name`` and ``plugin_dir``
-    instead: they are never None, and with ``--no-node`` the user gets a clear error message.
+    ``node`` and ``folder`` are None with ``--no-node``. A driver that always needs a node should
+    use ``node_name`` and ``plugin_dir`` instead: they are never None, and with ``--no-node`` the
+    user gets a clear error message.
     """
 
+    #: The name under which the driver publishes and registers.
     driver_name: DriverName
+    #: The name of the node.
     node: NodeName | None
+    #: The driver's own folder on the node, which survives restarts and reboots.
     folder: Path | None
     #: Returns the current options. After a SIGHUP the framework reads the options again and then
     #: calls ``pools``.

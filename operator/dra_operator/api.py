@@ -100,15 +100,16 @@ class AttachmentOwner:
 @deprecated.tag_member
 @dataclass(frozen=True, slots=True)
 class AttachRequest:
-    """A device to attach to a node.
+    """A device to attach to a node."""
 
-    ``results`` are the claim's allocation results for the device. There are several if the device
-    allows multiple allocations and the claim has more than one of them.
-    """
-
+    #: Driver, pool and name of the device.
     device: DeviceId
+    #: The node that the scheduler has chosen.
     node: str
+    #: The claim. The fabric must store it with the attachment.
     owner: AttachmentOwner
+    #: The claim's allocation results for the device. There are several if the device allows
+    #: multiple allocations and the claim has more than one of them.
     results: tuple[AllocationResult, ...] = ()
 
 
@@ -124,12 +125,11 @@ class Attachment:
 
 @dataclass(frozen=True, slots=True)
 class AttachProgress:
-    """The result of ``attach`` or ``detach``.
+    """The result of ``attach`` or ``detach``."""
 
-    While ``done`` is false, the operator repeats the call. ``message`` explains the delay.
-    """
-
+    #: While it is false, the operator repeats the call.
     done: bool
+    #: Explains the delay.
     message: str = ""
 
 

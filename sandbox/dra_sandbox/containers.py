@@ -16,12 +16,15 @@ Edits = Sequence[Mapping[str, Any]]
 class Container:
     """What a container got from its devices."""
 
+    #: The variables that the devices set.
     env: Mapping[str, str]
     #: The CDI descriptions of device nodes, by their paths in the container.
     devices: Mapping[str, Mapping[str, Any]]
     #: Paths on the host, by their paths in the container.
     mounts: Mapping[str, Path]
+    #: The CDI descriptions of hooks. The sandbox runs none.
     hooks: Sequence[Mapping[str, Any]]
+    #: The IDs of supplementary groups.
     groups: Sequence[int]
 
     def read_text(self, path: str) -> str:

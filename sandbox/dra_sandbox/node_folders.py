@@ -9,8 +9,9 @@ from pathlib import Path
 
 @dataclass(frozen=True, slots=True)
 class NodeFolders:
-    #: Values for ``--kubelet-root`` and ``--cdi-dir`` of ``dra-driver``.
+    #: The value for ``--kubelet-root`` of ``dra-driver``.
     kubelet_root: Path
+    #: The value for ``--cdi-dir``.
     cdi: Path
 
     @classmethod

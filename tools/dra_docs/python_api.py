@@ -76,6 +76,8 @@ def _fields(module: source.Module, node: ast.ClassDef) -> Iterator[list[str]]:
             internal = default.startswith(("_", "lambda", "field(", "dict"))
             shown = "optional" if internal else code(default)
             meaning = docstring(module.comment(field))
+            if name == "unknown":  # every class of the API's objects has it
+                meaning = "JSON fields that this version does not know. They are kept as they are."
             yield [code(name), code(ast.unparse(field.annotation)), shown, meaning]
 
 

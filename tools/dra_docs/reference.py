@@ -206,6 +206,10 @@ def _fields(schema: Mapping[str, Any], prefix: str) -> Iterator[list[str]]:
     for name, field in schema.get("properties", {}).items():
         if not prefix and name in ("apiVersion", "kind"):
             continue
+        if not prefix and name == "metadata":  # Kubernetes allows no descriptions there
+            limit = f"{_LIMITS['maxLength']} {field['properties']['name']['maxLength']}"
+            yield [code("metadata.name"), "string", limit, "Unique in the cluster."]
+            continue
         rules = ["required"] if name in schema.get("required", ()) else []
         rules += [f"default {code(json.dumps(field['default']))}"] if "default" in field else []
         shown = field | ({"enum": ", ".join(field["enum"])} if "enum" in field else {})

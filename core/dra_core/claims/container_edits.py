@@ -26,48 +26,50 @@ _GID_MAX: Final = 2**32 - 1
 
 @dataclass(frozen=True, slots=True)
 class DeviceNode:
-    """A device node that the container runtime creates in the container.
+    """A device node that the container runtime creates in the container."""
 
-    ``kind`` is 'c' for a character device and 'b' for a block device. ``permissions`` are letters
-    for the device cgroup: r (read), w (write) and m (mknod).
-
-    With a ``host_path``, the runtime reads the major and minor numbers from that file. Use it if
-    the numbers can change. ``host_path`` must not be a symbolic link.
-    """
-
+    #: The path in the container.
     path: str
+    #: "c" for a character device, "b" for a block device.
     kind: str
+    #: The major device number.
     major: int
+    #: The minor device number.
     minor: int
+    #: Letters for the device cgroup: r (read), w (write) and m (mknod).
     permissions: str = "rw"
+    #: The mode of the node in the container. By default any user can open it.
     file_mode: int = 0o666
+    #: If set, the runtime reads the numbers from this file, which must not be a symbolic link. Use
+    #: it if the numbers can change.
     host_path: str = ""
 
 
 @dataclass(frozen=True, slots=True)
 class Mount:
-    """A bind mount from the host, read-only by default. ``("rw",)`` makes it writable.
+    """A bind mount from the host, read-only by default. ``("rw",)`` makes it writable."""
 
-    ``bind`` is added to ``options`` that have neither it nor ``rbind``.
-    """
-
+    #: The absolute path on the node, which can differ from that in the driver's pod.
     host_path: str
+    #: The absolute path in the container.
     container_path: str
+    #: As for ``mount -o``. ``bind`` is added if they have neither it nor ``rbind``.
     options: tuple[str, ...] = ("ro", "nosuid", "nodev", "bind")
 
 
 @dataclass(frozen=True, slots=True)
 class Hook:
-    """A program on the host that the container runtime runs during the container lifecycle.
+    """A program on the host that the container runtime runs during the container lifecycle."""
 
-    ``stage`` says when, with a name from the OCI runtime specification such as ``createContainer``.
-    The first item of ``arguments`` is the name of the program. ``timeout`` is in seconds.
-    """
-
+    #: When it runs: a name from the OCI runtime specification, such as ``createContainer``.
     stage: str
+    #: The absolute path of the program on the host.
     path: str
+    #: The first item is the name of the program.
     arguments: tuple[str, ...] = ()
+    #: The variables of the program.
     env: Mapping[str, str] = empty_map()
+    #: In seconds.
     timeout: int | None = None
 
 

@@ -27,6 +27,7 @@ STATUS_FIELDS: Final = ("data", "networkData")
 class PreparedDevice:
     """What ``prepare`` can return for a device instead of bare :class:`ContainerEdits`."""
 
+    #: What each container that uses the device gets.
     edits: ContainerEdits = field(default_factory=ContainerEdits)
     #: For ``status.devices[].data`` of the claim: a JSON object of at most 10 KiB. Whoever may
     #: read the claim sees it.

@@ -45,8 +45,9 @@ class Parameter:
 
     #: The name in JSON, if it is not the field's name in camel case.
     name: str = ""
-    #: Limits of a number or quantity; for a quantity also as text, such as ``"1Gi"``.
+    #: The lowest value of a number or quantity; for a quantity also as text, such as ``"1Gi"``.
     minimum: int | float | str | None = None
+    #: The highest value, in the same form.
     maximum: int | float | str | None = None
 
 

@@ -41,15 +41,25 @@ class AllocationResult:
 
     #: ``request/subrequest`` if the request has ``firstAvailable``.
     request: str
+    #: The driver that publishes the device.
     driver: DriverName
+    #: The pool that has the device.
     pool: PoolName
+    #: The name of the device in its pool.
     device: DeviceName
+    #: True if the claim only monitors the device, which another claim may be using.
     admin_access: bool | None = None
+    #: The request's tolerations at the time of the allocation.
     tolerations: tuple[DeviceToleration, ...] = ()
+    #: The device's binding conditions at the time of the allocation.
     binding_conditions: tuple[str, ...] = ()
+    #: Its failure conditions at that time.
     binding_failure_conditions: tuple[str, ...] = ()
+    #: Identifies this share of a device that allows multiple allocations; otherwise None.
     share_id: str | None = None
+    #: How much of each capacity this share has, rounded up by the request policy.
     consumed_capacity: Mapping[str, Quantity] = empty_map()
+    #: The calls that the kubelet leaves out for this device, from its pool.
     skip_node_operations: tuple[str, ...] = ()
     unknown: Mapping[str, Any] = empty_map()
 
@@ -94,10 +104,13 @@ class Consumer:
 
 @dataclass(frozen=True, slots=True)
 class NetworkData:
-    """The network interface of a device. ``ips`` have a prefix length: ``10.9.8.7/24``."""
+    """The network interface of a device."""
 
+    #: Such as ``net1``.
     interface_name: str = ""
+    #: Its addresses, each with a prefix length: ``10.9.8.7/24``.
     ips: tuple[str, ...] = ()
+    #: Its MAC address.
     hardware_address: str = ""
     unknown: Mapping[str, Any] = empty_map()
 
@@ -126,8 +139,11 @@ class ClaimStatus:
 
 @dataclass(frozen=True, slots=True)
 class Claim:
+    #: ``namespace``, ``name``, ``uid`` and the other metadata of the ResourceClaim.
     metadata: Metadata
+    #: What the claim requests.
     spec: ClaimSpec
+    #: Its allocation, and the pods for which it is reserved.
     status: ClaimStatus | None = None
     unknown: Mapping[str, Any] = empty_map()
 

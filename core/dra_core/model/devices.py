@@ -61,8 +61,11 @@ AttributeValue = (
 class RequestRange:
     """A ``validRange``: amounts from ``minimum`` to ``maximum``, in steps of ``step``."""
 
+    #: Required. A smaller request gets this much.
     minimum: Quantity | None = None
+    #: A larger request cannot get the device. None: only the capacity limits it.
     maximum: Quantity | None = None
+    #: Counted from ``minimum``. None allows any amount.
     step: Quantity | None = None
     unknown: Mapping[str, Any] = empty_map()
 
@@ -74,15 +77,20 @@ class RequestPolicy:
     Set either ``valid_values`` or ``valid_range``.
     """
 
+    #: What a request gets that names no amount.
     default: Quantity | None = None
+    #: In ascending order. A request is rounded up to the next one.
     valid_values: tuple[Quantity, ...] = ()
+    #: A request is rounded up to its minimum, or to the next step.
     valid_range: RequestRange | None = None
     unknown: Mapping[str, Any] = empty_map()
 
 
 @dataclass(frozen=True, slots=True)
 class Capacity:
+    #: How much the device has.
     value: Quantity
+    #: Which amounts a claim can get. Only for a device that allows multiple allocations.
     request_policy: RequestPolicy | None = None
     unknown: Mapping[str, Any] = empty_map()
 
@@ -98,6 +106,7 @@ class Counter:
     If a device consumes what a claim requests (``valueFrom`` in ``unknown``), ``value`` is 0.
     """
 
+    #: In a counter set, how much there is. In a consumption, how much the device takes.
     value: Quantity
     unknown: Mapping[str, Any] = empty_map()
 
@@ -110,8 +119,11 @@ class Counter:
 class CounterConsumption:
     """The amounts that a device consumes from one counter set of its pool."""
 
+    #: The name of one of the pool's ``shared_counters``.
     counter_set: str
+    #: What the device takes while it is allocated, by the name of the counter.
     counters: Mapping[str, Counter] = empty_map()
+    #: Devices that draw on the set at the same time must have one of these in common.
     compatibility_groups: tuple[str, ...] = ()
     unknown: Mapping[str, Any] = empty_map()
 
@@ -123,8 +135,11 @@ class AllocatableMapping:
     Set either ``device_multiplier``, or both ``capacity_key`` and ``capacity_multiplier``.
     """
 
+    #: The name of a capacity of the device. What a claim consumes of it counts.
     capacity_key: str | None = None
+    #: The amount of the resource for each unit of that capacity.
     capacity_multiplier: Quantity | None = None
+    #: The amount of the resource for each allocated device.
     device_multiplier: Quantity | None = None
     unknown: Mapping[str, Any] = empty_map()
 
@@ -133,7 +148,9 @@ class AllocatableMapping:
 class AllocatableOverhead:
     """Extra cpu, memory or hugepages for each pod and each container that uses the device."""
 
+    #: Added once for each pod that uses the claim.
     per_pod: Quantity | None = None
+    #: Added for each container that references the claim.
     per_container: Quantity | None = None
     unknown: Mapping[str, Any] = empty_map()
 
@@ -142,7 +159,9 @@ class AllocatableOverhead:
 class NodeAllocatable:
     """The node cpu, memory or hugepages that a device consumes (Kubernetes 1.37)."""
 
+    #: For a device that is a part of the resource, such as a CPU core.
     mapping: AllocatableMapping | None = None
+    #: For a device that needs some of the resource to work, such as memory for buffers.
     overhead: AllocatableOverhead | None = None
     unknown: Mapping[str, Any] = empty_map()
 
@@ -167,19 +186,33 @@ class Device:
     The keys of ``attributes`` and ``capacity`` may have a domain, e.g. ``example.com/model``.
     """
 
+    #: A DNS label, unique in the pool. Claims store it, so keep it for the same hardware.
     name: DeviceName
+    #: What selectors and constraints can read.
     attributes: Mapping[str, AttributeValue] = empty_map()
+    #: Amounts that the device has, such as memory.
     capacity: Mapping[str, Capacity] = empty_map()
+    #: What the device takes of the pool's ``shared_counters``, e.g. as a partition.
     consumes_counters: tuple[CounterConsumption, ...] = ()
+    #: With ``Nodes.EACH_DEVICE``: the one node that can use the device.
     node_name: str | None = None
+    #: In place of ``node_name``: the nodes that can use it.
     node_selector: NodeSelector | None = None
+    #: In place of ``node_name``: True if all nodes can use it.
     all_nodes: bool | None = None
+    #: They keep away, or evict, the pods whose claims do not tolerate them.
     taints: tuple[DeviceTaint, ...] = ()
+    #: True limits an allocation to the node that the scheduler has chosen.
     binds_to_node: bool | None = None
+    #: Up to 4 conditions that must be True in the claim before its pod is bound to a node.
     binding_conditions: tuple[str, ...] = ()
+    #: Up to 4 conditions. If one is True, the scheduler gives the allocation up.
     binding_failure_conditions: tuple[str, ...] = ()
+    #: True lets several requests share the device, until its capacity is used up.
     allow_multiple_allocations: bool | None = None
+    #: What the device takes of its node, by resource: ``cpu``, ``memory``, ``hugepages-SIZE``.
     node_allocatable: Mapping[str, NodeAllocatable] = empty_map()
+    #: The same for Kubernetes 1.36. The framework derives it from ``node_allocatable``.
     node_allocatable_136: Mapping[str, NodeAllocatableMapping136] = empty_map()
     unknown: Mapping[str, Any] = empty_map()
 

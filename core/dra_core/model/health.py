@@ -24,15 +24,19 @@ TAINT_NAME: Final = "unhealthy"
 class Health:
     """The health of a device. ``state`` and ``message`` appear in the status of its pods.
 
-    An unhealthy device with an ``effect`` gets the taint ``<driver>/unhealthy``, until it has been
-    healthy for a while. ``value`` is the value of that taint: a code for the fault, such as
-    ``xid-79``, by which a DeviceRepairPolicy can select. The framework corrects and reports a
-    field that is not valid, so that the fault keeps its effect.
+    The framework corrects and reports a field that is not valid, so that the fault keeps its
+    effect.
     """
 
+    #: "Unknown" if the driver cannot tell.
     state: Literal["Healthy", "Unhealthy", "Unknown"]
+    #: What is wrong, for people.
     message: str = ""
+    #: If set, an unhealthy device gets the taint ``<driver>/unhealthy`` with this effect, until it
+    #: has been healthy for a while.
     effect: Literal["None", "NoSchedule", "NoExecute"] | None = None
+    #: The value of that taint: a code for the fault, such as ``xid-79``, by which a
+    #: DeviceRepairPolicy can select.
     value: str = ""
 
     def __post_init__(self) -> None:

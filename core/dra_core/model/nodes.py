@@ -11,25 +11,24 @@ from dra_core.model.objects import empty_map
 
 @dataclass(frozen=True, slots=True)
 class NodeSelectorRequirement:
-    """A condition for a label or field of a Node.
+    """A condition for a label or field of a Node."""
 
-    ``operator`` is In, NotIn, Exists, DoesNotExist, Gt or Lt.
-    """
-
+    #: The name of the label, or ``metadata.name`` as a field.
     key: str
+    #: In, NotIn, Exists, DoesNotExist, Gt or Lt.
     operator: str
+    #: At least one for In and NotIn, one integer for Gt and Lt, otherwise none.
     values: tuple[str, ...] = ()
     unknown: Mapping[str, Any] = empty_map()
 
 
 @dataclass(frozen=True, slots=True)
 class NodeSelectorTerm:
-    """A term of a NodeSelector. A node matches the term if it meets all requirements.
+    """A term of a NodeSelector. A node matches the term if it meets all requirements."""
 
-    ``match_expressions`` check the node's labels, ``match_fields`` its name.
-    """
-
+    #: Requirements for the node's labels.
     match_expressions: tuple[NodeSelectorRequirement, ...] = ()
+    #: Requirements for the node's name.
     match_fields: tuple[NodeSelectorRequirement, ...] = ()
     unknown: Mapping[str, Any] = empty_map()
 
@@ -38,5 +37,6 @@ class NodeSelectorTerm:
 class NodeSelector:
     """Selects the nodes that match at least one term. In a ResourceSlice it must have one term."""
 
+    #: The alternatives: ``nodeSelectorTerms`` in the API.
     terms: tuple[NodeSelectorTerm, ...]
     unknown: Mapping[str, Any] = empty_map()

@@ -27,7 +27,9 @@ MAX_GENERATION: Final = 2**63 - 1
 class CounterSet:
     """Counters that the devices of a pool share."""
 
+    #: A DNS label, unique in the pool.
     name: str
+    #: How much there is, by the name of the counter.
     counters: Mapping[str, Counter] = empty_map()
     unknown: Mapping[str, Any] = empty_map()
 
@@ -75,6 +77,7 @@ class Nodes(enum.Enum):
 
     #: The node on which the driver runs.
     THIS = "nodeName"
+    #: Every node of the cluster.
     ALL = "allNodes"
     #: Each device names its own nodes.
     EACH_DEVICE = "perDeviceNodeSelection"
@@ -99,30 +102,33 @@ def _nothing(_: object) -> None:
 
 @dataclass(frozen=True, slots=True)
 class Pool:
-    """Devices that a driver publishes. The scheduler tries them in the order of ``devices``.
+    """Devices that a driver publishes. The scheduler tries them in the order of ``devices``."""
 
-    If ``nodes`` is not ``Nodes.THIS``, no other instance of the driver may use the pool's name. The
-    keys of ``fallbacks`` are names of feature gates.
-
-    ``evict_after`` is called for a device that was removed from ``devices`` while a claim uses it.
-    It returns the seconds from the removal until the pods are evicted (taint effect NoExecute), or
-    None for never. ``problems`` maps a subject, such as a device name, to an error that users must
-    correct. Problems are logged and recorded as Events.
-
-    ``current_name`` is called with the name of such a device first. If the hardware is still in
-    ``devices`` under another name, it returns that name: the device then does not count as removed,
-    and is not given to a second claim. Names that ``fallbacks`` return are known without it.
-    """
-
+    #: The name of the node, or ``NODE/…``. No other instance of the driver may use it.
     name: PoolName
+    #: All devices that the pool has now.
     devices: tuple[Device, ...]
+    #: What its devices draw on, such as the memory of a card with partitions.
     shared_counters: tuple[CounterSet, ...] = ()
+    #: The nodes that can use the devices.
     nodes: Nodes | NodeSelector = Nodes.THIS
+    #: The attribute, with its domain, that tells the kind of each partition.
     partition_type_attribute: str | None = None
+    #: Calls that the kubelet leaves out for these devices; ``("*",)`` for all.
     skip_node_operations: tuple[str, ...] = ()
+    #: What to publish if the cluster lacks a feature, by the name of its feature gate.
     fallbacks: Mapping[str, Fallback | ReplaceDevice] = empty_map()
+    #: Called for a device that was removed from ``devices`` while a claim uses it. Returns the
+    #: seconds from the removal until the pods are evicted (taint effect NoExecute), or None for
+    #: never.
     evict_after: Callable[[Device], float | None] = _nothing
+    #: Errors that users must correct, by subject, such as a device name. They are logged and
+    #: recorded as Events.
     problems: Mapping[str, str] = empty_map()
+    #: Called with the name of a removed device, before ``evict_after``. If the hardware is still in
+    #: ``devices`` under another name, it returns that name: the device then does not count as
+    #: removed, and is not given to a second claim. Names that ``fallbacks`` return are known
+    #: without it.
     current_name: Callable[[str], str | None] = _nothing
 
 

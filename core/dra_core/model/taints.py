@@ -19,14 +19,15 @@ class Effect(enum.Enum):
 
 @dataclass(frozen=True, slots=True)
 class DeviceTaint:
-    """A taint: only claims that tolerate it can use the device.
+    """A taint: only claims that tolerate it can use the device."""
 
-    ``effect`` is "NoSchedule", "NoExecute" or "None". Kubernetes may add other effects.
-    """
-
+    #: Has the form of a label's name, such as ``example.com/hot``.
     key: str
+    #: "NoSchedule", "NoExecute" or "None". Kubernetes may add other effects.
     effect: str
+    #: Has the form of a label's value.
     value: str = ""
+    #: ``tolerationSeconds`` count from this time. A driver leaves it empty.
     time_added: datetime | None = None
     unknown: Mapping[str, Any] = empty_map()
 

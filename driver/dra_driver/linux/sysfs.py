@@ -29,10 +29,13 @@ _RANGE: Final = re.compile(r"(\d+)(?:-(\d+))?")
 
 @dataclass(frozen=True, slots=True)
 class NumaNode:
-    """A NUMA node with CPUs. ``socket`` is the number of the CPU socket, None if it is unknown."""
+    """A NUMA node with CPUs."""
 
+    #: The kernel's number of the NUMA node.
     number: int
+    #: The kernel's numbers of its logical CPUs.
     cpus: tuple[int, ...]
+    #: The number of the CPU socket, None if it is unknown.
     socket: int | None = None
 
 

@@ -227,7 +227,9 @@ def test_overlays_are_upgraded_and_moved_to_helm_and_upgraded(cluster, released,
 
     for name in ("dragoman-operator", "dragoman-publisher"):
         cluster.kubectl("delete", "deployments", "--all", "-n", name)
-    upgrade(cluster, "new", *documented("install-gitops.md", r"helm install .* (--take-ownership.*)"))
+    upgrade(
+        cluster, "new", *documented("install-gitops.md", r"helm install .* (--take-ownership.*)")
+    )
     upgrade(cluster, "newer", driver={"allowDeviceStatus": True, "maxUnavailable": "10%"})
     assert roll_out(cluster) == {"image:newer", "user"}
     check_objects(cluster)

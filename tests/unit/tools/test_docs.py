@@ -61,3 +61,9 @@ def test_only_the_upgrade_notes_name_a_commit():
     commit = re.compile(r"(?<![\w-])(?=\w*\d)(?=\w*[a-f])[0-9a-f]{7}(?![\w-])")
     pages = [*ROOT.glob("*.md"), *(ROOT / "docs").rglob("*.md")]
     assert [page.name for page in pages if commit.search(page.read_text())] == ["upgrade.md"]
+
+
+@pytest.mark.parametrize("name", ["custom-resources", "driver-api", "operator-api", "sandbox-api"])
+def test_each_field_of_the_reference_has_a_meaning(name):
+    lines = (reference.FOLDER / f"{name}.md").read_text().splitlines()
+    assert [line for line in lines if line.endswith("|  |")] == []
