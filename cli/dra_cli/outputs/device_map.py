@@ -12,6 +12,7 @@ from string import Template
 
 from dra_cli.outputs.device_lists import to_json
 from dra_core.cluster.inventory import ListedDevice
+from dra_core.cluster.totals import by_card
 
 
 def page(found: Sequence[ListedDevice], notices: Sequence[str], now: datetime) -> str:
@@ -19,7 +20,20 @@ def page(found: Sequence[ListedDevice], notices: Sequence[str], now: datetime) -
     template = resources.files(__package__).joinpath("device_map.html").read_text("utf-8")
     script = template.rpartition("<script>")[2].partition("</script>")[0]
     digest = base64.b64encode(hashlib.sha256(script.encode()).digest()).decode()
+    content = to_json(found, notices) | {"cards": _cards_with_parts(found)}
     # Without "<" the data can neither end its element nor begin a comment.
-    data = json.dumps(to_json(found, notices), separators=(",", ":")).replace("<", "\\u003c")
+    data = json.dumps(content, separators=(",", ":")).replace("<", "\\u003c")
     values = {"HASH": f"sha256-{digest}", "TIME": f"{now:%Y-%m-%d %H:%M} UTC", "DATA": data}
     return Template(template).safe_substitute(values)
+
+
+def _cards_with_parts(found: Sequence[ListedDevice]) -> list[list[int]]:
+    """Returns the positions in ``found`` for each card with several devices, the largest first."""
+    # An invalid pool can have two devices of one name.
+    positions = {id(item): position for position, item in enumerate(found)}
+    cards = []
+    for parts in by_card(found):
+        if len(parts) > 1:
+            parts.sort(key=lambda part: part.published.size, reverse=True)
+            cards.append([positions[id(part)] for part in parts])
+    return cards

@@ -17,6 +17,7 @@ from testcluster import packages
 from testcluster.errors import Unavailable
 from testcluster.progress import Progress
 
+VENDORS = Path(__file__).parents[2] / "data" / "vendors"
 HOSTILE = "</script><img src=x onerror=document.title='broken'><!-- $HASH \u2028 &lt;"
 #: Without them, the browser tries to reach services of its vendor.
 OFFLINE = ("--no-first-run", "--disable-background-networking", "--disable-component-update")
@@ -65,30 +66,47 @@ def test_the_page_has_the_data_of_json(slices: Path, tmp_path: Path) -> None:
     assert devices("-f", str(slices), f"--html={page}") == ""
     elements = Elements(page.read_text())
     data, _ = elements.scripts
-    assert json.loads(data) == json.loads(devices("-f", str(slices), "-ojson"))
+    assert json.loads(data) == json.loads(devices("-f", str(slices), "-ojson")) | {"cards": []}
     assert json.loads(data)["devices"][1]["attributes"]["model"] == HOSTILE
     assert "img" not in elements.names
 
 
-@pytest.mark.slow
-def test_a_browser_shows_and_searches_the_page(slices: Path, tmp_path: Path) -> None:
+@pytest.fixture
+def browser(tmp_path):
+    """Returns the HTML of a page after its script has run."""
     try:
         packages.ensure(packages.FOR_PAGES, Progress())
     except Unavailable as reason:
         pytest.skip(str(reason))
-    page = tmp_path / "page.html"
-    devices("-f", str(slices), f"--html={page}")
     command = ["chromium", "--headless", "--disable-gpu", *OFFLINE, f"--user-data-dir={tmp_path}"]
     command += ["--no-sandbox"] if os.geteuid() == 0 else []
+    return lambda url: subprocess.check_output(
+        [*command, "--dump-dom", url], text=True, timeout=120
+    )
+
+
+@pytest.mark.slow
+def test_the_map_draws_as_many_cards_as_the_totals_count(browser, tmp_path):
+    page = tmp_path / "page.html"
+    devices("-f", str(VENDORS), f"--html={page}")
+    drawn = re.search("<main.*</main>", browser(page.as_uri()))[0]
+    frames = re.findall('<span class="card".*?</span>', drawn)
+    partitions = "".join(frames).count("<i ")
+    totals = json.loads(devices("-f", str(VENDORS), "--by=node", "-ojson"))["groups"]
+    assert partitions == sum(row["partitions"] for row in totals) >= 6
+    assert drawn.count("<i ") - partitions + len(frames) == sum(row["devices"] for row in totals)
+
+
+@pytest.mark.slow
+def test_a_browser_shows_and_searches_the_page(browser, slices: Path, tmp_path: Path) -> None:
+    page = tmp_path / "page.html"
+    devices("-f", str(slices), f"--html={page}")
 
     def shown(search: str) -> tuple[list[str], str]:
         """The nodes that the page shows, and its title."""
-        url = f"{page.as_uri()}#{search}"
-        done = subprocess.run(
-            [*command, "--dump-dom", url], capture_output=True, text=True, timeout=120, check=True
-        )
-        nodes = re.findall(r'<button class="node" title="([^"]*)">', done.stdout)
-        return nodes, re.findall("<title>(.*)</title>", done.stdout)[0]
+        html = browser(f"{page.as_uri()}#{search}")
+        nodes = re.findall(r'<button class="node" title="([^"]*)">', html)
+        return nodes, re.findall("<title>(.*)</title>", html)[0]
 
     title = "Devices of the cluster"
     assert shown("") == (["node-1", "node-2"], title)
