@@ -13,7 +13,7 @@ from typing import Final
 from dra_core.cel import celtypes
 from dra_core.cel.celtypes import BOOL, DYN, ERROR, INT, Kind, Type
 from dra_core.cel.check.declarations import Declarations
-from dra_core.cel.check.unification import Bindings, most_general
+from dra_core.cel.check.unification import Bindings
 from dra_core.cel.errors import CompileError, Issue
 from dra_core.cel.library.signatures import Overload
 from dra_core.cel.syntax import tree
@@ -36,7 +36,7 @@ class _Checker:
     def __init__(self, parsed: Parsed, declarations: Declarations) -> None:
         self._parsed = parsed
         self._known = declarations
-        self._bindings = Bindings()
+        self._bindings = Bindings(strict_type_values=declarations.strict_type_values)
         self._types: dict[int, Type] = {}
         self._references: dict[int, tree.Reference] = {}
         self._issues: list[Issue] = []
@@ -330,7 +330,9 @@ class _Checker:
     def _joined(self, before: Type | None, of: Type) -> Type:
         if before is None:
             return of
-        return most_general(before, of) if self._bindings.assignable(before, of) else DYN
+        if not self._bindings.assignable(before, of):
+            return DYN
+        return self._bindings.most_general(before, of)
 
     def _expect(self, node: Node, of: Type) -> None:
         if not self._bindings.assignable(of, self._type(node)):

@@ -59,6 +59,7 @@ class Declarations:
     messages: Mapping[str, Message]
     types: Mapping[str, Type]
     constants: Mapping[str, Value]
+    strict_type_values: bool
 
 
 @functools.lru_cache(maxsize=16)
@@ -93,7 +94,7 @@ def _libraries(environment: Environment) -> Iterator[tuple[Overload, ...]]:
     The order decides which overload a call uses. Kubernetes 1.37 declares its list functions later
     for expressions that are already stored in the cluster than for new expressions.
     """
-    moved = environment.stored and environment.version >= (1, 37)
+    moved = environment.has_library_of(37)
     for module in (standard, arithmetic, comparisons, conversions, times, urls, regexps):
         yield module.OVERLOADS
     if not moved:
@@ -105,6 +106,8 @@ def _libraries(environment: Environment) -> Iterator[tuple[Overload, ...]]:
         yield lists.LANGUAGE
     if moved:
         yield lists.KUBERNETES
+    if environment.has_library_of(38):
+        yield addresses.SINCE_1_38
     includes = (*lists.INCLUDES, *lists.INCLUDES_1_36)
     yield tuple(o for o in includes if o.id == environment.includes_overload)
 
@@ -117,4 +120,5 @@ def declarations(environment: Environment) -> Declarations:
         messages={**MESSAGES, DEVICE.name: Message(DEVICE, device_fields(environment))},
         types=TYPE_NAMES,
         constants=CONSTANTS,
+        strict_type_values=environment.strict_type_values,
     )

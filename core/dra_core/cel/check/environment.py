@@ -58,6 +58,15 @@ class Environment:
             return None
         return cls((1, minor), unchanged and minor > 34, consumable_capacity, list_attributes)
 
+    def has_library_of(self, minor: int) -> bool:
+        """Returns whether the functions that Kubernetes 1.``minor`` introduced are declared.
+
+        New expressions get them one version later, so that a cluster can be rolled back.
+        """
+        if self.stored:
+            return self.version >= (1, minor)
+        return self.version > (1, minor)
+
     @property
     def attribute_type(self) -> Type:
         """Returns the CEL type of device attributes: ``dyn`` if they can be lists, else ``any``.
@@ -80,7 +89,9 @@ class Environment:
     @property
     def includes_overload(self) -> str:
         """Returns the overload ID of the CEL function ``includes``, or "" if it is unavailable."""
-        if self.version < (1, 36) or not (self.stored or self.list_attributes):
+        if self.version < (1, 36):
+            return ""
+        if not (self.stored or self.list_attributes or self.has_library_of(37)):
             return ""
         return "list_includes_dyn_dyn" if self.version >= (1, 37) else "dra_includes_dyn_dyn"
 
@@ -103,11 +114,16 @@ class Environment:
         return self.version >= (1, 37)
 
     @property
-    def sized_types_and_urls(self) -> bool:
-        """Returns whether the cost estimate knows the size of a type, and of the parts of a URL.
+    def revised_estimates(self) -> bool:
+        """Returns whether costs are estimated as cel-go 0.33 does it for Kubernetes 1.38.
 
-        Before Kubernetes 1.38 they are unlimited, so that ``type(a) == string`` costs too much.
+        Above all, it knows more sizes. Before, ``type(a) == string`` costs too much.
         """
+        return self.version >= (1, 38)
+
+    @property
+    def strict_type_values(self) -> bool:
+        """Returns whether the type check looks into type values: ``type([]) == int`` then fails."""
         return self.version >= (1, 38)
 
     def type_error(self, kind: ExpressionKind, of: Type) -> str:

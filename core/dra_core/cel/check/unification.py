@@ -20,7 +20,8 @@ class Bindings:
     A call of ``assignable`` that returns False leaves them unchanged.
     """
 
-    def __init__(self) -> None:
+    def __init__(self, *, strict_type_values: bool = False) -> None:
+        self._strict_type_values = strict_type_values
         self._known: dict[Type, Type] = {}
 
     def assignable(self, left: Type, right: Type) -> bool:
@@ -52,6 +53,23 @@ class Bindings:
         params = tuple([self.resolved(param, open_as_dyn=open_as_dyn) for param in of.params])
         return of if params == of.params else Type(of.kind, of.name, params, of.nullable)
 
+    def most_general(self, left: Type, right: Type) -> Type:
+        return left if self._is_as_general(left, right) else right
+
+    def _is_as_general(self, left: Type, right: Type) -> bool:
+        if left.is_dyn or left.kind is Kind.PARAM:
+            return True
+        if right.is_dyn or right.kind is Kind.PARAM or left.kind is not right.kind:
+            return False
+        if left.kind is Kind.TYPE:
+            if not self._strict_type_values or not left.params:
+                return True
+        elif left.kind not in _COMPOSED:
+            return left == right
+        if left.name != right.name or len(left.params) != len(right.params):
+            return False
+        return all(map(self._is_as_general, left.params, right.params))
+
     def _lists_fit(self, left: Sequence[Type], right: Sequence[Type]) -> bool:
         if len(left) != len(right):
             return False
@@ -73,7 +91,17 @@ class Bindings:
     def _same_kinds_fit(self, left: Type, right: Type) -> bool:
         if left.kind is not right.kind or (left.kind is not Kind.TYPE and left.name != right.name):
             return False
+        if left.kind is Kind.TYPE and self._strict_type_values:
+            return self._type_values_fit(left, right)
         return left.kind not in _COMPOSED or self._lists_fit(left.params, right.params)
+
+    def _type_values_fit(self, left: Type, right: Type) -> bool:
+        """Any two known types can be compared. One with a type parameter must fit the other."""
+        if not right.params:
+            return True
+        if left.params and not _is_open(left) and not _is_open(right):
+            return True
+        return self._lists_fit(left.params, right.params)
 
     def _substitutes(self, of: Type, parameter: Type) -> tuple[bool, bool]:
         if of == parameter:
@@ -88,7 +116,7 @@ class Bindings:
             return True, True
         if not self._fits(of, known):
             return False, True
-        general = most_general(of, known)
+        general = self.most_general(of, known)
         if self._is_free_of(parameter, general):
             self._known[parameter] = general
         return True, True
@@ -106,19 +134,5 @@ def _takes_null(of: Type) -> bool:
     return of.nullable or of.kind in _TAKE_NULL
 
 
-def most_general(left: Type, right: Type) -> Type:
-    return left if _is_as_general(left, right) else right
-
-
-def _is_as_general(left: Type, right: Type) -> bool:
-    if left.is_dyn or left.kind is Kind.PARAM:
-        return True
-    if right.is_dyn or right.kind is Kind.PARAM or left.kind is not right.kind:
-        return False
-    if left.kind is Kind.TYPE:
-        return True
-    if left.kind not in _COMPOSED:
-        return left == right
-    if left.name != right.name or len(left.params) != len(right.params):
-        return False
-    return all(_is_as_general(a, b) for a, b in zip(left.params, right.params, strict=True))
+def _is_open(of: Type) -> bool:
+    return of.kind is Kind.PARAM or any(map(_is_open, of.params))

@@ -1,8 +1,8 @@
 """Estimates the maximum cost of a CEL expression for any device, without evaluating it.
 
 An API server rejects expressions whose estimate is above its limit. This module computes the same
-number as the server's CEL library, cel-go 0.29.2. It visits the syntax tree with generators instead
-of recursion, so that deep trees do not exceed Python's recursion limit.
+number as the server's CEL library, cel-go 0.29.2, or 0.33.4 for Kubernetes 1.38. It visits the
+syntax tree with generators, so that deep trees do not exceed Python's recursion limit.
 """
 
 from __future__ import annotations
@@ -15,7 +15,14 @@ from dra_core.cel.check.environment import SCHEDULER_1_37, Environment
 from dra_core.cel.cost.call_costs import NEW_LIST
 from dra_core.cel.cost.estimate_calls import Calls
 from dra_core.cel.cost.estimate_sizes import Argument, EntrySize, Sizes
-from dra_core.cel.cost.ranges import MAX, CostEstimate, SizeEstimate, fixed_cost, fixed_size
+from dra_core.cel.cost.ranges import (
+    MAX,
+    NO_SIZE,
+    CostEstimate,
+    SizeEstimate,
+    fixed_cost,
+    fixed_size,
+)
 from dra_core.cel.syntax import tree
 from dra_core.cel.syntax.tree import Checked, Node
 
@@ -24,10 +31,9 @@ _STEP: Final = fixed_cost(1)
 _NEW_LIST: Final = fixed_cost(NEW_LIST)
 _NEW_MAP: Final = fixed_cost(30)
 _NEW_OBJECT: Final = fixed_cost(40)
-#: Start values for ``union``: their union with another range is that other range.
+#: The start value for ``union``: its union with another range is that other range.
 _NO_COST: Final = CostEstimate(MAX, 0)
-_NO_SIZE: Final = SizeEstimate(MAX, 0)
-#: Reading a field costs one unit for these types, and nothing for others.
+#: Reading a field costs one unit for these types, and before 1.38 nothing for others.
 _WITH_FIELDS: Final = frozenset({Kind.MAP, Kind.STRUCT, Kind.PARAM})
 #: Overloads of the index operator, and the part that they add to a path.
 _ITEMS: Final = {"index_list": "@items", "index_map": "@values"}
@@ -44,6 +50,7 @@ def estimate_cost(checked: Checked, environment: Environment = SCHEDULER_1_37) -
 class _Estimate:
     def __init__(self, checked: Checked, environment: Environment) -> None:
         self._root = checked.root
+        self._revised = environment.revised_estimates
         self._references = checked.references
         self._sizes = Sizes(checked, environment)
         self._calls = Calls(self._sizes, environment)
@@ -91,24 +98,33 @@ class _Estimate:
     def _select(self, node: tree.Select) -> _Rule:
         cost = yield node.operand
         if node.test_only:
+            if self._revised and _has_computed_branch(node.operand):
+                return cost.add(CostEstimate(0, 1))
             return cost
         path = self._sizes.path(node.operand)
-        self._sizes.set_path(node, path.to(node.field))
+        if path.parts() or not self._revised:
+            self._sizes.set_path(node, path.to(node.field))
         has_fields = self._sizes.type(node.operand).kind in _WITH_FIELDS
-        return cost.add(_STEP) if has_fields else cost
+        return cost.add(_STEP) if has_fields or self._revised else cost
 
     def _list(self, node: tree.ListNode) -> _Rule:
         total = _NEW_LIST
-        size = _NO_SIZE if node.items else fixed_size(0)
-        for item in node.items:
+        size = NO_SIZE if node.items or self._revised else fixed_size(0)
+        most = 0
+        for index, item in enumerate(node.items):
             total = total.add((yield item))
-            size = size.union(self._sizes.size_or_unknown(item))
+            value = _unwrapped(item) if self._revised and index in node.optional else item
+            if value is not None:
+                most += 1
+                size = size.union(self._sizes.size_or_unknown(value))
+        if self._revised:
+            self._sizes.set_size(node, SizeEstimate(len(node.items) - len(node.optional), most))
         self._sizes.set_entries(node, EntrySize(True, fixed_size(1), size))
         return total
 
     def _map(self, node: tree.MapNode) -> _Rule:
         total = _NEW_MAP
-        keys = values = _NO_SIZE if node.entries else fixed_size(0)
+        keys = values = NO_SIZE if node.entries or self._revised else fixed_size(0)
         for entry in node.entries:
             total = total.add((yield entry.key))
             total = total.add((yield entry.value))
@@ -129,8 +145,13 @@ class _Estimate:
         total = total.add((yield node.init))
         self._sizes.bind(node.accu, node.init)
         total = total.add((yield node.result))
-        self._sizes.unbind(node.accu)
-        self._sizes.copy(node, node.result)
+        returns_variable = type(node.result) is tree.Ident and node.result.name == node.accu
+        if self._revised and returns_variable:
+            self._sizes.set_size(node, self._sizes.size(node.result))
+            self._sizes.unbind(node.accu)
+        else:
+            self._sizes.unbind(node.accu)
+            self._sizes.copy(node, node.result)
         return total
 
     def _loop(self, node: tree.Fold) -> _Rule:
@@ -194,10 +215,37 @@ class _Estimate:
                 entries = sizes.entries(args[0].node)
                 size = None if entries is None else entries.values
                 sizes.set_path(node, sizes.path(args[0].node).to(part))
-            if size is None:
+            if size is None or size == NO_SIZE:
                 size = sizes.size(node)
         sizes.set_size(node, size)
         return cost
+
+
+def _has_computed_branch(operand: Node) -> bool:
+    """Returns whether ``has()`` looks into a ``?:`` with a branch that is no variable or field."""
+    pending = [(operand, False)]
+    while pending:
+        node, is_branch = pending.pop()
+        match node:
+            case tree.Select(test_only=False):
+                pending.append((node.operand, False))
+            case tree.Call(function="_[_]" | "_[?_]" | "_?._"):
+                pending.append((node.args[0], False))
+            case tree.Call(function="_?_:_"):
+                pending += [(branch, True) for branch in node.args[1:]]
+            case _ if is_branch and type(node) is not tree.Ident:
+                return True
+    return False
+
+
+def _unwrapped(item: Node) -> Node | None:
+    """Returns what ``[?item]`` contains, as far as the text of the item shows it."""
+    match item:
+        case tree.Call(function="optional.none"):
+            return None
+        case tree.Call(function="optional.of" | "optional.ofNonZeroValue", args=[value]):
+            return value
+    return item
 
 
 def _is_bind(node: tree.Fold) -> bool:

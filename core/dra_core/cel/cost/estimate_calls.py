@@ -24,13 +24,6 @@ from dra_core.cel.cost.ranges import (
 from dra_core.cel.syntax.tree import Call
 
 _STEP: Final = fixed_cost(1)
-#: The size of a part of a URL, in multiples of the URL's size. An escaped byte takes three.
-_URL_PARTS: Final = {
-    **dict.fromkeys(
-        ("getScheme", "getHost", "getHostname", "getPort", "getQuery"), SizeEstimate(1, 1)
-    ),
-    "getEscapedPath": SizeEstimate(1, 3),
-}
 
 #: The size of the target, if there is one, then the sizes of the arguments.
 _Sizes = Sequence[SizeEstimate]
@@ -42,7 +35,7 @@ class Calls:
     def __init__(self, sizes: Sizes, environment: Environment) -> None:
         self._sizes = sizes
         self._old = not environment.costly_matches
-        self._url_parts = _URL_PARTS if environment.sized_types_and_urls else {}
+        self._revised = environment.revised_estimates
 
     def estimate(
         self,
@@ -74,13 +67,12 @@ class Calls:
     ) -> CallEstimate | None:
         if overload == "dra_includes_dyn_dyn":
             return CallEstimate(CostEstimate(0, device_sizes.MAX_LIST_VALUES))
-        if target is not None and node.function in self._url_parts:
-            return CallEstimate(_STEP, _size(target).multiply(self._url_parts[node.function]))
         return library_estimates.estimate_call(
             node.function,
             overload,
             None if target is None else target.operand(),
             [arg.operand() for arg in args],
+            revised=self._revised,
         )
 
     def _with_costs(

@@ -12,7 +12,7 @@ from typing import Final, NamedTuple
 from dra_core.cel.celtypes import DYN, Kind, Type
 from dra_core.cel.check.environment import Environment
 from dra_core.cel.cost import device_sizes
-from dra_core.cel.cost.ranges import UNKNOWN_SIZE, Operand, SizeEstimate, fixed_size
+from dra_core.cel.cost.ranges import NO_SIZE, UNKNOWN_SIZE, Operand, SizeEstimate, fixed_size
 from dra_core.cel.syntax.tree import Checked, Const, Ident, ListNode, MapNode, Node
 
 _ONE: Final = fixed_size(1)
@@ -75,7 +75,7 @@ class _Local:
 class Sizes:
     def __init__(self, checked: Checked, environment: Environment) -> None:
         self._types = checked.types
-        self._scalars = _SCALARS | {Kind.TYPE} if environment.sized_types_and_urls else _SCALARS
+        self._revised = environment.revised_estimates
         self._paths: dict[int, Path] = {}
         self._sizes: dict[int, SizeEstimate] = {}
         self._entries: dict[int, EntrySize] = {}
@@ -106,10 +106,11 @@ class Sizes:
         if known is not None:
             self._sizes[node.id] = known
             return known
-        if _innermost(self.type(node)).kind in self._scalars:
-            return _ONE
         local = self._local(node.name) if type(node) is Ident else None
-        return None if local is None else local.size
+        known = None if local is None else local.size
+        if self._revised:
+            return known or _size_by_type(self.type(node))
+        return _ONE if _innermost(self.type(node)).kind in _SCALARS else known
 
     def size_or_unknown(self, node: Node) -> SizeEstimate:
         return self.size(node) or UNKNOWN_SIZE
@@ -148,6 +149,8 @@ class Sizes:
         Without ``var2``, ``var`` is the list item or the map key. With ``var2``, the two variables
         are index and item, or key and value.
         """
+        if self._revised:
+            self.size(over)  # looked up now, before the body of the loop can overwrite its path
         if not var2:
             self._bind_item(var, over, keys=not self._over_list(over))
             return
@@ -161,6 +164,10 @@ class Sizes:
             part, size = "@indices" if is_list else "@keys", entries and entries.keys
         else:
             part, size = "@items" if is_list else "@values", entries and entries.values
+        if self._revised and keys and is_list:
+            size = _ONE if self.type(over).kind is Kind.LIST else None
+        if size == NO_SIZE:
+            size = None
         self._push(var, _Local(self.path(over).to(part), size))
 
     def _over_list(self, over: Node) -> bool:
@@ -198,6 +205,15 @@ def _literal_size(node: Node) -> SizeEstimate | None:
         return fixed_size(len(node.items))
     if type(node) is MapNode:
         return fixed_size(len(node.entries))
+    return None
+
+
+def _size_by_type(of: Type) -> SizeEstimate | None:
+    """Kubernetes 1.38 takes a type for a scalar, but not an optional value inside another one."""
+    if of.is_optional:
+        of = of.params[0]
+    if of.kind in _SCALARS or of.kind is Kind.TYPE:
+        return _ONE
     return None
 
 

@@ -47,13 +47,20 @@ Estimate = Callable[..., CallEstimate | None]
 
 
 def estimate_call(
-    function: str, overload: str, target: Operand | None, args: Sequence[Operand]
+    function: str,
+    overload: str,
+    target: Operand | None,
+    args: Sequence[Operand],
+    *,
+    revised: bool = False,
 ) -> CallEstimate | None:
     """Returns the estimated cost of a function call, excluding the cost of its arguments.
 
-    Returns None if Kubernetes has no special estimate for the function.
+    Returns None if Kubernetes has no special estimate for the function. ``revised`` is for 1.38.
     """
     estimate = _BY_OVERLOAD.get(overload) or _BY_FUNCTION.get(function)
+    if revised:
+        estimate = _REVISED.get(overload) or _REVISED.get(function) or estimate
     operands = args if target is None else [target, *args]
     return None if estimate is None else estimate(*operands)
 
@@ -242,4 +249,27 @@ _BY_OVERLOAD: Final[dict[str, Estimate]] = {
     "cidr_contains_ip_string": _and_read_text(_CONTAINS_IP),
     "cidr_contains_cidr": _fixed(_CONTAINS_CIDR),
     "cidr_contains_cidr_string": _and_read_text(_CONTAINS_CIDR),
+}
+
+
+# -- what Kubernetes 1.38 estimates in another way --
+
+
+def _url_part(most_per_character: int) -> Estimate:
+    return lambda url: CallEstimate(_STEP, _size(url).multiply(SizeEstimate(1, most_per_character)))
+
+
+def _flatten_to_depth(items: Operand, depth: Operand) -> CallEstimate:
+    """A negative depth counts as unlimited."""
+    node = depth.node
+    if isinstance(node, Const) and type(node.value) is int and node.value < 0:
+        return _new_list(float(MAX), _size(items))
+    return _flatten(items, depth)
+
+
+#: By overload or function.
+_REVISED: Final[dict[str, Estimate]] = {
+    **dict.fromkeys(("getScheme", "getHost", "getHostname", "getPort", "getQuery"), _url_part(1)),
+    "getEscapedPath": _url_part(3),  # an escaped byte takes three characters
+    "list_flatten_int": _flatten_to_depth,
 }

@@ -55,6 +55,8 @@ class SizeEstimate(_Range):
 
 
 UNKNOWN_SIZE: Final = SizeEstimate(0, MAX)
+#: The size of the items of an empty list. Its union with another size is that other size.
+NO_SIZE: Final = SizeEstimate(MAX, 0)
 
 
 def fixed_size(size: int) -> SizeEstimate:

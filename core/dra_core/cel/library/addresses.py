@@ -184,3 +184,6 @@ OVERLOADS: Final[tuple[Overload, ...]] = (
     Overload("is_cidr", "isCIDR", (STRING,), BOOL, accepts(parse_cidr, EvalError)),
     Overload("cidr_to_string", "string", (CIDR,), STRING, str),
 )
+SINCE_1_38: Final = (
+    member("cidr_is_mask", "isMask", (CIDR,), BOOL, lambda network: network == _masked(network)),
+)

@@ -59,6 +59,10 @@ SPECIAL: Final = (
     'matches(device.driver, "(a|b)*c") && device.driver.matches("(a|b)*c")',
     'device.attributes["a.io"].x.matches("^(([a-z])+.)+[A-Z]([a-z])+$")',
     "device.attributes.all(d, v, v.all(k, w, w != d + k))",
+    "type([]) == int",
+    "[[1]].flatten(-1).size() == 1",
+    'cidr("10.0.0.0/8").isMask()',
+    'cel.bind(x, "a", x).contains(device.driver)',
 )
 
 
@@ -206,10 +210,7 @@ def check(
         f"\nnew: {json.dumps(r.new)[:3000]}"
         for r, different in found[:5]
     )
-    # 1.38 estimates costs anew, and we follow it only in part: docs/cel.md states the limit.
-    tolerated = COUNT // 40 if server.minor >= 38 else 0
-    assert len(found) <= tolerated, f"{len(found)} of {len(results)} differ\n{report}"
-    assert all(result.number < COUNT for result, _ in found), report
+    assert not found, f"{len(found)} of {len(results)} differ\n{report}"
     outcomes = collections.Counter(map(_outcome, results))
     # A short run may not reach these shares.
     for outcome, share in (("accepted", 0.15), ("does not compile", 0.15), ("too costly", 0.03)):
@@ -248,6 +249,7 @@ def test_expressions_get_the_verdict_of_the_server(
     off = "none,DRAConsumableCapacity=false"
     if version >= "1.38":
         off += ",DRAFractionalCapacityRange=false"  # on by default, and depends on the other
+        off += ",DRAListTypeAttributes=false"
     chosen = {"all": {}, "none": {"gates": off}}[gates]
     cluster = make_control_plane(version=version, without=CONTROLLERS, **chosen)
     results = check(cluster, oracle, record_property)
