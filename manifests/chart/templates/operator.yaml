@@ -102,7 +102,7 @@ spec:
           livenessProbe:
             httpGet: {path: /healthz, port: probes}
             periodSeconds: 20
-            timeoutSeconds: 5
+            timeoutSeconds: 15
             failureThreshold: 3
           readinessProbe:
             httpGet: {path: /readyz, port: probes}
