@@ -40,10 +40,8 @@ def findings(index: int, document: Document) -> Iterator[Finding]:
     given = document.data.get("sets") or {}
     for subject, message in problems.items():
         name = subject.removeprefix("set ")
-        value = given.get(name)
-        # The file can also be the values of the chart, which has two more forms.
-        is_switched = isinstance(value, Mapping) and "enabled" in value
-        is_built_in = value == {} and name in sets.DEFAULT_NAMES
-        if not is_switched and not is_built_in:
+        # The file can also be the values of the chart, where {} keeps a built-in set.
+        is_built_in = given.get(name) == {} and name in sets.DEFAULT_NAMES
+        if not is_built_in:
             field = f"{root}.{name}" if name in given else root
             yield Finding("error", index, f"device {subject}", field, Code.INVALID_SET, message)

@@ -6,7 +6,7 @@ Each set is read on its own, so that a mistake in one does not affect the others
 from __future__ import annotations
 
 import re
-from collections.abc import Mapping
+from collections.abc import Iterator, Mapping
 from dataclasses import dataclass, field, replace
 from pathlib import Path
 from typing import Any, Final
@@ -111,7 +111,7 @@ def read(path: Path | None) -> Sets:
 def parse(text: str) -> Sets:
     """Parse the YAML configuration, and merge its device sets with the built-in ones.
 
-    To disable a built-in device set, the configuration gives ``null`` as its value.
+    To disable a built-in device set, the configuration gives ``null`` or ``enabled: false``.
     """
     return _merged_with_defaults(_content(text))
 
@@ -179,11 +179,30 @@ def _given(content: Mapping[str, Any]) -> list[tuple[str, object]]:
     sets = {} if content.get("sets") is None else content["sets"]
     if not isinstance(sets, dict):
         raise api.InvalidValue(_shortened(f"'sets' must map names to device sets, but is {sets!r}"))
-    found: list[tuple[str, object]] = [(str(name), value) for name, value in sets.items()]
+    found = list(_switched(sets))
     for key in ("devices", "device"):
         if content.get(key) is not None:
             found += generic.sets(content[key])
     return found
+
+
+def _switched(sets: Mapping[object, object]) -> Iterator[tuple[str, object]]:
+    """Applies the key ``enabled`` as the chart does, so that one file serves both."""
+    for key, value in sets.items():
+        name = str(key)
+        if not isinstance(value, dict) or "enabled" not in value:
+            yield name, value
+            continue
+        settings = dict(value)
+        enabled = settings.pop("enabled")
+        is_built_in = name in DEFAULT_NAMES
+        if not isinstance(enabled, bool):
+            yield name, ValueError(f"enabled: {enabled!r} must be true or false, without quotes")
+        elif not enabled:
+            if is_built_in:
+                yield name, None
+        elif settings or not is_built_in:
+            yield name, settings
 
 
 def _device_set(name: str, value: object) -> DeviceSet:

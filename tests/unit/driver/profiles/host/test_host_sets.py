@@ -329,3 +329,23 @@ def test_a_container_cannot_get_two_shares_of_a_device_and_the_docs_say_so(host)
     assert (
         "`devic.es/fuse: 2`" in (Path(__file__).parents[5] / "docs/device-plugins.md").read_text()
     )
+
+
+@pytest.mark.parametrize(
+    ("name", "value", "nodes", "problem"),
+    [
+        ("kvm", "{enabled: false}", [], ""),
+        ("kvm", "{enabled: true}", ["/dev/kvm"], ""),
+        ("kvm", "{enabled: true, nodes: [/dev/a]}", ["/dev/a"], ""),
+        ("kvm", "{enabled: 'false'}", [], "must be true or false"),
+        ("own", "{enabled: false}", [], ""),
+        ("own", "{enabled: false, nodes: [/dev/a]}", [], ""),
+        ("own", "{enabled: true, nodes: [/dev/a]}", ["/dev/a"], ""),
+        ("own", "{enabled: true}", [], "needs 'nodes'"),
+    ],
+)
+def test_a_set_is_switched_as_in_the_values_of_the_chart(name, value, nodes, problem):
+    found = sets.parse(f"sets:\n  {name}: {value}")
+    assert [node for item in found.sets if item.name == name for node in item.nodes] == nodes
+    assert bool(found.problems) == bool(problem)
+    assert problem in found.problems.get(f"set {name}", "")
