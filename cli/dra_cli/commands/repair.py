@@ -22,6 +22,7 @@ from dra_core import times
 from dra_core.control import device_repair
 from dra_core.control.device_repair import PATH, PENDING, DeviceRepair, Outcome
 from dra_core.control.maintenance import REASON_MAX
+from dra_core.control.repair_pods import Role
 from dra_core.control.repair_progress import maintenance_name
 from dra_core.control.repair_states import Mode, Trigger
 from dra_core.errors import ApiForbidden, ApiNotFound, ApiUnavailable, InvalidValue, listed
@@ -198,9 +199,19 @@ def _print_progress(client: ApiClient, name: str, timeout: int | None) -> Iterat
             line = f"{record.phase}: {paused or record.status.get('message', '')}".rstrip(": ")
             if line != printed:
                 printed = line
+                if record.phase in tuple(Outcome):
+                    terminal.lines(_pod_results(record))
                 terminal.line(line)
                 yield record.phase
         time.sleep(_POLL)
+
+
+def _pod_results(record: DeviceRepair) -> Iterator[str]:
+    """A quick test can begin and end between two reads, so its phase may not have been printed."""
+    for attempt in record.status.get("attempts", ()):
+        for pod in attempt["pods"]:
+            if pod["role"] in (Role.REPAIR, Role.TEST):
+                yield f"Attempt {attempt['number']}: {pod['role']} pod {pod['result']}"
 
 
 def _read(client: ApiClient, name: str) -> DeviceRepair | None:

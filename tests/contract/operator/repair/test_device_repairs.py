@@ -82,6 +82,7 @@ def test_a_failed_card_outlives_its_policy_and_is_returned_by_its_test(cluster):
         done = run(cluster, "start", card.uuid, "--test-only", "--reason=new \x1b[2Jriser")
         passed.result()
     assert (done.status, done.rows[-1]) == (0, "Returned: back in service"), done
+    assert done.rows[-2] == "Attempt 1: test pod Succeeded"
     assert not cluster.api("GET", maintenance.PATH)["items"]
     wait_for("the condition goes", lambda: not asks_for_reboot())
     assert "\x1b" not in run(cluster, "list", "-o", "wide").out
