@@ -228,7 +228,8 @@ def test_missing_cdi_files_are_written_again_without_a_call(node: Node) -> None:
     node.start()
 
     wait_for("the files are written", lambda: [len(json.loads(f.read_text())) for f in files])
-    shutil.rmtree(node.harness.cdi)
+    # In one step: the driver would write the first file again before the last one is deleted.
+    node.harness.cdi.rename(node.harness.cdi.with_name("removed"))
     wait_for("the files are written again", lambda: all(f.exists() for f in files))
     files[2].unlink()
     assert [node.device_ids(claim) for claim in claims] == names
