@@ -32,11 +32,26 @@ template:
             layout() { smi mig -lgi | awk '$3 == "MIG" { split($7, at, ":"); print $5 ":" at[1] }' | sort; }
             has_instance() { layout | grep -qxF "$1"; }
 
-            check_card() {
+            # Sets code and report. A lost card gives 255 like any error, or 6 like a wrong UUID. So these codes
+            # count only for a card that has answered before.
+            is_lost() {
               code=0
-              report=$(smi -q) || code=$?
-              [ "$code" != 15 ] || stop $needs_reboot "the GPU has fallen off the bus"
+              report=$(smi -q 2>&1) || code=$?
+              case $report in
+                *"GPU is lost"*) return 0 ;;
+                *"Failed to initialize NVML"*) return 1 ;;
+              esac
+              case $code in
+                6 | 15 | 255) $has_answered ;;
+                *) return 1 ;;
+              esac
+            }
+            stop_if_lost() { if is_lost; then stop $needs_reboot "the GPU has fallen off the bus"; fi; }
+
+            check_card() {
+              stop_if_lost
               [ "$code" = 0 ] || stop 1 "nvidia-smi has ended with $code: $report"
+              has_answered=true
               # Older GPUs remap no rows, and older drivers have no recovery action.
               case $(smi --query-remapped-rows=remapped_rows.failure --format=csv,noheader) in
                 1 | Yes) stop $needs_replacement "row remapping has failed" ;;
@@ -49,7 +64,17 @@ template:
             save_mig() {
               find "$saved" -mmin +1440 -exec rm {} + 2>/dev/null || true
               mig=$(query mig.mode.current)
-              [ "$mig" = Enabled ] || return 0
+              case $mig in
+                Disabled | "[N/A]") return 0 ;;
+              esac
+              # A broken card may answer [GPU requires reset], and hide its instances.
+              if [ "$mig" != Enabled ] && [ -z "$(layout)" ]; then
+                # NVIDIA's DRA driver does not publish the whole card if it has a fixed layout.
+                case ${REPAIR_ATTRIBUTES:-} in
+                  *'"type": "gpu"'*) return 0 ;;
+                esac
+                stop 1 "not reset: the MIG mode is $mig, so a layout could be lost; reset the GPU yourself, or reboot"
+              fi
               # It ends with 6 if there are no instances.
               smi mig -lgi >/dev/null || [ $? = 6 ] || stop 1 "not reset: the MIG layout cannot be read"
               # An earlier attempt has restored only a part.
@@ -74,6 +99,9 @@ template:
               rm "$saved"
             }
 
+            has_answered=false
+            # Any step can fail because the card is lost.
+            trap 'case $? in 0 | $needs_reboot | $needs_replacement) ;; *) stop_if_lost ;; esac' EXIT
             check_card
             save_mig
             # Persistence mode counts as a client, and no GPU with a client is reset.

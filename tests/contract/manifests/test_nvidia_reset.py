@@ -1,5 +1,6 @@
 """The recipes' reset script against a stand-in for nvidia-smi. A real node runs it in a chroot."""
 
+import json
 import os
 import subprocess
 from pathlib import Path
@@ -16,6 +17,7 @@ LAYOUT = "19 0 1g.10gb\n19 6 1g.10gb\n9 2 1g.10gb\n"
 class Host:
     def __init__(self, root):
         self.root = root
+        self.attributes = {}
         self.gpu = root / "gpus" / "GPU-1"
         for name in ("gpus/GPU-1", "gpus/clients", "sys/bus", "state"):
             (root / name).mkdir(parents=True)
@@ -32,6 +34,7 @@ class Host:
         command = list(yaml.safe_load_all(text))[number]["template"]["spec"][part][0]["command"]
         path = f"{self.root}:{SMI.parent}:{os.environ['PATH']}"
         variables = {"PATH": path, "REPAIR_UUID": uuid, "ROOT": self.root}
+        variables["REPAIR_ATTRIBUTES"] = json.dumps(self.attributes)
         return subprocess.run(command, env=variables, capture_output=True, text=True, check=False)
 
     def log(self):
@@ -101,3 +104,60 @@ def test_a_layout_that_cannot_be_restored_is_not_reset(host):
     (host.gpu / "mig").write_text("9 0 1c.3g.40gb\n")
     assert "not reset: only a MIG layout" in host.reset().stdout
     assert not host.log()
+
+
+LOST = "255 Unable to determine the device handle for GPU 0000:07:00.0: GPU is lost."
+NO_HANDLE = "255 Unable to determine the device handle for GPU 0000:07:00.0: Unknown Error"
+NOT_FOUND = "6 No devices were found"
+
+
+@pytest.mark.parametrize("answer", [LOST, NO_HANDLE, NOT_FOUND])
+@pytest.mark.parametrize("call", ["-lgi", "-pm", "--gpu-reset", "-mig", "-cgi"])
+def test_a_card_that_stops_answering_needs_a_reboot(host, call, answer):
+    (host.gpu / "mig").write_text(LAYOUT)
+    (host.gpu / "persistence").touch()
+    (host.gpu / "trouble").write_text(f"{call} {answer}\n")
+    done = host.reset()
+    assert done.returncode == 75, done
+    assert done.stdout.count("the GPU has fallen off the bus") == 1
+
+
+@pytest.mark.parametrize(
+    "trouble",
+    [
+        f"-q {NO_HANDLE}",
+        f"-q {NOT_FOUND}",
+        "--gpu-reset 9 NVIDIA-SMI couldn't communicate with the NVIDIA driver",
+        "--gpu-reset 127 chroot: failed to run command 'nvidia-smi'",
+        "--gpu-reset 255 Failed to initialize NVML: Unknown Error",
+    ],
+)
+def test_other_errors_of_nvidia_smi_ask_for_no_reboot(host, trouble):
+    (host.gpu / "trouble").write_text(f"{trouble}\n")
+    done = host.reset()
+    assert done.returncode == 1, done
+    assert trouble.split(maxsplit=2)[2] in done.stdout
+
+
+def test_a_card_that_cannot_tell_its_mig_mode_keeps_its_layout(host):
+    (host.gpu / "mig").write_text(LAYOUT)
+    (host.gpu / "unreadable").write_text("mode\n")
+    assert (host.reset().returncode, host.log()) == (0, ["reset GPU-1"])
+    assert (host.gpu / "mig").read_text() == LAYOUT
+
+
+@pytest.mark.parametrize("attributes", [{}, {"type": "mig"}])
+def test_a_card_that_may_hide_a_layout_is_not_reset(host, attributes):
+    host.attributes = attributes
+    (host.gpu / "mig").write_text(LAYOUT)
+    (host.gpu / "unreadable").write_text("layout\n")
+    done = host.reset()
+    assert (done.returncode, host.log()) == (1, [])
+    assert "not reset: the MIG mode is [GPU requires reset]" in done.stdout
+
+
+def test_a_card_that_is_published_whole_hides_no_layout(host):
+    host.attributes = {"type": "gpu"}
+    (host.gpu / "unreadable").write_text("mode\n")
+    assert (host.reset().returncode, host.log()) == (0, ["reset GPU-1"])
+    assert not (host.gpu / "mig").exists()
