@@ -22,6 +22,8 @@ spec:
     exitCodes: {needsReboot: 75, needsReplacement: 76}
   test: {template: nvidia-test, timeout: 10m, deviceClassName: gpu.nvidia.com}
   retestAfterReboot: true
+  # Otherwise one bad card could have its node rebooted again and again.
+  repeatedFaults: {count: 3, days: 30}
   # Each share allows at least one card.
   maxUnavailable: 2%
   maxFailed: 5%

@@ -27,12 +27,16 @@ spec:
 
         # The lists are those of NVIDIA's catalog. Applications also cause Xid 109, so only the recovery action decides
         # on that. The exporter has this action and DCGM_EXP_XID_ERRORS_COUNT only if you turn them on. Both also show
-        # an Xid that repeats, or that another one follows before the next scrape.
+        # an Xid that repeats, or that another one follows before the next scrape. Xid 154 says that the action has changed,
+        # so it counts only where the action itself is missing.
         - alert: NvidiaGpuXid
           expr: >-
             max by (UUID, pci_bus_id, hostname, Hostname) (last_over_time(gpu:new_xid{err_code=~"46|48|62|64|74|95|110|119|120|136|140|143|155|156|158"}[2m]))
             or max by (UUID, pci_bus_id, hostname, Hostname) (DCGM_EXP_XID_ERRORS_COUNT{xid=~"46|48|62|64|74|95|110|119|120|136|140|143|155|156|158"} > 0) * 0
             or max by (UUID, pci_bus_id, hostname, Hostname) (DCGM_FI_DEV_GPU_RECOVERY_ACTION > 0 != 2 < 5) * 0
+            or max by (UUID, pci_bus_id, hostname, Hostname) (
+            (last_over_time(gpu:new_xid{err_code="154"}[2m]) or (DCGM_EXP_XID_ERRORS_COUNT{xid="154"} > 0) * 0)
+            unless on (UUID) last_over_time(DCGM_FI_DEV_GPU_RECOVERY_ACTION[5m]))
           labels: {severity: warning, needs: reset}
           annotations:
             summary: "{{ if $value }}Xid {{ $value }}{{ else }}a GPU needs a reset{{ end }} on {{ $labels.hostname }}{{ $labels.Hostname }}"
@@ -56,3 +60,17 @@ spec:
           labels: {severity: warning}
           annotations:
             summary: "Prometheus has no metrics of {{ or $labels.UUID `any GPU` }}; check the DCGM exporter"
+        # With the label blind_to, the alert shows in the policy's status and keeps no card out. The operator of 0.2.0
+        # does not know that label, and would keep all cards out for an alert without a UUID.
+        - alert: NvidiaGpuUnmonitored
+          expr: count(max by (UUID) (DCGM_FI_DEV_GPU_TEMP) unless on (UUID) DCGM_FI_DEV_GPU_RECOVERY_ACTION)
+          for: 20m
+          labels: {severity: info, blind_to: recovery actions, UUID: none}
+          annotations:
+            summary: "DCGM_FI_DEV_GPU_RECOVERY_ACTION is missing for {{ $value }} of the GPUs; add it to the counters of the DCGM exporter, 4.8.3 or later"
+        - alert: NvidiaGpuUnmonitored
+          expr: count(max by (UUID) (DCGM_FI_DEV_GPU_TEMP) unless on (UUID) DCGM_EXP_XID_ERRORS_COUNT)
+          for: 20m
+          labels: {severity: info, blind_to: an Xid that repeats or that another one follows, UUID: none}
+          annotations:
+            summary: "DCGM_EXP_XID_ERRORS_COUNT is missing for {{ $value }} of the GPUs; add it to the counters of the DCGM exporter"

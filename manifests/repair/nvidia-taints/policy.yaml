@@ -12,7 +12,7 @@ spec:
     # By NVIDIA's catalog of Xids. The status counts the cards with other taints, such as gpu-lost.
     taints:
       - key: gpu.nvidia.com/xid
-        values: ["46", "48", "62", "64", "74", "95", "109", "110", "119", "120", "136", "140", "143", "155", "156", "158"]
+        values: ["46", "48", "62", "64", "74", "95", "109", "110", "119", "120", "136", "140", "143", "154", "155", "156", "158"]
         effects: [NoSchedule, NoExecute]
       - key: gpu.nvidia.com/xid
         values: ["79", "151"]
@@ -29,6 +29,8 @@ spec:
   restartDriver: true
   test: {template: nvidia-test, timeout: 10m, deviceClassName: gpu.nvidia.com}
   retestAfterReboot: true
+  # Otherwise one bad card could have its node rebooted again and again.
+  repeatedFaults: {count: 3, days: 30}
   # Each share allows at least one card.
   maxUnavailable: 2%
   maxFailed: 5%

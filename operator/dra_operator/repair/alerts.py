@@ -5,6 +5,7 @@ from __future__ import annotations
 from collections.abc import Collection, Iterator, Sequence
 from dataclasses import dataclass, field, replace
 from datetime import datetime
+from typing import Final
 
 from dra_core import times
 from dra_core.control.repair_sources import AlertPattern
@@ -14,6 +15,10 @@ from dra_core.model.devices import DeviceId
 from dra_core.pools.cards import Card, spelling
 from dra_operator.repair.fleet import Fleet, Symptom
 from dra_operator.repair.prometheus import Alert, Answer
+
+#: With this label, the alert of ``when.blind`` names one kind of fault that goes unnoticed. The
+#: cards are monitored otherwise, so it keeps none out.
+_BLIND_TO: Final = "blind_to"
 
 
 @dataclass(slots=True)
@@ -68,6 +73,9 @@ def _with_blindness(alerts: Alerts, answer: Answer, fleet: Fleet) -> Alerts:
     warnings = list(alerts.warnings)
     unmonitored: set[Card] = set()
     for alert, _, cards in _placed(answer, [pattern], fleet):
+        if unseen := alert.labels.get(_BLIND_TO):
+            warnings.append(f"the policy cannot see {printable(unseen)}: {_describe(alert)}")
+            continue
         unmonitored |= cards
         if alert.labels.keys().isdisjoint((pattern.uuid_label, pattern.address_label)):
             problems.append(f"the policy is blind: {_describe(alert)}")

@@ -1,7 +1,9 @@
 """The recipes in manifests/repair: their rule, and their policies on a control plane."""
 
 import contextlib
+import csv
 import json
+import re
 import socket
 import subprocess
 import threading
@@ -40,9 +42,9 @@ def series(name, values, **labels):
     return {"series": f"DCGM_{name}{{{text}}}", "values": values}
 
 
-def rule_case(name, given, *alerts, temperature="40x20"):
+def rule_case(name, given, *alerts, temperature="40x20", among='ALERTS{severity="warning"}'):
     """``alerts`` are those after five minutes: what each needs, or the card that is unmonitored."""
-    query = 'count by (is) (label_join(ALERTS, "is", "/", "alertname", "needs", "UUID"))'
+    query = f'count by (is) (label_join({among}, "is", "/", "alertname", "needs", "UUID"))'
     samples = [{"labels": f'{{is="NvidiaGpu{alert}"}}', "value": 1} for alert in alerts]
     return {
         "name": name,
@@ -60,6 +62,13 @@ def test_the_rule_tells_reset_reboot_replacement_and_blindness_apart(tmp_path):
     def action(number):
         return series("FI_DEV_GPU_RECOVERY_ACTION", f"0x16 {number}x3")
 
+    def count(number):
+        return series("EXP_XID_ERRORS_COUNT", "1x20", xid=number)
+
+    def blind_to(words):
+        return f'ALERTS{{severity="info", blind_to=~"{words}.*"}}'
+
+    no_xids = series("EXP_XID_ERRORS_COUNT", "0x20")
     old = series("FI_DEV_XID_ERRORS", "48x20", err_code=48)
     other = series("FI_DEV_GPU_TEMP", "40x20", UUID="b")
     harmless = [xid(number, number) for number in NO_FAULT_OF_THE_CARD]
@@ -75,10 +84,22 @@ def test_the_rule_tells_reset_reboot_replacement_and_blindness_apart(tmp_path):
         rule_case("109 of the card", [xid(109), action(1)], "Xid/reset/a"),
         rule_case("hidden behind 45", [xid(45), action(4)], "Xid/reset/a"),
         rule_case("repeated", [old, action(2)], "Xid/reboot/a"),
-        rule_case("counted", [series("EXP_XID_ERRORS_COUNT", "1x20", xid=62)], "Xid/reset/a"),
+        rule_case("counted", [count(62)], "Xid/reset/a"),
         rule_case("no series", [], "Unmonitored//", temperature="_x20"),
         rule_case("paused", [other], "Unmonitored//a", temperature="40x12 stale"),
         rule_case("scraped again", [other], temperature="40x5 stale _x12 40x1"),
+        rule_case("hidden behind 63", [xid(63), count(48), count(63)], "Xid/reset/a"),
+        rule_case("154", [xid(154)], "Xid/reset/a"),
+        rule_case("154, counted too", [xid(154), count(154)], "Xid/reset/a"),
+        rule_case("154 behind 45", [xid(45), count(154)], "Xid/reset/a"),
+        rule_case("154 for a reboot", [xid(154), action(2)], "Xid/reboot/a"),
+        rule_case("154 for no action", [xid(154), count(154), action(0)]),
+        rule_case("all counters", [action(0), no_xids], among="ALERTS"),
+        rule_case("no action", [no_xids], "Unmonitored//none", among=blind_to("recovery")),
+        rule_case("no count", [action(0)], "Unmonitored//none", among=blind_to("an Xid")),
+        rule_case(
+            "on one card", [action(0), other], "Unmonitored//none", among=blind_to("recovery")
+        ),
     ]
     rules = yaml.safe_load((RECIPES / "nvidia-alerts" / "rule.yaml").read_text())["spec"]
     (tmp_path / "rules.yaml").write_text(json.dumps(rules))
@@ -96,9 +117,26 @@ def test_the_values_make_the_driver_ignore_what_is_harmless():
         assert f'"{",".join(map(str, sorted(NO_FAULT_OF_THE_CARD)))}"' in file.read_text()
 
 
+def test_the_lists_of_counters_have_all_that_the_rule_reads():
+    folder = RECIPES / "nvidia-alerts-paused" / "values"
+    standalone = yaml.safe_load((folder / "standalone" / "counters.yaml").read_text())
+    managed = yaml.safe_load((folder / "gpu-operator" / "counters.yaml").read_text())
+    assert standalone["customMetrics"] == managed["dcgmExporter"]["config"]["data"]
+    lines = [line for line in standalone["customMetrics"].splitlines() if not line.startswith("#")]
+    # The exporter does not start with a line that has more or fewer fields.
+    kinds = {name: kind.strip() for name, kind, _ in csv.reader(lines)}
+    assert len(kinds) == len(lines)
+    assert set(kinds.values()) == {"gauge", "counter", "label"}
+    rule = (RECIPES / "nvidia-alerts" / "rule.yaml").read_text()
+    assert set(re.findall(r"DCGM_\w+", rule)) < kinds.keys()
+
+
 @contextlib.contextmanager
-def exporter(cards, xids):
-    """Has the series of the DCGM exporter. ``xids`` has the last Xid of a card, if it had one."""
+def exporter(cards, xids, counters):
+    """Has the series of the DCGM exporter. ``xids`` has the last Xid of a card, if it had one.
+
+    ``counters`` are those that are turned on besides the defaults.
+    """
 
     class Handler(BaseHTTPRequestHandler):
         def do_GET(self):
@@ -110,6 +148,7 @@ def exporter(cards, xids):
                 text = f"DCGM_FI_DEV_GPU_TEMP{{{labels}}} 40\n"
                 if xid := xids.get(card):
                     text += f'DCGM_FI_DEV_XID_ERRORS{{{labels},err_code="{xid}"}} {xid}\n'
+                text += "".join(f"{name}{{{labels}}} 0\n" for name in counters)
                 self.wfile.write(text.encode())
 
         def log_message(self, *_):
@@ -151,12 +190,14 @@ def test_a_new_xid_in_prometheus_takes_its_card_through_the_loop(pytestconfig, t
         pytest.skip("needs Debian's package of Prometheus")
     old, harmless, failing = cards = [Card("n", number, number) for number in range(3)]
     xids = {old: 79}
+    counters = []
     with contextlib.ExitStack() as stack:
         reserved = stack.enter_context(socket.socket())
         reserved.setsockopt(socket.SOL_SOCKET, socket.SO_REUSEADDR, 1)
         reserved.bind(("127.0.0.1", 0))
         port = reserved.getsockname()[1]
-        command = prometheus_command(tmp_path, stack.enter_context(exporter(cards, xids)), port)
+        target = stack.enter_context(exporter(cards, xids, counters))
+        command = prometheus_command(tmp_path, target, port)
         flags = f"--prometheus-url=http://127.0.0.1:{port}", "--prometheus-interval=0.5"
         cluster, _ = stack.enter_context(operator_harness.repairing(pytestconfig, tmp_path, *flags))
         devices = [device for card in cards for device in card.devices()]
@@ -205,8 +246,11 @@ def test_a_new_xid_in_prometheus_takes_its_card_through_the_loop(pytestconfig, t
         with started(command):
             (repair,) = says('"Returned"')["repairs"]
             assert (repair["uuid"], repair["attempt"]) == (failing.uuid, 1)
-            assert not _count(port, "ALERTS")
+            says("the policy cannot see recovery actions")
+            says("DCGM_EXP_XID_ERRORS_COUNT is missing for 3 of the GPUs")
+            counters += ["DCGM_FI_DEV_GPU_RECOVERY_ACTION", "DCGM_EXP_XID_ERRORS_COUNT"]
             assert not says("no device has failed")["latched"]
+            wait_for("no alert is left", lambda: not _count(port, "ALERTS"))
         assert not cluster.api("GET", maintenance.PATH)["items"]
 
 

@@ -1,0 +1,103 @@
+"""What the controllers do with the policies of the recipes for NVIDIA, and with their overlays."""
+
+import re
+import shutil
+import subprocess
+
+import pytest
+import yaml
+
+from dra_docs import ROOT
+from dra_operator.repair.prometheus import Alert
+from dra_testing.fleet_world import FleetWorld
+from dra_testing.nvidia_world import RECIPES
+from testcluster import build
+from testcluster.errors import Unavailable
+from testcluster.progress import Progress
+
+POLICIES = ["nvidia-taints", "nvidia-alerts"]
+
+
+def kustomize(folder):
+    try:
+        kubectl = build.ensure("kube-1.37", Progress()) / "kubectl"
+    except Unavailable as reason:
+        pytest.skip(str(reason))
+    text = subprocess.check_output([kubectl, "kustomize", folder], text=True)
+    return {(item["kind"], item["metadata"]["name"]): item for item in yaml.safe_load_all(text)}
+
+
+def test_a_changed_recovery_action_gets_a_reset():
+    world = FleetWorld()
+    world.xid(world.cards[0], 149, 154)
+    world.settle("Returned")
+    assert len(world.resets) == 1
+
+
+@pytest.mark.parametrize("recipe", POLICIES)
+def test_a_card_that_is_lost_again_and_again_gets_two_reboots(recipe):
+    world = FleetWorld(recipe=recipe)
+
+    def lose_card():
+        world.seconds += 7200
+        if recipe == "nvidia-alerts":
+            world.alert(world.cards[0], needs="reboot")
+        else:
+            world.xid(world.cards[0], 79)
+
+    for _ in range(2):
+        lose_card()
+        world.until(world.asking)
+        world.alerts.clear()
+        world.reboot("node")
+        world.until(lambda: not world.drains)
+        world.run(8)
+    lose_card()
+    world.settle("Returned", "Returned", "Failed RepeatedFaults")
+    assert len(world.reboot_requests) == 2
+
+
+@pytest.mark.parametrize("names_the_card", [False, True])
+def test_a_missing_metric_is_in_the_status_and_keeps_no_card_out(names_the_card):
+    world = FleetWorld(recipe="nvidia-alerts")
+    labels = {"blind_to": "smoke"}
+    if names_the_card:
+        labels["UUID"] = world.cards[0].uuid
+    world.alerts = [Alert("NvidiaGpuUnmonitored", labels, "no sensor", False, world.now())]
+    world.alert(world.cards[0])
+    world.until(lambda: world.stopped)
+    world.alerts.pop()
+    world.settle("Returned")
+    message = "the policy cannot see smoke: alert NvidiaGpuUnmonitored: no sensor"
+    assert world.status["message"] == message
+    assert world.status["conditions"][0]["status"] == "True"
+
+
+@pytest.mark.go
+@pytest.mark.parametrize("recipe", POLICIES)
+def test_the_overlay_of_the_page_asks_for_one_reboot_of_a_node_with_gpu_lost(recipe, tmp_path):
+    page = (ROOT / "docs/repair-gpus.md").read_text()
+    (overlay,) = re.findall(r"```yaml\n(.*?)```", page, re.DOTALL)
+    shutil.copytree(RECIPES, tmp_path / "dragoman" / "manifests" / "repair")
+    (tmp_path / "mine").mkdir()
+    (tmp_path / "mine" / "kustomization.yaml").write_text(overlay.replace("nvidia-alerts", recipe))
+    spec = kustomize(tmp_path / "mine")["DeviceRepairPolicy", recipe]["spec"]
+    world = FleetWorld(8, recipe=recipe, when=spec["when"], dryRun=spec["dryRun"])
+    for card in world.cards:
+        world.fail(card, key="gpu.nvidia.com/gpu-lost", value="")
+    world.until(world.asking)
+    world.run(30)
+    world.reboot("node")
+    world.settle(*["Returned"] * 8)
+    assert len(world.reboot_requests) == 1
+    assert not world.resets
+
+
+@pytest.mark.go
+def test_the_recipe_for_the_gpu_operator_needs_no_edit():
+    objects = kustomize(RECIPES / "nvidia-alerts-paused-gpu-operator")
+    spec = objects["DeviceRepairPolicy", "nvidia-alerts"]["spec"]
+    assert (spec["dryRun"], spec["pauseClients"]) == (True, True)
+    volumes = objects["PodTemplate", "nvidia-reset"]["template"]["spec"]["volumes"]
+    assert volumes[0]["hostPath"]["path"] == "/run/nvidia/driver"
+    assert ("MutatingAdmissionPolicy", "dragoman-monitors-tolerate") in objects
