@@ -11,7 +11,7 @@ from dra_core import times
 from dra_core.control import device_repair
 from dra_core.control.device_repair import DeviceRepair
 from dra_core.control.maintenance import Selector
-from dra_core.control.repair_progress import Repair, maintenance_name
+from dra_core.control.repair_progress import Cause, Repair, maintenance_name
 from dra_core.control.repair_states import Phase
 from dra_core.model.devices import DeviceId
 from dra_operator.repair import record_status
@@ -47,7 +47,7 @@ def _repair(number: int, nodes: int) -> Repair:
         holds=(Selector(*device.pool_id, uuid=uuid, address=gpu_fleet.address(card)),),
         uuid=uuid,
         node=device.pool,
-        fault=f"taint {gpu_fleet.XID}=48:NoSchedule",
+        fault=Cause(f"taint {gpu_fleet.XID}=48:NoSchedule"),
         phase=Phase.RETURNED,
         message="back in service",
         started_at=started,

@@ -2055,13 +2055,17 @@ spec:
       is unknown or null; use driver, pool, device, node or expression, or uuid and
       pciAddress'''
   variables:
+  - expression: '[''devices'', ''maxTerminating'', ''deadline'', ''dryRun'', ''evict'',
+      ''reason'']'
+    name: specFields
+  - expression: '[''driver'', ''pool'', ''device'', ''node'', ''expression'', ''uuid'',
+      ''pciAddress'']'
+    name: deviceFields
   - expression: dyn(object).filter(name, !(name in ['apiVersion', 'kind', 'metadata',
-      'spec', 'status'])) + dyn(object.spec).filter(name, !(name in ['devices', 'maxTerminating',
-      'deadline', 'dryRun', 'evict', 'reason']))
+      'spec', 'status'])) + dyn(object.spec).filter(name, !(name in variables.specFields))
     name: unknown
-  - expression: dyn(object.spec.devices).map(item, item.filter(name, !(name in ['driver',
-      'pool', 'device', 'node', 'expression', 'uuid', 'pciAddress']) || item[name]
-      == null)).filter(names, size(names) > 0)
+  - expression: dyn(object.spec.devices).map(item, item.filter(name, !(name in variables.deviceFields)
+      || item[name] == null)).filter(names, size(names) > 0)
     name: wrong
 
 ---
@@ -2144,18 +2148,21 @@ spec:
   variables:
   - expression: dyn(object.spec)
     name: spec
-  - expression: '{''when'': [''taints'', ''alerts'', ''unhealthy'', ''for'', ''latch'',
-      ''blind''], ''together'': [''attributes'', ''counterSets''], ''drain'': [''evict'',
+  - expression: '[''when'', ''devices'', ''together'', ''drain'', ''repair'', ''pauseClients'',
+      ''restartDriver'', ''test'', ''attempts'', ''relapseWindow'', ''repeatedFaults'',
+      ''retestAfterReboot'', ''waitTimeout'', ''massFaultShare'', ''maxUnavailable'',
+      ''maxFailed'', ''dryRun'']'
+    name: specFields
+  - expression: '{''when'': [''taints'', ''alerts'', ''blind'', ''latch'', ''unhealthy'',
+      ''for''], ''together'': [''attributes'', ''counterSets''], ''drain'': [''evict'',
       ''deadline'', ''maxTerminating''], ''repair'': [''template'', ''timeout'', ''exitCodes''],
       ''test'': [''template'', ''timeout'', ''deviceClassName''], ''repeatedFaults'':
       [''count'', ''days'']}'
     name: parts
   - expression: dyn(object).filter(name, !(name in ['apiVersion', 'kind', 'metadata',
       'spec', 'status'])) + variables.spec.filter(name, variables.spec[name] == null
-      || !(name in variables.parts || name in ['devices', 'attempts', 'relapseWindow',
-      'waitTimeout', 'maxUnavailable', 'massFaultShare', 'restartDriver', 'dryRun',
-      'maxFailed', 'pauseClients', 'retestAfterReboot'])) + variables.spec.filter(part,
-      part in variables.parts && variables.spec[part] != null).map(part, variables.spec[part].filter(name,
+      || !(name in variables.specFields)) + variables.spec.filter(part, part in variables.parts
+      && variables.spec[part] != null).map(part, variables.spec[part].filter(name,
       !(name in variables.parts[part])).map(name, string(part) + '.' + string(name))
       ).filter(names, size(names) > 0).map(names, names[0])
     name: unknown

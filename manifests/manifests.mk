@@ -2,7 +2,8 @@
 HELM ?= helm
 
 .PHONY: manifests
-manifests:  ## Copy shared files into the chart, and render manifests/install.yaml from it (helm)
+manifests: venv  ## Derive fields from the CRDs, copy shared files into the chart, render install.yaml (helm)
+	@$(PY) core/generate_crd_fields.py
 	@cd manifests && cp base/driver-admission.yaml components/operator/{admission,devicemaintenance,priorityclass}.yaml \
 	  components/operator-repair/{repair-admission,devicerepairpolicy,devicerepair}.yaml \
 	  components/operator-reboots/reboot-admission.yaml \

@@ -2,6 +2,7 @@
 
 from __future__ import annotations
 
+import gc
 import logging
 import sys
 from collections.abc import Sequence
@@ -47,6 +48,9 @@ def main(arguments: Sequence[str] | None = None) -> int:
         for handler in logging.getLogger("kopf").handlers:
             # Our own CRDs are optional, and the watches report other missing resources.
             handler.addFilter(lambda record: "Unresolved resources" not in str(record.msg))
+        # A page of a list is 100,000 objects that die young, and without cycles.
+        gc.freeze()
+        gc.set_threshold(200_000, 2, 2)
         return run(settings, control)
 
     return program.main(config.PROGRAM, start)

@@ -32,6 +32,7 @@ from dra_operator.process.events import KubeEventRecorder
 from dra_operator.process.interfaces import Submit
 from dra_operator.process.metrics import Metrics
 from dra_operator.process.resources import CLAIMS, MAINTENANCES, PODS, POLICIES
+from dra_operator.process.work_queue import WorkQueue
 from dra_service.kube.client import ApiClient
 from dra_service.kube.leader_election import LeaderElection, LeaseClient
 from dra_service.process import program, threads
@@ -85,8 +86,6 @@ class Manager:
         self._loops: list[_Loop] = []
         self._wakes: defaultdict[str, threading.Event] = defaultdict(threading.Event)
         self._pools: list[ThreadPoolExecutor] = []
-        #: Objects for the kopf handlers, which find them in their ``memo``.
-        self.memo: dict[str, object] = {}
         #: Lines of ``/readyz`` that are for information, by name.
         self.details: dict[str, Callable[[], str]] = {}
         self.clock = _Clock()
@@ -94,6 +93,7 @@ class Manager:
         self.api = ApiClient.connect(s.kubeconfig, "dragoman-operator")
         semantics = TolerationSemantics(s.empty_effect == "matches-all")
         self.store = Store(ClusterCache(self.clock.now, semantics), self.metrics)
+        self.queue = WorkQueue(self.clock, self.metrics, lambda name: self.waker(name)())
         self.watches = Watches(
             self.api,
             self.store,
@@ -101,7 +101,6 @@ class Manager:
             namespaces=s.namespaces,
             on_synced=self._wake_all,
             handlers=handlers,
-            memo=self.memo,
             own=(MAINTENANCES, POLICIES) if s.repair_namespace else (MAINTENANCES,),
         )
         #: Returns the URL path of a watched resource.

@@ -12,6 +12,7 @@ from typing import Any, Final
 
 from dra_core import times
 from dra_core.control import custom_fields
+from dra_core.control.crd_fields import REPAIR
 from dra_core.control.maintenance import GROUP, POLICY_LABEL, VERSION, Selector
 from dra_core.control.repair_progress import Repair
 from dra_core.control.repair_states import PERMANENT, Mode, Trigger
@@ -33,12 +34,7 @@ REASON_LABEL: Final = f"{GROUP}/reason"
 PENDING: Final = "Pending"
 BY_HAND: Final = "started by a person"
 
-CARD_FIELDS: Final = ("driver", "pool", "device", "node", "uuid", "pciAddress")
-SPEC_FIELDS: Final = {
-    "card": dict.fromkeys(CARD_FIELDS),
-    "fault": dict.fromkeys(("message", "time", "fromPods")),
-    **dict.fromkeys(("policy", "trigger", "testOnly", "ignoreDryRun")),
-}
+CARD_FIELDS: Final = tuple(REPAIR["card"].fields)
 
 
 class State(enum.StrEnum):
@@ -110,7 +106,7 @@ class DeviceRepair:
 
     @property
     def trigger(self) -> Trigger:
-        return Trigger(self.spec.get("trigger", Trigger.MANUAL.value))
+        return Trigger(self.spec.get("trigger", REPAIR["trigger"].default))
 
     @property
     def mode(self) -> Mode:
@@ -177,7 +173,7 @@ class DeviceRepair:
     @property
     def mistake(self) -> str:
         for check in (custom_fields.mistakes, custom_fields.applied_nulls):
-            for error in check(self.data, SPEC_FIELDS):
+            for error in check(self.data, REPAIR):
                 return str(error)
         return ""
 
@@ -196,14 +192,14 @@ def new(name: str, spec: JSON) -> JSON:
 
 
 def spec_of(policy: str, repair: Repair) -> JSON:
-    began = repair.failed_at or repair.started_at or repair.since
-    fault: JSON = {"message": printable(repair.fault), "time": times.text(began)}
-    if repair.from_pods:
+    began = repair.fault.began_at or repair.started_at or repair.since
+    fault: JSON = {"message": printable(repair.fault.text), "time": times.text(began)}
+    if repair.fault.from_pods:
         fault["fromPods"] = True
     spec: JSON = {
         "policy": policy,
         "card": card_of(repair.device, repair.node, repair.uuid, repair.selectors[0].address),
-        "trigger": repair.trigger.value,
+        "trigger": repair.fault.trigger.value,
         "fault": fault,
     }
     if repair.mode is Mode.TEST_ONLY:

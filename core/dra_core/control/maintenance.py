@@ -12,6 +12,7 @@ from typing import Any, Final, Self
 from dra_core import times
 from dra_core.allocation.allocator.devices import PublishedDevice
 from dra_core.control import custom_fields
+from dra_core.control.crd_fields import MAINTENANCE
 from dra_core.control.eviction import JOINED_CLAIM, SCHEDULER_DELAY, TAINT_IGNORED, outlasts
 from dra_core.errors import InvalidField, counted
 from dra_core.model.devices import DeviceId
@@ -36,9 +37,8 @@ POLICY_LABEL: Final = f"{GROUP}/repair-policy"
 ASKED: Final = f"{GROUP}/asked"
 #: Each device gets a rule, and the scheduler compares each rule with each slice.
 MAX_SELECTED: Final = 1000
-REASON_MAX: Final = 512
-#: ``maxItems`` of ``spec.devices``.
-DEVICES_MAX: Final = 128
+REASON_MAX: Final = MAINTENANCE["reason"].limit
+DEVICES_MAX: Final = MAINTENANCE["devices"].limit
 
 #: A claim with the pods that use it.
 Use = tuple[ClaimInUse, Sequence[Pod]]
@@ -72,7 +72,7 @@ class Selector:
 
     @classmethod
     def read(cls, item: Mapping[str, Any]) -> Self:
-        return cls(*(item.get(name) or "" for name in (*SELECTOR_FIELDS, *CARD_FIELDS)))
+        return cls(*(item.get(name) or "" for name in _SELECTOR_FIELDS))
 
     @classmethod
     def of_card(cls, card: cards.Card) -> Self | None:
@@ -83,7 +83,7 @@ class Selector:
         return found if found.is_card else None
 
     def to_json(self) -> JSON:
-        pairs = zip((*SELECTOR_FIELDS, *CARD_FIELDS), astuple(self), strict=True)
+        pairs = zip(_SELECTOR_FIELDS, astuple(self), strict=True)
         return {name: value for name, value in pairs if value}
 
     @property
@@ -119,19 +119,15 @@ class Selector:
         )
 
 
-SELECTOR_FIELDS: Final = ("driver", "pool", "device", "node", "expression")
-CARD_FIELDS: Final = ("uuid", "pciAddress")
-SPEC_FIELDS: Final = {
-    "devices": dict.fromkeys((*SELECTOR_FIELDS, *CARD_FIELDS)),
-    **dict.fromkeys(("dryRun", "evict")),
-    **dict.fromkeys(("maxTerminating", "deadline", "reason"), custom_fields.MAY_BE_EMPTY),
-}
+#: In the order of the fields of :class:`Selector`.
+_SELECTOR_FIELDS: Final = tuple(MAINTENANCE["devices"].fields)
+_MAY_BE_EMPTY: Final = ("spec.maxTerminating", "spec.deadline", "spec.reason")
 
 
 def _mistake(data: Mapping[str, Any]) -> str:
-    found = [*custom_fields.mistakes(data, SPEC_FIELDS)]
+    found = [*custom_fields.mistakes(data, MAINTENANCE, _MAY_BE_EMPTY)]
     if (data.get("status") or {}).get("phase") in (None, Phase.REFUSED.value):  # it has not begun
-        found += custom_fields.applied_nulls(data, SPEC_FIELDS)
+        found += custom_fields.applied_nulls(data, MAINTENANCE, _MAY_BE_EMPTY)
     found += card_mistakes(data["spec"])
     return str(found[0]) if found else ""
 
@@ -181,7 +177,7 @@ class Maintenance:
             dry_run=spec["dryRun"],
             status=data.get("status") or {},
             mistake=_mistake(data),
-            evict=spec.get("evict", True),
+            evict=spec.get("evict", MAINTENANCE["evict"].default),
             reason=spec.get("reason", ""),
             policy=(metadata.get("labels") or {}).get(POLICY_LABEL, ""),
             asked=(metadata.get("annotations") or {}).get(ASKED, ""),

@@ -129,10 +129,11 @@ def _keep_off(pod: JSON, term: JSON) -> None:
 
 def pods_of(daemon_set: str, pods: Iterable[JSON]) -> list[JSON]:
     """Returns those that have not ended. ``daemon_set`` is ``namespace/name``."""
-    return [pod for pod in pods if _daemon_set_of(pod) == daemon_set and not has_ended(pod)]
+    return [pod for pod in pods if daemon_set_of(pod) == daemon_set and not has_ended(pod)]
 
 
-def _daemon_set_of(pod: JSON) -> str:
+def daemon_set_of(pod: JSON) -> str:
+    """Returns ``namespace/name``, or ""."""
     for owner in pod["metadata"].get("ownerReferences") or ():
         is_daemon_set = owner["apiVersion"] == "apps/v1" and owner["kind"] == "DaemonSet"
         if is_daemon_set and owner.get("controller"):

@@ -13,11 +13,12 @@ from dra_core import times
 from dra_core.allocation.allocator.devices import PublishedDevice
 from dra_core.cel import CelError, compile_selector
 from dra_core.control import custom_fields, maintenance
+from dra_core.control.crd_fields import POLICY
 from dra_core.control.latches import DISMISSED, Latch
 from dra_core.control.maintenance import DEVICES_MAX, GROUP, VERSION, Selector
 from dra_core.control.mass_faults import MassFault
 from dra_core.control.repair_progress import Repair
-from dra_core.control.repair_sources import ALERT_FIELDS, TAINT_FIELDS, AlertPattern, TaintPattern
+from dra_core.control.repair_sources import AlertPattern, TaintPattern
 from dra_core.control.repair_states import Remedy
 from dra_core.errors import InvalidField, InvalidValue, shorten
 from dra_core.model.taints import DeviceTaint
@@ -35,26 +36,6 @@ FAILED_MAX: Final = 300
 RETURNED_MAX: Final = 300
 #: Seconds for which the cards of a deleted node stay held, in case it registers again.
 NODE_GRACE: Final = 86400
-
-_JOB: Final = {"template": None, "timeout": None}
-#: The CRD describes the fields and their defaults. A test holds this module equal to it.
-SPEC_FIELDS: Final = {
-    "when": {
-        "taints": TAINT_FIELDS,
-        "alerts": ALERT_FIELDS,
-        "blind": {"alert": None, "after": None},
-        **dict.fromkeys(("unhealthy", "for", "latch")),
-    },
-    "devices": dict.fromkeys(maintenance.SELECTOR_FIELDS),
-    "together": {"attributes": None, "counterSets": None},
-    "drain": {"evict": None, "deadline": None, "maxTerminating": None},
-    "repair": {**_JOB, "exitCodes": {"needsReboot": None, "needsReplacement": None}},
-    "test": {**_JOB, "deviceClassName": None},
-    "repeatedFaults": {"count": None, "days": None},
-    **dict.fromkeys(("attempts", "relapseWindow", "maxUnavailable", "maxFailed", "dryRun")),
-    **dict.fromkeys(("waitTimeout", "massFaultShare", "restartDriver", "pauseClients")),
-    "retestAfterReboot": None,
-}
 
 
 @dataclass(frozen=True, slots=True)
@@ -111,10 +92,12 @@ class Spec:
     def read(cls, data: Mapping[str, Any]) -> Self:
         """Parses a policy that the API server has validated. Raises InvalidField."""
         for check in (custom_fields.mistakes, custom_fields.applied_nulls):
-            for error in check(data, SPEC_FIELDS):
+            for error in check(data, POLICY):
                 raise error
-        spec = data["spec"]
-        when, together, drain = (spec.get(name, {}) for name in ("when", "together", "drain"))
+        spec = POLICY.with_defaults(data["spec"])
+        when = POLICY["when"].with_defaults(spec.get("when", {}))
+        together = POLICY["together"].with_defaults(spec.get("together", {}))
+        drain = POLICY["drain"].with_defaults(spec.get("drain", {}))
         taints = tuple(
             TaintPattern.read(item, f"spec.when.taints[{number}]")
             for number, item in enumerate(when.get("taints", ()))
@@ -124,41 +107,41 @@ class Spec:
             for number, item in enumerate(when.get("alerts", ()))
         )
         _check_combinations(spec)
-        share = str(spec.get("massFaultShare", "50%"))
+        share = str(spec["massFaultShare"])
         if not re.fullmatch(r"(100|[0-9]{1,2})%", share):
             raise InvalidField("spec.massFaultShare", f"{share!r} is not 0% to 100%")
         deadline = drain.get("deadline")
-        blind = when.get("blind", {})
+        blind = POLICY["when"]["blind"].with_defaults(when.get("blind", {}))
         repeated = spec.get("repeatedFaults")
         return cls(
             taints=taints,
             alerts=alerts,
-            latch=when.get("latch", False),
-            unhealthy=when.get("unhealthy", False),
-            blind_alert=blind["alert"] if blind else "",
-            blind_after=_seconds("when.blind.after", blind.get("after", "2m")),
-            min_fault_seconds=_seconds("when.for", when.get("for", "1m")),
+            latch=when["latch"],
+            unhealthy=when["unhealthy"],
+            blind_alert=blind["alert"] if when.get("blind") else "",
+            blind_after=_seconds("when.blind.after", blind["after"]),
+            min_fault_seconds=_seconds("when.for", when["for"]),
             selectors=_selectors(spec.get("devices", [{}])),
-            by_card=not together,
+            by_card=not spec.get("together"),
             attributes=tuple(together.get("attributes", ())),
-            counter_sets=together.get("counterSets", True),
-            evict=drain.get("evict", True),
+            counter_sets=together["counterSets"],
+            evict=drain["evict"],
             deadline=deadline and _seconds("drain.deadline", deadline),
-            max_terminating=drain.get("maxTerminating", 5),
+            max_terminating=drain["maxTerminating"],
             repair=_job("repair", spec),
             exit_codes=_exit_codes(spec.get("repair", {}).get("exitCodes", {})),
-            pause_clients=spec.get("pauseClients", False),
-            restart_driver=spec.get("restartDriver", False),
+            pause_clients=spec["pauseClients"],
+            restart_driver=spec["restartDriver"],
             test=_job("test", spec),
-            attempts=spec.get("attempts", 2),
-            relapse_window=_seconds("relapseWindow", spec.get("relapseWindow", "1h")),
+            attempts=spec["attempts"],
+            relapse_window=_seconds("relapseWindow", spec["relapseWindow"]),
             repeated_faults=RepeatedFaults(**repeated) if repeated else None,
-            retest_after_reboot=spec.get("retestAfterReboot", False),
-            wait_timeout=_limit("waitTimeout", spec.get("waitTimeout", "30m")),
-            max_unavailable=_number_or_share("maxUnavailable", spec.get("maxUnavailable", 1)),
-            max_failed=_number_or_share("maxFailed", spec.get("maxFailed", 0)),
+            retest_after_reboot=spec["retestAfterReboot"],
+            wait_timeout=_limit("waitTimeout", spec["waitTimeout"]),
+            max_unavailable=_number_or_share("maxUnavailable", spec["maxUnavailable"]),
+            max_failed=_number_or_share("maxFailed", spec["maxFailed"]),
             mass_fault_percent=int(share.removesuffix("%")),
-            dry_run=spec.get("dryRun", False),
+            dry_run=spec["dryRun"],
         )
 
     def is_fault(self, taint: DeviceTaint) -> bool:
@@ -271,7 +254,7 @@ def _limit(name: str, text: str) -> int:
 def _job(name: str, spec: Mapping[str, Any]) -> Job | None:
     if name not in spec:
         return None
-    timeout = _limit(f"{name}.timeout", spec[name].get("timeout", "15m"))
+    timeout = _limit(f"{name}.timeout", POLICY[name].with_defaults(spec[name])["timeout"])
     return Job(spec[name]["template"], timeout, spec[name].get("deviceClassName", ""))
 
 
@@ -280,7 +263,7 @@ def maintenance_of(repair: Repair, policy: str, spec: Spec) -> JSON:
     body: JSON = {
         "devices": [item.to_json() for item in repair.selectors],
         "maxTerminating": spec.max_terminating,
-        "reason": f"DeviceRepairPolicy {policy}: {repair.fault}"[: maintenance.REASON_MAX],
+        "reason": f"DeviceRepairPolicy {policy}: {repair.fault.text}"[: maintenance.REASON_MAX],
     }
     if not spec.evict:
         body["evict"] = False
@@ -318,6 +301,11 @@ class Policy:
     latched: tuple[Latch, ...]
     #: The annotation that dismisses latches.
     dismissed: str
+
+    @property
+    def is_active(self) -> bool:
+        """Whether its repairs may evict pods and ask for reboots."""
+        return self.spec is not None and not self.spec.dry_run
 
     @classmethod
     def read(cls, data: Mapping[str, Any]) -> Self:

@@ -52,7 +52,7 @@ def pod(
     attributes: Mapping[str, AttributeValue],
 ) -> JSON:
     """A policy adds only the node, variables, a time limit and the claim to the ``template``."""
-    if repair.is_probing:
+    if repair.pod.is_probe:
         template = sleeping(template, job.timeout)
     spec = deepcopy(template["spec"])
     given = template.get("metadata") or {}
@@ -69,8 +69,8 @@ def pod(
         "UUID": repair.uuid,
         "PCI_ADDRESS": address,
         "NODE": repair.node,
-        "FAULT": " ".join(printable(repair.fault).split()),
-        "ATTEMPT": str(repair.attempt),
+        "FAULT": " ".join(printable(repair.fault.text).split()),
+        "ATTEMPT": str(repair.attempt.number),
         "ATTRIBUTES": json.dumps({name: _plain(value) for name, value in attributes.items()}),
     }
     # The kubelet would replace $(NAME) in a value.
@@ -83,7 +83,7 @@ def pod(
     if job.device_class:
         used = {"name": _CLAIM, "resourceClaimName": repair.pod_name}
         spec.setdefault("resourceClaims", []).append(used)
-    if not repair.is_probing:
+    if not repair.pod.is_probe:
         spec |= {"restartPolicy": "Never", "activeDeadlineSeconds": job.timeout}
     if repair.node:
         _bind(spec, repair.node)
@@ -176,7 +176,7 @@ def metadata_of(policy: str, repair: Repair, name: str, role: Role) -> JSON:
 def _metadata(policy: str, repair: Repair) -> JSON:
     role = Role.REPAIR
     if repair.phase is Phase.TESTING:
-        role = Role.PROBE if repair.is_probing else Role.TEST
+        role = Role.PROBE if repair.pod.is_probe else Role.TEST
     return metadata_of(policy, repair, repair.pod_name, role)
 
 

@@ -4,7 +4,7 @@ It is stored before anything is done that it describes. The item stays flat, so 
 releases can go on from it after a rollback.
 """
 
-# ruff: noqa: RUF009 - _text, _flag and _time return fields
+# ruff: noqa: RUF009 - _text, _flag, _count and _time return fields
 
 from __future__ import annotations
 
@@ -60,8 +60,61 @@ def _flag(key: str) -> Any:
     return field(default=False, metadata=_stored(key, bool))
 
 
+def _count(key: str) -> Any:
+    return field(default=0, metadata=_stored(key, int))
+
+
 def _time(key: str) -> Any:
     return field(default=None, metadata=_stored(key, times.parse))
+
+
+@dataclass(frozen=True, slots=True)
+class Cause:
+    """The fault, or whatever else has begun the repair."""
+
+    text: str = _text("fault")
+    trigger: Trigger = field(default=Trigger.FAULT, metadata=_stored("trigger", Trigger))
+    began_at: datetime | None = _time("failedAt")
+    from_pods: bool = _flag("fromPods")
+    is_latched: bool = _flag("latched")
+
+
+@dataclass(frozen=True, slots=True)
+class Attempt:
+    """One reset with its test."""
+
+    number: int = field(default=1, metadata=_stored("attempt", int))
+    run: int = _count("run")
+    retests: int = _count("retests")
+    repaired_at: datetime | None = _time("repairedAt")
+    new_fault_at: datetime | None = _time("newFaultAt")
+    is_tested: bool = _flag("tested")
+    is_healthy: bool = _flag("healthy")
+
+
+@dataclass(frozen=True, slots=True)
+class PodProgress:
+    """The pod of the present phase."""
+
+    uid: str = _text("podUID")
+    is_probe: bool = _flag("probing")
+    pending_reason: str = _text("pendingReason")
+    rerun_reason: str = _text("void")
+    unhealthy: str = _text("unhealthy")
+
+
+@dataclass(frozen=True, slots=True)
+class Restart:
+    """The replacement of the driver's pod, alone or in a pause."""
+
+    driver_pod_uid: str = _text("driverPodUID")
+    clients_ready_at: datetime | None = _time("clientsReadyAt")
+
+
+@dataclass(frozen=True, slots=True)
+class Reboot:
+    boot_id: str = _text("bootID")
+    has_happened: bool = _flag("rebooted")
 
 
 @dataclass(frozen=True, slots=True, kw_only=True)
@@ -75,15 +128,6 @@ class Repair:
     node: str = _text("node")
     node_seen: bool = _flag("nodeSeen")
     node_deleted: datetime | None = _time("nodeDeletedAt")
-    boot_id: str = _text("bootID")
-    rebooted: bool = _flag("rebooted")
-
-    # -- the fault
-    fault: str = field(metadata=_stored("fault", str))
-    trigger: Trigger = field(default=Trigger.FAULT, metadata=_stored("trigger", Trigger))
-    failed_at: datetime | None = _time("failedAt")
-    from_pods: bool = _flag("fromPods")
-    is_latched: bool = _flag("latched")
 
     # -- the repair
     #: Also the name of its DeviceMaintenance, and of its DeviceRepair.
@@ -98,28 +142,34 @@ class Repair:
     successor: str = _text("successor")
     replaced_by: str = _text("replacedBy")
 
-    # -- the attempt
-    attempt: int = field(default=1, metadata=_stored("attempt", int))
-    run: int = field(default=0, metadata=_stored("run", int))
-    retests: int = field(default=0, metadata=_stored("retests", int))
-    repaired_at: datetime | None = _time("repairedAt")
-    new_fault_at: datetime | None = _time("newFaultAt")
-    tested: bool = _flag("tested")
-    is_healthy: bool = _flag("healthy")
-    pause: Pause | None = field(default=None, metadata=_stored("pause", Pause.read))
-    clients_ready_at: datetime | None = _time("clientsReadyAt")
-    driver_pod_uid: str = _text("driverPodUID")
-
-    # -- the phase and its pod
+    # -- the phase
     phase: Phase = field(metadata=_stored("phase", Phase))
     since: datetime = field(metadata=_stored("since", times.parse))
     message: str = _text("message")
     waiting_since: datetime | None = _time("waitingSince")
-    pod_uid: str = _text("podUID")
-    is_probing: bool = _flag("probing")
-    pending_reason: str = _text("pendingReason")
-    rerun_reason: str = _text("void")
-    unhealthy: str = _text("unhealthy")
+
+    # -- the rest, by subject
+    fault: Cause
+    attempt: Attempt = Attempt()
+    pod: PodProgress = PodProgress()
+    pause: Pause | None = field(default=None, metadata=_stored("pause", Pause.read))
+    restart: Restart = Restart()
+    reboot: Reboot = Reboot()
+
+    def with_fault(self, **changes: Any) -> Self:
+        return replace(self, fault=replace(self.fault, **changes))
+
+    def with_attempt(self, **changes: Any) -> Self:
+        return replace(self, attempt=replace(self.attempt, **changes))
+
+    def with_pod(self, **changes: Any) -> Self:
+        return replace(self, pod=replace(self.pod, **changes))
+
+    def with_restart(self, **changes: Any) -> Self:
+        return replace(self, restart=replace(self.restart, **changes))
+
+    def with_reboot(self, **changes: Any) -> Self:
+        return replace(self, reboot=replace(self.reboot, **changes))
 
     @property
     def device_ids(self) -> frozenset[DeviceId]:
@@ -158,8 +208,8 @@ class Repair:
         return self.name_for("test" if self.phase is Phase.TESTING else "fix")
 
     def name_for(self, kind: str) -> str:
-        name = f"{self.name}-{kind}-{self.attempt}"
-        return f"{name}-{self.run}" if self.run else name
+        name = f"{self.name}-{kind}-{self.attempt.number}"
+        return f"{name}-{self.attempt.run}" if self.attempt.run else name
 
     @property
     def ownership(self) -> JSON:
@@ -177,14 +227,15 @@ class Repair:
             message=message,
             waiting_since=None,
             revocable=False,
-            driver_pod_uid=self.driver_pod_uid if self.pause else "",
-            pod_uid="",
-            is_probing=False,
-            pending_reason="",
-            rerun_reason="",
-            unhealthy="",
+            pod=PodProgress(),
         )
+        if not self.pause:
+            entered = entered.with_restart(driver_pod_uid="")
         return replace(entered, **changes)
+
+    def rerun(self, phase: Phase, now: datetime, message: str = "") -> Self:
+        """Like :meth:`enter`, and its pods get new names within the same attempt."""
+        return self.enter(phase, now, message).with_attempt(run=self.attempt.run + 1)
 
     def with_pause_ended(self, now: datetime) -> Self:
         if self.pause is None or self.pause.ended_at:
@@ -193,28 +244,46 @@ class Repair:
 
     def to_json(self) -> JSON:
         data: JSON = self.device._asdict()
-        data["attempt"] = self.attempt
+        data["fault"] = self.fault.text
+        data["attempt"] = self.attempt.number
         if self.holds:
             data["holds"] = [replace(item, driver="", pool="").to_json() for item in self.holds]
-        for item in STORED_FIELDS:
-            value = getattr(self, item.name)
-            if value != item.default:
-                data[item.metadata["key"]] = _to_json(value)
+        for part in (self, *(getattr(self, name) for name in _GROUPS)):
+            for item in _STORED_FIELDS[type(part)]:
+                value = getattr(part, item.name)
+                if value != item.default:
+                    data[item.metadata["key"]] = _to_json(value)
         return data
 
     @classmethod
     def read(cls, data: Mapping[str, Any]) -> Self:
         pool = {"driver": data["driver"], "pool": data["pool"]}
-        values = {
-            item.name: item.metadata["parse"](data[item.metadata["key"]])
-            for item in STORED_FIELDS
-            if item.metadata["key"] in data
-        }
+        values = _values(Repair, data)
+        values |= {name: group(**_values(group, data)) for name, group in _GROUPS.items()}
         holds = tuple(Selector.read(item | pool) for item in data.get("holds", ()))
         return cls(device=DeviceId(**pool, device=data["device"]), holds=holds, **values)
 
 
-STORED_FIELDS: Final = tuple(item for item in fields(Repair) if item.metadata)
+#: Their fields are stored beside those of the repair.
+_GROUPS: Final[Mapping[str, Any]] = {
+    "fault": Cause,
+    "attempt": Attempt,
+    "pod": PodProgress,
+    "restart": Restart,
+    "reboot": Reboot,
+}
+_STORED_FIELDS: Final = {
+    part: [item for item in fields(part) if item.metadata] for part in (Repair, *_GROUPS.values())
+}
+STORED_FIELDS: Final = tuple(item for items in _STORED_FIELDS.values() for item in items)
+
+
+def _values(part: Any, data: Mapping[str, Any]) -> dict[str, Any]:
+    return {
+        item.name: item.metadata["parse"](data[item.metadata["key"]])
+        for item in _STORED_FIELDS[part]
+        if item.metadata["key"] in data
+    }
 
 
 def _to_json(value: object) -> object:

@@ -4,17 +4,13 @@ from __future__ import annotations
 
 from collections.abc import Iterator, Mapping
 from dataclasses import dataclass
-from typing import Any, Final, Self
+from typing import Any, Self
 
+from dra_core.control.crd_fields import POLICY
 from dra_core.control.maintenance import TAINT_KEY
 from dra_core.control.repair_states import Remedy
 from dra_core.errors import InvalidField
 from dra_core.model.taints import DeviceTaint
-
-#: The labels that name a card, by their fields. The defaults are those of NVIDIA's DCGM exporter.
-_LABELS: Final = {"uuidLabel": "UUID", "pciAddressLabel": "pci_bus_id", "nodeLabel": "hostname"}
-TAINT_FIELDS: Final = dict.fromkeys(("key", "keyPrefix", "values", "effects", "needs"))
-ALERT_FIELDS: Final = dict.fromkeys(("name", "matchLabels", "needs", *_LABELS))
 
 
 @dataclass(frozen=True, slots=True)
@@ -30,6 +26,7 @@ class TaintPattern:
     @classmethod
     def read(cls, item: Mapping[str, Any], path: str) -> Self:
         """Raises InvalidField."""
+        item = POLICY["when"]["taints"].with_defaults(item)
         if ("key" in item) == ("keyPrefix" in item):
             raise InvalidField(path, "must have either key or keyPrefix")
         if item.get("key") == TAINT_KEY:
@@ -69,7 +66,8 @@ class AlertPattern:
         """Raises InvalidField."""
         for name in (name for name, value in item.get("matchLabels", {}).items() if not value):
             raise InvalidField(f"{path}.matchLabels.{name}", "is empty; give it a value")
-        naming = (item.get(field, default) for field, default in _LABELS.items())
+        item = POLICY["when"]["alerts"].with_defaults(item)
+        naming = item["uuidLabel"], item["pciAddressLabel"], item["nodeLabel"]
         return cls(item["name"], item.get("matchLabels", {}), _needs(item, path), *naming)
 
     def matches(self, name: str, labels: Mapping[str, str]) -> bool:
@@ -78,7 +76,7 @@ class AlertPattern:
 
 def _needs(item: Mapping[str, Any], path: str) -> Remedy:
     try:
-        return Remedy(item.get("needs", Remedy.RESET.value))
+        return Remedy(item["needs"])
     except ValueError as error:
         detail = f"{item['needs']!r} is not Reset, Reboot or Replacement"
         raise InvalidField(f"{path}.needs", detail) from error

@@ -8,7 +8,7 @@ from typing import Final, NamedTuple
 
 from dra_core import times
 from dra_core.control.repair import Spec
-from dra_core.control.repair_progress import Repair
+from dra_core.control.repair_progress import Attempt, Repair
 from dra_core.control.repair_states import NOT_RESET, PERMANENT, STATES, Mode, Phase, Reason, Remedy
 
 #: A driver may need some time to notice a repair. So a test that passes on an Unhealthy device is
@@ -62,26 +62,28 @@ def after_drain(repair: Repair, spec: Spec, now: datetime, *, has_fault_taint: b
     if repair.mode is Mode.TEST_FIRST and (has_fault_taint or not spec.test):
         repair = replace(repair, mode=Mode.RESET)
     if repair.mode is not Mode.RESET:
-        repair = replace(repair, repaired_at=now)
+        repair = repair.with_attempt(repaired_at=now)
         if has_fault_taint and spec.replaces_driver_pod:
             return repair.enter(Phase.RESTARTING, now)
         return after_restart(repair, spec, now)
     if spec.repair:
         return repair.enter(Phase.REPAIRING, now)
     # Nothing could show that such a fault has gone.
-    if (repair.from_pods or repair.is_latched) and not (spec.restart_driver or spec.test):
+    if (repair.fault.from_pods or repair.fault.is_latched) and not (
+        spec.restart_driver or spec.test
+    ):
         return give_up(repair, "the policy has no repair and no test", now, Reason.NO_REMEDY)
     return _after_reset(repair, spec, now, now)
 
 
 def after_pod(repair: Repair, spec: Spec, end: PodEnd, now: datetime) -> Repair | Wait:
-    if repair.rerun_reason:
-        if repair.run >= _RUNS_MAX:
-            return retry(repair, spec, repair.rerun_reason, now)
-        again = repair.enter(repair.phase, now, repair.rerun_reason, run=repair.run + 1)
-        return replace(again, is_probing=repair.is_probing and not spec.test)
+    if repair.pod.rerun_reason:
+        if repair.attempt.run >= _RUNS_MAX:
+            return retry(repair, spec, repair.pod.rerun_reason, now)
+        again = repair.rerun(repair.phase, now, repair.pod.rerun_reason)
+        return again.with_pod(is_probe=repair.pod.is_probe and not spec.test)
     if repair.phase is Phase.TESTING:
-        decide = _after_probe if repair.is_probing else _after_test
+        decide = _after_probe if repair.pod.is_probe else _after_test
         return decide(repair, spec, end, now)
     if not end.failure:
         return _after_reset(repair, spec, end.time, now)
@@ -92,17 +94,17 @@ def after_pod(repair: Repair, spec: Spec, end: PodEnd, now: datetime) -> Repair 
 
 
 def _after_reset(repair: Repair, spec: Spec, ended_at: datetime, now: datetime) -> Repair:
-    repair = replace(repair, repaired_at=ended_at)
+    repair = repair.with_attempt(repaired_at=ended_at)
     if repair.pause or spec.replaces_driver_pod:
         return repair.enter(Phase.RESTARTING, now)
     return after_restart(repair, spec, now)
 
 
 def after_restart(repair: Repair, spec: Spec, now: datetime) -> Repair:
-    if repair.new_fault_at:
-        return after_new_fault(repair, spec, repair.new_fault_at, now)
+    if repair.attempt.new_fault_at:
+        return after_new_fault(repair, spec, repair.attempt.new_fault_at, now)
     phase = Phase.TESTING if spec.test else Phase.RECOVERING
-    return repair.enter(phase, now, repaired_at=repair.repaired_at or now)
+    return repair.enter(phase, now).with_attempt(repaired_at=repair.attempt.repaired_at or now)
 
 
 def after_new_fault(repair: Repair, spec: Spec, since: datetime, now: datetime) -> Repair:
@@ -111,25 +113,24 @@ def after_new_fault(repair: Repair, spec: Spec, since: datetime, now: datetime) 
 
 
 def _after_probe(repair: Repair, spec: Spec, end: PodEnd, now: datetime) -> Repair | Wait:
-    if repair.is_healthy:
+    if repair.attempt.is_healthy:
         return repair.enter(Phase.RECOVERING, now)
-    why = f"no pod's status has called the device Healthy: {repair.unhealthy or end.failure}"
+    why = f"no pod's status has called the device Healthy: {repair.pod.unhealthy or end.failure}"
     return retry(repair, spec, why, now)
 
 
 def _after_test(repair: Repair, spec: Spec, end: PodEnd, now: datetime) -> Repair | Wait:
-    unhealthy = f"the status of pod {repair.pod_name} calls the device {repair.unhealthy}"
+    unhealthy = f"the status of pod {repair.pod_name} calls the device {repair.pod.unhealthy}"
     if end.failure:
         return retry(repair, spec, end.failure, now)
-    if not repair.unhealthy:
-        return repair.enter(Phase.RECOVERING, now, tested=True)
-    if repair.retests >= RETESTS:
+    if not repair.pod.unhealthy:
+        return repair.enter(Phase.RECOVERING, now).with_attempt(is_tested=True)
+    if repair.attempt.retests >= RETESTS:
         return retry(repair, spec, unhealthy, now)
     if now < times.add_seconds(repair.since, RETEST_PAUSE):
         return Wait(unhealthy, pauses_timeout=True)
-    return repair.enter(
-        Phase.TESTING, now, unhealthy, run=repair.run + 1, retests=repair.retests + 1
-    )
+    again = repair.rerun(Phase.TESTING, now, unhealthy)
+    return again.with_attempt(retests=repair.attempt.retests + 1)
 
 
 def retry(
@@ -139,26 +140,15 @@ def retry(
     if repair.mode is Mode.TEST_ONLY:
         return give_up(repair, why, now, reason)
     if repair.mode is Mode.TEST_FIRST:
-        again = _next_attempt(repair, why, now)
-        return replace(again, mode=Mode.RESET, attempt=repair.attempt, run=repair.run + 1)
-    if repair.attempt >= spec.attempts:
-        return give_up(repair, f"{why} (attempt {repair.attempt})", now, reason)
+        again = Attempt(repair.attempt.number, run=repair.attempt.run + 1)
+        return repair.enter(Phase.DRAINING, now, why, mode=Mode.RESET, attempt=again)
+    if repair.attempt.number >= spec.attempts:
+        return give_up(repair, f"{why} (attempt {repair.attempt.number})", now, reason)
     return _next_attempt(repair, why, now)
 
 
 def _next_attempt(repair: Repair, why: str, now: datetime) -> Repair:
-    return repair.enter(
-        Phase.DRAINING,
-        now,
-        why,
-        attempt=repair.attempt + 1,
-        run=0,
-        retests=0,
-        tested=False,
-        is_healthy=False,
-        repaired_at=None,
-        new_fault_at=None,
-    )
+    return repair.enter(Phase.DRAINING, now, why, attempt=Attempt(repair.attempt.number + 1))
 
 
 def give_up(repair: Repair, why: str, now: datetime, reason: Reason | None = None) -> Repair:
@@ -192,7 +182,11 @@ def escalate(repair: Repair, remedy: Remedy, evidence: str, now: datetime) -> Re
     if remedy is Remedy.REPLACEMENT:
         reason = Reason.NEEDS_REPLACEMENT
         message = f"the card needs replacement: {evidence}"
-    elif remedy is Remedy.REBOOT and not repair.rebooted and repair.reason not in PERMANENT:
+    elif (
+        remedy is Remedy.REBOOT
+        and not repair.reboot.has_happened
+        and repair.reason not in PERMANENT
+    ):
         reason = Reason.NEEDS_REBOOT
         message = f"the node needs a reboot: {evidence}"
     else:
@@ -205,11 +199,11 @@ def escalate(repair: Repair, remedy: Remedy, evidence: str, now: datetime) -> Re
 
 def after_boot(repair: Repair, spec: Spec, boot_id: str, now: datetime) -> Repair:
     """``boot_id`` is that of the node now."""
-    if boot_id in ("", repair.boot_id):
+    if boot_id in ("", repair.reboot.boot_id):
         return repair
-    if not repair.boot_id:
-        return replace(repair, boot_id=boot_id)
-    repair = replace(repair, boot_id=boot_id, rebooted=True)
+    if not repair.reboot.boot_id:
+        return repair.with_reboot(boot_id=boot_id)
+    repair = repair.with_reboot(boot_id=boot_id, has_happened=True)
     if repair.reason in PERMANENT:
         return repair
     why = f"node {repair.node} has rebooted"

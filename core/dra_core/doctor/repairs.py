@@ -29,7 +29,7 @@ def stopped(view: View) -> Iterator[Finding]:
         text = f"the driver and the monitors are paused for DeviceRepair {repair.name}"
         yield Finding(Code.NODE_PAUSED, f"node {repair.node}", text)
     for repair in repair_phases.out_of_service(view.cluster):
-        is_driver_stopped = repair.driver_pod_uid or repair.device.pool_id in paused_pools
+        is_driver_stopped = repair.restart.driver_pod_uid or repair.device.pool_id in paused_pools
         subject = f"DeviceRepair {repair.name}"
         if repair.phase is Phase.FAILED:
             state = "stays out, and is not published" if repair.name in unpublished else "stays out"

@@ -17,17 +17,15 @@ spec:
   variables:
     - name: spec
       expression: dyn(object.spec)
+    # `make manifests` takes these two from the CRD.
+    - name: specFields
+      expression: "['when', 'devices', 'together', 'drain', 'repair', 'pauseClients', 'restartDriver', 'test', 'attempts', 'relapseWindow', 'repeatedFaults', 'retestAfterReboot', 'waitTimeout', 'massFaultShare', 'maxUnavailable', 'maxFailed', 'dryRun']"
     - name: parts
-      expression: >-
-        {'when': ['taints', 'alerts', 'unhealthy', 'for', 'latch', 'blind'], 'together': ['attributes', 'counterSets'],
-        'drain': ['evict', 'deadline', 'maxTerminating'], 'repair': ['template', 'timeout', 'exitCodes'],
-        'test': ['template', 'timeout', 'deviceClassName'], 'repeatedFaults': ['count', 'days']}
+      expression: "{'when': ['taints', 'alerts', 'blind', 'latch', 'unhealthy', 'for'], 'together': ['attributes', 'counterSets'], 'drain': ['evict', 'deadline', 'maxTerminating'], 'repair': ['template', 'timeout', 'exitCodes'], 'test': ['template', 'timeout', 'deviceClassName'], 'repeatedFaults': ['count', 'days']}"
     - name: unknown
       expression: >-
         dyn(object).filter(name, !(name in ['apiVersion', 'kind', 'metadata', 'spec', 'status'])) +
-        variables.spec.filter(name, variables.spec[name] == null || !(name in variables.parts ||
-        name in ['devices', 'attempts', 'relapseWindow', 'waitTimeout', 'maxUnavailable', 'massFaultShare', 'restartDriver', 'dryRun',
-        'maxFailed', 'pauseClients', 'retestAfterReboot'])) +
+        variables.spec.filter(name, variables.spec[name] == null || !(name in variables.specFields)) +
         variables.spec.filter(part, part in variables.parts && variables.spec[part] != null).map(part,
         variables.spec[part].filter(name, !(name in variables.parts[part])).map(name, string(part) + '.' + string(name))
         ).filter(names, size(names) > 0).map(names, names[0])

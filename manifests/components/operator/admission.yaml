@@ -72,14 +72,19 @@ spec:
     - name: not-being-deleted
       expression: "!has(object.metadata.deletionTimestamp)"
   variables:
+    # `make manifests` takes these two from the CRD.
+    - name: specFields
+      expression: "['devices', 'maxTerminating', 'deadline', 'dryRun', 'evict', 'reason']"
+    - name: deviceFields
+      expression: "['driver', 'pool', 'device', 'node', 'expression', 'uuid', 'pciAddress']"
     - name: unknown
       expression: >-
         dyn(object).filter(name, !(name in ['apiVersion', 'kind', 'metadata', 'spec', 'status'])) +
-        dyn(object.spec).filter(name, !(name in ['devices', 'maxTerminating', 'deadline', 'dryRun', 'evict', 'reason']))
+        dyn(object.spec).filter(name, !(name in variables.specFields))
     - name: wrong
       expression: >-
         dyn(object.spec.devices).map(item, item.filter(name,
-        !(name in ['driver', 'pool', 'device', 'node', 'expression', 'uuid', 'pciAddress']) || item[name] == null)).filter(names, size(names) > 0)
+        !(name in variables.deviceFields) || item[name] == null)).filter(names, size(names) > 0)
   validations:
     - expression: size(variables.unknown) == 0
       messageExpression: >-

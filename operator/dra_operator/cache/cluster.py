@@ -21,14 +21,21 @@ from dra_core.model.devices import DeviceId
 from dra_core.model.taints import DeviceTaintRule, Effect
 from dra_core.model.usage import ClaimInUse, Pod, SliceTaints
 from dra_core.names import DeviceName, DriverName, PodUID, PoolName
-from dra_core.pools import generations, taints
+from dra_core.pools import taints
 from dra_core.pools.taints import EffectiveTaint, Selection, TolerationSemantics
+from dra_operator.cache.pools import (
+    Pool,
+    PoolState,
+    StoredPool,
+    StoredSlice,
+    occupies,
+    unhealthy_devices,
+)
 from dra_operator.process.resources import CLAIMS, PODS, RULES, SLICES
 
 K = TypeVar("K")
 T = TypeVar("T")
 
-Pool = tuple[DriverName, PoolName]
 #: The UID of a rule or slice, and a pool. ``--pool-share`` applies to each group separately.
 EvictionGroup = tuple[str, Pool]
 NamespacedName = tuple[str, str]
@@ -59,7 +66,7 @@ class ClusterCache:
         self._terminating_since: dict[str, datetime] = {}
         self._unhealthy_pods: set[str] = set()
         self._claims: dict[str, ClaimInUse] = {}
-        self._slices: dict[str, SliceTaints] = {}
+        self._slices: dict[str, StoredSlice] = {}
         self._rules = taints.Rules()
         self._rule_taints: dict[str, EffectiveTaint] = {}
         self._rules_by_maintenance: dict[str, set[str]] = {}
@@ -70,15 +77,19 @@ class ClusterCache:
         self._slices_by_pool: dict[Pool, set[str]] = {}
         self._tainted_slices: dict[Pool, set[str]] = {}
         self._taints_by_pool: dict[Pool, taints.Taints] = {}
+        #: Made when somebody asks, since a pool can have thousands of slices that arrive singly.
+        self._pools: dict[Pool, StoredPool] = {}
 
     # -- updates
 
-    def update(self, item: CachedObject) -> PodUIDs:
+    def update(self, item: CachedObject | StoredSlice) -> PodUIDs:
         if isinstance(item, Pod):
             return self._update_pod(item)
         if isinstance(item, ClaimInUse):
             return self._update_claim(item)
         if isinstance(item, SliceTaints):
+            item = StoredSlice.of(item, {})
+        if isinstance(item, StoredSlice):
             return self._update_slice(item)
         return self._update_rule(item)
 
@@ -96,10 +107,11 @@ class ClusterCache:
         return frozenset(self._objects(plural))
 
     def find(self, plural: str, uid: str) -> CachedObject | None:
-        return self._objects(plural).get(uid)
+        item = self._objects(plural).get(uid)
+        return item.summary if isinstance(item, StoredSlice) else item
 
-    def _objects(self, plural: str) -> Mapping[str, CachedObject]:
-        objects: dict[str, Mapping[str, CachedObject]] = {
+    def _objects(self, plural: str) -> Mapping[str, CachedObject | StoredSlice]:
+        objects: dict[str, Mapping[str, CachedObject | StoredSlice]] = {
             PODS: self.pods,
             CLAIMS: self._claims,
             SLICES: self._slices,
@@ -167,10 +179,13 @@ class ClusterCache:
     def _pods_of_claim(self, claim: ClaimInUse) -> PodUIDs:
         return frozenset(self._pods_by_claim.get((claim.namespace, claim.name), ()))
 
-    def _update_slice(self, item: SliceTaints) -> PodUIDs:
-        if self._slices.get(item.uid) == item:
+    def _update_slice(self, stored: StoredSlice) -> PodUIDs:
+        item = stored.summary
+        before = self._slices.get(item.uid)
+        self._slices[item.uid] = stored
+        self._pools.pop((item.driver, item.pool), None)
+        if before and before.summary == item:
             return NO_PODS
-        self._slices[item.uid] = item
         self._slices_by_pool.setdefault((item.driver, item.pool), set()).add(item.uid)
         if item.taints:
             self._tainted_slices.setdefault((item.driver, item.pool), set()).add(item.uid)
@@ -179,9 +194,10 @@ class ClusterCache:
         return self._pool_changed((item.driver, item.pool))
 
     def _remove_slice(self, uid: str) -> PodUIDs:
-        item = self._slices.pop(uid, None)
-        if item is None:
+        if uid not in self._slices:
             return NO_PODS
+        item = self._slices.pop(uid).summary
+        self._pools.pop((item.driver, item.pool), None)
         discard(self._slices_by_pool, (item.driver, item.pool), uid)
         discard(self._tainted_slices, (item.driver, item.pool), uid)
         return self._pool_changed((item.driver, item.pool))
@@ -190,7 +206,7 @@ class ClusterCache:
         old = self._taints_by_pool.get(pool)
         if old == {} and pool in self._slices_by_pool and pool not in self._tainted_slices:
             return NO_PODS  # reading thousands of slices for each of them would delay the start
-        slices = [self._slices[uid] for uid in self._slices_by_pool.get(pool, ())]
+        slices = self._summaries(pool)
         new = taints.pool_taints(slices, old, self._now())
         if slices:
             self._taints_by_pool[pool] = new
@@ -261,14 +277,13 @@ class ClusterCache:
 
     def overdue_terminations(self) -> list[Pod]:
         """Returns pods that take longer to terminate than their grace period allows."""
-        now = self._now()
-        return [
-            pod
-            for uid, since in self._terminating_since.items()
-            for pod in (self.pods[uid],)
-            if not pod.finished
-            and now >= since + timedelta(seconds=eviction.termination_seconds(pod))
-        ]
+        return list(filter(self._is_overdue, map(self.pods.__getitem__, self._terminating_since)))
+
+    def _is_overdue(self, pod: Pod) -> bool:
+        since = self._terminating_since.get(pod.uid)
+        if since is None or pod.finished:
+            return False
+        return self._now() >= since + timedelta(seconds=eviction.termination_seconds(pod))
 
     def pods_using(self, pool: Pool) -> list[Pod]:
         pods = (self.pods[uid] for uid in self.pods_with(self._allocated((*pool, None))))
@@ -286,22 +301,21 @@ class ClusterCache:
 
     def uses(self, devices: Collection[DeviceId]) -> list[Use]:
         """Returns the claims that use the devices, with their pods. Admin access is ignored."""
-        return [
-            (claim, [pod for pod in pods if eviction.uses(claim, pod)])
-            for claim in self._claims_with(devices)
-            if any(r.device_id in devices and not r.admin_access for r in claim.results)
-            for pods in [map(self.pods.__getitem__, self._pods_of_claim(claim))]
-        ]
+        claims = self._claims_with(devices)
+        return [self._use(claim) for claim in claims if occupies(claim, devices)]
+
+    def _use(self, claim: ClaimInUse) -> Use:
+        pods = map(self.pods.__getitem__, self._pods_of_claim(claim))
+        return claim, [pod for pod in pods if eviction.uses(claim, pod)]
 
     def unhealthy_devices(self) -> dict[DeviceId, str]:
         """Returns the kubelet's message for each device that is certainly the one it means."""
-        return {
-            devices[0]: item.message
+        return unhealthy_devices(
+            (claim, [pod])
             for pod in map(self.pods.__getitem__, sorted(self._unhealthy_pods))
             for item in pod.unhealthy
             if (claim := self.find_claim(pod.namespace, item.claim)) and eviction.uses(claim, pod)
-            if len(devices := item.candidates(claim.results)) == 1
-        }
+        )
 
     def tainted_devices(self, is_wanted: Callable[[str], bool]) -> set[DeviceId]:
         """Returns the published devices that have a taint with a wanted key."""
@@ -320,13 +334,10 @@ class ClusterCache:
         return found
 
     def _names(self, pool: Pool) -> frozenset[DeviceName]:
-        uids = self._slices_by_pool.get(pool)
-        return taints.device_names(self._slices[uid] for uid in uids) if uids else frozenset()
+        return taints.device_names(self._summaries(pool))
 
-    def is_complete(self, pool: Pool) -> bool:
-        """Returns whether all slices of the pool's newest generation are there."""
-        slices = [self._slices[uid] for uid in self._slices_by_pool.get(pool, ())]
-        return bool(slices) and not generations.lacks_slices(generations.current(slices))
+    def _summaries(self, pool: Pool) -> list[SliceTaints]:
+        return [self._slices[uid].summary for uid in self._slices_by_pool.get(pool, ())]
 
     def is_published(self, pool: Pool) -> bool:
         return pool in self._slices_by_pool
@@ -334,13 +345,36 @@ class ClusterCache:
     def published_pools(self, selection: Selection) -> list[Pool]:
         return _pools(self._slices_by_pool, selection)
 
-    def slices_of(self, selection: Selection) -> Iterator[SliceTaints]:
-        for pool in self.published_pools(selection):
-            yield from (self._slices[uid] for uid in self._slices_by_pool[pool])
+    def pool(self, pool: Pool) -> StoredPool:
+        if pool not in self._slices_by_pool:
+            return StoredPool(pool)
+        if pool not in self._pools:
+            slices = tuple(self._slices[uid] for uid in sorted(self._slices_by_pool[pool]))
+            self._pools[pool] = StoredPool(pool, slices, self._taints_by_pool[pool])
+        return self._pools[pool]
+
+    def pools(self, driver: str = "", name: str = "") -> list[StoredPool]:
+        """An empty ``driver`` or ``name`` matches all."""
+        return list(map(self.pool, self.published_pools((driver or None, name or None, None))))
+
+    def node_of(self, pool: Pool) -> str:
+        """Returns the ``nodeName`` of one of its slices, or ""."""
+        uid = next(iter(self._slices_by_pool.get(pool, ())), None)
+        return self._slices[uid].summary.node if uid else ""
+
+    def state_of(self, pool: StoredPool) -> PoolState:
+        rules = [self._rules.by_key[uid] for uid in sorted(self._rules.for_pool(*pool.id))]
+        rule_taints: dict[str | None, list[EffectiveTaint]] = {}
+        for rule in rules:
+            name = rule.spec.selector.device if rule.spec.selector else None
+            rule_taints.setdefault(name, []).append(self._rule_taints[rule.metadata.uid])
+        claims = [self._use(claim) for claim in sorted(self.claims_of(*pool.id), key=str)]
+        overdue = frozenset(pod for _, pods in claims for pod in pods if self._is_overdue(pod))
+        return PoolState(pool, rules, rule_taints, claims, overdue)
 
     def objects_of(self, pool: Pool) -> PoolObjects:
         """Returns objects that never change, so they can be read without the lock."""
-        slices = [self._slices[uid] for uid in self._slices_by_pool.get(pool, ())]
+        slices = self._summaries(pool)
         rules = (self._rules.by_key[uid] for uid in self._rules.for_pool(*pool))
         return PoolObjects(slices, self.claims_of(*pool), list(rules))
 

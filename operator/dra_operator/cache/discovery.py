@@ -74,6 +74,11 @@ class ResourceDiscovery:
                 watched[plural] = resource
         return ServedResources(self._api.minor_version(), watched, unwatched)
 
+    def has_all(self, served: ServedResources) -> bool:
+        """Returns whether no resource is missing that a further discovery could find."""
+        has_own = bool(self._namespaces) or served.watched.keys() >= set(self._own)
+        return has_own and not served.unwatched
+
     def _served(self) -> dict[str, Resource]:
         try:
             group = self._api.request("GET", f"/apis/{GROUP}")

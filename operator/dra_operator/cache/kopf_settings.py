@@ -2,7 +2,6 @@
 
 from __future__ import annotations
 
-from collections.abc import Mapping
 from typing import Any, Final
 
 import kopf
@@ -18,7 +17,7 @@ def settings() -> kopf.OperatorSettings:
     kopf_settings.posting.enabled = False
     kopf_settings.scanning.disabled = True
     kopf_settings.peering.standalone = True
-    kopf_settings.persistence.diffbase_storage = _ObservedGeneration()
+    kopf_settings.persistence.diffbase_storage = _NoDiffBase()
     kopf_settings.persistence.progress_storage = _NoStorage()
     # kopf removes its finalizer from objects whose handlers do not need one. With the default name
     # it would remove the finalizers of all other operators that use kopf.
@@ -31,16 +30,14 @@ def settings() -> kopf.OperatorSettings:
     return kopf_settings
 
 
-class _ObservedGeneration(kopf.DiffBaseStorage):
-    """Makes kopf use ``status.observedGeneration`` to detect new and updated objects."""
+class _NoDiffBase(kopf.DiffBaseStorage):
+    """Keeps kopf from reading and writing an annotation with the last handled state."""
 
-    def build(self, *, body: kopf.Body, **_: Any) -> kopf.BodyEssence:
-        return {"spec": {"generation": body["metadata"].get("generation")}}
+    def build(self, **_: Any) -> kopf.BodyEssence:
+        """The default copies the whole object, and fails for an odd one."""
+        return {}
 
-    def fetch(self, *, body: kopf.Body) -> kopf.BodyEssence | None:
-        status = body.get("status")
-        observed = status.get("observedGeneration") if isinstance(status, Mapping) else None
-        return None if observed is None else {"spec": {"generation": observed}}
+    def fetch(self, **_: Any) -> None: ...
 
     def store(self, **_: Any) -> None: ...
 

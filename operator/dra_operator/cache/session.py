@@ -3,6 +3,7 @@
 from __future__ import annotations
 
 import asyncio
+import json
 import ssl
 import weakref
 from collections.abc import AsyncIterator, Callable
@@ -15,6 +16,7 @@ import aiohttp_socks
 
 from dra_core.errors import ApiError
 from dra_core.wire import JSON, json_text
+from dra_operator.process.resources import PODS
 from dra_service.kube.client import ApiClient
 from dra_service.kube.credentials import Credentials
 
@@ -27,6 +29,8 @@ _SOCKS_ERRORS: Final = (
 
 #: Gets a resource and the objects on a page of its list. Returns those that kopf is to handle.
 PageFilter = Callable[[str, list[JSON]], list[JSON]]
+#: Gets the type of an event and its pod. Returns whether kopf is to handle it.
+PodFilter = Callable[[str, JSON], bool]
 
 
 def create_session(
@@ -34,6 +38,7 @@ def create_session(
     transports: weakref.WeakSet[asyncio.Transport],
     observer: aiohttp.ClientMiddlewareType,
     page_filter: PageFilter | None = None,
+    pod_filter: PodFilter | None = None,
 ) -> aiohttp.ClientSession:
     """``transports`` gets each connection, so that they can be closed when kopf stops."""
     credentials = api.credentials
@@ -64,7 +69,8 @@ def create_session(
             raise aiohttp.ClientPayloadError("the list has expired")
         cast("_Response", response).page_filter = page_filter
         if response.ok and "watch" in request.url.query:
-            response.content = cast("aiohttp.StreamReader", _Events(response.content))
+            events = _Events(response.content, pod_filter if request.url.name == PODS else None)
+            response.content = cast("aiohttp.StreamReader", events)
         return response
 
     options: dict[str, Any] = {"limit": 0, "ssl": tls}
@@ -90,15 +96,16 @@ class _Response(aiohttp.ClientResponse):
     async def json(self, **_: Any) -> Any:
         """kopf reads lists with this, which must not fail for what one user has stored."""
         data = json_text.loads(await self.read())
-        if self.page_filter and self.ok and data.get("items"):
-            data["items"] = self.page_filter(self.url.name, data["items"])
+        if self.page_filter and self.ok and "items" in data:
+            data["items"] = self.page_filter(self.url.name, data["items"] or [])
         return data
 
 
 class _Events:
     """The body of a watch, whose lines kopf parses by itself. Makes each of them readable."""
 
-    def __init__(self, content: aiohttp.StreamReader) -> None:
+    def __init__(self, content: aiohttp.StreamReader, is_wanted: PodFilter | None) -> None:
+        self._is_wanted = is_wanted
         self._content = content
 
     def __getattr__(self, name: str) -> Any:
@@ -109,8 +116,21 @@ class _Events:
         async for chunk in self._content.iter_chunked(size):
             *lines, rest = (rest + chunk).split(b"\n")
             for line in lines:
-                yield json_text.readable(line) + b"\n"
-        yield json_text.readable(rest)
+                yield self._filtered(line) + b"\n"
+            await asyncio.sleep(0)  # the other watches run in this loop, too
+        yield self._filtered(rest)
+
+    def _filtered(self, line: bytes) -> bytes:
+        """In place of an unwanted event kopf gets a bookmark, from which it resumes the watch."""
+        line = json_text.readable(line)
+        if self._is_wanted is None or not line:
+            return line
+        event = json.loads(line)
+        is_change = event["type"] in ("ADDED", "MODIFIED", "DELETED")
+        if not is_change or self._is_wanted(event["type"], event["object"]):
+            return line
+        metadata = {"resourceVersion": event["object"]["metadata"].get("resourceVersion")}
+        return json.dumps({"type": "BOOKMARK", "object": {"metadata": metadata}}).encode()
 
 
 class _CurrentTls(ssl.SSLContext):

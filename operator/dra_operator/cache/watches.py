@@ -24,6 +24,7 @@ import kopf
 import structlog
 
 from dra_core.errors import ApiError, ApiUnauthorized, ApiUnavailable
+from dra_core.wire import JSON
 from dra_operator.cache import kopf_settings
 from dra_operator.cache.discovery import ResourceDiscovery, ServedResources
 from dra_operator.cache.session import create_session
@@ -38,6 +39,8 @@ _log = structlog.get_logger(__name__)
 #: Seconds between checks of kopf's requests, between discoveries of served resources, between
 #: starts or logins of kopf, and until kopf is cancelled if it does not stop.
 _CHECK, _DISCOVERY, _RESTART, _STOP = 1.0, 20.0, 2.0, 15.0
+#: Seconds between discoveries while all is watched. In between, only the version is asked for.
+_REDISCOVERY: Final = 300.0
 #: Seconds without a watch or progress after which ``/healthz`` fails, if the API server answers.
 LIMIT = 60.0
 #: Seconds without a working watch after which the caches count as outdated.
@@ -97,7 +100,7 @@ class WatchStatus:
 class Watches:
     """Runs the watches. ``on_synced`` is called when all caches are synced for the first time.
 
-    The ``handlers`` find ``store``, ``requests`` and the items of ``memo`` in kopf's ``memo``.
+    The ``handlers`` find ``store`` and ``requests`` in kopf's ``memo``.
     """
 
     def __init__(
@@ -109,7 +112,6 @@ class Watches:
         namespaces: tuple[str, ...],
         on_synced: Callable[[], None],
         handlers: Handlers,
-        memo: Mapping[str, object],
         own: Sequence[str] = (MAINTENANCES,),
     ) -> None:
         self._api = api
@@ -119,9 +121,9 @@ class Watches:
         self._namespaces = namespaces
         self._on_synced = on_synced
         self._handlers = handlers
-        self._memo = memo
         self._resync_requested = threading.Event()
         self._resynced_at = time.monotonic()
+        self._discovered_at = float("-inf")
         self._stop = threading.Event()
         self._logged_in_at = float("-inf")
         self._reported: dict[str, str] = {}
@@ -132,6 +134,8 @@ class Watches:
         self._outage, self._outage_at = "", float("-inf")
         self._transports: weakref.WeakSet[asyncio.Transport] = weakref.WeakSet()
         self.status = WatchStatus()
+        #: These are called whenever kopf starts, perhaps with other resources.
+        self.on_start: list[Callable[[], None]] = []
         for result in ("complete", "incomplete"):
             metrics.resyncs_total.labels(result=result)
         for plural in (PODS, CLAIMS, SLICES, RULES):
@@ -162,6 +166,7 @@ class Watches:
         for plural, resource in self.status.served.watched.items():
             # Read the cache before the list: objects created in between must not count as deleted.
             cached = self._store.uids(plural)
+            wanted = self._store.wanted_pods() if plural == PODS else frozenset()
             try:
                 existing, newest = self._discovery.list_uids(resource)
             except ApiError as error:
@@ -179,7 +184,7 @@ class Watches:
                 self._metrics.missed_deletions_total.labels(resource=plural).inc(
                     float(len(deleted))
                 )
-                self._store.remove(plural, deleted)
+            self._store.remove(plural, (cached | wanted) - existing)
         self._metrics.resyncs_total.labels(result="complete" if complete else "incomplete").inc()
 
     def stop(self) -> None:
@@ -189,6 +194,7 @@ class Watches:
         while not self._stop.is_set():
             try:
                 served = self._discovery.discover()
+                self._discovered_at = time.monotonic()
                 self._failing_since, self._outage = None, ""
                 self._report_resources(served)
                 asyncio.run(self._watch(served))
@@ -278,6 +284,10 @@ class Watches:
         self.status.last_seen |= dict.fromkeys(served.watched.keys() - known, time.monotonic())
         self._set_down(served, set(served.watched))
         self.status.served = served
+        for plural in {MAINTENANCES, POLICIES} - served.watched.keys():
+            self._store.remove(plural, self._store.uids(plural))  # nothing would update them
+        for listener in self.on_start:
+            listener()
         requests = WatchRequests(self._discovery.paths(served))
         self._metrics.watch_starts_total.inc()
         _SERVED.set(served)
@@ -288,7 +298,6 @@ class Watches:
         # which fails in many containers.
         scope["identity"] = self._api.user_agent
         memo = kopf.Memo(
-            self._memo,
             store=self._store,
             requests=requests,
             create_session=partial(self._create_session, requests),
@@ -364,13 +373,22 @@ class Watches:
                     await loop.run_in_executor(None, self._check_synced, served, requests.listing())
                 if time.monotonic() - discovered_at > (_RESTART if self._outage else _DISCOVERY):
                     discovered_at = time.monotonic()
-                    if await loop.run_in_executor(None, self._discovery.discover) != served:
+                    if await loop.run_in_executor(None, self._has_changed, served):
                         _log.info("API resources or permissions changed, restarting watches")
                         return
                     self._unauthorized_since, self._outage = None, ""
             except ApiError as error:
                 self._note_outage(error)
                 self._handle_error(error)
+
+    def _has_changed(self, served: ServedResources) -> bool:
+        """Raises ApiError."""
+        is_well = self._discovery.has_all(served) and not (self.status.down or self._outage)
+        if is_well and time.monotonic() < self._discovered_at + _REDISCOVERY:
+            return self._api.minor_version() != served.minor
+        has_changed = self._discovery.discover() != served
+        self._discovered_at = time.monotonic()
+        return has_changed
 
     def _handle_error(self, error: ApiError) -> None:
         """Log a failed discovery, and remember since when the API server rejects the credentials.
@@ -406,9 +424,17 @@ class Watches:
         since = time.monotonic() - self._logged_in_at
         await asyncio.sleep(max(0.0, _RESTART - since))
         self._logged_in_at = time.monotonic()
-        session = create_session(
-            self._api, self._transports, requests, self._store.progress.unknown
-        )
+
+        def wants_pod(kind: str | None, pod: JSON) -> bool:
+            """kopf makes a task for each object, which costs far more than parsing it."""
+            requests.note_object(PODS, str(pod["metadata"].get("namespace", "")))
+            return self._store.wants_pod(kind, pod)
+
+        def filter_page(plural: str, page: list[JSON]) -> list[JSON]:
+            unknown = self._store.progress.unknown(plural, page)
+            return [item for item in unknown if plural != PODS or wants_pod(None, item)]
+
+        session = create_session(self._api, self._transports, requests, filter_page, wants_pod)
         return kopf.AiohttpSession(server=self._api.url, aiohttp_session=session)
 
 

@@ -4,6 +4,8 @@ from __future__ import annotations
 
 from typing import Final
 
+from dra_core.model.taints import DeviceTaintRule
+from dra_core.model.usage import ClaimInUse
 from dra_operator.attaching import attacher_loader, claim_client
 from dra_operator.attaching.controller import AttachmentController
 from dra_operator.attaching.interfaces import Dependencies, Limits
@@ -41,7 +43,7 @@ def setup(manager: Manager) -> None:
     def changed(change: Change) -> None:
         if change.item is None:
             controller.remove(change.plural, [change.uid])
-        else:
+        elif isinstance(change.item, ClaimInUse | DeviceTaintRule):
             controller.update(change.item)
 
     manager.store.subscribe(NAME, changed, RULES, *([CLAIMS] if attachers else []))

@@ -23,8 +23,8 @@ from dra_core.model.requests import DeviceClass
 from dra_core.model.taints import DeviceTaintRule
 from dra_core.model.usage import ClaimInUse, Pod, SliceTaints
 from dra_core.pools import taints
-from dra_operator.cache.cluster import CachedObject, Pool
-from dra_operator.cache.store import Change, Store
+from dra_operator.cache.pools import Pool
+from dra_operator.cache.store import Change, Store, Stored
 from dra_operator.manager import Manager, When
 from dra_operator.process.error_boundary import ErrorBoundary
 from dra_operator.process.metrics import Metrics
@@ -101,7 +101,7 @@ class DeviceCounts:
         if item != change.before:
             self._outdated.update(self._pools(change.before), self._pools(item))
 
-    def _pools(self, item: CachedObject | None) -> Iterable[Pool]:
+    def _pools(self, item: Stored | None) -> Iterable[Pool]:
         if isinstance(item, SliceTaints):
             return [(item.driver, item.pool)]
         if isinstance(item, ClaimInUse):

@@ -2,13 +2,17 @@
 
 from __future__ import annotations
 
+from typing import Final
+
 from dra_operator.eviction.pod_client import PodClient
 from dra_operator.maintenance.client import MaintenanceClient
 from dra_operator.maintenance.controller import NAME, MaintenanceController
 from dra_operator.maintenance.drain import Dependencies
 from dra_operator.manager import Manager, When
 from dra_operator.process.installation import DeletionRights
-from dra_operator.process.resources import SLICES
+
+#: A drain that waits for a slow request holds up no other one.
+_THREADS: Final = 4
 
 
 def setup(manager: Manager) -> None:
@@ -17,7 +21,7 @@ def setup(manager: Manager) -> None:
         Dependencies(
             client=MaintenanceClient(api, manager.path),
             pods=PodClient(api),
-            cache=manager.store.locked,
+            store=manager.store,
             unwatched=lambda: watches.status.unwatched,
             events=manager.events("Evict"),
             metrics=manager.metrics,
@@ -25,8 +29,8 @@ def setup(manager: Manager) -> None:
             may_write=lambda: watches.is_current() and manager.may_write(),
             missing_rights=DeletionRights(api, ()).check,
         ),
-        manager.waker(NAME),
+        manager.queue,
     )
-    manager.memo["maintenances"] = controller
-    manager.store.subscribe(NAME, controller.slice_changed, SLICES)
-    manager.add(NAME, controller.run_due, When.SYNCED)
+    watches.on_start.append(controller.queue_all)
+    for _ in range(_THREADS):
+        manager.add(NAME, controller.run_due, When.SYNCED)

@@ -2,13 +2,18 @@
 
 from __future__ import annotations
 
+from typing import Final
+
 from dra_operator.maintenance.drain import describe_unwatched
 from dra_operator.manager import Manager, When
-from dra_operator.process.resources import MAINTENANCES, SLICES
+from dra_operator.process.resources import MAINTENANCES
 from dra_operator.repair import prometheus
 from dra_operator.repair.client import RepairClient
 from dra_operator.repair.controller import NAME, RepairController
-from dra_operator.repair.dependencies import Dependencies
+from dra_operator.repair.dependencies import Dependencies, RepairSettings
+
+#: A policy that is slow to read or to evaluate holds up no other one.
+_THREADS: Final = 3
 
 
 def setup(manager: Manager) -> None:
@@ -27,24 +32,32 @@ def setup(manager: Manager) -> None:
     controller = RepairController(
         Dependencies(
             client=RepairClient(manager.api, manager.path, namespace),
-            cache=manager.store.locked,
+            store=manager.store,
             obstacle=obstacle,
             events=manager.events("Repair"),
             metrics=manager.metrics,
             clock=manager.clock,
             may_write=lambda: watches.is_current() and manager.may_write(),
             prometheus=source.answer if source else None,
-            daemon_sets=settings.driver_daemonsets,
-            client_daemon_sets=settings.client_daemonsets,
-            pause_priority_class=settings.pause_priority_class,
-            max_rebooting_nodes=settings.max_rebooting_nodes if settings.request_reboots else None,
-            history_days=settings.repair_history_days,
-            history_limit=settings.repair_history_limit,
-        )
+            settings=RepairSettings(
+                namespace=namespace,
+                daemon_sets=settings.driver_daemonsets,
+                client_daemon_sets=settings.client_daemonsets,
+                pause_priority_class=settings.pause_priority_class,
+                max_rebooting_nodes=settings.max_rebooting_nodes
+                if settings.request_reboots
+                else None,
+                history_days=settings.repair_history_days,
+                history_limit=settings.repair_history_limit,
+            ),
+        ),
+        manager.queue,
     )
-    manager.memo["repairs"] = controller
-    manager.store.subscribe(NAME, controller.slice_changed, SLICES)
-    manager.add(NAME, controller.run_due, When.SYNCED)
+    watches.on_start.append(controller.queue_all)
+    for _ in range(_THREADS):
+        manager.add(NAME, controller.run_due, When.SYNCED)
+    if source:
+        _poll(manager, source, controller)
 
 
 def _prometheus(manager: Manager) -> prometheus.Prometheus | None:
@@ -52,12 +65,17 @@ def _prometheus(manager: Manager) -> prometheus.Prometheus | None:
     if not s.prometheus_url:
         return None
     files = s.prometheus_token_file, s.prometheus_ca_file
-    source = prometheus.Prometheus(s.prometheus_url, *files, manager.clock)
+    return prometheus.Prometheus(s.prometheus_url, *files, manager.clock)
 
+
+def _poll(manager: Manager, source: prometheus.Prometheus, controller: RepairController) -> None:
     def poll() -> float:
+        before = source.answer(())
         if not source.poll():
             manager.metrics.controller_errors_total.labels(controller=prometheus.NAME).inc()
-        return s.prometheus_interval
+        after = source.answer(())
+        if after.alerts != before.alerts or after.problems != before.problems:
+            controller.queue_all()
+        return manager.settings.prometheus_interval
 
     manager.add(prometheus.NAME, poll)
-    return source

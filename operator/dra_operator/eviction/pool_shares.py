@@ -8,7 +8,8 @@ from dataclasses import dataclass
 from typing import Final
 
 from dra_core.names import PodUID
-from dra_operator.cache.cluster import NO_PODS, ClusterCache, EvictionGroup, Pool, discard
+from dra_operator.cache.cluster import NO_PODS, ClusterCache, EvictionGroup, discard
+from dra_operator.cache.pools import Pool
 
 #: Seconds for which the count of a pool is cached: counting takes long with thousands of pods.
 _COUNT_AGE: Final = 1.0

@@ -18,7 +18,8 @@ import structlog
 
 from dra_core.control.eviction import termination_seconds
 from dra_core.model.usage import ClaimInUse, Pod
-from dra_operator.cache.cluster import ClusterCache, Pool
+from dra_operator.cache.cluster import ClusterCache
+from dra_operator.cache.pools import Pool
 from dra_operator.process.interfaces import Dependencies
 
 _log = structlog.get_logger(__name__)

@@ -1,90 +1,108 @@
-"""Drains the devices of all DeviceMaintenances, with one :class:`~.drain.Drain` for each.
-
-The kopf handlers and the store only queue changes. One thread calls ``run_due``.
-"""
+"""Queues the DeviceMaintenances that a change concerns, and runs the drain of each."""
 
 from __future__ import annotations
 
-from collections import deque
-from collections.abc import Callable
+from collections.abc import Iterator
 from typing import Final
 
-import structlog
-
-from dra_core.errors import ApiConflict, ApiError
-from dra_operator.cache.store import Change, QueuedSlice
+from dra_core.control.maintenance import POLICY_LABEL, TAINT_KEY, Selector
+from dra_core.model.taints import DeviceTaintRule
+from dra_core.model.usage import ClaimInUse, Pod, SliceTaints
+from dra_core.wire.metadata import label_of
+from dra_core.wire.pods import is_deleting
+from dra_operator.cache.cluster import ClusterCache, discard
+from dra_operator.cache.custom_objects import CustomObject
+from dra_operator.cache.store import Change, Stored
 from dra_operator.maintenance.drain import Dependencies, Drain
-from dra_operator.process.error_boundary import ErrorBoundary
-
-_log = structlog.get_logger(__name__)
+from dra_operator.process.resources import CLAIMS, MAINTENANCES, PODS, POLICIES, RULES, SLICES
+from dra_operator.process.work_queue import WorkQueue
 
 NAME: Final = "maintenance"
 
+#: What a maintenance depends on: a kind of thing, and its name.
+_Topic = tuple[str, str]
+_ANY_POOL: Final = ("pool", "")
+#: A slice without a node can have devices of any node.
+_UNKNOWN_NODE: Final = ("node", "")
+
 
 class MaintenanceController:
-    def __init__(self, dependencies: Dependencies, wake: Callable[[], None] = lambda: None) -> None:
-        self._wake = wake
+    """Keys are UIDs. Several threads may call :meth:`run_due`."""
+
+    def __init__(self, dependencies: Dependencies, queue: WorkQueue) -> None:
         self._dependencies = dependencies
-        #: UIDs of maintenances, each with its name, or with None if it was deleted.
-        self._changes: deque[tuple[str, str | None]] = deque()
-        self._slices: deque[QueuedSlice] = deque()
-        self._asked: deque[str] = deque()
-        self._names: dict[str, str] = {}
-        #: Empty unless this instance is the leader.
+        self._store = dependencies.store
+        self._queue = queue
+        #: The lock of the store guards these two.
+        self._by_topic: dict[_Topic, set[str]] = {}
         self._drains: dict[str, Drain] = {}
+        self._store.subscribe(NAME, self._maintenance_changed, MAINTENANCES)
+        self._store.subscribe(NAME, self._changed, PODS, CLAIMS, SLICES, RULES, POLICIES)
 
-    def start(self, name: str, uid: str) -> None:
-        self._changes.append((uid, name))
-        self._wake()
+    def run_due(self) -> float | None:
+        """The keys stay queued on an instance that does not lead."""
+        if not self._dependencies.may_write():
+            return None
+        return self._queue.run_due(NAME, self._reconcile)
 
-    def stop(self, uid: str) -> None:
-        """Forget a deleted DeviceMaintenance. Kubernetes garbage-collects its DeviceTaintRules."""
-        self._changes.append((uid, None))
+    def queue_all(self) -> None:
+        self._queue.add(NAME, self._store.uids(MAINTENANCES))
 
-    def asked(self, uid: str) -> None:
-        """Somebody waits for ``status.answered``."""
-        self._asked.append(uid)
-        self._wake()
-
-    def slice_changed(self, change: Change) -> None:
-        if self._drains:
-            self._slices.append(change.queued)
-
-    def run_due(self) -> None:
-        self._apply_changes()
-        for uid, name in self._names.items():
-            if not self._dependencies.may_write():
-                self._drains.clear()
-                return
+    def _reconcile(self, uid: str) -> float | None:
+        with self._store.lock:
+            stored = self._store.maintenances.by_uid.get(uid)
+            if stored is None or is_deleting(stored.data):
+                return None
             if uid not in self._drains:
-                self._drains[uid] = Drain(name, uid, self._dependencies)
-            with ErrorBoundary(self._dependencies.metrics, NAME, maintenance=name):
-                self._step(name, uid)
+                self._drains[uid] = Drain(self._dependencies)
+            drain = self._drains[uid]
+        return drain.step(stored.data) if self._dependencies.may_write() else 0.0
 
-    def _apply_changes(self) -> None:
-        while self._changes:
-            uid, name = self._changes.popleft()
-            self._drains.pop(uid, None)  # a new one continues from the status
-            if name is None:
-                self._names.pop(uid, None)
-            else:
-                self._names[uid] = name
-        while self._asked:
-            if drain := self._drains.get(self._asked.popleft()):
-                drain.wake()
-        for _ in range(len(self._slices)):
-            change = self._slices.popleft()
-            selections = (drain.selection for drain in self._drains.values())
-            concerned = [item for item in selections if item and item.concerns(change.pool)]
-            devices = change.devices() if concerned else ()
-            for selection in concerned:
-                selection.update(change.uid, devices)
+    def _maintenance_changed(self, change: Change) -> None:
+        if isinstance(change.before, CustomObject):
+            for topic in _interests(change.before):
+                discard(self._by_topic, topic, change.uid)
+        if isinstance(change.item, CustomObject):
+            for topic in _interests(change.item):
+                self._by_topic.setdefault(topic, set()).add(change.uid)
+            self._queue.add(NAME, [change.uid])
+        else:  # Kubernetes deletes its rules
+            self._drains.pop(change.uid, None)
+            self._queue.discard(NAME, change.uid)
 
-    def _step(self, name: str, uid: str) -> None:
-        try:
-            if not self._drains[uid].step():
-                self.stop(uid)
-        except ApiError as error:
-            log = _log.debug if isinstance(error, ApiConflict) else _log.warning
-            log("failed to reconcile maintenance", maintenance=name, error=str(error))
-            self._dependencies.metrics.controller_errors_total.labels(controller=NAME).inc()
+    def _changed(self, change: Change) -> None:
+        if not self._by_topic or change.is_only_status:
+            return
+        cache = self._store.cluster
+        for topic in {*_topics(change.before, cache), *_topics(change.item, cache)}:
+            self._queue.add(NAME, self._by_topic.get(topic, ()))
+
+
+def _interests(maintenance: CustomObject) -> Iterator[_Topic]:
+    yield "taint", maintenance.name
+    yield "policy", label_of(maintenance.data, POLICY_LABEL)
+    for selector in map(Selector.read, maintenance.data["spec"]["devices"]):
+        if selector.node and not selector.pool:
+            yield "node", selector.node
+            yield _UNKNOWN_NODE
+        else:
+            yield "pool", selector.pool
+
+
+def _topics(item: Stored | None, cache: ClusterCache) -> Iterator[_Topic]:
+    match item:
+        case CustomObject():
+            yield "policy", item.name
+        case DeviceTaintRule() if item.spec.taint.key == TAINT_KEY:
+            yield "taint", item.spec.taint.value
+        case SliceTaints():
+            yield from (_ANY_POOL, ("pool", item.pool), ("node", item.node))
+        case ClaimInUse():
+            for result in item.results:
+                node = cache.node_of(result.device_id.pool_id)
+                yield from (_ANY_POOL, ("pool", result.pool), ("node", node))
+        case Pod():
+            if item.node:
+                yield "node", item.node
+            for claim in item.claims:
+                yield from _topics(cache.find_claim(item.namespace, claim.name), cache)

@@ -2,18 +2,22 @@
 
 from __future__ import annotations
 
-from collections.abc import Iterable, Iterator
+from collections.abc import Iterable, Iterator, Mapping
 from dataclasses import replace
 from datetime import datetime
 
 from dra_core.control import repair_steps
 from dra_core.control.device_repair import DeviceRepair, Outcome
+from dra_core.control.latches import cordon_kind
 from dra_core.control.maintenance import POLICY_LABEL, Selector
-from dra_core.control.repair_progress import Repair
+from dra_core.control.repair import Policy
+from dra_core.control.repair_progress import Cause, Reboot, Repair, repair_name
 from dra_core.control.repair_states import Phase, Reason, Trigger
 from dra_core.wire import JSON
 from dra_core.wire.metadata import created_at, label_of
 from dra_operator.repair import record_status
+from dra_operator.repair.fleet import Fleet, pool_of
+from dra_operator.repair.nodes import NodeState
 from dra_operator.repair.observed import Observed
 
 
@@ -49,19 +53,17 @@ def _upgraded(repair: Repair, record: DeviceRepair | None) -> Repair:
     """For an item of an earlier release. After a rollback, its record has what that dropped."""
     if record and (progress := record.progress):
         repair = replace(
-            repair,
-            trigger=progress.trigger,
+            repair.with_fault(trigger=progress.fault.trigger),
             mode=progress.mode,
             reason=progress.reason,
-            boot_id=progress.boot_id,
-            rebooted=progress.rebooted,
+            reboot=progress.reboot,
             successor=progress.successor,
             replaced_by=progress.replaced_by,
         )
     if repair.is_open:  # it has stored the UUID of a replacement in place of the card's
         repair = replace(repair, uuid=repair.selectors[0].uuid or repair.uuid)
     if repair.phase in (Phase.DRAINING, Phase.REPAIRING, Phase.RESTARTING):
-        repair = replace(repair, repaired_at=None)  # that of the last attempt
+        repair = repair.with_attempt(repaired_at=None)  # that of the last attempt
     if repair.give_up_message:
         return replace(repair, reason=repair.reason or Reason.RELAPSE)
     if repair.phase is Phase.FAILED:
@@ -77,7 +79,7 @@ def _restored(record: DeviceRepair, maintenance: JSON, now: datetime) -> Repair:
         devices=(record.device.device,),
         maintenance_uid=maintenance["metadata"]["uid"],
         # It is not known whether another fault has had its reboot.
-        rebooted=record.reason != Reason.NEEDS_REBOOT.value,
+        reboot=Reboot(has_happened=record.reason != Reason.NEEDS_REBOOT.value),
     )
     if not record.reason and record.phase != Outcome.FAILED:
         return repair
@@ -87,13 +89,44 @@ def _restored(record: DeviceRepair, maintenance: JSON, now: datetime) -> Repair:
     return repair_steps.give_up(repair, why, now) if record.phase == Outcome.FAILED else repair
 
 
+def inherited(observed: Observed, repairs: Iterable[Repair]) -> list[str]:
+    """Returns the maintenances that an earlier policy left without a record, on living nodes."""
+    policy = observed.policy
+    names = set(_without_repair(policy, observed.maintenances))
+    for name, node in nodes_of_unpublished(policy, observed.maintenances, observed.fleet).items():
+        if observed.nodes.get(node, NodeState()).exists is False:
+            names.remove(name)
+    return sorted(names - {repair.name for repair in repairs})
+
+
+def nodes_of_unpublished(
+    policy: Policy, maintenances: Mapping[str, JSON], fleet: Fleet
+) -> dict[str, str]:
+    """Returns the node of each such maintenance whose pool is gone."""
+    nodes = {}
+    for name in _without_repair(policy, maintenances):
+        first = Selector.read(maintenances[name]["spec"]["devices"][0])
+        if not fleet.cards(pool_of(first)):
+            nodes[name] = first.node or first.pool.partition("/")[0]  # pools are named after nodes
+    return nodes
+
+
+def _without_repair(policy: Policy, maintenances: Mapping[str, JSON]) -> Iterator[str]:
+    for name in maintenances.keys() - {repair.name for repair in policy.repairs}:
+        data = maintenances[name]
+        is_own = label_of(data, POLICY_LABEL) == policy.name
+        if is_own and not cordon_kind(data) and name == repair_name(name):
+            yield name
+
+
 def returns(records: Iterable[DeviceRepair], oldest: datetime) -> Iterator[Repair]:
     """Yields the recent returns, by which a new policy knows a relapse."""
     for record in records:
         if record.completed_at and record.completed_at > oldest:
             repair = _of_spec(record, Phase.RETURNED, record.completed_at)
             message = record.status.get("message", "")
-            yield replace(repair, holds=(record.card,), message=message, repaired_at=repair.since)
+            repair = repair.with_attempt(repaired_at=repair.since)
+            yield replace(repair, holds=(record.card,), message=message)
 
 
 def _of_spec(record: DeviceRepair, phase: Phase, since: datetime) -> Repair:
@@ -103,12 +136,14 @@ def _of_spec(record: DeviceRepair, phase: Phase, since: datetime) -> Repair:
         device=record.device,
         node=record.node,
         uuid=record.uuid,
-        fault=record.fault,
-        trigger=record.trigger,
         mode=record.mode,
-        failed_at=record.time if is_fault else None,
-        from_pods=bool(record.spec.get("fault", {}).get("fromPods")),
-        is_latched=is_fault,  # not known any more, so silence is no recovery
+        fault=Cause(
+            text=record.fault,
+            trigger=record.trigger,
+            began_at=record.time if is_fault else None,
+            from_pods=bool(record.spec.get("fault", {}).get("fromPods")),
+            is_latched=is_fault,  # not known any more, so silence is no recovery
+        ),
         started_at=record.time,
         phase=phase,
         since=since,

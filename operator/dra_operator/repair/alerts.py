@@ -13,7 +13,8 @@ from dra_core.control.repair_steps import Wait
 from dra_core.errors import counted, listed, printable, shorten
 from dra_core.model.devices import DeviceId
 from dra_core.pools.cards import Card, spelling
-from dra_operator.repair.fleet import Fleet, Symptom
+from dra_operator.repair.faults import Symptom
+from dra_operator.repair.fleet import Fleet
 from dra_operator.repair.prometheus import Alert, Answer
 
 #: With this label, the alert of ``when.blind`` names one kind of fault that goes unnoticed. The

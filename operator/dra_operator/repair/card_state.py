@@ -5,6 +5,7 @@ from __future__ import annotations
 from collections.abc import Collection, Iterator, Mapping
 from dataclasses import dataclass, replace
 from datetime import datetime
+from functools import cached_property
 from typing import Final
 
 from dra_core import times
@@ -16,13 +17,13 @@ from dra_core.control.repair import Spec
 from dra_core.control.repair_progress import Repair, repair_name
 from dra_core.control.repair_steps import Wait
 from dra_core.model.devices import DeviceId
-from dra_core.model.taints import Effect
+from dra_core.model.taints import DeviceTaint, Effect
 from dra_core.pools.cards import Card, spelling
 from dra_core.pools.taints import EffectiveTaint, single_device
 from dra_core.wire import JSON
 from dra_core.wire.metadata import created_at, label_of
 from dra_core.wire.pods import is_deleting
-from dra_operator.cache.cluster import ClusterCache
+from dra_operator.cache.pools import PoolState
 
 #: Keys of the taints that dragoman's drivers give to a failed device.
 _DRIVER_FAULTS: Final = ("/unhealthy", "/removed")
@@ -35,13 +36,13 @@ def holders(
     devices: Collection[DeviceId],
     cards: Mapping[DeviceId, Card],
     maintenances: Mapping[str, JSON],
-    cache: ClusterCache,
+    state: PoolState,
 ) -> set[str]:
     """Returns the maintenances that have one of the devices, also those without a taint yet.
 
     The cordons of policies do not count: they only keep pods away until a repair comes.
     """
-    taints = (item.taint for device in devices for item in cache.taints_of(device))
+    taints = (item.taint for device in devices for item in state.taints_of(device))
     pools = {"", *(device.pool for device in devices)}
     found = {taint.value for taint in taints if taint.key == TAINT_KEY} | {
         name
@@ -56,20 +57,24 @@ def holders(
     return {n for n in found if not (n in maintenances and cordon_kind(maintenances[n]))}
 
 
-@dataclass(frozen=True, slots=True)
+@dataclass(frozen=True)
 class CardState:
-    """``cards`` are those of the repair's pool. ``maintenances`` were just read."""
-
     repair: Repair
-    cards: Mapping[DeviceId, Card]
+    #: Of the repair's pool.
+    state: PoolState
     maintenances: Mapping[str, JSON]
+    now: datetime
 
     @property
+    def cards(self) -> Mapping[DeviceId, Card]:
+        return self.state.pool.cards
+
+    @cached_property
     def published(self) -> frozenset[DeviceId]:
         """All that the repair holds."""
         return self.repair.among(self.cards)
 
-    @property
+    @cached_property
     def own(self) -> frozenset[DeviceId]:
         """The devices that stand for the failed one now: its card, or else its name."""
         first = self.repair.selectors[0]
@@ -117,18 +122,18 @@ class CardState:
     def own_maintenances(self) -> dict[str, JSON]:
         return {name: data for name, data in self.maintenances.items() if self.repair.owns(name)}
 
-    def is_hidden_by_pause(self, cache: ClusterCache) -> bool:
+    def is_hidden_by_pause(self) -> bool:
         """The kubelet deletes the slices of a stopped driver. The last published names count then.
 
         No other name can have come to be of the card, since no driver could publish it.
         """
-        return self.repair.pause is not None and not cache.is_complete(self.repair.device.pool_id)
+        return self.repair.pause is not None and not self.state.pool.is_complete
 
-    def obstacle(self, cache: ClusterCache, now: datetime) -> Wait | None:
+    def obstacle(self) -> Wait | None:
         """Returns None if a pod of the repair may start."""
-        return self.other_holder(cache) or self.undrained(cache, now)
+        return self.other_holder() or self.undrained()
 
-    def other_holder(self, cache: ClusterCache) -> Wait | None:
+    def other_holder(self) -> Wait | None:
         """Of two repairs that have come to hold one card, the older one goes first."""
         repair = self.repair
         cards = dict(self.cards)
@@ -137,7 +142,7 @@ class CardState:
             unseen = devices.difference(cards)
             last = Card(unseen, repair.node, (repair.uuid,), (repair.selectors[0].address,))
             cards |= dict.fromkeys(unseen, last)
-        for name in sorted(holders(devices, cards, self.maintenances, cache)):
+        for name in sorted(holders(devices, cards, self.maintenances, self.state)):
             if not (repair.owns(name) or self._is_younger_repair(repair_name(name))):
                 return Wait(
                     f"waits while DeviceMaintenance {name} has the card", pauses_timeout=True
@@ -151,7 +156,7 @@ class CardState:
             return False
         return (created_at(other), name) > (created_at(own), self.repair.name)
 
-    def undrained(self, cache: ClusterCache, now: datetime) -> Wait | None:
+    def undrained(self) -> Wait | None:
         """Returns None if all devices are tainted, and no pod can be using them."""
         for name, data in self.own_maintenances().items():
             status = data.get("status") or {}
@@ -159,82 +164,81 @@ class CardState:
                 return Wait(f"DeviceMaintenance {name} is being deleted")
             if status.get("observedGeneration") != data["metadata"]["generation"]:
                 return Wait("the drain begins")
-            if not (_is_drained(status) or self.is_hidden_by_pause(cache)):
+            if not (_is_drained(status) or self.is_hidden_by_pause()):
                 text = "; ".join([status["message"], *status.get("details", ())[:1]])
                 may_finish = status["phase"] == _CORDONED
-                return Wait(text, pauses_timeout=may_finish or self._may_leave(cache, now))
+                return Wait(text, pauses_timeout=may_finish or self._may_leave())
         # That status may be older than a new name, or than a claim that tolerates the taint.
-        return self.untainted(cache, now) or self.in_use(cache, now)
+        return self.untainted() or self.in_use()
 
-    def untainted(self, cache: ClusterCache, now: datetime) -> Wait | None:
+    def untainted(self) -> Wait | None:
         """Returns None if the scheduler knows the repair's taint on each published device."""
-        seen = times.add_seconds(now, -SCHEDULER_DELAY)
+        seen = times.add_seconds(self.now, -SCHEDULER_DELAY)
         for device in sorted(self.published):
-            if not any(self._is_own(t) and t.since <= seen for t in cache.taints_of(device)):
+            if not any(
+                self._is_own(t.taint) and t.since <= seen for t in self.state.taints_of(device)
+            ):
                 return Wait(f"{device.device} is being tainted")
         return None
 
-    def in_use(self, cache: ClusterCache, now: datetime, but: str = "") -> Wait | None:
+    def in_use(self, but: str = "") -> Wait | None:
         """What cannot be judged counts as in use. ``but`` is a claim, as ``namespace/name``."""
-        for claim, _ in cache.uses(self.devices):
+        for claim, _ in self.state.uses(self.devices):
             if str(claim) != but:
-                may_leave = self._may_leave(cache, now)
+                may_leave = self._may_leave()
                 return Wait(f"claim {claim} uses the device", pauses_timeout=may_leave)
-        if self.is_hidden_by_pause(cache):
+        if self.is_hidden_by_pause():
             return None
-        pool = self.repair.device.pool_id
-        for claim, _ in cache.uses(cache.allocated_devices(*pool) - self.cards.keys()):
+        for claim, _ in self.state.uses(self.state.allocated - self.cards.keys()):
             if str(claim) != but:
                 return Wait(f"claim {claim} uses a device that is not published, and may be of it")
-        if cache.is_published(pool) and not cache.is_complete(pool):
+        if self.state.pool.slices and not self.state.pool.is_complete:
             return Wait("the driver has not published all slices of the pool")
         return None
 
-    def _may_leave(self, cache: ClusterCache, now: datetime) -> bool:
+    def _may_leave(self) -> bool:
         """Returns whether a pod is left that waits for its budget, or terminates in time."""
-        groups = maintenance.groups(cache.uses(self.devices))
-        return any(self._may_leave_together(group, cache, now) for group in groups)
+        groups = maintenance.groups(self.state.uses(self.devices))
+        return any(self._may_leave_together(group) for group in groups)
 
-    def _may_leave_together(self, group: Group, cache: ClusterCache, now: datetime) -> bool:
+    def _may_leave_together(self, group: Group) -> bool:
         if not group.running:
-            return not set(group.pods) <= set(cache.overdue_terminations())
+            return not set(group.pods) <= self.state.overdue_pods
         drain = Maintenance.read(self.maintenances[self.repair.name])
-        if drain.deadline and not drain.is_overdue(now) and not group.is_refilled:
+        if drain.deadline and not drain.is_overdue(self.now) and not group.is_refilled:
             return True
         rules = {
             (device, rule.spec.taint.known_effect): rule
-            for name in self.own_maintenances()
-            for rule in cache.rules_of_maintenance(name)
-            if (device := single_device(rule.spec))
+            for rule in self.state.rules
+            if self._is_own(rule.spec.taint) and (device := single_device(rule.spec))
         }
         return not maintenance.obstacle(group, drain, self.devices, rules)
 
-    def has_key_of(self, cache: ClusterCache, spec: Spec) -> bool:
+    def has_key_of(self, spec: Spec) -> bool:
         """NVIDIA's driver overwrites a fault with a later, harmless one under the same key."""
-        taints = (item.taint for device in self.published for item in cache.taints_of(device))
+        taints = (item.taint for device in self.published for item in self.state.taints_of(device))
         return any(spec.has_key(taint.key) for taint in taints)
 
-    def is_tainted(self, cache: ClusterCache) -> bool:
+    def is_tainted(self) -> bool:
         """Returns whether a rule of the repair's maintenances is left."""
-        taints = (rule.spec.taint for rule in cache.objects_of(self.repair.device.pool_id).rules)
-        return any(taint.key == TAINT_KEY and self.repair.owns(taint.value) for taint in taints)
+        return any(self._is_own(rule.spec.taint) for rule in self.state.rules)
 
-    def broken(self, cache: ClusterCache, spec: Spec) -> Wait | None:
+    def broken(self, spec: Spec) -> Wait | None:
         """Returns None if the card is published, and no source calls it broken."""
-        if not (self.own and cache.is_complete(self.repair.device.pool_id)):
+        if not (self.own and self.state.pool.is_complete):
             return Wait("stays out until the driver publishes the device", retry=True)
-        for item in self._faults(cache, spec):
+        if item := next(self._faults(spec), None):
             return Wait(f"stays out while it has the taint {item.taint}, from {item.source}")
-        if spec.unhealthy and self.published & cache.unhealthy_devices().keys():
+        if spec.unhealthy and self.published & self.state.unhealthy.keys():
             return Wait("stays out while the status of a pod calls it Unhealthy")
         return None
 
-    def fault_taints(self, cache: ClusterCache, spec: Spec) -> list[EffectiveTaint]:
+    def fault_taints(self, spec: Spec) -> list[EffectiveTaint]:
         """Returns the driver's own taints that keep the card out."""
-        return [item for item in self._faults(cache, spec) if item.source.kind == "ResourceSlice"]
+        return [item for item in self._faults(spec) if item.source.kind == "ResourceSlice"]
 
-    def _faults(self, cache: ClusterCache, spec: Spec) -> Iterator[EffectiveTaint]:
-        for item in (t for device in sorted(self.published) for t in cache.taints_of(device)):
+    def _faults(self, spec: Spec) -> Iterator[EffectiveTaint]:
+        for item in (t for device in sorted(self.published) for t in self.state.taints_of(device)):
             taint, effect = item.taint, item.taint.known_effect
             evicts = effect is Effect.NO_EXECUTE and item.source.kind == "ResourceSlice"
             if (
@@ -245,8 +249,8 @@ class CardState:
             ):
                 yield item
 
-    def _is_own(self, item: EffectiveTaint) -> bool:
-        return item.taint.key == TAINT_KEY and self.repair.owns(item.taint.value)
+    def _is_own(self, taint: DeviceTaint) -> bool:
+        return taint.key == TAINT_KEY and self.repair.owns(taint.value)
 
 
 def _is_drained(status: JSON) -> bool:

@@ -11,8 +11,9 @@ from dra_core import wire
 from dra_core.control import device_repair, maintenance
 from dra_core.control.device_repair import DeviceRepair
 from dra_core.control.repair import LABEL, PATH, Policy
-from dra_core.errors import ApiConflict, ApiError, ApiNotFound
+from dra_core.errors import ApiConflict, ApiNotFound
 from dra_core.model.requests import DeviceClass
+from dra_core.model.usage import ClaimInUse
 from dra_core.wire import reduced
 from dra_operator.eviction.pod_client import PodClient
 from dra_operator.process.resources import SLICES, SMALL_PAGES, PathResolver, collection
@@ -30,51 +31,38 @@ class RepairClient:
         self._pods = f"{CORE}/namespaces/{namespace}/pods"
         self._claims = f"{RESOURCES}/namespaces/{namespace}/resourceclaims"
 
-    def read(self, name: str, uid: str) -> Policy | None:
-        """Returns None if the policy is deleted or being deleted."""
-        try:
-            data = self._api.request("GET", f"{PATH}/{name}")
-        except ApiNotFound:
-            return None
-        gone = data["metadata"]["uid"] != uid or "deletionTimestamp" in data["metadata"]
-        return None if gone else Policy.read(data)
+    def read_policy(self, name: str) -> JSON:
+        return self._api.request("GET", f"{PATH}/{name}")
 
-    def write_status(self, policy: Policy, status: JSON) -> None:
-        """Raises ApiConflict if the policy has changed since it was read."""
+    def write_status(self, policy: Policy, status: JSON) -> JSON | None:
+        """Returns what was stored. Raises ApiConflict if the policy has changed since its read."""
         body = {"metadata": {"resourceVersion": policy.resource_version}, "status": status}
         path = f"{PATH}/{policy.name}/status"
-        stored = self._api.request("PATCH", path, None, body, content=MERGE).get("status")
-        if dropped := wire.dropped_fields(status, stored):
-            raise ApiError(
-                f"the API server drops status.{dropped[0]}; apply the CRD of this release"
-            )
+        return self._api.request("PATCH", path, None, body, content=MERGE).get("status")
 
-    def slices(self, driver: str = "", node: str | None = None) -> Iterator[JSON]:
+    def slices(self, driver: str, node: str) -> Iterator[JSON]:
         """``node`` "" selects the slices that belong to no node."""
-        terms = [f"spec.driver={driver}"] if driver else []
-        if node is not None:
-            terms.append(f"spec.nodeName={node}")
-        query = {"fieldSelector": ",".join(terms)} if terms else {}
-        if node is None:
-            query |= SMALL_PAGES
+        query = {"fieldSelector": f"spec.driver={driver},spec.nodeName={node}"}
         return list_objects(self._api, collection(self._path, SLICES), "ResourceSlice", query)
 
     def maintenances(self) -> dict[str, JSON]:
         """All of them: one that has lost its label still holds its devices."""
         return self._by_name(maintenance.PATH, "DeviceMaintenance", {})
 
-    def policies(self) -> list[Policy]:
-        return [Policy.read(item) for item in list_objects(self._api, PATH, "DeviceRepairPolicy")]
+    def policies(self) -> Iterator[JSON]:
+        return list_objects(self._api, PATH, "DeviceRepairPolicy")
 
     def pods(self) -> dict[str, JSON]:
         """Returns the pods of the repairs of all policies."""
         return self._by_name(self._pods, "Pod", {"labelSelector": LABEL})
 
-    def pods_on_node(self, node: str, namespace: str = "") -> list[JSON]:
-        path = f"{CORE}/namespaces/{namespace}/pods" if namespace else f"{CORE}/pods"
-        return list(
-            list_objects(self._api, path, "Pod", {"fieldSelector": f"spec.nodeName={node}"})
-        )
+    def repair_claims(self) -> dict[str, ClaimInUse]:
+        claims = self._by_name(self._claims, "ResourceClaim", {"labelSelector": LABEL})
+        return {name: reduced.claim(item) for name, item in claims.items()}
+
+    def pods_on_node(self, node: str) -> Iterator[JSON]:
+        query = {"fieldSelector": f"spec.nodeName={node}"}
+        return list_objects(self._api, f"{CORE}/pods", "Pod", query)
 
     def evict_pod(self, pod: JSON) -> None:
         """Of any namespace. A pod that has taken its name is left alone."""
@@ -173,13 +161,9 @@ class RepairClient:
         with contextlib.suppress(ApiConflict):
             self._api.request("POST", self._claims, None, body)
 
-    def delete_claim(self, name: str) -> bool:
-        """Returns whether the claim was gone already."""
-        return self._delete(f"{self._claims}/{name}")
+    def delete_claim(self, name: str) -> None:
+        self._delete(f"{self._claims}/{name}")
 
-    def _delete(self, path: str, options: JSON | None = None) -> bool:
-        try:
+    def _delete(self, path: str, options: JSON | None = None) -> None:
+        with contextlib.suppress(ApiNotFound):
             self._api.request("DELETE", path, None, options)
-        except ApiNotFound:
-            return True
-        return False

@@ -1,208 +1,177 @@
-"""Runs all DeviceRepairPolicies. The kopf handlers and the store only queue changes."""
+"""Queues the DeviceRepairPolicies that a change concerns, and runs them and their chores."""
 
 from __future__ import annotations
 
-from collections import Counter, deque
-from collections.abc import Iterator
-from contextlib import contextmanager
+from collections import deque
+from collections.abc import Callable, Mapping
 from typing import Final
 
-import structlog
-
 from dra_core.control import device_repair
-from dra_core.control.repair import Spec
-from dra_core.control.repair_progress import Repair
-from dra_core.control.repair_states import Phase
-from dra_core.errors import ApiConflict, ApiError
-from dra_operator.cache.store import Change, QueuedSlice
-from dra_operator.process.error_boundary import ErrorBoundary
+from dra_core.model.usage import Pod
+from dra_operator.cache.custom_objects import CustomObject
+from dra_operator.cache.store import Change
+from dra_operator.process.resources import CLAIMS, MAINTENANCES, PODS, POLICIES, RULES, SLICES
+from dra_operator.process.work_queue import WorkQueue
+from dra_operator.repair import gauges
 from dra_operator.repair.dependencies import Dependencies
 from dra_operator.repair.history import History
 from dra_operator.repair.policy import PolicyRunner
 from dra_operator.repair.reboots import RebootRequests
-from dra_operator.repair.sources import Peers
-from dra_operator.repair.standby import RecentTaints
-
-_log = structlog.get_logger(__name__)
+from dra_operator.repair.sightings import SIGHTINGS_MAX, Sighting, sightings_in
 
 NAME: Final = "repair"
-#: Seconds until the next step, and until the next one after a step that has changed a repair.
-_PAUSE, _SOON = 1.0, 0.1
+#: The keys of chores. No policy can have such a name.
+_REQUESTS: Final = "/requests"
+_REBOOTS: Final = "/reboots"
+_SWEEP: Final = "/sweep"
+_PRUNE: Final = "/prune"
 #: Seconds between looks for requests and reboots. A watch would load the whole history.
-_POLL: Final = 3.0
+_POLL_SECONDS: Final = 3.0
 #: Seconds between looks at the repairs that no policy carries on.
-_SWEEP: Final = 15.0
-#: Seconds between deletions of old records: after a record has changed its state, and otherwise.
-_PRUNE_SOON: Final = 60.0
-_PRUNE: Final = 3600.0
+_SWEEP_SECONDS: Final = 15.0
 #: Seconds for which faults are still latched for a deleted policy, in case it is recreated.
 _RECREATION: Final = 600.0
 
 
 class RepairController:
-    def __init__(self, dependencies: Dependencies) -> None:
+    """Keys are the names of policies. Several threads may call :meth:`run_due`."""
+
+    def __init__(self, dependencies: Dependencies, queue: WorkQueue) -> None:
         self._dependencies = dependencies
+        self._store = dependencies.store
         self._clock = dependencies.clock
-        #: UIDs of policies, each with its name, or with None if it was deleted.
-        self._changes: deque[tuple[str, str | None]] = deque()
-        self._slices: deque[QueuedSlice] = deque()
-        self._names: dict[str, str] = {}
-        #: By name. Empty unless this instance is the leader.
-        self._runners: dict[str, PolicyRunner] = {}
-        #: When the policy of each runner was last known to exist.
-        self._seen_at: dict[str, float] = {}
-        self._is_leading = False
-        self._recent_taints = RecentTaints()
+        self._queue = queue
         self._history = History(dependencies)
         self._reboots = RebootRequests(dependencies)
-        #: When each periodic task last ran.
-        self._ran_at: dict[str, float] = {}
-        self._pruned_version = -1
-        self._exported: set[str] = set()
+        self._chores: Mapping[str, Callable[[], float]] = {
+            _REQUESTS: self._notice_requests,
+            _REBOOTS: self._request_reboots,
+            _SWEEP: self._sweep,
+            _PRUNE: self._history.prune,
+        }
+        #: The lock of the store guards the following. There are runners only on the leader.
+        self._is_leading = False
+        self._runners: dict[str, PolicyRunner] = {}
+        self._deleted_at: dict[str, float] = {}
+        self._seen_as_standby: deque[Sighting] = deque(maxlen=SIGHTINGS_MAX)
         for result in ("returned", "failed", "cancelled"):
             dependencies.metrics.repairs_finished_total.labels(result=result)
+        self._store.subscribe(NAME, self._policy_changed, POLICIES)
+        self._store.subscribe(NAME, self._slice_changed, SLICES)
+        self._store.subscribe(NAME, self._workload_changed, PODS, CLAIMS)
+        self._store.subscribe(NAME, lambda _: self.queue_all(), SLICES, RULES, MAINTENANCES)
 
-    def start(self, name: str, uid: str) -> None:
-        self._changes.append((uid, name))
+    # -- changes
 
-    def stop(self, uid: str) -> None:
-        self._changes.append((uid, None))
+    def queue_all(self) -> None:
+        with self._store.lock:
+            self._queue.add(NAME, self._runners)
 
-    def slice_changed(self, change: Change) -> None:
-        if self._runners:
-            self._slices.append(change.queued)
+    def _policy_changed(self, change: Change) -> None:
         if not self._is_leading:
-            self._recent_taints.note(change, self._clock.now())
-
-    def run_due(self) -> float:
-        self._apply_changes()
-        before = self._repairs()
-        if self._dependencies.may_write():
-            self._lead()
+            return
+        if isinstance(change.item, CustomObject):
+            self._add_runner(change.item.name)
         else:
-            self._is_leading = False
-            self._runners.clear()
-            self._reboots = RebootRequests(self._dependencies)
-        self._export()
-        return _PAUSE if before == self._repairs() else _SOON
+            self._queue.add(NAME, [_SWEEP])
+        self.queue_all()  # policies share nodes and taints
 
-    def _lead(self) -> None:
-        self._update_runners()
-        if self._is_due("requests", _POLL):
-            with self._isolated("requests"):
-                self._notice_requests()
-        for uid, name in self._names.items():
-            with self._isolated("policy", name):
-                if self._dependencies.may_write() and not self._runners[name].step(uid):
-                    self.stop(uid)
-        if self._is_due("reboots", _POLL):
-            with self._isolated("reboots"):
-                self._reboots.reconcile(self._repairs())
-        if self._is_due("sweep", _SWEEP):
-            with self._isolated("sweep"):
-                self._sweep()
-        has_changed = self._pruned_version != self._history.version
-        if self._is_due("prune", _PRUNE_SOON if has_changed else _PRUNE):
-            with self._isolated("prune"):
-                has_more = self._history.prune()
-                self._pruned_version = -1 if has_more else self._history.version
+    def _slice_changed(self, change: Change) -> None:
+        now = self._clock.now()
+        unclaimed = self._seen_as_standby
+        while unclaimed and not unclaimed[0].is_recent(now):
+            unclaimed.popleft()
+        for sighting in sightings_in(change, self._store.cluster, now):
+            if not self._is_leading and sighting.is_recent(now):
+                unclaimed.append(sighting._replace(as_standby=True))
+            for runner in self._runners.values():
+                runner.sightings.append(sighting)
 
-    def _update_runners(self) -> None:
+    def _workload_changed(self, change: Change) -> None:
+        pods = [change.before, *map(self._store.cluster.pods.get, change.pods)]
+        if change.pods and any(isinstance(pod, Pod) and pod.unhealthy for pod in pods):
+            self.queue_all()
+
+    # -- work
+
+    def run_due(self) -> float | None:
+        with self._store.lock:
+            if not self._dependencies.may_write():
+                self._stand_by()
+                return None
+            if not self._is_leading:
+                self._take_over()
+        return self._queue.run_due(NAME, self._reconcile)
+
+    def _take_over(self) -> None:
+        self._is_leading = True
+        self._reboots = RebootRequests(self._dependencies)
+        recent = [item for item in self._seen_as_standby if item.is_recent(self._clock.now())]
+        self._seen_as_standby.clear()
+        for policy in self._store.policies.all():
+            self._add_runner(policy.name).sightings.extend(recent)
+        self._queue.add(NAME, [*self._runners, *self._chores])
+
+    def _stand_by(self) -> None:
+        self._is_leading = False
+        for name in self._runners:
+            gauges.remove(self._dependencies.metrics, name)
+        self._runners.clear()
+        self._deleted_at.clear()
+
+    def _add_runner(self, name: str) -> PolicyRunner:
+        self._deleted_at.pop(name, None)
+        if name not in self._runners:
+            self._runners[name] = PolicyRunner(name, self._dependencies, self._history)
+        return self._runners[name]
+
+    def _reconcile(self, key: str) -> float | None:
+        if not self._dependencies.may_write():
+            return 0.0
+        if key in self._chores:
+            return self._chores[key]()
+        with self._store.lock:
+            runner = self._runners.get(key)
+            if runner is None or self._store.policies.get(key) is None:
+                return self._retire(key)
+        seconds = runner.step()
+        with self._store.lock:
+            if self._runners.get(key) is runner:
+                gauges.export(self._dependencies.metrics, key, runner.plan)
+        return seconds
+
+    def _retire(self, name: str) -> float | None:
+        gauges.remove(self._dependencies.metrics, name)
         now = self._clock.monotonic()
-        peers = Peers(self._specs, self._repairs)
-        with self._dependencies.cache():  # no slice changes between the two ways of seeing it
-            missed = self._recent_taints.take(self._clock.now())
-            self._is_leading = True
-            for name in set(self._names.values()) - self._runners.keys():
-                runner = PolicyRunner(name, self._dependencies, self._history, peers, missed)
-                self._runners[name] = runner
-        self._seen_at |= dict.fromkeys(self._names.values(), now)
-        for name, seen_at in list(self._seen_at.items()):
-            if now > seen_at + _RECREATION:
-                del self._seen_at[name]
-                self._runners.pop(name, None)
+        left = self._deleted_at.setdefault(name, now) + _RECREATION - now
+        if left > 0:
+            return left
+        del self._deleted_at[name]
+        self._runners.pop(name, None)
+        return None
 
-    def _is_due(self, task: str, interval: float) -> bool:
-        now = self._clock.monotonic()
-        if now < self._ran_at.get(task, float("-inf")) + interval:
-            return False
-        self._ran_at[task] = now
-        return self._dependencies.may_write()
+    # -- chores
 
-    @contextmanager
-    def _isolated(self, task: str, policy: str = "") -> Iterator[None]:
-        metrics = self._dependencies.metrics
-        with ErrorBoundary(metrics, NAME, policy=policy):
-            try:
-                yield
-            except ApiError as error:
-                log = _log.debug if isinstance(error, ApiConflict) else _log.warning
-                log("failed to reconcile repairs", task=task, policy=policy, error=str(error))
-                metrics.controller_errors_total.labels(controller=NAME).inc()
+    def _notice_requests(self) -> float:
+        if list(self._dependencies.client.device_repairs(device_repair.UNSEEN)):
+            self._queue.add(NAME, [_SWEEP])
+            self.queue_all()
+        return _POLL_SECONDS
 
-    def _notice_requests(self) -> None:
-        for record in self._dependencies.client.device_repairs(device_repair.UNSEEN):
-            self._ran_at.pop("sweep", None)
-            if runner := self._runners.get(record.policy):
-                runner.wake()
+    def _request_reboots(self) -> float:
+        self._reboots.reconcile()
+        return _POLL_SECONDS
 
-    def _sweep(self) -> None:
-        runners = self._active()
+    def _sweep(self) -> float:
+        records = self._history.unclosed()
+        with self._store.lock:
+            runners = {n: r for n, r in self._runners.items() if self._store.policies.get(n)}
         problems = {name: f"is refused: {r.problem}" for name, r in runners.items() if r.problem}
         idle = []
-        for record in self._history.unclosed():
+        for record in records:
             if record.policy in problems or record.policy not in runners:
                 idle.append(record)
             else:
-                runners[record.policy].wake()  # the record may just have been restored
+                self._queue.add(NAME, [record.policy])  # the record may just have been restored
         self._history.record_idle(idle, problems)
-
-    def _active(self) -> dict[str, PolicyRunner]:
-        return {name: self._runners[name] for name in self._names.values() if name in self._runners}
-
-    def _repairs(self) -> list[Repair]:
-        return [repair for runner in self._active().values() for repair in runner.plan.repairs]
-
-    def _specs(self) -> list[Spec]:
-        return [runner.fleet.spec for runner in self._active().values() if runner.fleet]
-
-    def _apply_changes(self) -> None:
-        while self._changes:
-            uid, name = self._changes.popleft()
-            if name is None:
-                name = self._names.pop(uid, "")
-                self._ran_at.pop("sweep", None)
-            else:
-                self._names[uid] = name
-            if name in self._runners:
-                self._runners[name].wake()
-        for _ in range(len(self._slices)):
-            change = self._slices.popleft()
-            driver, _ = change.pool
-            fleets = [r.fleet for r in self._runners.values() if r.fleet and r.fleet.wants(driver)]
-            devices = change.devices() if fleets else ()
-            for fleet in fleets:
-                fleet.update(change.uid, devices)
-
-    def _export(self) -> None:
-        metrics = self._dependencies.metrics
-        plans = {name: runner.plan for name, runner in self._active().items()}
-        gauges = (
-            metrics.repairs,
-            metrics.repairs_waiting,
-            metrics.repair_policy_refused,
-            metrics.repair_policy_held,
-            metrics.repair_resets_hanging,
-        )
-        for name in self._exported - plans.keys():
-            for gauge in gauges:
-                gauge.remove_by_labels({"policy": name})
-        self._exported = set(plans)
-        for name, plan in plans.items():
-            phases = Counter(repair.phase for repair in plan.out)
-            for phase in set(Phase) - {Phase.RETURNED}:
-                metrics.repairs.labels(name, phase.value).set(phases[phase])
-            metrics.repairs_waiting.labels(name).set(0 if plan.dry_run else plan.waiting)
-            metrics.repair_policy_refused.labels(name).set(bool(plan.refusal))
-            metrics.repair_policy_held.labels(name).set(plan.mass_fault.holds and not plan.dry_run)
-            metrics.repair_resets_hanging.labels(name).set(len(plan.hanging))
+        return _SWEEP_SECONDS

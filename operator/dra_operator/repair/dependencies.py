@@ -2,11 +2,12 @@
 
 from __future__ import annotations
 
-from collections.abc import Callable, Collection, Mapping, Sequence
+import threading
+from collections.abc import Callable, Collection, Iterable, Mapping, Sequence
 from contextlib import AbstractContextManager
 from dataclasses import dataclass, field
 
-from dra_operator.cache.cluster import ClusterCache
+from dra_operator.cache.store import Store
 from dra_operator.process import config
 from dra_operator.process.interfaces import Clock, EventRecorder
 from dra_operator.process.metrics import Metrics
@@ -15,19 +16,8 @@ from dra_operator.repair.prometheus import Answer
 
 
 @dataclass(frozen=True, slots=True)
-class Dependencies:
-    client: RepairClient
-    #: Locks the cache of the cluster for the duration of a ``with`` block.
-    cache: Callable[[], AbstractContextManager[ClusterCache]]
-    #: Returns why no device can be drained in this cluster, or "".
-    obstacle: Callable[[], str]
-    events: EventRecorder
-    metrics: Metrics
-    clock: Clock
-    #: Returns whether this instance leads and its caches are synced.
-    may_write: Callable[[], bool]
-    #: Returns the last answer about these alerts. None if the operator knows no Prometheus.
-    prometheus: Callable[[Collection[str]], Answer] | None = None
+class RepairSettings:
+    namespace: str
     #: By driver: the namespace and name of its DaemonSet, and those of its other clients.
     daemon_sets: Mapping[str, tuple[str, str]] = field(default_factory=dict)
     client_daemon_sets: Mapping[str, Sequence[tuple[str, str]]] = field(default_factory=dict)
@@ -42,3 +32,30 @@ class Dependencies:
         own = self.daemon_sets.get(driver)
         others = [item for item in self.client_daemon_sets.get(driver, ()) if item != own]
         return ["/".join(item) for item in (*others, own) if item]
+
+    def why_not_restartable(self, drivers: Iterable[str]) -> str:
+        unknown = set(drivers) - {"", *self.daemon_sets}
+        if not unknown:
+            return ""
+        return (
+            f"restartDriver or pauseClients needs the operator's setting --driver-daemonset="
+            f"{min(unknown)}=NAMESPACE/NAME (in the chart: operator.repair.driverDaemonSets)"
+        )
+
+
+@dataclass(frozen=True, slots=True)
+class Dependencies:
+    client: RepairClient
+    store: Store
+    settings: RepairSettings
+    #: Returns why no device can be drained in this cluster, or "".
+    obstacle: Callable[[], str]
+    events: EventRecorder
+    metrics: Metrics
+    clock: Clock
+    #: Returns whether this instance leads and its caches are synced.
+    may_write: Callable[[], bool]
+    #: Returns the last answer about these alerts. None if the operator knows no Prometheus.
+    prometheus: Callable[[Collection[str]], Answer] | None = None
+    #: Policies share nodes and cards. One holds this from its fresh reads until its last write.
+    write_lock: AbstractContextManager[object] = field(default_factory=threading.Lock)

@@ -26,8 +26,11 @@ _log = structlog.get_logger(__name__)
 DAY: Final = 86400
 #: Seconds for which a restored record waits for its maintenance, which may be restored later.
 _RESTORE_GRACE: Final = 120
-#: The most records that one call deletes, since repairs wait meanwhile.
+#: The most records that one call deletes.
 _PRUNE_MAX: Final = 200
+#: Seconds between deletions of old records: after a record has changed its state, and otherwise.
+_PRUNE_SOON: Final = 60.0
+_PRUNE: Final = 3600.0
 
 
 class History:
@@ -36,6 +39,8 @@ class History:
         self._client = dependencies.client
         #: Grows whenever a record is opened or closed.
         self.version = 0
+        self._pruned_version = 0
+        self._prune_at = float("-inf")
         #: By policy: why one of its records could not be written at its last step.
         self.errors: dict[str, str] = {}
 
@@ -59,9 +64,9 @@ class History:
         ]
         return sorted(found, key=lambda record: (record.time, created_at(record.data)))
 
-    def returned(self, policy: str) -> Iterator[DeviceRepair]:
+    def returned(self, policy: str) -> list[DeviceRepair]:
         outcome = f"{device_repair.OUTCOME_LABEL}={Outcome.RETURNED}"
-        return self._client.device_repairs(f"{POLICY_LABEL}={policy},{outcome}")
+        return list(self._client.device_repairs(f"{POLICY_LABEL}={policy},{outcome}"))
 
     def departed(self, policy: str) -> Iterator[DeviceRepair]:
         state = f"{STATE_LABEL}={State.CARD_GONE}"
@@ -93,7 +98,11 @@ class History:
 
     def record_idle(self, records: Sequence[DeviceRepair], problems: Mapping[str, str]) -> None:
         """For records that no policy carries on; ``problems`` says why not. Raises ApiError."""
-        maintenances = self._client.maintenances() if records else {}
+        store = self._dependencies.store
+        with store.lock:
+            maintenances = {item.name: item.data for item in store.maintenances.all()}
+        if any(not (record.is_request or record.name in maintenances) for record in records):
+            maintenances = self._client.maintenances()  # before a record is closed for it
         for record in records:
             problem = problems.get(record.policy, "does not exist")
             why = f"DeviceRepairPolicy {record.policy} {problem}"
@@ -163,9 +172,19 @@ class History:
         if changes:
             self._client.label_device_repair(record, changes)
 
-    def prune(self) -> bool:
+    def prune(self) -> float:
+        """Returns the seconds until the next call. Raises ApiError."""
+        now = self._dependencies.clock.monotonic()
+        if self._pruned_version != self.version or now >= self._prune_at:
+            self._pruned_version = self.version
+            self._prune_at = now + _PRUNE
+            if self._delete_old():
+                self._prune_at = now
+        return _PRUNE_SOON
+
+    def _delete_old(self) -> bool:
         """Delete what is too old or too much. Returns whether more is left. Raises ApiError."""
-        settings = self._dependencies
+        settings = self._dependencies.settings
         out = set()
         closed = []
         for record in self._client.device_repairs(STATE_LABEL):
@@ -174,7 +193,7 @@ class History:
                 closed.append((record.closed_at, record.name, card))
             else:
                 out.add(card)
-        oldest = times.add_seconds(settings.clock.now(), -settings.history_days * DAY)
+        oldest = times.add_seconds(self._dependencies.clock.now(), -settings.history_days * DAY)
         excess = len(closed) - settings.history_limit
         deletable = sorted((time, name) for time, name, card in closed if card not in out)
         due = [name for at, (time, name) in enumerate(deletable) if at < excess or time < oldest]

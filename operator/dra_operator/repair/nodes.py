@@ -1,13 +1,24 @@
-"""Knows whether the nodes of repairs and latches exist, and their boot IDs."""
+"""What repairs know of nodes and of the pods on them. The operator watches neither."""
 
 from __future__ import annotations
 
-from collections.abc import Mapping
-from typing import Any, Final, NamedTuple
+from collections.abc import Callable, Mapping, Sequence
+from dataclasses import dataclass, field
+from typing import Any, Final, Generic, Self, TypeVar
 
-from dra_core.errors import ApiForbidden
+from dra_core.control import pauses
+from dra_core.errors import ApiForbidden, InvalidValue, counted
+from dra_core.model.claims import AllocationResult
+from dra_core.model.taints import DeviceTaint
+from dra_core.quantity import Quantity
+from dra_core.wire import JSON
+from dra_core.wire.metadata import label_of
+from dra_core.wire.pods import claim_names, has_condition, has_ended, is_deleting, status_of
 from dra_operator.process.interfaces import Clock
 from dra_operator.repair.client import RepairClient
+from dra_operator.repair.dependencies import Dependencies, RepairSettings
+
+T = TypeVar("T")
 
 #: Seconds for which an answer holds at least. With more nodes it holds longer, so that they
 #: cause about one request a second.
@@ -15,45 +26,124 @@ _RECHECK: Final = 3
 #: Seconds after which a node is forgotten that nobody has asked for.
 _FORGET: Final = 900
 
+#: The devices of a claim, each with its taints.
+TaintedResults = Sequence[tuple[AllocationResult, Sequence[DeviceTaint]]]
 
-class NodeState(NamedTuple):
+
+@dataclass(frozen=True, slots=True)
+class NodeState:
     #: None if that is unknown.
     exists: bool | None = None
     boot_id: str = ""
+    has_topology_label: bool = False
+    pod_slots: int = 0
+
+    @classmethod
+    def of(cls, node: Mapping[str, Any]) -> Self:
+        status = status_of(node)
+        return cls(
+            exists=True,
+            boot_id=status.get("nodeInfo", {}).get("bootID", ""),
+            has_topology_label=bool(label_of(node, pauses.TOPOLOGY_KEY)),
+            pod_slots=Quantity.parse(status.get("allocatable", {}).get("pods", "0")).value(),
+        )
 
 
-class Nodes:
-    """The operator does not watch nodes. Methods raise ApiError."""
+@dataclass(frozen=True, slots=True)
+class NodePods:
+    """The pods of a node that have not ended."""
 
-    def __init__(self, client: RepairClient, clock: Clock) -> None:
-        self._client = client
+    node: str
+    count: int = 0
+    #: By ``namespace/name`` of their DaemonSet.
+    daemons: Mapping[str, Sequence[JSON]] = field(default_factory=dict)
+    #: Their claims, by ``namespace/name``, as far as the store has them.
+    claims: Mapping[str, TaintedResults] = field(default_factory=dict)
+
+    def of(self, daemon_set: str) -> Sequence[JSON]:
+        return self.daemons.get(daemon_set, ())
+
+    def driver_pod(self, driver: str, settings: RepairSettings) -> JSON:
+        """Raises InvalidValue unless there is exactly one."""
+        if not self.node:
+            raise InvalidValue("a restart of the driver needs a node, and the device has none")
+        if problem := settings.why_not_restartable([driver]):
+            raise InvalidValue(problem)
+        daemon_set = settings.clients_of(driver)[-1]
+        pods = self.of(daemon_set)
+        if len(pods) != 1:
+            has = counted(len(pods), "pod")
+            raise InvalidValue(f"DaemonSet {daemon_set} has {has} on node {self.node}, not one")
+        return pods[0]
+
+
+def is_ready(pod: JSON) -> bool:
+    return has_condition(pod, "Ready") and not is_deleting(pod)
+
+
+def read_node(client: RepairClient, name: str) -> NodeState:
+    """Raises ApiError."""
+    if not name:
+        return NodeState()
+    try:
+        node = client.node(name)
+    except ApiForbidden:
+        return NodeState()
+    return NodeState(exists=False) if node is None else NodeState.of(node)
+
+
+def read_pods(dependencies: Dependencies, node: str) -> NodePods:
+    """Raises ApiError."""
+    if not node:
+        return NodePods(node)
+    pods = [pod for pod in dependencies.client.pods_on_node(node) if not has_ended(pod)]
+    daemons: dict[str, list[JSON]] = {}
+    claims = {}
+    with dependencies.store.locked() as cache:
+        for pod in filter(pauses.daemon_set_of, pods):
+            daemons.setdefault(pauses.daemon_set_of(pod), []).append(_reduced(pod))
+            for name in claim_names(pod).values():
+                if claim := cache.find_claim(pod["metadata"]["namespace"], name):
+                    claims[str(claim)] = [
+                        (result, [item.taint for item in cache.taints_of(result.device_id)])
+                        for result in claim.results
+                    ]
+    return NodePods(node, len(pods), daemons, claims)
+
+
+def _reduced(pod: JSON) -> JSON:
+    """The pods of hundreds of nodes can be kept at a time."""
+    times = "creationTimestamp", "deletionTimestamp"
+    kept = {
+        "metadata": ("namespace", "name", "uid", "ownerReferences", *times),
+        "spec": ("nodeName", "resourceClaims"),
+        "status": ("conditions", "resourceClaimStatuses"),
+    }
+    return {
+        part: {key: value for key, value in pod.get(part, {}).items() if key in keys}
+        for part, keys in kept.items()
+    }
+
+
+class Polled(Generic[T]):
+    """Keeps the last answer about each node. Methods raise ApiError. Not thread-safe."""
+
+    def __init__(self, request: Callable[[str], T], clock: Clock) -> None:
+        self._request = request
         self._clock = clock
         #: With the monotonic time of the request.
-        self._known: dict[str, tuple[float, NodeState]] = {}
-        self.is_forbidden = False
+        self._known: dict[str, tuple[float, T]] = {}
 
-    def state(self, name: str) -> NodeState:
+    def recent(self, name: str) -> T:
         if name in self._known:
-            read_at, state = self._known[name]
+            read_at, answer = self._known[name]
             if self._clock.monotonic() < read_at + max(_RECHECK, len(self._known)):
-                return state
-        return self.read(name)
+                return answer
+        return self.fresh(name)
 
-    def read(self, name: str) -> NodeState:
-        """For a boot ID that is stored: an outdated one would look like a reboot."""
-        if not name:
-            return NodeState()
-        try:
-            node = self._client.node(name)
-            state = NodeState(exists=node is not None, boot_id=boot_id(node or {}))
-        except ApiForbidden:
-            state = NodeState()
-        self.is_forbidden = state.exists is None
+    def fresh(self, name: str) -> T:
+        answer = self._request(name)
         now = self._clock.monotonic()
         self._known = {key: item for key, item in self._known.items() if now < item[0] + _FORGET}
-        self._known[name] = now, state
-        return state
-
-
-def boot_id(node: Mapping[str, Any]) -> str:
-    return str(node.get("status", {}).get("nodeInfo", {}).get("bootID", ""))
+        self._known[name] = now, answer
+        return answer

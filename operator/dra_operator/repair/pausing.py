@@ -14,165 +14,128 @@ from typing import Final
 from dra_core import times
 from dra_core.control import pauses, repair_pods, repair_steps
 from dra_core.control.maintenance import TAINT_KEY
-from dra_core.control.pauses import pods_of
 from dra_core.control.repair import Job
 from dra_core.control.repair_pods import Role
 from dra_core.control.repair_progress import Pause, Repair
 from dra_core.control.repair_states import Phase, Reason
 from dra_core.control.repair_steps import Wait
 from dra_core.errors import counted
-from dra_core.model.claims import AllocationResult
 from dra_core.model.taints import DeviceTaint, Effect
 from dra_core.pools.taints import tolerates
-from dra_core.quantity import Quantity
 from dra_core.wire import JSON
-from dra_core.wire.metadata import created_at, label_of
+from dra_core.wire.metadata import created_at
 from dra_core.wire.pods import claim_names, has_ended, is_deleting, phase_of
-from dra_operator.cache.cluster import ClusterCache
-from dra_operator.repair import pod_results
+from dra_operator.repair import pod_results, restarts
+from dra_operator.repair.actions import CreatePod, DeletePod, EvictClient, Step
 from dra_operator.repair.card_state import CardState
-from dra_operator.repair.dependencies import Dependencies
+from dra_operator.repair.nodes import NodePods, TaintedResults, is_ready
 from dra_operator.repair.observed import Observed
-from dra_operator.repair.restarts import Restarts, is_ready
 
 #: Seconds after its time limit and grace period at which a reset counts as hanging.
 _HANGS_AFTER: Final = 30
 
 
 class Pauses:
-    """Serves one step of one policy. Methods raise ApiError and InvalidValue."""
+    """Decides about the pause of one repair. Methods raise ApiError and InvalidValue."""
 
-    def __init__(self, dependencies: Dependencies, observed: Observed, restarts: Restarts) -> None:
-        self._dependencies = dependencies
-        self._client = dependencies.client
+    def __init__(self, observed: Observed, repair: Repair) -> None:
         self._observed = observed
         self._spec = observed.spec
         self._now = observed.now
-        self._restarts = restarts
+        self._repair = repair
+
+    @property
+    def _on_node(self) -> NodePods:
+        return self._observed.node_pods[self._repair.node]
+
+    @property
+    def _clients(self) -> list[str]:
+        """The settings can change during a pause."""
+        repair = self._repair
+        configured = self._observed.settings.clients_of(repair.device.driver)
+        stored = repair.pause.clients if repair.pause else ()
+        return list(dict.fromkeys([*configured, *stored]))
 
     # -- the beginning
 
-    def establish(self, card: CardState, job: Job) -> Repair | Wait | None:
+    def establish(self, card: CardState, job: Job) -> Step | None:
         """For an empty card. Returns None once no client is on the node, and none can come."""
-        repair = card.repair
-        on_node = self._client.pods_on_node(repair.node)
-        if repair.pause is None:
-            return self._begin(repair, on_node)
-        # The driver can add a taint until it has stopped.
-        uncordoned = self._restarts.cordon_neighbours(card)
-        if wait := self._keep_off(repair, job, on_node):
-            return wait
-        driver = repair.pause.clients[-1]
-        others = [name for name in self._clients(repair) if name != driver]
+        pause = self._repair.pause
+        if pause is None:
+            return Step(self._begin())
         # The driver is the last, since it unprepares the claims of the others.
-        return self._evict(others, on_node) or uncordoned or self._evict([driver], on_node)
+        driver = pause.clients[-1]
+        others = [name for name in self._clients if name != driver]
+        step = self._keep_off(job) or self._evict(others)
+        # The driver can add a taint until it has stopped.
+        cordoning = restarts.cordon_neighbours(self._observed, card)
+        if step and cordoning:
+            return Step(step.result, [*cordoning.actions, *step.actions])
+        return step or cordoning or self._evict([driver])
 
-    def _begin(self, repair: Repair, on_node: list[JSON]) -> Repair | Wait:
-        if wait := self._restarts.running_pod(repair, tuple(Role)):
+    def _begin(self) -> Repair | Wait:
+        repair = self._repair
+        if wait := restarts.running_pod(self._observed, repair, tuple(Role)):
             return wait
-        driver_pod = self._restarts.driver_pod(repair.device.driver, repair.node)
-        clients = [name for name in self._clients(repair) if pods_of(name, on_node)]
-        why = self._why_stranded(repair.device.driver, clients, on_node)
-        if why := why or self._why_no_room(repair.node, on_node, 2):
+        driver_pod = self._observed.driver_pod(repair)
+        clients = tuple(filter(self._on_node.of, self._clients))
+        why = why_stranded(repair.device.driver, clients, self._on_node) or self._why_no_room(2)
+        if why:
             return Wait(f"the pause cannot begin: {why}", reason=Reason.PAUSE_FAILED)
-        pause = Pause(self._now, tuple(clients))
+        pause = Pause(self._now, clients)
         paused = replace(repair, pause=pause, message="the pause begins", waiting_since=None)
-        return self._restarts.lock_node(paused, driver_pod)
+        return paused.with_restart(driver_pod_uid=driver_pod["metadata"]["uid"])
 
-    def _keep_off(self, repair: Repair, job: Job, on_node: list[JSON]) -> Wait | None:
+    def _keep_off(self, job: Job) -> Step | None:
         """The slots for the critical holder are counted once the gate keeps rivals from them."""
         for role, slots in ((Role.GATE, 2), (Role.HOLDER, 1)):
-            name = repair.name_for(role)
+            name = self._repair.name_for(role)
             pod = self._observed.pods.get(name)
             if pod is None:
-                if why := self._why_no_room(repair.node, on_node, slots):
-                    return Wait(why)
-                body = self._sleeper(repair, job, role)
-                self._check(body)
-                pod = self._restarts.create_pod(body)
+                if why := self._why_no_room(slots):
+                    return Step(Wait(why))
+                body = self.sleeper(self._observed.templates[job.template], job, role)
+                return Step(Wait(f"pod {name} is pending"), [CreatePod(body)])
             if phase_of(pod) != "Running":
-                return Wait(f"pod {name} {pod_results.describe(pod)}")
+                return Step(Wait(f"pod {name} {pod_results.describe(pod)}"))
         return None
 
-    def _sleeper(self, repair: Repair, job: Job, role: Role) -> JSON:
-        template = self._client.template(job.template)
+    def sleeper(self, template: JSON, job: Job, role: Role) -> JSON:
         policy = self._observed.policy.name
         seconds = pauses.hold_seconds(self._spec, job)
         if role is Role.HOLDER:
-            return pauses.holder(template, policy, repair, seconds, self._clients(repair))
-        priority_class = self._dependencies.pause_priority_class
-        return pauses.gate(template, policy, repair, seconds, priority_class)
+            return pauses.holder(template, policy, self._repair, seconds, self._clients)
+        priority_class = self._observed.settings.pause_priority_class
+        return pauses.gate(template, policy, self._repair, seconds, priority_class)
 
-    def _evict(self, daemon_sets: Iterable[str], on_node: list[JSON]) -> Wait | None:
-        wait = None
-        for daemon_set in daemon_sets:
-            for pod in pods_of(daemon_set, on_node):
-                if not is_deleting(pod):
-                    self._client.evict_pod(pod)
-                wait = Wait(f"the pod of the client {daemon_set} is terminating")
-        return wait
+    def _evict(self, daemon_sets: Iterable[str]) -> Step | None:
+        present = list(filter(self._on_node.of, daemon_sets))
+        if not present:
+            return None
+        pods = (pod for name in present for pod in self._on_node.of(name))
+        evictions = [EvictClient(pod) for pod in pods if not is_deleting(pod)]
+        return Step(Wait(f"the pod of the client {present[-1]} is terminating"), evictions)
 
-    def adapt_reset(self, repair: Repair, body: JSON) -> None:
-        priority_class = self._dependencies.pause_priority_class
-        pauses.adapt_reset(body, repair.node, self._clients(repair), priority_class)
-        self._check(body)
+    def adapt_reset(self, body: JSON) -> None:
+        priority_class = self._observed.settings.pause_priority_class
+        pauses.adapt_reset(body, self._repair.node, self._clients, priority_class)
 
-    def _check(self, body: JSON) -> None:
-        pauses.check_harmless(self._client.create_pod(body, dry_run=True))
-
-    def _clients(self, repair: Repair) -> list[str]:
-        """The settings can change during a pause."""
-        stored = repair.pause.clients if repair.pause else ()
-        return list(dict.fromkeys([*self._dependencies.clients_of(repair.device.driver), *stored]))
-
-    # -- checks
-
-    def check_pods(self, example: Repair, job: Job, reset: JSON) -> None:
-        """Raises if a pod of a pause would be refused, or could cost a neighbour."""
-        self._check(self._sleeper(example, job, Role.GATE))
-        self._check(self._sleeper(example, job, Role.HOLDER))
-        self.adapt_reset(example, reset)
-
-    def warnings(self, driver: str, node: str) -> Iterator[str]:
-        """Yields what a pause on this node would meet, so that a dry run shows it."""
-        on_node = self._client.pods_on_node(node)
-        clients = self._dependencies.clients_of(driver)
-        if why := self._why_stranded(driver, clients, on_node):
-            yield f"no pause could begin on node {node}: {why}"
-        for name in clients[:-1]:
-            if not pods_of(name, on_node):
-                yield f"the client {name} has no pod on node {node}; check --client-daemonset"
-
-    def _why_stranded(self, driver: str, clients: Iterable[str], on_node: list[JSON]) -> str:
-        """Returns why the claim of a client could not be allocated again, or ""."""
-        pods = [pod for client in clients for pod in pods_of(client, on_node)]
-        with self._dependencies.cache() as cache:
-            for pod in pods:
-                namespace = pod["metadata"]["namespace"]
-                for name in claim_names(pod).values():
-                    claim = cache.find_claim(namespace, name)
-                    if claim is None:
-                        return f"the client's claim {namespace}/{name} is not known yet"
-                    for taint in _untolerated(claim.results, driver, cache):
-                        return (
-                            f"the client {namespace}/{pod['metadata']['name']} could not start "
-                            f"again, since its claim does not tolerate the taint {taint}; give its "
-                            "claims tolerations, and restart it once"
-                        )
-        return ""
-
-    def _why_no_room(self, name: str, on_node: list[JSON], slots: int) -> str:
-        node = self._client.node(name)
-        if node is None or not label_of(node, pauses.TOPOLOGY_KEY):
+    def _why_no_room(self, slots: int) -> str:
+        name = self._repair.node
+        node = self._observed.nodes[name]
+        if node.exists is None:
+            return f"the operator is not allowed to get node {name}"
+        if not node.has_topology_label:
             return f"node {name} has no label {pauses.TOPOLOGY_KEY}, by which pods are kept off"
-        allowed = Quantity.parse(node["status"].get("allocatable", {}).get("pods", "0")).value()
-        used = sum(not has_ended(pod) for pod in on_node)
-        if used + slots <= allowed:
+        used = self._on_node.count
+        if used + slots <= node.pod_slots:
             return ""
-        return f"node {name} runs {used} of {allowed} pods; it needs {counted(slots, 'spare slot')}"
+        needed = counted(slots, "spare slot")
+        return f"node {name} runs {used} of {node.pod_slots} pods; it needs {needed}"
 
-    def why_missed(self, repair: Repair) -> str:
+    def why_missed(self) -> str:
         """Returns why the reset must not start in this pause any more, or ""."""
+        repair = self._repair
         if repair.pause is None:
             return ""
         limit = pauses.stop_seconds(self._spec)
@@ -189,33 +152,37 @@ class Pauses:
 
     # -- the end
 
-    def fail(self, repair: Repair, why: str) -> Repair:
-        return repair_steps.retry(repair, self._spec, why, self._now, Reason.PAUSE_FAILED)
-
-    def wind_down(self, repair: Repair) -> Repair:
+    def wind_down(self) -> Step:
         """For a repair that a dry run stops: its clients come back, unless the reset runs."""
-        repair = replace(repair, waiting_since=None)
-        if repair.pause is None:
-            return repair
-        if repair.pause.ended_at:
-            return self.resume(repair)
+        repair = self._repair
+        if repair.waiting_since:
+            return Step(replace(repair, waiting_since=None))
+        if step := self.resume():
+            return step
         pod = self._observed.pods.get(repair.pod_name)
-        return repair if pod and not has_ended(pod) else repair.with_pause_ended(self._now)
+        if pod and not has_ended(pod):
+            return Step(repair)
+        return Step(repair.with_pause_ended(self._now))
 
-    def resume(self, repair: Repair) -> Repair:
-        """Lets the clients back, and then all others. The pause stays until they are ready."""
-        pause = repair.pause
+    def resume(self) -> Step | None:
+        """After the pause: lets the clients back, and then all others."""
+        pause = self._repair.pause
         if pause is None or pause.ended_at is None:
-            return repair
-        self._delete(repair, Role.HOLDER)
-        on_node = self._client.pods_on_node(repair.node)
-        pods = {name: pods_of(name, on_node) for name in pause.clients}
+            return None
+        pods = {name: self._on_node.of(name) for name in pause.clients}
         waited = (self._now - pause.ended_at).total_seconds()
-        have_room = all(not all(map(is_deleting, found)) for found in pods.values())
+        have_room = all(not all(map(is_deleting, own)) for own in pods.values())
+        deletions = self._deletions(Role.HOLDER)
         if have_room or waited >= min(pauses.RETURN_SECONDS, self._spec.wait_timeout):
-            self._delete(repair, Role.GATE)
-        unready = [name for name, found in pods.items() if not any(map(is_ready, found))]
-        over = replace(repair, pause=None, driver_pod_uid="", clients_ready_at=self._now)
+            deletions += self._deletions(Role.GATE)
+        unready = [name for name, own in pods.items() if not any(map(is_ready, own))]
+        return Step(self._after_pause(unready, waited), deletions)
+
+    def _after_pause(self, unready: list[str], waited: float) -> Repair:
+        """The pause stays on record until the clients are ready."""
+        repair = self._repair
+        over = replace(repair, pause=None)
+        over = over.with_restart(driver_pod_uid="", clients_ready_at=self._now)
         has_timed_out = waited >= self._spec.wait_timeout
         if repair.phase is Phase.FAILED:
             return repair if unready and not has_timed_out else over
@@ -229,11 +196,13 @@ class Pauses:
             return repair_steps.after_restart(over, self._spec, self._now)
         return over
 
-    def _delete(self, repair: Repair, role: Role) -> None:
-        for name, pod in self._observed.pods.items():
-            is_own = repair_pods.repair_of(pod) == repair.name
-            if is_own and repair_pods.role_of(pod) == role and not is_deleting(pod):
-                self._client.delete_pod(name)
+    def _deletions(self, role: Role) -> list[DeletePod]:
+        return [
+            DeletePod(name)
+            for name, pod in self._observed.pods.items()
+            if repair_pods.repair_of(pod) == self._repair.name
+            if repair_pods.role_of(pod) == role and not is_deleting(pod)
+        ]
 
 
 def hanging_resets(pods: Mapping[str, JSON], now: datetime) -> Iterator[JSON]:
@@ -246,11 +215,26 @@ def hanging_resets(pods: Mapping[str, JSON], now: datetime) -> Iterator[JSON]:
                 yield pod
 
 
-def _untolerated(
-    results: Iterable[AllocationResult], driver: str, cache: ClusterCache
-) -> Iterator[DeviceTaint]:
-    for result in results:
-        taints = [item.taint for item in cache.taints_of(result.device_id)]
+def why_stranded(driver: str, clients: Iterable[str], on_node: NodePods) -> str:
+    """Returns why the claim of a client could not be allocated again, or ""."""
+    for pod in (pod for client in clients for pod in on_node.of(client)):
+        namespace = pod["metadata"]["namespace"]
+        for name in claim_names(pod).values():
+            results = on_node.claims.get(f"{namespace}/{name}")
+            if results is None:
+                return f"the client's claim {namespace}/{name} is not known yet"
+            if taint := next(_untolerated(results, driver), None):
+                return (
+                    f"the client {namespace}/{pod['metadata']['name']} could not start again, "
+                    f"since its claim does not tolerate the taint {taint}; give its claims "
+                    "tolerations, and restart it once"
+                )
+    return ""
+
+
+def _untolerated(results: TaintedResults, driver: str) -> Iterator[DeviceTaint]:
+    for result, present in results:
+        taints = list(present)
         if result.admin_access and result.driver == driver:  # it would include a drained card
             taints.append(DeviceTaint(TAINT_KEY, Effect.NO_SCHEDULE.value))
         for taint in taints:

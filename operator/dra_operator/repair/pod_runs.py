@@ -7,18 +7,17 @@ from typing import Final
 
 from dra_core import times
 from dra_core.control import repair_steps
-from dra_core.control.repair import Job
+from dra_core.control.repair import Job, Spec
 from dra_core.control.repair_progress import Repair
-from dra_core.control.repair_states import Phase
+from dra_core.control.repair_states import Phase, Reason
 from dra_core.control.repair_steps import PodEnd, Wait
 from dra_core.wire import JSON
 from dra_core.wire.pods import has_ended, is_deleting, phase_of
-from dra_operator.repair import jobs, pod_results
+from dra_operator.repair import jobs, pod_results, restarts
+from dra_operator.repair.actions import DeleteClaim, DeletePod, Step
 from dra_operator.repair.card_state import CardState
-from dra_operator.repair.dependencies import Dependencies
 from dra_operator.repair.observed import Observed
 from dra_operator.repair.pausing import Pauses
-from dra_operator.repair.restarts import Restarts
 
 #: Seconds that the kubelet gets to end a pod at its time limit. That keeps its log.
 _GRACE: Final = 10
@@ -26,19 +25,30 @@ _GRACE: Final = 10
 _PROBE_SECONDS: Final = repair_steps.RETESTS * repair_steps.RETEST_PAUSE
 
 
-class PodRun:
-    """Serves one step of one repair. Methods raise ApiError and InvalidValue."""
+def job_of(repair: Repair, spec: Spec) -> Job | None:
+    """Returns the pod that its present phase runs."""
+    if repair.pod.is_probe:
+        return _probe_job(repair, spec)
+    return {Phase.REPAIRING: spec.repair, Phase.TESTING: spec.test}.get(repair.phase)
 
-    def __init__(
-        self, dependencies: Dependencies, observed: Observed, restarts: Restarts, card: CardState
-    ) -> None:
-        self._client = dependencies.client
-        self._cache = dependencies.cache
-        self._policy = observed.policy.name
+
+def _probe_job(repair: Repair, spec: Spec) -> Job | None:
+    """If no class has the driver's name, one is used that selects the card."""
+    job = spec.test or spec.repair
+    if job is None:
+        return None
+    return replace(job, device_class=job.device_class or repair.device.driver)
+
+
+class PodRun:
+    """Decides about the pod of one repair. Methods raise ApiError and InvalidValue."""
+
+    def __init__(self, observed: Observed, card: CardState) -> None:
+        self._observed = observed
         self._spec = observed.spec
         self._now = observed.now
-        self._restarts = restarts
-        self._pauses = Pauses(dependencies, observed, restarts)
+        self._job = job_of(card.repair, observed.spec)
+        self._pauses = Pauses(observed, card.repair)
         self._card = card
         self._repair = card.repair
         self._is_test = card.repair.phase is Phase.TESTING
@@ -49,68 +59,66 @@ class PodRun:
     def has_pod(self) -> bool:
         if self._repair.phase not in (Phase.REPAIRING, Phase.TESTING):
             return False
-        return self._pod is not None or bool(self._repair.pod_uid)
+        return self._pod is not None or bool(self._repair.pod.uid)
 
     def needs_probe(self) -> bool:
         """Only a pod that has the card can show that a fault in the status of pods has gone."""
-        job = self._probe_job
-        if self._repair.is_healthy or not self._repair.from_pods or job is None:
+        job = _probe_job(self._repair, self._spec)
+        if self._repair.attempt.is_healthy or not self._repair.fault.from_pods or job is None:
             return False
-        return not jobs.why_untestable(self._client, job, self._repair)
+        classes = self._observed.device_classes
+        return not jobs.why_untestable(self._observed, job, self._card, classes)
 
-    @property
-    def _probe_job(self) -> Job | None:
-        """If no class has the driver's name, one is used that selects the card."""
-        job = self._spec.test or self._spec.repair
-        if job is None:
-            return None
-        return replace(job, device_class=job.device_class or self._repair.device.driver)
-
-    @property
-    def _job(self) -> Job | None:
-        if self._repair.is_probing:
-            return self._probe_job
-        return self._spec.test if self._is_test else self._spec.repair
-
-    def step(self) -> Repair | Wait:
-        if not self._repair.pod_uid:
-            return self._started(self._pod) if self._pod else self._start()
+    def step(self) -> Step:
+        if not self._repair.pod.uid:
+            return Step(self.started(self._pod)) if self._pod else self._start()
         if self._pod:
             followed = self._follow(self._pod)
             if followed != self._repair:
-                return followed
+                return Step(followed)
             if not has_ended(self._pod):
                 return self._await(self._pod)
-        if self._is_test and not self._client.delete_claim(self._name):
-            return Wait(f"claim {self._name} is being deleted{self._was_pending}")
-        return repair_steps.after_pod(self._repair, self._spec, self._end(), self._now)
+        if step := self._delete_claim():
+            return step
+        return Step(repair_steps.after_pod(self._repair, self._spec, self._end(), self._now))
 
-    def _start(self) -> Repair | Wait:
+    def _delete_claim(self) -> Step | None:
+        if self._name not in self._observed.claims:
+            return None
+        wait = Wait(f"claim {self._name} is being deleted{self._was_pending}")
+        return Step(wait, [DeleteClaim(self._name)])
+
+    def _start(self) -> Step:
         repair = self._repair
         job = self._job
         if job is None:  # the policy was changed
-            return repair.enter(Phase.DRAINING, self._now)
-        if why := self._pauses.why_missed(repair):
-            return self._pauses.fail(repair, why)
-        if obstacle := self._obstacle(job):
-            return obstacle
-        needs_pause = repair.pause or (self._spec.pause_clients and not self._is_test)
-        if needs_pause and (unfinished := self._pauses.establish(self._card, job)):
-            return unfinished
-        body = jobs.prepare(self._client, job, self._policy, repair)
-        if body is None:
-            return Wait("the slices of the card are changing")
-        if needs_pause:
-            self._pauses.adapt_reset(repair, body)
-        return self._started(self._restarts.create_pod(body))
+            return Step(repair.enter(Phase.DRAINING, self._now))
+        if why := self._pauses.why_missed():
+            return Step(repair_steps.retry(repair, self._spec, why, self._now, Reason.PAUSE_FAILED))
+        if obstacle := self._obstacle():
+            return Step(obstacle)
+        # A claim without its pod, from before a restart, may ask for a name of that time.
+        return self._delete_claim() or self._create(job)
 
-    def _obstacle(self, job: Job) -> Wait | None:
+    def _create(self, job: Job) -> Step:
         repair = self._repair
-        if wait := self._restarts.other_pause(repair) or self._restarts.in_progress(repair):
-            return wait
-        with self._cache() as cache:
-            if wait := self._card.obstacle(cache, self._now):
+        card = self._card
+        needs_pause = repair.pause or (self._spec.pause_clients and not self._is_test)
+        if needs_pause and (unfinished := self._pauses.establish(card, job)):
+            return unfinished
+        if card.replacement or card.as_published() != repair:
+            return Step(Wait("the slices of the card are changing"))
+        creation = jobs.create(self._observed, job, card)
+        if needs_pause:
+            self._pauses.adapt_reset(creation.body)
+        return Step(repair, [creation])
+
+    def _obstacle(self) -> Wait | None:
+        for other in (restarts.other_pause, restarts.other_restart):
+            if wait := other(self._observed, self._repair):
                 return wait
+        if wait := self._card.obstacle():
+            return wait
         if self._is_test and not self._card.own:
             return Wait("the driver does not publish the device", retry=True)
         if self._spec.by_card and not self._is_test and (others := self._card.uncertain):
@@ -118,53 +126,47 @@ class PodRun:
                 f"no reset starts, since the driver does not say whether {min(others).device} is "
                 "the same card; say what belongs together in spec.together"
             )
-        # A claim without its pod, from before a restart, may ask for a name of that time.
-        if job.device_class and not self._client.delete_claim(self._name):
-            return Wait(f"claim {self._name} is being deleted")
         return None
 
-    def _started(self, pod: JSON) -> Repair:
-        uid = pod["metadata"]["uid"]
-        now = self._now
-        return replace(self._repair, pod_uid=uid, since=now, waiting_since=now, message="")
+    def started(self, pod: JSON) -> Repair:
+        repair = self._repair.with_pod(uid=pod["metadata"]["uid"])
+        return replace(repair, since=self._now, waiting_since=self._now, message="")
 
     def _follow(self, pod: JSON) -> Repair:
         repair = self._repair
-        if not repair.rerun_reason and (why := self._rerun_reason(pod)):
+        if not repair.pod.rerun_reason and (why := self._rerun_reason(pod)):
             message = f"pod {self._name} does not count: {why}"
-            return replace(repair, rerun_reason=why, message=message)
+            return replace(repair.with_pod(rerun_reason=why), message=message)
         fault = pod_results.reported_fault(pod, self._name)
         if fault is not None:
-            is_healthy = not (fault or repair.rerun_reason)
-            repair = replace(repair, unhealthy=fault, is_healthy=is_healthy)
+            is_healthy = not (fault or repair.pod.rerun_reason)
+            repair = repair.with_pod(unhealthy=fault).with_attempt(is_healthy=is_healthy)
         is_waiting = not (pod_results.has_started(pod) or is_deleting(pod))
         if is_waiting and not repair.waiting_since:  # after a dry run its time begins anew
             return replace(repair, since=self._now, waiting_since=self._now)
         return repair
 
-    def _await(self, pod: JSON) -> Repair | Wait:
+    def _await(self, pod: JSON) -> Step:
         repair = self._repair
         if is_deleting(pod):
-            return Wait(f"pod {self._name} is terminating{self._was_pending}")
-        is_over = self._is_late or repair.rerun_reason or self._has_probed
-        if is_over:
-            self._client.delete_pod(self._name)
+            return Step(Wait(f"pod {self._name} is terminating{self._was_pending}"))
+        is_over = self._is_late or repair.pod.rerun_reason or self._has_probed
         is_waiting = not (is_over or pod_results.has_started(pod))
-        return replace(
-            repair,
+        repair = replace(
+            repair.with_pod(pending_reason=pod_results.pending_reason(pod)),
             message=f"pod {self._name} {pod_results.describe(pod)}",
-            pending_reason=pod_results.pending_reason(pod),
             waiting_since=repair.waiting_since if is_waiting else None,
         )
+        return Step(repair, [DeletePod(self._name)] if is_over else ())
 
     @property
     def _has_probed(self) -> bool:
         repair = self._repair
-        if not repair.is_probing:
+        if not repair.pod.is_probe:
             return False
-        if repair.unhealthy:
+        if repair.pod.unhealthy:
             return self._now >= times.add_seconds(repair.since, _PROBE_SECONDS)
-        return repair.is_healthy
+        return repair.attempt.is_healthy
 
     @property
     def _time_limit(self) -> int:
@@ -178,7 +180,7 @@ class PodRun:
 
     @property
     def _was_pending(self) -> str:
-        why = self._repair.pending_reason
+        why = self._repair.pod.pending_reason
         return f"; it was pending: {why}" if why and self._is_late else ""
 
     def _end(self) -> PodEnd:
@@ -201,18 +203,16 @@ class PodRun:
             return "the card has been renumbered or replaced"
         if is_pending and (why := self._why_not_start()):
             return why
-        with self._cache() as cache:
-            claim = cache.find_claim(self._client.namespace, self._name)
+        claim = self._observed.claims.get(self._name)
         if claim and (others := {result.device_id for result in claim.results} - card.devices):
             return f"its claim has {min(others)}, which is another card"
         return ""
 
     def _why_not_start(self) -> str:
         card = self._card
-        own_claim = f"{self._client.namespace}/{self._name}"
-        with self._cache() as cache:
-            is_visible = not card.is_hidden_by_pause(cache)
-            obstacle = card.other_holder(cache) or card.in_use(cache, self._now, but=own_claim)
+        own_claim = f"{self._observed.settings.namespace}/{self._name}"
+        is_visible = not card.is_hidden_by_pause()
+        obstacle = card.other_holder() or card.in_use(but=own_claim)
         if is_visible and card.as_published().devices != self._repair.devices:
             return "the card has other devices now"
         return obstacle.text if obstacle else ""

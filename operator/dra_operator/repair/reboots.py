@@ -17,8 +17,9 @@ from dra_core.control.repair_states import Phase, Reason
 from dra_core.wire import JSON
 from dra_core.wire.metadata import next_condition
 from dra_core.wire.pods import has_condition
+from dra_operator.cache.custom_objects import CustomObject, policies_of
 from dra_operator.repair.dependencies import Dependencies
-from dra_operator.repair.nodes import boot_id
+from dra_operator.repair.nodes import NodeState
 from dra_service.kube.events import truncate
 
 _log = structlog.get_logger(__name__)
@@ -35,9 +36,9 @@ def requests(policies: Iterable[Policy]) -> dict[str, list[Repair]]:
     asking = [
         repair
         for policy in policies
-        if policy.spec and not policy.spec.dry_run
+        if policy.is_active
         for repair in policy.repairs
-        if needs_reboot(repair) and repair.boot_id
+        if needs_reboot(repair) and repair.reboot.boot_id
         if not policy.mass_fault.concerns(repair.device.driver)
     ]
     by_node: dict[str, list[Repair]] = {}
@@ -55,18 +56,20 @@ class RebootRequests:
         #: The nodes that may have the condition. None until all were listed.
         self._flagged: set[str] | None = None
 
-    def reconcile(self, known: Iterable[Repair]) -> None:
-        """``known`` only tell whether there is anything to do. Raises ApiError."""
-        limit = self._dependencies.max_rebooting_nodes
+    def reconcile(self) -> None:
+        """Raises ApiError."""
+        limit = self._dependencies.settings.max_rebooting_nodes
         if limit is None:
             return
         if self._flagged is None:
             nodes = self._client.all_nodes()
             self._flagged = {n["metadata"]["name"] for n in nodes if has_condition(n, CONDITION)}
         flagged = self._flagged
-        if not flagged and not any(map(needs_reboot, known)):
+        with self._dependencies.store.lock:
+            stored = self._dependencies.store.policies.all()
+        if not flagged and not requests(policies_of(stored)):
             return
-        wanted = requests(self._client.policies())
+        wanted = requests(policies_of(map(CustomObject.of, self._client.policies())))
         for name in dict.fromkeys([*sorted(flagged), *wanted]):
             if name in flagged or len(flagged) < limit:
                 flagged.add(name)  # also if the answer to the write is lost
@@ -78,7 +81,9 @@ class RebootRequests:
         node = self._client.node(name)
         if node is None:
             return False
-        repair = next((item for item in repairs if item.boot_id == boot_id(node)), None)
+        repair = next(
+            (item for item in repairs if item.reboot.boot_id == NodeState.of(node).boot_id), None
+        )
         is_wanted = repair is not None
         if is_wanted != has_condition(node, CONDITION):
             self._write(node, repair)
@@ -88,7 +93,7 @@ class RebootRequests:
         now = self._dependencies.clock.now()
         message = "no repair asks for a reboot"
         if repair:
-            message = truncate(f"DeviceRepair {repair.name} of {repair.title}: {repair.fault}")
+            message = truncate(f"DeviceRepair {repair.name} of {repair.title}: {repair.fault.text}")
         reason = "ResetCannotCure" if repair else "NoRebootNeeded"
         condition = next_condition(
             {}, CONDITION, now, is_true=repair is not None, reason=reason, message=message

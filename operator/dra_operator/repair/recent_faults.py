@@ -10,7 +10,8 @@ from dra_core.control import mass_faults
 from dra_core.control.maintenance import Selector
 from dra_core.control.repair_progress import Repair
 from dra_core.control.repair_states import Phase
-from dra_operator.repair.fleet import Fault, Fleet
+from dra_operator.repair.faults import Fault
+from dra_operator.repair.fleet import Fleet
 
 
 class RecentFaults:
@@ -25,26 +26,23 @@ class RecentFaults:
         #: By driver: when it had the most cards, and how many. Slices vanish while it restarts.
         self._most: dict[str, tuple[datetime, int]] = {}
 
-    def struck(
-        self,
-        faults: Sequence[Fault],
-        repairs: Sequence[Repair],
-        fleet: Fleet,
-        percent: int,
-        now: datetime,
+    def messages(
+        self, faults: Sequence[Fault], repairs: Sequence[Repair], fleet: Fleet, now: datetime
     ) -> dict[str, str]:
         """Returns a message for each driver of whose cards too many have failed together."""
+        faults = [fault for fault in faults if not fault.first.replaced_uuid]
+        percent = fleet.spec.mass_fault_percent
         oldest = times.add_seconds(now, -mass_faults.WINDOW)
         self._failed = {key: since for key, since in self._failed.items() if since > oldest}
         self._failed |= {k: t for f in faults if f.has_lasted for k, t in f.failed.items()}
-        sizes = fleet.sizes()[1]
+        sizes = fleet.card_counts()
         self._most = {name: known for name, known in self._most.items() if known[0] > oldest}
         self._most |= {n: (now, s) for n, s in sizes.items() if s >= self._most.get(n, (now, 0))[1]}
         failed = {
-            fleet.card_key(repair.device, repair.uuid): repair.failed_at
+            fleet.card_key(repair.device, repair.uuid): repair.fault.began_at
             for repair in repairs
-            if repair.failed_at
-            and (repair.failed_at > oldest or repair.phase is not Phase.RETURNED)
+            if repair.fault.began_at
+            and (repair.fault.began_at > oldest or repair.phase is not Phase.RETURNED)
         }
         failed |= self._failed | {k: t for fault in faults for k, t in fault.failed.items()}
         by_driver: dict[str, list[datetime]] = {}

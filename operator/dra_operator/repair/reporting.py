@@ -77,7 +77,7 @@ class Reporter:
                     self._events.record(self._subject, "Warning", reason, text)
 
     def _announce(self, repair: Repair) -> None:
-        text = repair.message or repair.fault
+        text = repair.message or repair.fault.text
         _log.info(
             "repair changed phase",
             repair=repair.name,
@@ -87,7 +87,7 @@ class Reporter:
             reason=text,
         )
         if repair.phase in _EVENTS:
-            note = f"{repair.title}, attempt {repair.attempt}: {text}"
+            note = f"{repair.title}, attempt {repair.attempt.number}: {text}"
             self._events.record(self._subject, *_EVENTS[repair.phase], note)
 
     def _count(self, repair: Repair) -> None:

@@ -1,135 +1,173 @@
-"""Finds mistakes in the setup of a policy, so that no pod is evicted for a futile repair."""
+"""Finds mistakes in the setup of a policy, so that no pod is evicted for a futile repair.
+
+This is the part of observing that only new repairs need. Its pods are dry runs.
+"""
 
 from __future__ import annotations
 
-from collections.abc import Iterator
-from dataclasses import dataclass
+from collections.abc import Iterable, Iterator
+from dataclasses import replace
 from typing import Final
 
 from dra_core import times
-from dra_core.control import repair_pods
+from dra_core.control import device_repair, repair_pods
 from dra_core.control.repair import Job
-from dra_core.control.repair_progress import Repair
+from dra_core.control.repair_pods import Role
+from dra_core.control.repair_progress import Cause, Repair
 from dra_core.control.repair_states import Phase
 from dra_core.errors import ApiError, InvalidValue
 from dra_core.model.devices import DeviceId
 from dra_core.wire import JSON
-from dra_operator.repair import jobs
+from dra_operator.repair import actions, jobs, pausing
 from dra_operator.repair.dependencies import Dependencies
-from dra_operator.repair.observed import Observed
-from dra_operator.repair.pausing import Pauses
-from dra_operator.repair.restarts import Restarts
+from dra_operator.repair.faults import Target
+from dra_operator.repair.history import History
+from dra_operator.repair.observed import Inspection, Observed, Setup
+from dra_operator.repair.observer import Reads
 
-#: Seconds for which a check holds: of the setup, and of a card that no claim can get.
+#: Seconds for which a check holds.
 _RECHECK: Final = 10.0
-_RECHECK_CARD: Final = 60.0
 _EXAMPLE: Final = Repair(
     device=DeviceId._make(("driver", "pool", "device")),
     node="node",
-    fault="",
+    fault=Cause(),
     name="check",
     phase=Phase.REPAIRING,
     since=times.FIRST,
 )
 
 
-@dataclass(frozen=True, slots=True)
-class _Result:
-    #: A monotonic time.
-    valid_until: float
-    problem: str
-
-
 class SetupChecks:
-    """Serves one generation of a policy. Methods raise ApiError."""
+    """Methods raise ApiError."""
 
-    def __init__(self, dependencies: Dependencies) -> None:
-        self._dependencies = dependencies
+    def __init__(self, dependencies: Dependencies, history: History) -> None:
         self._client = dependencies.client
-        self._pods: _Result | None = None
-        self._cards: dict[DeviceId, _Result] = {}
+        self._clock = dependencies.clock
+        self._history = history
+        #: The UID and generation of the policy that the following results are for.
+        self._version = ("", 0)
+        self._valid_until = float("-inf")
+        self._pods_problem = ""
+        #: The step in which the pods were tried.
+        self._tried_in: Reads | None = None
+        #: Only those that start no repair, since a boot ID must be fresh when it is stored.
+        self._inspections: dict[Target, Inspection] = {}
 
-    def refusal(self, observed: Observed, restarts: Restarts) -> str:
-        """Returns why no repair can start. A dry run is to show that before a card has failed."""
-        problem = ""
+    def with_setup(self, observed: Observed, reads: Reads) -> Observed:
+        """A dry run is to show a mistake before a card has failed."""
         if observed.spec.replaces_driver_pod:
-            named = [item.driver for item in observed.spec.selectors]
-            problem = restarts.missing_setting([*named, *observed.fleet.first_nodes()])
-        if not problem:
-            now = self._dependencies.clock.monotonic()
-            if self._pods is None or now >= self._pods.valid_until:
-                self._pods = _Result(now + _RECHECK, self._check_pods(observed, restarts))
-            problem = self._pods.problem
-        return f"no new repair starts: {problem}" if problem else ""
+            drivers = [item.driver for item in observed.spec.selectors]
+            drivers += observed.fleet.first_nodes()
+            if problem := observed.settings.why_not_restartable(drivers):
+                return _refused(observed, problem)
+        version = observed.policy.uid, observed.policy.generation
+        if version != self._version or self._clock.monotonic() >= self._valid_until:
+            self._try_pods(observed, reads)
+            self._inspections.clear()
+            self._version = version
+            self._valid_until = self._clock.monotonic() + _RECHECK
+        if self._pods_problem:
+            return _refused(observed, self._pods_problem)
+        setup = Setup(warnings=list(_warnings(observed, reads)))
+        return replace(observed, setup=setup, inspections=dict(self._inspections))
 
-    def warnings(self, observed: Observed, restarts: Restarts) -> Iterator[str]:
-        """Yields what a restart or a pause would meet on the first node of each driver."""
-        if not observed.spec.replaces_driver_pod:
-            return
-        for driver, node in observed.fleet.first_nodes().items():
-            try:
-                restarts.driver_pod(driver, node)
-            except InvalidValue as error:
-                yield f"the driver {driver} could not be restarted: {error}"
-                continue
-            if observed.spec.pause_clients:
-                yield from Pauses(self._dependencies, observed, restarts).warnings(driver, node)
-
-    def known_problem(self, device: DeviceId) -> str:
-        """Returns a recent answer of :meth:`why_futile`, without a request."""
-        known = self._cards.get(device)
-        if known and self._dependencies.clock.monotonic() < known.valid_until:
-            return known.problem
-        return ""
-
-    def why_futile(self, observed: Observed, restarts: Restarts, repair: Repair) -> str:
-        """Returns why the repair could not run its pods, restart the driver or test, or ""."""
-        now = self._dependencies.clock.monotonic()
-        if known := self.known_problem(repair.device):
-            return known
-        self._cards = {key: item for key, item in self._cards.items() if now < item.valid_until}
-        if observed.spec.replaces_driver_pod:
-            try:
-                restarts.driver_pod(repair.device.driver, repair.node)
-            except InvalidValue as error:
-                self._cards[repair.device] = _Result(now + _RECHECK, str(error))
-                return str(error)
-        test = observed.spec.test
-        if test and test.device_class and (why := jobs.why_untestable(self._client, test, repair)):
-            self._cards[repair.device] = _Result(now + _RECHECK_CARD, why)
-            return why
-        if observed.spec.dry_run:
-            return ""
+    def with_inspections(
+        self, observed: Observed, reads: Reads, targets: Iterable[Target]
+    ) -> Observed:
+        inspections = dict(observed.inspections)
+        for target in targets:
+            repair = target.new_repair(_EXAMPLE.name, Cause(), observed.now)
+            problem = _why_futile(observed, reads, repair) if target.runs_pods else ""
+            past = self._history.of_card(device_repair.spec_of(observed.policy.name, repair))
+            inspections[target] = Inspection(reads.node(target.node).boot_id, past, problem)
+            if problem:
+                self._inspections[target] = inspections[target]
         # Pods are about to be evicted, so a good result of some seconds ago is not enough.
-        if not (self._pods and self._pods.problem):
-            self._pods = _Result(now + _RECHECK, self._check_pods(observed, restarts))
-        return self._pods.problem
+        if not observed.spec.dry_run and self._tried_in is not reads:
+            self._try_pods(observed, reads)
+        if self._pods_problem:
+            return _refused(observed, self._pods_problem)
+        return replace(observed, inspections=inspections)
 
-    def _check_pods(self, observed: Observed, restarts: Restarts) -> str:
+    def _try_pods(self, observed: Observed, reads: Reads) -> None:
+        self._pods_problem = self._why_refused(observed, reads) or self._why_no_class(observed)
+        self._tried_in = reads
+
+    def _why_refused(self, observed: Observed, reads: Reads) -> str:
         spec = observed.spec
         field = "repair.template"
         try:
             if spec.repair:
-                self._client.create_pod(self._example(observed, spec.repair), dry_run=True)
+                actions.try_pod(self._client, _example(observed, reads, spec.repair))
             field = "test.template"
             if spec.test:
-                self._client.create_pod(self._example(observed, spec.test), dry_run=True)
+                actions.try_pod(self._client, _example(observed, reads, spec.test))
             field = "pauseClients"
             if spec.repair and spec.pause_clients:
-                pauses = Pauses(self._dependencies, observed, restarts)
-                pauses.check_pods(_EXAMPLE, spec.repair, self._example(observed, spec.repair))
+                for body in _pods_of_pause(observed, reads, spec.repair):
+                    actions.try_pod(self._client, body)
         except (ApiError, InvalidValue) as error:
             if isinstance(error, ApiError) and error.retryable:
                 raise
             return f"spec.{field}: {error}"
-        name = spec.test.device_class if spec.test else ""
-        if name and not self._client.device_class(name):
-            return (
-                f"spec.test.deviceClassName: there is no DeviceClass {name!r}; "
-                "see kubectl get deviceclasses"
-            )
         return ""
 
-    def _example(self, observed: Observed, job: Job) -> JSON:
-        template = self._client.template(job.template)
-        return repair_pods.pod(template, job, observed.policy.name, _EXAMPLE, {})
+    def _why_no_class(self, observed: Observed) -> str:
+        name = observed.spec.test.device_class if observed.spec.test else ""
+        if not name or self._client.device_class(name):
+            return ""
+        return (
+            f"spec.test.deviceClassName: there is no DeviceClass {name!r}; "
+            "see kubectl get deviceclasses"
+        )
+
+
+def _refused(observed: Observed, problem: str) -> Observed:
+    return replace(observed, setup=Setup(f"no new repair starts: {problem}"))
+
+
+def _example(observed: Observed, reads: Reads, job: Job) -> JSON:
+    return repair_pods.pod(reads.template(job.template), job, observed.policy.name, _EXAMPLE, {})
+
+
+def _pods_of_pause(observed: Observed, reads: Reads, job: Job) -> Iterator[JSON]:
+    pauses = pausing.Pauses(observed, _EXAMPLE)
+    for role in (Role.GATE, Role.HOLDER):
+        yield pauses.sleeper(reads.template(job.template), job, role)
+    reset = _example(observed, reads, job)
+    pauses.adapt_reset(reset)
+    yield reset
+
+
+def _warnings(observed: Observed, reads: Reads) -> Iterator[str]:
+    """Yields what a restart or a pause would meet on the first node of each driver."""
+    is_busy = any(r.is_out and r.phase is not Phase.FAILED for r in observed.policy.repairs)
+    if is_busy or not observed.spec.replaces_driver_pod:
+        return
+    for driver, node in observed.fleet.first_nodes().items():
+        on_node = reads.node_pods(node)
+        try:
+            on_node.driver_pod(driver, observed.settings)
+        except InvalidValue as error:
+            yield f"the driver {driver} could not be restarted: {error}"
+            continue
+        if not observed.spec.pause_clients:
+            continue
+        clients = observed.settings.clients_of(driver)
+        if why := pausing.why_stranded(driver, clients, on_node):
+            yield f"no pause could begin on node {node}: {why}"
+        for name in clients[:-1]:
+            if not on_node.of(name):
+                yield f"the client {name} has no pod on node {node}; check --client-daemonset"
+
+
+def _why_futile(observed: Observed, reads: Reads, repair: Repair) -> str:
+    if observed.spec.replaces_driver_pod:
+        try:
+            reads.node_pods(repair.node).driver_pod(repair.device.driver, observed.settings)
+        except InvalidValue as error:
+            return str(error)
+    test = observed.spec.test
+    if test and test.device_class:
+        return jobs.why_untestable(observed, test, observed.card_of(repair), reads.device_classes())
+    return ""

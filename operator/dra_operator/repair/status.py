@@ -18,6 +18,7 @@ from dra_core.wire import JSON
 from dra_core.wire.metadata import next_condition
 from dra_core.wire.reduced import CONFIRMED
 from dra_operator.maintenance.status import MAX_DETAILS
+from dra_operator.repair.faults import Target
 from dra_operator.repair.record_status import Report
 from dra_service.kube.events import truncate
 
@@ -40,7 +41,7 @@ class Plan:
     waiting: int = 0
     #: Devices that an earlier policy of this name has left out of service, without a record.
     inherited: int = 0
-    #: Repairs that would have begun without the dry run.
+    #: Repairs that would have begun without the dry run, or may once their card is inspected.
     previewed: int = 0
     #: Repairs that it stops.
     paused: int = 0
@@ -55,6 +56,10 @@ class Plan:
     daemon_sets: tuple[tuple[str, str], ...] = ()
     #: For the requests that do not begin, by name.
     answers: Mapping[str, Report] = field(default_factory=dict)
+    #: The plan is incomplete until these cards have been inspected.
+    to_inspect: tuple[Target, ...] = ()
+    to_cordon: tuple[Latch, ...] = ()
+    cordons_to_delete: tuple[str, ...] = ()
 
     @property
     def out(self) -> list[Repair]:
@@ -155,7 +160,7 @@ def _message(policy: Policy, plan: Plan, phase: PolicyPhase) -> str:
     if plan.paused:
         return f"{counted(plan.paused, 'repair')} paused"
     for first in sorted(plan.out, key=lambda repair: repair.phase is Phase.FAILED):
-        return f"{first.device}: {first.phase.value}: {first.message or first.fault}"
+        return f"{first.device}: {first.phase.value}: {first.message or first.fault.text}"
     return ""
 
 

@@ -4,7 +4,6 @@ Names follow the minor number and the MIG layout. The world knows the hardware b
 notes in ``violations`` what must never happen to it.
 """
 
-import copy
 import itertools
 from dataclasses import dataclass, field
 from types import SimpleNamespace
@@ -15,15 +14,15 @@ from dra_core.control.latches import cordon_kind
 from dra_core.control.maintenance import KIND, POLICY_LABEL, Maintenance
 from dra_core.control.repair import Policy
 from dra_core.control.repair_pods import role_of, variable
-from dra_core.errors import ApiConflict
-from dra_operator.cache.store import devices_of
+from dra_core.errors import ApiConflict, ApiNotFound
+from dra_operator.cache.pools import devices_of
 from dra_operator.maintenance import drain
 from dra_operator.maintenance.controller import MaintenanceController
 from dra_operator.process.interfaces import EvictionRefused
 from dra_operator.process.resources import CLAIMS, PODS, SLICES
 from dra_testing import pods
 from dra_testing.command_line import resource, resource_slice
-from dra_testing.repair_world import V1, World, health_status, workload
+from dra_testing.repair_world import V1, World, copied, health_status, workload
 
 DRIVER, XID = "gpu.nvidia.com", "gpu.nvidia.com/xid"
 ADDRESS = "resource.kubernetes.io/pciBusID"
@@ -89,22 +88,17 @@ class CardWorld(World):
         self.boots = dict.fromkeys(nodes, 1)
         super().__init__(0, **SPEC | spec)
 
-    def restart(self):
-        super().restart()
+    def _start_controllers(self):
+        super()._start_controllers()
         client = SimpleNamespace(
-            read=self._read_drain,
+            read_maintenance=self._read_drain,
+            read_policy=lambda name: self.read_policy(name),  # noqa: PLW0108 - tests replace it
             write_status=self._write_drain,
-            slices=lambda _: self.slices(),
-            named_slices=lambda names: [s for name in names for s in self.slices(node=name)],
             create_rule=self._create_rule,
             delete_rule=lambda name: self.rules.pop(name, None),
-            is_paused=self._is_paused,
         )
-        parts = self.store.locked, dict, self.events, self.metrics, self, lambda: True
-        self.drainer = MaintenanceController(drain.Dependencies(client, self, *parts))
-        self.store.subscribe("drains", self.drainer.slice_changed, SLICES)
-        for name, item in self.drains.items():
-            self.drainer.start(name, item["metadata"]["uid"])
+        parts = self.store, dict, self.events, self.metrics, self, lambda: True
+        self.drainer = MaintenanceController(drain.Dependencies(client, self, *parts), self.queue)
 
     def run(self, seconds, job=lambda _: "Succeeded", *, start=True):
         """``job`` returns how a running pod ends, or None. Without ``start``, pods stay pending."""
@@ -185,7 +179,7 @@ class CardWorld(World):
         """From a backup: new UIDs, no status and no owners, and without the pods of repairs."""
         self.jobs.clear()
         self.claims.clear()
-        self.rules = copy.deepcopy(self.rules)
+        self.rules = copied(self.rules)
         for item in (*self.drains.values(), *self.rules.values(), *self.records.values()):
             item.pop("status", None)
             item["metadata"].pop("ownerReferences", None)
@@ -237,7 +231,7 @@ class CardWorld(World):
             found[PODS, pod]["metadata"] = found[PODS, pod]["metadata"] | self.pod_metadata
         for name, claim in self.claims.items():
             metadata = claim["metadata"] | {"namespace": self.namespace}
-            found[CLAIMS, name] = copy.deepcopy(claim | {"metadata": metadata})
+            found[CLAIMS, name] = copied(claim | {"metadata": metadata})
         return found
 
     def _is_void(self, name):
@@ -246,7 +240,11 @@ class CardWorld(World):
         repairs = Policy.read(self.policy).repairs
         known = next((repair for repair in repairs if repair.pod_name == name), None)
         return (
-            is_deleted or not known or known.rerun_reason or known.replaced_by or not known.pod_uid
+            is_deleted
+            or not known
+            or known.pod.rerun_reason
+            or known.replaced_by
+            or not known.pod.uid
         )
 
     def _start(self, name, pod):
@@ -315,22 +313,20 @@ class CardWorld(World):
     # -- the clients of the controllers
 
     def _add_drain(self, body):
-        made = self._create(self.drains, body)
-        self.drainer.start(made["metadata"]["name"], made["metadata"]["uid"])
-        return made
+        return self._create(self.drains, body)
 
-    def _read_drain(self, name, uid):
+    def _read_drain(self, name):
         with self._request():
-            found = self.drains.get(name)
-            is_same = found and found["metadata"]["uid"] == uid
-            return Maintenance.read(copy.deepcopy(found)) if is_same else None
+            if name not in self.drains:
+                raise ApiNotFound(name)
+            return copied(self.drains[name])
 
     def _write_drain(self, old, status):
         with self._request():
             found = self.drains[old.name]
             found["status"] = status
             found["metadata"]["resourceVersion"] = f"v{next(self._numbers)}"
-            return Maintenance.read(copy.deepcopy(found))
+            return Maintenance.read(copied(found))
 
     def _create_rule(self, rule):
         with self._request():
@@ -357,10 +353,6 @@ class CardWorld(World):
                 return None
             status = {"nodeInfo": {"bootID": f"boot-{self.boots[name]}"}}
             return {"metadata": {"name": name}, "status": status}
-
-    def _is_paused(self, _policy):
-        spec = Policy.read(self.policy).spec
-        return not (self.has_policy and spec) or spec.dry_run
 
     def device_classes(self):
         with self._request():

@@ -4,18 +4,16 @@ No reset works while a client runs. The scheduler honours the anti-affinity of a
 its deadlines, and the slices vanish 30 s after the driver has stopped.
 """
 
-import copy
 from datetime import timedelta
 
 from dra_core.control import pauses
-from dra_core.control.repair import Policy
 from dra_core.control.repair_pods import role_of
 from dra_core.wire.metadata import created_at
 from dra_core.wire.pods import has_ended, is_deleting
 from dra_operator.process.resources import CLAIMS
 from dra_testing.card_world import DRIVER
 from dra_testing.nvidia_world import OWNER, NvidiaWorld
-from dra_testing.repair_world import workload
+from dra_testing.repair_world import copied, workload
 
 CLIENTS = ("exporter", "agent", "plugin")
 NEEDS_REBOOT, NEEDS_REPLACEMENT = 75, 76
@@ -193,12 +191,12 @@ class FleetWorld(NvidiaWorld):
         found = [*self.clients.values(), *(pod for pod in self.jobs.values() if not has_ended(pod))]
         return [pod for pod in found if pod["spec"].get("nodeName") == node]
 
-    def pods_on_node(self, node, _namespace=""):
+    def pods_on_node(self, node):
         with self._request():
             if self.exporter_tolerations is not None and (node, "exporter") in self.clients:
                 used = {"name": "all", "resourceClaimName": "all"}
                 self.clients[node, "exporter"]["spec"]["resourceClaims"] = [used]
-            return copy.deepcopy(self._pods_on(node))
+            return copied(self._pods_on(node))
 
     def evict_pod(self, pod):
         with self._request():
@@ -211,11 +209,6 @@ class FleetWorld(NvidiaWorld):
             self.clients[node, name]["metadata"]["deletionTimestamp"] = "now"
             self._changed[node, name] = self.seconds
             self.stopped.append((name, self.clients_on(node)))
-
-    def policies(self):
-        with self._request():
-            found = [self.policy] * self.has_policy + self.other_policies
-            return [Policy.read(copy.deepcopy(item)) for item in found]
 
     def node(self, name):
         if node := super().node(name):

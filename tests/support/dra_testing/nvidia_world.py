@@ -9,7 +9,6 @@ from pathlib import Path
 
 import yaml
 
-from dra_core.control.repair import Policy
 from dra_operator.repair.prometheus import Alert, Answer
 from dra_testing.card_world import DRIVER, CardWorld
 from dra_testing.repair_world import SPEC
@@ -32,18 +31,25 @@ class NvidiaWorld(CardWorld):
     def __init__(self, *layouts, recipe="nvidia-taints", nodes=("node",), **spec):
         given = yaml.safe_load((RECIPES / recipe / "policy.yaml").read_text())["spec"]
         given["test"]["deviceClassName"] = "gpu"
-        self.broken, self.restarts, self.other_policies = set(), [], []
+        self.broken, self.restarts = set(), []
         #: The driver's pods on each node, and for how many seconds the evicted one has been gone.
         self.plugins, self._stopping = {node: [_plugin(node, 0)] for node in nodes}, {}
         self.daemon_sets = {DRIVER: ("nvidia", "plugin")}
         #: What Prometheus says; with a problem it says nothing.
         self.alerts, self.problem = [], ""
+        self._polled = [], ""
         spec = dict.fromkeys(SPEC) | given | {"dryRun": False} | spec
         super().__init__(*layouts, nodes=nodes, **spec)
         self.templates = {"nvidia-reset", "nvidia-test"}
 
     def settings(self):
         return {"prometheus": self._answer, "daemon_sets": self.daemon_sets}
+
+    def sync(self):
+        super().sync()
+        if self._polled != (self.alerts, self.problem):
+            self._polled = list(self.alerts), self.problem
+            self.controller.queue_all()
 
     def xid(self, card, *numbers):
         """The operator's watch sees each version of the slice, but it has no step in between."""
@@ -110,13 +116,7 @@ class NvidiaWorld(CardWorld):
         alerts = () if self.problem else tuple(self.alerts)
         return Answer(self.now(), alerts, dict.fromkeys(names, self.problem))
 
-    def policies(self):
-        with self._request():
-            return [
-                Policy.read(copy.deepcopy(item)) for item in (self.policy, *self.other_policies)
-            ]
-
-    def pods_on_node(self, node, _namespace):
+    def pods_on_node(self, node):
         with self._request():
             return copy.deepcopy(self.plugins[node])
 

@@ -1,22 +1,23 @@
 """A cluster in memory for the repair controller, which notes what must never happen."""
 
 import contextlib
-import copy
 import itertools
+import pickle
 from datetime import UTC, datetime, timedelta
 from unittest.mock import Mock
 
 from dra_core import wire
 from dra_core.control.maintenance import TAINT_KEY
-from dra_core.control.repair import Policy
 from dra_core.control.repair_pods import role_of
 from dra_core.errors import ApiConflict, ApiNotFound, ApiUnavailable
+from dra_core.wire import reduced
 from dra_operator.cache.cluster import ClusterCache
 from dra_operator.cache.store import Store
 from dra_operator.process.metrics import Metrics
-from dra_operator.process.resources import CLAIMS, PODS, RULES, SLICES
+from dra_operator.process.resources import CLAIMS, MAINTENANCES, PODS, POLICIES, RULES, SLICES
+from dra_operator.process.work_queue import WorkQueue
 from dra_operator.repair.controller import RepairController
-from dra_operator.repair.dependencies import Dependencies
+from dra_operator.repair.dependencies import Dependencies, RepairSettings
 from dra_testing import pods
 from dra_testing.record_store import RecordStore, check, schema_of
 
@@ -28,6 +29,11 @@ SPEC = {
     "repair": {"template": "fix", "timeout": "20s"},
     "test": {"template": "check", "timeout": "20s", "deviceClassName": "gpu"},
 }
+
+
+def copied(item):
+    """Many times quicker than copy.deepcopy."""
+    return pickle.loads(pickle.dumps(item))  # noqa: S301 - our own bytes
 
 
 class Crash(BaseException):
@@ -59,6 +65,9 @@ class World(RecordStore):
         self.most_out, self.evicted = 0, set()
         self.records = {}
         self.has_policy = True
+        self.other_policies = []
+        #: The resources whose watch delivers nothing for now.
+        self.lagging = set()
         self.is_leading = True
         self.events = Mock()
         self.restart()
@@ -69,21 +78,26 @@ class World(RecordStore):
         self.metrics = Metrics()
         self.store = Store(ClusterCache(self.now), self.metrics)
         self._stored = {}
-        self.controller = RepairController(
-            Dependencies(
-                self,
-                self.store.locked,
-                str,
-                self.events,
-                self.metrics,
-                self,
-                lambda: self.is_leading,
-                **self.settings(),
-            )
-        )
-        self.store.subscribe("repair", self.controller.slice_changed, SLICES)
-        self.controller.start("p", self.policy["metadata"]["uid"])
+        self._undelivered = {}
+        self.queue = WorkQueue(self, self.metrics)
+        self._start_controllers()
         self.sync()
+        self.catch_up()
+
+    def _start_controllers(self):
+        settings = self.settings()
+        dependencies = Dependencies(
+            client=self,
+            store=self.store,
+            prometheus=settings.pop("prometheus", None),
+            settings=RepairSettings(self.namespace, **settings),
+            obstacle=str,
+            events=self.events,
+            metrics=self.metrics,
+            clock=self,
+            may_write=lambda: self.is_leading,
+        )
+        self.controller = RepairController(dependencies, self.queue)
 
     def settings(self):
         return {}
@@ -108,14 +122,42 @@ class World(RecordStore):
             self.step()
 
     def sync(self):
-        """The watches catch up."""
+        """The watches see the present objects, and deliver them unless they lag."""
         wanted = self._objects() | {(RULES, name): rule for name, rule in self.rules.items()}
-        for key in self._stored.keys() - wanted.keys():
-            self.store.handle(key[0], "DELETED", self._stored[key])
+        for name, item in self.drains.items():
+            metadata = {"name": name, "uid": name} | item["metadata"]
+            wanted[MAINTENANCES, metadata["uid"]] = item | {"metadata": metadata}
+        wanted |= {(POLICIES, item["metadata"]["uid"]): item for item in self._policies()}
+        for key in sorted(self._stored.keys() - wanted.keys()):
+            self._undelivered.setdefault(key[0], []).append(("DELETED", self._stored.pop(key)))
         for key, item in wanted.items():
             if self._stored.get(key) != item:
-                self.store.handle(key[0], "MODIFIED", item)
-        self._stored = wanted
+                self._stored[key] = copied(item)
+                self._undelivered.setdefault(key[0], []).append(("MODIFIED", self._stored[key]))
+        self.catch_up(but=self.lagging)
+
+    def catch_up(self, but=()):
+        for plural in [plural for plural in self._undelivered if plural not in but]:
+            for kind, item in self._undelivered.pop(plural):
+                self.store.handle(plural, kind, item)
+
+    def expire_watch(self, plural):
+        """Its events are lost. kopf lists again, and a resync finds what was deleted."""
+        self.sync()
+        self._undelivered.pop(plural, None)
+        self.lagging.discard(plural)
+        listed = [item for key, item in self._stored.items() if key[0] == plural]
+        for item in listed:
+            self.store.handle(plural, None, item)
+        existing = {item["metadata"]["uid"] for item in listed}
+        self.store.remove(plural, sorted(self.store.uids(plural) - existing))
+
+    def _policies(self):
+        others = [
+            item | {"metadata": item["metadata"] | {"name": f"other-{at}", "uid": f"other-{at}"}}
+            for at, item in enumerate(self.other_policies)
+        ]
+        return [self.policy] * self.has_policy + others
 
     def _objects(self):
         wanted = {(SLICES, "s"): self._slice()} if self.published else {}
@@ -134,11 +176,9 @@ class World(RecordStore):
         self.policy["spec"] |= spec
         self.policy["metadata"]["generation"] += 1
         self.policy["metadata"]["resourceVersion"] = f"v{next(self._numbers)}"
-        self.controller.start("p", self.policy["metadata"]["uid"])
 
     def delete_policy(self):
         self.has_policy = False
-        self.controller.stop(self.policy["metadata"]["uid"])
         self.policy.pop("status", None)
 
     def recreate_policy(self):
@@ -239,18 +279,25 @@ class World(RecordStore):
         if fault:
             raise Crash if fault == "crash" else ApiUnavailable(fault)
 
-    def read(self, _name, uid):
+    def read_policy(self, name):
+        """The other policies stand still, as if each of their steps failed."""
         with self._request():
-            exists = self.has_policy and uid == self.policy["metadata"]["uid"]
-            return Policy.read(copy.deepcopy(self.policy)) if exists else None
+            if name != "p" or not self.has_policy:
+                raise ApiNotFound(name)
+            return copied(self.policy)
+
+    def policies(self):
+        with self._request():
+            return copied(self._policies())
 
     def write_status(self, policy, status):
         with self._request():
             if policy.resource_version != self.policy["metadata"]["resourceVersion"]:
                 raise ApiConflict("changed")
             check(status, schema_of("devicerepairpolicy")["status"])
-            self.policy["status"] = copy.deepcopy(status)
+            self.policy["status"] = copied(status)
             self.policy["metadata"]["resourceVersion"] = f"v{next(self._numbers)}"
+            return status
 
     def slices(self, _driver="", node=None):
         with self._request():
@@ -258,11 +305,15 @@ class World(RecordStore):
 
     def maintenances(self):
         with self._request():
-            return copy.deepcopy(self.drains)
+            return copied(self.drains)
 
     def pods(self):
         with self._request():
-            return copy.deepcopy(self.jobs)
+            return copied(self.jobs)
+
+    def repair_claims(self):
+        with self._request():
+            return {name: reduced.claim(item) for name, item in self.claims.items()}
 
     def _create(self, objects, body):
         made = self._insert(objects, body)
@@ -279,7 +330,7 @@ class World(RecordStore):
             "creationTimestamp": self.now().isoformat(),
         }
         objects[body["metadata"]["name"]] = body
-        return copy.deepcopy(body)
+        return copied(body)
 
     def create_maintenance(self, body):
         with self._request():
@@ -293,9 +344,10 @@ class World(RecordStore):
         with self._request():
             return self._objects().get((PODS, name))
 
-    def node(self, _name):
+    def node(self, name):
         with self._request():
-            return {}
+            ready = {"type": "Ready", "status": "True"}
+            return {"metadata": {"name": name}, "status": {"conditions": [ready]}}
 
     def delete_maintenance(self, name, version=""):
         with self._request():
@@ -348,7 +400,6 @@ class World(RecordStore):
     def delete_claim(self, name):
         with self._request():
             self.claims.get(name, {})["deleted"] = True
-            return name not in self.claims
 
 
 def _owner(item):

@@ -1,24 +1,18 @@
-"""Our CRDs describe each field once. The code and the admission policy must say the same."""
+"""Our CRDs describe each field once. The code and the admission policies derive from them."""
 
-import ast
 import copy
 import re
-from collections.abc import Mapping
+import runpy
 
 import pytest
 import yaml
 
-from dra_core.control import device_repair, maintenance, repair
+from dra_core.control import repair
 from dra_core.control.repair_progress import STORED_FIELDS
 from dra_core.control.repair_states import Phase, Reason
 from dra_operator.repair.record_status import Ending
 from dra_testing.record_store import FILES, schema_of
 
-MODULES = {
-    "devicemaintenance": maintenance,
-    "devicerepairpolicy": repair,
-    "devicerepair": device_repair,
-}
 POLICY = schema_of("devicerepairpolicy")
 
 
@@ -28,19 +22,11 @@ def fields_of(schema, path=()):
         yield from fields_of(inner, (*path, name))
 
 
-def paths_of(known, path=()):
-    for name, inner in known.items():
-        yield *path, name
-        if isinstance(inner, Mapping):
-            yield from paths_of(inner, (*path, name))
-
-
-@pytest.mark.parametrize("name", MODULES)
-def test_each_field_has_a_meaning_and_the_code_knows_it(name):
+@pytest.mark.parametrize("name", ["devicemaintenance", "devicerepairpolicy", "devicerepair"])
+def test_each_field_has_a_meaning(name):
     schema = schema_of(name)
     every = [*fields_of(schema["spec"]), *fields_of(schema["status"])]
     assert [path for path, field in every if not field.get("description")] == []
-    assert set(paths_of(MODULES[name].SPEC_FIELDS)) == dict(fields_of(schema["spec"])).keys()
 
 
 def test_the_stored_keys_of_a_repair_are_those_of_the_crd():
@@ -50,15 +36,10 @@ def test_the_stored_keys_of_a_repair_are_those_of_the_crd():
     assert described["phase"]["enum"] == [phase.value for phase in Phase]
 
 
-def test_the_admission_policy_knows_the_fields_of_the_crd():
-    policy = next(yaml.safe_load_all((FILES / "repair-admission.yaml").read_text()))
-    variables = {item["name"]: item["expression"] for item in policy["spec"]["variables"]}
-    parts = ast.literal_eval(variables["parts"])
-    plain = ast.literal_eval(re.search(r"\['devices'.*?\]", variables["unknown"])[0])
-    described = POLICY["spec"]["properties"]
-    assert {*parts, *plain} == described.keys()
-    for name, inner in parts.items():
-        assert set(inner) == described[name]["properties"].keys()
+def test_what_is_derived_from_the_crds_is_up_to_date():
+    generator = runpy.run_path(str(FILES.parents[2] / "core/generate_crd_fields.py"))
+    outdated = [path for path, text in generator["files"]().items() if path.read_text() != text]
+    assert not outdated, "run make manifests"
 
 
 def test_a_default_that_is_written_out_changes_nothing_and_the_server_stores_none():

@@ -6,7 +6,7 @@ import pytest
 import yaml
 
 from dra_core.pools.cards import cards
-from dra_operator.cache.store import devices_of
+from dra_operator.cache.pools import devices_of
 from dra_testing.command_line import dra, resource_slice, write
 
 DATA = Path(__file__).parents[3] / "data" / "cards"

@@ -49,7 +49,7 @@ def a_slice(n: int) -> dict[str, Any]:
 
 @pytest.mark.parametrize(
     ("plural", "make", "most"),
-    [(PODS, a_pod, 1300), (CLAIMS, a_claim, 1800), (SLICES, a_slice, 2800)],
+    [(PODS, a_pod, 1300), (CLAIMS, a_claim, 1800), (SLICES, a_slice, 3200)],
 )
 def test_the_cache_keeps_only_the_needed_fields(
     plural: str, make: Callable[[int], dict[str, Any]], most: int

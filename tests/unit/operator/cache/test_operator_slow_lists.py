@@ -7,6 +7,7 @@ from collections import Counter
 from datetime import UTC, datetime
 from http.server import BaseHTTPRequestHandler, ThreadingHTTPServer
 from types import SimpleNamespace
+from unittest.mock import Mock
 from urllib.parse import parse_qsl, urlsplit
 
 import pytest
@@ -57,6 +58,7 @@ class ApiServer(BaseHTTPRequestHandler):
         if url.path != "/api/v1/pods":
             self.answer(DISCOVERY.get(url.path, {}), status=200 if url.path in DISCOVERY else 404)
         elif "watch" in query:
+            world.watched_from = query["resourceVersion"]
             self.watch(world)
         elif query["limit"] == str(PAGE):
             self.page(world, query.get("continue"))
@@ -126,7 +128,6 @@ class World:
             namespaces=(),
             on_synced=lambda: self.synced_with.update(self.store.uids(PODS)),
             handlers=handlers.REGISTRY,
-            memo={},
         )
         self.thread = threading.Thread(target=self.watches.run)
 
@@ -216,3 +217,25 @@ def test_a_watch_that_is_behind_and_silent_is_a_fault(world):
 def fault_after(world, seconds):
     world.now += seconds
     return world.watches.find_fault()
+
+
+def test_only_pods_that_have_needed_a_device_reach_the_handlers(world):
+    def plain(number, version, **spec):
+        return pod(number, version) | {"spec": spec}
+
+    extended = [{"resources": {"limits": {"example.com/gpu": "1"}}}]
+    claimed = {"status": {"extendedResourceClaimStatus": {"resourceClaimName": "c"}}}
+    world.pods = [plain(number, 1) for number in range(3)]
+    world.backlog = [
+        plain(1, 2) | claimed,
+        plain(2, 3, containers=extended),
+        plain(2, 4, containers=extended, nodeName="with-device-plugin"),
+        plain(0, 5),
+    ]
+    handle = world.store.handle = Mock(wraps=world.store.handle)
+    world.run_until_watching()
+    wait_for("the backlog is handled", lambda: world.handled.total() == 3)
+    versions = {call.args[2]["metadata"]["resourceVersion"] for call in handle.call_args_list}
+    assert versions == {"2", "3", "4"}
+    assert world.store.uids(PODS) == {"pod-1"}
+    assert world.watched_from == "5"

@@ -237,7 +237,7 @@ class Server:
 
 def watches_of(server: Server) -> Watches:
     store = Store(ClusterCache(lambda: datetime.now(UTC)), Metrics())
-    options: dict[str, Any] = {"on_synced": lambda: None, "handlers": None, "memo": {}}
+    options: dict[str, Any] = {"on_synced": lambda: None, "handlers": None}
     return Watches(cast("Any", server), store, Metrics(), namespaces=(), **options)
 
 

@@ -2,9 +2,10 @@
 
 import pytest
 
-from dra_core.cluster.snapshot import ClusterSnapshot
 from dra_core.control.maintenance import Selector
-from dra_operator.maintenance.selection import Selection
+from dra_core.wire import reduced
+from dra_operator.cache.pools import StoredPool, StoredSlice
+from dra_operator.maintenance.selection import Selectors
 
 
 @pytest.mark.parametrize(
@@ -16,9 +17,7 @@ def test_the_name_of_a_shared_device_selects_its_copies(name, expected):
     pool = {"name": "n", "generation": 1, "resourceSliceCount": 1}
     spec = {"driver": "a.io", "nodeName": "n", "pool": pool, "devices": devices}
     header = {"apiVersion": "resource.k8s.io/v1", "kind": "ResourceSlice"}
-    cluster = ClusterSnapshot(whole=True)
-    cluster.add([{**header, "metadata": {"name": "s"}, "spec": spec}])
-    selection = Selection([Selector(node="n", device=name)])
-    (published,) = cluster.devices.pools()
-    selection.update("uid", published.devices)
+    summary = reduced.resource_slice({**header, "metadata": {"name": "s"}, "spec": spec})
+    stored = StoredPool(("a.io", "n"), (StoredSlice.of(summary, spec),))
+    selection = Selectors([Selector(node="n", device=name)]).select({stored.id: stored})
     assert sorted(device.device for device in selection.devices) == expected

@@ -19,18 +19,19 @@ from hypothesis import Phase, settings
 from hypothesis import strategies as st
 from hypothesis.stateful import RuleBasedStateMachine, initialize, rule
 
-from dra_core.control.maintenance import Maintenance, Selector
+from dra_core.control.maintenance import Maintenance
 from dra_core.errors import ApiConflict, ApiNotFound, ApiUnavailable
 from dra_core.model.taints import DeviceTaintRule
 from dra_core.model.usage import ClaimInUse, Pod, PodClaim
 from dra_core.names import PodUID
 from dra_core.wire import JSON, reduced
-from dra_operator.cache.cluster import NO_PODS, ClusterCache
-from dra_operator.cache.store import Change
+from dra_operator.cache.cluster import ClusterCache
+from dra_operator.cache.store import Store
 from dra_operator.maintenance.controller import MaintenanceController
 from dra_operator.maintenance.drain import Dependencies
 from dra_operator.process.interfaces import EvictionRefused
-from dra_operator.process.resources import CLAIMS, PODS, RULES, SLICES
+from dra_operator.process.resources import CLAIMS, MAINTENANCES, PODS, RULES, SLICES
+from dra_operator.process.work_queue import WorkQueue
 from dra_testing.soak import FACTOR, cases
 
 T0 = datetime(2026, 1, 1, tzinfo=UTC)
@@ -46,9 +47,12 @@ class Server:
 
     def __init__(self, limit: int, deadline: int) -> None:
         self.limit, self.deadline = limit, T0 + timedelta(seconds=deadline)
-        self.maintenance: Maintenance | None = Maintenance(
-            "m", "uid", 1, "1", (Selector(node="node"),), limit, self.deadline, False, {}
-        )
+        metadata = {"name": "m", "uid": "uid", "generation": 1, "resourceVersion": "1"}
+        spec = {"devices": [{"node": "node"}], "maxTerminating": limit, "dryRun": False}
+        self.data: JSON | None = {
+            "metadata": metadata | {"creationTimestamp": T0.isoformat()},
+            "spec": spec | {"deadline": self.deadline.isoformat()},
+        }
         self.seconds = self.allowed = 0
         self.devices: list[str] = []
         self.pods: dict[str, Pod] = {}
@@ -75,15 +79,21 @@ class Server:
         elif fault:
             raise Crash if fault == "crash" else ApiUnavailable(fault)
 
-    def read(self, *_: str) -> Maintenance | None:
+    @property
+    def maintenance(self) -> Maintenance | None:
+        return Maintenance.read(self.data) if self.data else None
+
+    def read_maintenance(self, name: str) -> JSON:
         with self._request():
-            return self.maintenance
+            if self.data is None:
+                raise ApiNotFound(name)
+            return self.data
 
     def write_status(self, old: Maintenance, status: JSON) -> Maintenance:
         with self._request():
             if old != self.maintenance:
                 raise ApiConflict("changed")
-            self.maintenance = replace(old, status=status)
+            self.data = self.data | {"status": status}
             return self.maintenance
 
     def slice(self) -> JSON:
@@ -92,12 +102,6 @@ class Server:
         spec = {"driver": DRIVER, "pool": pool, "nodeName": "node", "devices": devices}
         metadata = {"name": "s", "uid": "s"}
         return {"apiVersion": V1, "kind": "ResourceSlice", "metadata": metadata, "spec": spec}
-
-    def slices(self, _: object) -> list[JSON]:
-        with self._request():
-            return [self.slice()]
-
-    named_slices = slices
 
     def create_rule(self, data: JSON) -> None:
         with self._request():
@@ -116,9 +120,15 @@ class Server:
         specs = (item.spec for item in self.rules.values() if item.spec.taint.effect == effect)
         return {spec.selector.device for spec in specs if spec.selector}
 
-    def exceeded_budget(self, pods: Sequence[Pod]) -> str:
+    def budgets(self, _namespace: str) -> list[JSON]:
         with self._request():
-            return "budget" * (len(pods) > self.allowed)
+            status = {"disruptionsAllowed": self.allowed}
+            return [{"metadata": {"name": "all"}, "spec": {"selector": {}}, "status": status}]
+
+    def labelled_pods(self, *_: str) -> list[JSON]:
+        with self._request():
+            status = {"conditions": [{"type": "Ready", "status": "True"}]}
+            return [{"metadata": {"uid": uid}, "status": status} for uid in self.pods]
 
     def evict(self, pod: Pod, *, dry_run: bool = False) -> None:
         with self._request():
@@ -171,6 +181,7 @@ class Machine(RuleBasedStateMachine):
         for pods in (3, 1, 2, 1, 1, 1):
             self.server.add_device(pods, 0)
         self.cache, self.errors = ClusterCache(self.server.now), Mock()
+        self.known = self.server.data
         self.restart()
         self.run(2, watching=True)
         self.started = True
@@ -179,13 +190,19 @@ class Machine(RuleBasedStateMachine):
     def restart(self) -> None:
         """The other replica takes over. Its cache is just as outdated."""
         server = cast("Any", self.server)
-        cache = contextlib.nullcontext(self.cache)
+        self.store = Store(self.cache, self.errors)
         self.controller = MaintenanceController(
             Dependencies(
-                server, server, lambda: cache, dict, Mock(), self.errors, server, lambda: True
-            )
+                server, server, self.store, dict, Mock(), self.errors, server, lambda: True
+            ),
+            WorkQueue(server, self.errors),
         )
-        self.controller.start("m", "uid")
+        self.store.handle(MAINTENANCES, None, self.known)
+
+    @rule(plural=st.sampled_from([PODS, CLAIMS, RULES, SLICES, MAINTENANCES]))
+    def watch_one(self, plural: str) -> None:
+        """The other watches are broken."""
+        self._sync(plural)
 
     @rule(seconds=st.integers(1, 6), watching=st.booleans())
     def run(self, seconds: int, watching: bool) -> None:
@@ -208,14 +225,22 @@ class Machine(RuleBasedStateMachine):
             assert server.tainted("NoExecute") == overdue
             assert server.maintenance.status["phase"] != "Done" or not server.claims or seconds < 4
 
-    def _sync(self) -> None:
+    def _sync(self, *plurals: str) -> None:
+        """As after an expired watch: only the present version of what has changed arrives."""
         server = self.server
-        for plural, found in ((PODS, server.pods), (CLAIMS, server.claims), (RULES, server.rules)):
-            for uid in self.cache.uids(plural) - set(found):
-                self.cache.remove(plural, uid)
-            for item in found.values():
-                self.cache.update(item)
-        self.controller.slice_changed(Change(SLICES, "s", None, NO_PODS, data=server.slice()))
+        objects = {PODS: server.pods, CLAIMS: server.claims, RULES: server.rules}
+        for plural in plurals or (*objects, SLICES, MAINTENANCES):
+            if plural in objects:
+                self.store.remove(plural, self.cache.uids(plural) - set(objects[plural]))
+                for uid, item in objects[plural].items():
+                    if self.cache.find(plural, uid) != item:
+                        self.store.update(item)
+            elif plural == SLICES:
+                if self.cache.find(SLICES, "s") != reduced.resource_slice(server.slice()):
+                    self.store.handle(SLICES, None, server.slice())
+            elif server.data not in (None, self.known):
+                self.known = server.data
+                self.store.handle(MAINTENANCES, None, self.known)
 
     @rule(
         after=st.integers(0, 12),
@@ -248,7 +273,7 @@ class Machine(RuleBasedStateMachine):
         assert server.maintenance
         assert (server.maintenance.status["phase"], server.pods) == ("Done", {})
         # The garbage collector deletes the rules, and the operator misses the watch event.
-        server.maintenance, server.rules = None, {}
+        server.data, server.rules = None, {}
         self.run(3, watching=True)
         assert not server.rules
 

@@ -6,6 +6,7 @@ from collections import Counter
 
 import pytest
 
+from dra_operator.process.resources import CLAIMS, MAINTENANCES, PODS, POLICIES, RULES, SLICES
 from dra_testing.fleet_world import CLIENTS, FleetWorld
 from dra_testing.soak import FACTOR
 
@@ -79,3 +80,10 @@ def happen(world, rng):  # noqa: C901 - one case for each thing that can happen
             assert all(world.clients_on(node) == list(CLIENTS) for node in world.nodes)
             world.is_operator_up = True
             world.restart()
+        case 15 | 16:
+            plural = rng.choice([PODS, CLAIMS, SLICES, RULES, MAINTENANCES, POLICIES])
+            world.lagging.add(plural)
+            world.run(rng.choice([2, 9]))
+            if rng.random() < 0.5:
+                world.expire_watch(plural)
+            world.lagging.clear()

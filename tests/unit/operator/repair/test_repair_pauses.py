@@ -146,6 +146,7 @@ def test_an_interrupted_pause_lets_the_clients_back(how):
         world.drains.clear()
     elif how == "holder deleted":
         world.delete_pod(world.live("holder")[0]["metadata"]["name"])
+        world.seconds += 1
         world.step()
     else:
         world.skip(420)

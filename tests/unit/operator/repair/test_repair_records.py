@@ -1,6 +1,5 @@
 """DeviceRepairs: the history, Failed cards, replacements, requests, and a cluster with a past."""
 
-import dataclasses
 from unittest.mock import Mock
 
 import pytest
@@ -94,8 +93,9 @@ def test_old_records_go_but_none_of_a_card_that_is_out():
 
 def test_beyond_their_limit_the_oldest_records_go():
     world = FleetWorld()
-    history = world.controller._history
-    history._dependencies = dataclasses.replace(history._dependencies, history_limit=1)
+    settings = world.settings()
+    world.settings = lambda: settings | {"history_limit": 1}
+    world.restart()
     for card in world.cards:
         name = world.request(card, testOnly=True)
         world.run(25)

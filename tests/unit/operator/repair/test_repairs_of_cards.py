@@ -222,14 +222,14 @@ def test_virtual_functions_belong_to_their_card_or_no_reset_starts(functions, he
     assert ("may be the same hardware" in str(drain["status"]["details"])) is not is_certain
 
 
-def test_a_cordon_reads_only_the_slices_of_its_node():
+def test_a_cordon_reads_no_slice():
     world = CardWorld("plain", nodes=[f"n{number}" for number in range(30)])
     world.run(1)
     world.slices = Mock(wraps=world.slices)
     world.admin_drain("card", world.cards[3])
     world.admin_drain("node", node="n7")
     world.run(5)
-    assert [call.kwargs for call in world.slices.call_args_list] == [{"node": "n3"}, {"node": "n7"}]
+    assert not world.slices.called
     assert len(world.rules) == 2
 
 

@@ -6,54 +6,36 @@ from collections.abc import Sequence
 from dataclasses import replace
 
 from dra_core import times
-from dra_core.control import device_repair, repair_steps
+from dra_core.control import repair_steps
 from dra_core.control.device_repair import PENDING, DeviceRepair, Outcome, State
 from dra_core.control.latches import cordon_kind
 from dra_core.control.maintenance import DEVICES_MAX
-from dra_core.control.repair_progress import Repair, maintenance_name
+from dra_core.control.repair_progress import Cause, Repair, maintenance_name
 from dra_core.control.repair_states import PERMANENT, Mode, Phase, Reason, Remedy, Trigger
 from dra_core.errors import counted
-from dra_core.model.devices import DeviceId
 from dra_operator.repair.card_state import holders
-from dra_operator.repair.dependencies import Dependencies
-from dra_operator.repair.fleet import Fault
-from dra_operator.repair.history import DAY, History
-from dra_operator.repair.nodes import Nodes
+from dra_operator.repair.faults import Fault, Target
+from dra_operator.repair.history import DAY
 from dra_operator.repair.observed import Observed
 from dra_operator.repair.record_status import Report
-from dra_operator.repair.restarts import Restarts
-from dra_operator.repair.setup_checks import SetupChecks
 from dra_operator.repair.status import Plan
 
 
-class Admission:
-    """Serves one step of one policy. It writes nothing. Methods raise ApiError."""
+class RepairStarter:
+    """Adds new repairs to a plan. It reads ``observed`` alone, and sends nothing."""
 
-    def __init__(
-        self,
-        dependencies: Dependencies,
-        observed: Observed,
-        *,
-        nodes: Nodes,
-        history: History,
-        restarts: Restarts,
-        checks: SetupChecks,
-    ) -> None:
-        self._cache = dependencies.cache
+    def __init__(self, observed: Observed) -> None:
         self._observed = observed
         self._fleet = observed.fleet
         self._spec = observed.spec
-        self._nodes = nodes
-        self._history = history
-        self._restarts = restarts
-        self._checks = checks
+        self._inspections = observed.inspections
         #: Each fault may have a cordon, so these are set apart once and not for each fault.
         self._cordons = {name for name, data in observed.maintenances.items() if cordon_kind(data)}
         self._drains = {
             name: data for name, data in observed.maintenances.items() if name not in self._cordons
         }
 
-    def admit(self, plan: Plan) -> Plan:
+    def start(self, plan: Plan) -> Plan:
         for repair in plan.out:
             if repair.replaced_by and not (plan.refusal or plan.dry_run):
                 plan = self._admit_replacement(plan, repair)
@@ -63,38 +45,29 @@ class Admission:
                 plan = self._admit_request(plan, record)
         return plan if plan.refusal else self._admit_faults(plan)
 
-    def _new_repair(self, device: DeviceId, fault: str, trigger: Trigger) -> Repair:
+    def _new_repair(self, target: Target, cause: Cause) -> Repair:
         policy = self._observed.policy
-        card = self._fleet.cards(device.pool_id)[device]
-        return Repair(
-            name=maintenance_name(device, [policy.uid, policy.resource_version]),
-            device=device,
-            devices=tuple(sorted(member.device for member in self._fleet.group(device))),
-            holds=self._fleet.selectors(device),
-            uuid=card.uuid,
-            node=card.node,
-            boot_id=self._nodes.read(card.node).boot_id,
-            fault=fault,
-            trigger=trigger,
-            phase=Phase.DRAINING,
-            since=self._observed.now,
-            started_at=self._observed.now,
-        )
+        name = maintenance_name(target.device, [policy.uid, policy.resource_version])
+        repair = target.new_repair(name, cause, self._observed.now)
+        return repair.with_reboot(boot_id=self._inspections[target].boot_id)
 
-    def _why_left_alone(self, device: DeviceId, but: Repair | None = None) -> str:
-        group = self._fleet.group(device)
-        cards = self._fleet.cards(device.pool_id)
-        with self._cache() as cache:
-            found = holders(group, cards, self._drains, cache) - self._cordons
-        if others := [name for name in found if not (but and but.owns(name))]:
+    def _inspect_first(self, plan: Plan, target: Target) -> Plan:
+        """The more cards have proved futile, the more are inspected beyond the free places."""
+        futile = sum(bool(item.problem) for item in self._inspections.values())
+        if len(plan.to_inspect) >= futile:
+            plan = replace(plan, previewed=plan.previewed + 1)
+        return replace(plan, to_inspect=(*plan.to_inspect, target))
+
+    def _why_left_alone(self, target: Target, but: Repair | None = None) -> str:
+        group = target.group
+        state = self._observed.pools[target.device.pool_id]
+        names = holders(group, state.pool.cards, self._drains, state) - self._cordons
+        if others := [name for name in names if not (but and but.owns(name))]:
             return f"left alone, since DeviceMaintenance {min(others)} has it"
         if len(group) > DEVICES_MAX:
             text = f"{len(group)} devices belong together, the limit is {DEVICES_MAX}"
             return f"{text}; change spec.together"
         return ""
-
-    def _past(self, repair: Repair) -> list[DeviceRepair]:
-        return self._history.of_card(device_repair.spec_of(self._observed.policy.name, repair))
 
     # -- replacements
 
@@ -106,15 +79,18 @@ class Admission:
         for other in plan.out:
             if other.uuid == old.replaced_by and other.device.pool_id == old.device.pool_id:
                 return plan.with_successor(old, other)
-        return plan.with_successor(old, self._replacement(min(card.own), old.uuid))
+        target = Target.of(self._fleet, min(card.own), runs_pods=False)
+        if target not in self._inspections:
+            return self._inspect_first(plan, target)
+        return plan.with_successor(old, self._replacement(target, old.uuid))
 
-    def _replacement(self, device: DeviceId, old_uuid: str) -> Repair:
-        repair = self._new_repair(device, f"replaces {old_uuid}", Trigger.REPLACEMENT)
+    def _replacement(self, target: Target, old_uuid: str) -> Repair:
+        repair = self._new_repair(target, Cause(f"replaces {old_uuid}", Trigger.REPLACEMENT))
         repair = replace(repair, mode=Mode.TEST_ONLY)
-        for last in self._past(repair)[-1:]:
-            if last.state != State.CLOSED and last.is_condemned:
-                evidence = f"it is the card of {last.name}"
-                return repair_steps.escalate(repair, Remedy.REPLACEMENT, evidence, repair.since)
+        past = self._inspections[target].past
+        if past and past[-1].state != State.CLOSED and past[-1].is_condemned:
+            evidence = f"it is the card of {past[-1].name}"
+            return repair_steps.escalate(repair, Remedy.REPLACEMENT, evidence, repair.since)
         return repair
 
     # -- requests
@@ -126,7 +102,8 @@ class Admission:
         if device is None:
             why = "the policy does not select the card" if devices else "the card is not published"
             return plan.with_answer(record, Report(Outcome.REFUSED, why))
-        if why := self._why_invalid(record) or self._why_taken(device, holder):
+        target = Target.of(self._fleet, device)
+        if why := self._why_invalid(record) or self._why_taken(target, holder):
             return plan.with_answer(record, Report(Outcome.REFUSED, why))
         if why := plan.refusal or plan.why_held_back(needs_room=holder is None):
             plan = plan.with_details(f"{device}: DeviceRepair {record.name} waits: {why}")
@@ -134,16 +111,23 @@ class Admission:
         # Only a request that has been marked as seen is not started again after a restore.
         if not record.state:
             return plan.with_answer(record, Report(PENDING, "accepted"))
+        return self._start_request(plan, record, target, holder)
+
+    def _start_request(
+        self, plan: Plan, record: DeviceRepair, target: Target, holder: Repair | None
+    ) -> Plan:
+        if target not in self._inspections:
+            return self._inspect_first(plan, target)
+        if why := self._inspections[target].problem:
+            return plan.with_answer(record, Report(PENDING, why))
+        from_pods = holder is not None and holder.fault.from_pods
         repair = replace(
-            self._new_repair(device, record.fault, Trigger.MANUAL),
+            self._new_repair(target, Cause(record.fault, Trigger.MANUAL, from_pods=from_pods)),
             name=record.name,
             mode=record.mode,
-            from_pods=holder is not None and holder.from_pods,
             # If it fails, the verdict stands, and no reboot returns the card.
             reason=holder.reason if holder and holder.reason in PERMANENT else None,
         )
-        if why := self._checks.why_futile(self._observed, self._restarts, repair):
-            return plan.with_answer(record, Report(PENDING, why))
         return plan.with_successor(holder, repair) if holder else plan.with_repair(repair)
 
     def _why_invalid(self, record: DeviceRepair) -> str:
@@ -157,16 +141,15 @@ class Admission:
             return f"DeviceMaintenance {record.name} exists; choose another name"
         return record.mistake
 
-    def _why_taken(self, device: DeviceId, holder: Repair | None) -> str:
+    def _why_taken(self, target: Target, holder: Repair | None) -> str:
         if holder and holder.phase is not Phase.FAILED:
             return f"{holder.name} is repairing the card"
-        if holder and device not in self._observed.card_of(holder).own:
+        if holder and target.device not in self._observed.card_of(holder).own:
             return f"the card is out together with {holder.device}; start the repair of that one"
-        with self._cache() as cache:
-            uses = cache.uses(self._fleet.group(device))
+        uses = self._observed.pools[target.device.pool_id].uses(target.group)
         if uses and self._spec.dry_run:
             return f"the policy is a dry run, which evicts nobody; claim {uses[0][0]} uses the card"
-        return self._why_left_alone(device, but=holder)
+        return self._why_left_alone(target, but=holder)
 
     # -- faults
 
@@ -175,63 +158,66 @@ class Admission:
         known = [r for r in (*self._observed.policy.repairs, *plan.repairs) if r.is_open]
         in_repair = self._fleet.among({item for repair in known for item in repair.selectors})
         for fault in self._observed.faults:
-            if fault.has_lasted and in_repair.isdisjoint(fault.group):
+            if fault.has_lasted and in_repair.isdisjoint(fault.target.group):
                 plan = self._admit_fault(plan, fault)
         return plan
 
     def _admit_fault(self, plan: Plan, fault: Fault) -> Plan:
-        if why := self._why_left_alone(fault.device):
+        if why := self._why_left_alone(fault.target):
             return plan.with_details(f"{fault.device}: {why}")
         if why := plan.why_held_back():
             plan = replace(plan, waiting=plan.waiting + 1)
-            return plan.with_details(f"{fault.device}: {why}: {fault.text}")
-        if why := self._checks.known_problem(fault.device):
-            return plan.with_details(f"{fault.device}: not drained: {why}")
+            return plan.with_details(f"{fault.device}: {why}: {fault.first.text}")
+        if fault.target not in self._inspections:
+            return self._inspect_first(plan, fault.target)
         returned = (repair for repair in plan.repairs if not repair.is_open)
-        earlier = [repair for repair in returned if self._fleet.is_card_of(repair, fault.device)]
+        earlier = [repair for repair in returned if fault.target.is_card_of(repair, self._fleet)]
         repair = self._repair_of(fault, earlier)
         runs_pods = not repair.give_up_message
-        if runs_pods and (why := self._checks.why_futile(self._observed, self._restarts, repair)):
+        if runs_pods and (why := self._inspections[fault.target].problem):
             return plan.with_details(f"{fault.device}: not drained: {why}")
         if plan.dry_run:
-            others = len(fault.group) - 1
+            others = len(fault.target.group) - 1
             more = f" with {counted(others, 'other device')}" if others else ""
             plan = replace(plan, previewed=plan.previewed + 1)
-            why = repair.give_up_message or fault.text
+            why = repair.give_up_message or fault.first.text
             return plan.with_details(f"{fault.device}: would be drained{more}: {why}")
         kept = tuple(item for item in plan.repairs if item not in earlier)
         return replace(plan, repairs=kept).with_repair(repair)
 
     def _repair_of(self, fault: Fault, earlier: Sequence[Repair]) -> Repair:
-        if fault.replaced_uuid:
-            return self._replacement(fault.device, fault.replaced_uuid)
-        repair = self._new_repair(fault.device, fault.text, Trigger.FAULT)
-        rebooted = fault.is_before_boot(repair.boot_id)
+        if fault.first.replaced_uuid:
+            return self._replacement(fault.target, fault.first.replaced_uuid)
+        cause = Cause(
+            text=fault.first.text,
+            began_at=fault.first.since.replace(microsecond=0),
+            from_pods=fault.first.from_pods,
+            is_latched=fault.is_latched,
+        )
+        repair = self._new_repair(fault.target, cause)
+        rebooted = fault.is_before_boot(repair.reboot.boot_id)
         repair = replace(
-            repair,
-            failed_at=fault.since.replace(microsecond=0),
-            from_pods=fault.from_pods,
-            is_latched=fault.is_kept,
-            revocable=not fault.is_kept,
-            rebooted=rebooted,
+            repair.with_reboot(has_happened=rebooted),
+            revocable=not fault.is_latched,
             mode=Mode.TEST_FIRST if rebooted and self._spec.retest_after_reboot else Mode.RESET,
         )
-        if verdict := self._verdict(repair, earlier):
+        if verdict := self._verdict(fault.target, earlier):
             reason, message = verdict
             repair = replace(repair, reason=reason, give_up_message=message, revocable=False)
         for symptom in fault.symptoms:
             repair = repair_steps.escalate(repair, symptom.needs, symptom.text, repair.since)
         return repair
 
-    def _verdict(self, repair: Repair, earlier: Sequence[Repair]) -> tuple[Reason, str] | None:
+    def _verdict(self, target: Target, earlier: Sequence[Repair]) -> tuple[Reason, str] | None:
         """Returns why the card's past keeps it out. The test of a sound card is no such past."""
         for item in reversed(earlier):
-            if item.trigger is Trigger.FAULT:
+            if item.fault.trigger is Trigger.FAULT:
                 when = times.text(item.since)
                 return Reason.RELAPSE, f"the fault came back after the return at {when}"
         if limit := self._spec.repeated_faults:
             oldest = times.add_seconds(self._observed.now, -limit.days * DAY)
-            count = 1 + sum(item.is_fault and item.time > oldest for item in self._past(repair))
+            past = self._inspections[target].past
+            count = 1 + sum(item.is_fault and item.time > oldest for item in past)
             if count >= limit.count:
                 days = counted(limit.days, "day")
                 return Reason.REPEATED_FAULTS, f"the card has had {count} faults in {days}"

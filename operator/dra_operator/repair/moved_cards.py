@@ -13,18 +13,19 @@ from typing import Final
 from dra_core.control import device_repair
 from dra_core.control.device_repair import DeviceRepair
 from dra_core.control.repair_progress import Repair
-from dra_core.control.repair_states import Remedy, Trigger
+from dra_core.control.repair_states import Phase, Remedy, Trigger
 from dra_core.model.devices import DeviceId
 from dra_core.pools.cards import Card, spelling
 from dra_operator.process.interfaces import Clock
-from dra_operator.repair.fleet import Fleet, Symptom
+from dra_operator.repair.faults import Symptom
+from dra_operator.repair.fleet import Fleet
 from dra_operator.repair.history import History
 
 #: Seconds after which the records are read again, since a person may have deleted one.
 _REREAD: Final = 60.0
 
 
-class Whereabouts:
+class MovedCards:
     """Serves one policy. Methods raise ApiError."""
 
     def __init__(self, policy: str, history: History, clock: Clock) -> None:
@@ -55,7 +56,7 @@ class Whereabouts:
                 needs = Remedy.REPLACEMENT if record.is_condemned else Remedy.RESET
                 text = f"the card of {record.name} is back without a repair"
                 since = record.closed_at
-                yield Symptom(since, device, text, kept=since, needs=needs)
+                yield Symptom(since, device, text, latest_fault_at=since, needs=needs)
 
     def moved(self, fleet: Fleet, repairs: Iterable[Repair]) -> Iterator[str]:
         """Yields a message for each broken card that another node publishes."""
@@ -87,8 +88,9 @@ class Whereabouts:
 
 
 def _was_broken(item: Repair | DeviceRepair) -> bool:
-    phase = item.phase.value if isinstance(item, Repair) else item.phase
-    return item.trigger is Trigger.FAULT or phase == device_repair.Outcome.FAILED
+    if isinstance(item, Repair):
+        return item.fault.trigger is Trigger.FAULT or item.phase is Phase.FAILED
+    return item.trigger is Trigger.FAULT or item.phase == device_repair.Outcome.FAILED
 
 
 def _elsewhere(cards: Iterable[Card], node: str) -> list[Card]:

@@ -1,0 +1,68 @@
+"""Finds the devices of a slice that the selectors of a maintenance or a policy match."""
+
+from __future__ import annotations
+
+from collections.abc import Sequence
+from typing import NamedTuple
+from weakref import WeakKeyDictionary
+
+from dra_core.cel import CelError
+from dra_core.control.maintenance import Selector
+from dra_core.model.devices import DeviceId
+from dra_operator.cache.pools import StoredSlice
+
+
+class Match(NamedTuple):
+    devices: frozenset[DeviceId] = frozenset()
+    #: Why an expression failed for a device that nothing else matches.
+    error: str = ""
+
+
+class Matcher:
+    """Evaluates each version of a slice once. The answer goes when the store drops that version."""
+
+    def __init__(self, selectors: Sequence[Selector]) -> None:
+        self._selectors = selectors
+        self._matches: WeakKeyDictionary[StoredSlice, Match] = WeakKeyDictionary()
+
+    def match(self, stored: StoredSlice) -> Match:
+        if stored not in self._matches:
+            selectors = [item for item in self._selectors if _may_match(item, stored)]
+            self._matches[stored] = _match(selectors, stored)
+        return self._matches[stored]
+
+
+def _may_match(selector: Selector, stored: StoredSlice) -> bool:
+    summary = stored.summary
+    if summary.node and selector.node not in ("", summary.node):
+        return False
+    return selector.driver in ("", summary.driver) and selector.pool in ("", summary.pool)
+
+
+def _match(selectors: Sequence[Selector], stored: StoredSlice) -> Match:
+    if any(selector.expression for selector in selectors):
+        return _evaluate(selectors, stored)
+    return Match(
+        frozenset(
+            device
+            for selector in selectors
+            for device, traits in stored.traits.items()
+            if selector.has_names_of(device) and selector.node in ("", traits.node)
+        )
+    )
+
+
+def _evaluate(selectors: Sequence[Selector], stored: StoredSlice) -> Match:
+    devices = set()
+    errors: dict[DeviceId, str] = {}
+    for device in stored.devices():
+        for selector in selectors:
+            try:
+                if selector.selects(device):
+                    devices.add(device.id)
+                    errors.pop(device.id, None)
+                    break
+            except CelError as error:
+                text = f"the expression fails for {device.id}: {error}; set driver or use has()"
+                errors[device.id] = text
+    return Match(frozenset(devices), next(iter(errors.values()), ""))

@@ -1,0 +1,152 @@
+"""Slices and pools as the store shares them. They never change, so reading needs no lock."""
+
+from __future__ import annotations
+
+import marshal
+import zlib
+from collections.abc import Collection, Iterable, Mapping, Sequence
+from dataclasses import dataclass, field
+from functools import cached_property
+from typing import Any, Final, Self
+
+from dra_core.allocation.allocator.devices import Devices, PublishedDevice
+from dra_core.control.maintenance import Use
+from dra_core.errors import InvalidObject
+from dra_core.model.devices import DeviceId
+from dra_core.model.taints import DeviceTaintRule
+from dra_core.model.usage import ClaimInUse, Pod, SliceTaints
+from dra_core.names import DriverName, PoolName
+from dra_core.pools import generations
+from dra_core.pools.cards import Card, Traits, cards, spelling
+from dra_core.pools.taints import EffectiveTaint, Taints
+from dra_core.wire import JSON
+from dra_core.wire.versions import GROUP
+
+Pool = tuple[DriverName, PoolName]
+
+_KIND: Final = {"apiVersion": f"{GROUP}/v1", "kind": "ResourceSlice"}
+
+
+def devices_of(data: Mapping[str, Any]) -> Sequence[PublishedDevice]:
+    """Returns the devices of a ResourceSlice; none if it is invalid."""
+    devices = Devices()
+    try:
+        devices.slice_changed("ADDED", dict(data))
+    except InvalidObject:
+        return ()
+    return devices.pools()[0].devices
+
+
+@dataclass(frozen=True, eq=False)
+class StoredSlice:
+    """Attributes are large and rarely needed, so they stay compressed until somebody asks."""
+
+    summary: SliceTaints
+    packed: bytes
+
+    @classmethod
+    def of(cls, summary: SliceTaints, spec: JSON) -> Self:
+        return cls(summary, zlib.compress(marshal.dumps(spec), 1))
+
+    def spec(self) -> JSON:
+        spec: JSON = marshal.loads(zlib.decompress(self.packed))  # noqa: S302 - our own bytes
+        return spec
+
+    def devices(self) -> Sequence[PublishedDevice]:
+        """Decodes them anew, which is slow."""
+        return devices_of({**_KIND, "metadata": {"name": self.summary.name}, "spec": self.spec()})
+
+    @cached_property
+    def traits(self) -> Mapping[DeviceId, Traits]:
+        return {device.id: device.traits for device in self.devices()}
+
+
+@dataclass(frozen=True, eq=False)
+class StoredPool:
+    """Each change of a slice gives a new instance. A pool that is not published has no slices."""
+
+    id: Pool
+    slices: tuple[StoredSlice, ...] = ()
+    #: The taints in its slices, without those of rules.
+    taints: Taints = field(default_factory=dict)
+
+    @cached_property
+    def current(self) -> Sequence[StoredSlice]:
+        """The newest generation. In an older one, a name can be that of another card."""
+        newest = max((item.summary.generation for item in self.slices), default=0)
+        return [item for item in self.slices if item.summary.generation == newest]
+
+    @cached_property
+    def is_complete(self) -> bool:
+        summaries = [item.summary for item in self.current]
+        return bool(summaries) and not generations.lacks_slices(summaries)
+
+    @cached_property
+    def nodes(self) -> frozenset[str]:
+        """The ``nodeName`` of each slice; "" for one without."""
+        return frozenset(item.summary.node for item in self.slices)
+
+    def may_serve(self, node: str) -> bool:
+        """Returns whether a device can belong to the node, or be usable there. "" is any node."""
+        return not node or not self.nodes.isdisjoint((node, ""))
+
+    @cached_property
+    def cards(self) -> Mapping[DeviceId, Card]:
+        traits: dict[DeviceId, Traits] = {}
+        for item in self.current:
+            traits |= item.traits
+        return cards(traits)
+
+    @cached_property
+    def identities(self) -> frozenset[str]:
+        """The UUIDs and addresses of its cards, in :func:`spelling`."""
+        distinct = set(self.cards.values())
+        return frozenset(spelling(text) for c in distinct for text in (*c.uuids, *c.addresses))
+
+
+@dataclass(frozen=True, slots=True)
+class PoolState:
+    """A pool with the rules, claims and pods that concerned it at one moment."""
+
+    pool: StoredPool
+    rules: Sequence[DeviceTaintRule]
+    #: By the name of the device that they select; None stands for all.
+    rule_taints: Mapping[str | None, Sequence[EffectiveTaint]]
+    claims: Sequence[Use]
+    #: Those that take longer to terminate than their grace period allows.
+    overdue_pods: frozenset[Pod]
+
+    def taints_of(self, device: DeviceId) -> list[EffectiveTaint]:
+        return [
+            *self.pool.taints.get(device.device, ()),
+            *self.rule_taints.get(device.device, ()),
+            *self.rule_taints.get(None, ()),
+        ]
+
+    def uses(self, devices: Collection[DeviceId]) -> list[Use]:
+        return [(claim, pods) for claim, pods in self.claims if occupies(claim, devices)]
+
+    @property
+    def allocated(self) -> set[DeviceId]:
+        devices = (result.device_id for claim, _ in self.claims for result in claim.results)
+        return {device for device in devices if device.pool_id == self.pool.id}
+
+    @property
+    def unhealthy(self) -> Mapping[DeviceId, str]:
+        return unhealthy_devices(self.claims)
+
+
+def occupies(claim: ClaimInUse, devices: Collection[DeviceId]) -> bool:
+    """Admin access does not count."""
+    return any(item.device_id in devices and not item.admin_access for item in claim.results)
+
+
+def unhealthy_devices(uses: Iterable[Use]) -> dict[DeviceId, str]:
+    """Returns the kubelet's message for each device that is certainly the one it means."""
+    messages = {}
+    for claim, pods in uses:
+        for report in (report for pod in pods for report in pod.unhealthy):
+            candidates = report.candidates(claim.results)
+            if report.claim == claim.name and len(candidates) == 1:
+                messages[candidates[0]] = report.message
+    return messages

@@ -1,0 +1,118 @@
+"""What one step of a drain reads from the store."""
+
+from __future__ import annotations
+
+from collections.abc import Iterable, Mapping
+from dataclasses import dataclass
+from datetime import datetime
+
+from dra_core.control.maintenance import RULE_PREFIX, Group, Maintenance, Taint, groups
+from dra_core.errors import counted
+from dra_core.model.devices import DeviceId
+from dra_core.model.taints import DeviceTaintRule
+from dra_core.model.usage import Pod
+from dra_core.pools.taints import single_device
+from dra_operator.cache.cluster import ClusterCache
+from dra_operator.cache.custom_objects import CustomObject
+from dra_operator.cache.store import Store
+from dra_operator.maintenance.selection import Selectors
+
+
+@dataclass(frozen=True, slots=True)
+class Observed:
+    maintenance: Maintenance
+    now: datetime
+    devices: frozenset[DeviceId]
+    groups: list[Group]
+    rules: Mapping[Taint, DeviceTaintRule]
+    #: By name: the rules of an earlier maintenance with this name, as after a restore.
+    orphans: Mapping[str, DeviceId]
+    selection_error: str
+    warning: str
+    #: Whether its repair is paused, so that no pod is evicted or deleted.
+    is_paused: bool
+    #: Why the drain cannot work at all, and why it cannot enforce its deadline.
+    refusal: str = ""
+    missing_rights: str = ""
+
+    @property
+    def pods(self) -> list[Pod]:
+        return [pod for group in self.groups for pod in group.pods]
+
+    @property
+    def taints(self) -> frozenset[Taint]:
+        """Those that the devices must have."""
+        if self.missing_rights or self.is_paused:
+            return self.maintenance.taints(self.devices, (), self.now)
+        return self.maintenance.taints(self.devices, self.groups, self.now)
+
+    @property
+    def evicts(self) -> bool:
+        """Whether there are pods that may not finish."""
+        if self.is_paused or not self.groups:
+            return False
+        return self.maintenance.evict or self.maintenance.is_overdue(self.now)
+
+
+def allows_evictions(stored: CustomObject | None) -> bool:
+    """A policy pauses its drains if it is missing, has a mistake, or is a dry run."""
+    return bool(stored and stored.policy and stored.policy.is_active)
+
+
+def observe(
+    maintenance: Maintenance, selectors: Selectors, store: Store, now: datetime
+) -> Observed:
+    """A device that is already tainted stays selected, even if its ResourceSlice is deleted."""
+    with store.locked() as cache:
+        pools = selectors.pools(cache)
+        policy = store.policies.get(maintenance.policy)
+        named_rules = cache.rules_of_maintenance(maintenance.name)
+    selection = selectors.select(pools)
+    rules, orphans = _own_and_orphaned(named_rules, maintenance)
+    tainted = [t[0] for t in rules if rules[t].metadata.name == maintenance.rule_name(*t)]
+    tainted += filter(selection.may_have, orphans.values())
+    held = selection.devices.union(selection.still_held(tainted))
+    with store.locked() as cache:
+        devices = held.union(selection.allocated_by_name(cache))
+        uses = cache.uses(devices)
+        candidates = set(selection.allocated_candidates(cache))
+    unjudged = selection.unpublished(candidates - devices)
+    with store.locked() as cache:
+        error = selection.error or _describe_unjudged(unjudged, cache)
+    depends_on_policy = bool(maintenance.policy and (maintenance.evict or maintenance.deadline))
+    return Observed(
+        maintenance=maintenance,
+        now=now,
+        devices=devices,
+        groups=groups(uses),
+        rules=rules,
+        orphans=orphans,
+        selection_error=error,
+        warning=selection.warning(devices),
+        is_paused=depends_on_policy and not allows_evictions(policy),
+    )
+
+
+def _own_and_orphaned(
+    rules: Iterable[DeviceTaintRule], maintenance: Maintenance
+) -> tuple[dict[Taint, DeviceTaintRule], dict[str, DeviceId]]:
+    own = {}
+    orphans = {}
+    for rule in rules:
+        name = rule.metadata.name
+        device = single_device(rule.spec)
+        if device and name.startswith(maintenance.rule_prefix):
+            own[device, rule.spec.taint.known_effect] = rule
+        elif device and name.startswith(RULE_PREFIX):
+            orphans[name] = device
+    return own, orphans
+
+
+def _describe_unjudged(devices: set[DeviceId], cache: ClusterCache) -> str:
+    used = {result.device_id for claim, _ in cache.uses(devices) for result in claim.results}
+    if not (used := used & devices):
+        return ""
+    return (
+        f"{counted(len(used), 'device')} in use, such as {min(used)}, may match but cannot be "
+        "checked while not published; check that the driver is running, or drain them by name"
+    )

@@ -1,0 +1,105 @@
+"""The queue of the operator: which object is to be reconciled, and when."""
+
+from __future__ import annotations
+
+import math
+import threading
+from collections import defaultdict
+from collections.abc import Callable, Iterable
+from dataclasses import dataclass
+from typing import Final
+
+import structlog
+
+from dra_core.errors import ApiConflict, ApiError
+from dra_operator.process.error_boundary import ErrorBoundary
+from dra_operator.process.interfaces import Clock
+from dra_operator.process.metrics import Metrics
+
+_log = structlog.get_logger(__name__)
+
+#: Seconds. Changes and errors cause at most one run of a key in this time.
+_INTERVAL: Final = 1.0
+
+#: Gets a key. Returns the seconds until its next deadline, or None if its object is gone.
+Reconciler = Callable[[str], float | None]
+
+
+@dataclass(slots=True)
+class _Entry:
+    due_at: float = math.inf
+    begun_at: float = -math.inf
+    is_running: bool = False
+
+
+class WorkQueue:
+    """Keys belong to a controller, whose own threads run them. No key runs twice at a time."""
+
+    def __init__(
+        self, clock: Clock, metrics: Metrics, wake: Callable[[str], None] = lambda _: None
+    ) -> None:
+        self._clock = clock
+        self._metrics = metrics
+        self._wake = wake
+        self._lock = threading.Lock()
+        self._entries: defaultdict[str, dict[str, _Entry]] = defaultdict(dict)
+
+    def add(self, controller: str, keys: Iterable[str]) -> None:
+        """Something has changed. A key that is running runs again."""
+        now = self._clock.monotonic()
+        with self._lock:
+            for key in keys:
+                entry = self._entries[controller].setdefault(key, _Entry())
+                due_at = max(now, entry.begun_at + _INTERVAL)
+                if due_at < entry.due_at:
+                    entry.due_at = due_at
+                    self._wake(controller)
+
+    def discard(self, controller: str, key: str) -> None:
+        """Its object is gone. If it is running, its next run finds that out."""
+        with self._lock:
+            entries = self._entries[controller]
+            if key in entries and not entries[key].is_running:
+                del entries[key]
+
+    def run_due(self, controller: str, reconcile: Reconciler) -> float:
+        """Run each key that is due, once. Returns the seconds until the next call."""
+        now = self._clock.monotonic()
+        with self._lock:
+            entries = self._entries[controller]
+            due = [key for key, entry in entries.items() if entry.due_at <= now]
+        for key in due:
+            if self._take(entries, key):
+                self._finish(entries, key, self._run(controller, key, reconcile))
+        with self._lock:
+            waiting = (entry.due_at for entry in entries.values() if not entry.is_running)
+            pause = min(waiting, default=math.inf) - self._clock.monotonic()
+        return max(0.0, min(pause, _INTERVAL))
+
+    def _take(self, entries: dict[str, _Entry], key: str) -> bool:
+        now = self._clock.monotonic()
+        with self._lock:
+            entry = entries.get(key)
+            if entry is None or entry.is_running or entry.due_at > now:
+                return False  # another thread was quicker
+            entries[key] = _Entry(begun_at=now, is_running=True)
+            return True
+
+    def _run(self, controller: str, key: str, reconcile: Reconciler) -> float | None:
+        with ErrorBoundary(self._metrics, controller, key=key):
+            try:
+                return reconcile(key)
+            except ApiError as error:
+                log = _log.debug if isinstance(error, ApiConflict) else _log.warning
+                log("failed to reconcile", controller=controller, key=key, error=str(error))
+                self._metrics.controller_errors_total.labels(controller=controller).inc()
+        return _INTERVAL
+
+    def _finish(self, entries: dict[str, _Entry], key: str, seconds: float | None) -> None:
+        with self._lock:
+            entry = entries[key]
+            entry.is_running = False
+            if seconds is not None:
+                entry.due_at = min(entry.due_at, self._clock.monotonic() + seconds)
+            elif entry.due_at == math.inf:
+                del entries[key]

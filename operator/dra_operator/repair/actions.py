@@ -1,0 +1,89 @@
+"""What a repair can do to the cluster. Decisions return these, and :func:`perform` sends them."""
+
+from __future__ import annotations
+
+from collections.abc import Sequence
+from dataclasses import dataclass
+
+from dra_core.control import pauses
+from dra_core.control.repair_progress import Repair
+from dra_core.control.repair_steps import Wait
+from dra_core.wire import JSON
+from dra_operator.repair.client import RepairClient
+
+
+@dataclass(frozen=True, slots=True)
+class CreateMaintenance:
+    body: JSON
+
+
+@dataclass(frozen=True, slots=True)
+class DeleteMaintenance:
+    name: str
+    #: If set, the deletion fails for a maintenance that has changed since.
+    resource_version: str = ""
+
+
+@dataclass(frozen=True, slots=True)
+class CreatePod:
+    body: JSON
+    claim: JSON | None = None
+
+
+@dataclass(frozen=True, slots=True)
+class DeletePod:
+    name: str
+
+
+@dataclass(frozen=True, slots=True)
+class DeleteClaim:
+    name: str
+
+
+@dataclass(frozen=True, slots=True)
+class EvictClient:
+    pod: JSON
+
+
+Action = CreateMaintenance | DeleteMaintenance | CreatePod | DeletePod | DeleteClaim | EvictClient
+
+
+@dataclass(frozen=True, slots=True)
+class Step:
+    """What is to be done for one repair, and what holds once all of it has succeeded."""
+
+    #: The repair as it is to be stored, why it waits, or None if it is over.
+    result: Repair | Wait | None
+    actions: Sequence[Action] = ()
+
+
+def perform(client: RepairClient, action: Action) -> JSON | None:
+    """Returns the object that it has created. Raises ApiError and InvalidValue."""
+    match action:
+        case CreateMaintenance():
+            return client.create_maintenance(action.body)
+        case CreatePod():
+            return _create_pod(client, action)
+        case DeleteMaintenance():
+            client.delete_maintenance(action.name, action.resource_version)
+        case DeletePod():
+            client.delete_pod(action.name)
+        case DeleteClaim():
+            client.delete_claim(action.name)
+        case EvictClient():
+            client.evict_pod(action.pod)
+    return None
+
+
+def try_pod(client: RepairClient, body: JSON) -> None:
+    """Raises ApiError if the pod would be refused, and InvalidValue if it could cost others."""
+    admitted = client.create_pod(body, dry_run=True)
+    if body["spec"].get("nodeName"):  # no scheduler looks for its room
+        pauses.check_harmless(admitted)
+
+
+def _create_pod(client: RepairClient, action: CreatePod) -> JSON:
+    try_pod(client, action.body)  # also since a refusal would leave a claim at each step
+    if action.claim:
+        client.create_claim(action.claim)
+    return client.create_pod(action.body)

@@ -1,0 +1,110 @@
+"""Decides which latches end, which cordons come and go, and which of them wait for a person."""
+
+from __future__ import annotations
+
+from collections.abc import Iterable, Iterator, Sequence
+from datetime import datetime
+
+from dra_core import times
+from dra_core.control import latches
+from dra_core.control.latches import Latch
+from dra_core.control.maintenance import POLICY_LABEL, Selector
+from dra_core.control.repair import Policy
+from dra_core.control.repair_progress import Repair
+from dra_core.control.repair_states import Phase
+from dra_core.errors import counted, shorten
+from dra_core.wire.metadata import label_of
+from dra_operator.repair.fleet import Fleet
+from dra_operator.repair.observed import Observed
+from dra_operator.repair.status import Plan
+
+
+def released(observed: Observed, ended: Iterable[Repair]) -> set[str]:
+    """Names the latches and cordons that these repairs, or a person, have dealt with."""
+    fleet = observed.fleet
+    known = observed.latches
+    names = {latch.name for latch in (*known.dismissed, *known.expired)}
+    for repair in ended:
+        for latch in known.items:
+            if _is_over(repair, fleet, [latch.card], latch.latest):
+                names.add(latch.name)
+        for cordon in known.wiped:
+            moments = [symptom.since for symptom in cordon.symptoms(observed.spec)]
+            if moments and _is_over(repair, fleet, cordon.card, max(moments)):
+                names.add(cordon.name)
+    return names
+
+
+def _is_over(repair: Repair, fleet: Fleet, card: Sequence[Selector], latest: datetime) -> bool:
+    """A fault that began while the card was being returned is a new one."""
+    if repair.phase is Phase.RETURNED and latest > (repair.attempt.repaired_at or times.LAST):
+        return False
+    return card[0] in repair.selectors or bool(fleet.among(card) & fleet.among(repair.selectors))
+
+
+def without_repair(observed: Observed, plan: Plan) -> Iterator[Latch]:
+    fleet = observed.fleet
+    selectors = {item for repair in plan.repairs if repair.is_open for item in repair.selectors}
+    held = fleet.among(selectors)
+    for latch in plan.latched:
+        if latch.card not in selectors and held.isdisjoint(fleet.among([latch.card])):
+            yield latch
+
+
+def to_cordon(observed: Observed, plan: Plan) -> tuple[Latch, ...]:
+    """A latch is stored before it gets its cordon."""
+    if plan.dry_run or plan.mass_fault.holds:
+        return ()
+    stored = {latch.name for latch in observed.policy.latched}
+    waiting = without_repair(observed, plan)
+    return tuple(latch for latch in waiting if latch.name in stored and not latch.maintenance_uid)
+
+
+def without_source(observed: Observed, plan: Plan) -> Iterator[str]:
+    """Yields the faults that wait for a repair although nothing reports them any more."""
+    reported = {item.device for item in observed.symptoms if not item.is_latched}
+    for latch in without_repair(observed, plan):
+        devices = observed.fleet.among([latch.card])
+        if devices and devices.isdisjoint(reported):
+            yield (
+                f"{latch.device}: the source of its fault is gone, but the latch still counts; "
+                f"{_how_to_dismiss(latch, observed.policy)}"
+            )
+
+
+def details(observed: Observed, plan: Plan) -> Iterator[str]:
+    """Yields what waits for a person."""
+    policy = observed.policy
+    fleet = observed.fleet
+    known = observed.latches
+    if plan.latched and not latches.is_dismissal(policy.dismissed, observed.now):
+        first = plan.latched[0]
+        yield (
+            f"{latches.DISMISSED}={shorten(policy.dismissed)} dismisses nothing; use a name "
+            f"such as {first.name}, or a past time such as {times.text(first.since)}"
+        )
+    if known.unrecorded:
+        more = counted(known.unrecorded, "further fault")
+        yield f"{more} cannot be latched, since the limit is {len(known.items)}"
+    for latch in without_repair(observed, plan):
+        if not fleet.selected(fleet.among([latch.card])):
+            yield (
+                f"{latch.device}: has a fault, but is not published or not selected; "
+                f"{_how_to_dismiss(latch, policy)}"
+            )
+    cared_for = {*plan.cordons_to_delete, *(latch.name for latch in plan.latched)}
+    cared_for |= {cordon.name for cordon in known.wiped if any(cordon.symptoms(observed.spec))}
+    for name in sorted(observed.maintenances.keys() - cared_for):
+        data = observed.maintenances[name]
+        if latches.cordon_kind(data) and label_of(data, POLICY_LABEL) == policy.name:
+            yield (
+                f"a card stays cordoned ({data['spec'].get('reason')}); to release it, "
+                f"run: dra uncordon --name {name}"
+            )
+
+
+def _how_to_dismiss(latch: Latch, policy: Policy) -> str:
+    return (
+        f"to dismiss it, run: kubectl annotate --overwrite devicerepairpolicy {policy.name} "
+        f"{latches.DISMISSED}={latch.name}"
+    )

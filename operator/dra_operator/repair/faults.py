@@ -1,0 +1,140 @@
+"""Gathers what the sources say into one fault for each group of devices."""
+
+from __future__ import annotations
+
+from collections.abc import Iterable, Sequence
+from dataclasses import dataclass
+from datetime import datetime
+from typing import NamedTuple, Self
+
+from dra_core import times
+from dra_core.control.maintenance import Selector
+from dra_core.control.repair import Spec
+from dra_core.control.repair_progress import Cause, Repair
+from dra_core.control.repair_states import Phase, Remedy
+from dra_core.model.devices import DeviceId
+from dra_core.model.taints import DeviceTaint
+from dra_operator.repair.fleet import Fleet
+
+
+class Symptom(NamedTuple):
+    """One source says that a device has a fault."""
+
+    since: datetime
+    device: DeviceId
+    text: str
+    from_pods: bool = False
+    needs: Remedy = Remedy.RESET
+    #: If the source is a latch or a cordon: when the newest fault that it keeps began.
+    latest_fault_at: datetime | None = None
+    #: For a latch: the boot ID of the node at the fault, if it is known.
+    boot_id: str = ""
+    #: For a latch whose card has been replaced by this one: the UUID of that card.
+    replaced_uuid: str = ""
+
+    @property
+    def is_latched(self) -> bool:
+        return self.latest_fault_at is not None
+
+    @classmethod
+    def of_taint(cls, device: DeviceId, taint: DeviceTaint, since: datetime, spec: Spec) -> Self:
+        return cls(since, device, f"taint {taint}", needs=spec.needs(taint))
+
+
+@dataclass(frozen=True, slots=True)
+class Target:
+    """A card that may get a repair."""
+
+    device: DeviceId
+    #: The device, and those that are drained with it.
+    group: frozenset[DeviceId]
+    selectors: tuple[Selector, ...]
+    uuid: str
+    node: str
+    #: False if the card is taken out even if its pods could not run.
+    runs_pods: bool = True
+
+    @classmethod
+    def of(cls, fleet: Fleet, device: DeviceId, *, runs_pods: bool = True) -> Self:
+        card = fleet.cards(device.pool_id)[device]
+        selectors = fleet.selectors(device)
+        return cls(device, fleet.group(device), selectors, card.uuid, card.node, runs_pods)
+
+    def new_repair(self, name: str, fault: Cause, now: datetime) -> Repair:
+        return Repair(
+            name=name,
+            device=self.device,
+            devices=tuple(sorted(member.device for member in self.group)),
+            holds=self.selectors,
+            uuid=self.uuid,
+            node=self.node,
+            fault=fault,
+            phase=Phase.DRAINING,
+            since=now,
+            started_at=now,
+        )
+
+    def is_card_of(self, repair: Repair, fleet: Fleet) -> bool:
+        """A card in the slot or with the name of a repaired one has a history of its own."""
+        if repair.device.pool_id != self.device.pool_id:
+            return False
+        if repair.uuid and self.uuid and repair.holds:
+            return repair.uuid == self.uuid
+        return not fleet.among(repair.selectors).isdisjoint(self.group)
+
+
+@dataclass(frozen=True, slots=True)
+class Fault:
+    """All that is said of the devices that are drained together."""
+
+    target: Target
+    #: The one that describes the fault.
+    first: Symptom
+    symptoms: tuple[Symptom, ...]
+    #: The cards of the group that have a fault, each with its beginning.
+    failed: dict[Selector, datetime]
+    #: Seconds until it has lasted for ``when.for``.
+    due_in: float
+
+    @property
+    def device(self) -> DeviceId:
+        return self.target.device
+
+    @property
+    def has_lasted(self) -> bool:
+        return self.due_in <= 0
+
+    @property
+    def is_latched(self) -> bool:
+        """Whether it is on record, and so cannot go by itself."""
+        return any(item.is_latched for item in self.symptoms)
+
+    def is_before_boot(self, boot_id: str) -> bool:
+        """Returns whether all that is on record is from before this boot of the node."""
+        boots = {item.boot_id for item in self.symptoms if item.is_latched}
+        return bool(boot_id and boots) and boots.isdisjoint({"", boot_id})
+
+
+def faults_of(symptoms: Iterable[Symptom], fleet: Fleet, now: datetime) -> list[Fault]:
+    """Returns one fault for each group, the oldest first."""
+    by_group: dict[frozenset[DeviceId], list[Symptom]] = {}
+    for item in sorted(symptoms, key=lambda item: (item.since, item.device, item.text)):
+        if fleet.is_selected(item.device):
+            by_group.setdefault(fleet.group(item.device), []).append(item)
+    before = times.add_seconds(now, -fleet.spec.min_fault_seconds)
+    return [_fault(group, fleet, before) for group in by_group.values()]
+
+
+def _fault(symptoms: Sequence[Symptom], fleet: Fleet, before: datetime) -> Fault:
+    own = [item for item in symptoms if not item.replaced_uuid] or symptoms
+    # A taint or an alert can still be seen once the pods are gone.
+    lasting = [item for item in own if item.since <= before and not item.from_pods]
+    first = (lasting or own)[0]
+    runs_pods = bool(first.replaced_uuid) or all(item.needs is Remedy.RESET for item in own)
+    return Fault(
+        target=Target.of(fleet, first.device, runs_pods=runs_pods),
+        first=first,
+        symptoms=tuple(own),
+        failed={fleet.card_key(item.device): item.since for item in reversed(own)},
+        due_in=(first.since - before).total_seconds(),
+    )

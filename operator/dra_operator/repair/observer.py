@@ -1,0 +1,287 @@
+"""Reads all that a step of a policy needs into one :class:`Observed`. It writes nothing."""
+
+from __future__ import annotations
+
+from collections.abc import Collection, Iterable, Iterator, Mapping, Sequence
+from contextlib import suppress
+from dataclasses import dataclass
+from functools import cache, partial
+
+from dra_core.control.device_repair import DeviceRepair
+from dra_core.control.latches import Latch
+from dra_core.control.maintenance import TAINT_KEY
+from dra_core.control.repair import Policy, Spec
+from dra_core.control.repair_progress import Repair
+from dra_core.control.repair_states import Phase
+from dra_core.errors import InvalidObject, InvalidValue
+from dra_core.model.devices import DeviceId
+from dra_core.wire import JSON, reduced
+from dra_core.wire.versions import to_v1
+from dra_operator.cache.custom_objects import CustomObject, policies_of
+from dra_operator.cache.pools import Pool, PoolState
+from dra_operator.repair import adoption, nodes, pod_runs, sources
+from dra_operator.repair.dependencies import Dependencies
+from dra_operator.repair.faults import faults_of
+from dra_operator.repair.fleet import Fleet, Layouts
+from dra_operator.repair.history import History
+from dra_operator.repair.latching import LatchReader
+from dra_operator.repair.moved_cards import MovedCards
+from dra_operator.repair.observed import Answers, Observed
+from dra_operator.repair.recent_faults import RecentFaults
+from dra_operator.repair.sources import DeviceTaints, Sources
+
+#: A driver, and the ``nodeName`` of slices.
+_Place = tuple[str, str]
+
+
+@dataclass(frozen=True, slots=True)
+class _Watched:
+    """The objects that the store has, too."""
+
+    maintenances: Mapping[str, JSON]
+    policies: Sequence[Policy]
+    #: The repairs that may move, each with the specs of its slices on the server, by place and UID.
+    confirmations: Mapping[str, Mapping[_Place, Mapping[str, JSON]]] | None = None
+
+
+class Reads:
+    """The requests of one step for what is not watched. Each is sent at most once."""
+
+    def __init__(self, dependencies: Dependencies, history: History, observer: Observer) -> None:
+        client = dependencies.client
+        self.records = cache(history.unclosed)
+        self.returned = cache(history.returned)
+        self.pods = cache(client.pods)
+        self.claims = cache(client.repair_claims)
+        self.device_classes = cache(client.device_classes)
+        self.template = cache(client.template)
+        self.workload = cache(lambda name: client.pod(*name.split("/")))
+        self.node = cache(observer.nodes.fresh)
+        self.node_pods = cache(observer.node_pods.fresh)
+
+
+class Observer:
+    """Serves the policies of one name. Methods raise ApiError, or InvalidValue for a mistake."""
+
+    def __init__(self, name: str, dependencies: Dependencies, history: History) -> None:
+        self._dependencies = dependencies
+        self._client = dependencies.client
+        self._store = dependencies.store
+        self._history = history
+        self.sources = Sources(dependencies, history)
+        self.nodes = nodes.Polled(partial(nodes.read_node, self._client), dependencies.clock)
+        self.node_pods = nodes.Polled(partial(nodes.read_pods, dependencies), dependencies.clock)
+        self._moved_cards = MovedCards(name, history, dependencies.clock)
+        self._recent_faults = RecentFaults()
+        self._layouts: Layouts | None = None
+        #: The policy that last stored its latches, and those latches.
+        self._stored_uid = ""
+        self._stored_latches: Sequence[Latch] = ()
+
+    def note_stored(self, policy: Policy, latches: Sequence[Latch]) -> None:
+        self.sources.noted.clear()
+        self._stored_uid = policy.uid
+        self._stored_latches = latches
+
+    def from_store(self, policy: Policy, reads: Reads) -> Observed:
+        with self._store.lock:
+            maintenances = {item.name: item.data for item in self._store.maintenances.all()}
+            others = [item for item in self._store.policies.all() if item.name != policy.name]
+        return self._observe(policy, reads, _Watched(maintenances, policies_of(others)))
+
+    def afresh(self, before: Observed, reads: Reads, moving: Collection[Repair]) -> Observed | None:
+        """Reads from the server what the store may lack. Only the ``moving`` repairs may move.
+
+        Slices are compared and not taken over: a store that lags can still bring a fault, in a
+        version that the server has overwritten. Returns None if the policy itself has changed.
+        """
+        policy = before.policy
+        slices = cache(self._slices)
+        confirmations = {
+            repair.name: {place: slices(place) for place in _places(repair, before.fleet)}
+            for repair in moving
+        }
+        maintenances = self._client.maintenances()
+        policies = {item.name: item for item in map(CustomObject.of, self._client.policies())}
+        own = policies.pop(policy.name, None)
+        if own is None or own.data["metadata"]["resourceVersion"] != policy.resource_version:
+            return None
+        reads.pods.cache_clear()  # another policy may have started one meanwhile
+        watched = _Watched(maintenances, policies_of(policies.values()), confirmations)
+        return self._observe(policy, reads, watched)
+
+    def _slices(self, place: _Place) -> dict[str, JSON]:
+        specs = {}
+        for item in self._client.slices(*place):
+            with suppress(InvalidObject):  # the store leaves it out, too
+                specs[reduced.resource_slice(item).uid] = to_v1(item)["spec"]
+        return specs
+
+    def _observe(self, policy: Policy, reads: Reads, watched: _Watched) -> Observed:
+        layouts = self._layouts_of(policy)
+        spec = layouts.spec
+        records = {item.name: item for item in reads.records() if item.policy == policy.name}
+        repairs = [repair for repair in policy.repairs if repair.is_open]
+        other_repairs = [repair for other in watched.policies for repair in other.repairs]
+        pods = reads.pods()
+
+        fleet, taints, unhealthy = self._read_store(layouts, _drivers(policy, spec, records))
+        now = self._dependencies.clock.now().replace(microsecond=0)
+        self.sources.note_sightings(layouts)
+        symptoms = self.sources.in_cluster(fleet, taints, unhealthy)
+        alerts = self.sources.in_prometheus(fleet, policy.repairs, other_repairs)
+        inherited = () if self._stored_uid == policy.uid else self._stored_latches
+        reader = LatchReader(
+            policy, fleet, watched.maintenances, now, self.nodes.recent, reads.node
+        )
+        latches = reader.read(inherited, self.sources.noted.values())
+        self._moved_cards.refresh()
+        symptoms += [*alerts.symptoms, *latches.symptoms(fleet), *self._moved_cards.symptoms(fleet)]
+        faults = faults_of(symptoms, fleet, self._dependencies.clock.now())
+
+        specs = [spec, *(other.spec for other in watched.policies if other.spec)]
+        warnings = [*alerts.problems, *fleet.warnings(), *alerts.warnings[:5]]
+        warnings += sources.unmatched(fleet, taints, specs)
+        if error := self._history.errors.get(policy.name):
+            warnings.append(error)
+
+        stopping = [repair for repair in repairs if _may_stop_driver(repair, spec)]
+        wanted = {repair.device.pool_id for repair in repairs}
+        wanted |= {record.device.pool_id for record in records.values()}
+        wanted |= {fault.device.pool_id for fault in faults}
+        wanted |= {pool.id for repair in stopping for pool in fleet.pools_near(repair)}
+        with self._store.locked() as cluster:
+            pools = {pool: cluster.state_of(fleet.pool(pool)) for pool in wanted}
+
+        moving = {item.node for item in repairs if item.name in (watched.confirmations or ())}
+        node_names = [repair.node for repair in repairs]
+        node_names += adoption.nodes_of_unpublished(policy, watched.maintenances, fleet).values()
+        jobs = [pod_runs.job_of(repair, spec) for repair in repairs if not repair.pod.uid]
+        return Observed(
+            policy=policy,
+            settings=self._dependencies.settings,
+            now=now,
+            fleet=fleet,
+            pools=pools,
+            maintenances=watched.maintenances,
+            other_repairs=other_repairs,
+            unconfirmed=frozenset(_unconfirmed(repairs, watched, fleet)),
+            alerts=alerts,
+            latches=latches,
+            symptoms=symptoms,
+            faults=faults,
+            mass_fault_messages=self._recent_faults.messages(faults, policy.repairs, fleet, now),
+            warnings=warnings,
+            moved=list(self._moved_cards.moved(fleet, policy.repairs)),
+            records=records,
+            returned=() if policy.status else reads.returned(policy.name),
+            pods=pods,
+            claims=reads.claims() if any(map(_may_have_claim, repairs)) else {},
+            device_classes=reads.device_classes() if any(map(_needs_classes, repairs)) else (),
+            templates=Answers(reads.template, (job.template for job in jobs if job)),
+            nodes=Answers(
+                lambda name: reads.node(name) if name in moving else self.nodes.recent(name),
+                node_names,
+            ),
+            node_pods=Answers(reads.node_pods, (repair.node for repair in stopping)),
+            workloads=Answers(reads.workload, _witnesses(repairs, pools)),
+        )
+
+    def _layouts_of(self, policy: Policy) -> Layouts:
+        problem = policy.mistake or self._dependencies.obstacle()
+        if problem or policy.spec is None:
+            raise InvalidValue(problem)
+        if policy.spec.alerts and not self._dependencies.prometheus:
+            raise InvalidValue(
+                "spec.when.alerts needs the operator's setting --prometheus-url (in the chart: "
+                "operator.repair.prometheus.url)"
+            )
+        if self._layouts is None or self._layouts.spec != policy.spec:
+            self._layouts = Layouts(policy.spec)
+        return self._layouts
+
+    def _read_store(
+        self, layouts: Layouts, drivers: Iterable[str]
+    ) -> tuple[Fleet, DeviceTaints, Mapping[DeviceId, str]]:
+        """Names and faults are of the same moment, since a name can come to mean another card."""
+        with self._store.locked() as cluster:
+            pools = [pool for driver in drivers for pool in cluster.pools(driver)]
+            tainted = cluster.tainted_devices(lambda key: key != TAINT_KEY)
+            taints = [(device, item) for device in tainted for item in cluster.taints_of(device)]
+            unhealthy = cluster.unhealthy_devices() if layouts.spec.unhealthy else {}
+        taints.sort(key=lambda pair: pair[0])
+        return Fleet(layouts, pools), taints, unhealthy
+
+
+def _drivers(policy: Policy, spec: Spec, records: Mapping[str, DeviceRepair]) -> set[str]:
+    """An empty name stands for all."""
+    drivers = {selector.driver for selector in spec.selectors}
+    drivers |= {record.device.driver for record in records.values()}
+    drivers |= {repair.device.driver for repair in policy.repairs}
+    return drivers | {latch.device.driver for latch in policy.latched}
+
+
+def _places(repair: Repair, fleet: Fleet) -> list[_Place]:
+    names = {repair.node, *fleet.pool(repair.device.pool_id).nodes}
+    return [(repair.device.driver, name) for name in sorted(names)]
+
+
+def _unconfirmed(repairs: Iterable[Repair], watched: _Watched, fleet: Fleet) -> Iterator[str]:
+    if watched.confirmations is None:
+        return
+    for repair in repairs:
+        on_server = watched.confirmations.get(repair.name)
+        if on_server is None or not _is_current(repair, on_server, fleet):
+            yield repair.name
+
+
+def _is_current(
+    repair: Repair, on_server: Mapping[_Place, Mapping[str, JSON]], fleet: Fleet
+) -> bool:
+    """Compares the slices of the repair's pool and of its node."""
+
+    def matters(pool: str, node: str) -> bool:
+        return pool == repair.device.pool or bool(node and node == repair.node)
+
+    pools = {fleet.pool(repair.device.pool_id), *fleet.pools_near(repair)}
+    stored = {
+        item.summary.uid: item.spec()
+        for pool in pools
+        for item in pool.slices
+        if matters(item.summary.pool, item.summary.node)
+    }
+    return stored == {
+        uid: spec
+        for (_, node), specs in on_server.items()
+        for uid, spec in specs.items()
+        if matters(spec["pool"]["name"], node)
+    }
+
+
+# -- what each phase needs
+
+
+def _may_stop_driver(repair: Repair, spec: Spec) -> bool:
+    if repair.phase is Phase.REPAIRING and repair.pod.uid:
+        return bool(repair.pause and repair.pause.ended_at)
+    if repair.pause or repair.restart.driver_pod_uid:
+        return True
+    return spec.replaces_driver_pod and repair.phase in (Phase.REPAIRING, Phase.RESTARTING)
+
+
+def _may_have_claim(repair: Repair) -> bool:
+    return repair.phase is Phase.TESTING
+
+
+def _needs_classes(repair: Repair) -> bool:
+    if repair.phase is Phase.RECOVERING:
+        return repair.fault.from_pods
+    return repair.phase is Phase.TESTING and not repair.pod.uid
+
+
+def _witnesses(repairs: Iterable[Repair], pools: Mapping[Pool, PoolState]) -> Iterator[str]:
+    for repair in repairs:
+        pool = pools[repair.device.pool_id]
+        if repair.revocable and repair.fault.from_pods and repair.device not in pool.unhealthy:
+            for _, pods in pool.uses({repair.device}):
+                yield from map(str, pods)

@@ -1,0 +1,153 @@
+"""Decides one step of a policy from what was observed: first its repairs, then all the rest."""
+
+from __future__ import annotations
+
+from collections.abc import Iterator, Mapping, Sequence
+from dataclasses import replace
+from datetime import datetime
+
+from dra_core import times
+from dra_core.control import repair_pods, repair_sources
+from dra_core.control.mass_faults import MassFault
+from dra_core.control.repair import LABEL, RETURNED_MAX
+from dra_core.control.repair_progress import Repair
+from dra_core.control.repair_states import Phase
+from dra_core.wire.metadata import label_of
+from dra_operator.repair import adoption, cordons
+from dra_operator.repair.actions import CreatePod, Step
+from dra_operator.repair.nodes import NodeState
+from dra_operator.repair.observed import Observed
+from dra_operator.repair.pausing import hanging_resets
+from dra_operator.repair.reconciler import RepairReconciler
+from dra_operator.repair.starter import RepairStarter
+from dra_operator.repair.status import Plan
+
+
+def adopted(observed: Observed) -> list[Repair]:
+    """Returns the repairs that the step begins with."""
+    returns = adoption.returns(observed.returned, _oldest_return(observed))
+    return [*adoption.repairs(observed), *returns]
+
+
+def moves(observed: Observed) -> dict[Repair, Step]:
+    """Returns the step of each repair that has something to do or to store.
+
+    A repair that was adopted just now is stored before it goes on.
+    """
+    stored = set(observed.policy.repairs)
+    steps = {}
+    for repair in adoption.repairs(observed):
+        if repair.is_open and repair in stored and repair.name not in observed.unconfirmed:
+            step = RepairReconciler(observed, repair).decide()
+            if step.actions or step.result != repair:
+                steps[repair] = step
+                observed = _after(observed, step)
+    return steps
+
+
+def _after(observed: Observed, step: Step) -> Observed:
+    """The next repairs on the node must know what this one begins."""
+    bodies = [action.body for action in step.actions if isinstance(action, CreatePod)]
+    pods = {**observed.pods, **{body["metadata"]["name"]: body for body in bodies}}
+    others = list(observed.other_repairs)
+    if isinstance(step.result, Repair):
+        others.append(step.result)
+    return replace(observed, pods=pods, other_repairs=others)
+
+
+def plan(observed: Observed, results: Mapping[Repair, Repair | None]) -> Plan:
+    """``results`` says what has become of the repairs that moved."""
+    spec = observed.spec
+    repairs = list(filter(None, (results.get(repair, repair) for repair in adopted(observed))))
+    released = cordons.released(observed, _dealt_with(results))
+    inherited = adoption.inherited(observed, repairs)
+    running = [item for item in repairs if item.is_out and item.phase is not Phase.FAILED]
+    total = observed.fleet.group_count()
+    plan = Plan(
+        repairs=_without_old_returns(repairs, observed),
+        latched=tuple(latch for latch in observed.latches.items if latch.name not in released),
+        cordons_to_delete=tuple(sorted(released & observed.maintenances.keys())),
+        mass_fault=_mass_fault(observed),
+        refusal=observed.setup.refusal,
+        dry_run=spec.dry_run,
+        paused=sum(map(observed.is_paused, running)),
+        limit=spec.limit(total),
+        failed_limit=spec.failed_limit(total),
+        inherited=len(inherited),
+        hints=tuple(map(" ".join, repair_sources.items_without_effects(spec.taints))),
+        daemon_sets=tuple(_stopped_daemon_sets(observed)),
+        moved=tuple(observed.moved),
+        hanging=tuple(_hanging(observed)),
+        alerts_error=next(iter(observed.alerts.problems), ""),
+    )
+    plan = plan.with_details(*_details(observed, inherited), *cordons.details(observed, plan))
+    plan = RepairStarter(observed).start(plan.with_details(*observed.setup.warnings))
+    plan = plan.with_details(*cordons.without_source(observed, plan))
+    return replace(plan, to_cordon=cordons.to_cordon(observed, plan))
+
+
+def _dealt_with(results: Mapping[Repair, Repair | None]) -> Iterator[Repair]:
+    """Yields the repairs whose card has returned, also by hand."""
+    for before, after in results.items():
+        has_ended = after is None or not after.is_open
+        if has_ended and before.maintenance_uid and not (before.called_off or before.successor):
+            yield after or before
+
+
+def _stopped_daemon_sets(observed: Observed) -> Iterator[tuple[str, str]]:
+    for driver in observed.settings.daemon_sets:
+        clients = observed.settings.clients_of(driver)
+        if observed.spec.pause_clients:
+            yield from ((driver, name) for name in clients)
+        elif observed.spec.restart_driver:
+            yield driver, clients[-1]
+
+
+def _mass_fault(observed: Observed) -> MassFault:
+    before = observed.policy.mass_fault
+    faulty = {
+        fault.device.driver
+        for fault in observed.faults
+        if not fault.first.replaced_uuid
+        if fault.has_lasted or fault.is_latched or before.holds
+    }
+    return before.next(observed.mass_fault_messages, faulty, observed.policy.confirmed)
+
+
+def _details(observed: Observed, inherited: Sequence[str]) -> Iterator[str]:
+    yield from map(": ".join, repair_sources.keys_with_star(observed.spec.taints))
+    yield from observed.warnings
+    names = (repair.node for repair in observed.policy.repairs if repair.node)
+    if any(observed.nodes.get(name, NodeState(exists=True)).exists is None for name in names):
+        yield "not allowed to get Nodes, so a deleted one is not noticed"
+    for name in inherited:
+        yield (
+            "an earlier policy of this name left a device out, which counts towards "
+            f"maxUnavailable; to return it, run: dra uncordon --name {name}"
+        )
+
+
+def _oldest_return(observed: Observed) -> datetime:
+    spec = observed.spec
+    return times.add_seconds(observed.now, -spec.relapse_window - spec.min_fault_seconds)
+
+
+def _without_old_returns(repairs: Sequence[Repair], observed: Observed) -> tuple[Repair, ...]:
+    """Each return is stored at least once, so that it is reported."""
+    oldest = _oldest_return(observed)
+    returned = [
+        repair
+        for repair in repairs
+        if not repair.is_open and (repair.since > oldest or repair.name in observed.records)
+    ]
+    returned.sort(key=lambda repair: repair.since)
+    return *(repair for repair in repairs if repair.is_open), *returned[-RETURNED_MAX:]
+
+
+def _hanging(observed: Observed) -> Iterator[str]:
+    for pod in hanging_resets(observed.pods, observed.now):
+        if label_of(pod, LABEL) == observed.policy.name:
+            yield (
+                f"the reset {pod['metadata']['name']} hangs, and keeps the driver and its clients "
+                f"off node {repair_pods.target_node(pod)}; reboot that node"
+            )

@@ -1,0 +1,50 @@
+"""What a start of the operator does with the drains of repairs, by the server's audit log."""
+
+import pytest
+
+from dra_core.control import maintenance, repair
+from dra_testing import operator_harness
+from dra_testing.audit import Audit
+from dra_testing.operator_harness import MANIFESTS, REPAIR_FLAGS, USER
+from testcluster import fixtures
+from testcluster.errors import ApiError
+from testcluster.polling import wait_for
+
+pytestmark = pytest.mark.control_plane
+
+TAINT = {"key": "example.com/xid", "effect": "NoSchedule"}
+
+
+def test_a_paused_drain_stays_paused_and_a_persons_drain_goes_on(pytestconfig, tmp_path):
+    audit = Audit(tmp_path, (USER,))
+    with fixtures.running(pytestconfig, flags={"kube-apiserver": audit.flags()}) as cluster:
+        operator_harness.install_repair(cluster)
+        team = operator_harness.EvictionHarness(cluster, tmp_path)
+        team.claim("job", "gpu-0")
+        team.pod("job", "job", app="job")
+        team.pod_with("gpu-1", "other")
+        team.budget(1, app="job")
+        team.slice("s", {"name": "gpu-0", "taints": [TAINT]}, {"name": "gpu-1"})
+        spec = {"when": {"taints": [{"key": TAINT["key"]}], "for": "0s"}}
+        cluster.api("POST", repair.PATH, repair.KIND | {"metadata": {"name": "p"}, "spec": spec})
+
+        def statuses():
+            items = cluster.api("GET", maintenance.PATH)["items"]
+            return str([item.get("status") for item in items])
+
+        wait_for("the CRD", statuses, forgiving=(ApiError,))
+        with team.operator(*REPAIR_FLAGS):
+            wait_for("the budget blocks the drain", lambda: "budget b " in statuses(), 120)
+            cluster.api("PATCH", f"{repair.PATH}/p", {"spec": {"dryRun": True}}, patch="merge")
+            wait_for("the drain is paused", lambda: "is paused" in statuses(), 60)
+        team.budget(0, app="job")
+        wait_for("the budget would allow it", team.allowed_disruptions)
+
+        # As operator.repair.enabled=false does it: the role and the flag go.
+        cluster.kubectl("delete", "-f", str(MANIFESTS.with_name("operator-repair") / "rbac.yaml"))
+        by_hand = {"metadata": {"name": "by-hand"}, "spec": {"devices": [{"device": "gpu-1"}]}}
+        cluster.api("POST", maintenance.PATH, maintenance.KIND | by_hand)
+        with team.operator("--mode=observe", "--no-leader-election"):
+            wait_for("the person's drain ends", lambda: "1 device drained" in statuses(), 120)
+        assert team.remaining() == {"job"}
+        assert audit.asked(USER)["get resourceslices"] == 0
