@@ -77,8 +77,7 @@ class Replicated:
         most = self.wanted
         if self.deployment:
             rollout = Rollout(self.deployment, pod, self.wanted, self.pods, (), self.cluster)
-            end = rollout.tried(rollout.strategy)
-            most = len(end.placed) + len(list(filter(node_of, end.old)))
+            most = rollout.running(rollout.tried(rollout.strategy))
         evictions.evict(self.pods, self.cluster, for_good=True)
         winners = []
         if running:

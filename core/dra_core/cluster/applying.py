@@ -24,7 +24,14 @@ from dra_core.cluster.chances import LIKELY, Chances
 from dra_core.cluster.outcomes import Outcome, Wanted
 from dra_core.cluster.pod_claims import pod_claims
 from dra_core.cluster.progress import explain_new_pod
-from dra_core.cluster.replicas import Replicas, add_pending, allowed_by_quota, place, placed_already
+from dra_core.cluster.replicas import (
+    Placed,
+    Replicas,
+    add_pending,
+    allowed_by_quota,
+    place,
+    placed_already,
+)
 from dra_core.cluster.rollouts import Progress, Rollout
 from dra_core.cluster.snapshot import ClusterSnapshot, Key, key_of
 from dra_core.wire import JSON
@@ -58,6 +65,10 @@ class Application:
             self._before = workloads.pods_of(item.workload, cluster)
         self._admitted = admission.admit(self._given, cluster)
         self._pending: list[Key] = []
+        #: The old pods that the update of a Deployment or DaemonSet leaves.
+        self._stuck: list[JSON] = []
+        #: Whether a new pod would be pending with any strategy.
+        self._lacks_room = False
         self._needs_explanation = chances is LIKELY
         wanted = workloads.wanted(item.workload, cluster)
         if item.stored and self._kind == "Job":
@@ -187,6 +198,13 @@ class Application:
             outcome.rollout = stateful_sets.hang(
                 ordered.blocker, len(ordered.placed), is_planned=True
             )
+        elif ordered.pending:
+            self._lacks_room = True
+            old = list(ordered.old.values())
+            outcome.rollout = stateful_sets.stall(
+                self._workload, old, len(ordered.placed), self._cluster, is_planned=True
+            )
+        if outcome.rollout:
             outcome.reasons.append(outcome.rollout)
         if ordered.is_cut:
             self._doubt("rollout", _LATER_STEPS)
@@ -211,18 +229,11 @@ class Application:
             self._workload, pod, outcome.wanted, old, kept, self._cluster, self._chances
         )
         end = rollout.tried(rollout.strategy)
-        facts = rollout.facts(finishes=end.finishes)
-        if not end.finishes and not rollout.fits_alone():
-            text = "its update cannot finish with any strategy, since not all replicas fit"
-            outcome.rollout = Finding(Code.ROLLOUT, text, facts)
-            if end.old:
-                self._count_without(old)
-                rollout.play(rollout.strategy)
-                return
-        else:
-            outcome.rollout = self._describe(rollout, end)
+        self._lacks_room = not end.finishes and rollout.at_best() < outcome.wanted
+        outcome.rollout = self._describe(rollout, end)
         end = rollout.play(rollout.strategy)
         outcome.placed += end.placed
+        self._stuck = end.old
         if end.is_cut:
             self._doubt("rollout", _LATER_STEPS)
         if outcome.hangs:
@@ -235,19 +246,15 @@ class Application:
         facts = rollout.facts(finishes=end.finishes)
         if end.finishes:
             return Finding(Code.ROLLOUT, f"its update can finish with {rollout.strategy}", facts)
+        if self._lacks_room and not rollout.hangs(end):
+            text = "its update cannot finish with any strategy, since not all replicas fit"
+            return Finding(Code.ROLLOUT, text, facts)
         if not end.old:
             text = f"its update stops the old pods, and cannot finish with {rollout.strategy}"
             return Finding(Code.ROLLOUT, text, facts)
         if not self._needs_explanation:
             return Finding(Code.ROLLOUT_HANGS, "its update would hang", facts)
         return hangs.explain_hang(rollout, end, is_planned=True)
-
-    def _count_without(self, old: Sequence[JSON]) -> None:
-        """Tells how many replicas fit at best. For other workloads, the old pods stay."""
-        with self._cluster.trial():
-            self._remove(old)
-            self._create()
-            self._explain()
 
     def _scale_old_template(self, old: Sequence[JSON]) -> list[JSON]:
         """A Deployment that also gets more replicas first makes them from its old template."""
@@ -281,7 +288,6 @@ class Application:
     def _explain(self) -> None:
         if not self._needs_explanation:
             return
-        self._needs_explanation = False
         outcome = self.outcome
         if self._kind == "Job" and not outcome.wanted and workloads.replicas(self._workload):
             text = "it has ended, and makes no more pods; to run it again, delete it first"
@@ -290,16 +296,17 @@ class Application:
             outcome.caveats += self._item.caveats
             return
         pod = self._admitted.pod
-        if outcome.fits or outcome.hangs:
+        if outcome.fits or (outcome.hangs and not self._lacks_room):
             found = list(omissions.of_pod(self._with_used_volumes(pod), self._cluster))
         else:
             found = self._why_not()
         if any(item.code is Code.SLOW_SEARCH for item in found):
             outcome.reasons = [r for r in outcome.reasons if r.code is not Code.SLOW_SEARCH]
         outcome.reasons[:0] = (item for item in found if item.code not in (Code.FITS, *_CAVEATS))
+        outcome.reasons.sort(key=lambda item: item.code is not Code.ROLLOUT_HANGS)
         outcome.reasons.sort(key=lambda item: item.code is not Code.RIVAL)
         outcome.caveats += (item for item in found if item.code in _CAVEATS)
-        if outcome.hangs:
+        if outcome.hangs and not self._lacks_room:
             outcome.caveats += omissions.of_unschedulable(
                 pod_claims(pod, self._cluster, planned=True), self._cluster
             )
@@ -328,10 +335,12 @@ class Application:
         cluster = self._cluster
         with cluster.trial():
             self._remove([pod for pod in self._existing(self._pending) if not node_of(pod)])
-            found = explain_new_pod(self._given, cluster, sorted(self._lacking_nodes() or ()))
-            if outcome.placed:  # it would be advised to wait for its own replicas
+            placed = [*outcome.placed, *self._instead_of_old_pods()]
+            nodes = (self._nodes or set()) - {item.node for item in placed}
+            found = explain_new_pod(self._given, cluster, sorted(nodes))
+            if placed or outcome.hangs:  # it would be advised to wait for its own replicas
                 found = list(without_advice(found))
-            own = [*self._before, *(placed.pod for placed in outcome.placed)]
+            own = [*self._before, *(item.pod for item in placed)]
             replicated = Replicated(
                 pod=admission.admit(self._given, cluster).pod,
                 pods=self._existing(list(dict.fromkeys(map(key_of, own)))),
@@ -341,6 +350,15 @@ class Application:
                 running_before=min(len(list(filter(node_of, self._before))), outcome.wanted),
             )
             return list(replicated.checked(found))
+
+    def _instead_of_old_pods(self) -> list[Placed]:
+        """Replaces the old pods, which would hide why not all new ones fit."""
+        if not self._lacks_room or not self._stuck:
+            return []
+        self._remove(self._existing([key_of(pod) for pod in self._stuck]))
+        first = len(self.outcome.placed)
+        nodes = self._lacking_nodes()
+        return place(self._admitted.pod, self._missing, self._cluster, nodes=nodes, first=first)
 
 
 def _has_several_templates(pod: JSON) -> bool:

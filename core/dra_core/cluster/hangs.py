@@ -4,7 +4,6 @@ from __future__ import annotations
 
 import json
 from collections.abc import Iterable, Iterator
-from dataclasses import replace
 
 from dra_core.allocation.explaining.supply import TAKEN
 from dra_core.allocation.reasons import Code, Finding
@@ -12,7 +11,7 @@ from dra_core.cluster import admission, circumstances, revisions, rivals, statef
 from dra_core.cluster.evictions import evict
 from dra_core.cluster.progress import explain_new_pod
 from dra_core.cluster.replicas import Placed
-from dra_core.cluster.revisions import RECREATE, STRATEGY, Strategy, is_available
+from dra_core.cluster.revisions import STRATEGY, Strategy, is_available
 from dra_core.cluster.rollouts import Progress, Rollout
 from dra_core.cluster.snapshot import ClusterSnapshot, key_of, namespace_of
 from dra_core.errors import counted, listed
@@ -21,19 +20,27 @@ from dra_core.wire.pods import is_deleting, node_of
 
 
 def explain_hang(rollout: Rollout, stuck: Progress, *, is_planned: bool) -> Finding:
-    """For an update that keeps old pods, although all new ones would fit without them."""
+    """For an update of which :meth:`Rollout.hangs` is true."""
     names = ["/".join(key_of(pod)) for pod in stuck.old]
-    updated = len(rollout.done) + len(stuck.placed)
-    summary = (
-        f"its update {'would hang' if is_planned else 'hangs'}: new pods wait for the "
-        f"{_awaited(rollout)} of old pods, which stay until the new ones run"
-    )
+    updated = rollout.updated(stuck)
+    at_best = rollout.at_best()
+    if rollout.is_per_node and not rollout.strategy.surge:
+        why = "pending pods use up maxUnavailable, so no further old pod is replaced"
+    else:
+        why = (
+            f"new pods wait for the {_awaited(rollout)} of old pods, which stay until the new "
+            "ones run"
+        )
+    summary = f"its update {'would hang' if is_planned else 'hangs'}: {why}"
+    if at_best < rollout.wanted:
+        summary += f"; there is room for only {counted(at_best, 'new pod')}"
     text = (
         f"with {rollout.strategy}, it stops at {updated} of {counted(rollout.wanted, 'new pod')} "
         f"and keeps {'pods' if names[1:] else 'pod'} {listed(names)}"
     )
     facts = rollout.facts(finishes=False) | {"updated": updated, "oldPods": names}
-    return Finding(Code.ROLLOUT_HANGS, text, facts, tuple(_fixes(rollout)), summary)
+    fixes = _fixes(rollout, stuck, at_best)
+    return Finding(Code.ROLLOUT_HANGS, text, facts, tuple(fixes), summary)
 
 
 def _awaited(rollout: Rollout) -> str:
@@ -46,56 +53,58 @@ def _awaited(rollout: Rollout) -> str:
     return "places" if found.isdisjoint({*TAKEN, Code.DEVICE_PLUGIN}) else "devices"
 
 
-def _other_strategies(rollout: Rollout) -> Iterator[tuple[Strategy, str, JSON]]:
-    """Yields strategies that remove more pods first, each with its description and its patch."""
-    if rollout.is_per_node:
-        change = {"rollingUpdate": {"maxSurge": 0, "maxUnavailable": 1}}
-        yield Strategy("RollingUpdate", 0, 1), "maxSurge: 0 and maxUnavailable: 1", change
-        return
-    for more in (1, 2, 4, 8):
-        number = rollout.strategy.unavailable + more
-        if number <= rollout.wanted:
-            change = {"rollingUpdate": {"maxUnavailable": number}}
-            yield replace(rollout.strategy, unavailable=number), f"maxUnavailable: {number}", change
-    yield RECREATE, "type: Recreate", {"type": "Recreate", "rollingUpdate": None}
+def _other_strategies(rollout: Rollout, at_best: int) -> Iterator[Strategy]:
+    """Yields strategies that remove more pods first, the mildest first.
+
+    Recreate is not among them: server-side apply cannot change a running Deployment to it.
+    """
+    too_few = max(rollout.strategy.unavailable, rollout.wanted - at_best)
+    numbers = {min(too_few + more, rollout.wanted) for more in (1, 2, 4, 8, rollout.wanted)}
+    surge = 0 if rollout.is_per_node else rollout.strategy.surge
+    for number in sorted(numbers):
+        yield Strategy("RollingUpdate", surge, number)
 
 
-def _fixes(rollout: Rollout) -> list[Finding]:
-    """Returns the mildest strategy of each type that finishes. Pods that gain by it come first."""
-    fixes: dict[str, Finding] = {}
-    gaining: list[Placed] = []
+def _fixes(rollout: Rollout, stuck: Progress, at_best: int) -> list[Finding]:
+    """Returns the mildest strategy that replaces all old pods. Pods that gain by it come first."""
+    if at_best < min(rollout.running(stuck), rollout.wanted):
+        text = "another strategy would cost running replicas; first make room, or request less"
+        return [Finding(Code.ADVICE, text)]
     blocking: list[Placed] = []
-    for strategy, what, change in _other_strategies(rollout):
-        if strategy.type in fixes:
-            continue
+    for strategy in _other_strategies(rollout, at_best):
         end = rollout.tried(strategy)
-        if end.finishes:
-            fixes[strategy.type] = _fix(rollout.workload, what, change)
-            gaining = gaining or end.winners
-        else:
-            blocking = end.winners or blocking
-    if gaining:
-        return [rivals.finding(gaining), *fixes.values()]
-    if blocking and not fixes:
-        consequence = (
-            ", so another strategy would cost running replicas; first add devices, remove the "
-            "pods that wait, or give this workload a higher priority"
-        )
-        return [rivals.finding(blocking, consequence)]
-    return list(fixes.values())
+        if not end.old and rollout.updated(end) >= at_best:
+            fix = _fix(rollout, strategy, end)
+            return [rivals.finding(end.winners), fix] if end.winners else [fix]
+        blocking = end.winners or blocking
+    if not blocking:
+        return []
+    consequence = (
+        ", so another strategy would cost running replicas; first add devices, remove the "
+        "pods that wait, or give this workload a higher priority"
+    )
+    return [rivals.finding(blocking, consequence)]
 
 
-def _fix(workload: JSON, what: str, change: JSON) -> Finding:
+def _fix(rollout: Rollout, strategy: Strategy, end: Progress) -> Finding:
+    workload = rollout.workload
+    limits = {"maxUnavailable": strategy.unavailable}
+    if strategy.surge != rollout.strategy.surge:
+        limits = {"maxSurge": strategy.surge} | limits
     field = STRATEGY[workload["kind"]]
-    patch = {"spec": {field: change}}
-    if change["rollingUpdate"]:
-        field += ".rollingUpdate"
+    patch = {"spec": {field: {"rollingUpdate": limits}}}
     command = (
         f"kubectl -n {namespace_of(workload)} patch {workload['kind'].lower()} "
         f"{workload['metadata']['name']} -p '{json.dumps(patch, separators=(',', ':'))}'"
     )
-    text = f"would finish with {what} in spec.{field} (tried)"
-    return Finding(Code.STRATEGY_CHANGE, text, {"patch": patch, "command": command})
+    updated = rollout.updated(end)
+    result = "would finish"
+    if not end.finishes:
+        result = f"{updated} of {rollout.wanted} replicas would be updated"
+    settings = " and ".join(f"{name}: {number}" for name, number in limits.items())
+    text = f"{result} with {settings} in spec.{field}.rollingUpdate (tried)"
+    facts = {"patch": patch, "command": command, "updated": updated}
+    return Finding(Code.STRATEGY_CHANGE, text, facts)
 
 
 def hanging(workload: JSON, cluster: ClusterSnapshot) -> Finding | None:
@@ -119,7 +128,7 @@ def hanging(workload: JSON, cluster: ClusterSnapshot) -> Finding | None:
         rivals.schedule(cluster, ahead_of=pod, without=old)
         rollout = Rollout(workload, pod, workloads.wanted(workload, cluster), old, done, cluster)
         stuck = rollout.tried(rollout.strategy)
-        if stuck.placed or len(stuck.old) < len(old) or not rollout.fits_alone():
+        if stuck.placed or len(stuck.old) < len(old) or not rollout.hangs(stuck):
             return None
         return explain_hang(rollout, stuck, is_planned=False)
 
@@ -133,11 +142,13 @@ def hanging_among(pods: Iterable[JSON], cluster: ClusterSnapshot) -> Iterator[tu
 
 
 def _guessed(kind: str, name: str, pod: JSON, cluster: ClusterSnapshot) -> JSON:
-    """A workload that wants the pods on nodes that it has, and may have one more for an update."""
+    """A workload that wants the pods that it has, except the new ones that are pending."""
     workload: JSON = {"kind": kind, "metadata": {"name": name, "namespace": namespace_of(pod)}}
     own = workloads.pods_of(workload | {"spec": {}}, cluster)
+    newest = revisions.revision(pod)
+    wanted = [other for other in own if node_of(other) or revisions.revision(other) != newest]
     spec = {
-        "replicas": sum(bool(node_of(other)) for other in own),
+        "replicas": len(wanted),
         "template": {"metadata": pod["metadata"], "spec": pod["spec"]},
         STRATEGY[kind]: {"rollingUpdate": {"maxSurge": 1, "maxUnavailable": 0}},
     }

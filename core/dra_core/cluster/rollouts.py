@@ -65,6 +65,9 @@ class Rollout:
 
     def play(self, strategy: Strategy) -> Progress:
         """Changes the cluster."""
+        is_node_by_node = self.is_per_node and strategy != RECREATE and not strategy.surge
+        if is_node_by_node and self.tried(RECREATE).finishes:
+            strategy = RECREATE  # it ends in the same way, in one step
         progress = Progress(list(self.old))
         steps_left = affordable_steps(self.cluster, self.chances)
         while True:
@@ -91,10 +94,20 @@ class Rollout:
         with self.cluster.trial():
             return self.play(strategy)
 
-    def fits_alone(self) -> bool:
-        """Returns whether all new pods fit once the old ones are gone, if no other pod waits."""
+    def updated(self, progress: Progress) -> int:
+        return len(self.done) + len(progress.placed)
+
+    def running(self, progress: Progress) -> int:
+        return self.updated(progress) + len(list(filter(node_of, progress.old)))
+
+    def at_best(self) -> int:
+        """Returns how many new pods fit once the old ones are gone, if no other pod waits."""
         alone = replace(self, chances=replace(self.chances, rivals_win=False))
-        return alone.tried(RECREATE).finishes
+        return self.updated(alone.tried(RECREATE))
+
+    def hangs(self, end: Progress) -> bool:
+        """Returns whether old pods stay although more new ones would run without them."""
+        return bool(end.old) and self.updated(end) < self.at_best()
 
     def most_new(self, strategy: Strategy, progress: Progress) -> int:
         """Returns how many new pods there may be beside the old ones."""
@@ -111,11 +124,14 @@ class Rollout:
         }
 
     def _leaving(self, strategy: Strategy, old: list[JSON], new: Sequence[JSON]) -> list[JSON]:
-        if strategy.type != "RollingUpdate" or (self.is_per_node and not strategy.surge):
+        if strategy.type != "RollingUpdate":
             return old
         if self.is_per_node:
-            waiting = self._lacking(new) or ()
-            return [pod for pod in old if node_of(pod) not in waiting or not is_available(pod)]
+            lacking = self._lacking(new) or set()
+            leaving = [pod for pod in old if node_of(pod) not in lacking or not is_available(pod)]
+            serving = [pod for pod in old if node_of(pod) in lacking and is_available(pod)]
+            allowed = strategy.unavailable - (len(lacking) - len(serving))
+            return leaving + self.chances.in_order_of_removal(serving)[: max(allowed, 0)]
         surplus = len(old) + len(new) - (self.wanted - strategy.unavailable)
         return self.chances.in_order_of_removal(old)[: max(surplus, 0)]
 

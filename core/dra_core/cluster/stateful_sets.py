@@ -6,11 +6,12 @@ import itertools
 from collections.abc import Collection, Iterable, Sequence
 
 from dra_core.allocation.reasons import Code, Finding
-from dra_core.cluster import evictions, revisions, rivals, volumes
+from dra_core.cluster import admission, evictions, revisions, rivals, volumes, workloads
 from dra_core.cluster.chances import Chances
 from dra_core.cluster.replicas import Placed, place, placed_already
 from dra_core.cluster.rollouts import affordable_steps
 from dra_core.cluster.snapshot import ClusterSnapshot, key_of, namespace_of
+from dra_core.errors import listed
 from dra_core.wire import JSON
 from dra_core.wire.pods import container_states, node_of, phase_of
 
@@ -135,27 +136,59 @@ def hang(blocker: JSON, updated: int, *, is_planned: bool) -> Finding:
         f"its update {'would hang' if is_planned else 'hangs'}: with OrderedReady, pod {name} is "
         "not replaced while it is not ready, and must be deleted"
     )
+    text = f"once the new template is applied, delete the pod: {command}"
+    fix = Finding(Code.ADVICE, text, {"command": command})
+    return _hang(summary, updated, [blocker], fix)
+
+
+def stall(
+    workload: JSON, old: Sequence[JSON], updated: int, cluster: ClusterSnapshot, *, is_planned: bool
+) -> Finding | None:
+    """For a new pod that finds no node: it is a hang if the ``old`` pods could be replaced."""
+    if not old:
+        return None
+    with cluster.trial():
+        evictions.evict(old, cluster, for_good=True)
+        if not _fits(workload, max(by_ordinal(old)), cluster):
+            return None
+    names = listed(pod["metadata"]["name"] for pod in old)
+    summary = (
+        f"its update {'would hang' if is_planned else 'hangs'}: a new pod finds no room, and "
+        f"until it runs, the controller does not replace {names}"
+    )
+    fix = Finding(Code.ADVICE, "make room for the pending pod, or use fewer replicas")
+    return _hang(summary, updated, old, fix)
+
+
+def _fits(workload: JSON, ordinal: int, cluster: ClusterSnapshot) -> bool:
+    pod = admission.admit(workloads.new_pod(workload), cluster).pod
+    with cluster.trial():
+        return bool(place(with_volumes(pod, workload, ordinal, cluster), 1, cluster))
+
+
+def _hang(summary: str, updated: int, old: Sequence[JSON], fix: Finding) -> Finding:
     facts = {
         "finishes": False,
         "strategy": "RollingUpdate",
         "maxSurge": 0,
         "maxUnavailable": 1,
         "updated": updated,
-        "oldPods": [f"{namespace}/{name}"],
+        "oldPods": ["/".join(key_of(pod)) for pod in old],
     }
-    text = f"once the new template is applied, delete the pod: {command}"
-    fix = Finding(Code.ADVICE, text, {"command": command})
     return Finding(Code.ROLLOUT_HANGS, summary, facts, (fix,), summary)
 
 
 def hanging(workload: JSON, pods: Sequence[JSON], cluster: ClusterSnapshot) -> Finding | None:
-    """Recognises a StatefulSet that waits for a pending pod of an earlier template."""
+    """Recognises a StatefulSet whose update waits for a pending pod."""
     strategy = workload["spec"].get("updateStrategy") or {}
-    is_partial = (strategy.get("rollingUpdate") or {}).get("partition")
-    if is_partial or workload["spec"].get("podManagementPolicy") == "Parallel":
+    if (strategy.get("rollingUpdate") or {}).get("partition"):
         return None
     old = revisions.outdated(workload, pods, cluster)
+    is_ordered = workload["spec"].get("podManagementPolicy") != "Parallel"
     for pod in old:
-        if not node_of(pod):
+        if is_ordered and not node_of(pod):
             return hang(pod, len(pods) - len(old), is_planned=False)
-    return None
+    pending = [pod for pod in pods if not node_of(pod) and pod not in old]
+    if not old or not pending or _fits(workload, max(by_ordinal(pending)), cluster):
+        return None
+    return stall(workload, old, len(pods) - len(old) - len(pending), cluster, is_planned=False)

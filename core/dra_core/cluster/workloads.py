@@ -17,6 +17,7 @@ from dra_core.wire.pods import (
     condition_of,
     container_failure,
     containers_of,
+    created_at,
     has_condition,
     has_ended,
     is_deleting,
@@ -224,9 +225,10 @@ def siblings(pod: JSON, cluster: ClusterSnapshot) -> list[JSON]:
 def in_update(pods: Iterable[JSON], cluster: ClusterSnapshot) -> dict[tuple[str, str, str], JSON]:
     """Finds those of the pods that lack a node while their workload may be in an update.
 
-    Returns one for each kind, namespace and name of such a workload.
+    Returns the newest for each kind, namespace and name of such a workload.
     """
-    waiting = {owner_of(pod): pod for pod in pods if is_pending(pod) and not node_of(pod)}
+    unscheduled = [pod for pod in pods if is_pending(pod) and not node_of(pod)]
+    waiting = {owner_of(pod): pod for pod in sorted(unscheduled, key=created_at)}
     found = {}
     for other in cluster.objects.get("Pod", {}).values() if any(waiting) else ():
         owner = owner_of(other)
