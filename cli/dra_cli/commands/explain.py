@@ -4,6 +4,7 @@ from __future__ import annotations
 
 from collections.abc import Mapping, Sequence
 from dataclasses import replace
+from datetime import UTC, datetime
 from typing import TYPE_CHECKING
 
 import click
@@ -89,7 +90,7 @@ def explain(
     if named and (all_namespaces or selector is not None):
         raise click.UsageError("-A and -l list pods; leave out the name, or use NAMESPACE/NAME")
     labels = subjects.label_selector(selector or "")
-    snapshot = ClusterSnapshot(whole=not files)
+    snapshot = ClusterSnapshot(whole=not files, now=datetime.now(UTC))
     set_scheduler(snapshot, kubernetes_version, feature_gates)
     try:
         client, default = _read(files, connection, namespace or "", named, snapshot)

@@ -5,6 +5,7 @@ from __future__ import annotations
 import functools
 from collections.abc import Callable, Iterator, Mapping, Sequence
 from dataclasses import replace
+from datetime import UTC, datetime
 
 import click
 
@@ -18,9 +19,9 @@ from dra_cli.inputs.servers import scheduler_options, set_scheduler, target_serv
 from dra_cli.outputs import simulations
 from dra_core.cluster import rivals, workloads
 from dra_core.cluster.outcomes import Outcome, Wanted
-from dra_core.cluster.simulation import Simulation
+from dra_core.cluster.simulation import REPLICAS_MAX, Simulation
 from dra_core.cluster.snapshot import HEADER, ClusterSnapshot, namespace_of
-from dra_core.errors import InvalidValue
+from dra_core.errors import InvalidValue, listed
 from dra_core.lint.pods import has_pod_spec
 from dra_core.schema.servers import DEFAULT_MINOR
 from dra_core.wire import JSON
@@ -39,7 +40,10 @@ from dra_service.kube.snapshots import Notice
     help="Take a node or device away first. Its pods look for another place. Can be repeated.",
 )
 @click.option(
-    "--replicas", type=click.IntRange(0, 100_000), metavar="N", help="Replicas of each workload."
+    "--replicas",
+    type=click.IntRange(0, REPLICAS_MAX),
+    metavar="N",
+    help="Replicas of each workload.",
 )
 @click.option(
     "--batch",
@@ -99,7 +103,9 @@ def simulate(
             notice(text)
         for finding in given.refused:
             terminal.notice(finding.text)
-        outcomes = _run(given.wanted, snapshot, without, replicas)
+        if given.hooks:
+            notice(f"hooks of Helm are left out: {listed(given.hooks, 10)}")
+        outcomes = _run(given, snapshot, without, replicas)
     fits = all(outcome.fits for outcome in outcomes) and not given.refused
     if output != "text":
         terminal.data(
@@ -111,10 +117,14 @@ def simulate(
 
 
 def _run(
-    wanted: Sequence[Wanted], snapshot: ClusterSnapshot, without: Sequence[str], count: int | None
+    given: manifests.Manifests, snapshot: ClusterSnapshot, without: Sequence[str], count: int | None
 ) -> list[Outcome]:
-    if not wanted and not without:
-        raise InvalidValue("the files contain no workload, and no pod that lacks a node")
+    wanted = given.wanted
+    if not wanted and not without and not given.rules:
+        raise InvalidValue(
+            "the files contain no workload, and no pod that lacks a node; for a chart or a "
+            "HelmRelease, use the output of helm template"
+        )
     simulation = Simulation(snapshot)
     if count is not None:  # the replicas of a pod are new pods
         wanted = [
@@ -126,14 +136,19 @@ def _run(
             pods = "1 pod counts" if running == 1 else f"{running} pods count"
             terminal.notice(f"{workloads.title(item.workload)} runs already: {pods} as replaced")
     displaced = [pod for name in dict.fromkeys(without) for pod in _remove(name, simulation)]
+    for name in given.rules:
+        displaced += simulation.enforce_rule(name)
     if count is not None:
-        wanted = [
-            item
-            if item.obstacles
-            else replace(item, workload=workloads.scaled(item.workload, count))
-            for item in wanted
-        ]
+        wanted = [_scaled(item, count) for item in wanted]
     return simulation.run(wanted, displaced)
+
+
+def _scaled(item: Wanted, count: int) -> Wanted:
+    if item.parts:
+        terminal.notice(f"--replicas does not apply to {workloads.title(item.workload)}; edit it")
+    if item.parts or item.obstacles:
+        return item
+    return replace(item, workload=workloads.scaled(item.workload, count))
 
 
 def _read(
@@ -151,7 +166,8 @@ def _read(
         if not any(own):  # it may be meant as the cluster, which would then be the live one
             where = STANDARD_INPUT if name == "-" else name
             raise InvalidValue(f"{where}: contains no objects; write it again, or leave it out")
-    snapshot = ClusterSnapshot(whole=not any(k in manifests.OF_CLUSTER for f in kinds for k in f))
+    has_cluster = any(kind in manifests.OF_CLUSTER for own in kinds for kind in own)
+    snapshot = ClusterSnapshot(whole=not has_cluster, now=datetime.now(UTC))
     client, default = connect(connection) if snapshot.whole else (None, "")
     documents: list[Document] = []
     for found, own in zip(by_file, kinds, strict=True):

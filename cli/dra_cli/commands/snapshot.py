@@ -12,7 +12,7 @@ from typing import TYPE_CHECKING, Final
 import click
 
 from dra_cli import terminal
-from dra_cli.inputs import api_facts, cluster, pod_templates
+from dra_cli.inputs import api_facts, cluster, pod_templates, reapplying
 from dra_cli.inputs.connection import connect, server_options
 from dra_core import __version__, wire
 from dra_core.cluster import namespaces, rejections, revisions, volumes, workloads
@@ -142,6 +142,7 @@ def _reduced_workload(item: JSON, found: ClusterSnapshot) -> JSON:
     if item["kind"] in revisions.UPDATED:
         reduced[revisions.CURRENT] = revisions.stated_revision(item, found)
         reduced[pod_templates.SUMMARY] = pod_templates.summary(item, found)
+        reduced[reapplying.SUMMARY] = reapplying.summary(item)
     return reduced
 
 

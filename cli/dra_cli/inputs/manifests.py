@@ -9,14 +9,24 @@ from collections.abc import Callable, Iterator, Mapping, Sequence
 from dataclasses import dataclass, replace
 from typing import Any, Final
 
-from dra_cli.inputs import api_types, cluster, pod_templates, repository
+from dra_cli.inputs import api_types, cluster, pod_templates, reapplying, repository
 from dra_cli.inputs.documents import Document
 from dra_core import wire
 from dra_core.allocation.placement.neighbours import selects
 from dra_core.allocation.reasons import Code, Finding
-from dra_core.cluster import admission, omissions, revisions, templates, volumes, workloads
+from dra_core.cluster import (
+    admission,
+    custom_workloads,
+    omissions,
+    revisions,
+    templates,
+    volumes,
+    workloads,
+)
 from dra_core.cluster.outcomes import Wanted
+from dra_core.cluster.simulation import REPLICAS_MAX
 from dra_core.cluster.snapshot import HEADER, ClusterSnapshot, namespace_of
+from dra_core.errors import InvalidField
 from dra_core.lint import findings as lint
 from dra_core.lint.pods import asks_for_devices, has_pod_spec, misnamed
 from dra_core.lint.references import generated_templates
@@ -38,6 +48,11 @@ _CLAIMS: Final = {
 _WITH_STATE: Final = ("Pod", "ResourceClaim", "ServiceAccount", volumes.CLAIM, volumes.VOLUME)
 #: In the stand-in for a template: the object whose controller makes it.
 _MAKER: Final = "madeFor"
+_HOOK: Final = "helm.sh/hook"
+_KEEPS_REQUESTS: Final = (
+    "is immutable, so pods keep running with the old request; give it a new name, and use that "
+    "in the pods"
+)
 #: Kind, namespace and name.
 _Key = tuple[str, str, str]
 
@@ -47,6 +62,10 @@ class Manifests:
     wanted: list[Wanted]
     #: What the API server would refuse among the other objects.
     refused: list[Finding]
+    #: The names of the DeviceTaintRules that are applied.
+    rules: list[str]
+    #: Kind and name of the hooks of Helm that make pods. They are left out.
+    hooks: list[str]
 
 
 def apply(
@@ -64,6 +83,8 @@ def apply(
     for document in documents:
         with cluster.valid(document.source):
             namespace_of(dict(document.data))
+    hooks = [_key(item.data) for item in documents if _is_hook_with_pods(item.data)]
+    documents = [item for item in documents if not _is_hook_with_pods(item.data)]
     exports = [item for item in documents if not _is_new(item.data)]
     before = {_key(item.data): snapshot.find(*_key(item.data)) for item in exports}
     cluster.add((item for item in exports if not _exists(item.data, snapshot)), snapshot)
@@ -74,7 +95,7 @@ def apply(
     for number, document in enumerate(new):
         item, key = dict(document.data), _key(document.data)
         with cluster.valid(document.source):
-            stored = before[key] = snapshot.find(*key) or get(item)
+            stored = before[key] = None if _is_hook(item) else snapshot.find(*key) or get(item)
             problems = errors.get(number) or dict(_problems(item, stored, server))
         if problems:
             refused[key] = [_refusal(document, field, text) for field, text in problems.items()]
@@ -87,7 +108,20 @@ def apply(
         for item in _to_place([dict(item.data) for item in documents], snapshot, pending=pending)
     ]
     shown = [finding for item in wanted for finding in item.obstacles]
-    return Manifests(wanted, [f for found in refused.values() for f in found if f not in shown])
+    others = [f for found in refused.values() for f in found if f not in shown]
+    applied = [item.data for item in new if _key(item.data) not in refused]
+    rules = [_key(item)[2] for item in applied if item.get("kind") == "DeviceTaintRule"]
+    rules = [name for name in rules if name in snapshot.devices.rules.by_key]
+    return Manifests(wanted, others, rules, [f"{kind} {name}" for kind, _, name in hooks])
+
+
+def _is_hook(item: Mapping[str, Any]) -> bool:
+    """Helm does not update a hook: it deletes it, and creates it again."""
+    return _is_new(item) and _HOOK in ((item.get("metadata") or {}).get("annotations") or {})
+
+
+def _is_hook_with_pods(item: Mapping[str, Any]) -> bool:
+    return _is_hook(item) and has_pod_spec(item)
 
 
 def _onto_namespace(document: Document, snapshot: ClusterSnapshot) -> Document:
@@ -166,10 +200,28 @@ def _problems(item: JSON, stored: JSON | None, server: Server) -> Iterator[tuple
         # A snapshot leaves out the labels in a template.
         new, old = (_claim_part(wire.to_v1(one)) for one in (item, stored))
         changed = (p for p in objects.validate_update(new, old, server) if p.field == "spec")
-        yield from ((problem.field, problem.detail) for problem in changed)
+        yield from ((problem.field, _KEEPS_REQUESTS) for problem in changed)
+    elif custom := custom_workloads.kind_of(item):
+        yield from _of_custom_workload(_named(item), custom, server)
     elif kind in _PLACED and not _is_foreign(item):
         wrong = list(api_types.problems(item, _PLACED[kind], server.minor)) or list(_missing(item))
         yield from wrong or (_of_workload(item, stored) if kind != "Pod" else ())
+
+
+def _of_custom_workload(
+    item: JSON, kind: custom_workloads.Kind, server: Server
+) -> Iterator[tuple[str, str]]:
+    try:
+        for path, part in custom_workloads.parts(item, kind):
+            template = {"kind": "PodTemplate", "template": workloads.template_of(part)}
+            for field, text in api_types.problems(template, "v1", server.minor):
+                yield path + field.removeprefix("template"), text
+    except InvalidField as error:
+        yield error.field, error.detail
+
+
+def _named(item: JSON) -> JSON:
+    return item | {"metadata": {"name": _key(item)[2], **(item.get("metadata") or {})}}
 
 
 def _missing(item: JSON) -> Iterator[tuple[str, str]]:
@@ -201,6 +253,8 @@ def _of_workload(item: JSON, stored: JSON | None) -> Iterator[tuple[str, str]]:
     immutable = "is immutable: to change it, delete and recreate the object"
     if stored and kind != "Job" and spec.get("selector") != stored["spec"].get("selector"):
         yield "spec.selector", immutable
+    if stored:
+        yield from ((field, immutable) for field in reapplying.immutable_changes(item, stored))
     if stored and kind == "Job" and not stored["spec"].get("suspend"):
         before = stored["spec"]["template"]
         is_whole = "image" in before["spec"]["containers"][0]  # not in a snapshot
@@ -240,7 +294,7 @@ def _refusal(document: Document, field: str, message: str) -> Finding:
 
 
 def _is_foreign(item: JSON) -> bool:
-    """Returns whether an object makes pods in a way that is not simulated, as a JobSet does."""
+    """Returns whether an object makes pods, and is none of Kubernetes' own workloads."""
     kind, api = str(item.get("kind")), item.get("apiVersion")
     if kind in _PLACED and (api in (None, _PLACED[kind]) or misnamed(item)):
         return False
@@ -249,11 +303,11 @@ def _is_foreign(item: JSON) -> bool:
 
 def _to_place(items: Sequence[JSON], snapshot: ClusterSnapshot, *, pending: bool) -> list[JSON]:
     """Returns what is yet to be created or, in a dump, what lacks a node."""
-    has_owners = any(item.get("kind") in workloads.KINDS for item in items)
+    has_owners = any(map(_is_workload, items))
     found = [
-        item | {"metadata": {"name": _key(item)[2], **(item.get("metadata") or {})}}
+        _named(item)
         for item in items
-        if item.get("kind") in workloads.KINDS
+        if _is_workload(item)
         or (_lacks_node(item) if item.get("kind") == "Pod" else _is_new(item) and _is_foreign(item))
         if not (has_owners and (item.get("metadata") or {}).get("ownerReferences"))
     ]
@@ -264,6 +318,12 @@ def _to_place(items: Sequence[JSON], snapshot: ClusterSnapshot, *, pending: bool
             {id(i) if "generateName" in i["metadata"] else _key(i): i for i in found}.values()
         )
     return list(filter(_lacks_node, snapshot.objects.get("Pod", {}).values()))
+
+
+def _is_workload(item: JSON) -> bool:
+    if custom_workloads.kind_of(item):
+        return has_pod_spec(item)  # a RayJob can use an existing cluster
+    return item.get("kind") in workloads.KINDS
 
 
 def _lacks_node(pod: JSON) -> bool:
@@ -278,17 +338,56 @@ def _wanted(
     get: Callable[[JSON], JSON | None],
 ) -> Wanted:
     if own := refused.get(_key(item)):
-        return Wanted(item, obstacles=own)
+        return Wanted(item, stored, own)
+    if custom := custom_workloads.kind_of(item):
+        return _in_parts(item, custom, refused, snapshot)
     if _is_foreign(item):
-        text = (
-            f"{item['kind']} of {item.get('apiVersion')} makes pods in a way that dra does not "
-            "know; simulate a Job with its pod template"
-        )
-        return Wanted(item, obstacles=[Finding(Code.NOT_SIMULATED, text, {"kind": item["kind"]})])
+        return _of_unknown_kind(item)
     if not _is_new(item):  # an edited export, or the workload of a dump
         stored = stored or get(item) or item
-    if stored and item["spec"].get("replicas") is None and "replicas" in stored["spec"]:
-        item = workloads.scaled(item, workloads.replicas(stored))  # as under an autoscaler
+    if stored:
+        item = reapplying.with_replicas(item, stored)
+    return _pod_set(item, stored, refused, snapshot)
+
+
+def _not_simulated(item: JSON, text: str) -> Wanted:
+    return Wanted(item, obstacles=[Finding(Code.NOT_SIMULATED, text, {"kind": item["kind"]})])
+
+
+def _of_unknown_kind(item: JSON) -> Wanted:
+    advice = "simulate a Job with its pod template"
+    if item["kind"] == "HelmRelease":
+        advice = "render its chart with its values: helm template CHART -f FILE | dra simulate -f -"
+    kind = f"{item['kind']} of {item.get('apiVersion')}"
+    return _not_simulated(item, f"{kind} makes pods in a way that dra does not know; {advice}")
+
+
+def _in_parts(
+    item: JSON,
+    kind: custom_workloads.Kind,
+    refused: Mapping[_Key, Sequence[Finding]],
+    snapshot: ClusterSnapshot,
+) -> Wanted:
+    parts = []
+    for _, workload in custom_workloads.parts(item, kind):
+        part = _pod_set(workload, None, refused, snapshot)
+        if part.obstacles:
+            return Wanted(item, obstacles=part.obstacles)
+        parts.append(part)
+    if not parts:
+        return _of_unknown_kind(item)
+    text = f"what its controller may do besides creating the pods: {kind.left_out}"
+    return Wanted(item, caveats=[omissions.omission("controller", text)], parts=parts)
+
+
+def _pod_set(
+    item: JSON,
+    stored: JSON | None,
+    refused: Mapping[_Key, Sequence[Finding]],
+    snapshot: ClusterSnapshot,
+) -> Wanted:
+    if (count := workloads.replicas(item)) > REPLICAS_MAX:
+        return _not_simulated(item, f"it has {count} replicas; use at most {REPLICAS_MAX}")
     entries = workloads.new_pod(item)["spec"].get("resourceClaims") or []
     named = [
         (kind, namespace_of(item), entry[field])
@@ -298,6 +397,9 @@ def _wanted(
     ]
     obstacles = [finding for key in dict.fromkeys(named) for finding in refused.get(key, ())]
     caveats = [*_unchecked_access(named, snapshot), *_stand_ins(named, snapshot)]
+    caveats += omissions.overdue_pods(item, snapshot)
+    if stored:
+        caveats += reapplying.caveats(item, stored)
     compared = pod_templates.compare(item, stored, snapshot)
     if compared.doubt:
         caveats.append(omissions.omission("template", compared.doubt))

@@ -15,7 +15,7 @@ from dataclasses import dataclass
 from typing import Any, Final
 
 from dra_cli.inputs import api_types
-from dra_core.cluster import revisions, templates, workloads
+from dra_core.cluster import custom_workloads, revisions, templates, workloads
 from dra_core.cluster.snapshot import ClusterSnapshot
 from dra_core.errors import InvalidValue
 from dra_core.quantity import stored_quantity
@@ -145,7 +145,7 @@ def compare(item: JSON, stored: JSON | None, cluster: ClusterSnapshot) -> Compar
         return Comparison(frozenset(map(revisions.revision, pods)))
     template = workloads.template_of(item)
     if kind not in revisions.UPDATED:
-        return Comparison(_alike(template, pods))
+        return _without_revisions(item, pods)
     if stored is None or _is_without_digest(stored, cluster):
         return _with_pods(template, pods)
     current = revisions.current_revision(stored, pods, cluster)
@@ -165,6 +165,18 @@ def compare(item: JSON, stored: JSON | None, cluster: ClusterSnapshot) -> Compar
     return Comparison(
         frozenset([] if current is None else [current]), is_unchanged=True, doubt=doubt
     )
+
+
+def _without_revisions(item: JSON, pods: Sequence[JSON]) -> Comparison:
+    template = workloads.template_of(item)
+    if custom_workloads.POD_LABELS not in item:
+        return Comparison(_alike(template, pods))
+    doubt = (
+        "whether its controller accepts a change, and how it replaces pods; those whose "
+        "resources, claims and placement are unchanged are taken to stay"
+    )
+    # These controllers rewrite commands and variables.
+    return Comparison(_alike(template, list(map(workloads.reduced_pod, pods))), doubt=doubt)
 
 
 def _is_without_digest(stored: JSON, cluster: ClusterSnapshot) -> bool:

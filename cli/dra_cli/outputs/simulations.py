@@ -43,11 +43,16 @@ def _cause(outcome: Outcome) -> str:
     return "" if outcome.fits else cause_of(outcome.reasons)
 
 
+def _skipped(outcome: Outcome) -> str:
+    if outcome.reasons[0].code is not Code.REFUSED:
+        return "is not simulated"
+    return "cannot be updated" if outcome.exists else "would not run"
+
+
 def _verdict(outcome: Outcome, cause: str) -> str:
     why = f": {cause}" if cause else ""
     if outcome.is_skipped:
-        is_refused = outcome.reasons[0].code is Code.REFUSED
-        return f" would not run{why}" if is_refused else f" is not simulated{why}"
+        return f" {_skipped(outcome)}{why}"
     if outcome.hangs:
         return why
     if outcome.workload["kind"] == "Pod":

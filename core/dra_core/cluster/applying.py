@@ -4,6 +4,7 @@ from __future__ import annotations
 
 import itertools
 from collections.abc import Sequence
+from dataclasses import replace
 from typing import Final
 
 from dra_core.allocation.explaining.explanation import slow_search
@@ -35,7 +36,7 @@ from dra_core.cluster.replicas import (
 from dra_core.cluster.rollouts import Progress, Rollout
 from dra_core.cluster.snapshot import ClusterSnapshot, Key, key_of
 from dra_core.wire import JSON
-from dra_core.wire.pods import node_of
+from dra_core.wire.pods import is_deleting, node_of
 
 _CAVEATS: Final = (Code.NOT_MODELLED, Code.NOT_CHECKED)
 #: So many replicas that find no node are added to the cluster, to compete with other workloads.
@@ -62,7 +63,8 @@ class Application:
         self._before: list[JSON] = []
         if not item.is_displaced:
             self._given = workloads.new_pod(item.workload, min(item.up_to_date, default="new"))
-            self._before = workloads.pods_of(item.workload, cluster)
+            pods = workloads.pods_of(item.workload, cluster)
+            self._before = [pod for pod in pods if not is_deleting(pod)]
         self._admitted = admission.admit(self._given, cluster)
         self._pending: list[Key] = []
         #: The old pods that the update of a Deployment or DaemonSet leaves.
@@ -340,6 +342,8 @@ class Application:
             found = explain_new_pod(self._given, cluster, sorted(nodes))
             if placed or outcome.hangs:  # it would be advised to wait for its own replicas
                 found = list(without_advice(found))
+            if found and outcome.hangs and self._stuck:
+                found[0] = replace(found[0], text=f"without the old pods: {found[0].text}")
             own = [*self._before, *(item.pod for item in placed)]
             replicated = Replicated(
                 pod=admission.admit(self._given, cluster).pod,

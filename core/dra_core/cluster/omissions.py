@@ -9,9 +9,18 @@ from dra_core.allocation.placement.neighbours import labels_of, required_terms
 from dra_core.allocation.placement.nodes import requests, untolerated
 from dra_core.allocation.placement.places import Fleet, places_for
 from dra_core.allocation.reasons import Code, Finding
-from dra_core.cluster import admission, circumstances, namespaces, node_problems, quotas, volumes
+from dra_core.cluster import (
+    admission,
+    circumstances,
+    namespaces,
+    node_problems,
+    quotas,
+    terminating,
+    volumes,
+    workloads,
+)
 from dra_core.cluster.pod_claims import PodClaims
-from dra_core.cluster.snapshot import ClusterSnapshot, namespace_of
+from dra_core.cluster.snapshot import ClusterSnapshot, key_of, namespace_of
 from dra_core.errors import listed
 from dra_core.wire import JSON
 from dra_core.wire.pods import other_scheduler
@@ -114,6 +123,17 @@ def before_scheduling(workload: JSON, pod: JSON) -> Iterator[Finding]:
         yield omission("queue", f"whether Kueue admits it from queue {queue}", queue=queue)
     elif workload["spec"].get("suspend"):
         yield omission("suspended", "it is suspended, and makes no pods until it is resumed")
+
+
+def overdue_pods(workload: JSON, cluster: ClusterSnapshot) -> Iterator[Finding]:
+    pods = [p for p in workloads.pods_of(workload, cluster) if terminating.is_overdue(p, cluster)]
+    if pods:
+        names = ["/".join(key_of(pod)) for pod in pods]
+        text = (
+            "when deleted pods free their devices, and whether new ones are made before; pod "
+            f"{names[0]} {terminating.describe(pods[0], cluster)}"
+        )
+        yield omission("overdue", text, pods=names)
 
 
 def on_nodes(used: Iterable[tuple[str, str]], cluster: ClusterSnapshot) -> Iterator[Finding]:

@@ -5,8 +5,9 @@ from __future__ import annotations
 from collections.abc import Sequence
 from dataclasses import dataclass, field
 
-from dra_core.allocation.reasons import Code, Finding
+from dra_core.allocation.reasons import Code, Finding, cause_of
 from dra_core.cluster.replicas import Placed
+from dra_core.errors import counted
 from dra_core.wire import JSON
 
 
@@ -27,6 +28,12 @@ class Wanted:
     is_unchanged: bool = False
     #: Whether it is a pod that is made again after it has lost its node or device.
     is_displaced: bool = False
+    #: For a custom workload, one for each of its pod templates.
+    parts: Sequence[Wanted] = ()
+
+    @property
+    def pod_sets(self) -> Sequence[Wanted]:
+        return self.parts or [self]
 
 
 @dataclass(slots=True)
@@ -47,6 +54,8 @@ class Outcome:
     displaced: bool = False
     #: Whether no pod was tried, because the workload is refused or of an unknown kind.
     is_skipped: bool = False
+    #: For one that is skipped, whether the cluster has it already.
+    exists: bool = False
     #: How the update of a running workload ends.
     rollout: Finding | None = None
     #: Whether the cluster has it with the same pod template.
@@ -61,3 +70,25 @@ class Outcome:
     @property
     def fits(self) -> bool:
         return len(self.placed) >= self.wanted and not self.is_skipped
+
+
+def combined(item: Wanted, outcomes: Sequence[Outcome]) -> Outcome:
+    """Adds up the outcomes of ``item.pod_sets``."""
+    if not item.parts:
+        return outcomes[0]
+    whole = Outcome(item.workload, 0, caveats=[*item.caveats])
+    for part in sorted(outcomes, key=lambda part: part.fits):
+        whole.wanted += part.wanted
+        whole.kept += part.kept
+        whole.placed += part.placed
+        whole.caveats += [caveat for caveat in part.caveats if caveat not in whole.caveats]
+        if part.fits or len(outcomes) == 1:
+            whole.reasons += part.reasons
+            continue
+        name = part.workload["metadata"]["name"]
+        missing = part.wanted - len(part.placed)
+        text = f"{name} lacks {counted(missing, 'pod')}"
+        facts = {"pods": part.wanted, "waiting": missing}
+        cause = cause_of(part.reasons)
+        whole.reasons.append(Finding(Code.PODS, text, facts, tuple(part.reasons), cause))
+    return whole

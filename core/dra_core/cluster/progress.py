@@ -20,7 +20,7 @@ from dra_core.allocation.placement.extended_resources import dropped_name
 from dra_core.allocation.placement.nodes import allocatable_of, missing_labels, requests
 from dra_core.allocation.placement.places import Places, places_for
 from dra_core.allocation.reasons import REMARKS, Code, Finding, cause_of
-from dra_core.cluster import admission, circumstances, omissions, workloads
+from dra_core.cluster import admission, circumstances, omissions, terminating, workloads
 from dra_core.cluster.pod_claims import PodClaims, find_claim, pod_claims, unknown
 from dra_core.cluster.snapshot import ClusterSnapshot, namespace_of
 from dra_core.cluster.starting import devices_of, explain_on_node, failed_container
@@ -56,7 +56,7 @@ def explain_pod(pod: JSON, cluster: ClusterSnapshot, *, planned: bool = False) -
     exists = not planned and cluster.find("Pod", namespace_of(pod), metadata["name"]) is not None
     name = f"pod {metadata.get('namespace') or 'default'}/{metadata['name']}"
     if is_deleting(pod):
-        return _deleted(name, pod)
+        return _deleted(name, pod, cluster)
     if has_ended(pod):
         why = f", since {failure}" if (failure := failed_container(pod)) else ""
         text = f"{name} has ended ({phase}){why}; its devices are free for other pods"
@@ -137,12 +137,17 @@ def _unscheduled(claims: PodClaims, cluster: ClusterSnapshot, *, exists: bool) -
     return found
 
 
-def _deleted(name: str, pod: JSON) -> Finding:
+def _deleted(name: str, pod: JSON, cluster: ClusterSnapshot) -> Finding:
+    deleted = Finding(Code.POD_DELETED, f"{name} is being deleted")
     condition = condition_of(pod, "DisruptionTarget")
     if condition.get("status") == "True":
         text = f"{name} is being evicted: {condition.get('message') or condition.get('reason')}"
-        return Finding(Code.POD_EVICTED, text)
-    return Finding(Code.POD_DELETED, f"{name} is being deleted")
+        deleted = Finding(Code.POD_EVICTED, text)
+    if not terminating.is_overdue(pod, cluster):
+        return deleted
+    facts = {"overdue": True, "drivers": sorted(terminating.drivers(pod, cluster))}
+    details = (deleted,) if deleted.code is Code.POD_EVICTED else ()
+    return Finding(deleted.code, f"{name} {terminating.describe(pod, cluster)}", facts, details)
 
 
 def _pending(claims: PodClaims, cluster: ClusterSnapshot) -> Iterator[Finding]:

@@ -8,21 +8,32 @@ from typing import Final
 
 from dra_core import wire
 from dra_core.allocation.placement.places import COMPARED
-from dra_core.cluster import admission, evictions, omissions, quotas, revisions, rivals, workloads
+from dra_core.cluster import (
+    admission,
+    evictions,
+    omissions,
+    quotas,
+    revisions,
+    rivals,
+    terminating,
+    workloads,
+)
 from dra_core.cluster.applying import Application
 from dra_core.cluster.chances import LIKELY, OTHERS, Chances
-from dra_core.cluster.outcomes import Outcome, Wanted
+from dra_core.cluster.outcomes import Outcome, Wanted, combined
 from dra_core.cluster.replicas import place
 from dra_core.cluster.snapshot import ClusterSnapshot
 from dra_core.errors import counted
 from dra_core.model.devices import DeviceId
-from dra_core.model.taints import DeviceTaint
+from dra_core.model.taints import DeviceTaint, Effect
 from dra_core.pools.taints import tolerates
 from dra_core.wire import JSON, tables
 from dra_core.wire.pods import has_ended, is_deleting, node_of
 
 #: Further replicas are counted up to this number.
 ROOM_MAX: Final = 1000
+#: A workload with more pods is not simulated.
+REPLICAS_MAX: Final = 100_000
 #: The runs with other chances together look at about so many nodes and pods.
 _WORK: Final = 400_000
 
@@ -45,10 +56,14 @@ class Simulation:
         """
         if item.obstacles:
             return 0
+        if item.parts:
+            return sum(map(self.replace, item.parts))
         kind = item.workload["kind"]
         replaced = []
         others = []
         for pod in workloads.pods_of(item.workload, self.cluster):
+            if terminating.is_overdue(pod, self.cluster):
+                continue
             runs = node_of(pod) and not admission.is_manifest(pod)
             if is_deleting(pod) or (kind == "Pod" and not runs):
                 others.append(pod)
@@ -63,10 +78,11 @@ class Simulation:
         Displaced pods come first, except those that no controller would recreate.
         """
         valid = [item for item in wanted if not item.obstacles]
+        owners = [part.workload for item in valid for part in item.pod_sets]
         again = [
             Wanted(pod, is_displaced=True)
             for pod in displaced
-            if not any(workloads.belongs(pod, item.workload) for item in valid)
+            if not any(workloads.belongs(pod, owner) for owner in owners)
         ]
         recreated = [item for item in again if is_recreated(item.workload)]
         copies = [item for item in again if not is_recreated(item.workload)]
@@ -75,7 +91,8 @@ class Simulation:
             _skipped(item) if item.obstacles else next(outcomes) for item in (*recreated, *wanted)
         ]
         for outcome in found:
-            if outcome.fits and outcome.workload["kind"] not in ("Pod", "DaemonSet"):
+            kind = outcome.workload["kind"]
+            if outcome.fits and kind in workloads.KINDS and kind != "DaemonSet":
                 outcome.room = self._room(outcome)
         return found + self._apply(copies, LIKELY)
 
@@ -96,7 +113,8 @@ class Simulation:
 
     def _other_chances(self, items: Sequence[Wanted]) -> Sequence[Chances]:
         """How many equal pods fit does not depend on their order, so a new workload needs none."""
-        applications = [Application(item, self.cluster, LIKELY) for item in items]
+        parts = [part for item in items for part in item.pod_sets]
+        applications = [Application(part, self.cluster, LIKELY) for part in parts]
         active = [item for item in applications if not item.is_at_rest]
         fleet = self.cluster.fleet()
         has_rivals = len(fleet.nodes) <= COMPARED and rivals.waiting(self.cluster)
@@ -109,12 +127,14 @@ class Simulation:
     def _apply(self, items: Sequence[Wanted], chances: Chances) -> list[Outcome]:
         if not items:
             return []
-        applications = [Application(item, self.cluster, chances) for item in items]
+        parts = [part for item in items for part in item.pod_sets]
+        applications = [Application(part, self.cluster, chances) for part in parts]
         removed = [pod for item in applications for pod in item.scale_down()]
         rivals.schedule(self.cluster, removed, chances=chances)
         for item in reversed(applications) if chances.is_reversed else applications:
             item.start()
-        return [item.finish() for item in applications]
+        outcomes = (item.finish() for item in applications)
+        return [combined(item, [next(outcomes) for _ in item.pod_sets]) for item in items]
 
     def _room(self, outcome: Outcome) -> int:
         admitted = admission.admit(workloads.new_pod(outcome.workload), self.cluster)
@@ -146,6 +166,15 @@ class Simulation:
     def evict(self, pods: Iterable[JSON]) -> list[JSON]:
         """Removes pods and frees their claims. Returns each as its controller would recreate it."""
         return evictions.evict(pods, self.cluster)
+
+    def enforce_rule(self, name: str) -> list[JSON]:
+        """Returns what :meth:`evict` does for the pods that a DeviceTaintRule evicts."""
+        rules = self.cluster.devices.rules
+        taint = rules.by_key[name].spec.taint
+        if taint.known_effect is not Effect.NO_EXECUTE:
+            return []
+        tainted = [d for d in self.cluster.devices.allocated() if name in rules.selecting(d)]
+        return self.evict(self.pods_using(tainted, taint))
 
     def remove_devices(self, unwanted: Collection[DeviceId]) -> list[JSON]:
         """Takes devices out of their slices. Returns what :meth:`evict` does for their pods."""
@@ -186,7 +215,8 @@ def _stated(workload: JSON) -> int:
 
 def _skipped(item: Wanted) -> Outcome:
     wanted = _stated(item.workload)
-    return Outcome(item.workload, wanted, reasons=[*item.obstacles], is_skipped=True)
+    exists = item.stored is not None
+    return Outcome(item.workload, wanted, reasons=[*item.obstacles], is_skipped=True, exists=exists)
 
 
 def _verdict(outcome: Outcome) -> str:

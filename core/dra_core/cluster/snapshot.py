@@ -5,18 +5,21 @@ from __future__ import annotations
 import contextlib
 import itertools
 from collections.abc import Iterable, Iterator
+from datetime import datetime
 from typing import Final
 
-from dra_core import wire
+from dra_core import times, wire
 from dra_core.allocation.allocator.devices import Devices
 from dra_core.allocation.allocator.gates import DEFAULT_OFF
 from dra_core.allocation.allocator.node_selectors import unknown_node
 from dra_core.allocation.placement.nodes import Amounts
 from dra_core.allocation.placement.places import Fleet
+from dra_core.cluster import terminating
 from dra_core.errors import counted, listed
 from dra_core.model.requests import DeviceClass
 from dra_core.wire import JSON
-from dra_core.wire.pods import condition_of, has_ended, is_deleting, node_of
+from dra_core.wire.codec import TIME
+from dra_core.wire.pods import has_ended, is_deleting, node_of
 
 #: Namespace and name.
 Key = tuple[str, str]
@@ -40,8 +43,12 @@ class ClusterSnapshot:
     the node names in ResourceSlices and assumes that all label selectors match.
     """
 
-    def __init__(self, *, whole: bool, gates_off: frozenset[str] = DEFAULT_OFF) -> None:
+    def __init__(
+        self, *, whole: bool, gates_off: frozenset[str] = DEFAULT_OFF, now: datetime = times.FIRST
+    ) -> None:
         self.whole = whole
+        #: When the objects were read. The output of ``dra snapshot`` brings its own time.
+        self.now = now
         self.devices = Devices(gates_off)
         self.devices.describe_user = self._user
         self.devices.left_over = self._left_over
@@ -122,6 +129,8 @@ class ClusterSnapshot:
 
     def _read_header(self, spec: JSON) -> None:
         self.header = spec
+        if "time" in spec:
+            self.now = TIME.read(spec["time"], "spec.time")
         self._kinds.update(spec["kinds"])
         self.listed.update((kind, "") for kind in spec["kinds"])
         if not spec.get("allNamespaces"):  # older snapshots have those that allow admin access
@@ -195,6 +204,11 @@ class ClusterSnapshot:
         )
         return sorted(set(filter(None, needing)))
 
+    def drivers_on(self, node: str) -> set[str]:
+        """Returns the drivers with a slice for this node, or with one for no single node."""
+        slices = (item.spec for pool in self.devices.pools() for item in pool.slices)
+        return {spec.driver for spec in slices if not spec.node_name or spec.node_name == node}
+
     def fleet(self) -> Fleet:
         """Returns the nodes and their pods. The result follows later changes to pods."""
         if self._fleet is None:
@@ -260,17 +274,7 @@ class ClusterSnapshot:
         leaving = [pod for pod in pods if pod and is_deleting(pod)]
         if not leaving or len(leaving) < len(pods):
             return ""
-        pod = leaving[0]
-        node = self.find("Node", "default", node_of(pod)) or {}
-        awaited = f"the kubelet of {node_of(pod)} to stop it and unprepare its devices"
-        if condition_of(node, "Ready").get("status") in ("False", "Unknown"):
-            awaited += ", but that node is not ready"
-        if finalizers := pod["metadata"].get("finalizers"):
-            awaited += f"; it also has the finalizer {listed(finalizers)}"
-        return (
-            f"pod {'/'.join(key_of(pod))} is terminating, with a grace period until "
-            f"{pod['metadata']['deletionTimestamp']}, and waits for {awaited}"
-        )
+        return f"pod {'/'.join(key_of(leaving[0]))} {terminating.describe(leaving[0], self)}"
 
     def _left_over(self, claim: str) -> str:
         metadata, users, gone = self._claim(claim)

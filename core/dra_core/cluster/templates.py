@@ -45,8 +45,12 @@ def has_fewer_fields(template: JSON, other: JSON) -> bool:
 
 def digest(workload: JSON) -> str:
     """Returns a short hash of the pod template, the same with and without the server's defaults."""
-    text = json.dumps(_essence(workload["spec"]["template"]), sort_keys=True)
-    return str(workload.get(DIGEST) or hashlib.sha256(text.encode()).hexdigest()[:8])
+    return str(workload.get(DIGEST) or digest_of(workload["spec"]["template"]))
+
+
+def digest_of(value: object) -> str:
+    text = json.dumps(_essence(value), sort_keys=True)
+    return hashlib.sha256(text.encode()).hexdigest()[:8]
 
 
 def _essence(value: Any, name: str = "") -> Any:

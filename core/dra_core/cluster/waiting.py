@@ -15,6 +15,7 @@ from dra_core.cluster import (
     circumstances,
     hangs,
     stateful_sets,
+    terminating,
     volumes,
     workloads,
 )
@@ -71,6 +72,7 @@ def explain_workload(workload: JSON, cluster: ClusterSnapshot) -> Finding:
         elif cause := cause_of(reasons):
             text = f"{name} {state}, and a new one would not run: {cause}"
         return Finding(Code.PODS, text, {"pods": 0, "waiting": 0}, (*details, *reasons), cause)
+    details += (explain_pod(pod, cluster) for pod in pods if terminating.is_overdue(pod, cluster))
     waiting = list(filter(workloads.is_held_up, pods))
     facts = {"pods": len(pods), "waiting": len(waiting)}
     groups = _groups(waiting, cluster, devices_only=False)

@@ -10,7 +10,7 @@ from typing import Final
 from dra_core.allocation.placement.neighbours import labels_of, selects
 from dra_core.allocation.placement.nodes import check_node, container_requests
 from dra_core.allocation.reasons import Unschedulable
-from dra_core.cluster import revisions, templates
+from dra_core.cluster import custom_workloads, revisions, templates
 from dra_core.cluster.snapshot import ClusterSnapshot, namespace_of
 from dra_core.wire import JSON
 from dra_core.wire.pods import (
@@ -156,6 +156,8 @@ def new_pod(workload: JSON, revision: str = "new") -> JSON:
         metadata["ownerReferences"] = [{"kind": "ReplicaSet", "name": f"{name}-{revision}"}]
     elif workload["kind"] in ("ReplicaSet", "StatefulSet"):
         metadata["ownerReferences"] = [{"kind": workload["kind"], "name": name}]
+    elif custom_workloads.POD_LABELS in workload:
+        labels |= workload["spec"]["selector"]["matchLabels"]
     if claims := workload["spec"].get("volumeClaimTemplates"):
         volumes = [{"name": item["metadata"]["name"], "ephemeral": {}} for item in claims]
         spec = spec | {"volumes": [*(spec.get("volumes") or []), *volumes]}
@@ -186,6 +188,8 @@ def belongs(pod: JSON, workload: JSON) -> bool:
         return False
     if kind == "Pod":
         return bool(pod["metadata"]["name"] == name)
+    if custom_workloads.POD_LABELS in workload:
+        return custom_workloads.has_pod(workload, labels_of(pod))
     for owner in pod["metadata"].get("ownerReferences") or []:
         if (owner["kind"], kind) in (("ReplicaSet", "Deployment"), ("Job", "CronJob")):
             return bool(owner["name"].rpartition("-")[0] == name)

@@ -13,7 +13,14 @@ from dra_core.schema import types
 from dra_core.schema.servers import Server
 from dra_core.schema.shapes import JSON, Shape
 from dra_core.validation import declared, gates, metadata, requests, version_134
-from dra_core.validation.problems import Path, Problem, Problems, forbidden, invalid, unique
+from dra_core.validation.problems import (
+    ErrorType,
+    Path,
+    Problem,
+    Problems,
+    forbidden,
+    unique,
+)
 
 CLAIM: Final = "ResourceClaim"
 TEMPLATE: Final = "ResourceClaimTemplate"
@@ -89,9 +96,8 @@ def validate_template_update(new: Object, old: Object, server: Server) -> list[P
 
 def immutable(path: Path, shape: Shape, new: Any, old: Any, server: Server) -> Problems:
     if not gates.equal(shape, new, old, server):
-        yield invalid(
-            path, "this value", "is immutable: to change it, delete and recreate the object"
-        )
+        detail = "is immutable: to change it, delete and recreate the object"
+        yield Problem(str(path), ErrorType.INVALID, detail)
 
 
 def _template(template: Object, spec: Object, server: Server, *, stored: bool = False) -> Problems:

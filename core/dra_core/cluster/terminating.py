@@ -1,0 +1,86 @@
+"""Tells what a deleted pod waits for. One whose grace period has passed is *overdue*."""
+
+from __future__ import annotations
+
+from typing import TYPE_CHECKING, Final
+
+from dra_core.errors import listed
+from dra_core.wire import JSON
+from dra_core.wire.codec import TIME
+from dra_core.wire.pods import (
+    claim_names,
+    condition_of,
+    extended_claim_status,
+    has_ended,
+    is_deleting,
+    node_of,
+    status_of,
+)
+from dra_core.wire.tables import ALLOCATION
+
+if TYPE_CHECKING:
+    from dra_core.cluster.snapshot import ClusterSnapshot
+
+_UNITS: Final = {"d": 86400, "h": 3600, "min": 60}
+
+
+def is_overdue(pod: JSON, cluster: ClusterSnapshot) -> bool:
+    if not is_deleting(pod) or has_ended(pod) or not node_of(pod):
+        return False
+    return _seconds_late(pod, cluster) >= 0
+
+
+def _seconds_late(pod: JSON, cluster: ClusterSnapshot) -> float:
+    deadline = TIME.read(pod["metadata"]["deletionTimestamp"], "metadata.deletionTimestamp")
+    return (cluster.now - deadline).total_seconds()
+
+
+def describe(pod: JSON, cluster: ClusterSnapshot) -> str:
+    """Completes a sentence that begins with the name of a deleted pod."""
+    if is_overdue(pod, cluster):
+        state = f"should have ended {_ago(_seconds_late(pod, cluster))}"
+    else:
+        state = f"is terminating, with a grace period until {pod['metadata']['deletionTimestamp']}"
+    text = f"{state}: {_awaited(pod, cluster)}"
+    if finalizers := pod["metadata"].get("finalizers"):
+        text += f"; it also has the finalizer {listed(finalizers)}"
+    return text
+
+
+def _ago(seconds: float) -> str:
+    for unit, length in _UNITS.items():
+        if seconds >= length:
+            return f"{int(seconds // length)} {unit} ago"
+    return "just now"
+
+
+def _awaited(pod: JSON, cluster: ClusterSnapshot) -> str:
+    name = node_of(pod)
+    node = cluster.find("Node", "default", name)
+    text = f"it waits for the kubelet of {name} to stop it"
+    if node is None and cluster.knows_nodes:
+        return f"{text}, but that node does not exist"
+    if condition_of(node or {}, "Ready").get("status") in ("False", "Unknown"):
+        return f"{text}, but that node is not ready"
+    needed = drivers(pod, cluster)
+    absent = needed - cluster.drivers_on(name)
+    if absent and cluster.knows("ResourceSlice"):
+        return (
+            f"the kubelet needs driver {listed(sorted(absent))} for that, which publishes nothing "
+            f"on node {name}"
+        )
+    if needed:
+        text += f", and for driver {listed(sorted(needed))} to unprepare its devices"
+    return text
+
+
+def drivers(pod: JSON, cluster: ClusterSnapshot) -> set[str]:
+    """Returns the drivers of the pod's devices, also of those with admin access."""
+    namespace = pod["metadata"].get("namespace") or "default"
+    names = [*claim_names(pod).values(), extended_claim_status(pod).get("resourceClaimName")]
+    needed: set[str] = set()
+    for name in filter(None, names):
+        claim = cluster.find("ResourceClaim", namespace, name) or {}
+        allocation = ALLOCATION.read(status_of(claim).get("allocation") or {}, "status.allocation")
+        needed.update(result.driver for result in allocation.devices.results)
+    return needed
