@@ -4,7 +4,7 @@ from __future__ import annotations
 
 import time
 from collections.abc import Sequence
-from datetime import UTC, datetime, timedelta
+from datetime import UTC, datetime
 from pathlib import Path
 from typing import Final
 
@@ -83,7 +83,7 @@ def doctor(
     files: Sequence[str],
     **connection: object,
 ) -> int:
-    """Find out what is wrong with the devices of a cluster, and how to repair it.
+    """Find out what is wrong with the devices of a cluster, and how to fix it.
 
     Works with all DRA drivers and Kubernetes 1.34 or newer, and changes nothing. To check the
     folders of the kubelet, drivers and container runtime, run it with --node as root on a node.
@@ -97,7 +97,7 @@ def doctor(
     if node:
         found = _node(kubelet_root, cdi, containerd)
     elif files:
-        snapshot = ClusterSnapshot(whole=False)
+        snapshot = ClusterSnapshot(whole=False, now=datetime.now(UTC))
         cluster.read_files(files, snapshot, notices.append)
         server, found = _files(snapshot, min_age, notices)
     else:
@@ -137,18 +137,19 @@ def _files(
         )
     if not snapshot.knows("ResourceClaim"):
         notices.append("the files do not contain ResourceClaims, so not checked: devices in use")
-    if snapshot.header:
-        notices.append("a snapshot does not tell whether drivers and the operator run")
-    else:
-        return None, _examined(snapshot, min_age, notices)
+    if not snapshot.header:
+        return None, _examined(snapshot, None, min_age, notices)
     with cluster.valid("the snapshot"):
-        server, taken = ApiFacts(**snapshot.header["server"]), times.parse(snapshot.header["time"])
-        age = int((datetime.now(UTC) - taken).total_seconds())
-        return server, [*checks.examine_api(server), *_examined(snapshot, min_age + age, notices)]
+        server = ApiFacts(**snapshot.header["server"])
+        notices += (f"when the snapshot was taken: {n}" for n in snapshot.header.get("notRead", ()))
+        return server, [*checks.examine_api(server), *_examined(snapshot, server, min_age, notices)]
 
 
-def _examined(snapshot: ClusterSnapshot, min_age: int, notices: list[str]) -> list[Finding]:
-    view = View(snapshot, datetime.now(UTC) - timedelta(seconds=min_age))
+def _examined(
+    snapshot: ClusterSnapshot, server: ApiFacts | None, min_age: int, notices: list[str]
+) -> list[Finding]:
+    gates = server.gates if server else None
+    view = View(snapshot, times.add_seconds(snapshot.now, -min_age), gates or {})
     notices += checks.left_out(view)
     with cluster.valid("the cluster"):
         return list(checks.examine(view))
@@ -164,9 +165,9 @@ def _server(
         return server, found
 
     def read(notices: list[str]) -> list[Finding]:
-        snapshot = ClusterSnapshot(whole=True)
+        snapshot = ClusterSnapshot(whole=True, now=datetime.now(UTC))
         snapshots.read_all(client, snapshot, namespace or default, notices.append)
-        return _examined(snapshot, min_age, notices)
+        return _examined(snapshot, server, min_age, notices)
 
     examined = read(notices)
     if any(finding.severity is not Severity.INFO for finding in examined):

@@ -14,13 +14,13 @@ import click
 from dra_cli import terminal
 from dra_cli.inputs import api_facts, cluster, pod_templates, reapplying
 from dra_cli.inputs.connection import connect, server_options
-from dra_core import __version__, wire
-from dra_core.cluster import namespaces, rejections, revisions, volumes, workloads
-from dra_core.cluster.snapshot import HEADER, ClusterSnapshot, namespace_of
+from dra_core import __version__, times, wire
+from dra_core.cluster import driver_pods, namespaces, revisions, volumes, workloads
+from dra_core.cluster.snapshot import FORMAT, HEADER, ClusterSnapshot, namespace_of
 from dra_core.cluster.workloads import only, reduced_metadata
 from dra_core.errors import ApiForbidden, ApiNotFound, InvalidValue, counted
 from dra_core.wire import JSON
-from dra_core.wire.pods import is_pending
+from dra_core.wire.pods import phase_of
 from dra_service.kube import snapshots
 
 if TYPE_CHECKING:
@@ -43,6 +43,17 @@ _FIELDS: Final = {
     "PriorityClass": ("value", "globalDefault", "preemptionPolicy"),
     "Namespace": (),
     "ServiceAccount": (),
+}
+#: The fields of ``spec`` and of ``status``, for kinds of which little is read.
+_PARTS: Final = {
+    "Workload": ((), ("conditions",)),
+    "Lease": (("renewTime", "leaseDurationSeconds"), ()),
+    "DeviceMaintenance": ((), ("observedGeneration", "phase")),
+    "DeviceRepair": (("policy",), ("progress",)),
+    "DeviceRepairPolicy": (
+        (),
+        ("observedGeneration", "phase", "message", "conditions", "repairs", "latched"),
+    ),
 }
 #: The annotations that are kept. That of a class tells whether a field was dropped.
 _ANNOTATIONS: Final = {
@@ -67,7 +78,7 @@ def snapshot(*, file: str, output: str | None, **connection: object) -> int:
 
     Variables, commands, images and annotations of pods and workloads are left out, and of volumes
     all but their names, access modes and nodes. Names, labels, quotas, the configuration in claims
-    and classes, and the Events about what does not start are in it.
+    and classes, the state of repairs, and the Events about what does not start are in it.
 
     Exit status: 0 on success, 2 if the objects cannot be read, or for invalid options.
     """
@@ -86,19 +97,29 @@ def snapshot(*, file: str, output: str | None, **connection: object) -> int:
 
 
 def _items(client: ApiClient, namespace: str) -> Iterator[JSON]:
-    found = ClusterSnapshot(whole=True)
-    cluster.from_server(client, found, "", terminal.notice, fallback=namespace)
+    notices: list[str] = []
+
+    def notice(text: str) -> None:
+        notices.append(text)
+        terminal.notice(text)
+
+    found = ClusterSnapshot(whole=True, now=datetime.now(UTC))
+    cluster.from_server(client, found, "", notice, fallback=namespace)
     every = list(_workloads(client, found))
     owners = [item for item in every if workloads.uses_devices(workloads.new_pod(item))]
     pods = found.objects.get("Pod", {})
     pending = {
-        key: pod for key, pod in pods.items() if is_pending(pod) and workloads.uses_devices(pod)
+        key: pod
+        for key, pod in pods.items()
+        if phase_of(pod) == "Pending" and workloads.uses_devices(pod)
     }
-    cluster.read_about(client, found, [*pending.values(), *owners], terminal.notice)
+    cluster.read_about(client, found, [*pending.values(), *owners], notice)
+    snapshots.read_reports(client, found, notice)
     snapshots.read_for_new_pods(client, found, [""])
     failures = [event for item in owners for event in workloads.creation_failures(item, found)]
     spec = {
-        "time": datetime.now(UTC).strftime("%Y-%m-%dT%H:%M:%SZ"),
+        "time": times.text(found.now),
+        "format": FORMAT,
         "dra": __version__,
         "minor": found.minor,
         "kinds": [
@@ -107,9 +128,11 @@ def _items(client: ApiClient, namespace: str) -> Iterator[JSON]:
         "allNamespaces": True,
         "allClaims": found.has_all_claims,
         "dropsExtendedResources": found.drops_extended_resources,
-        "server": asdict(api_facts.read(client, terminal.notice)),
+        "server": asdict(api_facts.read(client, notice)),
+        "notRead": notices,
     }
     yield HEADER | {"metadata": {"name": "snapshot"}, "spec": spec}
+    drivers = found.drivers()
     devices = found.devices
     slices = (item for pool in devices.pools() for item in devices.slices(pool.id))
     for values in (found.classes.values(), slices, devices.rules.by_key.values()):
@@ -119,10 +142,21 @@ def _items(client: ApiClient, namespace: str) -> Iterator[JSON]:
             continue
         for item in items.values():
             about = namespace_of(item), (item.get("involvedObject") or {}).get("name")
-            is_needed = about in pending or item.get("reason") in rejections.REASONS
-            if kind != "Event" or is_needed or item in failures:
-                yield workloads.reduced_pod(item) if kind == "Pod" else _reduced(item)
-    yield from (_reduced_workload(item, found) for item in every)
+            is_needed = about in pending or item.get("reason") in snapshots.DRIVER_EVENTS
+            if kind == "Pod":
+                yield workloads.reduced_pod(item) | _driver_mark(item, drivers)
+            elif kind != "Event" or is_needed or item in failures:
+                yield _reduced(item)
+    for item in every:
+        reduced = _reduced_workload(item, found)
+        workloads.template_of(reduced).update(_driver_mark(workloads.template_of(item), drivers))
+        yield reduced
+
+
+def _driver_mark(pod: JSON, drivers: set[str]) -> JSON:
+    if not driver_pods.is_driver(pod):
+        return {}
+    return {driver_pods.MARK: sorted(driver_pods.named_drivers(pod, drivers))}
 
 
 def _workloads(client: ApiClient, found: ClusterSnapshot) -> Iterator[JSON]:
@@ -155,8 +189,11 @@ def _reduced(item: JSON) -> JSON:
         return found | volumes.reduced(item)
     if kind in _FIELDS:
         return found | only(item, _FIELDS[kind])
-    if kind == "Workload":
-        return found | {"status": only(item.get("status"), ["conditions"])}
+    if kind in _PARTS:
+        of_spec, of_status = _PARTS[kind]
+        found["metadata"] |= only(item["metadata"], ["generation"])
+        found["spec"] = only(item.get("spec"), of_spec)
+        return found | {"status": only(item.get("status"), of_status)}
     if kind == "Node":
         status = only(
             item.get("status"), ("allocatable", "capacity", "conditions", "declaredFeatures")

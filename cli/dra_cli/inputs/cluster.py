@@ -12,7 +12,7 @@ from dra_cli.inputs import api_facts, options
 from dra_cli.inputs.connection import server_options
 from dra_cli.inputs.documents import Document, load
 from dra_core.allocation.placement.nodes import requests
-from dra_core.cluster import circumstances, workloads
+from dra_core.cluster import circumstances, rejections, workloads
 from dra_core.cluster.snapshot import ClusterSnapshot, namespace_of
 from dra_core.errors import ApiForbidden, ApiNotFound, InvalidObject, InvalidValue, listed
 from dra_core.lint.pods import asks_for_devices, has_pod_spec
@@ -108,7 +108,7 @@ def read_about(
         stored = any(item.spec.extended_resource_name for item in cluster.classes.values())
         cluster.drops_extended_resources = not stored and api_facts.is_off(client, _EXTENDED)
     if "Event" not in cluster.unlisted:
-        snapshots.read_rejections(client, cluster)
+        snapshots.read_driver_events(client, cluster, rejections.REASONS)
     missing = "errors reported by the kubelet are not shown"
     for namespace in sorted(set(map(namespace_of, pods))):
         about = {pod["metadata"]["name"] for pod in pods if namespace_of(pod) == namespace}

@@ -8,19 +8,27 @@ from typing import Any, Final
 
 from dra_cli.terminal import Colored, Line
 from dra_core.doctor.cluster import dropped_fields
-from dra_core.doctor.findings import Finding, Severity
+from dra_core.doctor.findings import Code, Finding, Severity
 from dra_core.doctor.view import ApiFacts
+from dra_core.errors import counted
 
 #: Maximum number of findings with the same code in the text output.
 _MOST: Final = 10
+#: Healthy clusters have these, too. They are printed only beside other findings.
+_USUAL: Final = {Code.CLASS_EMPTY, Code.DEVICE_UNLISTED}
 _ORDER: Final = list(Severity)
 _COLORS: Final = {Severity.ERROR: "red", Severity.WARNING: "yellow"}
 
 
 def lines(found: Sequence[Finding], server: ApiFacts | None) -> Iterator[Line]:
     if server is not None:
-        yield from _server(server)
+        served = ", ".join(server.versions) or "no version"
+        yield f"Kubernetes 1.{server.minor} serves {served} of resource.k8s.io"
     by_code = Counter(finding.code for finding in found)
+    if by_code.keys() <= _USUAL:
+        notes = f"; -o json lists {counted(len(found), 'note')} [{', '.join(by_code)}]"
+        yield f"no problems{notes if found else ''}"
+        return
     listed: Counter[str] = Counter()
     for finding in sorted(found, key=lambda item: (_ORDER.index(item.severity), item.code)):
         listed[finding.code] += 1
@@ -32,20 +40,11 @@ def lines(found: Sequence[Finding], server: ApiFacts | None) -> Iterator[Line]:
         elif listed[finding.code] == by_code[finding.code]:
             yield f"{by_code[finding.code] - _MOST} more [{finding.code}]; -o json lists them"
     totals = Counter(finding.severity for finding in found)
-    yield ", ".join(_count(totals[item], item) for item in _ORDER if totals[item]) or "no findings"
+    yield ", ".join(_count(totals[item], item) for item in _ORDER if totals[item])
 
 
 def _count(number: int, severity: Severity) -> str:
     return f"{number} {severity}{'' if number == 1 or severity is Severity.INFO else 's'}"
-
-
-def _server(server: ApiFacts) -> Iterator[str]:
-    served = ", ".join(server.versions) or "no version"
-    yield f"Kubernetes 1.{server.minor} serves {served} of resource.k8s.io"
-    if dropped := dropped_fields(server):
-        yield "The API server drops these fields, since their feature gates are off:"
-        for gate, fields in dropped.items():
-            yield f"  {gate}: {', '.join(fields)}"
 
 
 def to_json(

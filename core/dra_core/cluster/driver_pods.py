@@ -2,11 +2,17 @@
 
 from __future__ import annotations
 
+import json
 import re
+from collections.abc import Collection
 from typing import Final
 
 from dra_core.wire import JSON
+from dra_core.wire.pods import condition_of, container_states, node_of, phase_of
 
+#: ``dra snapshot`` leaves out mounts and images. Here it keeps the result of :func:`named_drivers`.
+MARK: Final = "draDrivers"
+_PLUGIN_FOLDER: Final = re.compile(r"/plugins/([a-z0-9-]+(?:\.[a-z0-9-]+)+)$")
 _RUNTIME: Final = re.compile(r"/(cdi|nri)\b")
 #: The others that register with the kubelet.
 _OTHERS: Final = re.compile(r"csi|registrar|device-?plugin")
@@ -25,7 +31,41 @@ def programs(pod: JSON) -> str:
 
 def is_driver(pod: JSON) -> bool:
     """A driver mounts the kubelet's folder for registration, and mostly one for CDI or NRI."""
+    if MARK in pod:
+        return True
     paths = host_paths(pod)
     if not any(path.endswith("/plugins_registry") for path in paths):
         return False
     return any(map(_RUNTIME.search, paths)) or not _OTHERS.search(f"{programs(pod)} {paths}")
+
+
+def named_drivers(pod: JSON, known: Collection[str]) -> frozenset[str]:
+    """Returns the drivers that a pod names in its folders or settings, or by their vendor."""
+    if MARK in pod:
+        return frozenset(pod[MARK])
+    folders = map(_PLUGIN_FOLDER.search, host_paths(pod))
+    words = set(re.split(r"[^\w.-]+", json.dumps(pod["spec"].get("containers"))))
+    images = set(re.split(r"[^a-z0-9]+", programs(pod)))
+
+    def is_in_image(driver: str) -> bool:
+        labels = driver.split(".")
+        return "".join(labels) in images or bool(images & set(labels[-2:-1]) - {"dra", "k8s"})
+
+    exact = {match[1] for match in folders if match} or words.intersection(known)
+    return frozenset(exact or filter(is_in_image, known))
+
+
+def is_running(pod: JSON) -> bool:
+    return phase_of(pod) == "Running" and all("waiting" not in s for s in container_states(pod))
+
+
+def failure(pod: JSON) -> str:
+    """Returns why the pod does not run, or ""."""
+    if not node_of(pod):
+        return str(condition_of(pod, "PodScheduled").get("message") or "not scheduled")
+    for state in container_states(pod):
+        if "waiting" in state:
+            return str(state["waiting"].get("reason") or "a container waits")
+        if code := (state.get("terminated") or {}).get("exitCode"):
+            return f"a container has exited with status {code}"
+    return "" if is_running(pod) else phase_of(pod)

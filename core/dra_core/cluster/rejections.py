@@ -13,6 +13,8 @@ REASON: Final = "DevicesRejected"
 NOT_REGISTERED: Final = "NotRegistered"
 #: The Events with which a driver says why it offers nothing.
 REASONS: Final = (REASON, NOT_REGISTERED)
+#: The Events with which it says that the API server does not store all that it publishes.
+DROPPED_FIELDS: Final = ("FeatureUnavailable", "FieldsDropped")
 
 
 def by_driver(cluster: ClusterSnapshot) -> dict[str, str]:

@@ -1,15 +1,20 @@
-"""Says how far the repair of a device has come, from the status of the DeviceRepairPolicies."""
+"""Says how far the repair of a device has come, from DeviceRepairPolicies and DeviceRepairs."""
 
 from __future__ import annotations
 
 from collections.abc import Iterable, Iterator, Mapping
 from typing import Final
 
+from dra_core.allocation.placement.neighbours import labels_of
 from dra_core.cluster.snapshot import ClusterSnapshot
+from dra_core.control.device_repair import DeviceRepair
 from dra_core.control.maintenance import TAINT_KEY
+from dra_core.control.repair_pods import REPAIR_LABEL, ROLE_LABEL, Role
 from dra_core.control.repair_progress import Repair
 from dra_core.model.taints import DeviceTaint
 from dra_core.pools.cards import cards
+from dra_core.wire import JSON
+from dra_core.wire.pods import has_ended, node_of
 
 #: For a latched fault whose repair has not begun.
 _WAITING: Final = "Waiting"
@@ -34,6 +39,20 @@ def of_device(taints: Iterable[DeviceTaint], phases: Mapping[str, str]) -> str:
 
 def out_of_service(cluster: ClusterSnapshot) -> Iterator[Repair]:
     """Yields the repairs that hold a card. Files can have incomplete ones, which are left out."""
+    yield from _of_policies(cluster)
+    yield from (repair for repair, _ in without_policy(cluster))
+
+
+def without_policy(cluster: ClusterSnapshot) -> Iterator[tuple[Repair, str]]:
+    """Yields the repairs that hold a card for a deleted policy, each with that policy's name."""
+    policies = cluster.names("DeviceRepairPolicy", "default")
+    for record in map(DeviceRepair, cluster.objects.get("DeviceRepair", {}).values()):
+        repair = record.progress
+        if repair and repair.is_out and record.policy not in policies:
+            yield repair, record.policy
+
+
+def _of_policies(cluster: ClusterSnapshot) -> Iterator[Repair]:
     for policy in cluster.objects.get("DeviceRepairPolicy", {}).values():
         for item in (policy.get("status") or {}).get("repairs") or ():
             try:
@@ -44,11 +63,25 @@ def out_of_service(cluster: ClusterSnapshot) -> Iterator[Repair]:
                 yield repair
 
 
-def pausing(cluster: ClusterSnapshot) -> Iterator[Repair]:
-    """Yields the repairs that keep the driver and the other clients off their node."""
-    for repair in out_of_service(cluster):
+def pause_role(pod: JSON) -> str:
+    """Returns "gate" or "holder" for a pod that keeps others off its node, otherwise ""."""
+    role = labels_of(pod).get(ROLE_LABEL, "")
+    return role if role in (Role.GATE, Role.HOLDER) and not has_ended(pod) else ""
+
+
+def holders(cluster: ClusterSnapshot) -> dict[str, JSON]:
+    """Returns, by node, the pod that keeps the driver off it. It can outlast its policy."""
+    pods = cluster.objects.get("Pod", {}).values()
+    return {node_of(pod): pod for pod in pods if pause_role(pod) == Role.HOLDER}
+
+
+def paused_nodes(cluster: ClusterSnapshot) -> dict[str, str]:
+    """Returns, by node, the name of the repair that keeps the driver and other clients off it."""
+    paused = {node: labels_of(pod).get(REPAIR_LABEL, "") for node, pod in holders(cluster).items()}
+    for repair in _of_policies(cluster):
         if repair.pause and not repair.pause.ended_at:
-            yield repair
+            paused[repair.node] = repair.name
+    return paused
 
 
 def unpublished(cluster: ClusterSnapshot) -> Iterator[Repair]:

@@ -25,6 +25,8 @@ from dra_core.wire.pods import has_ended, is_deleting, node_of
 Key = tuple[str, str]
 #: The first object in the output of ``dra snapshot``: it says which kinds were listed.
 HEADER: Final = {"apiVersion": "dragoman.internal/v1", "kind": "ClusterSnapshot"}
+#: ``format`` in the header. From 2 on, the file has all that ``dra doctor`` reads.
+FORMAT: Final = 2
 
 
 def namespace_of(item: JSON) -> str:
@@ -203,6 +205,11 @@ class ClusterSnapshot:
             if any(d.device.node_allocatable or d.device.node_allocatable_136 for d in pool.devices)
         )
         return sorted(set(filter(None, needing)))
+
+    def drivers(self) -> set[str]:
+        """Returns the drivers that have slices, or devices in use."""
+        in_use = {device.driver for device in self.devices.allocated()}
+        return in_use | {pool.id[0] for pool in self.devices.pools()}
 
     def drivers_on(self, node: str) -> set[str]:
         """Returns the drivers with a slice for this node, or with one for no single node."""

@@ -63,7 +63,11 @@ _OF_WORKLOAD: Final = (
 )  # fmt: skip
 _STATUS: Final = (
     "phase", "conditions", "resourceClaimStatuses", "extendedResourceClaimStatus",
-    "nodeAllocatableResourceClaimStatuses", "extraNodeAllocatableResources",
+    "nodeAllocatableResourceClaimStatuses", "extraNodeAllocatableResources", "startTime",
+)  # fmt: skip
+_WORKLOAD_STATUS: Final = (
+    "conditions", "succeeded", "desiredNumberScheduled", "currentNumberScheduled",
+    "updatedNumberScheduled",
 )  # fmt: skip
 
 
@@ -350,9 +354,11 @@ def _container_status(status: JSON) -> JSON:
     found = only(status, ["allocatedResourcesStatus"])
     if waiting := only(status.get("state"), ["waiting"]):
         found["state"] = waiting
+    if exited := only((status.get("state") or {}).get("terminated"), ["exitCode"]):
+        found["state"] = {"terminated": exited}
     if failure := container_failure({"status": {"containerStatuses": [status]}})[1]:
         key = "lastState" if waiting else "state"
-        found[key] = {"terminated": only(failure, ("reason", "message"))}
+        found[key] = {"terminated": only(failure, ("reason", "message", "exitCode"))}
     return found and only(status, ["name"]) | found
 
 
@@ -368,5 +374,5 @@ def reduced_workload(workload: JSON) -> JSON:
     if workload["kind"] != "CronJob":
         found[templates.DIGEST] = templates.digest(workload)
     metadata = only(workload["metadata"], _METADATA)
-    status = only(workload.get("status"), ["conditions", "succeeded"])
+    status = only(workload.get("status"), _WORKLOAD_STATUS)
     return found | {"metadata": metadata, "status": status}

@@ -7,9 +7,9 @@ import re
 from collections import defaultdict
 from collections.abc import Iterator
 
-from dra_core.cluster import health, repair_phases
+from dra_core.cluster import driver_pods, health, repair_phases, terminating
 from dra_core.cluster.former_plugins import blocked_by_former_plugin
-from dra_core.doctor import programs
+from dra_core.doctor import programs, reboots
 from dra_core.doctor.findings import Code, Finding
 from dra_core.doctor.view import View, writes
 from dra_core.errors import listed
@@ -19,7 +19,7 @@ from dra_core.model.taints import Effect
 from dra_core.pools.pool_state import in_use
 from dra_core.pools.taints import tolerates
 from dra_core.wire import JSON
-from dra_core.wire.pods import condition_of, has_condition, has_ended, phase_of
+from dra_core.wire.pods import condition_of, has_condition, has_ended, node_of, phase_of
 from dra_core.wire.tables import ALLOCATION
 
 #: The names of DraNet and the SR-IOV driver, which move a NIC into its pod.
@@ -63,9 +63,13 @@ def gone(view: View) -> Iterator[Finding]:
         if result.device_id not in known and not (pool in pools and pools[pool].problems):
             found[pool].append(f"{result.device} of claim {claim}")
     hidden = _hidden_pools(view) if found.keys() - pools.keys() else set()
-    for repair in repair_phases.pausing(view.cluster):
-        found.pop(repair.device.pool_id, None)
+    paused = repair_phases.paused_nodes(view.cluster)
+    for repair in repair_phases.out_of_service(view.cluster):
+        if repair.node in paused:
+            found.pop(repair.device.pool_id, None)
     for (driver, name), devices in found.items():
+        if name in paused:  # a pool is mostly named after its node
+            continue
         # Some drivers take a device out of the pool while a pod has it, and the pool with the last.
         is_meant = (driver, name) in pools or (driver, name) in hidden
         code = Code.DEVICE_UNLISTED if is_meant else Code.DEVICE_GONE
@@ -94,7 +98,7 @@ def _hidden_pools(view: View) -> set[tuple[str, str]]:
     runs: dict[tuple[str, str], bool] = defaultdict(bool)
     for installation in programs.installations(view):
         for pod, driver in itertools.product(installation.pods, installation.drivers):
-            runs[driver, pod["spec"]["nodeName"]] |= programs.is_running(pod)
+            runs[driver, pod["spec"]["nodeName"]] |= driver_pods.is_running(pod)
     return {pool for pool in found if runs.get(pool, True)}
 
 
@@ -116,7 +120,8 @@ def tainted(view: View) -> Iterator[Finding]:
     for result, claim in _allocated(view) if taints else ():
         for taint, _ in taints.get(result.device_id, ()):
             tolerated = any(tolerates(toleration, taint) for toleration in result.tolerations)
-            if taint.known_effect is not Effect.NONE and not tolerated:
+            needs_reboot = taint.key == reboots.LOST_TAINT  # that has a finding of its own
+            if taint.known_effect is not Effect.NONE and not tolerated and not needs_reboot:
                 key = result.driver, result.pool, f"{taint.key}:{taint.effect}"
                 found[key].append(f"{result.device} of claim {claim}")
     for (driver, pool, name), devices in found.items():
@@ -158,6 +163,18 @@ def preparation(view: View) -> Iterator[Finding]:
             where = f"its devices are not prepared on {pod['spec'].get('nodeName')}"
             text = f"{where}: {event.get('message')}"
             yield Finding(Code.PREPARE_FAILED, f"Pod {namespace}/{name}", text)
+
+
+def overdue(view: View) -> Iterator[Finding]:
+    """Reports deleted pods that keep their devices. During a pause, that is expected."""
+    cluster = view.cluster
+    paused = repair_phases.paused_nodes(cluster)
+    for key, pod in cluster.objects.get("Pod", {}).items():
+        if not terminating.is_overdue(pod, cluster) or node_of(pod) in paused:
+            continue
+        if terminating.drivers(pod, cluster) and view.lasts([pod["metadata"]["deletionTimestamp"]]):
+            text = terminating.describe(pod, cluster)
+            yield Finding(Code.POD_OVERDUE, f"Pod {'/'.join(key)}", text)
 
 
 def former_plugins(view: View) -> Iterator[Finding]:

@@ -9,8 +9,10 @@ from typing import Final
 from dra_core.doctor import (
     claims,
     missing_cards,
+    missing_features,
     programs,
     published,
+    reboots,
     registration,
     repairs,
     stopped_drivers,
@@ -32,6 +34,8 @@ class Check:
     about: str
     #: The kinds that it needs besides devices and claims. Without one of them it is left out.
     needs: tuple[str, ...] = ()
+    #: The first format of ``dra snapshot`` that has all that it reads.
+    since: int = 1
 
 
 CHECKS: Final = (
@@ -43,15 +47,19 @@ CHECKS: Final = (
     Check(published.old_kubelets, "the versions of kubelets", ("Node",)),
     Check(published.classes, "DeviceClasses"),
     Check(published.taint_rules, "DeviceTaintRules"),
-    Check(stopped_drivers.failing_pods, "drivers that do not run", ("Pod",)),
-    Check(stopped_drivers.missing_pods, "nodes without a driver's pod", ("Pod", "Node")),
+    Check(stopped_drivers.failing_pods, "drivers that do not run", ("Pod",), since=2),
+    Check(stopped_drivers.missing_pods, "nodes without a driver's pod", ("Pod", "Node"), since=2),
     Check(stopped_drivers.awaited, "drivers for which pods wait", ("Pod",)),
     Check(programs.empty_drivers, "drivers without devices"),
     Check(registration.unregistered_drivers, "drivers that no kubelet has registered"),
-    Check(programs.silent_drivers, "drivers that run and publish nothing", ("Pod",)),
-    Check(programs.operator, "maintenances without an operator"),
-    Check(programs.policies, "repair policies that are not ready"),
-    Check(repairs.stopped, "repairs that wait for a person"),
+    Check(programs.silent_drivers, "drivers that run and publish nothing", ("Pod",), since=2),
+    Check(missing_features.of_drivers, "drivers whose fields are dropped", since=2),
+    Check(programs.operator, "maintenances without an operator", since=2),
+    Check(programs.policies, "repair policies that are not ready", since=2),
+    Check(repairs.stopped, "repairs that wait for a person", since=2),
+    Check(repairs.pauses, "nodes that a repair has paused", since=2),
+    Check(reboots.needed, "nodes that need a reboot"),
+    Check(claims.overdue, "pods that should have ended", ("Pod",)),
     Check(claims.unused, "claims that no pod uses", ("Pod",)),
     Check(claims.gone, "devices in use that are not published", ("ResourceSlice",)),
     Check(claims.twice, "devices in two claims"),
@@ -76,6 +84,9 @@ def left_out(view: View) -> Iterator[str]:
     for check in CHECKS:
         if missing := [f"{kind}s" for kind in check.needs if not view.cluster.knows(kind)]:
             yield f"{why} {' and '.join(missing)}, so not checked: {check.about}"
+    header = view.cluster.header
+    if header and (newer := [c.about for c in CHECKS if c.since > header.get("format", 1)]):
+        yield f"the snapshot is from an earlier version of dra, so not checked: {'; '.join(newer)}"
 
 
 def examine_api(server: ApiFacts) -> Iterator[Finding]:

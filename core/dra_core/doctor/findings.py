@@ -67,6 +67,8 @@ class Code(enum.StrEnum):
     DRIVER_EMPTY = "driver-empty"
     #: All devices of a driver on a node are invalid, or the API server refuses them.
     DEVICES_REJECTED = "devices-rejected"
+    #: The API server drops fields of a driver's devices, mostly because a feature gate is off.
+    FIELDS_DROPPED = "fields-dropped"
     #: The pod of a driver runs on a node for which the driver has no ResourceSlice.
     DRIVER_SILENT = "driver-silent"
     #: A DeviceMaintenance or a DeviceRepairPolicy waits for an operator that does not run.
@@ -77,6 +79,10 @@ class Code(enum.StrEnum):
     POLICY_BRAKING = "policy-braking"
     #: A mass fault waits for a person.
     POLICY_HELD = "policy-held"
+    #: A repair keeps its card out of service, and its DeviceRepairPolicy was deleted or renamed.
+    POLICY_MISSING = "policy-missing"
+    #: A node has the condition `DeviceNeedsReboot`, or NVIDIA's driver reports a lost GPU.
+    NEEDS_REBOOT = "needs-reboot"
     #: A repair was given up, and its card stays out of service.
     REPAIR_FAILED = "repair-failed"
     #: The card of a repair is not published.
@@ -106,6 +112,8 @@ class Code(enum.StrEnum):
     TAINTED_IN_USE = "tainted-in-use"
     #: A pod waits on its node, because the driver cannot prepare its devices.
     PREPARE_FAILED = "prepare-failed"
+    #: A deleted pod still has its devices after its grace period.
+    POD_OVERDUE = "pod-overdue"
     #: A container cannot start, because the kubelet still takes its extended resource for one of a
     #: device plugin that was removed.
     FORMER_PLUGIN = "former-plugin"
@@ -165,16 +173,19 @@ _ADVICE: Final[Mapping[Code, tuple[Severity, str]]] = {
         _ERROR,
         "correct the driver or roll it back; see its log",
     ),
+    Code.FIELDS_DROPPED: (_WARNING, "turn the gate on if pods need the feature, or miss devices"),
     Code.DRIVER_SILENT: (_WARNING, "see the driver's log: it lacks hardware or permissions"),
     Code.OPERATOR_MISSING: (_ERROR, "install dra-operator, or see its log"),
     Code.POLICY_NOT_READY: (_WARNING, "follow the message: until then, faults are not repaired"),
     Code.POLICY_BRAKING: (_WARNING, "mend the Failed cards, or raise maxFailed or maxUnavailable"),
     Code.POLICY_HELD: (_WARNING, "look for the common cause, and then follow the message"),
+    Code.POLICY_MISSING: (_WARNING, "create the policy again"),
+    Code.NEEDS_REBOOT: (_WARNING, "drain the node, and reboot it"),
     Code.REPAIR_FAILED: (_WARNING, "mend the card, and run dra repair start CARD --test-only"),
     Code.CARD_UNPUBLISHED: (_WARNING, "see the driver's log; a lost card often needs a reboot"),
     Code.CARD_MOVED: (_WARNING, "drain the card on its new node, or test it: dra repair start"),
     Code.RESET_HANGS: (_ERROR, "reboot the node"),
-    Code.NODE_PAUSED: (Severity.INFO, "nothing; they come back when the reset has ended"),
+    Code.NODE_PAUSED: (Severity.INFO, "nothing; they come back after the reset or its time limit"),
     Code.CLAIM_UNUSED: (_WARNING, "see the log of kube-controller-manager, or delete the claim"),
     Code.ALLOCATED_TWICE: (_ERROR, "delete the pods of one claim; do two schedulers allocate?"),
     Code.CLAIM_DELETED: (_WARNING, "delete the pods that use the claim, or check its finalizers"),
@@ -187,6 +198,7 @@ _ADVICE: Final[Mapping[Code, tuple[Severity, str]]] = {
     Code.DEVICE_UNHEALTHY: (_ERROR, "move its pods with dra drain, then repair the device"),
     Code.TAINTED_IN_USE: (_WARNING, "move the pods to other devices, or remove the taint"),
     Code.PREPARE_FAILED: (_ERROR, "see the log of the driver on that node"),
+    Code.POD_OVERDUE: (_ERROR, "start the driver and the kubelet of that node, or see their logs"),
     Code.FORMER_PLUGIN: (_ERROR, "delete the pods that got the resource from the plugin"),
     Code.KUBELET_FOLDER: (_ERROR, "start the kubelet, or name its folder with --kubelet-root"),
     Code.KUBELET_STOPPED: (_ERROR, "start the kubelet: systemctl status kubelet"),

@@ -2,10 +2,8 @@
 
 from __future__ import annotations
 
-import json
-import re
 from collections import defaultdict
-from collections.abc import Collection, Iterator
+from collections.abc import Iterator
 from dataclasses import dataclass
 from datetime import timedelta
 from typing import Final
@@ -19,9 +17,8 @@ from dra_core.doctor.view import View, writes
 from dra_core.errors import listed
 from dra_core.pools.pool_state import in_use
 from dra_core.wire import JSON
-from dra_core.wire.pods import condition_of, container_states, node_of, phase_of
+from dra_core.wire.pods import condition_of, node_of
 
-_PLUGIN_FOLDER: Final = re.compile(r"/plugins/([a-z0-9-]+(?:\.[a-z0-9-]+)+)$")
 #: Phases of a DeviceMaintenance in which nothing is left to do.
 _AT_REST: Final = ("Done", "DryRun", "Refused")
 
@@ -41,28 +38,10 @@ def installations(view: View) -> list[Installation]:
         if driver_pods.is_driver(pod) and node_of(pod):
             owner = (pod["metadata"].get("ownerReferences") or [{"kind": "Pod", "name": name}])[0]
             groups[f"{owner['kind']} {namespace}/{owner['name']}"].append(pod)
-    known = {pool.id[0] for pool in view.cluster.devices.pools()} | {d for d, _ in _in_use(view)}
-    named = {subject: _named(pods[0], known) for subject, pods in groups.items()}
+    known = view.cluster.drivers()
+    named = {subject: driver_pods.named_drivers(pods[0], known) for subject, pods in groups.items()}
     others = frozenset(known.difference(*named.values()))
     return [Installation(key, pods, named[key] or others) for key, pods in groups.items()]
-
-
-def _named(pod: JSON, known: Collection[str]) -> frozenset[str]:
-    """Returns the drivers that a pod names in its folders or settings, or by their vendor."""
-    folders = map(_PLUGIN_FOLDER.search, driver_pods.host_paths(pod))
-    words = set(re.split(r"[^\w.-]+", json.dumps(pod["spec"].get("containers"))))
-    images = set(re.split(r"[^a-z0-9]+", driver_pods.programs(pod)))
-
-    def is_in_image(driver: str) -> bool:
-        labels = driver.split(".")
-        return "".join(labels) in images or bool(images & set(labels[-2:-1]) - {"dra", "k8s"})
-
-    exact = {match[1] for match in folders if match} or words.intersection(known)
-    return frozenset(exact or filter(is_in_image, known))
-
-
-def is_running(pod: JSON) -> bool:
-    return phase_of(pod) == "Running" and all("waiting" not in s for s in container_states(pod))
 
 
 def _in_use(view: View) -> set[tuple[str, str]]:
@@ -102,7 +81,7 @@ def silent_drivers(view: View) -> Iterator[Finding]:
             node
             for pod in found.pods
             for node in [pod["spec"]["nodeName"]]
-            if is_running(pod)
+            if driver_pods.is_running(pod)
             and view.lasts(
                 [pod["status"].get("startTime"), pod["metadata"].get("creationTimestamp")]
             )
@@ -142,8 +121,9 @@ def _stopped_at(view: View) -> str:
         return ""
     spec = max(specs, key=lambda spec: times.parse(spec["renewTime"]))
     end = times.parse(spec["renewTime"]) + timedelta(seconds=spec.get("leaseDurationSeconds", 0))
-    # In a dump, every Lease expires.
-    return spec["renewTime"] if view.cluster.whole and view.lasts([end]) else ""
+    # The output of kubectl does not tell its time, so there every Lease expires.
+    knows_time = view.cluster.whole or view.cluster.header
+    return spec["renewTime"] if knows_time and view.lasts([end]) else ""
 
 
 def policies(view: View) -> Iterator[Finding]:

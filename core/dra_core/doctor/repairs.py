@@ -6,6 +6,7 @@ from collections.abc import Iterator, Mapping
 from typing import Final
 
 from dra_core.cluster import repair_phases
+from dra_core.cluster.snapshot import key_of
 from dra_core.control import repair_steps
 from dra_core.control.repair_progress import Repair
 from dra_core.control.repair_states import NOT_RESET, PERMANENT, Phase, PolicyPhase, Reason
@@ -23,21 +24,44 @@ _CONDITIONS: Final = {"CardMoved": Code.CARD_MOVED, "ResetHangs": Code.RESET_HAN
 def stopped(view: View) -> Iterator[Finding]:
     yield from _policies(view)
     unpublished = {repair.name for repair in repair_phases.unpublished(view.cluster)}
-    pausing = list(repair_phases.pausing(view.cluster))
-    paused_pools = {repair.device.pool_id for repair in pausing}
-    for repair in pausing:
-        text = f"the driver and the monitors are paused for DeviceRepair {repair.name}"
-        yield Finding(Code.NODE_PAUSED, f"node {repair.node}", text)
+    paused = repair_phases.paused_nodes(view.cluster)
+    deleted_policies = {r.name: policy for r, policy in repair_phases.without_policy(view.cluster)}
     for repair in repair_phases.out_of_service(view.cluster):
-        is_driver_stopped = repair.restart.driver_pod_uid or repair.device.pool_id in paused_pools
+        is_driver_stopped = repair.restart.driver_pod_uid or repair.node in paused
         subject = f"DeviceRepair {repair.name}"
-        if repair.phase is Phase.FAILED:
+        if repair.name in deleted_policies:
+            yield _without_policy(repair, deleted_policies[repair.name])
+        elif repair.phase is Phase.FAILED:
             state = "stays out, and is not published" if repair.name in unpublished else "stays out"
             text = f"{repair.title} {state}: {repair_steps.without_advice(repair.message)}"
             yield Finding(Code.REPAIR_FAILED, subject, text, _next_step(repair))
         elif repair.name in unpublished and not is_driver_stopped:
             text = f"{repair.title} is not published, in phase {repair.phase.value}"
             yield Finding(Code.CARD_UNPUBLISHED, subject, text)
+
+
+def pauses(view: View) -> Iterator[Finding]:
+    holders = repair_phases.holders(view.cluster)
+    for node, name in repair_phases.paused_nodes(view.cluster).items():
+        text = f"the driver and the monitors are paused for DeviceRepair {name}"
+        if node in holders:
+            text += f"; pod {'/'.join(key_of(holders[node]))} keeps them off"
+        yield Finding(Code.NODE_PAUSED, f"node {node}", text)
+
+
+def _without_policy(repair: Repair, policy: str) -> Finding:
+    text = (
+        f"{repair.title} stays out in phase {repair.phase.value}, and its DeviceRepairPolicy "
+        f"{policy} was not found: {repair_steps.without_advice(repair.message)}"
+    )
+    advice = (
+        f"create the policy {policy} again; or mend the card, and return it untested: "
+        f"kubectl delete devicemaintenance {repair.name}"
+    )
+    if repair.reason is Reason.NEEDS_REBOOT:
+        advice = f"reboot node {repair.node}, and {advice}"
+    code = Code.REPAIR_FAILED if repair.phase is Phase.FAILED else Code.POLICY_MISSING
+    return Finding(code, f"DeviceRepair {repair.name}", text, advice)
 
 
 def _policies(view: View) -> Iterator[Finding]:

@@ -10,21 +10,17 @@ from typing import Final
 from dra_core.allocation.placement.nodes import pinned_nodes
 from dra_core.cluster import driver_pods, repair_phases, workloads
 from dra_core.cluster.snapshot import key_of
-from dra_core.doctor import programs
 from dra_core.doctor.findings import Code, Finding
 from dra_core.doctor.view import View
 from dra_core.errors import listed
 from dra_core.wire import JSON, claim_from_json, to_v1
 from dra_core.wire.pods import (
     claim_names,
-    condition_of,
-    container_states,
     created_at,
     has_ended,
     is_deleting,
     is_pending,
     node_of,
-    phase_of,
     status_of,
 )
 
@@ -34,14 +30,14 @@ _DRIVER: Final = re.compile(r"""\s*device\.driver\s*==\s*['"]([\w.-]+)['"]\s*(&&
 def failing_pods(view: View) -> Iterator[Finding]:
     """Reports the pods of drivers that crash, cannot start, or get no node."""
     failing: dict[tuple[str, str], list[JSON]] = defaultdict(list)
-    paused = {repair.node for repair in repair_phases.pausing(view.cluster)}
+    paused = set(repair_phases.paused_nodes(view.cluster))
     for pod in view.cluster.objects.get("Pod", {}).values():
         if not driver_pods.is_driver(pod) or is_deleting(pod) or has_ended(pod):
             continue
         if not node_of(pod) and paused.intersection(pinned_nodes(pod)):
             continue
         # Each restart renews the times in the status, so only the age of the pod counts.
-        if (why := _failure(pod)) and view.lasts([created_at(pod)]):
+        if (why := driver_pods.failure(pod)) and view.lasts([created_at(pod)]):
             kind, namespace, name = workloads.owner_of(pod) or ("Pod", *key_of(pod))
             failing[f"{kind} {namespace}/{name}", why].append(pod)
     for (subject, why), pods in failing.items():
@@ -52,17 +48,6 @@ def failing_pods(view: View) -> Iterator[Finding]:
             text += "; no devices are published there"
         advice = f"see the pod's log, and: kubectl -n {namespace} describe pod {name}"
         yield Finding(Code.DRIVER_DOWN, subject, text, advice)
-
-
-def _failure(pod: JSON) -> str:
-    if not node_of(pod):
-        return str(condition_of(pod, "PodScheduled").get("message") or "not scheduled")
-    for state in container_states(pod):
-        if "waiting" in state:
-            return str(state["waiting"].get("reason") or "a container waits")
-        if code := (state.get("terminated") or {}).get("exitCode"):
-            return f"a container has exited with status {code}"
-    return "" if programs.is_running(pod) else phase_of(pod)
 
 
 def missing_pods(view: View) -> Iterator[Finding]:

@@ -36,6 +36,8 @@ class View:
 
     cluster: ClusterSnapshot
     before: datetime
+    #: The feature gates of the API server, as far as they are known.
+    gates: Mapping[str, bool] = empty_map()
 
     def devices(self) -> Iterator[PublishedDevice]:
         for pool in self.cluster.devices.pools():

@@ -3,7 +3,7 @@
 from __future__ import annotations
 
 import contextlib
-from collections.abc import Callable, Iterable, Iterator, Mapping
+from collections.abc import Callable, Iterable, Iterator, Mapping, Sequence
 from itertools import islice
 from typing import TYPE_CHECKING, Any, Final
 from urllib.parse import quote
@@ -12,9 +12,10 @@ from dra_core.allocation.allocator.gates import DEFAULT_OFF, default_off
 from dra_core.cluster import rejections, revisions, volumes, workloads
 from dra_core.cluster.driver_pods import is_driver
 from dra_core.cluster.former_plugins import blocked_resource
+from dra_core.cluster.repair_phases import pause_role
 from dra_core.cluster.snapshot import ClusterSnapshot, key_of, namespace_of
 from dra_core.cluster.workloads import reduced_pod
-from dra_core.control import maintenance, repair
+from dra_core.control import device_repair, maintenance, repair
 from dra_core.errors import ApiForbidden, ApiNotFound
 from dra_core.schema.servers import newer_notice
 from dra_core.wire.pods import is_pending, node_of
@@ -44,6 +45,14 @@ _OF_CLUSTER: Final = {
     "PriorityClass": "/apis/scheduling.k8s.io/v1/priorityclasses",
     "Namespace": f"{CORE}/namespaces",
 }
+#: The Events of drivers that ``dra doctor`` reads.
+DRIVER_EVENTS: Final = (*rejections.REASONS, *rejections.DROPPED_FIELDS)
+#: The path and query of each of dragoman's own kinds.
+_OWN: Final[Mapping[str, tuple[str, Mapping[str, str]]]] = {
+    "DeviceMaintenance": (maintenance.PATH, {}),
+    "DeviceRepairPolicy": (repair.PATH, {}),
+    "DeviceRepair": (device_repair.PATH, {"labelSelector": device_repair.NOT_CLOSED}),
+}
 
 
 def read(
@@ -66,7 +75,8 @@ def read(
     queries = [_RUNNING] if all_pods else [{"fieldSelector": f"spec.nodeName={n}"} for n in nodes]
     try:
         for query in queries:
-            cluster.add(map(reduced_pod, list_objects(client, f"{CORE}/pods", "Pod", query)))
+            pods = list_objects(client, f"{CORE}/pods", "Pod", query)
+            cluster.add(pod if is_driver(pod) else reduced_pod(pod) for pod in pods)
         cluster.has_all_pods = all_pods
     except ApiForbidden:
         cluster.unlisted.add("Pod")
@@ -74,27 +84,26 @@ def read(
 
 
 def read_all(client: ApiClient, cluster: ClusterSnapshot, namespace: str, notice: Notice) -> None:
-    """Load what ``dra doctor`` checks. Of pods, only those of drivers and those with claims.
+    """Load what ``dra doctor`` checks. Of pods, those of drivers and pauses, and with claims.
 
     If RBAC forbids listing a kind, it is added to ``cluster.unlisted``. Pods are read before
     claims, so that no pod is missed that uses one of the claims. Raises ApiError.
     """
-    failed = {"fieldSelector": "reason=FailedPrepareDynamicResources"}
 
     def read_kind(kind: str, **options: Any) -> None:
         path = f"{CORE}/{kind.lower()}s"
         read_if_allowed(client, cluster, path, kind, lambda _: None, missing="", **options)
 
     def is_wanted(pod: JSON) -> bool:
-        return bool(needs_devices(pod) or blocked_resource(pod) or is_driver(pod))
+        return bool(
+            needs_devices(pod) or blocked_resource(pod) or is_driver(pod) or pause_role(pod)
+        )
 
     read_kind("Pod", query=_RUNNING, wanted=is_wanted)
     read_beside_blocked(client, cluster, cluster.objects.get("Pod", {}).values())
-    read_kind("Event", query=failed)
-    read_rejections(client, cluster)
     read_devices(client, cluster, namespace, notice)
     read_kind("Node")
-    read_operator(client, cluster, notice)
+    read_reports(client, cluster, notice)
     with contextlib.suppress(ApiForbidden, ApiNotFound):
         for kind in revisions.UPDATED:
             found = list_objects(client, f"{_APPS}/{kind.lower()}s", kind)
@@ -178,29 +187,39 @@ def read_owners(client: ApiClient, cluster: ClusterSnapshot, pods: Iterable[JSON
                 read_history(client, cluster, workload)
 
 
-def read_rejections(client: ApiClient, cluster: ClusterSnapshot) -> None:
-    """Load the Events of drivers that offer nothing. Those about Nodes are in ``default``."""
+def read_reports(client: ApiClient, cluster: ClusterSnapshot, notice: Notice) -> None:
+    """Load what kubelets, drivers and the operator report, for ``dra doctor`` and ``dra snapshot``.
+
+    Raises ApiError.
+    """
+    query = {"fieldSelector": "reason=FailedPrepareDynamicResources"}
+    missing = "errors reported by kubelets and drivers are not shown"
+    path = f"{CORE}/events"
+    read_if_allowed(client, cluster, path, "Event", notice, missing=missing, query=query)
+    read_driver_events(client, cluster, DRIVER_EVENTS)
+    _read_operator(client, cluster, notice)
+
+
+def read_driver_events(client: ApiClient, cluster: ClusterSnapshot, reasons: Sequence[str]) -> None:
+    """Load the Events with these reasons. Those about Nodes are in ``default``."""
     for scope in ("", "/namespaces/default"):
         with contextlib.suppress(ApiForbidden):
-            for reason in rejections.REASONS:
+            for reason in reasons:
                 query = {"fieldSelector": f"reason={reason}"}
                 cluster.add(list_objects(client, f"{CORE}{scope}/events", "Event", query))
             return
 
 
-def read_operator(client: ApiClient, cluster: ClusterSnapshot, notice: Notice) -> None:
+def _read_operator(client: ApiClient, cluster: ClusterSnapshot, notice: Notice) -> None:
     """Load dragoman's own objects if their CRDs are installed, and then the operator's Lease."""
-    for path, kind in (
-        (maintenance.PATH, "DeviceMaintenance"),
-        (repair.PATH, "DeviceRepairPolicy"),
-    ):
+    for kind, (path, selector) in _OWN.items():
         try:
-            cluster.add(list_objects(client, path, kind))
+            cluster.add(list_objects(client, path, kind, selector))
         except ApiNotFound:
             continue
         except ApiForbidden:
             notice(f"not allowed to list {path.rpartition('/')[2]}: the operator is not checked")
-            return
+            break
     if cluster.objects.keys() & {"DeviceMaintenance", "DeviceRepairPolicy"}:
         path, missing = "/apis/coordination.k8s.io/v1/leases", "a stopped operator is not noticed"
         query = {"fieldSelector": f"metadata.name={maintenance.OPERATOR_LEASE}"}

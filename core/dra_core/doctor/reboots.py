@@ -1,0 +1,33 @@
+"""The check of ``dra doctor`` for nodes with a device that only a reboot brings back."""
+
+from __future__ import annotations
+
+from collections import defaultdict
+from collections.abc import Iterator
+from typing import Final
+
+from dra_core.doctor.findings import Code, Finding
+from dra_core.doctor.view import View
+from dra_core.errors import listed
+from dra_core.wire.pods import condition_of, has_condition
+
+_CONDITION: Final = "DeviceNeedsReboot"
+#: NVIDIA's driver sets it for a GPU that has fallen off the bus.
+LOST_TAINT: Final = "gpu.nvidia.com/gpu-lost"
+
+
+def needed(view: View) -> Iterator[Finding]:
+    lost = defaultdict(list)
+    for published in view.devices():
+        if any(taint.key == LOST_TAINT for taint in published.device.taints):
+            lost[published.slice.node_name or published.id.pool].append(published.id.device)
+    causes = {
+        node: f"a GPU is lost, and the taint {LOST_TAINT} is on {listed(devices)}"
+        for node, devices in lost.items()
+    }
+    for (_, name), node in view.cluster.objects.get("Node", {}).items():
+        if has_condition(node, _CONDITION):
+            message = condition_of(node, _CONDITION).get("message")
+            causes[name] = f"has the condition {_CONDITION}: {message}"
+    for name, text in causes.items():
+        yield Finding(Code.NEEDS_REBOOT, f"Node {name}", text)
