@@ -77,6 +77,7 @@ class ServerFeatures:
 
     def expire(self) -> None:
         """Forget what is old. A gate can be turned on or off while the driver runs."""
+        self._events.keep_alive("FeatureUnavailable")  # dra doctor quotes the Event
         now = self._clock()
         unavailable = {gate: until for gate, until in self.unavailable.items() if until > now}
         if now >= self._round_ends:

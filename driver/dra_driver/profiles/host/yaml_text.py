@@ -13,6 +13,8 @@ import yaml
 from dra_core import input_limits
 from dra_driver import api
 
+#: Bytes of a file of device sets: what a ConfigMap can hold.
+_MAX_SIZE: Final = 2**20
 #: What a copy from a web page or a chat brings along, and looks like YAML.
 _STRAY: Final = {
     r"^```": "is a code fence of Markdown; remove it",
@@ -114,6 +116,8 @@ def decoded(content: bytes) -> str:
 
 def load(text: str) -> Any:
     """Returns the only document, or None. Raises InvalidValue."""
+    if len(text.encode(errors="replace")) > _MAX_SIZE:
+        raise api.InvalidValue("the file is larger than 1 MiB, the size of a ConfigMap; shorten it")
     first, *others = load_all(text) or [None]
     if others:
         raise api.InvalidValue("the file has several YAML documents; merge them into one")

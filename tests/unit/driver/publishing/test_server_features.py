@@ -90,7 +90,7 @@ def test_a_dropped_feature_is_reported_once_and_retried(harness: Harness) -> Non
         assert harness.features.unavailable == {}
         assert harness.probe(TAINTED)
     assert len(harness.dry_runs) == 4
-    assert len(harness.events) == 1
+    assert len(harness.events) == 2, "repeated after half an hour, since Events expire"
     assert "DRADeviceTaints" in harness.features.reasons()
 
 

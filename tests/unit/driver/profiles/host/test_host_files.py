@@ -30,8 +30,9 @@ def node(tmp_path):
         ("sets: &a {s: *a}", "recursive YAML alias"),
         ("sets: " + "[" * 101 + "]" * 101, "deeper than 100 levels"),
         (513 * 2**20, "larger than 512 MiB"),
+        (2**20 + 1, "larger than 1 MiB"),
     ],
-    ids=["lists", "merges", "recursive", "deep", "large"],
+    ids=["lists", "merges", "recursive", "deep", "large", "no ConfigMap"],
 )
 def test_sets_have_the_limits_of_other_inputs(node, tmp_path, content, message):
     file = tmp_path / "sets.yaml"
